@@ -223,6 +223,8 @@ pub enum Means {
     Clock,
     /// It has no memory left.
     Memory,
+    /// It has huge values, and very many writes to them.
+    Load,
     /// An operator gave it an order at the wrong moment.
     Order,
 }
@@ -240,6 +242,7 @@ impl Means {
             Self::Disk => "disk fails",
             Self::Clock => "wrong clock",
             Self::Memory => "no memory",
+            Self::Load => "under load",
             Self::Order => "an operator's order",
         }
     }

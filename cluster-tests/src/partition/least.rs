@@ -50,6 +50,7 @@ fn least(act: Act) -> Least {
             | Mishap::KillWinner
             | Mishap::Cut
             | Mishap::Quorum
+            | Mishap::Bulk
             | Mishap::Meddle
             | Mishap::Full,
         ) => OTHERS,

@@ -2,7 +2,7 @@
 //!
 //! Each strike begins with a whole cluster, and chooses its victim by the seed among those who have the role at that moment.
 //! It returns when the cause is removed; whether the cluster has become whole is for others to see. Two nemeses may strike at a time, each
-//! another shard. All that they do is noted as they do it ([`blows`]). Links are changed in [`shapes`] and [`groups`], slots moved in [`moves`] and [`growth`], those of Redis in [`reshard`] and [`churn`], while an [`operator`] is at work; disks are harmed in [`disks`], memory is filled in
+//! another shard. All that they do is noted as they do it ([`blows`]). Links are changed in [`shapes`] and [`groups`], slots moved in [`moves`], [`bulk`] and [`growth`], those of Redis in [`reshard`] and [`churn`], while an [`operator`] is at work; disks are harmed in [`disks`], memory is filled in
 //! [`pressure`], votes in the metadata group change hands in [`voters`].
 
 use std::time::Duration;
@@ -20,6 +20,7 @@ use crate::conformance::Trouble;
 use crate::sim::random::Random;
 
 mod blows;
+mod bulk;
 mod churn;
 mod disks;
 mod groups;
@@ -191,7 +192,13 @@ impl<'run> Nemesis<'run> {
         let takes_away = |blow: &&Blow| match blow.means {
             Means::Kill | Means::End | Means::Stop => true,
             Means::Cut => act == Act::Cut(Shape::Minority),
-            Means::Term | Means::Impair | Means::Disk | Means::Clock | Means::Memory | Means::Order => false,
+            Means::Term
+            | Means::Impair
+            | Means::Disk
+            | Means::Clock
+            | Means::Memory
+            | Means::Load
+            | Means::Order => false,
         };
         let hits_leader = |blow: &&Blow| self.leader.is_some_and(|leader| blow.nodes.contains(&leader));
         let lost = blows.iter().filter(takes_away).find(hits_leader);

@@ -131,6 +131,8 @@ pub enum Mishap {
     Cut,
     /// The metadata group has no majority from when the source has shut the slots on.
     Quorum,
+    /// They hold huge values, which are written to at a great pace.
+    Bulk,
     /// An operator cancels it, empties one of the sides, or has a node forgotten.
     Meddle,
     /// The target has no memory left.
@@ -255,6 +257,7 @@ impl Scenario {
                 | Mishap::KillWinner
                 | Mishap::Cut
                 | Mishap::Quorum
+                | Mishap::Bulk
                 | Mishap::Meddle
                 | Mishap::Full,
             )
@@ -329,6 +332,12 @@ impl Scenario {
         if self.act == Act::Grow { 100 } else { 300 }
     }
 
+    /// How many GiB of memory a node may take. Clients write a few dozen MB; but a node may still keep the huge values that it has given
+    /// away when it gets the next ones.
+    pub fn memory_max(&self) -> u64 {
+        if self.act == Act::Move(Mishap::Bulk) { 3 } else { 1 }
+    }
+
     /// What the processes must run with.
     pub fn preload(&self) -> Preload {
         match self.act {
@@ -358,7 +367,7 @@ impl Scenario {
 
 /// All there are. docs/TESTING.md says where the others of the list are tried; above 40 are more. A number that asks for both modes has a row for
 /// each, the first of which is meant by the number alone.
-pub const ALL: [Scenario; 44] = [
+pub const ALL: [Scenario; 45] = [
     row(1, "kill", Act::Kill, 0, "kill -9 of a primary: a replica takes over"),
     row(2, "kill-async", Act::Kill, 0, "the same; what is lost was on its way").in_async(),
     row(3, "kill-two", Act::KillTwo, 2000, "kill -9 of a primary and a replica of three copies")
@@ -460,6 +469,13 @@ pub const ALL: [Scenario; 44] = [
     ),
     row(29, "move-stop", Act::Move(Mishap::StopSource), 5000, "SIGSTOP of who has just given slots up"),
     row(30, "move-winner", Act::Move(Mishap::KillWinner), 0, "kill -9 of who has just got slots").in_async(),
+    row(
+        31,
+        "move-huge",
+        Act::Move(Mishap::Bulk),
+        0,
+        "a hash of 1 GiB and a list of 5,000,000 items move under 50,000 writes a second",
+    ),
     row(32, "move-any", Act::Grow, 0, "kill -9 of any node while three shards become six, and three again")
         .scatters(),
     row(33, "move-full", Act::Move(Mishap::Full), 1000, "slots move to a node without memory for them"),
@@ -512,18 +528,11 @@ pub const ALL: [Scenario; 44] = [
 ];
 
 /// The numbers of the list that are not tried here: what they are, and where they are tried.
-pub const ELSEWHERE: [(u32, &str, &str); 2] = [
-    (
-        21,
-        "packets that come twice or in another order",
-        "cargo test -p nuthatch-cluster-tests --test sim --test replication --test handover",
-    ),
-    (
-        31,
-        "slots with a hash of 1 GiB and a list of 5,000,000 items",
-        "cluster-tests/acceptance/moving_big.py",
-    ),
-];
+pub const ELSEWHERE: [(u32, &str, &str); 1] = [(
+    21,
+    "packets that come twice or in another order",
+    "cargo test -p nuthatch-cluster-tests --test sim --test replication --test handover",
+)];
 
 /// The scenario of that name or number.
 pub fn find(name: &str) -> Option<&'static Scenario> {

@@ -17,9 +17,6 @@ use crate::partition::target::{Mode, Target};
 use crate::partition::transaction::Transaction;
 use crate::partition::workload::{MESSAGES, METADATA};
 
-/// The most memory that a node may take, in KiB: clients write a few dozen MB.
-const MEMORY_MAX: u64 = 1 << 20;
-
 /// How old a lost write may be in `async`, and for how long a primary that is cut off may take more.
 const ASYNC_BOUND: Micros = 500_000;
 
@@ -428,8 +425,13 @@ impl<'history> Verdicts<'history> {
     pub(super) fn of_nodes(&mut self) {
         let History { setting, troubles, .. } = self.history;
         if setting.memory > 0 {
-            let evidence = format!("{} MiB at most", setting.memory >> 10);
-            self.promise("no node takes more than 1 GiB of memory", setting.memory <= MEMORY_MAX, evidence);
+            let allowed = self.scenarios.iter().map(|scenario| scenario.memory_max()).max().unwrap_or(1);
+            let evidence = format!("{} MiB at most, {allowed} GiB allowed", setting.memory >> 10);
+            self.promise(
+                "no node takes more memory than its data explains",
+                setting.memory <= allowed << 20,
+                evidence,
+            );
         }
         let whole = "the cluster became whole after each fault, no process ended, the copies are equal";
         self.promise(whole, troubles.is_empty(), format!("{} troubles", troubles.len()));

@@ -72,6 +72,7 @@ impl Nemesis<'_> {
             }
             Mishap::Quorum => (Some((Place::SourceShut, "stop 0")), source, shard),
             Mishap::Cut => (Some((at("source"), "stop 0")), source, shard),
+            Mishap::Bulk => return self.move_bulk(shard, holders).map(Some),
             Mishap::Meddle => (None, source, shard),
             Mishap::Full => {
                 // Before the first key arrives.
@@ -126,7 +127,12 @@ impl Nemesis<'_> {
                 self.end(Means::Stop, &[victim]);
                 self.hold_cut(Means::Cut, &[source, target], hold);
             }
-            Mishap::KillSource | Mishap::KillTarget | Mishap::KillWinner | Mishap::Meddle | Mishap::Full => {
+            Mishap::KillSource
+            | Mishap::KillTarget
+            | Mishap::KillWinner
+            | Mishap::Bulk
+            | Mishap::Meddle
+            | Mishap::Full => {
                 // It did it itself.
                 self.begin_at(Means::Kill, &[victim], then);
                 self.kill(&[victim], home)?;
@@ -180,7 +186,7 @@ impl Nemesis<'_> {
         latest.ok_or_else(|| Trouble("there was no migration".to_owned()))
     }
 
-    fn send_slots(&self, shard: usize, owner: usize, target: usize) -> Result<(), Trouble> {
+    pub(super) fn send_slots(&self, shard: usize, owner: usize, target: usize) -> Result<(), Trouble> {
         let last = slots_of(shard, self.cluster.layout.shards).1;
         let name = health::text(self.cluster.ask(target, "CLUSTER MYID"));
         let line = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {} {last} NODE {name}", last + 1 - MOVING);
