@@ -1,23 +1,20 @@
 #!/usr/bin/env python3
-"""Gives the node on the highest port a part of the slots, or takes it away, and waits until they have moved.
+"""Gives the primary on the highest port a part of the slots, or takes it away, and waits until they have moved.
 
 usage: weigh.py PORT in|out
 """
-import subprocess
 import sys
 import time
 
-port, way = sys.argv[1:3]
+from copies import Connection
 
-
-def ask(*words):
-    return subprocess.run(["redis-cli", "-p", port, *words], capture_output=True, text=True, check=True).stdout
+connection, way = Connection(int(sys.argv[1])), sys.argv[2]
 
 
 def primaries():
     """Port, id and number of slots of each primary, by port."""
     found = []
-    for line in ask("cluster", "nodes").splitlines():
+    for line in connection.call("CLUSTER", "NODES").splitlines():
         fields = line.split()
         if "master" in fields[2]:
             ends = [(piece.split("-") * 2)[:2] for piece in fields[8:] if not piece.startswith("[")]
@@ -27,11 +24,11 @@ def primaries():
 
 
 node, share = primaries()[-1][1], 16384 // len(primaries())
-ask("cluster", "node", "weight", node, "100" if way == "in" else "0")
+connection.call("CLUSTER", "NODE", "WEIGHT", node, 100 if way == "in" else 0)
 end = time.monotonic() + 300
 while time.monotonic() < end:
     slots = next((slots for _, known, slots in primaries() if known == node), 0)
-    if slots == 0 if way == "out" else slots >= share * 0.94:
+    if slots == 0 if way == "out" else slots >= share:
         sys.exit(0)
-    time.sleep(0.05)
+    time.sleep(0.2)
 sys.exit("the slots have not moved within 300 s")
