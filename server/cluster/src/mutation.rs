@@ -61,6 +61,8 @@ pub enum Mutation {
     EarlyCommit,
     /// The target takes a copy that differs from what the source says.
     AnyCopy,
+    /// The target applies what comes after a gap, and asks only at the end whether it has all.
+    Gaps,
     /// The target applies what comes after the source's last word.
     LateRecords,
     /// A migration goes on, and is committed, though one of the shards has another primary since it began.
@@ -101,7 +103,7 @@ impl Mutation {
     ];
 
     /// Those of slots that move.
-    pub const OF_MIGRATION: [(&'static str, Self); 14] = [
+    pub const OF_MIGRATION: [(&'static str, Self); 15] = [
         ("grantunshut", Self::GrantUnshut),
         ("earlyend", Self::EarlyEnd),
         ("endlesspause", Self::EndlessPause),
@@ -109,6 +111,7 @@ impl Mutation {
         ("unheld", Self::Unheld),
         ("earlycommit", Self::EarlyCommit),
         ("anycopy", Self::AnyCopy),
+        ("gaps", Self::Gaps),
         ("laterecords", Self::LateRecords),
         ("staleepochs", Self::StaleEpochs),
         ("commitaborted", Self::CommitAborted),

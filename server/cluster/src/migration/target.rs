@@ -52,8 +52,8 @@ impl Target {
     pub fn take(&mut self, now: Time, start: u64, bytes: u64) -> bool {
         self.heard = now;
         match self.phase {
-            Phase::Taking if start == self.taken => {
-                self.taken += bytes;
+            Phase::Taking if start == self.taken || self.limits.rules.broken(Mutation::Gaps) => {
+                self.taken = start + bytes;
                 true
             }
             Phase::Taking => {
