@@ -6,6 +6,9 @@ use std::net::TcpStream;
 use nuthatch_cluster_tests::process::{Server, eventually};
 use nuthatch_node::failpoints::LATE_TURNS;
 
+#[path = "durability/copies.rs"]
+mod copies;
+
 const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch-under-test");
 
 /// A connection that is not answered at once.

@@ -108,7 +108,7 @@ impl Batch<'_> {
         let node = &self.thread.node;
         let refusal = match node.engine.is_passive() {
             // A copy of a node of a cluster. What names keys is sent to where they are instead.
-            true => is_about_all_keys(spec).then_some(READ_ONLY),
+            true => self.runs_any(spec, is_about_all_keys).then_some(READ_ONLY),
             false if self.is_write(spec) && is_cut_off(node, self.insync) => Some(CUT_OFF),
             false => {
                 let queued = self.session.queue.iter().flat_map(|queue| queue.specs());
@@ -129,14 +129,20 @@ impl Batch<'_> {
         if !has_anothers_data(&self.thread.node, self.view.as_deref()) {
             return Some(CUT_OFF);
         }
-        self.engine.settings.replication.read_only.then_some(READ_ONLY)
+        // In a cluster a copy may take over, so it has nothing of its own.
+        (self.view.is_some() || self.engine.settings.replication.read_only).then_some(READ_ONLY)
     }
 
     /// Whether the command writes, or has others run that do.
     fn is_write(&self, spec: &CommandSpec) -> bool {
+        self.runs_any(spec, |spec| spec.flags.contains(Flags::WRITE))
+    }
+
+    /// Whether the command is such a one, or has one run.
+    fn runs_any(&self, spec: &CommandSpec, is_such: fn(&CommandSpec) -> bool) -> bool {
         let runs = spec.handler == Handler::Transaction(TransactionCommand::Exec);
         let mut queued = self.session.queue.iter().filter(|_| runs).flat_map(|queue| queue.specs());
-        spec.flags.contains(Flags::WRITE) || queued.any(|spec| spec.flags.contains(Flags::WRITE))
+        is_such(spec) || queued.any(is_such)
     }
 }
 

@@ -1,0 +1,26 @@
+//! A replica's copy changes only as its primary says, and what a node does not serve it says nothing of.
+
+use nuthatch_cluster_tests::process::{Server, eventually};
+
+use super::{Client, SERVER, form, shard};
+
+/// Has the replica take over, and waits until the former primary follows it.
+fn switch(nodes: &[Server; 3]) {
+    eventually("the replica takes over", || nodes[1].command("CLUSTER FAILOVER") == "OK");
+    eventually("it is followed", || {
+        nodes[0].find_info("master_link_status").is_some_and(|link| link == "up")
+    });
+}
+
+#[test]
+fn neither_a_transaction_nor_a_script_empties_a_copy() {
+    let nodes = shard(&["--replica-read-only", "no"]);
+    let mut client = Client::of(&nodes[0]);
+    assert_eq!(["MULTI", "FLUSHALL"].map(|line| client.ask(line)), ["+OK", "+QUEUED"]);
+    switch(&nodes);
+    for line in ["EXEC", "EVAL \"return redis.call('FLUSHALL')\" 0"] {
+        let reply = client.ask(line);
+        assert!(reply.contains("READONLY"), "{line}: {reply}");
+    }
+    eventually("it has its copy", || nodes[0].command("DBSIZE") == "1");
+}
