@@ -1,5 +1,8 @@
 //! A replica's copy changes only as its primary says, and what a node does not serve it says nothing of.
 
+use std::io::BufReader;
+use std::net::TcpListener;
+
 use nuthatch_cluster_tests::process::{Server, eventually};
 
 use super::{Client, SERVER, form, shard};
@@ -22,5 +25,21 @@ fn neither_a_transaction_nor_a_script_empties_a_copy() {
         let reply = client.ask(line);
         assert!(reply.contains("READONLY"), "{line}: {reply}");
     }
+    eventually("it has its copy", || nodes[0].command("DBSIZE") == "1");
+}
+
+#[test]
+fn a_key_that_migrates_during_a_switch_stays_in_the_copy() {
+    let nodes = shard(&[]);
+    let other = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let mut client = Client::of(&nodes[0]);
+    client.send(&format!(
+        "MIGRATE 127.0.0.1 {} probe 0 60000",
+        other.local_addr().expect("it is bound").port()
+    ));
+    let mut other = Client(BufReader::new(other.accept().expect("the key is sent").0));
+    switch(&nodes);
+    other.send("+OK");
+    assert!(client.reply().starts_with('-'));
     eventually("it has its copy", || nodes[0].command("DBSIZE") == "1");
 }

@@ -9,7 +9,7 @@
 use std::io;
 use std::time::Duration;
 
-use nuthatch_engine::{Engine, Parcel, Refused};
+use nuthatch_engine::{Engine, Parcel, Refused, Turn};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -44,6 +44,10 @@ enum Failure {
     NotHere(String),
     #[error("ERR key changes faster than it can be sent to the target instance")]
     Restless,
+    #[error(
+        "ERR The shard is changing its primary: the key stays in it, and may be at the target instance too"
+    )]
+    Demoted,
 }
 
 impl Failure {
@@ -221,7 +225,7 @@ async fn move_key(
         if order.copy {
             break;
         }
-        let _turn = thread.seat.turn();
+        let _turn = turn_as_primary(thread)?;
         let mut scratch = thread.scratch.borrow_mut();
         let mut cx = scratch.engine.context(thread, clock::now());
         if packed.parcel.take().is_some_and(|parcel| thread.node.engine.deliver(&mut cx, parcel)) {
@@ -231,6 +235,13 @@ async fn move_key(
         replace = true;
     }
     Ok(())
+}
+
+/// A turn in which keys may be deleted: another node may have taken over while the other server was waited for.
+fn turn_as_primary(thread: &Thread) -> Result<Turn<'_>, Failure> {
+    let (turn, node) = (thread.seat.turn(), &thread.node);
+    let is_demoted = node.engine.is_passive() || node.pause.is_switching(clock::now());
+    if is_demoted { Err(Failure::Demoted) } else { Ok(turn) }
 }
 
 /// A parcel on its way. Unless it is delivered the key stays, also if the client that sends it is cut off meanwhile: else
@@ -251,7 +262,7 @@ impl Drop for Packed<'_> {
 /// Copies a key, if it is there.
 fn pack<'a>(thread: &'a Thread, session: &Session, key: &[u8]) -> Result<Option<Packed<'a>>, Failure> {
     let slot = Slot::of_key(key);
-    let _turn = thread.seat.turn();
+    let _turn = turn_as_primary(thread)?;
     let mut scratch = thread.scratch.borrow_mut();
     let mut cx = scratch.engine.context(thread, clock::now());
     let packed = thread.node.engine.pack(&mut cx, session.db, slot, key);
