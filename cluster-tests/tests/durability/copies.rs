@@ -43,3 +43,14 @@ fn a_key_that_migrates_during_a_switch_stays_in_the_copy() {
     assert!(client.reply().starts_with('-'));
     eventually("it has its copy", || nodes[0].command("DBSIZE") == "1");
 }
+
+#[test]
+fn a_primary_that_came_back_empty_neither_counts_nor_flushes_what_others_have() {
+    let mut nodes = shard(&[]);
+    nodes[1..].iter().for_each(|node| node.signal("STOP"));
+    nodes[0].kill();
+    nodes[0].restart();
+    for line in ["FLUSHALL", "DBSIZE", "KEYS *"] {
+        assert_eq!(nodes[0].command(line), "CLUSTERDOWN The cluster is down", "{line}");
+    }
+}

@@ -445,6 +445,10 @@ impl<'a> Batch<'a> {
                 self.data_or_wait(command, spec, slot, args, &mut reply)
             }
             Handler::Data(command) => self.data(command, spec, slot, args, &mut reply),
+            Handler::Keyspace(_) if self.lacks_its_shard() => {
+                reply.error(CUT_OFF);
+                Flow::Done
+            }
             Handler::Keyspace(command) => match self.keyspace(command, spec, args, &mut reply) {
                 Flow::Done => self.after_keyspace(command, args, begin, replies),
                 flow @ (Flow::Close | Flow::Block | Flow::Defer(_)) => flow,

@@ -133,6 +133,18 @@ impl Batch<'_> {
         (self.view.is_some() || self.engine.settings.replication.read_only).then_some(READ_ONLY)
     }
 
+    /// Whether others have the keys of this node's shard, and it neither serves nor copies them yet: then a command on whole
+    /// databases would find nothing, and answer as if that were all.
+    pub(super) fn lacks_its_shard(&self) -> bool {
+        let node = &self.thread.node;
+        let Some(view) = self.view.as_ref().filter(|_| !self.copy && !self.engine.sees_expired) else {
+            return false;
+        };
+        let shard = view.topology.shard_of(view.me).filter(|shard| !shard.replicas.is_empty());
+        let mut slots = shard.into_iter().flat_map(|shard| view.topology.slots_of(shard.id)).peekable();
+        slots.peek().is_some() && !slots.any(|slot| node.engine.serves(slot) || self.is_leaving(slot))
+    }
+
     /// Whether the command writes, or has others run that do.
     fn is_write(&self, spec: &CommandSpec) -> bool {
         self.runs_any(spec, |spec| spec.flags.contains(Flags::WRITE))
