@@ -90,6 +90,9 @@ pub(super) fn run(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         (b"hidden-keys", 2) => dataset::hidden_keys(&call, reply),
         (b"htstats", 3..=4) => dataset::table_of_database(&call, reply),
         (b"htstats-key", 3..=4) => dataset::table_of_key(&call, reply),
+        (b"reload" | b"populate", _) if call.node.engine.is_passive() || call.node.feed.is_logged() => {
+            reply.error("ERR Not on a node that copies or is copied: replicas would not hear of it");
+        }
         (b"reload", _) => return super::persistence::reload(&call, reply),
         (b"object", 3..) => object(&call, reply),
         (b"sdslen", 3) => lengths(&call, reply),
