@@ -63,3 +63,16 @@ fn debug_changes_nothing_behind_the_back_of_replicas() {
         }
     }
 }
+
+#[test]
+fn a_transaction_reads_no_copy_that_has_become_too_old() {
+    let nodes = shard(&[]);
+    let mut client = Client::of(&nodes[1]);
+    assert_eq!(client.ask("READONLY"), "+OK");
+    eventually("the copy is read", || client.ask("GET probe") == "1");
+    assert_eq!(["MULTI", "GET probe"].map(|line| client.ask(line)), ["+OK", "+QUEUED"]);
+    [2, 0].into_iter().for_each(|node| nodes[node].signal("STOP"));
+    nodes[1].ok("CONFIG SET replica-max-lag 300");
+    eventually("it is too old", || nodes[1].converse(&["READONLY", "GET probe"])[1].starts_with("-MOVED"));
+    assert!(client.ask("EXEC").contains("MOVED"));
+}

@@ -42,6 +42,12 @@ pub(crate) fn check(
             Placement::Several => return Err(Redirect::CrossSlot),
         }
     }
+    check_slot(view, slot, access)
+}
+
+/// Whether the slot is served here.
+#[inline]
+pub(super) fn check_slot(view: &View, slot: Slot, access: Access) -> Result<(), Redirect> {
     if view.served.has(slot) {
         return Ok(());
     }

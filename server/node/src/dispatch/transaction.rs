@@ -419,10 +419,7 @@ impl Batch<'_> {
             readonly: self.session.readonly,
             asking: mem::take(&mut self.session.asking),
         };
-        match nuthatch_cluster::routing::route(&view.topology, &view.standing, slot, access).refusal() {
-            None => Ok(()),
-            Some(redirect) => Err(redirect),
-        }
+        super::route::check_slot(view, slot, access)
     }
 
     /// Begins the reply of EXEC. From here on each command decides whether what it writes is sent (`CLIENT REPLY`).
