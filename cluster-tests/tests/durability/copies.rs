@@ -76,3 +76,16 @@ fn a_transaction_reads_no_copy_that_has_become_too_old() {
     eventually("it is too old", || nodes[1].converse(&["READONLY", "GET probe"])[1].starts_with("-MOVED"));
     assert!(client.ask("EXEC").contains("MOVED"));
 }
+
+#[test]
+fn wait_is_not_for_what_others_write() {
+    let nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
+    let mut client = Client::of(&nodes[0]);
+    assert_eq!(["SET a 1", "WAIT 1 0"].map(|line| client.ask(line)), ["+OK", ":1"]);
+    // Without a majority the replica stays in the in-sync set.
+    [2, 1].into_iter().for_each(|node| nodes[node].signal("STOP"));
+    nodes[0].ok("SET b 1");
+    assert_eq!(client.ask("WAIT 1 100"), ":1");
+    client.send("CLIENT REPLY SKIP\r\nEVAL \"return redis.call('SET', KEYS[1], 2)\" 1 a");
+    assert_eq!(client.ask("WAIT 1 100"), ":0");
+}

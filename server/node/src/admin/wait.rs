@@ -82,8 +82,8 @@ struct Point {
 
 impl Point {
     /// The end of all that the client may have written. If it wrote before another node was the primary, nobody knows of that.
-    fn now(node: &Node, client: &Client) -> Self {
-        let log = node.feed.log.end();
+    fn of(node: &Node, client: &Client, written: Option<ReplicationOffset>) -> Self {
+        let log = written.unwrap_or_else(|| node.feed.log.end());
         let stake = node.cluster.as_ref().and_then(|cluster| cluster.replication().reign.stake(true));
         let stake = stake.filter(|stake| client.has_written_only_in(stake.reign));
         let stake = stake.map(|stake| Stake { offset: log, ..stake });
@@ -121,7 +121,7 @@ impl Point {
 
 /// How many replicas have everything that the client wrote.
 pub(crate) fn ready(node: &Node, client: &Client) -> usize {
-    Point::now(node, client).reached(node)
+    Point::of(node, client, None).reached(node)
 }
 
 pub(super) fn begin(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
@@ -203,7 +203,7 @@ pub(super) async fn wait(
         }
     };
     let wanted = usize::try_from(replicas).unwrap_or(0);
-    let point = Point::now(node, client);
+    let point = Point::of(node, client, client.written());
     if node.feed.is_on() {
         node.feed.say(0, &[b"REPLCONF", b"GETACK", b"*"]);
     }

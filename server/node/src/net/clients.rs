@@ -12,7 +12,7 @@ use std::task::Waker;
 
 use dashmap::DashMap;
 use nuthatch_engine::{Outcome, TouchFlag, Waiter};
-use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::ids::{ReplicationOffset, Timestamp};
 use nuthatch_proto::resp::Protocol;
 use parking_lot::Mutex;
 
@@ -61,6 +61,8 @@ pub(crate) struct Client {
     readonly: AtomicBool,
     /// In which reign of this node over its shard it last wrote; 0 if in none.
     wrote_in: AtomicU64,
+    /// Where the log ended behind that.
+    wrote_to: AtomicU64,
     signals: AtomicU8,
     transaction: Mutex<TransactionState>,
     blocked: Mutex<Option<Arc<Waiter>>>,
@@ -180,6 +182,18 @@ impl Client {
     #[inline]
     pub(crate) fn note_write(&self, reign: u64) {
         self.wrote_in.store(reign, Ordering::Relaxed);
+    }
+
+    /// All that it has written is in the log before that offset.
+    #[inline]
+    pub(crate) fn note_written(&self, end: ReplicationOffset) {
+        self.wrote_to.store(end.0, Ordering::Relaxed);
+    }
+
+    /// Where its writes end in the log, but for those of a batch that still runs; none if that is not known.
+    pub(crate) fn written(&self) -> Option<ReplicationOffset> {
+        (self.wrote_in.load(Ordering::Relaxed) != 0)
+            .then(|| ReplicationOffset(self.wrote_to.load(Ordering::Relaxed)))
     }
 
     /// Whether what it wrote last was in that reign, if it was in any: what is known of one says nothing of another.
@@ -590,6 +604,7 @@ impl Clients {
             arguments: AtomicUsize::new(0),
             readonly: AtomicBool::new(false),
             wrote_in: AtomicU64::new(0),
+            wrote_to: AtomicU64::new(0),
             signals: AtomicU8::new(0),
             transaction: Mutex::default(),
             blocked: Mutex::new(None),

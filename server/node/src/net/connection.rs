@@ -285,9 +285,18 @@ impl<'a> Connection<'a> {
                     yield_now().await;
                     return Ok(());
                 }
+                Turn::Wait(deferred) if deferred.command == Deferral::Wait => {
+                    turn = Box::pin(self.wait(deferred)).await?;
+                    continue;
+                }
                 Turn::Wait(deferred) => Box::pin(self.wait(deferred)).await?,
                 Turn::Block(args) => Box::pin(self.blocked(args)).await?,
                 Turn::Close => return Err(End::Closed),
+            };
+            // Whatever else ends apart from a batch may have written.
+            let feed = &self.thread.node.feed;
+            if feed.is_logged() {
+                self.session.client.note_written(feed.log.end());
             }
         }
     }

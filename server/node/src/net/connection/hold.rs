@@ -24,6 +24,7 @@ impl Connection<'_> {
         let mut scratch = self.thread.scratch.borrow_mut();
         if let Some(reign) = scratch.engine.ledger.wrote_in() {
             self.session.client.note_write(reign);
+            self.session.client.note_written(self.thread.node.feed.log.tip());
         }
         let Some(stake) = scratch.engine.ledger.stake() else { return true };
         let end = self.thread.node.feed.log.tip();
