@@ -89,3 +89,12 @@ fn wait_is_not_for_what_others_write() {
     client.send("CLIENT REPLY SKIP\r\nEVAL \"return redis.call('SET', KEYS[1], 2)\" 1 a");
     assert_eq!(client.ask("WAIT 1 100"), ":0");
 }
+
+#[test]
+fn the_durability_that_one_node_is_started_with_is_that_of_all() {
+    let options: [&[&str]; 3] = [&["--cluster-durability", "insync"], &[], &[]];
+    let nodes = form(options.map(|options| Server::start(SERVER, options)));
+    eventually("who may take over has it", || {
+        nodes[1].command("CONFIG GET cluster-durability").contains("insync")
+    });
+}

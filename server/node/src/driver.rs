@@ -237,6 +237,7 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(register::register(Arc::clone(shared)));
     runtime.spawn(register::announce(Arc::clone(shared)));
     runtime.spawn(register::be_witness(Arc::clone(shared)));
+    runtime.spawn(register::share_policy(Arc::clone(shared)));
     runtime.spawn(follow::follow(Arc::clone(shared)));
     runtime.spawn(presence::look(Arc::clone(shared)));
     runtime.spawn(health::declare(Arc::clone(shared)));

@@ -1,9 +1,9 @@
 //! What a write's reply promises: the cluster's settings for it, which every node reads from the topology.
 //!
-//! A setting that the metadata group was never told is what the node was started with, so a new cluster goes by the options
-//! of its nodes until somebody changes them for all.
+//! A setting that the metadata group was never told is what the node was started with, and unless that is the default the node
+//! tells it ([`Policy::unagreed`]): so a failover never changes what replies promise.
 
-use crate::topology::Topology;
+use crate::topology::{Topology, TopologyChange};
 
 /// The setting of [`Policy::durability`].
 pub const DURABILITY: &str = "cluster-durability";
@@ -57,6 +57,19 @@ impl Policy {
             durability: durability.unwrap_or(self.durability),
             min_insync: min_insync.unwrap_or(self.min_insync),
         }
+    }
+
+    /// The changes that have all go by this, where it is not the default and the cluster has agreed on nothing.
+    pub fn unagreed(self, topology: &Topology) -> Vec<TopologyChange> {
+        let own = [
+            (DURABILITY, (self.durability == Durability::Insync).then(|| "insync".to_owned())),
+            (
+                MIN_INSYNC,
+                (self.min_insync != Self::default().min_insync).then(|| self.min_insync.to_string()),
+            ),
+        ];
+        let news = own.into_iter().filter(|(key, value)| value.is_some() && topology.setting(key).is_none());
+        news.map(|(key, value)| TopologyChange::Config { key: key.to_owned(), value }).collect()
     }
 }
 

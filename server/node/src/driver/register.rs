@@ -77,6 +77,18 @@ async fn is_announced(shared: &Shared) -> bool {
     shared.propose(vec![TopologyChange::Register { node, storage, process, address }]).await.is_ok()
 }
 
+/// Tells a cluster that has not agreed on a durability which one this node was started with, for as long as the process lives.
+pub(crate) async fn share_policy(shared: Arc<Shared>) {
+    let mut views = shared.subscribe();
+    let news = |view: &View| shared.rules().policy.unagreed(&view.topology);
+    let is_due = |view: &Arc<View>| view.is_registered() && !view.is_alone() && !news(view).is_empty();
+    while let Ok(changes) = views.wait_for(is_due).await.map(|view| news(&view)) {
+        if shared.propose(changes).await.is_err() {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
 /// Tells the group whether this node is a witness, for as long as the process lives.
 pub(crate) async fn be_witness(shared: Arc<Shared>) {
     loop {
