@@ -103,7 +103,7 @@ pub(super) struct Core {
     untold: bool,
     /// What the cluster has agreed on for writes.
     pub(super) policy: Policy,
-    clock: ShardClock,
+    pub(super) clock: ShardClock,
     /// When the machines were last told of the time.
     ticked: Option<Time>,
     out: Vec<Output>,
@@ -525,6 +525,7 @@ impl Core {
         self.go_on();
         self.member = None;
         self.told = None;
+        self.clock.forget();
         self.link = None;
         self.conversations.clear();
         self.migrations.withdraw();

@@ -320,6 +320,9 @@ impl Core {
             SyncKind::Slots { after } => (log.cut(after), true),
             SyncKind::Partial | SyncKind::Full => (Slot::all().collect(), false),
         };
+        if !placed {
+            self.clock.forget();
+        }
         tracing::info!("copying {} slots from the primary", wanted.len());
         let mut held: Box<[bool]> = vec![true; usize::from(SLOT_COUNT)].into();
         wanted.iter().for_each(|slot| held[slot.index()] = false);
