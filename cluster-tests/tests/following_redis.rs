@@ -433,3 +433,17 @@ fn an_import_that_is_stopped_before_it_was_whole_leaves_nothing() {
     assert_eq!(node.command("DBSIZE"), "0");
     node.ok("SET own 2");
 }
+
+#[test]
+fn a_cut_over_is_answered_when_whoever_could_take_over_has_all() {
+    let Some(redis) = redis(&[]) else { return };
+    let [primary, replica] = shard();
+    let heir = replica.command("CLUSTER MYID");
+    let could_take_over = || primary.command("CLUSTER SLOTS").contains(&heir);
+    primary.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
+    eventually("all is there", || primary.info("import_link_status") == "up" && could_take_over());
+    replica.signal("STOP");
+    redis.ok("SET last 1");
+    eventually("the primary has it", || primary.command("GET last") == "1");
+    assert!(primary.command("CLUSTER IMPORT STOP") != "OK" || !could_take_over());
+}

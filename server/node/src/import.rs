@@ -21,9 +21,10 @@ use nuthatch_cluster::topology::{Shard, Topology, TopologyChange};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::admin::{NO_CLUSTER, SYNTAX_ERROR, text};
+use crate::dispatch::ledger::UNCERTAIN;
 use crate::driver::{MetadataHandle, ProposeError, View};
 use crate::node::Node;
 use crate::replica_link;
@@ -34,6 +35,9 @@ const NOT_PRIMARY: &str =
 
 /// How often it is looked whether all data is there.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// How long replicas may take to have the last of it.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The cluster's setting that names the Redis.
 fn setting(shard: ShardId) -> String {
@@ -205,5 +209,9 @@ async fn stop(node: &Node, cluster: &MetadataHandle) -> Result<&'static str, Str
     node.role.settled().await;
     // What is here may be a part, which `obey` has deleted. An error means that the node is ending.
     let _ = cluster.subscribe().wait_for(|view| !view.has_part).await;
-    Ok("OK")
+    // Who hears OK may switch the Redis off.
+    match timeout(CONFIRMED_WITHIN, is_everywhere(node, cluster)).await {
+        Ok(true) => Ok("OK"),
+        Ok(false) | Err(_) => Err(UNCERTAIN.to_owned()),
+    }
 }
