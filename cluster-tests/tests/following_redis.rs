@@ -218,7 +218,7 @@ fn what_does_not_exist_here_ends_the_link_unless_it_may_be_missing() {
     await_all(&ours, &redis);
     assert_eq!((ours.command("GET c"), ours.info("replica_passed_over")), ("3".to_owned(), "2".to_owned()));
     ours.ok("CONFIG SET replica-skip-unsupported no");
-    redis.converse(&["XADD events * f v", "SET d 4"]);
+    redis.converse(&["FUNCTION FLUSH", "XADD events * f v", "SET d 4"]);
     eventually("a command ends it too", || trouble().contains("XADD of the key 'events'"));
     assert_eq!(ours.command("EXISTS c d"), "1");
 }

@@ -155,6 +155,9 @@ impl<'a> Batch<'a> {
         args: Args<'_>,
         replies: &mut Vec<u8>,
     ) -> Result<bool, Unapplied> {
+        if removes_functions(args) {
+            return Ok(false);
+        }
         let spec =
             refuse::resolve(request.spec, args).map_err(|error| unapplied(request.spec, args, &error))?;
         if spec.handler == Handler::Node(NodeCommand::ReplConf) {
@@ -247,6 +250,12 @@ fn share(engine: &Engine, spec: &CommandSpec, args: Args<'_>) -> Result<Share, &
         let words = places.iter().filter(is_ours).flat_map(|&place| args.skip(place).take(width).iter());
         Ok(Share::Some(args.take(1).iter().chain(words).collect()))
     }
+}
+
+/// Whether it is FUNCTION FLUSH: there are none here, so that is done.
+fn removes_functions(args: Args<'_>) -> bool {
+    let is = |at, word: &[u8]| args.get(at).is_some_and(|given| given.eq_ignore_ascii_case(word));
+    is(0, b"function") && is(1, b"flush")
 }
 
 /// Whether a primary sends such commands: those that change something, and what is said around them. None of them waits.
