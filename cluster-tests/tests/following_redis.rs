@@ -252,7 +252,9 @@ fn each_node_of_a_cluster_takes_the_keys_of_its_slots() {
     nodes[1].ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port));
     let is_ok = |node: &Server| node.command("CLUSTER INFO").contains("cluster_state:ok");
     eventually("the cluster is well", || nodes.iter().all(is_ok));
-    assert_eq!(nodes[0].command("REPLICAOF 127.0.0.1 1"), "ERR REPLICAOF not allowed in cluster mode.");
+    assert!(
+        nodes[0].command(&format!("REPLICAOF 127.0.0.1 {}", nodes[1].port)).contains("CLUSTER REPLICATE")
+    );
     for node in &nodes {
         node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
     }
@@ -334,9 +336,9 @@ fn what_a_node_of_a_cluster_takes_in_its_replicas_have_too() {
     assert_eq!(filled.as_text(), Some("OK"));
     let [primary, replica] = shard();
     primary.ok("SET gone 1");
-    primary.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
+    follow(&primary, &redis);
     eventually("all is there", || primary.info("import_link_status") == "up");
-    primary.ok("CLUSTER IMPORT STOP");
+    primary.ok("REPLICAOF NO ONE");
     primary.command("APPEND plain:5 more");
     let digest = |node: &Server| node.command("DEBUG DIGEST");
     eventually("the replica has the same", || digest(&replica) == digest(&primary));

@@ -84,7 +84,7 @@ pub(crate) enum Deferral {
     Follow,
     /// REPLICAOF NO ONE, until nothing of the former primary can come any more.
     Promotion,
-    /// CLUSTER IMPORT.
+    /// CLUSTER IMPORT, and REPLICAOF in a cluster.
     Import,
     /// Any command, because of CLIENT PAUSE: afterwards it is still to be run.
     Paused,

@@ -17,7 +17,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{Shard, Topology, TopologyChange};
+use nuthatch_cluster::topology::{Address, Shard, Topology, TopologyChange};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -160,19 +160,15 @@ async fn is_everywhere(node: &Node, cluster: &MetadataHandle) -> bool {
     }
 }
 
-/// `CLUSTER IMPORT FROM host port` and `CLUSTER IMPORT STOP`: answered when it is so.
+/// `CLUSTER IMPORT FROM host port` and `CLUSTER IMPORT STOP`, or `REPLICAOF host port` and `REPLICAOF NO ONE`: answered when it is so.
 pub(crate) async fn import(node: &Node, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
-    let words = args.skip(2);
-    let is = |word: &str| words.get(0).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()));
+    let is = |at, word: &str| args.get(at).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()));
     let Some(cluster) = &node.cluster else { return reply.error(NO_CLUSTER) };
-    let done = match (words.get(1), words.get(2)) {
-        (None, None) if is("STOP") => stop(node, cluster).await,
-        (Some(host), Some(port)) if is("FROM") && words.len() == 3 => {
-            match parse_integer(port).and_then(|port| u16::try_from(port).ok()) {
-                Some(port) => begin(node, cluster, Primary { host: text(host), port }).await,
-                None => Err("ERR Invalid master port".to_owned()),
-            }
-        }
+    let done = match (is(0, "CLUSTER"), args.len()) {
+        (true, 3) if is(2, "STOP") => stop(node, cluster).await,
+        (true, 5) if is(2, "FROM") => begin(node, cluster, args.skip(3)).await,
+        (false, 3) if is(1, "NO") && is(2, "ONE") => stop(node, cluster).await,
+        (false, 3) => begin(node, cluster, args.skip(1)).await,
         (_, _) => Err(SYNTAX_ERROR.to_owned()),
     };
     match done {
@@ -192,7 +188,14 @@ async fn agree(cluster: &MetadataHandle, value: Option<String>) -> Result<(), St
     Ok(())
 }
 
-async fn begin(node: &Node, cluster: &MetadataHandle, primary: Primary) -> Result<&'static str, String> {
+async fn begin(node: &Node, cluster: &MetadataHandle, address: Args<'_>) -> Result<&'static str, String> {
+    let port = parse_integer(address.at(1)).and_then(|port| u16::try_from(port).ok());
+    let primary = Primary { host: text(address.at(0)), port: port.ok_or("ERR Invalid master port")? };
+    // That one has no key of these slots: all would be deleted for nothing.
+    let is_named = |known: &Address| known.host == primary.host && known.port == primary.port;
+    if cluster.topology().nodes().any(|member| is_named(&member.address)) {
+        return Err("ERR That is a node of this cluster: CLUSTER REPLICATE makes a replica of it".to_owned());
+    }
     let follows = node.role.primary().as_ref() == Some(&primary);
     agree(cluster, Some(format!("{} {}", primary.host, primary.port))).await?;
     // A link that has given up tries again.

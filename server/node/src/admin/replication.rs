@@ -148,8 +148,7 @@ fn role_in_shard(call: &Call<'_>, cluster: &MetadataHandle, reply: &mut ReplyWri
 pub(super) fn replicaof(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let (host, port) = (call.args.at(1), call.args.at(2));
     if call.node.in_cluster() {
-        reply.error("ERR REPLICAOF not allowed in cluster mode.");
-        return Flow::Done;
+        return Flow::Defer(Deferral::Import);
     }
     if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
         return stand_alone(&call, reply);
