@@ -13,6 +13,9 @@ use nuthatch_node::failpoints;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+#[path = "processes/moving.rs"]
+mod moving;
+
 const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch-under-test");
 
 /// Waits until all nodes see the same cluster of so many members; how they see it.
@@ -352,7 +355,7 @@ fn a_node_outlives_a_hangup() {
 
 /// Two nodes, of which the first has all slots.
 fn all_and_nothing() -> [Server; 2] {
-    let nodes = [(); 2].map(|()| Server::start(SERVER, &[]));
+    let nodes = [(); 2].map(|()| Server::start(SERVER, &["--enable-debug-command", "yes"]));
     nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383");
     nodes[1].ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port));
     eventually("both are one cluster", || nodes.iter().all(|node| node.signature().len() == 2));

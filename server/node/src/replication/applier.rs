@@ -31,7 +31,7 @@ use crate::feed::Feed;
 pub(super) const AT_ONCE: usize = 256 * 1024;
 
 /// For how long the thread that replicates waits for clients.
-const PATIENCE: Duration = Duration::from_millis(2);
+pub(super) const PATIENCE: Duration = Duration::from_millis(2);
 
 /// How much may wait and count as held. Then the primary hears no more than what is applied, and sends no more.
 const ROOM: usize = 16 * 1024 * 1024;

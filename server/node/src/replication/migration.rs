@@ -27,6 +27,7 @@ use nuthatch_cluster::topology::{
 use nuthatch_engine::{Context, Rng, Stats};
 use nuthatch_proto::slot::Slot;
 
+use super::applier;
 use super::driver::{Core, Shares, now};
 use crate::clock;
 use crate::driver::shared::{Shared, View};
@@ -189,27 +190,31 @@ impl Core {
         if before.as_ref().is_some_and(|before| before.changed() == topology.changed()) {
             return;
         }
-        let changed = before.and_then(|before| topology.slots_changed_since(&before));
+        let changed = before.as_ref().and_then(|before| topology.slots_changed_since(before));
         let changed = changed.unwrap_or_else(|| Slot::all().collect());
         if changed.is_empty() {
             return;
         }
         let holdings = topology.holdings(shard);
-        for slot in changed.into_iter().filter(|slot| holdings[slot.index()] == Holding::Nothing) {
-            self.empty(slot);
+        if !self.empty(changed.into_iter().filter(|slot| holdings[slot.index()] == Holding::Nothing)) {
+            // What begins and ends until the next time would not be among the changes.
+            self.migrations.swept = None;
         }
     }
 
-    /// Removes all keys of a slot that is not served here.
-    fn empty(&mut self, slot: Slot) {
-        // Something may be on its way into it.
-        self.applier.settle();
+    /// Removes all keys of slots that are not served here; `false` if that would have to wait: for a script, or for a large value that
+    /// may be on its way into them.
+    fn empty(&self, slots: impl Iterator<Item = Slot>) -> bool {
+        let Some(_turn) = self.seat.turn_within(applier::PATIENCE).filter(|_| !self.applier.is_behind())
+        else {
+            return false;
+        };
         let departures = Departures::new(Arc::clone(&self.feed));
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
         let mut cx = Context::new(clock::now(), &departures, &mut stats, &mut rng);
-        if self.engine.count_slot(slot, || ()).0 > 0 {
-            let _turn = self.seat.turn();
+        for slot in slots.filter(|slot| self.engine.count_slot(*slot, || ()).0 > 0) {
             self.engine.purge_slot(&mut cx, slot);
         }
+        true
     }
 }

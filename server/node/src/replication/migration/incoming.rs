@@ -82,16 +82,8 @@ pub(in super::super) fn greeted(
         return;
     };
     tracing::info!("migration {}: {} slots are to come", id.0, migration.slot_count());
-    let begin = {
-        let core = &mut *core.borrow_mut();
-        // A second conversation would begin with what the first one left.
-        if core.migrations.incoming.contains_key(&id) {
-            return;
-        }
-        migration.slots.iter().flat_map(|range| range.slots()).for_each(|slot| core.empty(slot));
-        out.send(wire::migration_answer_out(Said::Ready))
-    };
-    if begin.is_err() {
+    // A second conversation would begin with what the first one left.
+    if core.borrow().migrations.incoming.contains_key(&id) {
         return;
     }
     let task = tokio::task::spawn_local(take_all(core.clone(), id, frames));
@@ -104,13 +96,14 @@ pub(in super::super) fn greeted(
         held: 0,
         task: task.abort_handle(),
     };
-    let core = &mut *core.borrow_mut();
-    core.migrations.incoming.insert(id, incoming);
-    core.migrations.failpoints.reach(Place::TargetReady);
+    core.borrow_mut().migrations.incoming.insert(id, incoming);
 }
 
 /// Takes what comes and does what the machine says, until the migration is decided.
 async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<MigrationFrame>) {
+    while !core.borrow().make_place(id) {
+        sleep(PAUSE).await;
+    }
     let mut stirred = core.borrow().stirred.subscribe();
     let mut open = true;
     while core.borrow().migrations.incoming.contains_key(&id) {
@@ -168,6 +161,18 @@ fn foresee(shared: &Shared, change: &TopologyChange) {
 }
 
 impl Core {
+    /// Empties the slots that are to come, and tells the source so; `false` if that cannot be done now.
+    fn make_place(&self, id: MigrationId) -> bool {
+        let Some(incoming) = self.migrations.incoming.get(&id) else { return true };
+        let is_empty = self.empty(incoming.migration.slots.iter().flat_map(|range| range.slots()));
+        if is_empty {
+            // A source that does not hear it gives up.
+            let _ = incoming.out.send(wire::migration_answer_out(Said::Ready));
+            self.migrations.failpoints.reach(Place::TargetReady);
+        }
+        is_empty
+    }
+
     fn fail(&mut self, id: MigrationId, reason: AbortReason) {
         if let Some(incoming) = self.migrations.incoming.get_mut(&id) {
             incoming.machine.fail(reason);
@@ -187,14 +192,12 @@ impl Core {
         let records = Bytes::from(std::mem::take(&mut incoming.rest));
         let is_long = matches!(Record::read(&records), Ok(Some((_, length))) if length > AT_ONCE);
         let apart = (!is_long).then(|| self.feed.log.staging.try_lock()).flatten();
-        if apart.is_none() {
+        // A script has all others stand still. It may take long, and this thread has replicas to answer.
+        let Some(turn) = apart.and_then(|apart| Some((self.seat.try_turn()?, apart))) else {
             return Some((records.clone(), self.applier.stage(records)));
-        }
-        let applied = {
-            let _turn = self.seat.turn();
-            applier::stage(&self.engine, &self.feed, &records)
         };
-        drop(apart);
+        let applied = applier::stage(&self.engine, &self.feed, &records);
+        drop(turn);
         self.note_staged(id, &records, Some(applied));
         None
     }

@@ -1,0 +1,57 @@
+//! What else may happen while slots move, and what operators are told meanwhile.
+
+use nuthatch_cluster_tests::process::{Server, eventually};
+
+use super::{SERVER, all_and_nothing};
+
+/// The slot of `a`.
+const SLOT: u16 = 15_495;
+
+/// How many keys a slow move has.
+const KEYS: usize = 40;
+
+fn id(node: &Server) -> String {
+    node.command("CLUSTER MYID")
+}
+
+fn send(from: &Server, to: &Server) {
+    from.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", id(to)));
+}
+
+/// Begins a move that takes more than a minute.
+fn send_slowly(from: &Server, to: &Server) {
+    for key in 0..KEYS {
+        eventually("it is written", || from.command(&format!("SETRANGE {{a}}{key} 99999 x")) == "100000");
+    }
+    from.ok("CONFIG SET cluster-migration-max-rate 50kb");
+    send(from, to);
+    eventually("keys are on their way", || to.command("CLUSTER GETSLOTMIGRATIONS").contains("copying"));
+}
+
+fn await_all(node: &Server) {
+    eventually("the slot has come", || node.command("DBSIZE") == KEYS.to_string());
+}
+
+/// A third node, which copies that one.
+fn replica_of(primary: &Server) -> Server {
+    let replica = Server::start(SERVER, &[]);
+    replica.ok(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port));
+    eventually("it is taken on", || replica.command(&format!("CLUSTER REPLICATE {}", id(primary))) == "OK");
+    eventually("it is in sync", || primary.command("WAIT 1 100") == "1");
+    eventually("three nodes vote", || replica.command("CLUSTER INFO").contains("cluster_metadata_voters:3"));
+    replica
+}
+
+/// The thread that replicates waited for the script with what had come, and the replica took over.
+#[test]
+fn a_slow_script_at_the_target_costs_it_nothing() {
+    let [source, target] = all_and_nothing();
+    source.ok(&format!("CLUSTER SETSLOT 0 NODE {}", id(&target)));
+    let _replica = replica_of(&target);
+    send_slowly(&source, &target);
+    // All stand still, as for a script.
+    target.ok("DEBUG SLEEP 3");
+    source.ok("CONFIG SET cluster-migration-max-rate 0");
+    await_all(&target);
+    assert_eq!(target.info("role"), "master");
+}
