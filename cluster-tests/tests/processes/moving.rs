@@ -55,3 +55,21 @@ fn a_slow_script_at_the_target_costs_it_nothing() {
     await_all(&target);
     assert_eq!(target.info("role"), "master");
 }
+
+#[test]
+fn a_node_that_slots_are_on_their_way_to_is_not_drained() {
+    let [source, target] = all_and_nothing();
+    send_slowly(&source, &target);
+    assert_eq!(source.command(&format!("CLUSTER NODE DRAIN {}", id(&target))), "DRAINING 1 slots are left");
+}
+
+#[test]
+fn nor_is_the_replica_of_a_primary_that_is_gone() {
+    let [mut primary, mut other] = all_and_nothing();
+    let replica = replica_of(&primary);
+    let drain = format!("CLUSTER NODE DRAIN {}", id(&replica));
+    eventually("it is not needed", || replica.command(&drain) == "OK");
+    other.kill();
+    primary.kill();
+    assert!(replica.command(&drain).contains("last copy"));
+}

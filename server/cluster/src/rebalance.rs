@@ -160,11 +160,16 @@ pub fn next(topology: &Topology, scope: Scope, now: u64, ended: impl Fn(Migratio
     }
 }
 
-/// The shards that take part. One that cannot be served keeps its part, or its slots would be given to others.
-fn members(topology: &Topology) -> Vec<Member> {
+/// The shards that take part. One that cannot be served keeps its part, or its slots would be given to others; but if it has none it
+/// gets none, or they would wait for it.
+pub fn takers(topology: &Topology) -> impl Iterator<Item = &Shard> {
     let is_witness = |node: NodeId| topology.node(node).is_some_and(|node| node.witness);
-    let shards = topology.shards().iter().filter(|shard| !is_witness(shard.primary.node));
-    shards.map(|shard| Member { shard: shard.id, weight: shard.weight }).collect()
+    let counts = |shard: &&Shard| is_served(topology, shard) || topology.has_slots(shard.id);
+    topology.shards().iter().filter(move |shard| !is_witness(shard.primary.node)).filter(counts)
+}
+
+fn members(topology: &Topology) -> Vec<Member> {
+    takers(topology).map(|shard| Member { shard: shard.id, weight: shard.weight }).collect()
 }
 
 /// The shards that slots go to: the ring would have them stop when they have most of their share.
@@ -414,6 +419,9 @@ mod tests {
         let one_gone = fail(&topology, 1);
         assert!(!begins(&one_gone).contains(&shard_id(1)) && begins(&one_gone).contains(&shard_id(4)));
         assert_eq!(begins(&fail(&topology, 4)), BTreeSet::new());
+        let mut drained = weigh(&fail(&topology, 4), 1, 0);
+        follow(&mut drained, Scope::Drained, 0);
+        assert_eq!(loads(&drained)[0], 0, "nothing waits for it");
     }
 
     #[test]

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::MetadataHandle;
 use super::shared::{Event, Shared};
 use crate::clock;
 
@@ -143,7 +144,16 @@ pub(crate) async fn look(shared: Arc<Shared>) {
     }
 }
 
-async fn ask(shared: Arc<Shared>, node: Node) {
+impl MetadataHandle {
+    /// Whether that member answers now.
+    pub(crate) async fn answers(&self, node: NodeId) -> bool {
+        let Some(node) = self.topology().node(node).cloned() else { return false };
+        self.shared.runtime.spawn(ask(Arc::clone(&self.shared), node)).await.unwrap_or(false)
+    }
+}
+
+/// Whether it answers.
+async fn ask(shared: Arc<Shared>, node: Node) -> bool {
     let group = shared.view().topology.group();
     shared.presence.ask(node.id, clock::now());
     let answer = shared.probe(&shared.address_of(&node)).await;
@@ -154,6 +164,7 @@ async fn ask(shared: Arc<Shared>, node: Node) {
         // A full queue drops the news; the next turn brings it again.
         let _ = shared.tell(Event::HeardFrom(node.raft_id));
     }
+    offset.is_some()
 }
 
 #[cfg(test)]

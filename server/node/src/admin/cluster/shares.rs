@@ -8,7 +8,7 @@ use nuthatch_cluster::rebalance::{self, ONCE, Scope, Unit};
 use nuthatch_cluster::topology::{
     Grant, Migration, MigrationState, NodeState, Rejected, Shard, Topology, TopologyChange,
 };
-use nuthatch_proto::ids::ShardId;
+use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 
@@ -68,6 +68,11 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
     let node = known(call.args.at(3), &view)?;
     let shard = view.topology.shard_of(node).ok_or_else(|| Rejected::UnknownNode(node).to_string())?;
     if !whole && shard.primary.node != node {
+        if view.topology.has_slots(shard.id) && !has_other_copy(call, shard, node).await {
+            return Err(format!(
+                "ERR Node {node} may have the last copy of its shard: no other one in sync answers"
+            ));
+        }
         reply.ok();
         return Ok(());
     }
@@ -81,8 +86,8 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
         reply.ok();
         return Ok(());
     }
-    let others = |other: &&Shard| other.id != shard.id && other.weight > 0 && !other.is_offline();
-    if !view.topology.shards().iter().any(|other| others(&other)) {
+    let takes = |other: &Shard| other.id != shard.id && other.weight > 0 && !other.is_offline();
+    if !rebalance::takers(&view.topology).any(takes) {
         return Err("ERR No other shard could take the slots".to_owned());
     }
     make(call, TopologyChange::SetWeight { node, weight: 0 }).await?;
@@ -91,6 +96,16 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
         Some(left) => reply.simple(&left),
     }
     Ok(())
+}
+
+/// Whether another member in sync answers now: that one is gone the cluster knows only later.
+async fn has_other_copy(call: &Call<'_>, shard: &Shard, node: NodeId) -> bool {
+    for member in shard.isr.iter().filter(|member| member.node != node) {
+        if call.handle.answers(member.node).await {
+            return true;
+        }
+    }
+    false
 }
 
 /// A replica that could take over.
@@ -103,6 +118,8 @@ fn heir(topology: &Topology, shard: &Shard) -> Option<Grant> {
 /// What of a shard's data is not safe elsewhere yet.
 fn left(topology: &Topology, shard: ShardId) -> Option<String> {
     let slots: usize = topology.ranges_of(shard).iter().map(|range| range.len()).sum();
+    let coming = topology.migrations().iter().filter(|one| one.is_syncing() && one.to == shard);
+    let slots = slots + coming.map(Migration::slot_count).sum::<usize>();
     let kept = |one: &&Migration| one.state == MigrationState::Committed && one.from == shard;
     let kept: usize = topology.migrations().iter().filter(kept).map(Migration::slot_count).sum();
     match (slots, kept) {
