@@ -258,8 +258,8 @@ mod tests {
     #[test]
     fn whatever_comes_between_gives_it_up_and_no_commit_comes_after() {
         let begun = start(&two(), &[(0, 9)], 1, 2).expect("they are its");
-        let node = node_id(1);
-        let reassigned = TopologyChange::DelSlots { node, ranges: ranges(&[(3, 3)]) };
+        let (slot, node) = (Slot::new(3).expect("a slot"), node_id(2));
+        let reassigned = TopologyChange::SetSlotNode { slot, node, expected: Some(shard_id(1)) };
         let reassigned = after(&begun, &reassigned).expect("it is its");
         for (topology, reason) in [
             (restart(&begun, 1), AbortReason::SourceChanged),
@@ -303,5 +303,17 @@ mod tests {
         assert!(ids.is_sorted_by(|a, b| a < b));
         assert_eq!(topology.migrations().len(), MAX_ENDED);
         assert_eq!(last(&topology).id, ids[MAX_ENDED + 4]);
+    }
+
+    /// Nobody removed the other copy, and keys that were deleted came back with it.
+    #[test]
+    fn a_slot_keeps_its_owner_while_another_shard_has_a_copy() {
+        let seven = Slot::new(7).expect("a slot");
+        let begun = start(&two(), &[(7, 7)], 1, 2).expect("it is its");
+        let delete = TopologyChange::DelSlots { node: node_id(1), ranges: ranges(&[(7, 7)]) };
+        assert_eq!(after(&begun, &delete), Err(Rejected::SlotMigrating(seven)));
+        let committed = after(&begun, &commit(last(&begun))).expect("nothing has changed");
+        let flush = TopologyChange::FlushSlots { node: node_id(2) };
+        assert_eq!(after(&committed, &flush), Err(Rejected::SlotKept(seven)));
     }
 }

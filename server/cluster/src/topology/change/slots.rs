@@ -51,6 +51,10 @@ impl Topology {
             Some(_) if self.shards.iter().any(|former| self.is_kept(slot, former.id)) => {
                 Err(Rejected::SlotKept(slot))
             }
+            // Nor the next one to drop what has come.
+            Some(_) if self.migrations.iter().any(|one| one.is_syncing() && one.has(slot)) => {
+                Err(Rejected::SlotMigrating(slot))
+            }
             Some(_) => Ok(()),
         })?;
         self.take(index, ranges.iter().flat_map(|range| range.slots()));
@@ -59,9 +63,7 @@ impl Topology {
 
     pub(super) fn flush_slots(&mut self, index: LogIndex, node: NodeId) -> Result<(), Rejected> {
         let shard = self.shard_served_by(node)?;
-        let ranges = self.ranges_of(shard);
-        self.take(index, ranges.iter().flat_map(|range| range.slots()));
-        Ok(())
+        self.del_slots(index, node, &self.ranges_of(shard))
     }
 
     pub(super) fn set_slot_node(
