@@ -73,3 +73,13 @@ fn nor_is_the_replica_of_a_primary_that_is_gone() {
     primary.kill();
     assert!(replica.command(&drain).contains("last copy"));
 }
+
+#[test]
+fn a_slot_that_has_come_back_is_promised_to_nobody() {
+    let [first, second] = all_and_nothing();
+    first.ok(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", id(&second)));
+    eventually("it has gone", || second.command("SET {a}stays 1") == "OK");
+    send(&second, &first);
+    eventually("it is back", || first.command("GET {a}stays") == "1");
+    assert!(first.command(&format!("CLUSTER GETKEYSINSLOT {SLOT} 1")).contains("stays"));
+}

@@ -75,6 +75,12 @@ pub(crate) fn owner(topology: &Topology, slot: Slot) -> Option<NodeId> {
 }
 
 impl Shared {
+    /// Forgets what was promised of slots that are gone: they may come back.
+    pub(super) fn forget_kept_promises(&self) {
+        let (mut promises, view) = (self.promises.0.lock(), self.view());
+        promises.retain(|slot, _| owner(&view.topology, *slot) == Some(view.me));
+    }
+
     /// Whether a slot of this node is about to go to another one.
     pub(crate) fn is_leaving(&self, slot: Slot) -> bool {
         let view = self.view();

@@ -105,6 +105,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
     loop {
         let topology = Arc::clone(&views.borrow_and_update().topology);
         shared.migrations.follow(&topology, clock::now());
+        shared.forget_kept_promises();
         if views.changed().await.is_err() {
             return;
         }

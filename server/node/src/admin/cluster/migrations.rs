@@ -96,6 +96,7 @@ pub(super) async fn cancel(call: &Call<'_>) -> Result<(), Refusal> {
     if ends.is_empty() {
         return Err("ERR No migrations ongoing".to_owned());
     }
+    Slot::all().for_each(|slot| call.handle.promise(slot, None));
     // One that has just been committed is no reason to go on with the others.
     let mut refused = None;
     for end in ends {

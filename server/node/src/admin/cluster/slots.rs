@@ -111,8 +111,7 @@ pub(super) async fn set_slot(call: &Call<'_>) -> Result<(), Refusal> {
                 return Err(format!("ERR I'm not the owner of hash slot {slot}"));
             }
             let to = other_primary(call, id)?;
-            call.handle.promise(slot, Some(to));
-            begin(call, slot, to).await
+            promise(call, slot, to).await
         }
         // The target learns what comes from the topology.
         SlotAction::Importing => {
@@ -135,6 +134,12 @@ fn other_primary(call: &Call<'_>, id: &[u8]) -> Result<NodeId, Refusal> {
 /// Whether that node's shard had the slot a moment ago and still keeps its copy, which only a migration replaces.
 fn keeps_copy(topology: &Topology, slot: Slot, node: NodeId) -> bool {
     topology.shard_of(node).is_some_and(|shard| topology.is_kept(slot, shard.id))
+}
+
+/// Has a slot of this node begin to go to that one, and stands by that unless it is refused.
+async fn promise(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), Refusal> {
+    call.handle.promise(slot, Some(to));
+    begin(call, slot, to).await.inspect_err(|_| call.handle.promise(slot, None))
 }
 
 /// Has a slot of this node go to that one: at once if it has no keys, and the other none either.
@@ -208,8 +213,7 @@ async fn give(call: &Call<'_>, slot: Slot, id: &[u8]) -> Result<(), Refusal> {
 async fn moves(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<bool, Refusal> {
     let is_empty = || call.engine.count_keys_in_slot(DB, slot) == 0;
     if !call.handle.is_leaving(slot) && is_empty() && keeps_copy(&call.handle.topology(), slot, to) {
-        call.handle.promise(slot, Some(to));
-        begin(call, slot, to).await?;
+        promise(call, slot, to).await?;
     }
     Ok(call.handle.is_leaving(slot))
 }
