@@ -419,6 +419,9 @@ fn a_script_does_not_leave_out_slots_that_are_about_to_move() {
     let flush = ["EVAL", "return redis.call('FLUSHALL')", "0"];
     let flushes = || nodes[0].try_command(&flush).expect("it answers");
     assert!(flushes().as_error().is_some_and(|error| error.contains("TRYAGAIN")), "{:?}", flushes());
+    let mut scans = TcpStream::connect(("127.0.0.1", nodes[0].port)).expect("it listens");
+    scans.write_all(b"SCAN 0\r\n").expect("it reads");
+    eventually("who looks at all keys waits", || nodes[0].info("blocked_clients") == "1");
     nodes[1..].iter().for_each(|node| node.signal("CONT"));
     eventually("it is decided", || flushes().as_error().is_none());
 }

@@ -606,12 +606,18 @@ impl<'a> Batch<'a> {
             engine.execute_keyspace(&mut cx, db, command, args, reply);
         };
         if !engine.wants_moment(db, command) {
+            let begin = reply.mark();
             run(self.engine, reply);
+            // Slots may have been shut while it went through them.
+            if !spec.flags.contains(Flags::WRITE) && thread.node.pause.has_it_miss_slots(now) {
+                reply.rewind(begin);
+                return Flow::Defer(Deferral::Paused);
+            }
             return Flow::Done;
         }
         let flow = engine.alone(&thread.seat, || {
             // Slots may have been shut since it was last asked: what they hold is with their new owner.
-            if thread.node.pause.has_it_miss_slots(now, spec) {
+            if thread.node.pause.has_it_miss_slots(now) {
                 return Flow::Defer(Deferral::Paused);
             }
             run(self.engine, reply);

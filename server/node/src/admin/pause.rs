@@ -204,9 +204,9 @@ impl Pause {
         })
     }
 
-    /// Whether a command changes the keys of all slots, and would leave some out because they are about to change hands.
-    pub(crate) fn has_it_miss_slots(&self, now: Timestamp, spec: &CommandSpec) -> bool {
-        spec.flags.contains(Flags::WRITE) && self.is_on(now) && self.holds_slot(None)
+    /// Whether a command on the keys of all slots would leave some out because they are about to change hands.
+    pub(crate) fn has_it_miss_slots(&self, now: Timestamp) -> bool {
+        self.is_on(now) && self.holds_slot(None)
     }
 
     fn end(&self) {
@@ -326,12 +326,8 @@ fn touches(pause: &Pause, spec: &CommandSpec, args: Args<'_>, concern: Concern) 
     let first = keys(spec, args).ok().and_then(|mut keys| keys.next());
     match first.and_then(|index| args.get(index)) {
         Some(key) => pause.holds_slot(Some(Slot::of_key(key))),
-        // It changes all keys, these among them.
-        None => {
-            matches!(spec.handler, Handler::Keyspace(_))
-                && concern == Concern::Writes
-                && pause.holds_slot(None)
-        }
+        // It is about all keys, these among them.
+        None => matches!(spec.handler, Handler::Keyspace(_)) && pause.holds_slot(None),
     }
 }
 
