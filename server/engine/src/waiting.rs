@@ -213,11 +213,12 @@ impl Engine {
         }
     }
 
-    /// Ends the waits in a slot that is not served here any more.
+    /// Ends the waits in a slot that is not served here any more. Its watched keys count as changed: elsewhere they may be.
     pub fn dismiss(&self, slot: Slot) {
         for db in 0..self.databases() {
             if let Some(cell) = self.existing_slot(Place { db, slot }) {
                 cell.lock().attend_less(|attention| {
+                    attention.touch_where(|_| true);
                     for waiter in attention.dismiss() {
                         waiter.end(Outcome::Moved);
                     }

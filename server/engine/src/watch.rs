@@ -285,4 +285,13 @@ mod tests {
         assert!(begun.is_ok_and(|begun| begun.is_none()));
         engine.unwatch(watching);
     }
+
+    #[test]
+    fn a_key_whose_slot_was_elsewhere_may_have_changed() {
+        let mut bench = Bench::new();
+        let mut watching = bench.engine.watching();
+        watch(&mut bench, &mut watching, "k");
+        bench.engine.dismiss(Slot::of_key(b"k"));
+        assert!(watching.is_touched());
+    }
 }
