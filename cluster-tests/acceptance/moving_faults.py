@@ -95,7 +95,7 @@ def strike(order):
     else:
         time.sleep(5)
         victim.process.send_signal(signal.SIGCONT)
-    wait("it is decided", lambda: state((owner, target))[0] in ("success", "failed", "cancelled"))
+    wait("it goes on to its end", lambda: all(state([node])[0] == "success" for node in nodes))
     wait("the cluster is whole", lambda: is_whole(nodes), 60)
     wait("the slots take writes", lambda: clients.last > time.monotonic() - 0.02)
     moved = copies.primary_of(nodes, SLOTS[0]).id == target.id

@@ -5,6 +5,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use nuthatch_cluster::topology::AbortReason;
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::SLOT_COUNT;
 
@@ -189,6 +190,13 @@ impl Move {
     pub fn is_over(&self) -> bool {
         ["success", "failed", "cancelled"].contains(&self.state.as_str())
     }
+
+    /// Whether a fault has ended it, so that the cluster must begin it again.
+    pub fn is_interrupted(&self) -> bool {
+        use AbortReason as R;
+        let faults = [R::SourceChanged, R::TargetChanged, R::LinkLost, R::PauseOverrun];
+        faults.iter().any(|fault| fault.to_string() == self.reason)
+    }
 }
 
 /// The migrations that a node knows of, the latest first.
@@ -208,6 +216,14 @@ fn move_of(told: &Frame) -> Option<Move> {
 /// Whether a node knows of a migration that is not over, or does not answer.
 pub fn is_moving(cluster: &Cluster, node: usize) -> bool {
     !moves(cluster, node).is_ok_and(|moves| moves.iter().all(Move::is_over))
+}
+
+/// The same, or of one that is to begin again.
+pub fn will_move(cluster: &Cluster, node: usize) -> bool {
+    let is_at_rest = |moves: Vec<Move>| {
+        moves.iter().all(Move::is_over) && !moves.first().is_some_and(Move::is_interrupted)
+    };
+    !moves(cluster, node).is_ok_and(is_at_rest)
 }
 
 fn number(cluster: &Cluster, member: &Frame) -> Option<usize> {

@@ -83,3 +83,13 @@ fn a_slot_that_has_come_back_is_promised_to_nobody() {
     eventually("it is back", || first.command("GET {a}stays") == "1");
     assert!(first.command(&format!("CLUSTER GETKEYSINSLOT {SLOT} 1")).contains("stays"));
 }
+
+#[test]
+fn a_move_goes_on_when_its_source_has_failed_over() {
+    let [mut source, target] = all_and_nothing();
+    let _replica = replica_of(&source);
+    send_slowly(&source, &target);
+    eventually("the replica has all", || source.command("WAIT 1 100") == "1");
+    source.kill();
+    await_all(&target);
+}

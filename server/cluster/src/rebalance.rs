@@ -132,11 +132,9 @@ pub fn next(topology: &Topology, scope: Scope, now: u64, ended: impl Fn(Migratio
     let mut loads = Loads::new(topology);
     let mut waiting = Vec::new();
     for unit in goal(topology, scope) {
-        let served =
-            [unit.from, unit.to].iter().all(|id| topology.shard(*id).is_some_and(|s| is_served(topology, s)));
         let patience = patience(topology, &unit, &ended).filter(|until| *until > now);
         step.again = step.again.into_iter().chain(patience).min();
-        if served && patience.is_none() {
+        if is_possible(topology, &unit) && patience.is_none() {
             let slots: Vec<Slot> = unit.slots.iter().flat_map(|range| range.slots()).collect();
             waiting.push((unit.from, unit.to, slots));
         }
@@ -158,6 +156,20 @@ pub fn next(topology: &Topology, scope: Scope, now: u64, ended: impl Fn(Migratio
         }
         place += 1;
     }
+}
+
+/// What a fault has interrupted and should begin again now, whoever had asked for it. The times are those of [`next`].
+pub fn resumed(topology: &Topology, now: u64, ended: impl Fn(MigrationId) -> u64) -> Vec<Unit> {
+    let unit = |one: &Migration| Unit { slots: one.slots.clone(), from: one.from, to: one.to };
+    let is_due = |unit: &Unit| {
+        is_possible(topology, unit) && patience(topology, unit, &ended).is_none_or(|until| until <= now)
+    };
+    topology.interrupted().map(unit).filter(is_due).collect()
+}
+
+/// Whether both sides are served.
+fn is_possible(topology: &Topology, unit: &Unit) -> bool {
+    [unit.from, unit.to].iter().all(|id| topology.shard(*id).is_some_and(|shard| is_served(topology, shard)))
 }
 
 /// The shards that take part. One that cannot be served keeps its part, or its slots would be given to others; but if it has none it
@@ -190,12 +202,14 @@ fn is_served(topology: &Topology, shard: &Shard) -> bool {
 fn patience(topology: &Topology, unit: &Unit, ended: impl Fn(MigrationId) -> u64) -> Option<u64> {
     let of_pair = |one: &&Migration| (one.from, one.to) == (unit.from, unit.to) && !one.is_syncing();
     let failure = |one: &Migration| match one.state {
-        MigrationState::Aborted(reason) => Some((one.id, reason)),
+        MigrationState::Aborted(reason) => Some((one.id, reason, one.slots.first().copied())),
         MigrationState::Syncing | MigrationState::Committed | MigrationState::Done => None,
     };
     let mut failures = topology.migrations().iter().rev().filter(of_pair).map_while(failure);
-    let (last, reason) = failures.next()?;
-    let doubled = u32::try_from(failures.count()).unwrap_or(u32::MAX).min(6);
+    let (last, reason, slots) = failures.next()?;
+    // Many that one fault has ended count as one.
+    let again = failures.filter(|(.., others)| *others == slots).count();
+    let doubled = u32::try_from(again).unwrap_or(u32::MAX).min(6);
     let wait = match reason {
         // Somebody does not want it, or it would fail again.
         AbortReason::Cancelled | AbortReason::TargetFull => PATIENCE_MAX,
@@ -438,5 +452,24 @@ mod tests {
             waits.push(step.again.expect("it is tried again"));
         }
         assert_eq!(waits, [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000, 60_000]);
+    }
+
+    #[test]
+    fn what_a_fault_has_ended_begins_again_once_unless_it_is_cancelled() {
+        let mut topology = join(&cluster(1), 2);
+        let mut units = next(&topology, Scope::All, 0, |_| 0).begin;
+        let last = |topology: &Topology| topology.migrations().last().expect("it has begun").id;
+        for unit in &units {
+            topology = begin(&topology, unit);
+            topology = end(&topology, last(&topology), true);
+        }
+        units.reverse();
+        let due = |topology: &Topology, now| resumed(topology, now, |_| 0);
+        assert_eq!(due(&topology, PATIENCE_MIN - 1), []);
+        assert_eq!(due(&topology, PATIENCE_MIN), units);
+        assert_eq!(due(&begin(&topology, &units[0]), u64::MAX), units[1..]);
+        assert_eq!(due(&weigh(&topology, 2, 0), u64::MAX), [], "the target is drained");
+        let cancel = TopologyChange::AbortMigration { id: last(&topology), reason: AbortReason::Cancelled };
+        assert_eq!(due(&after(&topology, &cancel).expect("it is known"), u64::MAX), units[1..]);
     }
 }

@@ -193,7 +193,7 @@ impl Nemesis<'_> {
         self.cluster.command(owner, &line)
     }
 
-    /// Waits until no migration is under way, and has slots go back where they were.
+    /// Waits until what a fault has interrupted has gone on to its end, and has slots go back where they were.
     ///
     /// # Errors
     /// If they do not.
@@ -204,14 +204,14 @@ impl Nemesis<'_> {
             let last = slots_of(shard, shards).1;
             patience.wait(&format!("the slots of shard {shard} are at home"), || {
                 // In this order, and both by one node: another one may not have heard yet that they have moved.
-                if !health::is_moving(self.cluster, *primary)
+                if !health::will_move(self.cluster, *primary)
                     && health::owner(self.cluster, *primary, last) == Some(*primary)
                 {
                     return true;
                 }
                 if let Some(owner) = self
                     .owner(last)
-                    .filter(|owner| owner != primary && !health::is_moving(self.cluster, *owner))
+                    .filter(|owner| owner != primary && !health::will_move(self.cluster, *owner))
                 {
                     // Refused while the last migration is not quite over: then again.
                     let _ = self.send_slots(shard, owner, *primary);

@@ -26,8 +26,8 @@ use crate::mutation::Mutation;
 /// How many migrations may be under way or not be done yet. Where there would be more, the oldest of those that are committed
 /// is done early.
 pub const MAX_MIGRATIONS: usize = 512;
-/// How many that have ended are remembered, the newest.
-pub const MAX_ENDED: usize = 128;
+/// How many that have ended are remembered, the newest: as many as move all slots, for all may have to begin again.
+pub const MAX_ENDED: usize = 256;
 
 /// Which migration; later ones have higher numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -76,6 +76,20 @@ pub enum AbortReason {
     /// FLUSHALL or the like: there is something else to copy now.
     #[error("the data was flushed")]
     Flushed,
+}
+
+impl AbortReason {
+    /// Whether a node or a link was at fault, so that the same migration is still wanted, and may go well the next time.
+    pub fn is_fault(self) -> bool {
+        match self {
+            Self::SourceChanged | Self::TargetChanged | Self::LinkLost | Self::PauseOverrun => true,
+            Self::Cancelled
+            | Self::SlotsReassigned
+            | Self::TargetFull
+            | Self::CopyDiffers
+            | Self::Flushed => false,
+        }
+    }
 }
 
 /// Slots on their way from one shard to another.
@@ -168,6 +182,29 @@ impl Topology {
     pub fn migration(&self, id: MigrationId) -> Option<&Migration> {
         let place = self.migrations.binary_search_by_key(&id, |migration| migration.id).ok()?;
         self.migrations.get(place)
+    }
+
+    /// The migrations that a fault has ended and that are to begin again, the newest first: nothing else has become of their slots, and
+    /// their target is to have some.
+    pub fn interrupted(&self) -> impl Iterator<Item = &Migration> {
+        let mut named_later = vec![false; usize::from(SLOT_COUNT)];
+        self.migrations.iter().rev().filter(move |one| {
+            let is_as_it_was = |slot: Slot| {
+                !named_later[slot.index()] && self.owner(slot).is_some_and(|owner| owner.id == one.from)
+            };
+            let is_due = matches!(one.state, MigrationState::Aborted(reason) if reason.is_fault())
+                && self.shard(one.to).is_some_and(|target| target.weight > 0)
+                && one.slots.iter().flat_map(|range| range.slots()).all(is_as_it_was);
+            for range in &one.slots {
+                named_later[range.first().index()..=range.last().index()].fill(true);
+            }
+            is_due
+        })
+    }
+
+    /// The migrations that are syncing, and those that are to begin again: what can be cancelled.
+    pub fn pending(&self) -> impl Iterator<Item = &Migration> {
+        self.migrations.iter().filter(|one| one.is_syncing()).chain(self.interrupted())
     }
 
     /// Whether a shard that the slot has left still keeps its copy. Only a migration may bring the slot back then: it replaces

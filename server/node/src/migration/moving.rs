@@ -131,7 +131,13 @@ impl Shared {
             let Some(id) = of_slot(&view.topology, slot).map(|migration| migration.id) else {
                 let Some(to) = self.promises.get(slot) else { return Ok(()) };
                 let slots = vec![SlotRange::single(slot)];
-                self.begin_moves(vec![TopologyChange::StartMigration { slots, from: view.me, to }]).await?;
+                let begun =
+                    self.begin_moves(vec![TopologyChange::StartMigration { slots, from: view.me, to }]).await;
+                // The planner may have been first.
+                let topology = Arc::clone(&self.view().topology);
+                if owner(&topology, slot) == Some(view.me) && of_slot(&topology, slot).is_none() {
+                    begun?;
+                }
                 continue;
             };
             let is_over =

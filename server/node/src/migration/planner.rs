@@ -89,9 +89,12 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) {
     }
     let scope = Scope::agreed(topology);
     let ended = |id| shared.migrations.get(id).changed.0;
-    let step = rebalance::next(topology, scope, clock::now().0, ended);
-    if !step.begin.is_empty() {
-        let changes = step.begin.iter().filter_map(|unit| start(topology, unit)).collect();
+    let mut units = rebalance::resumed(topology, clock::now().0, ended);
+    if units.is_empty() {
+        units = rebalance::next(topology, scope, clock::now().0, ended).begin;
+    }
+    if !units.is_empty() {
+        let changes = units.iter().filter_map(|unit| start(topology, unit)).collect();
         return propose(shared, changes, "slots that should move").await;
     }
     let is_done = || {

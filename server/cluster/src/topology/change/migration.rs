@@ -98,8 +98,9 @@ impl Topology {
         let migration = self.migration_mut(id)?;
         match migration.state {
             MigrationState::Committed | MigrationState::Done => Err(Rejected::MigrationCommitted),
-            MigrationState::Aborted(_) => Ok(()),
-            MigrationState::Syncing => {
+            // The first reason stays, unless it would have the migration begin again and somebody does not want that.
+            MigrationState::Aborted(first) if !first.is_fault() || reason != AbortReason::Cancelled => Ok(()),
+            MigrationState::Syncing | MigrationState::Aborted(_) => {
                 migration.state = MigrationState::Aborted(reason);
                 Ok(())
             }

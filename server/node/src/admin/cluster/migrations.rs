@@ -89,10 +89,10 @@ pub(super) async fn migrate(call: &Call<'_>) -> Result<(), Refusal> {
 pub(super) async fn cancel(call: &Call<'_>) -> Result<(), Refusal> {
     let view = call.handle.view();
     let mine = view.topology.shard_of(view.me).map(|shard| shard.id);
-    let leaving = |one: &&Migration| one.is_syncing() && Some(one.from) == mine;
+    let leaving = |one: &&Migration| Some(one.from) == mine;
     let abort =
         |one: &Migration| TopologyChange::AbortMigration { id: one.id, reason: AbortReason::Cancelled };
-    let ends: Vec<_> = view.topology.migrations().iter().filter(leaving).map(abort).collect();
+    let ends: Vec<_> = view.topology.pending().filter(leaving).map(abort).collect();
     if ends.is_empty() {
         return Err("ERR No migrations ongoing".to_owned());
     }

@@ -170,7 +170,8 @@ async fn give_empty(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), GiveE
 async fn stay(call: &Call<'_>, slot: Slot) -> Result<(), Refusal> {
     call.handle.promise(slot, None);
     let topology = call.handle.topology();
-    match moving::of_slot(&topology, slot).filter(|migration| migration.slot_count() == 1) {
+    let alone = topology.pending().find(|migration| migration.slots == [SlotRange::single(slot)]);
+    match alone {
         None => Ok(()),
         Some(&Migration { id, .. }) => {
             let change = TopologyChange::AbortMigration { id, reason: AbortReason::Cancelled };
