@@ -154,7 +154,11 @@ impl World {
         let (moving, step) = (outgoing.moving, outgoing.machine.step(now, &facts));
         match step {
             Step::Wait => {}
-            Step::Read => self.read_on(node, end),
+            Step::Read | Step::Follow => self.read_on(node, end),
+            Step::Ping => {
+                let nothing = Message::Records(outgoing.sent, Vec::new());
+                self.send_on(node, moving, nothing);
+            }
             Step::Shut => outgoing.is_shutting = true,
             Step::Conclude => {
                 let (sent, keys) = (outgoing.sent, content(&one.log[..end]).len());

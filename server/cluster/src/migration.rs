@@ -31,7 +31,11 @@ pub struct Limits {
     pub lag: u64,
     /// How long what is missing may take to arrive then, by what was last seen.
     pub drain_ms: u64,
-    /// After how long of following, without ever being so near, the gates are shut all the same.
+    /// How much of the log may wait to be passed on before writers of the slots are slowed down.
+    pub behind: u64,
+    /// For how long at a time they wait then.
+    pub brake_ms: u64,
+    /// After how long of following, without ever being near, they are slowed down too; after twice as long the gates are shut all the same.
     pub patience_ms: u64,
     /// How long they may be shut before the source asks for an abort.
     pub pause_ms: u64,
@@ -49,6 +53,8 @@ impl Default for Limits {
             window: 1024 * 1024,
             lag: 256 * 1024,
             drain_ms: 20,
+            behind: 4 * 1024 * 1024,
+            brake_ms: 15,
             patience_ms: 2_000,
             pause_ms: 250,
             silence_ms: 5_000,

@@ -1,5 +1,8 @@
 //! The side that slots leave.
 //!
+//! Writers must not outrun the stream, or it would never end. So the log goes before further keys, and while the target cannot take it as
+//! fast as it grows, writes to the slots wait most of the time ([`Source::brakes`]).
+//!
 //! Invariants: the gates are shut before it is said what there is, and stay so whatever this machine does afterwards; it is
 //! said once, and gives the slots up to whoever finds it so; it asks for an abort once.
 
@@ -7,6 +10,12 @@ use super::Limits;
 use crate::mutation::Mutation;
 use crate::replication::timing::Time;
 use crate::topology::AbortReason;
+
+/// For how many milliseconds writers that are slowed down go on between two waits.
+const RELEASE_MS: u64 = 2;
+
+/// How often a source that rests says that it is there, within the time that it may be silent.
+const PINGS: u64 = 5;
 
 /// What the target says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,8 +48,12 @@ pub struct Facts {
 pub enum Step {
     /// Nothing before something happens.
     Wait,
-    /// Read on, and send it.
+    /// Read on in the slots, and send it.
     Read,
+    /// Send what the log has next.
+    Follow,
+    /// Send no records at all, which the target answers: both are still there.
+    Ping,
     /// Shut the gates of the slots.
     Shut,
     /// Say what the slots hold, and with it give them up: nothing comes after it.
@@ -66,6 +79,11 @@ pub struct Source {
     phase: Phase,
     failure: Option<AbortReason>,
     heard: Time,
+    pinged: Time,
+    /// Since when writers wait, or go on between two waits.
+    brake: (bool, Time),
+    /// Too much of the log was waiting, and not all of it was read since.
+    is_behind: bool,
     /// When the gates were to be shut.
     shut: Time,
     sent: u64,
@@ -84,6 +102,9 @@ impl Source {
             phase: Phase::Greeting,
             failure: None,
             heard: now,
+            pinged: now,
+            brake: (false, now),
+            is_behind: false,
             shut: now,
             sent: 0,
             held: 0,
@@ -142,37 +163,72 @@ impl Source {
             self.phase = Phase::Over;
             return Step::GiveUp(reason);
         }
-        let (on_its_way, rules) = (self.sent - self.held, self.limits.rules);
+        let rules = self.limits.rules;
         match self.phase {
             Phase::Sending(_) if facts.others_wait => Step::Wait,
-            Phase::Sending(_) if !facts.copied => match !facts.rests && on_its_way < self.limits.window {
-                true => Step::Read,
-                false => Step::Wait,
-            },
-            Phase::Sending(since) => {
-                let since = since.unwrap_or(now);
-                self.phase = Phase::Sending(Some(since));
-                let missing = facts.unread + on_its_way;
-                // How long the last round trip took says nothing where nothing is on its way.
-                let is_near = missing == 0
-                    || (missing <= self.limits.lag && self.round_trip_ms <= self.limits.drain_ms);
-                let is_due = is_near || now.since(since) >= self.limits.patience_ms;
-                if is_due {
-                    (self.phase, self.shut) = (Phase::Shutting, now);
-                    Step::Shut
-                } else if facts.unread > 0 && on_its_way < self.limits.window {
-                    Step::Read
-                } else {
-                    Step::Wait
-                }
-            }
+            Phase::Sending(_) if !facts.copied => self.copy(now, facts),
+            Phase::Sending(since) => self.catch_up(now, since.unwrap_or(now), facts),
             Phase::Shutting if !facts.shut && !rules.broken(Mutation::GrantUnshut) => Step::Wait,
-            Phase::Shutting if facts.unread > 0 && !rules.broken(Mutation::EarlyEnd) => Step::Read,
+            Phase::Shutting if facts.unread > 0 && !rules.broken(Mutation::EarlyEnd) => Step::Follow,
             Phase::Shutting => {
                 self.phase = Phase::Granted;
                 Step::Conclude
             }
             Phase::Greeting | Phase::Granted | Phase::Over => Step::Wait,
+        }
+    }
+
+    /// Whether writes to the slots are to wait now, so that the stream catches up. To be asked with each step.
+    pub fn brakes(&mut self, now: Time, facts: &Facts) -> bool {
+        let Phase::Sending(following) = self.phase else { return false };
+        let is_late = following.is_some_and(|since| now.since(since) >= self.limits.patience_ms);
+        // Until keys have their turn again.
+        self.is_behind = facts.unread > if self.is_behind { 0 } else { self.limits.behind };
+        let is_outrun = is_late || self.is_behind;
+        let (was_on, since) = self.brake;
+        let is_on = is_outrun
+            && if was_on { now.since(since) < self.limits.brake_ms } else { now.since(since) >= RELEASE_MS };
+        if is_on != was_on {
+            self.brake = (is_on, now);
+        }
+        is_on
+    }
+
+    fn has_room(&self) -> bool {
+        self.sent - self.held < self.limits.window
+    }
+
+    /// The next step while keys are still to be read.
+    fn copy(&mut self, now: Time, facts: &Facts) -> Step {
+        let is_quiet = now.since(self.heard.max(self.pinged)) >= self.limits.silence_ms / PINGS;
+        if is_quiet && self.sent == self.held {
+            self.pinged = now;
+            Step::Ping
+        } else if !self.has_room() {
+            Step::Wait
+        } else if facts.unread > self.limits.lag {
+            Step::Follow
+        } else if facts.rests {
+            Step::Wait
+        } else {
+            Step::Read
+        }
+    }
+
+    /// The same when all are read, as they have been since then.
+    fn catch_up(&mut self, now: Time, since: Time, facts: &Facts) -> Step {
+        self.phase = Phase::Sending(Some(since));
+        let Limits { lag, drain_ms, patience_ms, .. } = self.limits;
+        let (missing, waited) = (facts.unread + self.sent - self.held, now.since(since));
+        // How long the last round trip took says nothing where nothing is on its way.
+        let is_quick = missing == 0 || self.round_trip_ms <= drain_ms;
+        if (missing <= lag && (is_quick || waited >= patience_ms)) || waited >= 2 * patience_ms {
+            (self.phase, self.shut) = (Phase::Shutting, now);
+            Step::Shut
+        } else if facts.unread > 0 && self.has_room() {
+            Step::Follow
+        } else {
+            Step::Wait
         }
     }
 
@@ -224,7 +280,7 @@ mod tests {
         assert_eq!(source.progress(), (100, 100));
         assert_eq!(source.step(Time(6), &FOLLOWING), Step::Shut);
         assert_eq!(source.step(Time(6), &FOLLOWING), Step::Wait, "commands run still");
-        assert_eq!(source.step(Time(7), &Facts { unread: 9, ..SHUT }), Step::Read);
+        assert_eq!(source.step(Time(7), &Facts { unread: 9, ..SHUT }), Step::Follow);
         assert_eq!(source.step(Time(8), &SHUT), Step::Conclude);
         assert_eq!(source.step(Time(8), &SHUT), Step::Wait);
         source.lose();
@@ -247,13 +303,16 @@ mod tests {
     fn gates_are_shut_when_little_is_missing_or_patience_ends() {
         let mut source = ready();
         let far = Facts { unread: Limits::default().lag + 1, ..FOLLOWING };
-        assert_eq!(source.step(Time(3), &far), Step::Read);
+        assert_eq!(source.step(Time(3), &far), Step::Follow);
         assert_eq!(source.step(Time(4), &Facts { others_wait: true, ..FOLLOWING }), Step::Wait);
         source.note_sent(Time(5), 10);
         source.hear(Time(90), Said::Held(10));
         let little = Facts { unread: 1, ..FOLLOWING };
-        assert_eq!(source.step(Time(90), &little), Step::Read, "it would take too long");
-        assert_eq!(source.step(Time(2_003), &far), Step::Shut);
+        assert_eq!(source.step(Time(90), &little), Step::Follow, "it would take too long");
+        assert!(!source.brakes(Time(2_002), &far) && source.brakes(Time(2_003), &far));
+        assert_eq!(source.step(Time(2_003), &far), Step::Follow);
+        assert_eq!(source.clone().step(Time(2_004), &little), Step::Shut);
+        assert_eq!(source.step(Time(4_003), &far), Step::Shut);
     }
 
     #[test]
@@ -286,5 +345,40 @@ mod tests {
         }
         let mut silent = ready();
         assert_eq!(silent.step(Time(5_002), &COPYING), Step::GiveUp(AbortReason::LinkLost));
+    }
+
+    /// Writers make five times what the target takes.
+    #[test]
+    fn writers_that_outrun_the_stream_are_slowed_down_and_never_stopped() {
+        const TAKEN: u64 = 64 * 1024;
+        let (mut source, limits) = (ready(), Limits::default());
+        let (mut facts, mut pieces, mut wrote) = (COPYING, 100, 2);
+        for now in (3..).map(Time) {
+            assert!(now.0 < 60_000 && facts.unread < 2 * limits.behind, "{now:?}: {facts:?}");
+            if !source.brakes(now, &facts) {
+                (facts.unread, wrote) = (facts.unread + 5 * TAKEN, now.0);
+            }
+            assert!(now.0 - wrote <= limits.brake_ms);
+            match source.step(now, &facts) {
+                Step::Read => pieces -= 1,
+                Step::Follow => facts.unread -= TAKEN,
+                Step::Shut => break,
+                other @ (Step::Wait | Step::Ping | Step::Conclude | Step::GiveUp(_)) => panic!("{other:?}"),
+            }
+            facts.copied = pieces == 0;
+            source.note_sent(now, TAKEN);
+            source.hear(now, Said::Held(source.progress().0));
+        }
+        assert!(facts.unread <= limits.lag);
+    }
+
+    #[test]
+    fn a_source_that_rests_passes_the_log_on_and_says_that_it_is_there() {
+        let (mut source, rests) = (ready(), Facts { rests: true, ..COPYING });
+        assert_eq!(source.step(Time(3), &Facts { unread: 1 << 20, ..rests }), Step::Follow);
+        for now in (1..20).map(|second| Time(second * 1_000 + 2)) {
+            assert_eq!([(); 2].map(|()| source.step(now, &rests)), [Step::Ping, Step::Wait]);
+            source.hear(now, Said::Held(0));
+        }
     }
 }

@@ -39,12 +39,14 @@ pub struct Target {
     heard: Time,
     taken: u64,
     told: u64,
+    /// The source has sent nothing, to hear whether this side is there.
+    is_pinged: bool,
 }
 
 impl Target {
     /// One that has made a place for the slots, and told the source so.
     pub fn new(now: Time, limits: Limits) -> Self {
-        Self { limits, phase: Phase::Taking, failure: None, heard: now, taken: 0, told: 0 }
+        Self { limits, phase: Phase::Taking, failure: None, heard: now, taken: 0, told: 0, is_pinged: false }
     }
 
     /// Records arrived that stand there in the stream: whether they are to be applied.
@@ -54,6 +56,7 @@ impl Target {
         match self.phase {
             Phase::Taking if start == self.taken || self.limits.rules.broken(Mutation::Gaps) => {
                 self.taken = start + bytes;
+                self.is_pinged |= bytes == 0;
                 true
             }
             Phase::Taking => {
@@ -102,8 +105,8 @@ impl Target {
                 self.phase = Phase::Over;
                 Step::Commit
             }
-            Phase::Taking if held > self.told => {
-                self.told = held;
+            Phase::Taking if held > self.told || self.is_pinged => {
+                (self.told, self.is_pinged) = (held, false);
                 Step::Hold(held)
             }
             Phase::Taking | Phase::Granted | Phase::Over => Step::Wait,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{MigrationId, SlotRange};
+use nuthatch_cluster::topology::{Migration, MigrationId, SlotRange};
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand, keys, lookup};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::number::parse_integer;
@@ -54,6 +54,8 @@ enum Leaving {
     Migration(MigrationId),
     /// It has no keys, and is given away.
     Gift(Slot),
+    /// Not yet: the migration has to catch up first, and writes alone wait for that.
+    Behind(MigrationId),
 }
 
 /// Has what is about a slot without keys wait, for as long as it lives.
@@ -152,6 +154,15 @@ impl Pause {
         self.hold_ranges(Leaving::Migration(migration), slots);
     }
 
+    /// Has writes to the slots of a migration wait, or go on.
+    pub(crate) fn brake(&self, migration: &Migration, is_on: bool) {
+        let why = Leaving::Behind(migration.id);
+        match is_on {
+            true => self.hold_ranges(why, migration.slots.clone()),
+            false => self.retain_slots(|other| other != why),
+        }
+    }
+
     /// Has what is about that slot wait while it is given away.
     pub(crate) fn hold_gift(&self, slot: Slot) -> Gift<'_> {
         self.hold_ranges(Leaving::Gift(slot), vec![SlotRange::single(slot)]);
@@ -182,7 +193,7 @@ impl Pause {
     pub(crate) fn let_slots_go(&self, undecided: impl Fn(MigrationId) -> bool) {
         self.retain_slots(|why| match why {
             Leaving::Migration(migration) => undecided(migration),
-            Leaving::Gift(_) => true,
+            Leaving::Gift(_) | Leaving::Behind(_) => true,
         });
     }
 
@@ -197,11 +208,16 @@ impl Pause {
 
     /// Whether a command has to wait because of the slots that it is about; none if it is about all.
     pub(crate) fn holds_slot(&self, slot: Option<Slot>) -> bool {
+        self.holds_for(slot, Concern::Data)
+    }
+
+    fn holds_for(&self, slot: Option<Slot>, concern: Concern) -> bool {
         let leaving = self.leaving.lock();
-        let mut ranges = leaving.values().flatten();
-        slot.map_or(!leaving.is_empty(), |slot| {
-            ranges.any(|range| (range.first()..=range.last()).contains(&slot))
-        })
+        let held = leaving
+            .iter()
+            .filter(|(why, _)| concern == Concern::Writes || !matches!(why, Leaving::Behind(_)));
+        let mut ranges = held.flat_map(|(_, ranges)| ranges);
+        ranges.any(|range| slot.is_none_or(|slot| (range.first()..=range.last()).contains(&slot)))
     }
 
     /// Whether a command on the keys of all slots would leave some out because they are about to change hands.
@@ -325,7 +341,7 @@ pub(crate) fn is_held(
 fn touches(pause: &Pause, spec: &CommandSpec, args: Args<'_>, concern: Concern) -> bool {
     let first = keys(spec, args).ok().and_then(|mut keys| keys.next());
     match first.and_then(|index| args.get(index)) {
-        Some(key) => pause.holds_slot(Some(Slot::of_key(key))),
+        Some(key) => pause.holds_for(Some(Slot::of_key(key)), concern),
         // It is about all keys, these among them.
         None => matches!(spec.handler, Handler::Keyspace(_)) && pause.holds_slot(None),
     }

@@ -29,7 +29,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::super::driver::{Core, Shares, grown, now};
 use super::super::log::{EffectLog, Found};
-use super::super::wire;
+use super::super::{Replication, wire};
 use super::give_up;
 use crate::clock;
 use crate::failpoints::Place;
@@ -87,12 +87,16 @@ pub(super) struct Outgoing {
     sent: u64,
     ready: VecDeque<Frame>,
     notes: Arc<Migrations>,
+    /// Writes to the slots wait, so that the stream catches up.
+    brakes: bool,
+    replication: Arc<Replication>,
     task: AbortHandle,
 }
 
 impl Drop for Outgoing {
     fn drop(&mut self) {
         self.task.abort();
+        self.brake(false);
         if let Some(paused) = self.paused {
             let waited = clock::lease().saturating_sub(paused);
             let (id, slots) = (self.migration.id.0, self.migration.slot_count());
@@ -109,6 +113,8 @@ enum Next {
     Frame(Frame),
     /// Nothing before something happens.
     Nothing,
+    /// Nothing yet: what was read of the log was about other slots.
+    Again,
     /// Have commands wait, and shut the gates.
     Shut,
     /// Ask for an abort, and wait for what is decided.
@@ -149,11 +155,41 @@ impl Outgoing {
             sent: 0,
             ready: VecDeque::new(),
             notes: Arc::clone(&core.borrow().shared.migrations),
+            brakes: false,
+            replication: Arc::clone(&core.borrow().shared.replication),
             task: task.abort_handle(),
         };
         let core = &mut *core.borrow_mut();
         core.migrations.outgoing.insert(migration.id, outgoing);
         core.set_capacity();
+    }
+
+    fn brake(&mut self, is_on: bool) {
+        if std::mem::replace(&mut self.brakes, is_on) != is_on {
+            self.replication.pause.brake(&self.migration, is_on);
+        }
+    }
+
+    /// Notes how far it is, for whoever asks.
+    fn report(&self, facts: &Facts) {
+        let stage = match self.machine.is_pausing() {
+            true => Stage::Pausing,
+            false if facts.copied => Stage::Following,
+            false if self.sent > 0 => Stage::Copying,
+            false => Stage::Waiting,
+        };
+        let ((sent, held), keys) = (self.machine.progress(), self.walk.progress().keys);
+        self.notes.note(self.migration.id, |progress| {
+            *progress = Progress { stage: progress.stage.max(stage), sent, held, keys, ..*progress };
+        });
+    }
+
+    /// Makes ready what the log has next, up to `end`.
+    fn follow(&mut self, log: &EffectLog, end: ReplicationOffset) -> Result<(), AbortReason> {
+        let (Some(cursor), mut records) = (self.cursor, Vec::new()) else { return Ok(()) };
+        self.cursor = Some(pass_some(log, &mut self.walk, cursor, end, &mut records)?);
+        self.say(records);
+        Ok(())
     }
 
     fn say(&mut self, records: Vec<u8>) {
@@ -227,6 +263,7 @@ async fn tell(core: &Shares, id: MigrationId, out: &mpsc::UnboundedSender<Migrat
                     () = sleep(PAUSE) => {}
                 }
             }
+            Next::Again => {}
             Next::Shut => shut(core, id).await,
             Next::GiveUp(reason) => {
                 give_up(&core.borrow().shared, id, reason);
@@ -313,34 +350,27 @@ impl Core {
             others_wait,
             rests: self.migrations.pace.rests(),
         };
-        let stage = match outgoing.machine.is_pausing() {
-            true => Stage::Pausing,
-            false if facts.copied => Stage::Following,
-            false if outgoing.sent > 0 => Stage::Copying,
-            false => Stage::Waiting,
-        };
+        outgoing.report(&facts);
+        let brakes = outgoing.machine.brakes(now(), &facts);
+        outgoing.brake(brakes);
         let sent = outgoing.sent;
-        let ((told, held), keys) = (outgoing.machine.progress(), outgoing.walk.progress().keys);
-        self.shared.migrations.note(id, |progress| {
-            *progress = Progress { stage: progress.stage.max(stage), sent: told, held, keys, ..*progress };
-        });
         match outgoing.machine.step(now(), &facts) {
             Step::Wait => Next::Nothing,
             Step::Read => {
                 let began = clock::monotonic();
-                let read = self.read_on(id, end);
-                if !facts.copied {
-                    let copied = self.migrations.outgoing.get(&id).map_or(0, |outgoing| outgoing.sent - sent);
-                    let (rate, served) =
-                        (self.shared.rules().migration_max_rate, self.shared.replication.serves_clients());
-                    self.migrations.pace.worked(began, copied, rate, served);
-                }
-                if let Err(reason) = read
-                    && let Some(outgoing) = self.migrations.outgoing.get_mut(&id)
-                {
-                    outgoing.machine.hear(now(), Said::Failed(reason));
-                }
-                self.next_frame(id)
+                let read = self.read_on(id);
+                let copied = self.migrations.outgoing.get(&id).map_or(0, |outgoing| outgoing.sent - sent);
+                let (rate, served) =
+                    (self.shared.rules().migration_max_rate, self.shared.replication.serves_clients());
+                self.migrations.pace.worked(began, copied, rate, served);
+                self.next_frame(id, read).unwrap_or(Next::Nothing)
+            }
+            Step::Follow => {
+                let read = outgoing.follow(&self.feed.log, end);
+                self.next_frame(id, read).unwrap_or(Next::Again)
+            }
+            Step::Ping => {
+                Next::Frame(Frame::Records(MigrationRecords { start: sent, records: Bytes::new() }))
             }
             Step::Shut => Next::Shut,
             Step::Conclude => {
@@ -351,13 +381,17 @@ impl Core {
         }
     }
 
-    fn next_frame(&mut self, id: MigrationId) -> Next {
-        let ready = self.migrations.outgoing.get_mut(&id).and_then(|outgoing| outgoing.ready.pop_front());
-        ready.map_or(Next::Nothing, Next::Frame)
+    /// What was made ready, if anything; the machine hears if that failed.
+    fn next_frame(&mut self, id: MigrationId, read: Result<(), AbortReason>) -> Option<Next> {
+        let outgoing = self.migrations.outgoing.get_mut(&id)?;
+        if let Err(reason) = read {
+            outgoing.machine.hear(now(), Said::Failed(reason));
+        }
+        outgoing.ready.pop_front().map(Next::Frame)
     }
 
-    /// Makes ready what comes next in the stream: a piece of the slots, the sum of one, or what the log has up to `end`.
-    fn read_on(&mut self, id: MigrationId, end: ReplicationOffset) -> Result<(), AbortReason> {
+    /// Makes ready what comes next in the stream: a piece of the slots, or the sum of one.
+    fn read_on(&mut self, id: MigrationId) -> Result<(), AbortReason> {
         let (engine, log) = (&self.engine, &self.feed.log);
         let Some(outgoing) = self.migrations.outgoing.get_mut(&id) else { return Ok(()) };
         let mut records = Vec::new();
@@ -383,9 +417,6 @@ impl Core {
             outgoing.say(records);
             let (keys, digest) = (sum.keys as u64, sum.digest.to_string());
             outgoing.ready.push_back(Frame::Sum(MigrationSum { slot: slot.number().into(), keys, digest }));
-        } else if let Some(cursor) = outgoing.cursor {
-            outgoing.cursor = Some(pass_some(log, &mut outgoing.walk, cursor, end, &mut records)?);
-            outgoing.say(records);
         }
         Ok(())
     }
