@@ -17,6 +17,7 @@ pub(crate) mod failover;
 mod link;
 pub(crate) mod log;
 mod migration;
+mod pace;
 pub(crate) mod reign;
 pub(crate) mod serve;
 pub(crate) mod switch;

@@ -13,7 +13,6 @@
 
 pub(super) mod incoming;
 pub(super) mod outgoing;
-mod pace;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,13 +28,13 @@ use nuthatch_proto::slot::Slot;
 
 use super::applier;
 use super::driver::{Core, Shares, now};
+use super::pace::Pace;
 use crate::clock;
 use crate::driver::shared::{Shared, View};
 use crate::failpoints::{Failpoints, Place};
 use crate::feed::Departures;
 use incoming::Incoming;
 use outgoing::Outgoing;
-use pace::Pace;
 
 /// How many migrations of this shard are under way at a time; the others wait.
 const OUTGOING_MAX: usize = 2;
