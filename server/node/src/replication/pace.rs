@@ -36,7 +36,7 @@ impl Pace {
         let now = clock::monotonic();
         let for_clients = if clients_are_served { now.duration_since(began) * RESTS } else { Duration::ZERO };
         let for_rate = max_rate.map_or(Duration::ZERO, |rate| {
-            Duration::from_millis(bytes.saturating_mul(1000) / rate).min(REST_MAX)
+            Duration::from_micros(bytes.saturating_mul(1_000_000) / rate).min(REST_MAX)
         });
         let rest = for_clients.max(for_rate);
         self.until = (!rest.is_zero()).then(|| self.until.unwrap_or(now).max(now) + rest);
@@ -74,5 +74,12 @@ mod tests {
         assert!(pace.until.is_some_and(|until| until > clock::monotonic() + nine_seconds / 2));
         pace.worked(clock::monotonic(), u64::MAX, rate, false);
         assert!(pace.until.is_some_and(|until| until < clock::monotonic() + nine_seconds + 2 * REST_MAX));
+    }
+
+    #[test]
+    fn pieces_of_less_than_a_millisecond_count() {
+        let (mut pace, begun) = (Pace::default(), clock::monotonic());
+        (0..10_000).for_each(|_| pace.worked(begun, 50_000, NonZeroU64::new(100_000_000), false));
+        assert!(pace.until >= Some(begun + Duration::from_secs(5)));
     }
 }
