@@ -427,6 +427,7 @@ pub(crate) fn cluster_rules(settings: &Settings) -> Rules {
         auto_rebalance: settings.cluster.auto_rebalance,
         backlog: usize::try_from(settings.replication.backlog).unwrap_or(usize::MAX),
         replica_max_lag: settings.replication.replica_max_lag,
+        migration_max_latency: settings.replication.migration_max_latency,
         migration_max_rate: settings.replication.migration_max_rate,
         memory_limit: memory::limit(settings),
         writes_when_cut_off: settings.replication.writes_when_cut_off || is_broken(Mutation::CutOffWrites),

@@ -146,6 +146,8 @@ pub(crate) struct Replication {
     agreed: watch::Sender<LogIndex>,
     /// Clients have sent commands a moment ago.
     serves_clients: AtomicBool,
+    /// The most milliseconds that one of their threads was late, since that was last asked, if any has looked.
+    latency: Mutex<Option<u64>>,
 }
 
 impl Replication {
@@ -153,9 +155,20 @@ impl Replication {
     pub(crate) fn new() -> (Self, mpsc::Receiver<Event>) {
         let (events, queue) = mpsc::channel(EVENTS_MAX);
         let (stop, pause, ready, readable_until, ahead, report, serves_clients) = Default::default();
-        let (reign, agreed) = Default::default();
-        let it =
-            Self { events, stop, pause, reign, ready, readable_until, ahead, report, agreed, serves_clients };
+        let (reign, agreed, latency) = Default::default();
+        let it = Self {
+            events,
+            stop,
+            pause,
+            reign,
+            ready,
+            readable_until,
+            ahead,
+            report,
+            agreed,
+            serves_clients,
+            latency,
+        };
         (it, queue)
     }
 
@@ -243,6 +256,12 @@ impl Replication {
 
     pub(crate) fn set_serves_clients(&self, serves: bool) {
         self.serves_clients.store(serves, Ordering::Relaxed);
+    }
+
+    /// A thread that serves clients came so late to what was due: a request would have waited as long.
+    pub(crate) fn note_latency(&self, late: Duration) {
+        let mut latency = self.latency.lock();
+        *latency = (*latency).max(u64::try_from(late.as_millis()).ok());
     }
 
     /// How replication stands.

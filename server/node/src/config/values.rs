@@ -182,6 +182,7 @@ impl Values {
             read_only: self.yes("replica-read-only"),
             backlog: self.number("repl-backlog-size"),
             replica_max_lag: self.number("replica-max-lag"),
+            migration_max_latency: NonZeroU64::new(self.number("cluster-migration-max-latency")),
             migration_max_rate: NonZeroU64::new(self.number("cluster-migration-max-rate")),
             writes_when_cut_off: self.yes("cluster-writes-when-cut-off"),
             restart_empty: self.yes("cluster-restart-empty"),

@@ -42,7 +42,10 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
     let mut ticks = interval(EXPIRE_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
+        let due = ticks.tick().await;
+        if let Some(cluster) = &thread.node.cluster {
+            cluster.replication().note_latency(due.elapsed());
+        }
         while expire_some(&thread) >= EXPIRE_BUDGET {
             tokio::task::yield_now().await;
         }

@@ -125,7 +125,12 @@ pub(super) fn tick(core: &Shares) {
         see(core, &view);
         core.borrow_mut().finish(&view);
     }
-    core.borrow_mut().sweep(&view.topology);
+    let core = &mut *core.borrow_mut();
+    core.sweep(&view.topology);
+    let latency = core.shared.replication.latency.lock().take();
+    if let Some(latency) = latency {
+        core.migrations.pace.adapt(latency, core.shared.rules().migration_max_latency);
+    }
 }
 
 /// Has the group decide changes of migrations, all or none. What comes of it stands in the topology.

@@ -3,6 +3,9 @@
 //!
 //! What is rested is a multiple of what was worked, so the pace fits any machine. Only the copying rests: what changes meanwhile
 //! is passed on as it comes, or slots that are written to would never be done.
+//!
+//! While requests wait for their threads for longer than `cluster-migration-max-latency`, the multiple is doubled, and it comes back
+//! step by step: as TCP does with its window.
 
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
@@ -11,6 +14,9 @@ use crate::clock;
 
 /// How many times as long as it worked the thread rests while clients are served.
 const RESTS: u32 = 9;
+
+/// How many times more it may become while they are served late: slots may be leaving because the node has too much to do.
+const EXTRA_MAX: u32 = 3 * RESTS;
 
 /// It rests in one piece: for less than this nobody needs to wait.
 const RESTS_MIN: Duration = Duration::from_millis(2);
@@ -22,6 +28,8 @@ const REST_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     until: Option<Instant>,
+    /// What is added to [`RESTS`].
+    extra: u32,
 }
 
 impl Pace {
@@ -34,12 +42,24 @@ impl Pace {
         clients_are_served: bool,
     ) {
         let now = clock::monotonic();
-        let for_clients = if clients_are_served { now.duration_since(began) * RESTS } else { Duration::ZERO };
+        let for_clients = if clients_are_served {
+            now.duration_since(began) * (RESTS + self.extra)
+        } else {
+            Duration::ZERO
+        };
         let for_rate = max_rate.map_or(Duration::ZERO, |rate| {
             Duration::from_micros(bytes.saturating_mul(1_000_000) / rate).min(REST_MAX)
         });
         let rest = for_clients.max(for_rate);
         self.until = (!rest.is_zero()).then(|| self.until.unwrap_or(now).max(now) + rest);
+    }
+
+    /// Requests had to wait so long lately, and may wait for `most`, if that is limited; in milliseconds.
+    pub(super) fn adapt(&mut self, latency: u64, most: Option<NonZeroU64>) {
+        self.extra = match most.is_some_and(|most| latency > most.get()) {
+            true => (RESTS + 2 * self.extra).min(EXTRA_MAX),
+            false => self.extra.saturating_sub(1),
+        };
     }
 
     /// Whether it is time to rest.
@@ -81,5 +101,20 @@ mod tests {
         let (mut pace, begun) = (Pace::default(), clock::monotonic());
         (0..10_000).for_each(|_| pace.worked(begun, 50_000, NonZeroU64::new(100_000_000), false));
         assert!(pace.until >= Some(begun + Duration::from_secs(5)));
+    }
+
+    #[test]
+    fn it_rests_longer_while_clients_are_served_late() {
+        let hours_after = |latencies: &[u64], most| {
+            let (mut pace, now, hour) = (Pace::default(), clock::monotonic(), Duration::from_secs(3_600));
+            latencies.iter().for_each(|latency| pace.adapt(*latency, NonZeroU64::new(most)));
+            pace.worked(now - hour, 1, None, true);
+            pace.until.map(|until| (until - now).as_secs() / hour.as_secs())
+        };
+        assert_eq!(hours_after(&[10, 10], 10), Some(9));
+        assert_eq!(hours_after(&[11], 10), Some(18));
+        assert_eq!(hours_after(&[11, 11, 11], 10), Some(36));
+        assert_eq!(hours_after(&[11, 0, 0], 10), Some(16));
+        assert_eq!(hours_after(&[999], 0), Some(9));
     }
 }

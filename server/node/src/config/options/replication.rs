@@ -8,7 +8,7 @@ use super::{INT, Kind, OptionSpec, PORT, works};
 const SECONDS: Kind = Kind::Integer(1, i32::MAX as u64);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 23] = [
+pub(super) static OPTIONS: [OptionSpec; 24] = [
     works(
         "dbfilename",
         Kind::FileName,
@@ -80,6 +80,12 @@ pub(super) static OPTIONS: [OptionSpec; 23] = [
         Kind::Memory(0),
         "0",
         "How many bytes a second a node copies of slots that leave it. 0: as many as leave its clients most of the time.",
+    ),
+    works(
+        "cluster-migration-max-latency",
+        INT,
+        "10",
+        "For how many milliseconds requests may wait for their thread before slots that leave are copied more slowly, down to a quarter of the pace. 0: for any time.",
     ),
     works(
         "cluster-auto-rebalance",
