@@ -98,3 +98,23 @@ fn the_durability_that_one_node_is_started_with_is_that_of_all() {
         nodes[1].command("CONFIG GET cluster-durability").contains("insync")
     });
 }
+
+#[test]
+fn a_copy_at_a_limited_rate_has_what_is_written_meanwhile() {
+    let mut nodes = shard(&["--replica-copy-max-rate", "20kb"]);
+    let append = |node: &Server, value: &str| {
+        for key in 0..200 {
+            eventually("it is written", || {
+                node.command(&format!("APPEND {key} {value}")).parse::<u32>().is_ok()
+            });
+        }
+    };
+    append(&nodes[0], &(0..4_000).map(|number: u32| number.pow(2).to_string()).collect::<String>());
+    nodes[1].kill();
+    nodes[1].restart();
+    eventually("some keys have come", || nodes[1].command("DBSIZE").parse().is_ok_and(|keys: u32| keys > 0));
+    append(&nodes[0], "more");
+    assert_eq!(nodes[1].info("master_link_status"), "down", "all of them take minutes");
+    nodes[0].ok("CONFIG SET replica-copy-max-rate 0");
+    eventually("it has the same", || nodes[0].command("DEBUG DIGEST") == nodes[1].command("DEBUG DIGEST"));
+}

@@ -549,6 +549,7 @@ mod tests {
                     backlog: 1 << 20,
                     replica_max_lag: 0,
                     migration_max_rate: None,
+                    copy_max_rate: None,
                     migration_max_latency: None,
                     memory_limit: 0,
                     writes_when_cut_off: false,

@@ -428,6 +428,7 @@ pub(crate) fn cluster_rules(settings: &Settings) -> Rules {
         backlog: usize::try_from(settings.replication.backlog).unwrap_or(usize::MAX),
         replica_max_lag: settings.replication.replica_max_lag,
         migration_max_latency: settings.replication.migration_max_latency,
+        copy_max_rate: settings.replication.copy_max_rate,
         migration_max_rate: settings.replication.migration_max_rate,
         memory_limit: memory::limit(settings),
         writes_when_cut_off: settings.replication.writes_when_cut_off || is_broken(Mutation::CutOffWrites),

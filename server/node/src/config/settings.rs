@@ -145,6 +145,8 @@ pub struct ReplicationSettings {
     pub replica_max_lag: u64,
     /// How many bytes of slots that leave are copied in a second, if that is limited (`cluster-migration-max-rate`).
     pub migration_max_rate: Option<NonZeroU64>,
+    /// How many bytes of slots are copied for replicas in a second, if that is limited (`replica-copy-max-rate`).
+    pub copy_max_rate: Option<NonZeroU64>,
     /// For how many milliseconds requests may wait before slots are copied more slowly (`cluster-migration-max-latency`).
     pub migration_max_latency: Option<NonZeroU64>,
     /// Whether a primary of a cluster takes writes without hearing its replicas (`cluster-writes-when-cut-off`).

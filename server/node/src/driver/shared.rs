@@ -232,6 +232,8 @@ pub struct Rules {
     pub replica_max_lag: u64,
     /// How many bytes of slots that leave are copied in a second, if that is limited.
     pub migration_max_rate: Option<NonZeroU64>,
+    /// How many bytes of slots are copied for replicas in a second, if that is limited.
+    pub copy_max_rate: Option<NonZeroU64>,
     /// For how many milliseconds requests may wait before slots are copied more slowly.
     pub migration_max_latency: Option<NonZeroU64>,
     /// How many bytes this node may use, 0 if there is no limit: beyond it no slots come.

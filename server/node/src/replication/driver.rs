@@ -42,6 +42,7 @@ use super::applier::Applier;
 use super::failover::{self, Failovers};
 use super::link::Link;
 use super::migration::{self, Migrations};
+use super::pace::Pace;
 use super::reign::Rule;
 use super::serve::Conversation;
 use super::{Event, ReplicaReport, Report, switch};
@@ -90,6 +91,8 @@ pub(super) struct Core {
     whole_at: Option<u64>,
     pub(super) link: Option<Link>,
     pub(super) conversations: HashMap<Grant, Conversation>,
+    /// How fast slots are copied in them.
+    pub(super) pace: Pace,
     /// Tells the conversations that there may be more to do.
     pub(super) stirred: watch::Sender<()>,
     /// The records of the append that is being taken, and where they begin.
@@ -160,6 +163,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         whole_at: None,
         link: None,
         conversations: HashMap::new(),
+        pace: Pace::default(),
         stirred: watch::Sender::new(()),
         records: Default::default(),
         fenced: None,

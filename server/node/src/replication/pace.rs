@@ -1,5 +1,5 @@
 //! How much of the thread's time slots are copied for, while clients are served, and how many bytes a second
-//! (`cluster-migration-max-rate`).
+//! (`cluster-migration-max-rate`). Copies for replicas go by a rate alone (`replica-copy-max-rate`).
 //!
 //! What is rested is a multiple of what was worked, so the pace fits any machine. Only the copying rests: what changes meanwhile
 //! is passed on as it comes, or slots that are written to would never be done.

@@ -401,6 +401,15 @@ impl Core {
         match conversation.stage {
             Stage::Greeted | Stage::Asking => Next::Nothing,
             Stage::Copying(_) if conversation.copies => Next::Nothing,
+            // The log goes on meanwhile, and must not leave the replica behind.
+            Stage::Copying(_) if self.pace.rests() => match self.feed.log.read(conversation.cursor) {
+                Found::End => Next::Soon,
+                Found::Gone => Next::Over,
+                Found::Records(records) => {
+                    conversation.append(records, self.feed.log.appended());
+                    self.ready_frame(to)
+                }
+            },
             Stage::Copying(_) => self.copy_some(to),
             // What the machine has not heard of could not be acknowledged to it.
             Stage::Streaming if conversation.cursor >= member.log().end() => Next::Nothing,
@@ -484,7 +493,9 @@ impl Core {
             let Found::Records(records) = self.feed.log.read(conversation.cursor) else { return None };
             conversation.append(records, copied.at);
         }
-        self.feed.count_resent(copied.pieces.iter().map(|piece| piece.keys.len() as u64).sum());
+        let bytes = copied.pieces.iter().map(|piece| piece.keys.len() as u64).sum();
+        self.feed.count_resent(bytes);
+        self.pace.worked(clock::monotonic(), bytes, self.shared.rules().copy_max_rate, false);
         copied.pieces.into_iter().for_each(|piece| conversation.ready.push_piece(piece));
         let slots = Some(wire::span_out(slot, slot));
         conversation.ready.push(Frame::Copied(SlotsCopied { slots }));

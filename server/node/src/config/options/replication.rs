@@ -8,7 +8,7 @@ use super::{INT, Kind, OptionSpec, PORT, works};
 const SECONDS: Kind = Kind::Integer(1, i32::MAX as u64);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 24] = [
+pub(super) static OPTIONS: [OptionSpec; 25] = [
     works(
         "dbfilename",
         Kind::FileName,
@@ -86,6 +86,12 @@ pub(super) static OPTIONS: [OptionSpec; 24] = [
         INT,
         "10",
         "For how many milliseconds requests may wait for their thread before slots that leave are copied more slowly, down to a quarter of the pace. 0: for any time.",
+    ),
+    works(
+        "replica-copy-max-rate",
+        Kind::Memory(0),
+        "0",
+        "How many bytes a second a primary copies of its slots, for all replicas together that begin from nothing. 0: as many as they take.",
     ),
     works(
         "cluster-auto-rebalance",
