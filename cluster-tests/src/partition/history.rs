@@ -298,6 +298,8 @@ impl Measure {
     pub const LEAD_MOVED: &str = "ms until the metadata group had a new term";
     /// That of a full primary while a replica copies it.
     pub const MEMORY_OVER: &str = "peak of memory over maxmemory, %";
+    /// For how long a side of a migration stood still at a step, until links were cut.
+    pub const STOPPED_BEFORE_CUT: &str = "stood still before the cut, ms";
 }
 
 /// What a run was.

@@ -26,6 +26,9 @@ const ELECTIONS: f64 = 6.0;
 /// How long a metadata group may be without a leader, half of the times that it loses one.
 const SUCCESSION: Micros = 2_500_000;
 
+/// After how long behind shut gates a source gives up.
+const PAUSE_BUDGET: Micros = 250_000;
+
 /// How much more than `maxmemory` a primary may take while a replica copies it, in percent.
 const MEMORY: u64 = 25;
 
@@ -60,6 +63,8 @@ impl Verdicts<'_> {
         let successions = self.measured(Measure::LEAD_MOVED).map(|millis| millis * 1000).collect();
         let promise = "half of the times the metadata group has a new leader within 2.5 s";
         self.of_median(promise, successions, SUCCESSION);
+        let stops = self.measured(Measure::STOPPED_BEFORE_CUT).map(|millis| millis * 1000).collect();
+        self.of_median("half of the cuts came before the migration could be given up", stops, PAUSE_BUDGET);
         if let Some(most) = self.measured(Measure::MEMORY_OVER).max() {
             let promise =
                 "a replica that copies a full primary costs that no more than a quarter of its memory";

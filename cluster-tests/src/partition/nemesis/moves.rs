@@ -8,17 +8,21 @@ use std::time::{Duration, Instant};
 
 use nuthatch_cluster::topology::AbortReason;
 use nuthatch_node::failpoints::Place;
+use nuthatch_proto::resp::Frame;
 
 use super::{Nemesis, TAKEOVER_LIMIT};
 use crate::conformance::Trouble;
 use crate::partition::health::{self, Holders, Move, Patience};
-use crate::partition::history::{Means, Micros};
+use crate::partition::history::{Means, Measure, Micros};
 use crate::partition::interruption;
 use crate::partition::keys::{MOVING, slots_of};
 use crate::partition::scenario::Mishap;
 
 /// How long a migration may take to come by a place, or to end.
 const LIMIT: Duration = Duration::from_secs(30);
+
+/// For how long a primary may stand still without anybody acting on it.
+const STOP_UNNOTICED: Duration = Duration::from_millis(200);
 
 /// How many of them may end without coming by: a small one can be over before there was anything to wait for.
 const TRIES: usize = 5;
@@ -85,10 +89,13 @@ impl Nemesis<'_> {
             self.cluster.order(victim, &format!("{} {act}", place.name()))?;
         }
         let begun = self.journal.now();
-        let sent = self.send_slots(shard, source, target);
-        // A node that was killed by then has given no answer.
-        if order.is_none() || self.cluster.has_order(victim) {
-            sent?;
+        // Any primary takes the order. The victim may stand still before it has answered, and then be replaced while it is waited for.
+        let spared = if victim == source && order.is_some() { target } else { source };
+        let limit = if order.is_some() { STOP_UNNOTICED / 2 } else { LIMIT };
+        let answer = self.cluster.ask_within(limit, spared, &self.words_to_send(shard, target));
+        // There may be none in time where the victim leads the metadata group.
+        if let Some(error) = answer.as_ref().ok().and_then(Frame::as_error) {
+            return Err(Trouble(format!("slots do not begin to move: {error}")));
         }
         let Some((place, act)) = order else {
             // Sooner if it was too late before.
@@ -100,7 +107,7 @@ impl Nemesis<'_> {
             };
             return Ok(how.map(|how| format!("slots move from node {source} to {target}: {how}")));
         };
-        let Some(then) = self.await_order(victim, source, begun)? else { return Ok(None) };
+        let Some(then) = self.await_order(victim, spared, begun)? else { return Ok(None) };
         if act.starts_with("stop") {
             // It has taken the order, and carries it out in a moment: what has it go on must not come before.
             Patience::new(LIMIT).wait("it stops", || self.cluster.is_paused(victim))?;
@@ -125,6 +132,7 @@ impl Nemesis<'_> {
                 };
                 self.cluster.resume(victim);
                 self.end(Means::Stop, &[victim]);
+                self.journal.measure(Measure::STOPPED_BEFORE_CUT, (self.journal.now() - then) / 1000);
                 self.hold_cut(Means::Cut, &[source, target], hold);
             }
             Mishap::KillSource
@@ -143,7 +151,7 @@ impl Nemesis<'_> {
 
     /// Waits until a node carries out its order, which it does when the migration comes by that was asked for at that time; when it
     /// still had the order, unless the migration has ended first.
-    fn await_order(&self, victim: usize, source: usize, begun: Micros) -> Result<Option<Micros>, Trouble> {
+    fn await_order(&self, victim: usize, spared: usize, begun: Micros) -> Result<Option<Micros>, Trouble> {
         // It may have stopped before it could answer who asked.
         let mut then = begun;
         let mut over_since = None;
@@ -151,7 +159,7 @@ impl Nemesis<'_> {
             let looked = self.journal.now();
             let waits = self.cluster.has_order(victim);
             then = if waits { looked } else { then };
-            if !health::is_moving(self.cluster, source) {
+            if waits && !health::is_moving(self.cluster, spared) {
                 over_since.get_or_insert_with(Instant::now);
             }
             !waits || over_since.is_some_and(|since: Instant| since.elapsed() > AFTERMATH)
@@ -187,10 +195,13 @@ impl Nemesis<'_> {
     }
 
     pub(super) fn send_slots(&self, shard: usize, owner: usize, target: usize) -> Result<(), Trouble> {
+        self.cluster.command(owner, &self.words_to_send(shard, target))
+    }
+
+    fn words_to_send(&self, shard: usize, target: usize) -> String {
         let last = slots_of(shard, self.cluster.layout.shards).1;
         let name = health::text(self.cluster.ask(target, "CLUSTER MYID"));
-        let line = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {} {last} NODE {name}", last + 1 - MOVING);
-        self.cluster.command(owner, &line)
+        format!("CLUSTER MIGRATESLOTS SLOTSRANGE {} {last} NODE {name}", last + 1 - MOVING)
     }
 
     /// Waits until what a fault has interrupted has gone on to its end, and has slots go back where they were.
