@@ -400,9 +400,9 @@ impl<'history> Verdicts<'history> {
     pub(super) fn of_outages(&mut self, writes: &[outage::Outage]) {
         let History { setting, operations, faults, .. } = self.history;
         // Where two faults add up there is none. Where one waits for somebody to come back there is one only for who was not hit.
-        let bounds: Option<Vec<u64>> = self.scenarios.iter().map(|scenario| scenario.bound).collect();
+        let waits = self.scenarios.iter().any(|scenario| scenario.bound.is_none());
         let bound =
-            bounds.as_ref().map_or(scenario::HITCH_MAX, |bounds| bounds.iter().copied().max().unwrap_or(0));
+            self.scenarios.iter().map(|one| one.bound.unwrap_or(scenario::HITCH_MAX)).max().unwrap_or(0);
         if setting.target == Target::Nuthatch && !self.history.has_overlaps() && !self.scenarios.is_empty() {
             let reads = outage::check(operations, Action::Read, faults, setting.shards, setting.moves);
             let promises = [
@@ -411,7 +411,7 @@ impl<'history> Verdicts<'history> {
             ];
             for (promise, outages) in promises {
                 let judged = |one: &outage::Outage| {
-                    if bounds.is_some() { one.hit.max(one.others) } else { one.others }
+                    if waits { one.others } else { one.hit.max(one.others) }
                 };
                 let longest = outages.iter().map(judged).max().unwrap_or(0);
                 // While the clients stood still nobody asked.
