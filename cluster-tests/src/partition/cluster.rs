@@ -46,7 +46,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const PORTS: std::ops::Range<u16> = 11_000..32_000;
 
 /// What a log has where a thread has panicked.
-const PANIC: &[u8] = b"panicked at";
+const PANIC: &str = "panicked at";
 
 /// The file in a node's directory that has orders for its named places.
 const ORDERS: &str = "failpoints";
@@ -259,7 +259,14 @@ impl Cluster {
         }
         let mut command = launch::bound(&command);
         command.stdin(Stdio::null()).stderr(log.try_clone().map_err(Trouble::when(doing()))?).stdout(log);
-        *node.child.lock() = Some(self.launcher.spawn(command).map_err(Trouble::when(doing()))?);
+        let child = self.launcher.spawn(command).map_err(Trouble::when(doing()))?;
+        // One whose disk failed was to end with a word.
+        let ended = node.child.lock().replace(child).and_then(|mut last| last.try_wait().ok()?);
+        if let Some(status) =
+            ended.filter(|status| status.signal().is_some_and(|signal| signal != Signal::KILL.as_raw()))
+        {
+            self.crashes.lock().push(format!("node {number} ended by itself: {status}"));
+        }
         Ok(())
     }
 
@@ -285,7 +292,8 @@ impl Cluster {
             self.fallen().into_iter().map(|node| format!("node {node} ended by itself: see its log"));
         let panicked = (0..self.nodes.len()).filter(|&node| {
             let log = fs::read(self.directory(node).join("log")).unwrap_or_default();
-            log.windows(PANIC.len()).any(|words| words == PANIC)
+            // The library that reads the metadata file finds some damage so, and the server catches that.
+            String::from_utf8_lossy(&log).lines().any(|line| line.contains(PANIC) && !line.contains("/redb-"))
         });
         let panicked = panicked.map(|node| format!("node {node} panicked: see its log"));
         let all: Vec<_> = self.crashes.lock().iter().cloned().chain(panicked).collect();

@@ -150,7 +150,10 @@ impl Nemesis<'_> {
         put(&bytes)?;
         self.up(node)?;
         interruption::sleep(NOTICE);
-        if !self.cluster.fallen().contains(&node) {
+        let has_ended = || self.cluster.fallen().contains(&node);
+        Patience::new(END_LIMIT)
+            .wait("it starts or ends", || has_ended() || self.cluster.ask(node, "PING").is_ok())?;
+        if !has_ended() {
             return Ok(format!("{what} of the metadata file of node {node}: it starts"));
         }
         put(&sound)?;
