@@ -336,7 +336,7 @@ impl<'run> Nemesis<'run> {
         }
         self.cluster.set_clock(node, 0)?;
         self.end(Means::Clock, &[node]);
-        let then = if fails_over { ", which then takes over" } else { "" };
+        let then = if fails_over { ", which starts with that time and takes over" } else { "" };
         Ok(format!("the wall clock of node {node} jumps by {seconds} s{then}"))
     }
 
