@@ -51,6 +51,7 @@ fn least(act: Act) -> Least {
             | Mishap::Cut
             | Mishap::Quorum
             | Mishap::Bulk
+            | Mishap::Watch
             | Mishap::Meddle
             | Mishap::Full,
         ) => OTHERS,

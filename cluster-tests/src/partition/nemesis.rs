@@ -2,7 +2,7 @@
 //!
 //! Each strike begins with a whole cluster, and chooses its victim by the seed among those who have the role at that moment.
 //! It returns when the cause is removed; whether the cluster has become whole is for others to see. Two nemeses may strike at a time, each
-//! another shard. All that they do is noted as they do it ([`blows`]). Links are changed in [`shapes`] and [`groups`], slots moved in [`moves`], [`bulk`] and [`growth`], those of Redis in [`reshard`] and [`churn`], while an [`operator`] is at work; disks are harmed in [`disks`], memory is filled in
+//! another shard. All that they do is noted as they do it ([`blows`]). Links are changed in [`shapes`] and [`groups`], slots moved in [`moves`], [`bulk`], [`watched`] and [`growth`], those of Redis in [`reshard`] and [`churn`], while an [`operator`] is at work; disks are harmed in [`disks`], memory is filled in
 //! [`pressure`], votes in the metadata group change hands in [`voters`].
 
 use std::time::Duration;
@@ -31,6 +31,7 @@ mod pressure;
 mod reshard;
 mod shapes;
 mod voters;
+mod watched;
 
 /// How long a killed node stays away if nobody takes over.
 const TAKEOVER_LIMIT: Duration = Duration::from_secs(20);
@@ -183,6 +184,10 @@ impl<'run> Nemesis<'run> {
         let all = 0..reshard::victims(self.cluster.layout.target, act, holders.len());
         let shards: Vec<usize> = all.filter(|&shard| Some(shard) != spared).collect();
         let shard = self.random.pick(&shards).unwrap_or(0);
+        if act == Act::Move(Mishap::Watch) {
+            // Each shard in turn: something else is looked at in the first one.
+            return self.strikes % holders.len();
+        }
         let is_apart = act == Act::Move(Mishap::Cut);
         if is_apart { self.far_from_leader(shard, holders) } else { shard }
     }

@@ -133,6 +133,8 @@ pub enum Mishap {
     Quorum,
     /// They hold huge values, which are written to at a great pace.
     Bulk,
+    /// They move slowly, and an operator looks at both sides.
+    Watch,
     /// An operator cancels it, empties one of the sides, or has a node forgotten.
     Meddle,
     /// The target has no memory left.
@@ -258,6 +260,7 @@ impl Scenario {
                 | Mishap::Cut
                 | Mishap::Quorum
                 | Mishap::Bulk
+                | Mishap::Watch
                 | Mishap::Meddle
                 | Mishap::Full,
             )
@@ -367,7 +370,7 @@ impl Scenario {
 
 /// All there are. docs/TESTING.md says where the others of the list are tried; above 40 are more. A number that asks for both modes has a row for
 /// each, the first of which is meant by the number alone.
-pub const ALL: [Scenario; 45] = [
+pub const ALL: [Scenario; 46] = [
     row(1, "kill", Act::Kill, 0, "kill -9 of a primary: a replica takes over"),
     row(2, "kill-async", Act::Kill, 0, "the same; what is lost was on its way").in_async(),
     row(3, "kill-two", Act::KillTwo, 2000, "kill -9 of a primary and a replica of three copies")
@@ -516,6 +519,14 @@ pub const ALL: [Scenario; 45] = [
         3000,
         "the same as 36 with clocks that are 20 % apart: reads may be old, and no write is lost",
     ),
+    row(
+        44,
+        "move-watched",
+        Act::Move(Mishap::Watch),
+        0,
+        "slots move slowly: they are not seen early, FLUSHALL ends it, the old copy is kept",
+    )
+    .goes_on(),
     row(45, "switch", Act::Switch, 0, "CLUSTER FAILOVER: a replica takes over on an operator's word")
         .goes_on(),
     row(
@@ -580,6 +591,6 @@ mod tests {
             let Trouble(why) = wanted(&number.to_string()).expect_err("it is not tried here");
             assert!(why.ends_with(place), "{why}");
         }
-        assert!(wanted("1").is_ok() && wanted("44").is_err());
+        assert!(wanted("1").is_ok() && wanted("99").is_err());
     }
 }

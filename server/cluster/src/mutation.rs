@@ -69,6 +69,14 @@ pub enum Mutation {
     StaleEpochs,
     /// A migration that was given up is committed all the same.
     CommitAborted,
+    /// A migration that was committed is given up all the same, and its slots go back.
+    TakenBack,
+    /// The former owner drops its copy at once.
+    EarlyDrop,
+    /// The driver's: keys that are on their way to a node are counted there.
+    ShowStaging,
+    /// The driver's: a migration goes on though one of its sides was emptied.
+    FlushIgnored,
     /// A slot that moves may begin to move once more.
     MoveTwice,
     /// The driver's: the source serves again when it gives up, and not when the group has agreed to that.
@@ -103,7 +111,7 @@ impl Mutation {
     ];
 
     /// Those of slots that move.
-    pub const OF_MIGRATION: [(&'static str, Self); 15] = [
+    pub const OF_MIGRATION: [(&'static str, Self); 16] = [
         ("grantunshut", Self::GrantUnshut),
         ("earlyend", Self::EarlyEnd),
         ("endlesspause", Self::EndlessPause),
@@ -115,15 +123,23 @@ impl Mutation {
         ("laterecords", Self::LateRecords),
         ("staleepochs", Self::StaleEpochs),
         ("commitaborted", Self::CommitAborted),
+        ("takenback", Self::TakenBack),
         ("movetwice", Self::MoveTwice),
         ("owntimer", Self::OwnTimer),
         ("opengates", Self::OpenGates),
         ("earlyserve", Self::EarlyServe),
     ];
 
+    /// Those of slots that move which only an operator would miss: the simulator has none.
+    pub const OF_OPERATION: [(&'static str, Self); 3] = [
+        ("earlydrop", Self::EarlyDrop),
+        ("showstaging", Self::ShowStaging),
+        ("flushignored", Self::FlushIgnored),
+    ];
+
     /// The one of that name.
     pub fn named(name: &str) -> Option<Self> {
-        let mut all = Self::OF_REPLICATION.into_iter().chain(Self::OF_MIGRATION);
+        let mut all = Self::OF_REPLICATION.into_iter().chain(Self::OF_MIGRATION).chain(Self::OF_OPERATION);
         all.find_map(|(known, rule)| (known == name).then_some(rule))
     }
 }
@@ -185,7 +201,8 @@ mod tests {
 
     #[test]
     fn each_rule_has_a_name_of_its_own() {
-        let all = Mutation::OF_REPLICATION.into_iter().chain(Mutation::OF_MIGRATION);
+        let all =
+            Mutation::OF_REPLICATION.into_iter().chain(Mutation::OF_MIGRATION).chain(Mutation::OF_OPERATION);
         let strangers: Vec<_> = all.filter(|(name, rule)| Mutation::named(name) != Some(*rule)).collect();
         assert_eq!(strangers, []);
         assert_eq!(Mutation::named("whatever"), None);

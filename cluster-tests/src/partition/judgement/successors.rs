@@ -45,7 +45,9 @@ fn replaces(scenario: &Scenario) -> Option<bool> {
             | Shape::Breaking
             | Shape::Narrow,
         )
-        | Act::Move(Mishap::Cut | Mishap::Quorum | Mishap::Bulk | Mishap::Meddle | Mishap::Full)
+        | Act::Move(
+            Mishap::Cut | Mishap::Quorum | Mishap::Bulk | Mishap::Watch | Mishap::Meddle | Mishap::Full,
+        )
         | Act::Grow
         | Act::Disk(_)
         | Act::Clock => None,

@@ -77,6 +77,7 @@ impl Nemesis<'_> {
             Mishap::Quorum => (Some((Place::SourceShut, "stop 0")), source, shard),
             Mishap::Cut => (Some((at("source"), "stop 0")), source, shard),
             Mishap::Bulk => return self.move_bulk(shard, holders).map(Some),
+            Mishap::Watch => return self.watch_move(shard, holders).map(Some),
             Mishap::Meddle => (None, source, shard),
             Mishap::Full => {
                 // Before the first key arrives.
@@ -139,6 +140,7 @@ impl Nemesis<'_> {
             | Mishap::KillTarget
             | Mishap::KillWinner
             | Mishap::Bulk
+            | Mishap::Watch
             | Mishap::Meddle
             | Mishap::Full => {
                 // It did it itself.

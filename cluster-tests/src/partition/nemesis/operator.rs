@@ -7,7 +7,7 @@ use crate::partition::health::{self, Holders, Move};
 use crate::partition::history::{Flush, Means, Micros};
 
 /// The only shard that is emptied. Of what was in one before nothing can be judged: there must be others.
-const EMPTIED: usize = 0;
+pub(super) const EMPTIED: usize = 0;
 
 impl Nemesis<'_> {
     /// Has a replica take over from its primary.
@@ -44,7 +44,7 @@ impl Nemesis<'_> {
     }
 
     /// Empties a primary, and notes when: nothing that it held is missed from then on. If it does not answer, nobody knows when it does that.
-    fn flush(&mut self, shard: usize, node: usize) -> Result<String, Trouble> {
+    pub(super) fn flush(&mut self, shard: usize, node: usize) -> Result<String, Trouble> {
         self.begin(Means::Order, &[node]);
         let from = self.journal.now();
         let done = self.cluster.command(node, "FLUSHALL");

@@ -125,6 +125,7 @@ impl Keeping {
     pub fn is_over(&mut self, now: Time, safe: bool, limits: &Limits) -> bool {
         self.safe_since = safe.then(|| self.safe_since.unwrap_or(now));
         self.safe_since.is_some_and(|since| now.since(since) >= limits.keep_ms)
+            || limits.rules.broken(Mutation::EarlyDrop)
     }
 }
 

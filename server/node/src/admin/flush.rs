@@ -10,12 +10,14 @@
 
 use std::time::Duration;
 
+use nuthatch_cluster::mutation::Mutation;
 use nuthatch_engine::Engine;
 use nuthatch_proto::command_table::KeyspaceCommand;
 use nuthatch_proto::resp::Args;
 use tokio::time::sleep;
 
 use crate::config::Settings;
+use crate::mutation::is_broken;
 use crate::node::Node;
 
 /// How often to look.
@@ -34,6 +36,7 @@ pub(crate) fn waits(command: KeyspaceCommand, args: Args<'_>, settings: &Setting
 pub(crate) fn note(command: KeyspaceCommand, node: &Node) {
     use KeyspaceCommand as C;
     if matches!(command, C::FlushAll | C::FlushDb)
+        && !is_broken(Mutation::FlushIgnored)
         && let Some(cluster) = &node.cluster
     {
         cluster.give_up_moves();

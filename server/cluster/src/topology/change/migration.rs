@@ -95,8 +95,14 @@ impl Topology {
     }
 
     pub(super) fn abort_migration(&mut self, id: MigrationId, reason: AbortReason) -> Result<(), Rejected> {
+        let rules = self.rules;
         let migration = self.migration_mut(id)?;
         match migration.state {
+            MigrationState::Committed if rules.broken(Mutation::TakenBack) => {
+                let (slots, from) = (migration.slots.clone(), migration.from);
+                self.give(slots.iter().flat_map(|range| range.slots()), from);
+                Ok(())
+            }
             MigrationState::Committed | MigrationState::Done => Err(Rejected::MigrationCommitted),
             // The first reason stays, unless it would have the migration begin again and somebody does not want that.
             MigrationState::Aborted(first) if !first.is_fault() || reason != AbortReason::Cancelled => Ok(()),

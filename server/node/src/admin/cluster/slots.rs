@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::topology::{AbortReason, Migration, SlotRange, Topology, TopologyChange};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::ReplyWriter;
@@ -16,6 +17,7 @@ use super::words::{self, SlotAction, text};
 use super::{Call, Refusal, make};
 use crate::driver::{GiveError, View};
 use crate::migration::moving::{self, owner};
+use crate::mutation::is_broken;
 
 /// Keys in cluster mode are all in the first database.
 pub(super) const DB: usize = 0;
@@ -37,7 +39,7 @@ pub(super) fn count_keys(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result
 /// Whether keys that lie here are shown: those of this node's shard, and of slots that are nobody's.
 fn is_seen(call: &Call<'_>, topology: &Topology, slot: Slot) -> bool {
     let mine = topology.shard_of(call.handle.view().me).map(|shard| shard.id);
-    topology.owner(slot).is_none_or(|shard| Some(shard.id) == mine)
+    topology.owner(slot).is_none_or(|shard| Some(shard.id) == mine) || is_broken(Mutation::ShowStaging)
 }
 
 /// GETKEYSINSLOT.
