@@ -5,7 +5,7 @@
 //! what the machines of [`nuthatch_cluster::migration`] and the topology decide, and what whoever performs it must keep to.
 //!
 //! What is checked: a read that is answered shows every write that was acknowledged before, or a later one to its key, whoever
-//! answers it; clients do not wait behind shut gates for long; the topology keeps its invariants; and when the faults end, every
+//! answers it, and nothing that FLUSHALL has removed; clients do not wait behind shut gates for long; the topology keeps its invariants; and when the faults end, every
 //! migration ends and one node serves. `handover_model` goes through every interleaving of a smaller world.
 //!
 //! A simulator that finds nothing proves nothing: each rule of [`OF_MIGRATION`](nuthatch_cluster::mutation::Mutation::OF_MIGRATION) is taken away in turn, and must be missed.
@@ -28,6 +28,8 @@ pub struct Report {
     pub aborts: u64,
     /// How often a shard failed over while slots moved: the one that they left, and the one that they went to.
     pub failovers: [u64; 2],
+    /// How often one of them was emptied meanwhile.
+    pub flushes: u64,
     /// Writes that were acknowledged.
     pub writes: u64,
     /// Reads that were answered.
@@ -40,6 +42,7 @@ impl AddAssign for Report {
         self.aborts += other.aborts;
         self.failovers[0] += other.failovers[0];
         self.failovers[1] += other.failovers[1];
+        self.flushes += other.flushes;
         self.writes += other.writes;
         self.reads += other.reads;
     }

@@ -51,7 +51,7 @@ pub(super) struct Incoming {
 pub(super) enum Message {
     /// With the entry of the metadata log that the source goes by.
     Greeting(Move, usize),
-    Records(u64, Vec<u32>),
+    Records(u64, Vec<Entry>),
     End(u64, usize),
     Answer(Said),
 }
@@ -106,10 +106,9 @@ impl World {
             Message::Records(start, writes) => {
                 if incoming.machine.take(now, *start, writes.len() as u64) {
                     let there = content(&one.log);
-                    let is_missed = |write: &&u32| misses && !there.contains_key(&key(**write));
-                    let missed = writes.iter().find(is_missed);
-                    let applied = writes.iter().filter(|write| Some(*write) != missed);
-                    one.log.extend(applied.copied().map(Entry::Write));
+                    let is_new = |entry: &&Entry| matches!(entry, Entry::Write(write) if !there.contains_key(&key(*write)));
+                    let missed = writes.iter().find(is_new).filter(|_| misses);
+                    one.log.extend(writes.iter().filter(|write| Some(*write) != missed));
                     incoming.marks.push((one.log.len(), incoming.machine.taken()));
                 }
             }
@@ -199,10 +198,12 @@ impl World {
             outgoing.cursor = end;
             content(&one.log[..end]).into_values().collect()
         });
-        let mut writes: Vec<u32> = walk.drain(..count.min(walk.len())).collect();
+        let mut writes: Vec<Entry> = walk.drain(..count.min(walk.len())).map(Entry::Write).collect();
         if writes.is_empty() {
             let to = end.min(outgoing.cursor + count);
-            writes = content(&one.log[outgoing.cursor..to]).into_values().collect();
+            let news = &one.log[outgoing.cursor..to];
+            writes.extend(news.iter().find(|entry| **entry == Entry::Emptied));
+            writes.extend(content(news).into_values().map(Entry::Write));
             outgoing.cursor = to;
         }
         let start = outgoing.sent;

@@ -26,7 +26,7 @@ const KEYS: u32 = 16;
 pub(super) enum Entry {
     /// It replaces what its key had; later ones have higher numbers.
     Write(u32),
-    /// A place is made for slots that are to come.
+    /// By FLUSHALL, or to make a place for slots that are to come.
     Emptied,
 }
 

@@ -47,6 +47,7 @@ struct Frame {
 #[derive(Debug)]
 struct Pending {
     write: u32,
+    is_flush: bool,
     node: usize,
     life: u64,
     epoch: Epoch,
@@ -77,6 +78,8 @@ pub(super) struct World {
     pending: Vec<Pending>,
     /// Each key's last write that was acknowledged.
     acked: BTreeMap<u32, u32>,
+    /// The last FLUSHALL that ran, and the last that was acknowledged: they are numbered with the writes.
+    flushed: (u32, u32),
     trace: Vec<String>,
 }
 
@@ -113,6 +116,7 @@ impl World {
             writes: 0,
             pending: Vec::new(),
             acked: BTreeMap::new(),
+            flushed: (0, 0),
             trace: Vec::new(),
         }
     }
@@ -206,7 +210,7 @@ impl World {
 
     fn strike(&mut self) {
         let (node, until) = (self.random.below(4), self.now + self.random.within(20..1_500));
-        let what = self.random.below(8);
+        let what = self.random.below(9);
         self.note(|| format!("strike {what} at {node} until {until}"));
         match what {
             // A shard is not to lose its last copy.
@@ -229,6 +233,7 @@ impl World {
             }
             // What is on its way is lost, and nobody is told.
             6 => self.wire.clear(),
+            7 => self.flush(node),
             _ => self.silent = until,
         }
     }
@@ -271,13 +276,33 @@ impl World {
     fn write(&mut self) {
         let node = self.random.below(4);
         if self.random.chance(120) && self.serves(node) {
-            self.writes += 1;
-            let epoch = self.view(node).epochs[node / 2];
-            let one = &mut self.nodes[node];
-            one.log.push(Entry::Write(self.writes));
-            let (write, life, end) = (self.writes, one.life, one.log.len());
-            self.pending.push(Pending { write, node, life, epoch, end });
+            self.change(node, false);
         }
+    }
+
+    /// FLUSHALL waits behind shut gates, leaves alone what arrives, and ends the migration of either side.
+    fn flush(&mut self, node: usize) {
+        if !self.runs(node) || !self.leads(node) || self.nodes[node].shut.is_some() {
+            return;
+        }
+        if self.serves(node) {
+            self.change(node, true);
+            self.flushed.0 = self.writes;
+        }
+        if let Some(moving) = self.view(node).moving {
+            self.report.flushes += 1;
+            let abort = TopologyChange::AbortMigration { id: moving.id, reason: AbortReason::Flushed };
+            self.nodes[node].proposals.push(abort);
+        }
+    }
+
+    fn change(&mut self, node: usize, is_flush: bool) {
+        self.writes += 1;
+        let epoch = self.view(node).epochs[node / 2];
+        let one = &mut self.nodes[node];
+        one.log.push(if is_flush { Entry::Emptied } else { Entry::Write(self.writes) });
+        let (write, life, end) = (self.writes, one.life, one.log.len());
+        self.pending.push(Pending { write, is_flush, node, life, epoch, end });
     }
 
     fn acknowledge(&mut self) {
@@ -288,7 +313,10 @@ impl World {
                 && self.view(node).epochs[node / 2] == pending.epoch;
             if is_same && self.runs(node) && self.nodes[node].committed >= pending.end {
                 self.report.writes += 1;
-                let last = self.acked.entry(key(pending.write)).or_default();
+                let last = match pending.is_flush {
+                    true => &mut self.flushed.1,
+                    false => self.acked.entry(key(pending.write)).or_default(),
+                };
                 *last = pending.write.max(*last);
             } else if is_same {
                 self.pending.push(pending);
@@ -303,7 +331,12 @@ impl World {
         }
         self.report.reads += 1;
         let shown = content(&self.nodes[node].log);
-        let is_lost = |(key, write): &(&u32, &u32)| shown.get(key).is_none_or(|shown| shown < write);
+        let (flush_run, flush_acked) = self.flushed;
+        if let Some(old) = shown.values().find(|write| **write < flush_acked) {
+            return Err(format!("node {node} shows write {old}, which FLUSHALL has removed"));
+        }
+        let is_lost =
+            |(key, write): &(&u32, &u32)| shown.get(key).map_or(**write > flush_run, |shown| shown < write);
         match self.acked.iter().find(is_lost) {
             Some((_, lost)) => Err(format!("node {node} does not show write {lost}, which was acknowledged")),
             None => Ok(()),
