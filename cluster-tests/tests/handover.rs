@@ -5,16 +5,13 @@
 
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster_tests::handover_sim::Report;
-use nuthatch_cluster_tests::handover_sim::world::{Options, run};
-use nuthatch_cluster_tests::sim::seeds::{Runs, variable};
+use nuthatch_cluster_tests::handover_sim::world::{Options, RUNS};
+use nuthatch_cluster_tests::sim::seeds::variable;
 
 /// How many seeds a test run tries.
 const SEEDS: u64 = 300;
 /// How many seeds a broken rule has to be noticed in.
 const BROKEN_SEEDS: u64 = 5_000;
-
-const RUNS: Runs<Options, Report> =
-    Runs { test: "handover", run, traced: |options| Options { trace: true, ..options } };
 
 #[test]
 fn no_write_is_lost_and_every_migration_ends() {

@@ -5,8 +5,8 @@
 
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster_tests::shard_sim::Report;
-use nuthatch_cluster_tests::shard_sim::world::{Options, run};
-use nuthatch_cluster_tests::sim::seeds::{Runs, variable};
+use nuthatch_cluster_tests::shard_sim::world::{Options, RUNS};
+use nuthatch_cluster_tests::sim::seeds::variable;
 
 /// How many seeds a test run tries.
 const SEEDS: u64 = 300;
@@ -14,9 +14,6 @@ const SEEDS: u64 = 300;
 const WILD_SEEDS: u64 = 600;
 /// How many seeds a broken rule has to be noticed in.
 const BROKEN_SEEDS: u64 = 5_000;
-
-const RUNS: Runs<Options, Report> =
-    Runs { test: "replication", run, traced: |options| Options { trace: true, ..options } };
 
 #[test]
 fn promises_hold_under_faults() {

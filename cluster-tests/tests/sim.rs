@@ -4,17 +4,14 @@
 //! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-cluster-tests --test sim` replays a seed with its trace;
 //! `NUTHATCH_SIM_SEEDS=50000` runs more of them.
 
-use nuthatch_cluster_tests::sim::seeds::{Runs, variable};
-use nuthatch_cluster_tests::sim::world::{Options, run};
-use nuthatch_cluster_tests::sim::{Mutation, Report};
+use nuthatch_cluster_tests::sim::Mutation;
+use nuthatch_cluster_tests::sim::seeds::variable;
+use nuthatch_cluster_tests::sim::world::{Options, RUNS};
 
 /// How many seeds a test run tries.
 const SEEDS: u64 = 300;
 /// How many seeds a mutation has to be noticed in.
 const MUTATION_SEEDS: u64 = 1_000;
-
-const RUNS: Runs<Options, Report> =
-    Runs { test: "sim", run, traced: |options| Options { trace: true, ..options } };
 
 #[test]
 fn promises_hold_under_faults() {

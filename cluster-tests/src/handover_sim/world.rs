@@ -12,6 +12,7 @@ use super::moves::Message;
 use super::shards::{Entry, Node, content, key};
 use crate::sim::Violation;
 use crate::sim::random::Random;
+use crate::sim::seeds::Runs;
 
 /// How long there are faults, in virtual milliseconds, and how long it may take then until all is well.
 const RESTLESS: u64 = 8_000;
@@ -82,6 +83,10 @@ pub(super) struct World {
     flushed: (u32, u32),
     trace: Vec<String>,
 }
+
+/// For whoever runs many seeds.
+pub const RUNS: Runs<Options, Report> =
+    Runs { test: "handover", run, traced: |options| Options { trace: true, ..options } };
 
 /// Runs a seed.
 pub fn run(seed: u64, options: Options) -> Result<Report, Violation> {

@@ -25,6 +25,7 @@ use super::{NODES, Report};
 use crate::sim::Violation;
 use crate::sim::network::{Network, Place};
 use crate::sim::random::Random;
+use crate::sim::seeds::Runs;
 
 /// How long faults last, in virtual milliseconds.
 const FAULTS_MS: u64 = 8_000;
@@ -147,6 +148,10 @@ pub struct World {
     report: Report,
     trace: VecDeque<String>,
 }
+
+/// For whoever runs many seeds.
+pub const RUNS: Runs<Options, Report> =
+    Runs { test: "replication", run, traced: |options| Options { trace: true, ..options } };
 
 /// Runs a seed.
 pub fn run(seed: u64, options: Options) -> Result<Report, Violation> {

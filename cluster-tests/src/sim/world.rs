@@ -18,6 +18,7 @@ use super::invariants::Ledger;
 use super::network::{Network, Place};
 use super::node::{Answer, Asker, Effect, Input, Node};
 use super::random::Random;
+use super::seeds::Runs;
 use super::workload::{Client, Numbers, Purpose};
 use super::{Mutation, Report, Violation};
 
@@ -91,6 +92,10 @@ pub struct World {
     report: Report,
     trace: VecDeque<String>,
 }
+
+/// For whoever runs many seeds.
+pub const RUNS: Runs<Options, Report> =
+    Runs { test: "sim", run, traced: |options| Options { trace: true, ..options } };
 
 /// Runs a seed.
 pub fn run(seed: u64, options: Options) -> Result<Report, Violation> {
