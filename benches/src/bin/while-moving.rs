@@ -81,7 +81,9 @@ impl Writer {
 
     async fn write(&mut self, index: usize) -> Result<(), Error> {
         self.count += 1;
-        let value = format!("{:0width$}", self.count, width = self.shared.size);
+        // Not by a width: that is filled letter by letter, on the cores that the servers have too.
+        let number = self.count.to_string();
+        let value = "0".repeat(self.shared.size.saturating_sub(number.len())) + &number;
         let written = self.shared.client.set(&self.key(index), &value).await;
         match &written {
             Ok(()) => self.numbers[index] = Some(self.count),
@@ -179,7 +181,7 @@ async fn join<T: Send + 'static>(
     Ok(all)
 }
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments = Arguments::parse();
     let commands: Vec<String> = (0..arguments.rounds).flat_map(|_| arguments.run.clone()).collect();
