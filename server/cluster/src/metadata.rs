@@ -37,6 +37,7 @@ mod peers;
 mod reads;
 mod ready;
 pub mod record;
+mod trail;
 pub mod wire;
 
 pub use guard::Implausible;
@@ -46,6 +47,7 @@ pub use machine::{
 pub use reads::ReadId;
 pub use ready::{AfterPersist, Event, Persisted, Ready};
 pub use record::{PersistBatch, RecoverError, Restored, ValueKey};
+pub use trail::Trail;
 
 use crate::topology::RaftId;
 

@@ -218,6 +218,7 @@ fn first_view(
         standing,
         has_part: import::has_part(&topology, identity.node),
         topology,
+        trail: machine.trail().clone(),
         leader: machine.leader(),
         term: machine.status().term,
         leaderless_since: Some(clock::monotonic()),

@@ -26,6 +26,7 @@ use super::peers::Peers;
 use super::reads::{Reads, WAITING_MAX};
 use super::ready::Event;
 use super::record::Restored;
+use super::trail::Trail;
 use super::{ELECTION_TICKS, HEARTBEAT_TICKS, MetadataConfig, PROPOSAL_BYTES_MAX, ReadId, election, wire};
 use crate::topology::{GroupId, Proposal, ProposalId, RaftId, Role, Topology};
 
@@ -155,6 +156,7 @@ pub struct Machine {
     pub(super) raw: RawNode<Log>,
     /// What was applied; none on a member that never had a snapshot.
     pub(super) topology: Option<Arc<Topology>>,
+    pub(super) trail: Trail,
     /// The last applied entry, or the snapshot's.
     pub(super) applied: u64,
     /// The members at `applied`.
@@ -199,6 +201,7 @@ impl Machine {
             topology: restored.topology.map(Arc::new),
             applied,
             members,
+            trail: Trail::default(),
             members_since: applied,
             in_round: false,
             events: Vec::new(),
@@ -339,6 +342,11 @@ impl Machine {
     /// The applied topology; none on a member that never had a snapshot.
     pub fn topology(&self) -> Option<&Arc<Topology>> {
         self.topology.as_ref()
+    }
+
+    /// The proposals that were applied last.
+    pub fn trail(&self) -> &Trail {
+        &self.trail
     }
 
     /// Who leads, as far as this node knows.

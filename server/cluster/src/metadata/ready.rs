@@ -214,6 +214,10 @@ impl Machine {
         // What no node can read changes nothing on any node.
         let Ok(proposal) = Proposal::decode(data) else { return topology.advanced(index) };
         let (next, outcome) = topology.apply_proposal(index, &proposal);
+        // Otherwise the roles are put right, which only a member of the group can do.
+        if next.nodes().all(|node| node.role == role_of(node.raft_id, &self.members)) {
+            self.trail.note(index, data);
+        }
         if self.proposals.remove(&proposal.id) {
             self.events.push(Event::Applied { id: proposal.id, outcome });
         }

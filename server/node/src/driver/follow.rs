@@ -1,7 +1,8 @@
 //! The stream of topologies: from a member that applies the log to one that does not.
 //!
-//! Few members are voters; the others learn of a change here, from any of them. A topology is sent whole and names its
-//! index, so a stream can be resumed anywhere, and a slow reader gets the newest instead of all.
+//! Few members are voters; the others learn of a change here, from any of them. The first topology is sent whole and names its
+//! index, so a stream can be resumed anywhere. Later ones are sent as the proposals that lead to them ([`Trail`]); a slow reader gets the
+//! newest instead of all.
 //!
 //! A member that follows a node which is itself cut off would not notice. So a stream ends when its source has had no
 //! leader for [`LEADERLESS_MAX`], and the follower turns to the next voter. A voter that hears no leader follows as
@@ -16,7 +17,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nuthatch_cluster::metadata::Trail;
 use nuthatch_cluster::topology::{GroupId, Role, Topology};
+use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::rpc::{WatchRequest, WatchResponse};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -43,7 +46,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The topologies applied here that are newer than `after`, until this node has had no leader for a while.
-pub(crate) fn lead(shared: &Shared, after: u64) -> ReceiverStream<Result<WatchResponse, Status>> {
+pub(crate) fn lead(
+    shared: &Shared,
+    after: u64,
+    takes_proposals: bool,
+) -> ReceiverStream<Result<WatchResponse, Status>> {
     let (sender, stream) = mpsc::channel(1);
     let mut views = shared.subscribe();
     shared.runtime.spawn(async move {
@@ -56,7 +63,7 @@ pub(crate) fn lead(shared: &Shared, after: u64) -> ReceiverStream<Result<WatchRe
                     () = sender.closed() => return,
                     () = sleep(BEAT) => {
                         // Where there is no room, what is under way says as much.
-                        let _ = sender.try_send(Ok(WatchResponse { index: sent, topology: Bytes::new() }));
+                        let _ = sender.try_send(Ok(WatchResponse { index: sent, ..Default::default() }));
                     }
                 }
             };
@@ -64,14 +71,34 @@ pub(crate) fn lead(shared: &Shared, after: u64) -> ReceiverStream<Result<WatchRe
                 let _ = sender.send(Err(Status::unavailable("this node hears no leader"))).await;
                 return;
             };
-            sent = view.topology.applied().0;
-            let response = WatchResponse { index: sent, topology: view.topology.encode().into() };
+            let response = news(&view, (takes_proposals && sent != after).then_some(LogIndex(sent)));
+            sent = response.index;
             if sender.send(Ok(response)).await.is_err() {
                 return;
             }
         }
     });
     ReceiverStream::new(stream)
+}
+
+/// What tells of that view's topology, to who may have an earlier one to go on from.
+fn news(view: &View, has: Option<LogIndex>) -> WatchResponse {
+    let index = view.topology.applied();
+    let (topology, proposals) = match has.and_then(|has| view.trail.between(has, index)) {
+        Some(proposals) => (Bytes::new(), proposals.map(Bytes::copy_from_slice).collect()),
+        None => (view.topology.encode().into(), Vec::new()),
+    };
+    WatchResponse { index: index.0, topology, proposals }
+}
+
+/// The topology that is told of so, after the `last` one.
+fn read_news(response: &WatchResponse, last: Option<Topology>) -> Result<Topology, Status> {
+    if response.proposals.is_empty() {
+        return Topology::decode(&response.topology).map_err(|error| Status::data_loss(error.to_string()));
+    }
+    let follow = |last| response.proposals.iter().try_fold(last, |so_far, next| Trail::follow(&so_far, next));
+    let topology = last.and_then(follow).filter(|topology| topology.applied().0 == response.index);
+    topology.ok_or_else(|| Status::data_loss("its proposals do not go on from what it has sent"))
 }
 
 /// The first view whose topology is newer than that index; `None` if there is no leader for a while.
@@ -149,7 +176,7 @@ async fn begin(
     source: &PeerAddress,
 ) -> Result<Streaming<WatchResponse>, Status> {
     let group_id = view.topology.group().0.to_vec().into();
-    let request = WatchRequest { group_id, after: view.topology.applied().0 };
+    let request = WatchRequest { group_id, after: view.topology.applied().0, takes_proposals: true };
     let mut client = shared.peers.client(source).map_err(|error| Status::unavailable(error.to_string()))?;
     let begun = timeout(BEGIN_DEADLINE, client.watch(request)).await;
     Ok(begun.map_err(|_| Status::deadline_exceeded("no answer in time"))??.into_inner())
@@ -161,7 +188,7 @@ async fn take_all(
     group: GroupId,
     mut stream: Streaming<WatchResponse>,
 ) -> Result<(), Status> {
-    let mut views = shared.subscribe();
+    let (mut views, mut last) = (shared.subscribe(), None);
     loop {
         let response = tokio::select! {
             response = timeout(SILENCE_MAX, stream.next()) => {
@@ -172,11 +199,11 @@ async fn take_all(
             }
         };
         let Some(response) = response.transpose()? else { return Ok(()) };
-        if response.topology.is_empty() {
+        if response.topology.is_empty() && response.proposals.is_empty() {
             continue;
         }
-        let topology = Topology::decode(&response.topology);
-        let topology = topology.map_err(|error| Status::data_loss(error.to_string()))?;
+        let topology = read_news(&response, last.take())?;
+        last = Some(topology.clone());
         if shared.tell(Event::Followed(Box::new(topology))).is_err() {
             return Err(Status::resource_exhausted("the metadata thread is busy"));
         }

@@ -295,6 +295,7 @@ impl Driver {
             topology: Arc::clone(&topology),
             standing,
             served,
+            trail: self.machine.trail().clone(),
             leader: status.leader,
             term: status.term,
             leaderless_since: leaderless_since.filter(|_| status.leader.is_none()),

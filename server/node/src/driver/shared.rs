@@ -18,6 +18,7 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use nuthatch_cluster::metadata::Trail;
 use nuthatch_cluster::replication::durability::Policy;
 use nuthatch_cluster::routing::{MetadataContact, Served, Standing};
 use nuthatch_cluster::topology::{
@@ -68,6 +69,8 @@ pub struct View {
     pub process: ProcessId,
     /// The cluster, as far as it is applied here.
     pub topology: Arc<Topology>,
+    /// The last proposals that this node has applied itself.
+    pub(crate) trail: Trail,
     /// What this process is in it.
     pub standing: Standing,
     /// The slots that it serves as their primary.

@@ -269,9 +269,9 @@ impl Cluster for Service {
     type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let WatchRequest { group_id, after } = request.into_inner();
+        let WatchRequest { group_id, after, takes_proposals } = request.into_inner();
         self.same_group(&group_id)?;
-        Ok(Response::new(follow::lead(&self.shared, after)))
+        Ok(Response::new(follow::lead(&self.shared, after, takes_proposals)))
     }
 }
 

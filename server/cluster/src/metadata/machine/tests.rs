@@ -504,3 +504,29 @@ fn the_state_is_written_now_and_then() {
     group.restart(1);
     assert_eq!(group.at(1).topology().expect("restored").setting("test"), Some("199"));
 }
+
+#[test]
+fn the_trail_leads_from_an_earlier_topology_to_the_present_one_or_nowhere() {
+    let (mut group, mut earlier, mut led) = (Group::founded(), Vec::<Topology>::new(), 0);
+    for round in 0..30_u8 {
+        if round % 12 == 1 {
+            group.join(2 + round);
+            group.tick(40);
+        }
+        let change = TopologyChange::Config { key: "round".to_owned(), value: Some(round.to_string()) };
+        group.propose(1, vec![change]).expect("it leads");
+        group.run();
+        let machine = group.at(1);
+        let now = Topology::clone(machine.topology().expect("it has founded the group"));
+        for before in &earlier {
+            if let Some(mut proposals) = machine.trail().between(before.applied(), now.applied()) {
+                let followed =
+                    proposals.try_fold(before.clone(), |so_far, next| Trail::follow(&so_far, next));
+                assert_eq!(followed.as_ref(), Some(&now));
+                led += 1;
+            }
+        }
+        earlier.push(Topology::decode(&now.encode()).expect("it was encoded"));
+    }
+    assert!(led > earlier.len(), "{led}");
+}
