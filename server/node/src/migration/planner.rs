@@ -27,8 +27,8 @@ const ABANDONED: Duration = Duration::from_secs(5);
 /// How often to look while nothing happens.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How long to leave between two looks: planning takes a millisecond of the thread that answers the other nodes, and every slot
-/// that changes hands is news.
+/// How long after news to look: planning takes a millisecond of the thread that has to pass that news on, and every slot that changes
+/// hands is news.
 const SPACING: Duration = Duration::from_millis(50);
 
 /// Since when the cluster has been as it is.
@@ -68,7 +68,6 @@ pub(crate) async fn plan(shared: Arc<Shared>) {
             quiet.look(&view.topology);
             if quiet.members_since.elapsed() >= QUIET {
                 go_on(&shared, &view, &quiet).await;
-                sleep(SPACING).await;
             }
         } else {
             quiet = Quiet::new();
@@ -77,6 +76,7 @@ pub(crate) async fn plan(shared: Arc<Shared>) {
         if timeout(PAUSE, views.changed()).await.is_ok_and(|changed| changed.is_err()) {
             return;
         }
+        sleep(SPACING).await;
     }
 }
 
