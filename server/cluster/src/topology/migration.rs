@@ -20,7 +20,7 @@ use nuthatch_proto::ids::{Epoch, ShardId};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
 use super::Topology;
-use super::slots::SlotRange;
+use super::slots::{NOBODY, SlotRange};
 use crate::mutation::Mutation;
 
 /// How many migrations may be under way or not be done yet. Where there would be more, the oldest of those that are committed
@@ -216,10 +216,11 @@ impl Topology {
 
     /// What the members of a shard hold of each slot, or have left over, by the slot's number.
     pub fn holdings(&self, shard: ShardId) -> Vec<Holding> {
-        let holding = |slot| match self.owner(slot) {
-            None => Holding::Unowned,
-            Some(owner) if owner.id == shard => Holding::Own,
-            Some(_) => Holding::Nothing,
+        let place = self.place(shard);
+        let holding = |slot| match self.slots.owner(slot) {
+            NOBODY => Holding::Unowned,
+            owner if Some(owner) == place => Holding::Own,
+            _ => Holding::Nothing,
         };
         let mut holdings: Vec<Holding> = Slot::all().map(holding).collect();
         for migration in &self.migrations {
@@ -253,7 +254,8 @@ impl Topology {
             return None;
         }
         let mut changed = self.slots.differences(&before.slots);
-        let differs = |one: &&Migration, other: &Self| other.migration(one.id) != Some(*one);
+        let differs =
+            |one: &&Migration, other: &Self| other.migration(one.id).is_none_or(|was| was.state != one.state);
         let begun_or_changed = self.migrations.iter().filter(|one| differs(one, before));
         let forgotten = before.migrations.iter().filter(|one| self.migration(one.id).is_none());
         let ranges = begun_or_changed.chain(forgotten).flat_map(|one| &one.slots);

@@ -154,10 +154,12 @@ impl SlotTable {
 
     /// The slots that have another owner there.
     pub(crate) fn differences(&self, other: &Self) -> Vec<Slot> {
-        if self.owners == other.owners {
-            return Vec::new();
-        }
-        Slot::all().filter(|slot| self.owner(*slot) != other.owner(*slot)).collect()
+        // Few differ as a rule, and whole blocks are compared much faster.
+        const BLOCK: u16 = 64;
+        let blocks = self.owners.chunks(BLOCK.into()).zip(other.owners.chunks(BLOCK.into()));
+        let differing = (0..).zip(blocks).filter(|(_, (ours, theirs))| ours != theirs);
+        let slots = differing.flat_map(|(block, _)| block * BLOCK..(block + 1) * BLOCK).filter_map(Slot::new);
+        slots.filter(|slot| self.owner(*slot) != other.owner(*slot)).collect()
     }
 
     /// All owned slots as merged ascending ranges.

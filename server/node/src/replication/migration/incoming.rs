@@ -37,7 +37,7 @@ use crate::migration::progress::{Progress, Stage};
 use crate::mutation::is_broken;
 use crate::{clock, memory};
 
-/// How often the machine is asked while nothing happens.
+/// How long to wait before slots are emptied that cannot be now.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// Records that another thread applies, and what tells how many bytes of them it has.
@@ -118,8 +118,8 @@ async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<Migration
                     core.borrow_mut().fail(id, AbortReason::LinkLost);
                 }
             },
+            // At each tick too.
             _ = stirred.changed() => {}
-            () = sleep(PAUSE) => {}
         }
         while core.borrow_mut().act(id) {}
         // Acknowledgements and ticks are for the same thread.
