@@ -33,13 +33,15 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub(crate) struct Freeing {
     thread: Thread,
     ended: Arc<AtomicBool>,
+    slots_move: Arc<AtomicBool>,
 }
 
 impl Freeing {
     /// Starts the thread.
     pub(super) fn start(engine: Arc<Engine>) -> io::Result<Self> {
         let ended = Arc::new(AtomicBool::new(false));
-        let seen = Arc::clone(&ended);
+        let slots_move = Arc::new(AtomicBool::new(false));
+        let (seen, is_restless) = (Arc::clone(&ended), Arc::clone(&slots_move));
         let handle = Builder::new().name("nuthatch-free".to_owned()).spawn(move || {
             let (mut full, mut looked) = (FullMemory::new(), clock::monotonic());
             while !seen.load(Ordering::Acquire) {
@@ -50,13 +52,20 @@ impl Freeing {
                 // It is woken far more often where much is deleted.
                 if looked.elapsed() >= LOOK_EVERY {
                     allocator::give_back_old();
-                    full.work();
+                    if !is_restless.load(Ordering::Relaxed) {
+                        full.work();
+                    }
                     looked = clock::monotonic();
                 }
                 thread::park_timeout(LOOK_EVERY);
             }
         })?;
-        Ok(Self { thread: handle.thread().clone(), ended })
+        Ok(Self { thread: handle.thread().clone(), ended, slots_move })
+    }
+
+    /// While slots move no huge pages are made: all threads may wait for that, and clients of other nodes for this one's vote.
+    pub(super) fn note_moves(&self, slots_move: bool) {
+        self.slots_move.store(slots_move, Ordering::Relaxed);
     }
 
     /// Has it look what there is to free.

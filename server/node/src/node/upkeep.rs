@@ -132,6 +132,7 @@ pub(crate) async fn watch(node: &Node) {
         node.feed.note_memory();
         if let Some(cluster) = &node.cluster {
             cluster.replication().set_serves_clients(node.telemetry.rates().ops_per_sec >= FEW_PER_SECOND);
+            node.freeing.note_moves(cluster.topology().migrations().iter().any(|one| !one.has_ended()));
         }
         served = tell_cluster_state(node, served);
         sample = sample.wrapping_add(1);
