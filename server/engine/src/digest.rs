@@ -63,16 +63,23 @@ impl Seen {
 const SEEDS: [u64; 3] = [0x9e37_79b9_7f4a_7c15, 0xc2b2_ae3d_27d4_eb4f, 0x1656_67b1_9e37_79f9];
 
 impl Digest {
-    /// The digest of bytes. All three sums in one pass: slots on the move are read whole by this, on both sides.
+    /// The digest of bytes. Slots on the move are read whole by this, on both sides: so words go to three sums in turn, and only those,
+    /// with what is left over, to all parts.
     fn of(bytes: &[u8]) -> Self {
         let (words, rest) = bytes.as_chunks();
+        let (stripes, words) = words.as_chunks::<3>();
+        let sums = stripes.iter().fold(SEEDS, |sums, stripe| {
+            std::array::from_fn(|lane| {
+                mixed(sums[lane] ^ u64::from_le_bytes(stripe[lane])).wrapping_add(SEEDS[lane])
+            })
+        });
         let last = (!rest.is_empty()).then(|| {
             let mut word = [0; 8];
             word[..rest.len()].copy_from_slice(rest);
             word
         });
         let words = words.iter().copied().chain(last).map(u64::from_le_bytes);
-        Self::of_words(words, bytes.len())
+        Self::of_words(sums.into_iter().filter(|_| !stripes.is_empty()).chain(words), bytes.len())
     }
 
     /// The digest of so many bytes, eight in a word.
@@ -320,5 +327,12 @@ mod tests {
                 prop_assert_eq!(digest(&bench, "a"), digest(&bench, "b"), "{}", command);
             }
         }
+    }
+
+    #[test]
+    fn every_byte_and_its_place_count() {
+        let with_one = |len, at| Digest::of(&(0..len).map(|place| u8::from(place == at)).collect::<Vec<_>>());
+        let all: Vec<_> = (0..80).flat_map(|len| (0..=len).map(move |at| with_one(len, at).0[0])).collect();
+        assert_eq!(all.iter().collect::<std::collections::BTreeSet<_>>().len(), all.len());
     }
 }

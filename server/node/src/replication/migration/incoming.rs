@@ -136,7 +136,7 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
                 incoming.machine.take(now(), records.start, records.records.len() as u64)
             };
             if takes {
-                let aside = core.borrow_mut().stage(id, &records.records);
+                let aside = core.borrow_mut().stage(id, records.records);
                 if let Some((records, applied)) = aside {
                     let applied = applied.await;
                     core.borrow_mut().note_staged(id, &records, applied.ok());
@@ -181,15 +181,17 @@ impl Core {
 
     /// Applies records to slots that nobody sees yet, and has the replicas do the same. What may take long is done aside: then those
     /// are what [`Self::note_staged`] is to hear of.
-    fn stage(&mut self, id: MigrationId, records: &[u8]) -> Option<Aside> {
+    fn stage(&mut self, id: MigrationId, mut records: Bytes) -> Option<Aside> {
         let incoming = self.migrations.incoming.get_mut(&id)?;
         let limit = self.shared.rules().memory_limit;
         if limit > 0 && memory::counted() > limit {
             self.fail(id, AbortReason::TargetFull);
             return None;
         }
-        incoming.rest.extend_from_slice(records);
-        let records = Bytes::from(std::mem::take(&mut incoming.rest));
+        if !incoming.rest.is_empty() {
+            incoming.rest.extend_from_slice(&records);
+            records = std::mem::take(&mut incoming.rest).into();
+        }
         let is_long = matches!(Record::read(&records), Ok(Some((_, length))) if length > AT_ONCE);
         let apart = (!is_long).then(|| self.feed.log.staging.try_lock()).flatten();
         // A script has all others stand still. It may take long, and this thread has replicas to answer.
