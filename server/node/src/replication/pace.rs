@@ -12,11 +12,12 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 
-/// How many times as long as it worked the thread rests while clients are served.
-const RESTS: u32 = 9;
+/// How many times as long as it worked the thread rests while clients are served. What is timed is the reading; the rest of
+/// a tenth of its time is left for sending.
+const RESTS: u32 = 14;
 
 /// How many times more it may become while they are served late: slots may be leaving because the node has too much to do.
-const EXTRA_MAX: u32 = 3 * RESTS;
+const EXTRA_MAX: u32 = 2 * RESTS;
 
 /// It rests in one piece: for less than this nobody needs to wait.
 const RESTS_MIN: Duration = Duration::from_millis(2);
@@ -111,10 +112,10 @@ mod tests {
             pace.worked(now - hour, 1, None, true);
             pace.until.map(|until| (until - now).as_secs() / hour.as_secs())
         };
-        assert_eq!(hours_after(&[10, 10], 10), Some(9));
-        assert_eq!(hours_after(&[11], 10), Some(18));
-        assert_eq!(hours_after(&[11, 11, 11], 10), Some(36));
-        assert_eq!(hours_after(&[11, 0, 0], 10), Some(16));
-        assert_eq!(hours_after(&[999], 0), Some(9));
+        assert_eq!(hours_after(&[10, 10], 10), Some(14));
+        assert_eq!(hours_after(&[11], 10), Some(28));
+        assert_eq!(hours_after(&[11, 11, 11], 10), Some(42));
+        assert_eq!(hours_after(&[11, 0, 0], 10), Some(26));
+        assert_eq!(hours_after(&[999], 0), Some(14));
     }
 }

@@ -85,7 +85,7 @@ pub(super) static OPTIONS: [OptionSpec; 25] = [
         "cluster-migration-max-latency",
         INT,
         "10",
-        "For how many milliseconds requests may wait for their thread before slots that leave are copied more slowly, down to a quarter of the pace. 0: for any time.",
+        "For how many milliseconds requests may wait for their thread before slots that leave are copied more slowly, down to a third of the pace. 0: for any time.",
     ),
     works(
         "replica-copy-max-rate",
