@@ -154,7 +154,12 @@ impl World {
             self.wire.insert((again, self.frames), frame.clone());
             self.frames += 1;
         }
-        self.wire.insert((at, self.frames), frame);
+        // It leaves a gap in the stream.
+        let is_lost =
+            matches!(frame.message, Message::Records(..)) && self.is_restless() && self.random.chance(10);
+        if !is_lost {
+            self.wire.insert((at, self.frames), frame);
+        }
     }
 
     /// A millisecond. True: all is well, and there will be no more faults.
