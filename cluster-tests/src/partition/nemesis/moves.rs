@@ -65,25 +65,25 @@ impl Nemesis<'_> {
             let places: Vec<Place> = of_side(name);
             places[self.strikes % places.len()]
         };
-        let (order, victim, home) = match mishap {
-            Mishap::KillSource => (Some((at("source"), "kill")), source, shard),
-            Mishap::KillTarget => (Some((at("target"), "kill")), target, next),
-            Mishap::KillWinner => (Some((Place::TargetCommitted, "kill")), target, next),
-            Mishap::StopSource => (Some((Place::SourceGranted, "stop 500")), source, shard),
+        let (order, victim) = match mishap {
+            Mishap::KillSource => (Some((at("source"), "kill")), source),
+            Mishap::KillTarget => (Some((at("target"), "kill")), target),
+            Mishap::KillWinner => (Some((Place::TargetCommitted, "kill")), target),
+            Mishap::StopSource => (Some((Place::SourceGranted, "stop 500")), source),
             // Until the links are cut. Every other time all is granted by then, and nothing but the commit is missing.
             Mishap::Quorum if self.strikes.is_multiple_of(2) => {
-                (Some((Place::TargetGranted, "stop 0")), target, next)
+                (Some((Place::TargetGranted, "stop 0")), target)
             }
-            Mishap::Quorum => (Some((Place::SourceShut, "stop 0")), source, shard),
-            Mishap::Cut => (Some((at("source"), "stop 0")), source, shard),
+            Mishap::Quorum => (Some((Place::SourceShut, "stop 0")), source),
+            Mishap::Cut => (Some((at("source"), "stop 0")), source),
             Mishap::Bulk => return self.move_bulk(shard, holders).map(Some),
             Mishap::Watch => return self.watch_move(shard, holders).map(Some),
-            Mishap::Meddle => (None, source, shard),
+            Mishap::Meddle => (None, source),
             Mishap::Full => {
                 // Before the first key arrives.
                 self.begin(Means::Memory, &[target]);
                 self.cluster.command(target, "CONFIG SET maxmemory 1")?;
-                (None, target, next)
+                (None, target)
             }
         };
         if let Some((place, act)) = order {
@@ -113,7 +113,21 @@ impl Nemesis<'_> {
             // It has taken the order, and carries it out in a moment: what has it go on must not come before.
             Patience::new(LIMIT).wait("it stops", || self.cluster.is_paused(victim))?;
         }
-        let mut what = format!("{act} of node {victim}");
+        let more = self.follow_up(mishap, [source, target], victim, then, hold)?;
+        let what = more.map_or_else(|| format!("{act} of node {victim}"), str::to_owned);
+        Ok(Some(format!("slots move from node {source} to {target}: {what} at {}", place.name())))
+    }
+
+    /// Does the rest when the victim has ended or stopped itself, as it did then, and mends it; what that was, if it was more.
+    fn follow_up(
+        &mut self,
+        mishap: Mishap,
+        [source, target]: [usize; 2],
+        victim: usize,
+        then: Micros,
+        hold: Duration,
+    ) -> Result<Option<&'static str>, Trouble> {
+        let mut what = None;
         match mishap {
             Mishap::StopSource => {
                 self.begin_at(Means::Stop, &[victim], then);
@@ -126,10 +140,10 @@ impl Nemesis<'_> {
                 let (links, shards) = (&self.links, self.cluster.layout.shards);
                 what = if mishap == Mishap::Cut {
                     links.part(source, target);
-                    "they lose one another".to_owned()
+                    Some("they lose one another")
                 } else {
                     links.split(|node| node % shards);
-                    "there is no majority".to_owned()
+                    Some("there is no majority")
                 };
                 self.cluster.resume(victim);
                 self.end(Means::Stop, &[victim]);
@@ -145,10 +159,10 @@ impl Nemesis<'_> {
             | Mishap::Full => {
                 // It did it itself.
                 self.begin_at(Means::Kill, &[victim], then);
-                self.kill(&[victim], home)?;
+                self.kill(&[victim], self.cluster.home(victim))?;
             }
         }
-        Ok(Some(format!("slots move from node {source} to {target}: {what} at {}", place.name())))
+        Ok(what)
     }
 
     /// Waits until a node carries out its order, which it does when the migration comes by that was asked for at that time; when it
