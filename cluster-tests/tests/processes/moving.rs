@@ -1,5 +1,7 @@
 //! What else may happen while slots move, and what operators are told meanwhile.
 
+use std::thread;
+
 use nuthatch_cluster_tests::process::{Server, eventually};
 
 use super::{SERVER, all_and_nothing};
@@ -92,4 +94,20 @@ fn a_move_goes_on_when_its_source_has_failed_over() {
     eventually("the replica has all", || source.command("WAIT 1 100") == "1");
     source.kill();
     await_all(&target);
+}
+
+#[test]
+fn what_a_busy_target_has_not_dropped_yet_does_not_come_back() {
+    let [source, target] = all_and_nothing();
+    let (_voter, give) = (replica_of(&source), format!("CLUSTER SETSLOT {SLOT} NODE {}", id(&target)));
+    send_slowly(&source, &target);
+    eventually("a key has come", || target.command("DEBUG HIDDEN-KEYS") != "0");
+    thread::scope(|scope| {
+        scope.spawn(|| target.ok("DEBUG SLEEP 2"));
+        (0..KEYS).for_each(|key| _ = source.command(&format!("DEL {{a}}{key}")));
+        source.command("CLUSTER CANCELSLOTMIGRATIONS");
+        source.ok(&give);
+    });
+    eventually("it serves the slot", || target.command("EXISTS a") == "0");
+    assert_eq!(target.command("DBSIZE"), "0");
 }

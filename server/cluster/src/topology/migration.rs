@@ -214,6 +214,16 @@ impl Topology {
         self.migrations.iter().any(|one| keeps(one) && one.has(slot))
     }
 
+    /// The same, or it was told to drop a copy and may have been too busy so far.
+    pub fn may_have_copy(&self, slot: Slot, shard: ShardId) -> bool {
+        let has_left_one = |one: &&Migration| match one.state {
+            MigrationState::Committed | MigrationState::Done => one.from == shard,
+            MigrationState::Aborted(_) => one.to == shard,
+            MigrationState::Syncing => false,
+        };
+        self.migrations.iter().filter(has_left_one).any(|one| one.has(slot))
+    }
+
     /// What the members of a shard hold of each slot, or have left over, by the slot's number.
     pub fn holdings(&self, shard: ShardId) -> Vec<Holding> {
         let place = self.place(shard);

@@ -14,7 +14,7 @@
 pub(super) mod incoming;
 pub(super) mod outgoing;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nuthatch_cluster::migration::Limits;
@@ -54,6 +54,8 @@ pub(super) struct Migrations {
     kept: BTreeMap<MigrationId, Keeping>,
     /// The last topology after which what was left over has been removed.
     swept: Option<Arc<Topology>>,
+    /// Slots of which what was left over could not be removed then.
+    unswept: BTreeSet<Slot>,
     /// When it was last looked whose copies are not needed any more.
     looked: Option<Time>,
     pace: Pace,
@@ -191,18 +193,24 @@ impl Core {
             return;
         };
         let before = self.migrations.swept.replace(Arc::clone(topology));
-        if before.as_ref().is_some_and(|before| before.changed() == topology.changed()) {
-            return;
-        }
-        let changed = before.as_ref().and_then(|before| topology.slots_changed_since(before));
+        let changed = match before {
+            Some(before) if before.changed() == topology.changed() => Some(Vec::new()),
+            Some(before) => topology.slots_changed_since(&before),
+            None => {
+                self.migrations.unswept.clear();
+                None
+            }
+        };
         let changed = changed.unwrap_or_else(|| Slot::all().collect());
-        if changed.is_empty() {
+        if changed.is_empty() && self.migrations.unswept.is_empty() {
             return;
         }
-        let holdings = topology.holdings(shard);
-        if !self.empty(changed.into_iter().filter(|slot| holdings[slot.index()] == Holding::Nothing)) {
-            // What begins and ends until the next time would not be among the changes.
-            self.migrations.swept = None;
+        let (holdings, mut due) = (topology.holdings(shard), std::mem::take(&mut self.migrations.unswept));
+        // It is left over still if the slot has lost its owner since.
+        due.retain(|slot| matches!(holdings[slot.index()], Holding::Nothing | Holding::Unowned));
+        due.extend(changed.into_iter().filter(|slot| holdings[slot.index()] == Holding::Nothing));
+        if !self.empty(due.iter().copied()) {
+            self.migrations.unswept = due;
         }
     }
 

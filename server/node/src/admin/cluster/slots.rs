@@ -133,9 +133,9 @@ fn other_primary(call: &Call<'_>, id: &[u8]) -> Result<NodeId, Refusal> {
     if shard.primary.node == node { Ok(node) } else { Err("ERR Target node is not a master".to_owned()) }
 }
 
-/// Whether that node's shard had the slot a moment ago and still keeps its copy, which only a migration replaces.
+/// Whether that node's shard may have an old copy of the slot, which only a migration replaces.
 fn keeps_copy(topology: &Topology, slot: Slot, node: NodeId) -> bool {
-    topology.shard_of(node).is_some_and(|shard| topology.is_kept(slot, shard.id))
+    topology.shard_of(node).is_some_and(|shard| topology.may_have_copy(slot, shard.id))
 }
 
 /// Has a slot of this node begin to go to that one, and stands by that unless it is refused.
