@@ -253,7 +253,7 @@ fn each_node_of_a_cluster_takes_the_keys_of_its_slots() {
     let is_ok = |node: &Server| node.command("CLUSTER INFO").contains("cluster_state:ok");
     eventually("the cluster is well", || nodes.iter().all(is_ok));
     assert!(
-        nodes[0].command(&format!("REPLICAOF 127.0.0.1 {}", nodes[1].port)).contains("CLUSTER REPLICATE")
+        nodes[0].command(&format!("REPLICAOF localhost {}", nodes[1].port)).contains("CLUSTER REPLICATE")
     );
     for node in &nodes {
         node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));

@@ -17,7 +17,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{Address, Shard, Topology, TopologyChange};
+use nuthatch_cluster::topology::{Shard, Topology, TopologyChange};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -192,8 +192,7 @@ async fn begin(node: &Node, cluster: &MetadataHandle, address: Args<'_>) -> Resu
     let port = parse_integer(address.at(1)).and_then(|port| u16::try_from(port).ok());
     let primary = Primary { host: text(address.at(0)), port: port.ok_or("ERR Invalid master port")? };
     // That one has no key of these slots: all would be deleted for nothing.
-    let is_named = |known: &Address| known.host == primary.host && known.port == primary.port;
-    if cluster.topology().nodes().any(|member| is_named(&member.address)) {
+    if cluster.is_member_at(&primary.host, primary.port).await {
         return Err("ERR That is a node of this cluster: CLUSTER REPLICATE makes a replica of it".to_owned());
     }
     let follows = node.role.primary().as_ref() == Some(&primary);

@@ -7,7 +7,7 @@
 //! Invariants: a bounded number of probes is under way; large clusters are gone through in turns; the notes are about
 //! members only.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use tokio::time::sleep;
 use super::MetadataHandle;
 use super::shared::{Event, Shared};
 use crate::clock;
+use crate::rpc::peers::PeerAddress;
 
 /// How long to wait between two turns.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -149,6 +150,23 @@ impl MetadataHandle {
     pub(crate) async fn answers(&self, node: NodeId) -> bool {
         let Some(node) = self.topology().node(node).cloned() else { return false };
         self.shared.runtime.spawn(ask(Arc::clone(&self.shared), node)).await.unwrap_or(false)
+    }
+
+    /// Whether a member takes clients at that address, whichever of its names the host is.
+    pub(crate) async fn is_member_at(&self, host: &str, port: u16) -> bool {
+        let (shared, topology, host) = (Arc::clone(&self.shared), self.topology(), host.to_owned());
+        let found = async move {
+            let alike = || topology.nodes().map(|node| &node.address).filter(|known| known.port == port);
+            let cluster_ports: BTreeSet<u16> = alike().map(|known| known.bus_port).collect();
+            for port in cluster_ports {
+                let answer = shared.probe(&PeerAddress::new(host.clone(), port)).await;
+                if answer.is_ok_and(|answer| answer.group_id[..] == topology.group().0) {
+                    return true;
+                }
+            }
+            alike().any(|known| known.host == host)
+        };
+        self.shared.runtime.spawn(found).await.unwrap_or(false)
     }
 }
 
