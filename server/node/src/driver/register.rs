@@ -81,7 +81,12 @@ async fn is_announced(shared: &Shared) -> bool {
 pub(crate) async fn share_policy(shared: Arc<Shared>) {
     let mut views = shared.subscribe();
     let news = |view: &View| shared.rules().policy.unagreed(&view.topology);
-    let is_due = |view: &Arc<View>| view.is_registered() && !view.is_alone() && !news(view).is_empty();
+    // One that has only joined does not decide for those that serve.
+    let has_data =
+        |view: &View| view.topology.shard_of(view.me).is_some_and(|own| view.topology.has_slots(own.id));
+    let is_due = |view: &Arc<View>| {
+        view.is_registered() && !view.is_alone() && !news(view).is_empty() && has_data(view)
+    };
     while let Ok(changes) = views.wait_for(is_due).await.map(|view| news(&view)) {
         if shared.propose(changes).await.is_err() {
             sleep(PAUSE).await;
