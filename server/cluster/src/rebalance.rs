@@ -468,7 +468,7 @@ mod tests {
         assert_eq!(due(&topology, PATIENCE_MIN - 1), []);
         assert_eq!(due(&topology, PATIENCE_MIN), units);
         assert_eq!(due(&begin(&topology, &units[0]), u64::MAX), units[1..]);
-        assert_eq!(due(&weigh(&topology, 2, 0), u64::MAX), [], "the target is drained");
+        assert_eq!(due(&weigh(&weigh(&topology, 2, 0), 2, 100), u64::MAX), [], "the target was drained");
         let cancel = TopologyChange::AbortMigration { id: last(&topology), reason: AbortReason::Cancelled };
         assert_eq!(due(&after(&topology, &cancel).expect("it is known"), u64::MAX), units[1..]);
     }

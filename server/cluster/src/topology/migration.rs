@@ -139,20 +139,31 @@ impl Migration {
         ranges.iter().flat_map(|range| range.slots()).find(|slot| self.has(*slot))
     }
 
+    fn are_slots_at_source(&self, topology: &Topology) -> bool {
+        let is_sources = |slot: Slot| topology.owner(slot).is_some_and(|owner| owner.id == self.from);
+        self.slots.iter().flat_map(|range| range.slots()).all(is_sources)
+    }
+
+    /// Why one that was interrupted is not to begin again, if it is not.
+    pub(super) fn lapse(&self, topology: &Topology) -> Option<AbortReason> {
+        if !self.are_slots_at_source(topology) {
+            return Some(AbortReason::SlotsReassigned);
+        }
+        topology.shard(self.to).is_none_or(|target| target.weight == 0).then_some(AbortReason::Cancelled)
+    }
+
     /// Why a syncing migration cannot go on in that topology, if it cannot.
     pub(super) fn obstacle(&self, topology: &Topology) -> Option<AbortReason> {
         let is_at = |shard, epoch| {
             let is_same = |now| now == epoch || topology.rules.broken(Mutation::StaleEpochs);
             topology.shard(shard).is_some_and(|shard| is_same(shard.epoch) && !shard.is_offline())
         };
-        let is_sources = |slot: Slot| topology.owner(slot).is_some_and(|owner| owner.id == self.from);
         if !is_at(self.from, self.from_epoch) {
             Some(AbortReason::SourceChanged)
         } else if !is_at(self.to, self.to_epoch) {
             Some(AbortReason::TargetChanged)
         } else {
-            let stays = self.slots.iter().flat_map(|range| range.slots()).all(is_sources);
-            (!stays).then_some(AbortReason::SlotsReassigned)
+            (!self.are_slots_at_source(topology)).then_some(AbortReason::SlotsReassigned)
         }
     }
 }
@@ -184,17 +195,12 @@ impl Topology {
         self.migrations.get(place)
     }
 
-    /// The migrations that a fault has ended and that are to begin again, the newest first: nothing else has become of their slots, and
-    /// their target is to have some.
+    /// The migrations that a fault has ended and that are to begin again, the newest first: no later one has any of their slots.
     pub fn interrupted(&self) -> impl Iterator<Item = &Migration> {
         let mut named_later = vec![false; usize::from(SLOT_COUNT)];
         self.migrations.iter().rev().filter(move |one| {
-            let is_as_it_was = |slot: Slot| {
-                !named_later[slot.index()] && self.owner(slot).is_some_and(|owner| owner.id == one.from)
-            };
             let is_due = matches!(one.state, MigrationState::Aborted(reason) if reason.is_fault())
-                && self.shard(one.to).is_some_and(|target| target.weight > 0)
-                && one.slots.iter().flat_map(|range| range.slots()).all(is_as_it_was);
+                && one.slots.iter().flat_map(|range| range.slots()).all(|slot| !named_later[slot.index()]);
             for range in &one.slots {
                 named_later[range.first().index()..=range.last().index()].fill(true);
             }

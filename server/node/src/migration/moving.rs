@@ -150,6 +150,14 @@ impl Shared {
             if let Some(MigrationState::Aborted(reason)) = state {
                 failed += 1;
                 if !passes(reason) || failed >= ATTEMPTS || self.promises.get(slot).is_none() {
+                    if self.promises.get(slot).is_some() && reason.is_fault() {
+                        // Or the planner would go on with what the administrator is told has failed.
+                        self.propose(vec![TopologyChange::AbortMigration {
+                            id,
+                            reason: AbortReason::Cancelled,
+                        }])
+                        .await?;
+                    }
                     self.promises.forget(slot);
                     return Err(MoveError::Aborted(slot, reason));
                 }

@@ -151,6 +151,12 @@ impl Topology {
         for (migration, verdict) in self.migrations.iter_mut().zip(verdicts) {
             migration.state = verdict.unwrap_or(migration.state);
         }
+        let lapsed: Vec<_> = self.interrupted().filter_map(|one| Some((one.id, one.lapse(self)?))).collect();
+        for (id, reason) in lapsed {
+            if let Ok(migration) = self.migration_mut(id) {
+                migration.state = MigrationState::Aborted(reason);
+            }
+        }
         let ended = self.migrations.iter().filter(|migration| migration.has_ended()).count();
         let mut surplus = ended.saturating_sub(MAX_ENDED);
         self.migrations.retain(|migration| {

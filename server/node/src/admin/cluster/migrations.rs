@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use nuthatch_cluster::rebalance::{UNIT_SLOTS, Unit};
+use nuthatch_cluster::topology::migration::MAX_MIGRATIONS;
 use nuthatch_cluster::topology::{
     AbortReason, Migration, MigrationState, Rejected, SlotRange, Topology, TopologyChange,
 };
@@ -19,6 +20,7 @@ use nuthatch_proto::slot::Slot;
 use super::words::{self, is, text};
 use super::{Call, Refusal};
 use crate::admin::SYNTAX_ERROR;
+use crate::driver::ProposeError;
 use crate::migration::planner;
 use crate::migration::progress::Progress;
 
@@ -92,19 +94,20 @@ pub(super) async fn cancel(call: &Call<'_>) -> Result<(), Refusal> {
     let leaving = |one: &&Migration| Some(one.from) == mine;
     let abort =
         |one: &Migration| TopologyChange::AbortMigration { id: one.id, reason: AbortReason::Cancelled };
-    let ends: Vec<_> = view.topology.pending().filter(leaving).map(abort).collect();
-    if ends.is_empty() {
+    let ends = || call.handle.topology().pending().filter(leaving).map(abort).collect::<Vec<_>>();
+    if ends().is_empty() {
         return Err("ERR No migrations ongoing".to_owned());
     }
     Slot::all().for_each(|slot| call.handle.promise(slot, None));
-    // One that has just been committed is no reason to go on with the others.
-    let mut refused = None;
-    for end in ends {
-        if let Err(error) = call.handle.propose(vec![end]).await {
-            refused.get_or_insert(error.to_string());
+    // Meanwhile one may be committed, which has all of it refused, or begin again under another name.
+    for _ in 0..MAX_MIGRATIONS {
+        match call.handle.propose(ends()).await {
+            Ok(_) | Err(ProposeError::Rejected(_)) if ends().is_empty() => return Ok(()),
+            Ok(_) | Err(ProposeError::Rejected(_)) => {}
+            Err(error) => return Err(error.to_string()),
         }
     }
-    refused.map_or(Ok(()), Err)
+    Err("ERR Migrations begin as fast as they are cancelled".to_owned())
 }
 
 /// GETSLOTMIGRATIONS.
