@@ -84,7 +84,7 @@ pub(super) static OPTIONS: [OptionSpec; 25] = [
     works(
         "cluster-migration-max-latency",
         INT,
-        "10",
+        "1",
         "For how many milliseconds requests may wait for their thread before slots that leave are copied more slowly, down to a third of the pace. 0: for any time.",
     ),
     works(
