@@ -283,7 +283,7 @@ mod tests {
             assert_eq!(after(&topology, &commit(last(&begun))), Err(Rejected::MigrationAborted(reason)));
             assert_eq!(topology.broken_invariant(), None);
         }
-        assert_ne!(life(&begun, node), life(&restart(&begun, 1), node));
+        assert_ne!(life(&begun, node), life(&restart(&begun, 2), node));
     }
 
     #[test]
