@@ -78,6 +78,8 @@ def measure(name, command, move, source, target):
             wait("the nodes know each other", lambda port=port: "cluster_known_nodes:2" in call(port, "CLUSTER", "INFO"))
             wait("all slots are covered", lambda port=port: "cluster_state:ok" in call(port, "CLUSTER", "INFO"))
         fill(source)
+        # A node yields to clients that were at work within the last 1.6 s, as the one that has filled it was.
+        time.sleep(2)
         helpers = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         before, began = sum(map(cpu_seconds, nodes)), time.monotonic()
         move(source, target)
