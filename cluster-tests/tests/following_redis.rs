@@ -444,6 +444,9 @@ fn a_cut_over_is_answered_when_whoever_could_take_over_has_all() {
     let could_take_over = || primary.command("CLUSTER SLOTS").contains(&heir);
     primary.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
     eventually("all is there", || primary.info("import_link_status") == "up" && could_take_over());
+    // Redis may begin its stream a second late, and a replica that stood still so long could take over no more.
+    redis.ok("SET first 1");
+    eventually("changes come", || primary.command("GET first") == "1");
     replica.signal("STOP");
     redis.ok("SET last 1");
     eventually("the primary has it", || primary.command("GET last") == "1");
