@@ -6,6 +6,7 @@
 //! lock too.
 #![expect(clippy::print_stdout, reason = "a report is what this program is for")]
 
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
@@ -51,11 +52,10 @@ fn main() {
         let (mut taken, mut applied, mut bytes) = (Vec::new(), Duration::ZERO, 0);
         let mut walk = source.walk([Slot::of_key(b"t")]);
         let mut records = Vec::new();
-        loop {
+        while !walk.is_whole() {
             let begun = Instant::now();
-            let Some((piece, ())) = source.walk_on(&walk, || ()) else { break };
+            let Ok(_) = source.walk_on(&mut walk, &mut records, || (), |_, (), _| Ok::<_, Infallible>(()));
             taken.push(begun.elapsed());
-            walk.add(piece, &mut records);
             applied += apply(&target, &records);
             bytes += records.len();
             records.clear();

@@ -144,6 +144,7 @@ impl World {
         let end = outgoing.shut.unwrap_or(one.log.len());
         let unread = if outgoing.walk.is_some() { end - outgoing.cursor } else { 0 };
         let facts = Facts {
+            owed: 0,
             copied: outgoing.walk.as_ref().is_some_and(VecDeque::is_empty),
             unread: unread as u64,
             shut: outgoing.shut.is_some(),
@@ -153,7 +154,7 @@ impl World {
         let (moving, step) = (outgoing.moving, outgoing.machine.step(now, &facts));
         match step {
             Step::Wait => {}
-            Step::Read | Step::Follow => self.read_on(node, end),
+            Step::Read | Step::MakeUp | Step::Follow => self.read_on(node, end),
             Step::Ping => {
                 let nothing = Message::Records(outgoing.sent, Vec::new());
                 self.send_on(node, moving, nothing);

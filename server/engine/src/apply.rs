@@ -193,8 +193,8 @@ impl Target<'_, '_, '_> {
             Effect::ListSet { key, index, element } => {
                 self.change(key, Absent::Wrong, elements::replaced(index, element))
             }
-            Effect::ListRemove { key, from, count, element } => {
-                self.change(key, Absent::Wrong, elements::taken(from, count, element))
+            Effect::ListRemove { key, from, indexes, element } => {
+                self.change(key, Absent::Wrong, elements::taken(from, indexes.count(), element))
             }
             Effect::SetAdd { key, member } => self.change(key, Absent::Empty, elements::joined(member)),
             Effect::SetRemove { key, member } => self.change(key, Absent::Wrong, elements::left(member)),

@@ -11,6 +11,7 @@
 //! hears which command they come from, and where those end that nobody may see a part of. As bytes they are records
 //! ([`record`]).
 
+mod indexes;
 pub mod record;
 
 use nuthatch_proto::command_table::{DataCommand, KeyspaceCommand};
@@ -19,6 +20,7 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
 use crate::value::{Extreme, Object};
+pub use indexes::Indexes;
 
 /// One change.
 #[derive(Debug, Clone, Copy)]
@@ -142,8 +144,8 @@ pub enum Effect<'a> {
         key: &'a [u8],
         /// From which end they were counted.
         from: End,
-        /// How many; there were so many at least.
-        count: usize,
+        /// Where they stood: for who has a part of the list only.
+        indexes: Indexes<'a>,
         /// What they were.
         element: &'a [u8],
     },
@@ -234,8 +236,8 @@ impl<'a> Effect<'a> {
             Self::SetObject { object, .. } => object.memory_bytes(),
             Self::ListPush { element, .. }
             | Self::ListInsert { element, .. }
-            | Self::ListSet { element, .. }
-            | Self::ListRemove { element, .. } => element.len(),
+            | Self::ListSet { element, .. } => element.len(),
+            Self::ListRemove { element, indexes, .. } => element.len() + indexes.0.len(),
             Self::SetAdd { member, .. }
             | Self::SetRemove { member, .. }
             | Self::SortedSetAdd { member, .. }

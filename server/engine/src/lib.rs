@@ -56,7 +56,7 @@ pub use touched::HeldBack;
 pub use transaction::{Places, Transaction};
 pub use tuning::{Counting, EncodingNames, Tuning, Uses};
 pub use waiting::{Mailbox, Outcome, Wait, Waiter};
-pub use walk::{Piece, Progress, Walk};
+pub use walk::{Progress, Walk};
 pub use watch::{TouchFlag, Watching};
 
 #[cfg(test)]

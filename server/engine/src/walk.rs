@@ -6,20 +6,16 @@
 //! Applied in their order they fit strictly ([`Engine::apply`]), at the target and at whoever follows the target's log,
 //! and when all is sent and passed on the slots are the same.
 //!
-//! ```text
-//! piece, at = engine.walk_on(&walk, the log's end)     under the slot's lock, for about as long as 64 KiB take
-//! walk.pass(what the log has up to `at`, &mut out)     judged by what was sent before the piece
-//! walk.add(piece, &mut out)                            counts as sent for what the log has from `at` on
-//! ```
-//!
-//! Whoever has the first piece begins to pass records at its `at`: before it nothing is sent that they could be about. A piece
-//! is taken at the state of the walk before those records, which may turn out to be another by then; [`Walk::add`] sees
-//! that, and leaves out what does not fit: the next piece has it. When the walk is whole, [`Walk::pass`] goes on telling
+//! A piece is taken under the slot's lock, for about as long as 64 KiB take, and only when all that the log has by then was passed on
+//! ([`Engine::walk_on`]): so it begins exactly where the target's part ends. When the walk is whole, [`Walk::pass`] goes on telling
 //! what happens in its slots.
+//!
+//! What is written ahead of the walk is not passed on, and makes its way longer. That is counted ([`Walk::owed`]): whoever sends as much
+//! again, beyond his pace, comes to the end however fast a value grows.
 //!
 //! Not here: gates, offsets, and how fast one may go, which are the node's affair.
 //!
-//! Neighbours: `walk/take` reads the slots, `staging` is about the slots at the target.
+//! Neighbours: `walk/take` reads the slots, `audit` compares them afterwards, `staging` is about the slots at the target.
 
 mod large;
 mod take;
@@ -31,10 +27,10 @@ use crate::effect::record::{self, Change, Malformed, Record};
 use crate::engine::{Engine, HashFunction};
 use crate::store::table::Table;
 use crate::value::ScanOrder;
-use large::{Large, More, Sent, Verdict};
+use large::{Large, Sent, Verdict};
 
 /// A piece is about so many bytes, and a value that takes more is sent in several.
-const PIECE: usize = 64 * 1024;
+pub(crate) const PIECE: usize = 64 * 1024;
 
 /// The copying of slots that are about to move. See the module.
 #[derive(Debug)]
@@ -75,6 +71,8 @@ struct Current {
     large: Vec<Large>,
     /// A key of the slot, if the target may have any: with it the slot is emptied there whether it has keys or not.
     known: Option<Box<[u8]>>,
+    /// See [`Walk::owed`].
+    owed: u64,
 }
 
 /// A point in the order of a slot's keys: the databases one after the other, in each the order of [`Table`].
@@ -82,31 +80,6 @@ struct Current {
 struct Point {
     db: usize,
     at: u64,
-}
-
-/// A piece of a slot, to be given to [`Walk::add`] when the records before it were passed on.
-#[derive(Debug)]
-#[must_use = "it is sent by `Walk::add`"]
-pub struct Piece {
-    slot: Slot,
-    part: Part,
-}
-
-#[derive(Debug)]
-enum Part {
-    /// All keys from one point to another.
-    Keys {
-        from: Point,
-        to: Point,
-        /// The keys but for the large ones, of which here are the names alone.
-        records: Vec<u8>,
-        large: Vec<(usize, Box<[u8]>)>,
-        keys: u64,
-        /// One of the keys.
-        known: Option<Box<[u8]>>,
-    },
-    /// More of a large value.
-    Value { db: usize, key: Box<[u8]>, more: More },
 }
 
 /// How much of a database the target has of the current slot.
@@ -169,31 +142,14 @@ impl Walk {
         Ok(at)
     }
 
-    /// Sends a piece, when all that the log has before it was passed on. What has changed too much since is left out, and comes
-    /// with the next piece.
-    pub fn add(&mut self, piece: Piece, out: &mut Vec<u8>) {
-        if self.slots.get(self.done) != Some(&piece.slot) {
-            return;
-        }
-        let before = out.len();
-        match piece.part {
-            Part::Keys { from, to, records, large, keys, known } => {
-                if from == self.current.point {
-                    out.extend_from_slice(&records);
-                    self.current.point = to;
-                    self.current.large.extend(large.into_iter().map(|(db, key)| Large::new(db, key)));
-                    self.current.known = self.current.known.take().or(known);
-                    self.keys += keys;
-                }
-            }
-            Part::Value { db, key, more } => {
-                if let Some(large) = self.current.large.iter_mut().find(|large| large.is(db, &key)) {
-                    large.add(more, out);
-                }
-            }
-        }
-        self.settle();
-        self.bytes += (out.len() - before) as u64;
+    /// How many bytes were written to what is still to be sent of the current slot, and not made up for.
+    pub fn owed(&self) -> u64 {
+        self.current.owed
+    }
+
+    /// A piece of so many bytes was sent for what is owed.
+    pub fn make_up(&mut self, bytes: u64) {
+        self.current.owed = self.current.owed.saturating_sub(bytes);
     }
 
     /// Judges a record of the current slot.
@@ -202,7 +158,7 @@ impl Walk {
         let Some(key) = record.change.key() else { return self.judge_slot(record, bytes, out) };
         if let Some(large) = self.current.large.iter_mut().find(|large| large.is(db, key)) {
             match large.judge(&record.change, &self.order) {
-                Verdict::Later => {}
+                Verdict::Later => self.current.owed += bytes.len() as u64,
                 Verdict::Same => out.extend_from_slice(bytes),
                 Verdict::Other(effect) => tell(out, db, slot, effect),
                 Verdict::Gone => {
@@ -215,6 +171,8 @@ impl Walk {
         } else if (Point { db, at: Table::point(self.hash.of(key)) }) < self.current.point {
             self.current.known.get_or_insert_with(|| key.into());
             out.extend_from_slice(bytes);
+        } else {
+            self.current.owed += bytes.len() as u64;
         }
     }
 

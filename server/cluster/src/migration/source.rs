@@ -1,7 +1,8 @@
 //! The side that slots leave.
 //!
 //! Writers must not outrun the stream, or it would never end. So the log goes before further keys, and while the target cannot take it as
-//! fast as it grows, writes to the slots wait most of the time ([`Source::brakes`]).
+//! fast as it grows, writes to the slots wait most of the time ([`Source::brakes`]). What is written ahead of the reading
+//! counts as the log does: as much again is read without a rest.
 //!
 //! Invariants: the gates are shut before it is said what there is, and stay so whatever this machine does afterwards; it is
 //! said once, and gives the slots up to whoever finds it so; it asks for an abort once.
@@ -35,6 +36,8 @@ pub struct Facts {
     pub copied: bool,
     /// How many bytes of the log have not been read.
     pub unread: u64,
+    /// How many bytes were written ahead of the reading, and not made up for.
+    pub owed: u64,
     /// The gates are shut, and no command runs on the slots.
     pub shut: bool,
     /// Slots of another migration wait behind shut gates: nothing is to be in its way.
@@ -50,6 +53,8 @@ pub enum Step {
     Wait,
     /// Read on in the slots, and send it.
     Read,
+    /// The same for what is owed, which earns no rest.
+    MakeUp,
     /// Send what the log has next.
     Follow,
     /// Send no records at all, which the target answers: both are still there.
@@ -183,7 +188,8 @@ impl Source {
         let Phase::Sending(following) = self.phase else { return false };
         let is_late = following.is_some_and(|since| now.since(since) >= self.limits.patience_ms);
         // Until keys have their turn again.
-        self.is_behind = facts.unread > if self.is_behind { 0 } else { self.limits.behind };
+        let backlog = facts.unread + facts.owed.saturating_sub(self.limits.lag);
+        self.is_behind = backlog > if self.is_behind { 0 } else { self.limits.behind };
         let is_outrun = is_late || self.is_behind;
         let (was_on, since) = self.brake;
         let is_on = is_outrun
@@ -208,6 +214,8 @@ impl Source {
             Step::Wait
         } else if facts.unread > self.limits.lag {
             Step::Follow
+        } else if facts.owed > self.limits.lag {
+            Step::MakeUp
         } else if facts.rests {
             Step::Wait
         } else {
@@ -253,7 +261,8 @@ impl Source {
 mod tests {
     use super::*;
 
-    const COPYING: Facts = Facts { copied: false, unread: 0, shut: false, others_wait: false, rests: false };
+    const COPYING: Facts =
+        Facts { copied: false, unread: 0, owed: 0, shut: false, others_wait: false, rests: false };
     const FOLLOWING: Facts = Facts { copied: true, ..COPYING };
     const SHUT: Facts = Facts { shut: true, ..FOLLOWING };
 
@@ -363,7 +372,9 @@ mod tests {
                 Step::Read => pieces -= 1,
                 Step::Follow => facts.unread -= TAKEN,
                 Step::Shut => break,
-                other @ (Step::Wait | Step::Ping | Step::Conclude | Step::GiveUp(_)) => panic!("{other:?}"),
+                other @ (Step::Wait | Step::MakeUp | Step::Ping | Step::Conclude | Step::GiveUp(_)) => {
+                    panic!("{other:?}")
+                }
             }
             facts.copied = pieces == 0;
             source.note_sent(now, TAKEN);
@@ -380,5 +391,16 @@ mod tests {
             assert_eq!([(); 2].map(|()| source.step(now, &rests)), [Step::Ping, Step::Wait]);
             source.hear(now, Said::Held(0));
         }
+    }
+
+    #[test]
+    fn what_is_written_ahead_of_the_reading_is_made_up_for() {
+        let (mut source, Limits { lag, behind, .. }) = (ready(), Limits::default());
+        let owing = |owed| Facts { owed, rests: true, ..COPYING };
+        assert_eq!(source.step(Time(3), &owing(lag)), Step::Wait);
+        assert_eq!(source.step(Time(3), &owing(lag + 1)), Step::MakeUp);
+        assert!(!source.brakes(Time(3), &owing(lag + 1)));
+        assert!(source.brakes(Time(3), &owing(2 * behind)));
+        assert!(!source.brakes(Time(4), &owing(lag)));
     }
 }

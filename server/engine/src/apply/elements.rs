@@ -69,7 +69,7 @@ pub(super) fn replaced(index: usize, element: &[u8]) -> impl FnOnce(&mut List, &
 }
 
 pub(super) fn taken(from: End, count: usize, element: &[u8]) -> impl FnOnce(&mut List, &Limits) -> Applied {
-    move |list, limits| found(list.remove_matching(element, from, count, limits) == count)
+    move |list, limits| found(list.remove_matching(element, from, count, limits).len() == count)
 }
 
 pub(super) fn joined(member: &[u8]) -> impl FnOnce(&mut Set, &Limits) -> Applied {

@@ -438,7 +438,7 @@ fn an_effect_that_does_not_fit_is_told() {
         Effect::ListPop { key, end: End::Right, count: usize::MAX },
         Effect::ListSet { key, index: 2, element },
         Effect::ListInsert { key, index: 3, element },
-        Effect::ListRemove { key, from: end, count: 2, element: b"a" },
+        Effect::ListRemove { key, from: end, indexes: crate::effect::Indexes(&[0, 0]), element: b"a" },
     ] {
         check("RPUSH k a b", effect, Divergence::NoElement);
     }

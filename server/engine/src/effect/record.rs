@@ -50,7 +50,7 @@ mod kind {
     pub(super) const LIST_POP: u8 = 11;
     pub(super) const LIST_INSERT: u8 = 12;
     pub(super) const LIST_SET: u8 = 13;
-    pub(super) const LIST_REMOVE: u8 = 14;
+    // 14 said how many equal elements left a list, and not where.
     pub(super) const SET_ADD: u8 = 15;
     pub(super) const SET_REMOVE: u8 = 16;
     pub(super) const SORTED_SET_ADD: u8 = 17;
@@ -58,6 +58,7 @@ mod kind {
     // 19 said how many members were popped, and not which.
     pub(super) const SWAP_SLOT: u8 = 20;
     pub(super) const FLUSH_SLOT: u8 = 21;
+    pub(super) const LIST_REMOVE: u8 = 22;
 }
 
 #[cfg(test)]

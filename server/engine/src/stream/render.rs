@@ -58,8 +58,8 @@ impl Unit {
             Effect::ListSet { key, index, element } => {
                 self.push(db, &[b"LSET", key, number.format(index).as_bytes(), element]);
             }
-            Effect::ListRemove { key, from, count, element } => {
-                let count = format!("{}{count}", by_end(from, "", "-"));
+            Effect::ListRemove { key, from, indexes, element } => {
+                let count = format!("{}{}", by_end(from, "", "-"), indexes.count());
                 self.push(db, &[b"LREM", key, count.as_bytes(), element]);
             }
             Effect::SetAdd { key, member } => self.say(db, "SADD", Some(key), &[member]),

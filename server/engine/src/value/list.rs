@@ -17,6 +17,9 @@ use super::item::Item;
 use super::limits::Limits;
 use crate::effect::End;
 
+/// Indexes of elements, ascending.
+type Found = smallvec::SmallVec<[usize; 4]>;
+
 /// The value of a list key.
 #[derive(Debug, Clone)]
 pub struct List(Form);
@@ -196,8 +199,8 @@ impl List {
         }
     }
 
-    /// Takes away the elements that are that text, up to so many from that end on; how many those were.
-    pub fn remove_matching(&mut self, text: &[u8], from: End, count: usize, limits: &Limits) -> usize {
+    /// Takes away the elements that are that text, up to so many from that end on; where they stood.
+    pub fn remove_matching(&mut self, text: &[u8], from: End, count: usize, limits: &Limits) -> Found {
         let wanted = Item::new(text);
         let removed = match &mut self.0 {
             Form::Packed(chunk) => {
@@ -340,7 +343,9 @@ mod tests {
                     found.reverse();
                 }
                 found.truncate(count);
-                assert_eq!(list.remove_matching(&text(size), end(!back), count, limits), found.len());
+                let mut ascending = found.clone();
+                ascending.sort_unstable();
+                assert_eq!(list.remove_matching(&text(size), end(!back), count, limits).to_vec(), ascending);
                 found.sort_unstable();
                 found.into_iter().rev().for_each(|index| drop(model.remove(index)));
             }
@@ -378,7 +383,7 @@ mod tests {
             list.push(End::Right, text.as_bytes(), &limits);
         }
         let full = list.memory_bytes();
-        assert_eq!(list.remove_matching(b"goes", End::Left, usize::MAX, &limits), 19_800);
+        assert_eq!(list.remove_matching(b"goes", End::Left, usize::MAX, &limits).len(), 19_800);
         assert!(list.memory_bytes() < full / 20, "{} of {full}", list.memory_bytes());
         assert_eq!(list.iter().nth(7).map(Item::to_vec), Some(b"stays:700".to_vec()));
     }

@@ -2,8 +2,7 @@
 //!
 //! A string is sent from its first byte on, a list from its first element, the others in the order in which a scan shows
 //! their elements. So of every change it is known whether it is about the part that the target has: then it is passed
-//! on, perhaps cut to that part; or not: then it comes with a later piece. Only what counts elements by their looks
-//! (LREM) has the value begin anew.
+//! on, perhaps cut to that part; or not: then it comes with a later piece. Nothing has a value begin anew.
 //!
 //! The key's deadline is told with the last piece. Until then the target may not even have the key, where all that was sent of it
 //! is gone again.
@@ -11,15 +10,9 @@
 //! A collection that loses its last element is gone without a word. Of a list that is known, since its length is; of the
 //! others it is seen when a value of another type takes the place. One of the same type takes up where the old one was.
 
-use crate::effect::record::{Change, Record};
+use crate::effect::record::Change;
 use crate::effect::{Effect, End};
 use crate::value::{Kind, ScanOrder};
-
-/// After so many losses a value is sent whole.
-const LOSSES_MAX: u32 = 8;
-
-/// So is a list when so many times its elements were sent and it has still not been all of them.
-const TOLD_MAX: usize = 4;
 
 /// What part of a value the target has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,27 +64,6 @@ pub(super) struct Large {
     pub(super) db: usize,
     pub(super) key: Box<[u8]>,
     pub(super) sent: Sent,
-    /// How many times it began anew, or a piece of it came to nothing.
-    losses: u32,
-    /// How many elements of a list were sent, of which many may have left it since.
-    told: usize,
-    /// How many elements before the next one a piece of a list has besides, since so many may leave it meanwhile.
-    pub(super) slack: usize,
-}
-
-/// More of a large value, as it is under the lock of its slot.
-#[derive(Debug)]
-pub(super) enum More {
-    /// There is no such key.
-    Gone,
-    /// All of it, whatever the target has.
-    Whole(Vec<u8>),
-    /// What leads from one state to another.
-    Part { from: Sent, to: Sent, records: Vec<u8> },
-    /// Elements of a list from that index on, each with a record; behind that of the last there may be one more.
-    Elements { first: usize, count: usize, of: usize, records: Vec<u8> },
-    /// Another value has taken its place, as the records will tell that are not passed on yet.
-    Other,
 }
 
 /// What the target is to be told of a change.
@@ -109,52 +81,11 @@ pub(super) enum Verdict<'a> {
 
 impl Large {
     pub(super) fn new(db: usize, key: Box<[u8]>) -> Self {
-        Self { db, key, sent: Sent::Nothing, losses: 0, told: 0, slack: 0 }
-    }
-
-    /// Whether it changes so much that it would never get across in pieces.
-    pub(super) fn is_restless(&self) -> bool {
-        let moves_on = matches!(self.sent, Sent::Elements { of, .. } if self.told / TOLD_MAX > of);
-        self.losses >= LOSSES_MAX || moves_on
+        Self { db, key, sent: Sent::Nothing }
     }
 
     pub(super) fn is(&self, db: usize, key: &[u8]) -> bool {
         self.db == db && *self.key == *key
-    }
-
-    /// Sends more of it, unless that does not fit what the target has by now.
-    pub(super) fn add(&mut self, more: More, out: &mut Vec<u8>) {
-        match more {
-            More::Other => {}
-            More::Gone => self.sent = Sent::All,
-            More::Whole(records) => {
-                out.extend_from_slice(&records);
-                self.sent = Sent::All;
-            }
-            More::Part { from, to, records } => {
-                if from == self.sent {
-                    out.extend_from_slice(&records);
-                    self.sent = to;
-                }
-            }
-            More::Elements { first, count, of, records } => {
-                let Some(had) = self.sent.elements() else { return };
-                if !(first..=first + count).contains(&had) {
-                    self.losses += 1;
-                    self.slack = 2 * first.saturating_sub(had);
-                    return;
-                }
-                let mut rest = &records[..];
-                for _ in first..had {
-                    let taken = Record::slot_of(rest).ok().flatten().map_or(rest.len(), |(_, taken)| taken);
-                    rest = &rest[taken..];
-                }
-                out.extend_from_slice(rest);
-                let count = first + count;
-                self.told += count - had;
-                self.sent = if count == of { Sent::All } else { Sent::Elements { count, of } };
-            }
-        }
     }
 
     /// What the target is to be told of a change of the key.
@@ -208,9 +139,12 @@ impl Large {
                 let pop = Effect::ListPop { key, end, count: count - left };
                 (left, of, if left < count { Verdict::Other(pop) } else { Verdict::Later })
             }),
-            Effect::ListRemove { count: removed, .. } => self.list(|count, of| {
-                // How many of them the target has cannot be told.
-                (0, of.saturating_sub(removed), if count > 0 { Verdict::Gone } else { Verdict::Later })
+            Effect::ListRemove { key, from, indexes, element } => self.list(|count, of| {
+                let had = indexes.below(count);
+                let (left, remove) =
+                    (count - had.count(), Effect::ListRemove { key, from, indexes: had, element });
+                let verdict = if left < count { Verdict::Other(remove) } else { Verdict::Later };
+                (left, of.saturating_sub(indexes.count()), verdict)
             }),
         }
     }
@@ -238,7 +172,6 @@ impl Large {
             Sent::Bytes(_) | Sent::Scanned { .. } | Sent::All => return self.replaced(),
         };
         let (count, of, verdict) = change(count, of);
-        self.losses += u32::from(matches!(verdict, Verdict::Gone));
         self.sent = if of == 0 { Sent::All } else { Sent::Elements { count, of } };
         verdict
     }
@@ -247,6 +180,7 @@ impl Large {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::effect::Indexes;
     use crate::testing::text_of;
 
     /// What the target is told of a change where so much is sent, and what is sent then.
@@ -279,7 +213,7 @@ mod tests {
         let pop = |end, count| Effect::ListPop { key, end, count };
         let insert = |index| Effect::ListInsert { key, index, element };
         let set = |index| Effect::ListSet { key, index, element };
-        let remove = |count| Effect::ListRemove { key, from: End::Right, count, element };
+        let remove = |gaps| Effect::ListRemove { key, from: End::Right, indexes: Indexes(gaps), element };
         for (count, effect, told, then) in [
             (4, push(End::Left), "same", sent(5, 10)),
             (0, push(End::Left), "later", sent(0, 10)),
@@ -296,9 +230,9 @@ mod tests {
             (4, insert(4), "later", sent(4, 10)),
             (4, set(3), "same", sent(4, 9)),
             (4, set(4), "later", sent(4, 9)),
-            (4, remove(2), "gone", sent(0, 7)),
-            (0, remove(2), "later", sent(0, 7)),
-            (4, remove(9), "gone", Sent::All),
+            (4, remove(&[3, 0]), "lrem k Right 1 e", sent(3, 7)),
+            (4, remove(&[4, 1]), "later", sent(4, 7)),
+            (4, remove(&[0; 9]), "lrem k Right 4 e", Sent::All),
         ] {
             check(sent(count, 9), effect, told, then);
         }

@@ -1,13 +1,11 @@
 //! Taking the next piece of a slot, under its lock.
 //!
-//! Nothing here changes the walk, and nothing is as long as what a slot holds: a piece ends when it has its bytes or has looked
-//! at [`STEPS`] buckets. Only a value that would never get across in pieces, since it changes faster, is taken whole, however long
-//! that takes.
+//! Nothing here is as long as what a slot holds: a piece ends when it has its bytes or has looked at [`STEPS`] buckets.
 
 use nuthatch_proto::ids::Timestamp;
 
-use super::large::{Large, More, Sent};
-use super::{Part, Piece, Point, Walk, tell};
+use super::large::{Large, Sent};
+use super::{Point, Walk, tell};
 use crate::effect::record;
 use crate::effect::{Effect, End};
 use crate::engine::Engine;
@@ -21,36 +19,48 @@ use crate::value::{Hash, IntegerText, Item, Kind, List, Object, ScanOrder};
 const STEPS: usize = 1024;
 
 impl Engine {
-    /// The next piece of a walk, with what `at` says at that moment: called under the slot's lock, it must not call the engine.
-    /// `None` if the walk is whole. In a turn, as any command.
-    pub fn walk_on<T>(&self, walk: &Walk, at: impl Fn() -> T) -> Option<(Piece, T)> {
-        let &slot = walk.slots.get(walk.done)?;
+    /// Appends the next piece of a walk to `out`; how many bytes it has. In a turn, as any command.
+    ///
+    /// Under the slot's lock `at` is asked where the log ends, and `pass` has the walk [pass on](Walk::pass) the log up to there; what
+    /// that fails with is the error. Neither may call the engine.
+    pub fn walk_on<T, E>(
+        &self,
+        walk: &mut Walk,
+        out: &mut Vec<u8>,
+        at: impl Fn() -> T,
+        pass: impl FnOnce(&mut Walk, T, &mut Vec<u8>) -> Result<(), E>,
+    ) -> Result<u64, E> {
+        let Some(&slot) = walk.slots.get(walk.done) else { return Ok(0) };
         let (mut slots, at) = self.lock_everywhere(slot, at);
-        let part = match walk.current.large.last() {
-            None => self.next_keys(walk, &slots),
+        pass(walk, at, out)?;
+        if walk.slots.get(walk.done) != Some(&slot) {
+            return Ok(0);
+        }
+        let before = out.len();
+        match walk.current.large.pop() {
+            None => self.next_keys(walk, &slots, out),
             Some(large) => {
                 let guard = slots.iter_mut().find(|(place, _)| place.db == large.db);
-                let more =
-                    guard.map_or(More::Gone, |(place, guard)| self.more_of(walk, large, *place, guard));
-                Part::Value { db: large.db, key: large.key.clone(), more }
+                let sent = guard.and_then(|(place, guard)| self.more_of(walk, &large, *place, guard, out));
+                walk.current.large.push(Large { sent: sent.unwrap_or(Sent::All), ..large });
             }
-        };
-        Some((Piece { slot, part }, at))
+        }
+        walk.settle();
+        let bytes = (out.len() - before) as u64;
+        walk.bytes += bytes;
+        Ok(bytes)
     }
 
     /// The keys from the walk's point on.
-    fn next_keys(&self, walk: &Walk, slots: &[(Place, Guard<'_>)]) -> Part {
-        let from = walk.current.point;
-        let (mut records, mut large, mut keys, mut steps) = (Vec::new(), Vec::new(), 0, 0);
-        let mut known = None;
-        let mut to = Point { db: walk.databases, at: 0 };
-        'full: for (place, slot) in slots.iter().filter(|(place, _)| place.db >= from.db) {
+    fn next_keys(&self, walk: &mut Walk, slots: &[(Place, Guard<'_>)], out: &mut Vec<u8>) {
+        let (from, enough, mut steps) = (walk.current.point, out.len() + walk.piece, 0);
+        for (place, slot) in slots.iter().filter(|(place, _)| place.db >= from.db) {
             let begin = if place.db == from.db { from.at } else { 0 };
             let mut cursor = begin;
             loop {
-                if records.len() >= walk.piece || !large.is_empty() || steps == STEPS {
-                    to = Point { db: place.db, at: cursor };
-                    break 'full;
+                if out.len() >= enough || !walk.current.large.is_empty() || steps == STEPS {
+                    walk.current.point = Point { db: place.db, at: cursor };
+                    return;
                 }
                 steps += 1;
                 cursor = slot.scan(cursor, |entry| {
@@ -59,11 +69,11 @@ impl Engine {
                     if Table::point(self.hash().of(key)) < begin {
                         return;
                     }
-                    known.get_or_insert_with(|| Box::from(key));
-                    if is_large(entry, walk.piece) || !whole(&mut records, *place, entry) {
-                        large.push((place.db, key.into()));
+                    walk.current.known.get_or_insert_with(|| Box::from(key));
+                    if is_large(entry, walk.piece) || !whole(out, *place, entry) {
+                        walk.current.large.push(Large::new(place.db, key.into()));
                     } else {
-                        keys += 1;
+                        walk.keys += 1;
                     }
                 });
                 if cursor == 0 {
@@ -71,21 +81,26 @@ impl Engine {
                 }
             }
         }
-        Part::Keys { from, to, records, large, keys, known }
+        walk.current.point = Point { db: walk.databases, at: 0 };
     }
 
-    /// More of a large value.
-    fn more_of(&self, walk: &Walk, large: &Large, place: Place, slot: &mut Guard<'_>) -> More {
+    /// More of a large value; what is sent then. None if it is gone.
+    fn more_of(
+        &self,
+        walk: &Walk,
+        large: &Large,
+        place: Place,
+        slot: &mut Guard<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<Sent> {
         let key = &*large.key;
-        let hashed = Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() };
-        let Some(entry) = slot.whole(hashed) else { return More::Gone };
-        let mut taken = Taken { place, key, records: Vec::new(), enough: walk.piece };
-        let fits = large.sent == Sent::Nothing && !is_large(entry, walk.piece);
-        if (fits || large.is_restless()) && whole(&mut taken.records, place, entry) {
-            return More::Whole(taken.records);
+        let entry = slot.whole(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() })?;
+        if large.sent == Sent::Nothing && !is_large(entry, walk.piece) && whole(out, place, entry) {
+            return Some(Sent::All);
         }
+        let mut taken = Taken { place, key, enough: out.len() + walk.piece, records: out };
         let to = match entry.value() {
-            ValueRef::Object(Object::List(list)) => return taken.elements(list, large, entry.deadline()),
+            ValueRef::Object(Object::List(list)) => taken.elements(list, large.sent),
             ValueRef::String(bytes) => taken.bytes(bytes, large.sent),
             ValueRef::Object(Object::Hash(hash)) => {
                 taken.scan(&walk.order, large.sent, Kind::Hash, |taken, cursor, is_new| {
@@ -103,11 +118,10 @@ impl Engine {
                 })
             }
         };
-        let Some(to) = to else { return More::Other };
-        if to == Sent::All {
+        if to == Some(Sent::All) {
             taken.end(entry.deadline());
         }
-        More::Part { from: large.sent, to, records: taken.records }
+        to
     }
 }
 
@@ -135,14 +149,14 @@ fn whole(records: &mut Vec<u8>, place: Place, entry: &Entry) -> bool {
 struct Taken<'k> {
     place: Place,
     key: &'k [u8],
-    records: Vec<u8>,
-    /// So many bytes.
+    records: &'k mut Vec<u8>,
+    /// How long they may become.
     enough: usize,
 }
 
-impl<'k> Taken<'k> {
+impl Taken<'_> {
     fn tell(&mut self, effect: Effect<'_>) {
-        tell(&mut self.records, self.place.db, self.place.slot, effect);
+        tell(self.records, self.place.db, self.place.slot, effect);
     }
 
     /// The last piece has the key's deadline.
@@ -155,7 +169,7 @@ impl<'k> Taken<'k> {
     /// The next bytes of a string; what is sent then.
     fn bytes(&mut self, string: &[u8], sent: Sent) -> Option<Sent> {
         let (key, had) = (self.key, sent.bytes()?);
-        let end = string.len().min(had + self.enough);
+        let end = string.len().min(had + self.enough - self.records.len());
         let bytes = string.get(had..end)?;
         self.tell(if sent == Sent::Nothing {
             Effect::Set { key, value: bytes, deadline: None }
@@ -165,25 +179,16 @@ impl<'k> Taken<'k> {
         Some(if end == string.len() { Sent::All } else { Sent::Bytes(end) })
     }
 
-    /// The next elements of a list, and some before them.
-    fn elements(mut self, list: &List, large: &Large, deadline: Option<Timestamp>) -> More {
-        let Some(had) = large.sent.elements() else { return More::Other };
-        let (first, of) = (had.saturating_sub(large.slack).min(list.len()), list.len());
-        let (mut count, mut before) = (0, 0);
-        for element in list.iter_from(first) {
-            if first + count == had {
-                before = self.records.len();
-            } else if first + count > had && self.records.len() - before >= self.enough {
-                break;
+    /// The next elements of a list; what is sent then.
+    fn elements(&mut self, list: &List, sent: Sent) -> Option<Sent> {
+        let (had, mut room) = (sent.elements()?, IntegerText::new());
+        for (count, element) in (had..).zip(list.iter_from(had)) {
+            if self.records.len() >= self.enough {
+                return Some(Sent::Elements { count, of: list.len() });
             }
-            let mut room = IntegerText::new();
             self.tell(Effect::ListPush { key: self.key, end: End::Right, element: element.bytes(&mut room) });
-            count += 1;
         }
-        if first + count == of {
-            self.end(deadline);
-        }
-        More::Elements { first, count, of, records: self.records }
+        Some(Sent::All)
     }
 
     /// The next elements of a collection that `scan` shows; what is sent then. It is to tell of those that are new.

@@ -3,7 +3,7 @@
 use nuthatch_proto::slot::Slot;
 use proptest::prelude::*;
 
-use super::{Piece, Walk};
+use super::Walk;
 use crate::apply::tests::commands::{self, Command, DATABASES, Swarm, TAGS};
 use crate::apply::tests::{Node, Nothing, Pair};
 use crate::testing::printed;
@@ -17,8 +17,6 @@ struct Move {
     walk: Walk,
     /// How much of the log was passed on.
     passed: usize,
-    /// A piece that was taken and not sent.
-    taken: Option<(Piece, usize)>,
 }
 
 /// How many members there are in a collection that has many.
@@ -52,37 +50,38 @@ impl Move {
         }
         let mut walk = source.primary.engine.walk(slots());
         walk.piece = piece;
-        Self { source, targets, walk, passed: 0, taken: None }
+        Self { source, targets, walk, passed: 0 }
     }
 
     fn run(&mut self, command: &str) {
         self.source.run(Command { words: words(command), dumped: None });
     }
 
-    /// Takes the next piece.
-    fn take(&mut self) {
-        let Pair { primary, log, history, .. } = &mut self.source;
-        if self.taken.is_none() {
-            self.taken = primary.engine.walk_on(&self.walk, || log.len());
-            history.push(format!("taken: {:?}", self.taken));
-        }
+    /// Sends the next piece; how long it is.
+    fn take(&mut self) -> u64 {
+        let (Pair { primary, log, .. }, mut out) = (&self.source, Vec::new());
+        let piece = primary.engine.walk_on(
+            &mut self.walk,
+            &mut out,
+            || (),
+            |walk, (), out| walk.pass(&log.from(self.passed), out).map(|taken| self.passed += taken),
+        );
+        self.deliver(&out);
+        piece.expect("the source wrote its log")
     }
 
-    /// Passes on what comes before the piece that was taken, and sends that.
+    /// Passes on what the log has.
     fn send(&mut self) {
-        let taken = self.taken.take();
-        let end = taken.as_ref().map_or(self.source.log.len(), |(_, at)| *at);
-        let records = self.source.log.from(self.passed);
-        let records = &records[..end - self.passed];
-        let mut out = Vec::new();
-        assert_eq!(self.walk.pass(records, &mut out), Ok(records.len()));
-        self.passed = end;
-        if let Some((piece, _)) = taken {
-            self.walk.add(piece, &mut out);
-        }
+        let (records, mut out) = (self.source.log.from(self.passed), Vec::new());
+        assert_eq!(self.walk.pass(&records, &mut out), Ok(records.len()));
+        self.passed += records.len();
+        self.deliver(&out);
+    }
+
+    fn deliver(&mut self, out: &[u8]) {
         self.source.history.push(format!("sent {} bytes: {:?}", out.len(), self.walk.current));
         for target in &mut self.targets {
-            let applied = target.with(&Nothing, self.source.now, |engine, cx| engine.apply(cx, &out));
+            let applied = target.with(&Nothing, self.source.now, |engine, cx| engine.apply(cx, out));
             assert_eq!(applied, Ok(out.len()), "{:#?}", self.source.history);
         }
     }
@@ -90,7 +89,7 @@ impl Move {
     /// Sends all that is left.
     fn finish(&mut self) {
         for _ in 0..100_000 {
-            if self.walk.is_whole() && self.taken.is_none() {
+            if self.walk.is_whole() {
                 self.send();
                 return self.compare();
             }
@@ -136,6 +135,9 @@ impl Move {
             ("+zset", true) => format!("ZADD {key}{}", members("").replace('m', "2 m")),
             ("+zset", false) => format!("ZREM {key}{}", members("")),
             ("+list", true) => format!("{} {key}{}", ["LPUSH", "RPUSH"][rng.below(2)], members("")),
+            ("+list", false) if rng.below(2) == 0 => {
+                format!("LREM {key} {} m{first}", rng.below(5) as i64 - 2)
+            }
             ("+list", false) => format!("{} {key} {}", ["LPOP", "RPOP"][rng.below(2)], last - first),
             ("+string", true) => format!("SETRANGE {key} {first} {}", "other".repeat(last - first)),
             (_, _) => format!("DEL {key}"),
@@ -159,12 +161,12 @@ impl Move {
             }
             8..10 => self.source.db = rng.below(DATABASES) * rng.below(2),
             10..14 => self.source.run_together(&mut rng),
-            14..24 => self.take(),
+            14..24 => _ = self.take(),
             24..34 => self.send(),
             34..60 => self.change_many(&mut rng),
             _ => self.source.run(commands::write(&mut rng, self.source.swarm, self.source.now)),
         }
-        if self.walk.is_whole() && self.taken.is_none() && self.passed == self.source.log.len() {
+        if self.walk.is_whole() && self.passed == self.source.log.len() {
             self.compare();
         }
     }
@@ -204,15 +206,13 @@ fn sent_after(make: &str, bytes: u64, change: &str) -> u64 {
         moved.send();
     }
     let before = moved.walk.progress().bytes;
-    // The next piece is taken before the change, and sent after it.
-    moved.take();
     moved.run(change);
     moved.finish();
     moved.walk.progress().bytes - before
 }
 
 #[test]
-fn a_large_value_goes_on_where_it_was_and_begins_anew_only_where_it_must() {
+fn a_large_value_goes_on_where_it_was() {
     for (make, changes) in [
         (
             "RPUSH {a}k $",
@@ -223,6 +223,8 @@ fn a_large_value_goes_on_where_it_was_and_begins_anew_only_where_it_must() {
                 "LTRIM {a}k 3 50",
                 "LINSERT {a}k BEFORE 20 x",
                 "LSET {a}k 20 x",
+                "LREM {a}k 1 20",
+                "LREM {a}k -1 180",
             ][..],
         ),
         ("SADD {a}k $", &["SPOP {a}k 9", "DEL {a}k", "RENAME {a}k {a}l", "FLUSHALL"]),
@@ -236,39 +238,36 @@ fn a_large_value_goes_on_where_it_was_and_begins_anew_only_where_it_must() {
             assert!(rest < all * 6 / 10, "{change}: {rest} of {all}");
         }
     }
-    let (make, change) = ("RPUSH {a}k $", "LREM {a}k 1 20");
-    let all = sent_after(make, 0, "GET {a}none");
-    assert!((all..all * 12 / 10).contains(&sent_after(make, all / 2, change)));
 }
 
 #[test]
-fn a_value_that_begins_anew_again_and_again_is_sent_whole() {
-    let mut moved = Move::new(Swarm::new(0), 60);
-    (0..200).for_each(|n| moved.run(&format!("RPUSH {{a}}k {n}")));
-    for n in 0..100 {
-        moved.take();
-        moved.send();
-        moved.run(&format!("LREM {{a}}k 1 {n}"));
-    }
-    assert!(moved.walk.is_whole(), "{:?}", moved.walk);
-    moved.finish();
-}
-
-#[test]
-fn a_list_that_is_a_busy_queue_gets_across() {
-    // The queue is as fast as the walk, and slower.
-    for (pushed, rounds) in [("a b c d e f g h i", 2_000), ("a b c d", 1_000)] {
+fn a_value_that_changes_faster_than_it_is_read_gets_across_in_pieces() {
+    for (make, changes) in [
+        ("RPUSH {a}k $", &["LREM {a}k 1 $", "RPUSH {a}k a b c d e f g h i"][..]),
+        ("RPUSH {a}k $", &["LPOP {a}k 9", "RPUSH {a}k a b c d e f g h i"]),
+        ("APPEND {a}k 0123456789", &["APPEND {a}k 01234567890123456789"; 9]),
+        (
+            "SADD {a}k $",
+            &["SADD {a}k a$ b$ c$ d$ e$ f$ g$ h$ i$ j$ k$ l$ m$ n$ o$ p$ q$ r$ s$ t$ u$ v$ w$ x$ y$ z$"],
+        ),
+    ] {
         let mut moved = Move::new(Swarm::new(0), 60);
-        (0..1_000).for_each(|n| moved.run(&format!("RPUSH {{a}}k {n}")));
-        let mut round = 0;
+        (0..1_000).for_each(|n| moved.run(&make.replace('$', &n.to_string())));
+        moved.passed = moved.source.log.len();
+        let (mut round, mut longest) = (0, 0);
         while !moved.walk.is_whole() {
-            moved.take();
-            // Between taking a piece and sending it.
-            moved.run(&format!("LPOP {{a}}k {}", pushed.len().div_ceil(2)));
-            moved.run(&format!("RPUSH {{a}}k {pushed}"));
-            moved.send();
+            changes.iter().for_each(|change| moved.run(&change.replace('$', &round.to_string())));
+            longest = longest.max(moved.take());
+            while moved.walk.owed() > 0 {
+                let piece = moved.take();
+                moved.walk.make_up(piece);
+                longest = longest.max(piece);
+            }
             round += 1;
-            assert!(round < rounds, "{:?}", moved.walk);
+            assert!(
+                round < 400 && longest < 1_000,
+                "{changes:?}: {round} rounds, a piece of {longest} bytes"
+            );
         }
         moved.finish();
     }

@@ -1,14 +1,15 @@
 //! Changing lists at places that the command names: LINDEX reads there, LSET, LINSERT, LREM and LTRIM change.
 //!
-//! LINSERT's effect names the place it found, not the pivot. LREM's effect repeats the command: which elements go follows
-//! from the list alone. LTRIM's are two pops.
+//! LINSERT's effect names the place it found, not the pivot. LREM's effect repeats the command, with the places
+//! it found. LTRIM's are two pops.
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
+use smallvec::SmallVec;
 
 use crate::command::args::{integer, is, negatable};
 use crate::command::{CommandError, Handled, elements};
 use crate::context::Context;
-use crate::effect::{Effect, End};
+use crate::effect::{Effect, End, Indexes};
 use crate::notice::Classes;
 use crate::store::locked::LockedSlots;
 use crate::value::{Item, List};
@@ -96,11 +97,12 @@ pub(in crate::command) fn lrem(
     };
     let removed = slots.modify(cx, key, |list: &mut List, emitter| {
         let removed = list.remove_matching(element, from, count, emitter.limits());
-        if removed > 0 {
-            emitter.emit(Effect::ListRemove { key, from, count: removed, element });
+        if !removed.is_empty() {
+            let packed: SmallVec<[u8; 16]> = Indexes::pack(&removed);
+            emitter.emit(Effect::ListRemove { key, from, indexes: Indexes(&packed), element });
             emitter.notify(Classes::LIST, "lrem");
         }
-        removed
+        removed.len()
     })?;
     reply.count(removed.unwrap_or(0));
     Ok(())

@@ -77,8 +77,8 @@ fn fields<'b, 'o>(body: &'b mut Body<'o>, effect: &Effect<'_>) -> &'b mut Body<'
         Effect::ListSet { key, index, element } => {
             body.of(kind::LIST_SET).bytes(key).count(index).bytes(element)
         }
-        Effect::ListRemove { key, from, count, element } => {
-            body.of(kind::LIST_REMOVE).bytes(key).end(from).count(count).bytes(element)
+        Effect::ListRemove { key, from, indexes, element } => {
+            body.of(kind::LIST_REMOVE).bytes(key).end(from).bytes(indexes.0).bytes(element)
         }
         Effect::SetAdd { key, member } => body.of(kind::SET_ADD).bytes(key).bytes(member),
         Effect::SetRemove { key, member } => body.of(kind::SET_REMOVE).bytes(key).bytes(member),

@@ -4,7 +4,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
 use super::{KIND_BITS, RECORD_MAX, VERSION, kind};
-use crate::effect::{Effect, End};
+use crate::effect::{Effect, End, Indexes};
 
 /// Why bytes are no record. The words are those of the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -153,7 +153,7 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
         kind::LIST_REMOVE => Effect::ListRemove {
             key: key()?,
             from: fields.end()?,
-            count: fields.count("count")?,
+            indexes: Indexes(fields.bytes("indexes")?),
             element: fields.bytes("element")?,
         },
         kind::SET_ADD => Effect::SetAdd { key: key()?, member: fields.bytes("member")? },

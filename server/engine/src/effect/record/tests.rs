@@ -5,7 +5,7 @@ use nuthatch_proto::slot::Slot;
 use proptest::prelude::*;
 
 use super::{Change, KIND_BITS, Malformed, RECORD_MAX, Record, TooLong, VERSION, append};
-use crate::effect::{Effect, End};
+use crate::effect::{Effect, End, Indexes};
 use crate::rdb;
 use crate::value::{Collection, Hash, Limits, List, Object, Set, SortedSet};
 
@@ -65,7 +65,7 @@ fn parts() -> impl Strategy<Value = Parts> {
 }
 
 fn kind() -> impl Strategy<Value = u8> {
-    (0..22_u8).prop_filter("there is none of that number any more", |&kind| kind != 19)
+    (0..23_u8).prop_filter("there is none of that number any more", |kind| ![14, 19].contains(kind))
 }
 
 /// The effect of each kind.
@@ -89,13 +89,13 @@ fn effect(kind: u8, parts: &Parts) -> Option<Effect<'_>> {
         11 => Effect::ListPop { key, end, count },
         12 => Effect::ListInsert { key, index: count, element: value },
         13 => Effect::ListSet { key, index: count, element: value },
-        14 => Effect::ListRemove { key, from: end, count, element: value },
         15 => Effect::SetAdd { key, member: name },
         16 => Effect::SetRemove { key, member: name },
         17 => Effect::SortedSetAdd { key, member: name, score },
         18 => Effect::SortedSetRemove { key, member: name },
         20 => Effect::SwapSlot { with: count },
         21 => Effect::FlushSlot,
+        22 => Effect::ListRemove { key, from: end, indexes: Indexes(name), element: value },
         _ => return None,
     })
 }

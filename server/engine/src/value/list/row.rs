@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use super::Found;
 use super::chunk::Chunk;
 use crate::effect::End;
 use crate::value::item::Item;
@@ -212,29 +213,32 @@ impl Row {
         self.fit();
     }
 
-    /// Takes away the elements that are `wanted`, up to so many from that end on; how many those were.
-    pub(super) fn remove_matching(&mut self, wanted: Item<'_>, from: End, count: usize) -> usize {
-        let mut removed = 0;
+    /// Takes away the elements that are `wanted`, up to so many from that end on; where they stood.
+    pub(super) fn remove_matching(&mut self, wanted: Item<'_>, from: End, count: usize) -> Found {
+        let (mut removed, mut passed) = (Found::new(), 0);
         for step in 0..self.chunks.len() {
-            if removed == count {
+            if removed.len() == count {
                 break;
             }
-            let number = match from {
-                End::Left => step,
-                End::Right => self.chunks.len() - 1 - step,
+            let last = self.chunks.len() - 1 - step;
+            let (number, first) = match from {
+                End::Left => (step, passed),
+                End::Right => (last, self.items - passed - self.chunks[last].len()),
             };
-            removed += self.edit(number, |chunk| {
-                let removed = chunk.remove_matching(wanted, from, count - removed);
-                if removed > 0 {
+            passed += self.chunks[number].len();
+            self.edit(number, |chunk| {
+                let found = chunk.remove_matching(wanted, from, count - removed.len());
+                if !found.is_empty() {
                     chunk.fit();
                 }
-                removed
+                removed.extend(found.into_iter().map(|index| first + index));
             });
         }
-        self.items -= removed;
-        if removed > 0 {
+        self.items -= removed.len();
+        if !removed.is_empty() {
             self.join_all();
         }
+        removed.sort_unstable();
         removed
     }
 

@@ -16,7 +16,7 @@ use nuthatch_cluster::migration::Limits;
 use nuthatch_cluster::migration::source::{Facts, Said, Source, Step};
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, Topology};
-use nuthatch_engine::Walk;
+use nuthatch_engine::{Engine, Walk};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::rpc::migration_frame::Frame;
 use nuthatch_proto::rpc::{MigrationEnd, MigrationFrame, MigrationGreeting, MigrationRecords, MigrationSum};
@@ -192,6 +192,49 @@ impl Outgoing {
         Ok(())
     }
 
+    /// Makes ready the next piece of the slots; how many bytes it has. The log reaches to `end` at least.
+    fn take_piece(
+        &mut self,
+        engine: &Engine,
+        log: &EffectLog,
+        end: ReplicationOffset,
+    ) -> Result<u64, AbortReason> {
+        let (cursor, mut records) = (&mut self.cursor, Vec::new());
+        let before = self.walk.progress();
+        // Little is to be left for when the slot is locked.
+        pass(log, &mut self.walk, cursor, end, &mut records)?;
+        let bytes = engine.walk_on(
+            &mut self.walk,
+            &mut records,
+            || log.end(),
+            |walk, at, out| pass(log, walk, cursor, at, out),
+        )?;
+        self.say(records);
+        let all: Vec<Slot> = self.migration.slots.iter().flat_map(|range| range.slots()).collect();
+        self.sums.note(bytes, &all[before.slots..self.walk.progress().slots]);
+        Ok(bytes)
+    }
+
+    /// Makes ready what comes next in the stream: a piece of the slots, or a sum.
+    fn read_on(
+        &mut self,
+        engine: &Engine,
+        log: &EffectLog,
+        end: ReplicationOffset,
+    ) -> Result<(), AbortReason> {
+        if !self.walk.is_whole() {
+            return self.take_piece(engine, log, end).map(drop);
+        }
+        let Some(slot) = self.sums.due.pop_front() else { return Ok(()) };
+        let (sum, at) = engine.digest_slot(slot, || log.end());
+        let mut records = Vec::new();
+        pass(log, &mut self.walk, &mut self.cursor, at, &mut records)?;
+        self.say(records);
+        let (keys, digest) = (sum.keys as u64, sum.digest.to_string());
+        self.ready.push_back(Frame::Sum(MigrationSum { slot: slot.number().into(), keys, digest }));
+        Ok(())
+    }
+
     fn say(&mut self, records: Vec<u8>) {
         let mut records = Bytes::from(records);
         while !records.is_empty() {
@@ -346,6 +389,7 @@ impl Core {
         let facts = Facts {
             copied: outgoing.walk.is_whole() && outgoing.sums.due.is_empty(),
             unread: outgoing.cursor.map_or(0, |cursor| end.0.saturating_sub(cursor.0)),
+            owed: outgoing.walk.owed(),
             shut: outgoing.shut.is_some(),
             others_wait,
             rests: self.migrations.pace.rests(),
@@ -353,20 +397,25 @@ impl Core {
         outgoing.report(&facts);
         let brakes = outgoing.machine.brakes(now(), &facts);
         outgoing.brake(brakes);
-        let sent = outgoing.sent;
+        let (sent, engine, log) = (outgoing.sent, &self.engine, &self.feed.log);
         match outgoing.machine.step(now(), &facts) {
             Step::Wait => Next::Nothing,
             Step::Read => {
                 let began = clock::monotonic();
-                let read = self.read_on(id);
-                let copied = self.migrations.outgoing.get(&id).map_or(0, |outgoing| outgoing.sent - sent);
+                let read = self.seat.try_turn().map_or(Ok(()), |_turn| outgoing.read_on(engine, log, end));
+                let copied = outgoing.sent - sent;
                 let (rate, served) =
                     (self.shared.rules().migration_max_rate, self.shared.replication.serves_clients());
                 self.migrations.pace.worked(began, copied, rate, served);
                 self.next_frame(id, read).unwrap_or(Next::Nothing)
             }
+            Step::MakeUp => {
+                let piece = self.seat.try_turn().map_or(Ok(0), |_turn| outgoing.take_piece(engine, log, end));
+                let read = piece.map(|bytes| outgoing.walk.make_up(bytes));
+                self.next_frame(id, read).unwrap_or(Next::Nothing)
+            }
             Step::Follow => {
-                let read = outgoing.follow(&self.feed.log, end);
+                let read = outgoing.follow(log, end);
                 self.next_frame(id, read).unwrap_or(Next::Again)
             }
             Step::Ping => {
@@ -390,37 +439,6 @@ impl Core {
         outgoing.ready.pop_front().map(Next::Frame)
     }
 
-    /// Makes ready what comes next in the stream: a piece of the slots, or the sum of one.
-    fn read_on(&mut self, id: MigrationId) -> Result<(), AbortReason> {
-        let (engine, log) = (&self.engine, &self.feed.log);
-        let Some(outgoing) = self.migrations.outgoing.get_mut(&id) else { return Ok(()) };
-        let mut records = Vec::new();
-        let before = outgoing.walk.progress();
-        if !outgoing.walk.is_whole() {
-            let Some(_turn) = self.seat.try_turn() else { return Ok(()) };
-            let Some((piece, at)) = engine.walk_on(&outgoing.walk, || log.end()) else { return Ok(()) };
-            pass(log, &mut outgoing.walk, outgoing.cursor.unwrap_or(at), at, &mut records)?;
-            outgoing.cursor = Some(at);
-            outgoing.walk.add(piece, &mut records);
-            outgoing.say(records);
-            let after = outgoing.walk.progress();
-            let all: Vec<Slot> = outgoing.migration.slots.iter().flat_map(|range| range.slots()).collect();
-            outgoing.sums.note(after.bytes - before.bytes, &all[before.slots..after.slots]);
-        } else if let Some(slot) = outgoing.sums.due.pop_front() {
-            let Some(_turn) = self.seat.try_turn() else {
-                outgoing.sums.due.push_front(slot);
-                return Ok(());
-            };
-            let (sum, at) = engine.digest_slot(slot, || log.end());
-            pass(log, &mut outgoing.walk, outgoing.cursor.unwrap_or(at), at, &mut records)?;
-            outgoing.cursor = Some(at);
-            outgoing.say(records);
-            let (keys, digest) = (sum.keys as u64, sum.digest.to_string());
-            outgoing.ready.push_back(Frame::Sum(MigrationSum { slot: slot.number().into(), keys, digest }));
-        }
-        Ok(())
-    }
-
     /// What the slots hold behind their shut gates.
     fn conclusion(&self, id: MigrationId) -> MigrationEnd {
         let Some(outgoing) = self.migrations.outgoing.get(&id) else { return MigrationEnd::default() };
@@ -432,16 +450,17 @@ impl Core {
     }
 }
 
-/// Passes on what the log has from one record to another.
+/// Passes on what the log has from the cursor, which goes along, up to a record.
 fn pass(
     log: &EffectLog,
     walk: &mut Walk,
-    mut from: ReplicationOffset,
+    cursor: &mut Option<ReplicationOffset>,
     to: ReplicationOffset,
     out: &mut Vec<u8>,
 ) -> Result<(), AbortReason> {
-    while from < to {
-        from = pass_some(log, walk, from, to, out)?;
+    let from = cursor.get_or_insert(to);
+    while *from < to {
+        *from = pass_some(log, walk, *from, to, out)?;
     }
     Ok(())
 }

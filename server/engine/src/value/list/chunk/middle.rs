@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::{Chunk, write_element};
 use crate::effect::End;
 use crate::value::item::Item;
+use crate::value::list::Found;
 
 impl Chunk {
     /// Where the element at an index begins; the end for an index past the last.
@@ -71,36 +72,36 @@ impl Chunk {
         self.items -= count as u32;
     }
 
-    /// Takes away the elements that are `wanted`, up to so many from that end on; how many those were.
+    /// Takes away the elements that are `wanted`, up to so many from that end on; where they stood.
     pub(in crate::value::list) fn remove_matching(
         &mut self,
         wanted: Item<'_>,
         from: End,
         count: usize,
-    ) -> usize {
-        let mut found: SmallVec<[(u32, u32); 16]> = SmallVec::new();
-        let (mut at, end) = (self.start as usize, self.end as usize);
+    ) -> Found {
+        let mut found: SmallVec<[(u32, u32, u32); 16]> = SmallVec::new();
+        let (mut at, end, mut index) = (self.start as usize, self.end as usize, 0);
         while at < end && (found.len() < count || from == End::Right) {
             let next = self.after(at);
             if Item::unpack(&self.buffer[at..]).0 == wanted {
-                found.push((at as u32, next as u32));
+                found.push((at as u32, next as u32, index));
             }
-            at = next;
+            (at, index) = (next, index + 1);
         }
         if from == End::Right {
             found.drain(..found.len().saturating_sub(count));
         }
-        let Some(&(first, _)) = found.first() else { return 0 };
+        let Some(&(first, ..)) = found.first() else { return Found::new() };
         // What stays between two that go moves down once.
         let mut to = first as usize;
-        for (number, &(_, kept)) in found.iter().enumerate() {
-            let until = found.get(number + 1).map_or(end, |&(next, _)| next as usize);
+        for (number, &(_, kept, _)) in found.iter().enumerate() {
+            let until = found.get(number + 1).map_or(end, |&(next, ..)| next as usize);
             self.buffer.copy_within(kept as usize..until, to);
             to += until - kept as usize;
         }
         self.end = to as u32;
         self.items -= found.len() as u32;
-        found.len()
+        found.iter().map(|&(.., index)| index as usize).collect()
     }
 
     /// Takes the elements from an index on away, into a chunk of their own.
@@ -196,7 +197,7 @@ mod tests {
                             found.reverse();
                         }
                         found.truncate(wanted);
-                        prop_assert_eq!(chunk.remove_matching(item, end, wanted), found.len());
+                        prop_assert_eq!(chunk.remove_matching(item, end, wanted).len(), found.len());
                         found.sort_unstable();
                         found.into_iter().rev().for_each(|index| drop(model.remove(index)));
                     }
