@@ -2,8 +2,8 @@
 //!
 //! A slot of many keys, and large values of each type, are walked through and applied to another engine. Printed is for
 //! each how long a piece took to take, which is done under the slot's lock: the median, the longest but one in a hundred, and
-//! the longest, in which other work on the machine shows; how fast both sides are; and how long a digest takes, under that
-//! lock too.
+//! the longest, in which other work on the machine shows; how fast both sides are; and the longest step of comparing the two
+//! by digests, under that lock too.
 #![expect(clippy::print_stdout, reason = "a report is what this program is for")]
 
 use std::convert::Infallible;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use nuthatch_benches::local::{self, Requests, Thread};
 use nuthatch_benches::workload::{element, value};
-use nuthatch_engine::{Context, Engine, NoEffects, Rng, Stats};
+use nuthatch_engine::{Audit, Context, Engine, NoEffects, Rng, Stats};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
@@ -60,10 +60,7 @@ fn main() {
             bytes += records.len();
             records.clear();
         }
-        let begun = Instant::now();
-        let digest = source.digest_slot(Slot::of_key(b"t"), || ());
-        let digested = begun.elapsed();
-        assert_eq!(target.digest_slot(Slot::of_key(b"t"), || ()), digest, "{name}");
+        let digested = audit(&source, &target);
         let all: Duration = taken.iter().sum();
         taken.sort_unstable();
         let at = |percent: usize| taken[(taken.len() - 1) * percent / 100].as_micros();
@@ -79,6 +76,16 @@ fn main() {
             rate(applied),
         );
     }
+}
+
+/// Compares the two; how long the longest step took.
+fn audit(source: &Engine, target: &Engine) -> Duration {
+    let (mut audit, mut longest) = (Audit::new([Slot::of_key(b"t")]), Duration::ZERO);
+    while let Some((sum, locked)) = source.audit_on(&mut audit, Instant::now) {
+        longest = longest.max(locked.elapsed());
+        assert_eq!(target.digest_excerpt(sum.slot, sum.excerpt.as_ref()), sum.found);
+    }
+    longest
 }
 
 fn fill(engine: &Engine, options: &Options, make: Make) {

@@ -14,8 +14,10 @@ use std::fmt;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
+use crate::audit::Excerpt;
 use crate::engine::Engine;
 use crate::store::entry::{Entry, ValueRef};
+use crate::store::locked::Guard;
 use crate::store::slot::{Hashed, Place};
 use crate::value::{Hash, IntegerText, Item, Object};
 
@@ -102,7 +104,7 @@ impl Digest {
     }
 
     /// Adds what comes after the rest.
-    fn append(&mut self, other: Self) {
+    pub(crate) fn append(&mut self, other: Self) {
         self.add(other);
         *self = Self::of_words(self.0.into_iter(), size_of_val(&self.0));
     }
@@ -147,13 +149,7 @@ impl Engine {
     /// must not call the engine.
     pub fn digest_slot<T>(&self, slot: Slot, at: impl Fn() -> T) -> (SlotDigest, T) {
         let (slots, at) = self.lock_everywhere(slot, at);
-        let mut all = SlotDigest::default();
-        for (place, slot) in &slots {
-            all.keys += slot.len();
-            let keys = slot.iter().filter_map(|entry| key(place.db, entry, Seen::Stored));
-            keys.for_each(|key| all.digest.add(key));
-        }
-        (all, at)
+        (of_slot(&slots), at)
     }
 
     /// The digest of what a key holds, whatever the key is called; nought if there is no such key.
@@ -164,6 +160,55 @@ impl Engine {
         slot.get(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() })
             .and_then(|entry| value(entry, Seen::At(now)))
             .unwrap_or_default()
+    }
+}
+
+/// The exact digest of a slot in all its databases.
+pub(crate) fn of_slot(slots: &[(Place, Guard<'_>)]) -> SlotDigest {
+    let mut all = SlotDigest::default();
+    for (place, slot) in slots {
+        all.keys += slot.len();
+        let keys = slot.iter().filter_map(|entry| key(place.db, entry, Seen::Stored));
+        keys.for_each(|key| all.digest.add(key));
+    }
+    all
+}
+
+/// The exact digest of a value.
+pub(crate) fn of_value(entry: &Entry) -> Digest {
+    value(entry, Seen::Stored).unwrap_or_default()
+}
+
+/// The exact digest of a part of a value, with the type, the size and the deadline of all of it.
+pub(crate) fn of_part(entry: &Entry, &Excerpt { ref names, first, count, .. }: &Excerpt) -> Digest {
+    let size = Digest::of(&(size(entry) as u64).to_le_bytes());
+    let mut digest = Digest::pair(Digest::of(entry.kind().name().as_bytes()), size);
+    let mut append = |part: Option<Digest>| digest.append(part.unwrap_or_default());
+    append(entry.deadline().map(|deadline| Seen::Stored.mark(deadline)));
+    let names = names.iter().map(Vec::as_slice);
+    match entry.value() {
+        ValueRef::String(bytes) => {
+            append(bytes.get(first..bytes.len().min(first.saturating_add(count))).map(Digest::of))
+        }
+        ValueRef::Object(Object::List(list)) => {
+            list.iter_from(first).take(count).for_each(|element| append(Some(item(element))))
+        }
+        ValueRef::Object(Object::Set(set)) => {
+            names.for_each(|name| append(set.contains(name).then(|| Digest::of(name))))
+        }
+        ValueRef::Object(Object::SortedSet(set)) => names.for_each(|name| append(set.score(name).map(score))),
+        ValueRef::Object(Object::Hash(hash)) => names.for_each(|name| {
+            append(hash.get(name).and_then(|value| field(hash, (Item::Bytes(name), value), Seen::Stored)));
+        }),
+    }
+    digest
+}
+
+/// How many bytes or elements a value has.
+pub(crate) fn size(entry: &Entry) -> usize {
+    match entry.value() {
+        ValueRef::String(bytes) => bytes.len(),
+        ValueRef::Object(object) => object.len(),
     }
 }
 
@@ -184,14 +229,10 @@ fn value(entry: &Entry, seen: Seen) -> Option<Digest> {
         ValueRef::Object(Object::List(list)) => list.iter().for_each(|element| digest.append(item(element))),
         ValueRef::Object(Object::Set(set)) => set.iter().for_each(|member| digest.add(item(member))),
         ValueRef::Object(Object::SortedSet(set)) => {
-            set.iter().for_each(|(member, score)| {
-                // Makes 0 of -0: they are equal scores, and a compact form does not tell them apart.
-                let score = score + 0.0;
-                digest.add(Digest::pair(item(member), Digest::of(&score.to_le_bytes())));
-            });
+            set.iter().for_each(|(member, its)| digest.add(Digest::pair(item(member), score(its))));
         }
         ValueRef::Object(Object::Hash(hash)) => {
-            let mut fields = fields(hash, seen).peekable();
+            let mut fields = hash.iter_all().filter_map(|pair| field(hash, pair, seen)).peekable();
             // With its last field the key has gone, whether or not it has been removed.
             fields.peek()?;
             fields.for_each(|field| digest.add(field));
@@ -203,16 +244,19 @@ fn value(entry: &Entry, seen: Seen) -> Option<Digest> {
     Some(digest)
 }
 
-/// The digests of a hash's fields with their values.
-fn fields(hash: &Hash, seen: Seen) -> impl Iterator<Item = Digest> {
-    hash.iter_all().filter_map(move |(field, value)| {
-        let pair = Digest::pair(item(field), item(value));
-        match hash.deadline(field.bytes(&mut IntegerText::new())) {
-            Some(deadline) if seen.is_gone(deadline) => None,
-            Some(deadline) => Some(Digest::pair(pair, seen.mark(deadline))),
-            None => Some(pair),
-        }
-    })
+/// The digest of a hash's field with its value, unless its time has passed.
+fn field(hash: &Hash, (field, value): (Item<'_>, Item<'_>), seen: Seen) -> Option<Digest> {
+    let pair = Digest::pair(item(field), item(value));
+    match hash.deadline(field.bytes(&mut IntegerText::new())) {
+        Some(deadline) if seen.is_gone(deadline) => None,
+        Some(deadline) => Some(Digest::pair(pair, seen.mark(deadline))),
+        None => Some(pair),
+    }
+}
+
+fn score(score: f64) -> Digest {
+    // Makes 0 of -0: they are equal scores, and a compact form does not tell them apart.
+    Digest::of(&(score + 0.0).to_le_bytes())
 }
 
 fn item(item: Item<'_>) -> Digest {

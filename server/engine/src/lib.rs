@@ -8,6 +8,7 @@
 //! the collections, [`effect`] what a write changed, and `expiry` the time wheel of due keys.
 
 mod apply;
+mod audit;
 mod command;
 mod context;
 mod copy;
@@ -34,6 +35,7 @@ mod walk;
 mod watch;
 
 pub use apply::{Divergence, Unapplied};
+pub use audit::{Audit, Excerpt, Sum};
 pub use command::{CommandError, hyperloglog_self_test};
 pub use context::{Context, Rng, Stats};
 pub use copy::{BadPiece, SlotCopy};

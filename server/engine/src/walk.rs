@@ -30,7 +30,7 @@ use crate::value::ScanOrder;
 use large::{Large, Sent, Verdict};
 
 /// A piece is about so many bytes, and a value that takes more is sent in several.
-pub(crate) const PIECE: usize = 64 * 1024;
+const PIECE: usize = 64 * 1024;
 
 /// The copying of slots that are about to move. See the module.
 #[derive(Debug)]

@@ -8,13 +8,14 @@ use crate::apply::tests::commands::{self, Command, DATABASES, Swarm, TAGS};
 use crate::apply::tests::{Node, Nothing, Pair};
 use crate::testing::printed;
 use crate::value::Limits;
-use crate::{Gate, Rng, Tuning};
+use crate::{Audit, Gate, Rng, Tuning};
 
 /// A source, and the target of its slots with a replica.
 struct Move {
     source: Pair,
     targets: [Node; 2],
     walk: Walk,
+    audit: Audit,
     /// How much of the log was passed on.
     passed: usize,
 }
@@ -50,7 +51,7 @@ impl Move {
         }
         let mut walk = source.primary.engine.walk(slots());
         walk.piece = piece;
-        Self { source, targets, walk, passed: 0 }
+        Self { source, targets, walk, audit: Audit::new(slots()).with_effort(piece), passed: 0 }
     }
 
     fn run(&mut self, command: &str) {
@@ -91,12 +92,23 @@ impl Move {
         for _ in 0..100_000 {
             if self.walk.is_whole() {
                 self.send();
+                while !self.audit.is_over() {
+                    self.audit_on();
+                }
                 return self.compare();
             }
             self.take();
             self.send();
         }
         panic!("it does not end: {:#?}", self.source.history);
+    }
+
+    /// An audit finds no difference where there is none.
+    fn audit_on(&mut self) {
+        if let Some((sum, ())) = self.source.primary.engine.audit_on(&mut self.audit, || ()) {
+            let found = self.targets[0].engine.digest_excerpt(sum.slot, sum.excerpt.as_ref());
+            assert_eq!(found, sum.found, "{sum:?} after {:#?}", self.source.history);
+        }
     }
 
     #[track_caller]
@@ -168,6 +180,7 @@ impl Move {
         }
         if self.walk.is_whole() && self.passed == self.source.log.len() {
             self.compare();
+            self.audit_on();
         }
     }
 }

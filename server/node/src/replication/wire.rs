@@ -14,6 +14,7 @@ use nuthatch_cluster::replication::position::{EpochStart, History, Log, Position
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::topology::wire::{abort_reason, abort_reason_number};
 use nuthatch_cluster::topology::{Grant, GroupId};
+use nuthatch_engine::{Excerpt, Sum};
 use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ReplicationOffset, ShardId, Timestamp};
 use nuthatch_proto::rpc::{self, ReplicationPledge, ReplicationSyncKind};
 use nuthatch_proto::slot::Slot;
@@ -277,6 +278,35 @@ pub(crate) fn migration_answer_out(said: Said) -> rpc::MigrationAnswer {
         Said::Failed(reason) => Answer::Failed(abort_reason_number(reason)),
     };
     rpc::MigrationAnswer { answer: Some(answer) }
+}
+
+pub(crate) fn sum_out(Sum { slot, excerpt, found }: Sum) -> rpc::MigrationSum {
+    let excerpt = excerpt.map(|Excerpt { db, key, names, first, count }| rpc::MigrationExcerpt {
+        database: db as u64,
+        key: key.map(Bytes::from),
+        names: names.into_iter().map(Bytes::from).collect(),
+        first: first as u64,
+        count: count as u64,
+    });
+    rpc::MigrationSum {
+        slot: slot.number().into(),
+        keys: found.keys as u64,
+        digest: found.digest.to_string(),
+        excerpt,
+    }
+}
+
+/// What is beyond all numbers is in no slot, like much else that an excerpt may name.
+pub(crate) fn excerpt(excerpt: rpc::MigrationExcerpt) -> Excerpt {
+    let [db, first, count] = [excerpt.database, excerpt.first, excerpt.count]
+        .map(|number| usize::try_from(number).unwrap_or(usize::MAX));
+    let names = excerpt.names.into_iter().map(Vec::from).collect();
+    Excerpt { db, key: excerpt.key.map(Vec::from), names, first, count }
+}
+
+/// For how many bytes of the stream a sum counts.
+pub(crate) fn sum_length(sum: &rpc::MigrationSum) -> u64 {
+    sum.excerpt.as_ref().map_or(0, prost::Message::encoded_len) as u64
 }
 
 #[cfg(test)]

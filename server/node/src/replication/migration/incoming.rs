@@ -146,7 +146,7 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
                 core.borrow().migrations.failpoints.reach(Place::TargetTaking);
             }
         }
-        Frame::Sum(sum) => core.borrow_mut().compare(id, &sum),
+        Frame::Sum(sum) => core.borrow_mut().compare(id, sum),
         Frame::End(end) => core.borrow_mut().conclude(id, &end),
         Frame::Greeting(_) => core.borrow_mut().fail(id, AbortReason::CopyDiffers),
     }
@@ -224,12 +224,16 @@ impl Core {
     }
 
     /// Whether a slot holds what the source says at this point of the stream.
-    fn compare(&mut self, id: MigrationId, sum: &MigrationSum) {
-        let Some(incoming) = self.migrations.incoming.get(&id) else { return };
+    fn compare(&mut self, id: MigrationId, sum: MigrationSum) {
+        let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return };
+        let length = wire::sum_length(&sum);
+        if length > 0 && !incoming.machine.take(now(), incoming.machine.taken(), length) {
+            return;
+        }
         let slot = wire::slot(sum.slot).ok().filter(|slot| incoming.migration.has(*slot));
         let alike = slot.is_some_and(|slot| {
-            let (ours, ()) = self.engine.digest_slot(slot, || ());
-            (ours.keys as u64, ours.digest.to_string()) == (sum.keys, sum.digest.clone())
+            let ours = self.engine.digest_excerpt(slot, sum.excerpt.map(wire::excerpt).as_ref());
+            (ours.keys as u64, ours.digest.to_string()) == (sum.keys, sum.digest)
         });
         if !alike {
             tracing::error!("migration {}: slot {} is not as the source has it", id.0, sum.slot);

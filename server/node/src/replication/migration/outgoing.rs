@@ -2,7 +2,7 @@
 //!
 //! The stream is made of what the engine's walk yields: pieces of the slots, and between them what the log of effects has of
 //! them. It is never divided by records, only by length, and never longer than what the machine lets be on its way, so that
-//! the queue to the target needs no limit of its own.
+//! the queue to the target needs no limit of its own. When all is sent, the sums of an audit follow in the same way.
 //!
 //! Before the slots are given up, commands about them wait, and their gates are shut; from then on what happens to them is the
 //! metadata group's word alone.
@@ -16,11 +16,10 @@ use nuthatch_cluster::migration::Limits;
 use nuthatch_cluster::migration::source::{Facts, Said, Source, Step};
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, Topology};
-use nuthatch_engine::{Engine, Walk};
+use nuthatch_engine::{Audit, Engine, Walk};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::rpc::migration_frame::Frame;
-use nuthatch_proto::rpc::{MigrationEnd, MigrationFrame, MigrationGreeting, MigrationRecords, MigrationSum};
-use nuthatch_proto::slot::Slot;
+use nuthatch_proto::rpc::{MigrationEnd, MigrationFrame, MigrationGreeting, MigrationRecords};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
@@ -49,27 +48,6 @@ const BEGIN_DEADLINE: Duration = Duration::from_secs(3);
 /// A frame has at most so many bytes of records.
 const PART: usize = 1024 * 1024;
 
-/// The slots whose keys took more are compared by their number of keys alone: a digest takes a slot's lock.
-const SUMMED_MAX: u64 = 4 * 1024 * 1024;
-
-/// Slots that were sent whole, and are to be compared by their digests.
-#[derive(Debug, Default)]
-struct Sums {
-    due: VecDeque<Slot>,
-    /// What was sent of the slot that is not whole yet.
-    bytes: u64,
-}
-
-impl Sums {
-    /// So much more was sent, and with it these slots are whole.
-    fn note(&mut self, bytes: u64, whole: &[Slot]) {
-        self.bytes += bytes;
-        if !whole.is_empty() && std::mem::take(&mut self.bytes) <= SUMMED_MAX {
-            self.due.extend(whole);
-        }
-    }
-}
-
 /// A migration out of this shard.
 #[derive(Debug)]
 pub(super) struct Outgoing {
@@ -78,7 +56,7 @@ pub(super) struct Outgoing {
     walk: Walk,
     /// Up to where the log has been passed on; none before there is anything that it could be about.
     cursor: Option<ReplicationOffset>,
-    sums: Sums,
+    audit: Audit,
     /// Where the log ended when the gates were shut.
     shut: Option<ReplicationOffset>,
     /// The lease clock when commands began to wait.
@@ -149,7 +127,7 @@ impl Outgoing {
             machine: Source::new(now(), Limits::default()),
             walk,
             cursor: None,
-            sums: Sums::default(),
+            audit: Audit::new(migration.slots.iter().flat_map(|range| range.slots())),
             shut: None,
             paused: None,
             sent: 0,
@@ -200,7 +178,6 @@ impl Outgoing {
         end: ReplicationOffset,
     ) -> Result<u64, AbortReason> {
         let (cursor, mut records) = (&mut self.cursor, Vec::new());
-        let before = self.walk.progress();
         // Little is to be left for when the slot is locked.
         pass(log, &mut self.walk, cursor, end, &mut records)?;
         let bytes = engine.walk_on(
@@ -210,8 +187,6 @@ impl Outgoing {
             |walk, at, out| pass(log, walk, cursor, at, out),
         )?;
         self.say(records);
-        let all: Vec<Slot> = self.migration.slots.iter().flat_map(|range| range.slots()).collect();
-        self.sums.note(bytes, &all[before.slots..self.walk.progress().slots]);
         Ok(bytes)
     }
 
@@ -225,13 +200,12 @@ impl Outgoing {
         if !self.walk.is_whole() {
             return self.take_piece(engine, log, end).map(drop);
         }
-        let Some(slot) = self.sums.due.pop_front() else { return Ok(()) };
-        let (sum, at) = engine.digest_slot(slot, || log.end());
+        let Some((sum, at)) = engine.audit_on(&mut self.audit, || log.end()) else { return Ok(()) };
         let mut records = Vec::new();
         pass(log, &mut self.walk, &mut self.cursor, at, &mut records)?;
         self.say(records);
-        let (keys, digest) = (sum.keys as u64, sum.digest.to_string());
-        self.ready.push_back(Frame::Sum(MigrationSum { slot: slot.number().into(), keys, digest }));
+        let sum = wire::sum_out(sum);
+        self.send(wire::sum_length(&sum), Frame::Sum(sum));
         Ok(())
     }
 
@@ -239,11 +213,18 @@ impl Outgoing {
         let mut records = Bytes::from(records);
         while !records.is_empty() {
             let part = records.split_to(records.len().min(PART));
-            let start = self.sent;
-            self.sent += part.len() as u64;
-            self.machine.note_sent(now(), part.len() as u64);
-            self.ready.push_back(Frame::Records(MigrationRecords { start, records: part }));
+            self.send(
+                part.len() as u64,
+                Frame::Records(MigrationRecords { start: self.sent, records: part }),
+            );
         }
+    }
+
+    /// Makes ready a frame that is so many bytes of the stream.
+    fn send(&mut self, bytes: u64, frame: Frame) {
+        self.sent += bytes;
+        self.machine.note_sent(now(), bytes);
+        self.ready.push_back(frame);
     }
 }
 
@@ -387,7 +368,7 @@ impl Core {
         }
         let end = outgoing.shut.unwrap_or(log_end);
         let facts = Facts {
-            copied: outgoing.walk.is_whole() && outgoing.sums.due.is_empty(),
+            copied: outgoing.walk.is_whole() && outgoing.audit.is_over(),
             unread: outgoing.cursor.map_or(0, |cursor| end.0.saturating_sub(cursor.0)),
             owed: outgoing.walk.owed(),
             shut: outgoing.shut.is_some(),
@@ -483,21 +464,5 @@ fn pass_some(
     match walk.pass(&records, out) {
         Ok(taken) if taken == records.len() => Ok(ReplicationOffset(from.0 + taken as u64)),
         Ok(_) | Err(_) => Err(AbortReason::CopyDiffers),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_large_slot_is_not_summed_however_small_its_last_piece_is() {
-        let slots: Vec<Slot> = Slot::all().take(4).collect();
-        let mut sums = Sums::default();
-        sums.note(100, &slots[..2]);
-        (0..80).for_each(|_| sums.note(64 * 1024, &[]));
-        sums.note(10, &slots[2..3]);
-        sums.note(10, &slots[3..]);
-        assert_eq!(sums.due, [slots[0], slots[1], slots[3]]);
     }
 }

@@ -1,0 +1,332 @@
+//! Comparing slots with their copies by digests, while both go on changing, and without holding a lock for long.
+//!
+//! A copy that has applied the records up to some place is what the original was there. So the original can say at any moment what
+//! the digest of a slot is, and the copy looks when it has come that far. A slot that takes long to read is gone through in
+//! [`Excerpt`]s: some keys, or some elements of a large value. They are given by name, for the two keep them in different orders. How
+//! many keys the slot has and how long the value is counts each time, which shows what the copy has too much.
+//!
+//! As with SCAN, what is there all the time is seen. Not seen are names longer than [`NAME_MAX`], elements of a list that slip
+//! past as it is popped, and the rest of what has more than doubled meanwhile: an audit ends.
+//!
+//! Neighbours: `walk` makes the copy, `digest` has the digests.
+
+use std::collections::VecDeque;
+
+use nuthatch_proto::slot::Slot;
+
+use crate::digest::{self, Digest, SlotDigest};
+use crate::engine::Engine;
+use crate::store::entry::{Entry, ValueRef};
+use crate::store::locked::Guard;
+use crate::store::slot::{Hashed, Place};
+use crate::value::{IntegerText, Item, Object};
+
+/// About so many bytes are read under a lock.
+const EFFORT: usize = 256 * 1024;
+
+/// Looking a name up counts as so many.
+const LOOKUP: usize = 256;
+
+/// So does looking at a bucket, or at the next element of a list.
+const STEP: usize = 32;
+
+/// A longer name is not sent.
+const NAME_MAX: usize = 64 * 1024;
+
+type Slots<'e> = [(Place, Guard<'e>)];
+
+/// A part of a slot.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Excerpt {
+    /// The database.
+    pub db: usize,
+    /// The key whose value it is a part of, unless it is whole keys.
+    pub key: Option<Vec<u8>>,
+    /// Those keys, or fields or members of that value.
+    pub names: Vec<Vec<u8>>,
+    /// Where it begins in a string or a list.
+    pub first: usize,
+    /// How many bytes or elements it has from there.
+    pub count: usize,
+}
+
+/// What a copy must find too.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sum {
+    /// In which slot.
+    pub slot: Slot,
+    /// Of which part, unless of all.
+    pub excerpt: Option<Excerpt>,
+    /// What [`Engine::digest_excerpt`] says of it.
+    pub found: SlotDigest,
+}
+
+/// How far the comparing of some slots has come. See the module.
+#[derive(Debug)]
+pub struct Audit {
+    slots: VecDeque<Slot>,
+    /// What is left of the first one, if that is begun; the last is next.
+    tasks: Vec<Task>,
+    effort: usize,
+}
+
+/// The keys of a database, or the value of one key.
+#[derive(Debug, Default)]
+struct Task {
+    db: usize,
+    key: Option<Vec<u8>>,
+    /// That of a scan, or an index.
+    cursor: u64,
+    /// How many more keys, elements or bytes are looked at.
+    left: usize,
+}
+
+impl Audit {
+    /// Nothing of these slots is compared yet.
+    pub fn new(slots: impl IntoIterator<Item = Slot>) -> Self {
+        Self { slots: slots.into_iter().collect(), tasks: Vec::new(), effort: EFFORT }
+    }
+
+    /// Whether there are no more sums.
+    pub fn is_over(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    fn is_small(&self, slots: &Slots<'_>) -> bool {
+        let mut entries = slots.iter().flat_map(|(_, slot)| slot.iter());
+        entries.try_fold(self.effort, |left, entry| left.checked_sub(STEP + entry.memory_bytes())).is_some()
+    }
+}
+
+impl Engine {
+    /// The next sum of an audit, with what `at` says at that moment: called under the slot's lock, it must not call the engine.
+    pub fn audit_on<T>(&self, audit: &mut Audit, at: impl Fn() -> T) -> Option<(Sum, T)> {
+        let &slot = audit.slots.front()?;
+        let (mut slots, at) = self.lock_everywhere(slot, at);
+        if audit.tasks.is_empty() && !audit.is_small(&slots) {
+            let keys = slots.iter().map(|(place, slot)| Task {
+                db: place.db,
+                left: 2 * slot.len(),
+                ..Task::default()
+            });
+            audit.tasks.extend(keys);
+        }
+        let excerpt = audit.tasks.pop().map(|task| self.choose(audit, task, &mut slots));
+        if audit.tasks.is_empty() {
+            audit.slots.pop_front();
+        }
+        let found = self.digest_locked(&mut slots, excerpt.as_ref());
+        Some((Sum { slot, excerpt, found }, at))
+    }
+
+    /// The exact digest of a part of a slot, or of all, with the number of all its keys.
+    pub fn digest_excerpt(&self, slot: Slot, excerpt: Option<&Excerpt>) -> SlotDigest {
+        self.digest_locked(&mut self.lock_everywhere(slot, || ()).0, excerpt)
+    }
+
+    fn digest_locked(&self, slots: &mut Slots<'_>, excerpt: Option<&Excerpt>) -> SlotDigest {
+        let Some(excerpt) = excerpt else { return digest::of_slot(slots) };
+        let mut sum = Digest::default();
+        match &excerpt.key {
+            Some(key) => {
+                sum = self.stored(slots, excerpt.db, key).map_or(sum, |entry| digest::of_part(entry, excerpt))
+            }
+            None => {
+                for key in &excerpt.names {
+                    sum.append(self.stored(slots, excerpt.db, key).map(digest::of_value).unwrap_or_default());
+                }
+            }
+        }
+        SlotDigest { keys: slots.iter().map(|(_, slot)| slot.len()).sum(), digest: sum }
+    }
+
+    fn stored<'s>(&self, slots: &'s mut Slots<'_>, db: usize, key: &[u8]) -> Option<&'s Entry> {
+        let (_, slot) = slots.iter_mut().find(|(place, _)| place.db == db)?;
+        slot.whole(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() })
+    }
+
+    /// The next excerpt of a task. What is left of it, and the large values that were found, go to the audit.
+    fn choose(&self, audit: &mut Audit, mut task: Task, slots: &mut Slots<'_>) -> Excerpt {
+        let (db, mut large) = (task.db, Vec::new());
+        let mut choice = Choice {
+            excerpt: Excerpt { db, key: task.key.clone(), ..Excerpt::default() },
+            effort: audit.effort,
+        };
+        let goes_on = match &task.key {
+            Some(key) => {
+                self.stored(slots, db, key).is_some_and(|entry| choice.elements(&mut task, entry.value()))
+            }
+            None => slots.iter().find(|(place, _)| place.db == db).is_some_and(|(_, slot)| {
+                choice.scan(&mut task, |choice, cursor| {
+                    slot.scan(cursor, |entry| {
+                        let (key, bytes) = (entry.key(), entry.memory_bytes());
+                        if bytes > audit.effort && key.len() <= NAME_MAX {
+                            large.push(Task {
+                                db,
+                                key: Some(key.to_vec()),
+                                left: 2 * digest::size(entry),
+                                ..Task::default()
+                            });
+                        } else {
+                            choice.name(Item::Bytes(key), bytes);
+                        }
+                    })
+                })
+            }),
+        };
+        task.left = task.left.saturating_sub(choice.excerpt.names.len() + choice.excerpt.count + large.len());
+        audit.tasks.extend((goes_on && task.left > 0).then_some(task).into_iter().chain(large));
+        choice.excerpt
+    }
+}
+
+/// An excerpt in the making.
+struct Choice {
+    excerpt: Excerpt,
+    /// How many more bytes may be read.
+    effort: usize,
+}
+
+impl Choice {
+    /// Whether there was effort left for so many bytes, of which there may be too many.
+    fn spend(&mut self, bytes: usize) -> bool {
+        let had = self.effort;
+        self.effort = had.saturating_sub(bytes);
+        had > 0
+    }
+
+    /// Takes in what has that name and so many bytes beside it.
+    fn name(&mut self, name: Item<'_>, bytes: usize) {
+        if length(name) <= NAME_MAX {
+            self.spend(LOOKUP + length(name) + bytes);
+            self.excerpt.names.push(name.to_vec());
+        }
+    }
+
+    /// Takes in what a scan shows next; whether it goes on.
+    fn scan(&mut self, task: &mut Task, mut step: impl FnMut(&mut Self, u64) -> u64) -> bool {
+        while self.spend(STEP) {
+            task.cursor = step(self, task.cursor);
+            if task.cursor == 0 {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Takes in the next so many of all; whether there are more.
+    fn range(&mut self, task: &mut Task, count: usize, of: usize) -> bool {
+        (self.excerpt.first, self.excerpt.count) = (task.cursor as usize, count);
+        task.cursor = task.cursor.saturating_add(count as u64);
+        task.cursor < of as u64
+    }
+
+    /// Takes in the next elements of a value; whether there are more.
+    fn elements(&mut self, task: &mut Task, value: ValueRef<'_>) -> bool {
+        match value {
+            ValueRef::String(bytes) => self.range(task, self.effort, bytes.len()),
+            ValueRef::Object(Object::List(list)) => {
+                let next = list.iter_from(task.cursor as usize);
+                let count = next.take_while(|&element| self.spend(STEP + length(element))).count();
+                self.range(task, count, list.len())
+            }
+            ValueRef::Object(Object::Hash(hash)) => self.scan(task, |choice, cursor| {
+                hash.scan(cursor, |field, value| choice.name(field, length(value)))
+            }),
+            ValueRef::Object(Object::Set(set)) => {
+                self.scan(task, |choice, cursor| set.scan(cursor, |member| choice.name(member, 0)))
+            }
+            ValueRef::Object(Object::SortedSet(set)) => {
+                self.scan(task, |choice, cursor| set.scan(cursor, |member, _| choice.name(member, 0)))
+            }
+        }
+    }
+}
+
+fn length(item: Item<'_>) -> usize {
+    item.bytes(&mut IntegerText::new()).len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EngineOptions;
+    use crate::testing::Bench;
+
+    impl Audit {
+        /// One whose excerpts have about so many bytes.
+        pub(crate) fn with_effort(self, effort: usize) -> Self {
+            Self { effort, ..self }
+        }
+    }
+
+    /// How to make much of something, and what makes a copy of it differ in one place.
+    const CASES: &[(&str, &[&str])] = &[
+        ("SET {a}$ v", &["SET {a}7 w", "RENAME {a}7 {a}x", "SET {a}x v", "PEXPIRE {a}7 9"]),
+        (
+            "APPEND {a}k 0123456789012345678901234567890123456789",
+            &["SETRANGE {a}k 23999 x", "APPEND {a}k x", "PEXPIRE {a}k 9"],
+        ),
+        ("RPUSH {a}k element-$", &["LSET {a}k 0 x", "LSET {a}k 599 x", "RPUSH {a}k x"]),
+        ("SADD {a}k m$", &["SREM {a}k m7, SADD {a}k x", "SADD {a}k x", "SET {a}k v"]),
+        ("HSET {a}k f$ v", &["HSET {a}k f7 w", "HPEXPIRE {a}k 9 FIELDS 1 f7", "HSET {a}k x v"]),
+        ("ZADD {a}k $ m$", &["ZADD {a}k 0 m7", "ZADD {a}k 0 x"]),
+    ];
+
+    fn run(bench: &mut Bench, make: &str, numbers: std::ops::Range<usize>) {
+        for n in numbers {
+            make.split(", ").for_each(|command| _ = bench.run(&command.replace('$', &n.to_string())));
+        }
+    }
+
+    fn made(make: &str, hash_seed: u64) -> Bench {
+        let mut bench = Bench::new();
+        bench.engine = Engine::new(EngineOptions { databases: 1, in_cluster: false, hash_seed });
+        run(&mut bench, make, 0..600);
+        bench
+    }
+
+    fn audit() -> Audit {
+        Audit::new([Slot::of_key(b"a")]).with_effort(2_000)
+    }
+
+    #[test]
+    fn one_difference_in_a_large_slot_is_found_in_small_steps() {
+        for (make, changes) in CASES {
+            let (original, mut audit) = (made(make, 1), audit());
+            let sums = Vec::from_iter(std::iter::from_fn(|| original.engine.audit_on(&mut audit, || ())));
+            assert!(sums.len() > 10, "{make}: {} steps", sums.len());
+            let is_alike = |copy: &Bench| {
+                sums.iter()
+                    .all(|(sum, ())| copy.engine.digest_excerpt(sum.slot, sum.excerpt.as_ref()) == sum.found)
+            };
+            assert!(is_alike(&made(make, 2)), "{make}");
+            for change in *changes {
+                let mut copy = made(make, 2);
+                run(&mut copy, change, 0..1);
+                assert!(!is_alike(&copy), "{change}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_audit_ends_however_fast_its_slot_grows() {
+        for (make, _) in CASES {
+            let (mut original, mut audit) = (made(make, 1), audit());
+            let ends = (6..300).any(|round| {
+                run(&mut original, make, round * 100..round * 100 + 100);
+                original.engine.audit_on(&mut audit, || ()).is_none()
+            });
+            assert!(ends, "{make}");
+        }
+    }
+
+    #[test]
+    fn an_excerpt_may_be_of_anything() {
+        for (make, _) in CASES {
+            let (key, names) = (Some(b"{a}k".to_vec()), vec![b"none".to_vec()]);
+            let excerpt = Excerpt { db: 0, key, names, first: usize::MAX, count: usize::MAX };
+            assert_ne!(made(make, 1).engine.digest_excerpt(Slot::of_key(b"a"), Some(&excerpt)).keys, 0);
+        }
+    }
+}
