@@ -111,3 +111,26 @@ fn what_a_busy_target_has_not_dropped_yet_does_not_come_back() {
     eventually("it serves the slot", || target.command("EXISTS a") == "0");
     assert_eq!(target.command("DBSIZE"), "0");
 }
+
+#[test]
+fn no_key_is_evicted_for_slots_that_come_unless_that_is_allowed() {
+    let [source, target] = all_and_nothing();
+    // The slot of `b`.
+    source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", id(&target)));
+    for (node, tag, length) in [(&source, 'a', 500_000), (&target, 'b', 1_000_000)] {
+        for key in 0..KEYS {
+            let write = format!("SETRANGE {{{tag}}}{key} {} x", length - 1);
+            eventually("it is written", || node.command(&write) == length.to_string());
+        }
+    }
+    let limit = target.info("used_memory").parse::<u64>().expect("a number") + 10_000_000;
+    target.ok(&format!("CONFIG SET maxmemory-policy allkeys-lru maxmemory {limit}"));
+    send(&source, &target);
+    eventually("it is refused", || source.command("CLUSTER GETSLOTMIGRATIONS").contains("out of memory"));
+    assert_eq!(target.info("evicted_keys"), "0");
+
+    target.ok("CONFIG SET cluster-migration-evicts yes");
+    send(&source, &target);
+    eventually("the slot has come", || target.command("EXISTS a") == "0");
+    eventually("room is made", || target.info("evicted_keys") != "0");
+}

@@ -54,9 +54,13 @@ pub(crate) fn counted() -> u64 {
     used().saturating_sub(exempted())
 }
 
-/// The most that may be used where nothing makes room; 0: there is no such limit.
-pub(crate) fn limit(settings: &Settings) -> u64 {
-    if settings.eviction.is_none() { settings.maxmemory } else { 0 }
+/// Slots that come leave one part in so many of `maxmemory` to clients, who would have keys evicted or be refused otherwise.
+const HEAD_ROOM: u64 = 32;
+
+/// The most that may be used with slots that come; 0: there is no such limit.
+pub(crate) fn limit_for_slots(settings: &Settings) -> u64 {
+    let makes_room = settings.eviction.is_some() && settings.replication.migration_evicts;
+    if makes_room { 0 } else { settings.maxmemory - settings.maxmemory / HEAD_ROOM }
 }
 
 /// Whether more is used than may be.

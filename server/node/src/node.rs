@@ -430,7 +430,7 @@ pub(crate) fn cluster_rules(settings: &Settings) -> Rules {
         migration_max_latency: settings.replication.migration_max_latency,
         copy_max_rate: settings.replication.copy_max_rate,
         migration_max_rate: settings.replication.migration_max_rate,
-        memory_limit: memory::limit(settings),
+        memory_limit: memory::limit_for_slots(settings),
         writes_when_cut_off: settings.replication.writes_when_cut_off || is_broken(Mutation::CutOffWrites),
         restart_empty: settings.replication.restart_empty,
         policy: settings.replication.policy,

@@ -149,6 +149,8 @@ pub struct ReplicationSettings {
     pub copy_max_rate: Option<NonZeroU64>,
     /// For how many milliseconds requests may wait before slots are copied more slowly (`cluster-migration-max-latency`).
     pub migration_max_latency: Option<NonZeroU64>,
+    /// Whether keys are evicted for slots that come (`cluster-migration-evicts`).
+    pub migration_evicts: bool,
     /// Whether a primary of a cluster takes writes without hearing its replicas (`cluster-writes-when-cut-off`).
     pub writes_when_cut_off: bool,
     /// Whether a shard whose last copy is lost goes on without its data, as long as the cluster has not agreed on it

@@ -183,6 +183,7 @@ impl Values {
             backlog: self.number("repl-backlog-size"),
             replica_max_lag: self.number("replica-max-lag"),
             migration_max_latency: NonZeroU64::new(self.number("cluster-migration-max-latency")),
+            migration_evicts: self.yes("cluster-migration-evicts"),
             copy_max_rate: NonZeroU64::new(self.number("replica-copy-max-rate")),
             migration_max_rate: NonZeroU64::new(self.number("cluster-migration-max-rate")),
             writes_when_cut_off: self.yes("cluster-writes-when-cut-off"),

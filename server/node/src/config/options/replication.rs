@@ -8,7 +8,7 @@ use super::{INT, Kind, OptionSpec, PORT, works};
 const SECONDS: Kind = Kind::Integer(1, i32::MAX as u64);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 25] = [
+pub(super) static OPTIONS: [OptionSpec; 26] = [
     works(
         "dbfilename",
         Kind::FileName,
@@ -86,6 +86,12 @@ pub(super) static OPTIONS: [OptionSpec; 25] = [
         INT,
         "1",
         "For how many milliseconds requests may wait for their thread before slots that leave are copied more slowly, down to a third of the pace. 0: for any time.",
+    ),
+    works(
+        "cluster-migration-evicts",
+        Kind::Bool,
+        "no",
+        "Whether keys are evicted to make room for slots that come, if `maxmemory-policy` evicts. Otherwise slots stay where they are while this node has no room for them.",
     ),
     works(
         "replica-copy-max-rate",

@@ -184,7 +184,9 @@ impl Core {
     fn stage(&mut self, id: MigrationId, mut records: Bytes) -> Option<Aside> {
         let incoming = self.migrations.incoming.get_mut(&id)?;
         let limit = self.shared.rules().memory_limit;
-        if limit > 0 && memory::counted() > limit {
+        // Before they are applied: afterwards keys may have been evicted for them.
+        let wanted = (incoming.rest.len() + records.len()) as u64;
+        if limit > 0 && wanted > 0 && memory::counted() + wanted > limit {
             self.fail(id, AbortReason::TargetFull);
             return None;
         }
