@@ -25,6 +25,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::command;
 use crate::context::Context;
 use crate::effect::{Effect, Running};
+use crate::propagation;
 use crate::snapshot::Snapshot;
 use crate::standstill::{Seat, Turns};
 use crate::store::database::Databases;
@@ -34,7 +35,6 @@ use crate::store::reclaim::{Debt, Reclaim};
 use crate::store::slot::{Gate, Hashed, Place, SlotCell, SlotData};
 use crate::store::standing::Queues;
 use crate::store::table::Table;
-use crate::stream;
 use crate::touched::TouchedKey;
 use crate::tuning::{Tuned, Tuning};
 use crate::waiting;
@@ -370,7 +370,7 @@ impl Engine {
     /// Whether a command on a whole database is to see or change all of it at one moment: one that empties it, one that a
     /// follower must see at its place among the others, and one that counts or lists so few keys that nobody waits long.
     pub fn wants_moment(&self, db: usize, command: KeyspaceCommand) -> bool {
-        stream::changes(command) && self.is_followed() || command::is_momentary(self, db, command)
+        propagation::changes(command) && self.is_followed() || command::is_momentary(self, db, command)
     }
 
     /// Runs a command on a whole database, slot after slot. Slots whose gate is shut are passed over. One that
@@ -384,7 +384,7 @@ impl Engine {
         reply: &mut ReplyWriter<'_>,
     ) {
         let start = reply.mark();
-        let heard = stream::changes(command) && self.is_followed();
+        let heard = propagation::changes(command) && self.is_followed();
         if heard {
             self.preserve_all();
             cx.effects.begin(db, Running::Keyspace(command, args));

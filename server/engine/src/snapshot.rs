@@ -11,7 +11,7 @@
 //! Commands that change whole databases have all that is left copied at once, and must run alone: FLUSHALL in the midst
 //! of a snapshot takes as long as the rest of it.
 //!
-//! Neighbours: `rdb::file` has the format, the node the file; the effect stream ([`crate::stream`]) begins at the same
+//! Neighbours: `rdb::file` has the format, the node the file; the effect stream ([`crate::propagation`]) begins at the same
 //! moment where a replica is to follow.
 
 use std::sync::Arc;
