@@ -30,6 +30,8 @@ const FILL: &str = "
         redis.call('hset', 'large hash', i, string.rep('y', i % 100))
         redis.call('zadd', 'large zset', i / 7, 'z' .. i)
     end
+    for i = 1, 500 do redis.call('xadd', 'stream', i, 'n', i * i * i, i % 3, string.rep('z', i % 9 * i)) end
+    redis.call('xdel', 'stream', 1, 77)
     redis.call('pfadd', 'log log', 'a', 'b')
     return 'OK'";
 
@@ -200,11 +202,16 @@ fn a_primary_that_ends_is_followed_again_when_it_is_back() {
 fn what_does_not_exist_here_ends_the_link_unless_it_may_be_missing() {
     let Some(redis) = redis(&[]) else { return };
     let ours = ours(&[]);
-    redis.converse(&["SET a 1", "XADD events * f v", "XGROUP CREATE events g 0", "SET b 2"]);
-    redis.converse(&["XREADGROUP GROUP g c COUNT 1 STREAMS events >"]);
+    let load_function = || {
+        let library = "#!lua name=one\nredis.register_function('f', function() end)";
+        let reply = redis.try_command(&["FUNCTION", "LOAD", "REPLACE", library]).expect("it answers");
+        assert_eq!(reply.as_text(), Some("one"));
+    };
+    redis.ok("MSET a 1 b 2");
+    load_function();
     follow(&ours, &redis);
     let trouble = || ours.find_info("master_link_error").unwrap_or_default();
-    eventually("it says what it cannot take over", || trouble().contains("a stream (the key 'events')"));
+    eventually("it says what it cannot take over", || trouble().contains("a function"));
     // A part of the data is not left behind.
     assert_eq!(
         (ours.command("DBSIZE"), ours.info("master_link_status")),
@@ -214,13 +221,16 @@ fn what_does_not_exist_here_ends_the_link_unless_it_may_be_missing() {
     follow(&ours, &redis);
     await_link(&ours);
     assert_eq!((ours.command("DBSIZE"), ours.info("replica_passed_over")), ("2".to_owned(), "1".to_owned()));
-    redis.converse(&["XADD events * f v", "SET c 3"]);
+    load_function();
+    redis.ok("SET c 3");
     await_all(&ours, &redis);
     assert_eq!((ours.command("GET c"), ours.info("replica_passed_over")), ("3".to_owned(), "2".to_owned()));
     ours.ok("CONFIG SET replica-skip-unsupported no");
-    redis.converse(&["FUNCTION FLUSH", "XADD events * f v", "SET d 4"]);
-    eventually("a command ends it too", || trouble().contains("XADD of the key 'events'"));
-    assert_eq!(ours.command("EXISTS c d"), "1");
+    redis.converse(&["FUNCTION FLUSH", "SET e 5"]);
+    load_function();
+    redis.ok("SET d 4");
+    eventually("a command ends it too", || trouble().contains("FUNCTION"));
+    assert_eq!(ours.command("EXISTS e d"), "1");
 }
 
 #[test]
@@ -451,4 +461,40 @@ fn a_cut_over_is_answered_when_whoever_could_take_over_has_all() {
     redis.ok("SET last 1");
     eventually("the primary has it", || primary.command("GET last") == "1");
     assert!(primary.command("CLUSTER IMPORT STOP") != "OK" || !could_take_over());
+}
+
+#[test]
+fn groups_of_streams_come_from_redis_and_go_to_it() {
+    let (Some(first), Some(last)) = (redis(&[]), redis(&["--sanitize-dump-payload", "yes"])) else { return };
+    let ours = ours(&[]);
+    let work = |server: &Server, group: &str, base: usize| {
+        (base + 1..base + 250)
+            .for_each(|id| _ = server.command(&format!("XADD s MAXLEN ~ 99 LIMIT 100 {id} f {id}")));
+        for command in [
+            format!("XGROUP CREATE s {group} {}", base + 200),
+            format!("XREADGROUP GROUP {group} a COUNT 5 STREAMS s >"),
+            format!("XREADGROUP GROUP {group} b COUNT 5 NOACK STREAMS s >"),
+            format!("XACK s {group} {}", base + 201),
+            format!("XDEL s {}", base + 202),
+            format!("XAUTOCLAIM s {group} c 0 0 COUNT 2"),
+        ] {
+            server.command(&command);
+        }
+    };
+    let state = |server: &Server| {
+        ["XRANGE s - +", "XPENDING s copied", "XPENDING s told", "XPENDING s ours"]
+            .map(|asked| server.command(asked))
+    };
+    work(&first, "copied", 0);
+    for (follower, primary) in [(&ours, &first), (&last, &ours)] {
+        follow(follower, primary);
+        await_link(follower);
+    }
+    work(&first, "told", 1_000);
+    assert!(state(&first)[2].contains("1205-0"));
+    eventually("all three have the same", || [state(&ours), state(&last)] == [state(&first), state(&first)]);
+    ours.ok("REPLICAOF NO ONE");
+    work(&ours, "ours", 2_000);
+    eventually("Redis has what we have", || state(&last) == state(&ours));
+    assert_eq!(last.command("XINFO GROUPS s"), ours.command("XINFO GROUPS s"));
 }

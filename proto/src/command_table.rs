@@ -31,12 +31,13 @@ mod scripting;
 mod server;
 mod set;
 mod sorted_set;
+mod stream;
 mod string;
 mod syntax;
 mod transaction;
 
 pub use flags::{Acl, Flags};
-pub use key_spec::{BeginSearch, FindKeys, KeyError, KeyFlags, KeyPositions, KeySpec, keys};
+pub use key_spec::{BeginSearch, FindKeys, KeyError, KeyFlags, KeyPositions, KeySpec, keys, stream_keys};
 pub use lookup::{commands, lookup};
 pub use markdown::markdown;
 
@@ -222,6 +223,28 @@ pub enum DataCommand {
     ZScore,
     ZUnion,
     ZUnionStore,
+    // Streams.
+    XAck,
+    XAdd,
+    XAutoClaim,
+    XClaim,
+    XDel,
+    XGroupCreate,
+    XGroupCreateConsumer,
+    XGroupDelConsumer,
+    XGroupDestroy,
+    XGroupSetId,
+    XInfoConsumers,
+    XInfoGroups,
+    XInfoStream,
+    XLen,
+    XPending,
+    XRange,
+    XRead,
+    XReadGroup,
+    XRevRange,
+    XSetId,
+    XTrim,
 }
 
 /// Commands on a whole database: run by the engine, which locks slot after slot.
@@ -311,6 +334,8 @@ pub enum NodeCommand {
     Time,
     Wait,
     WaitAof,
+    XGroupHelp,
+    XInfoHelp,
     // Replication and files.
     BgSave,
     LastSave,
@@ -438,6 +463,7 @@ pub enum Group {
     Set,
     SortedSet,
     Geo,
+    Stream,
     Hash,
     PubSub,
     Transactions,

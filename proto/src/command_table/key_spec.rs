@@ -6,7 +6,9 @@
 //!
 //! Source: Redis documentation, "Command key specifications".
 
-use super::{CommandSpec, Flags, Handler, NodeCommand};
+use std::ops::Range;
+
+use super::{CommandSpec, DataCommand, Flags, Handler, NodeCommand};
 use crate::resp::Args;
 use bitflags::bitflags;
 
@@ -135,6 +137,11 @@ pub fn keys<'a>(spec: &CommandSpec, args: Args<'a>) -> Result<KeyPositions<'a>, 
     if spec.handler == Handler::Node(NodeCommand::Migrate) {
         return migrated(spec, args);
     }
+    if matches!(spec.handler, Handler::Data(DataCommand::XRead | DataCommand::XReadGroup)) {
+        let Range { start, end } = stream_keys(args).ok_or(KeyError::InvalidArguments)?;
+        let run = Run { next: start, last: end - 1, step: 1, flags: spec.keys[0].flags };
+        return Ok(KeyPositions { specs: &[], args, run });
+    }
     // Broken specifications are found now, so that the iterator cannot fail half-way.
     for key_spec in spec.keys {
         let is_empty = Run::of(key_spec, args)?.is_empty();
@@ -144,6 +151,18 @@ pub fn keys<'a>(spec: &CommandSpec, args: Args<'a>) -> Result<KeyPositions<'a>, 
         }
     }
     Ok(KeyPositions { specs: spec.keys, args, run: Run::EMPTY })
+}
+
+/// Where the keys of XREAD or XREADGROUP stand; none if its arguments are not right. A group may be called `STREAMS`, which a
+/// specification cannot say.
+pub fn stream_keys(args: Args<'_>) -> Option<Range<usize>> {
+    const OPTIONS: [(&[u8], usize); 4] = [(b"BLOCK", 2), (b"COUNT", 2), (b"GROUP", 3), (b"NOACK", 1)];
+    let mut at = 1;
+    while !args.get(at)?.eq_ignore_ascii_case(b"STREAMS") {
+        at += OPTIONS.iter().find(|(name, _)| args.at(at).eq_ignore_ascii_case(name))?.1;
+    }
+    let (first, words) = (at + 1, args.len() - at - 1);
+    (words > 0 && words.is_multiple_of(2)).then_some(first..first + words / 2)
 }
 
 /// The key of MIGRATE, or those behind `KEYS` if that one is empty. What stands behind `AUTH` and `AUTH2` is no option,

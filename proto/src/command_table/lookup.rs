@@ -8,10 +8,10 @@
 
 use super::{
     CommandSpec, bitmap, blocking, cluster, connection, generic, geo, hash, hyperloglog, list, monitoring,
-    pubsub, replication, scripting, server, set, sorted_set, string, transaction,
+    pubsub, replication, scripting, server, set, sorted_set, stream, string, transaction,
 };
 
-const FAMILIES: [&[CommandSpec]; 18] = [
+const FAMILIES: [&[CommandSpec]; 19] = [
     string::ROWS,
     bitmap::ROWS,
     hyperloglog::ROWS,
@@ -22,6 +22,7 @@ const FAMILIES: [&[CommandSpec]; 18] = [
     list::ROWS,
     set::ROWS,
     sorted_set::ROWS,
+    stream::ROWS,
     pubsub::ROWS,
     connection::ROWS,
     server::ROWS,

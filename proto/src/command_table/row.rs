@@ -81,6 +81,11 @@ pub(super) const fn key_after(word: &'static str, from: i8, flags: KeyFlags) -> 
     KeySpec { notes: "", flags, begin: BeginSearch::Keyword(word, from), find }
 }
 
+/// The first half of what stands behind that word, which is looked for from that argument on.
+pub(super) const fn half_after(word: &'static str, from: i8, flags: KeyFlags) -> KeySpec {
+    KeySpec { find: FindKeys::Range { last: -1, step: 1, limit: 2 }, ..key_after(word, from, flags) }
+}
+
 /// Keys that the arguments do not tell.
 pub(super) const fn untold(flags: KeyFlags) -> KeySpec {
     KeySpec { notes: "", flags, begin: BeginSearch::Unknown, find: FindKeys::Unknown }

@@ -183,7 +183,8 @@ impl Reader<'_> {
             // Of commands that wait for an element; others take whole milliseconds.
             ("timeout", _, Group::List | Group::SortedSet) => Kind::Double,
             // Bounds of ZRANGE may be scores or names.
-            ("start" | "stop", "zrange", _) => Kind::String,
+            ("start" | "stop", "zrange", _) | ("start" | "end", _, Group::Stream) => Kind::String,
+            ("entries-read" | "entries-added" | "ms", _, Group::Stream) => Kind::Integer,
             ("bit" | "value", _, Group::Bitmap) => Kind::Integer,
             ("unix-time-seconds" | "unix-time-milliseconds", _, _) => Kind::UnixTime,
             ("pattern", _, _) => Kind::Pattern,
@@ -203,7 +204,8 @@ impl Reader<'_> {
 }
 
 fn is_token(word: &str) -> bool {
-    word.bytes().any(|b| b.is_ascii_uppercase()) && !word.bytes().any(|b| b.is_ascii_lowercase())
+    matches!(word, "*" | "$" | "=" | "~")
+        || word.bytes().any(|b| b.is_ascii_uppercase()) && !word.bytes().any(|b| b.is_ascii_lowercase())
 }
 
 fn argument(name: String, kind: Kind) -> Argument {

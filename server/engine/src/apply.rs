@@ -2,8 +2,8 @@
 //!
 //! Applying a slot's effects in their order to a copy of the slot yields the slot. So a record is taken at its word: no
 //! gate is asked, no limit of memory and no clock, for the primary has asked them; what is past its deadline is there
-//! until a record says that it is gone. Those who watch a key hear that it changed. Nobody who waits for a key is served, no
-//! notice is told and no effect emitted: who serves, and tells, is the primary.
+//! until a record says that it is gone. Those who watch a key hear that it changed. Of those who wait, only who reads
+//! a stream is served, which takes nothing; no notice is told and no effect emitted: that is the primary's.
 //!
 //! An effect that cannot have been one of this slot (a pop from an empty list, a key of another type) says that the copy
 //! is none any more ([`Divergence`]), and so does a string that would be longer than any may be. It changes nothing, or
@@ -88,7 +88,7 @@ impl Engine {
         let mut coming = Coming::new(self, records);
         while let Some(first) = coming.next()? {
             match self.only_place(&first) {
-                Some(place) => self.apply_run(&mut Target::lock(self, cx, place), place, &mut coming)?,
+                Some(place) => self.apply_run(Target::lock(self, cx, place), place, &mut coming)?,
                 None => {
                     let diverged = |why| Unapplied::Diverged { at: coming.at(), why };
                     self.apply_record(cx, &first).map_err(diverged)?;
@@ -109,8 +109,8 @@ impl Engine {
     ) -> Result<usize, Unapplied> {
         let mut coming = Coming::new(self, records);
         while let Some(place) = coming.next()?.and_then(|first| self.only_place(&first)) {
-            let Some(mut target) = Target::lock_within(self, cx, place, patience) else { break };
-            self.apply_run(&mut target, place, &mut coming)?;
+            let Some(target) = Target::lock_within(self, cx, place, patience) else { break };
+            self.apply_run(target, place, &mut coming)?;
         }
         Ok(coming.at())
     }
@@ -118,7 +118,7 @@ impl Engine {
     /// Applies the records that come next, as long as they are of that place, which the target is.
     fn apply_run(
         &self,
-        target: &mut Target<'_, '_, '_>,
+        mut target: Target<'_, '_, '_>,
         place: Place,
         coming: &mut Coming<'_, '_>,
     ) -> Result<(), Unapplied> {
@@ -126,6 +126,7 @@ impl Engine {
             target.apply(&record.change).map_err(|why| Unapplied::Diverged { at: coming.at(), why })?;
             coming.pass();
         }
+        target.serve_readers();
         Ok(())
     }
 
@@ -203,6 +204,10 @@ impl Target<'_, '_, '_> {
             }
             Effect::SortedSetRemove { key, member } | Effect::SortedSetPop { key, member, .. } => {
                 self.change(key, Absent::Wrong, elements::unscored(member))
+            }
+            Effect::Stream { key, change } => {
+                let absent = if change.may_create() { Absent::Empty } else { Absent::Wrong };
+                self.change(key, absent, elements::streamed(change))
             }
             // It needs the locks of two slots, and is seen to before.
             Effect::SwapSlot { with } => Err(Divergence::NoDatabase(with)),

@@ -19,6 +19,7 @@ use crate::engine::Engine;
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::locked::Guard;
 use crate::store::slot::{Hashed, Place};
+use crate::value::stream::Position;
 use crate::value::{IntegerText, Item, Object};
 
 /// About so many bytes are read under a lock.
@@ -42,7 +43,7 @@ pub struct Excerpt {
     pub db: usize,
     /// The key whose value it is a part of, unless it is whole keys.
     pub key: Option<Vec<u8>>,
-    /// Those keys, or fields or members of that value.
+    /// Those keys, or fields or members of that value; of a stream, the position that it begins behind.
     pub names: Vec<Vec<u8>>,
     /// Where it begins in a string or a list.
     pub first: usize,
@@ -77,6 +78,8 @@ struct Task {
     key: Option<Vec<u8>>,
     /// That of a scan, or an index.
     cursor: u64,
+    /// The same in a stream.
+    position: Vec<Vec<u8>>,
     /// How many more keys, elements or bytes are looked at.
     left: usize,
 }
@@ -174,7 +177,12 @@ impl Engine {
                 })
             }),
         };
-        task.left = task.left.saturating_sub(choice.excerpt.names.len() + choice.excerpt.count + large.len());
+        let seen = if choice.excerpt.count > 0 {
+            choice.excerpt.count
+        } else {
+            choice.excerpt.names.len() + large.len()
+        };
+        task.left = task.left.saturating_sub(seen);
         audit.tasks.extend((goes_on && task.left > 0).then_some(task).into_iter().chain(large));
         choice.excerpt
     }
@@ -230,6 +238,17 @@ impl Choice {
                 let count = next.take_while(|&element| self.spend(STEP + length(element))).count();
                 self.range(task, count, list.len())
             }
+            ValueRef::Object(Object::Stream(stream)) => {
+                let names = std::mem::take(&mut task.position);
+                let next = stream
+                    .changes_after(Position::of_words(&names))
+                    .take_while(|change| self.spend(LOOKUP + change.weight()));
+                if let Some((last, count)) = next.zip(1..).last() {
+                    (task.position, self.excerpt.count) = (last.position().words(), count);
+                }
+                self.excerpt.names = names;
+                self.effort == 0 && task.position.iter().all(|word| word.len() <= NAME_MAX)
+            }
             ValueRef::Object(Object::Hash(hash)) => self.scan(task, |choice, cursor| {
                 hash.scan(cursor, |field, value| choice.name(field, length(value)))
             }),
@@ -270,6 +289,11 @@ mod tests {
         ("RPUSH {a}k element-$", &["LSET {a}k 0 x", "LSET {a}k 599 x", "RPUSH {a}k x"]),
         ("SADD {a}k m$", &["SREM {a}k m7, SADD {a}k x", "SADD {a}k x", "SET {a}k v"]),
         ("HSET {a}k f$ v", &["HSET {a}k f7 w", "HPEXPIRE {a}k 9 FIELDS 1 f7", "HSET {a}k x v"]),
+        ("XADD {a}k 1-$ f v", &["XSETID {a}k 2-0", "XTRIM {a}k MAXLEN 598, XADD {a}k 2-0 f v"]),
+        (
+            "XGROUP CREATE {a}k g 0 MKSTREAM, XADD {a}k 1-$ f v, XREADGROUP GROUP g c$ STREAMS {a}k >",
+            &["XCLAIM {a}k g c1 0 1-599", "XGROUP SETID {a}k g 0"],
+        ),
         ("ZADD {a}k $ m$", &["ZADD {a}k 0 m7", "ZADD {a}k 0 x"]),
     ];
 
@@ -313,7 +337,7 @@ mod tests {
     fn an_audit_ends_however_fast_its_slot_grows() {
         for (make, _) in CASES {
             let (mut original, mut audit) = (made(make, 1), audit());
-            let ends = (6..300).any(|round| {
+            let ends = (6..600).any(|round| {
                 run(&mut original, make, round * 100..round * 100 + 100);
                 original.engine.audit_on(&mut audit, || ()).is_none()
             });

@@ -26,6 +26,7 @@ mod scan;
 mod set;
 mod sort;
 mod sorted_set;
+mod stream;
 mod string;
 mod string_lcs;
 mod string_set;
@@ -39,7 +40,7 @@ pub(crate) use args::parse_float;
 #[cfg(test)]
 pub(crate) use args::parse_integer;
 pub(crate) use bitmap::combine::is_old_operation;
-pub(crate) use blocking::{Demand, Request, meet};
+pub(crate) use blocking::{Demand, Request, attempt, meet};
 pub use error::CommandError;
 pub use hyperloglog::self_test as hyperloglog_self_test;
 pub(crate) use keyspace::is_momentary;
@@ -49,7 +50,7 @@ use crate::context::Context;
 use crate::effect::End;
 use crate::engine::Engine;
 use crate::store::locked::LockedSlots;
-use crate::value::{Extreme, Hash, List, Set, SortedSet};
+use crate::value::{Extreme, Hash, List, Set, SortedSet, Stream};
 
 /// Whether a command is known to have one effect at most, beside that of a key whose time has come. Not all that are such are
 /// here, only those that run so often that the question counts.
@@ -126,7 +127,9 @@ pub(crate) fn run(
         | C::BRPopLPush
         | C::BZMPop
         | C::BZPopMax
-        | C::BZPopMin => blocking::at_once(command, cx, slots, args, reply),
+        | C::BZPopMin
+        | C::XRead
+        | C::XReadGroup => blocking::at_once(command, cx, slots, args, reply),
         C::Get => string::get(cx, slots, args, reply),
         C::Set => string_set::set(cx, slots, args, reply),
         C::Append => string::append(cx, slots, args, reply),
@@ -254,6 +257,25 @@ pub(crate) fn run(
         C::GeoRadiusRo => geo::search(geo::Form::RADIUS_RO, cx, slots, args, reply),
         C::GeoSearch => geo::search(geo::Form::SEARCH, cx, slots, args, reply),
         C::GeoSearchStore => geo::search(geo::Form::SEARCH_STORE, cx, slots, args, reply),
+        C::XAck => stream::pending::xack(cx, slots, args, reply),
+        C::XAdd => stream::write::xadd(cx, slots, args, reply),
+        C::XAutoClaim => stream::pending::xautoclaim(cx, slots, args, reply),
+        C::XClaim => stream::pending::xclaim(cx, slots, args, reply),
+        C::XDel => stream::write::xdel(cx, slots, args, reply),
+        C::XGroupCreate => stream::group::create(cx, slots, args, reply),
+        C::XGroupCreateConsumer => stream::group::createconsumer(cx, slots, args, reply),
+        C::XGroupDelConsumer => stream::group::delconsumer(cx, slots, args, reply),
+        C::XGroupDestroy => stream::group::destroy(cx, slots, args, reply),
+        C::XGroupSetId => stream::group::setid(cx, slots, args, reply),
+        C::XInfoConsumers => stream::info::consumers(cx, slots, args, reply),
+        C::XInfoGroups => stream::info::groups(cx, slots, args, reply),
+        C::XInfoStream => stream::info::stream(cx, slots, args, reply),
+        C::XLen => elements::count::<Stream>(cx, slots, args, reply),
+        C::XPending => stream::pending::xpending(cx, slots, args, reply),
+        C::XRange => stream::xrange(false, cx, slots, args, reply),
+        C::XRevRange => stream::xrange(true, cx, slots, args, reply),
+        C::XSetId => stream::write::xsetid(cx, slots, args, reply),
+        C::XTrim => stream::write::xtrim(cx, slots, args, reply),
         C::ZAdd => sorted_set::add(sorted_set::AddOptions::NONE, cx, slots, args, reply),
         C::ZCard => elements::count::<SortedSet>(cx, slots, args, reply),
         C::ZCount => sorted_set::count(By::Score, cx, slots, args, reply),

@@ -15,10 +15,12 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
 use crate::audit::Excerpt;
+use crate::effect::{Effect, record};
 use crate::engine::Engine;
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::locked::Guard;
 use crate::store::slot::{Hashed, Place};
+use crate::value::stream::{Position, StreamChange};
 use crate::value::{Hash, IntegerText, Item, Object};
 
 /// A digest: 160 bits.
@@ -185,7 +187,7 @@ pub(crate) fn of_part(entry: &Entry, &Excerpt { ref names, first, count, .. }: &
     let mut digest = Digest::pair(Digest::of(entry.kind().name().as_bytes()), size);
     let mut append = |part: Option<Digest>| digest.append(part.unwrap_or_default());
     append(entry.deadline().map(|deadline| Seen::Stored.mark(deadline)));
-    let names = names.iter().map(Vec::as_slice);
+    let (after, names) = (Position::of_words(names), names.iter().map(Vec::as_slice));
     match entry.value() {
         ValueRef::String(bytes) => {
             append(bytes.get(first..bytes.len().min(first.saturating_add(count))).map(Digest::of))
@@ -197,6 +199,9 @@ pub(crate) fn of_part(entry: &Entry, &Excerpt { ref names, first, count, .. }: &
             names.for_each(|name| append(set.contains(name).then(|| Digest::of(name))))
         }
         ValueRef::Object(Object::SortedSet(set)) => names.for_each(|name| append(set.score(name).map(score))),
+        ValueRef::Object(Object::Stream(stream)) => {
+            append(Some(changes(stream.changes_after(after).take(count))))
+        }
         ValueRef::Object(Object::Hash(hash)) => names.for_each(|name| {
             append(hash.get(name).and_then(|value| field(hash, (Item::Bytes(name), value), Seen::Stored)));
         }),
@@ -208,6 +213,7 @@ pub(crate) fn of_part(entry: &Entry, &Excerpt { ref names, first, count, .. }: &
 pub(crate) fn size(entry: &Entry) -> usize {
     match entry.value() {
         ValueRef::String(bytes) => bytes.len(),
+        ValueRef::Object(Object::Stream(stream)) => stream.parts(),
         ValueRef::Object(object) => object.len(),
     }
 }
@@ -231,6 +237,11 @@ fn value(entry: &Entry, seen: Seen) -> Option<Digest> {
         ValueRef::Object(Object::SortedSet(set)) => {
             set.iter().for_each(|(member, its)| digest.add(Digest::pair(item(member), score(its))));
         }
+        ValueRef::Object(Object::Stream(stream)) => {
+            // As in Redis, whose replicas do not know when consumers were seen.
+            let counts = |change: &StreamChange<'_>| matches!(seen, Seen::Stored) || change.is_of_entries();
+            digest.append(changes(stream.changes_after(Position::START).take_while(counts)));
+        }
         ValueRef::Object(Object::Hash(hash)) => {
             let mut fields = hash.iter_all().filter_map(|pair| field(hash, pair, seen)).peekable();
             // With its last field the key has gone, whether or not it has been removed.
@@ -252,6 +263,18 @@ fn field(hash: &Hash, (field, value): (Item<'_>, Item<'_>), seen: Seen) -> Optio
         Some(deadline) => Some(Digest::pair(pair, seen.mark(deadline))),
         None => Some(pair),
     }
+}
+
+/// The digest of a stream's parts, by their records.
+fn changes<'a>(changes: impl Iterator<Item = StreamChange<'a>>) -> Digest {
+    let (mut digest, mut bytes) = (Digest::default(), Vec::new());
+    for change in changes {
+        bytes.clear();
+        if record::append(&mut bytes, 0, Slot::of_key(b""), &Effect::Stream { key: b"", change }).is_ok() {
+            digest.append(Digest::of(&bytes));
+        }
+    }
+    digest
 }
 
 fn score(score: f64) -> Digest {

@@ -19,6 +19,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
+use crate::value::stream::StreamChange;
 use crate::value::{Extreme, Object};
 pub use indexes::Indexes;
 
@@ -190,6 +191,13 @@ pub enum Effect<'a> {
         /// How many leave it at once, which is told with the first; 0 with the others.
         count: usize,
     },
+    /// A stream changed.
+    Stream {
+        /// The stream's key.
+        key: &'a [u8],
+        /// How.
+        change: StreamChange<'a>,
+    },
     /// The slot's keys and those of the same slot in another database were exchanged.
     SwapSlot {
         /// The other database.
@@ -222,9 +230,15 @@ impl<'a> Effect<'a> {
             | Self::SetRemove { key, .. }
             | Self::SortedSetAdd { key, .. }
             | Self::SortedSetRemove { key, .. }
-            | Self::SortedSetPop { key, .. } => Some(key),
+            | Self::SortedSetPop { key, .. }
+            | Self::Stream { key, .. } => Some(key),
             Self::SwapSlot { .. } | Self::FlushSlot => None,
         }
+    }
+
+    /// The key, if it is a change for those who watch it or wait for it.
+    pub(crate) fn noticed_key(&self) -> Option<&'a [u8]> {
+        self.key().filter(|_| !matches!(self, Self::Stream { change, .. } if !change.is_noticed()))
     }
 
     /// About how many bytes the change is about, beside names: its record takes more, but not much.
@@ -243,6 +257,7 @@ impl<'a> Effect<'a> {
             | Self::SortedSetAdd { member, .. }
             | Self::SortedSetRemove { member, .. }
             | Self::SortedSetPop { member, .. } => member.len(),
+            Self::Stream { change, .. } => change.weight(),
             Self::Delete { .. }
             | Self::Expire { .. }
             | Self::Deadline { .. }

@@ -106,6 +106,8 @@ pub(crate) struct KeyHash {
     pub(crate) reclaim: Reclaim,
     pub(crate) occupied: Occupied,
     pub(crate) queues: Queues,
+    /// Whether a key has ever held a stream.
+    pub(crate) had_streams: AtomicBool,
     passive: AtomicBool,
 }
 
@@ -117,6 +119,7 @@ impl KeyHash {
             reclaim: Reclaim::default(),
             occupied: Occupied::default(),
             queues: Queues::default(),
+            had_streams: AtomicBool::new(false),
             passive: AtomicBool::new(false),
         }
     }

@@ -11,6 +11,7 @@
 //! Not here: where the stream goes, and since when; that is the node's.
 
 mod render;
+mod stream;
 mod told;
 
 pub(crate) use told::changes;

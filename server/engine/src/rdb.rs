@@ -3,7 +3,7 @@
 //! A payload is a type byte, the value, the format's version (two bytes) and a CRC-64 of all before it, both
 //! little-endian. Everything that Redis 6 to 7.4 writes for the types that exist here is read: also the packed forms,
 //! whose bytes are another process's memory and are trusted in nothing ([`packed`]). Written are only the plain forms, an
-//! element after the other: every version reads those, and makes of them what it keeps in memory itself.
+//! element after the other: every version reads those, and makes of them what it keeps in memory itself. Streams have no such form ([`stream`]).
 //!
 //! Files are many of these one after the other: [`file`].
 //!
@@ -14,6 +14,7 @@ mod load;
 mod packed;
 mod read;
 mod save;
+mod stream;
 
 use crc::{CRC_64_REDIS, Crc, Table};
 
@@ -48,6 +49,10 @@ mod kind {
     pub(super) const ZSET_LISTPACK: u8 = 17;
     pub(super) const LIST_QUICKLIST_2: u8 = 18;
     pub(super) const SET_LISTPACK: u8 = 20;
+    /// Streams of Redis 5, 7.0 and 7.2.
+    pub(super) const STREAM: u8 = 15;
+    pub(super) const STREAM_2: u8 = 19;
+    pub(super) const STREAM_3: u8 = 21;
     /// Hashes whose fields have deadlines, since Redis 7.4.
     pub(super) const HASH_METADATA: u8 = 24;
     pub(super) const HASH_LISTPACK_EX: u8 = 25;
@@ -118,6 +123,7 @@ mod tests {
     fn contents(value: &Value) -> Vec<String> {
         let text = |item: crate::value::Item<'_>| String::from_utf8_lossy(&item.to_vec()).into_owned();
         let mut all: Vec<String> = match value {
+            Value::Object(Object::Stream(_)) => panic!("streams are tried with their commands"),
             Value::String(bytes) => return vec![String::from_utf8_lossy(bytes).into_owned()],
             Value::Object(Object::List(list)) => return list.iter().map(text).collect(),
             Value::Object(Object::Set(set)) => set.iter().map(text).collect(),

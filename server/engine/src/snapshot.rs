@@ -52,6 +52,8 @@ pub struct Outline {
     pub databases: Vec<Size>,
     /// Whether there are hashes of which fields have deadlines.
     pub expiring_hashes: bool,
+    /// Whether there may be streams.
+    pub streams: bool,
 }
 
 impl Outline {
@@ -80,7 +82,7 @@ impl Snapshot {
         }
         let mut piece = Vec::new();
         for entry in slot.iter() {
-            file::entry(&mut piece, entry, Version::Current);
+            file::entry(&mut piece, entry, Version::Oldest);
             if piece.len() >= PIECE {
                 self.sink.take(place.db, &piece);
                 piece.clear();
@@ -119,6 +121,7 @@ impl Engine {
                 outline.databases.push(size);
             }
         }
+        outline.streams = self.hash().had_streams.load(Ordering::Relaxed);
         let sink = sink(&outline);
         *self.snapshot.lock() = Some(Arc::new(Snapshot { sink, left }));
         self.note_followers();

@@ -83,6 +83,7 @@ pub(crate) fn text_of(effect: Effect<'_>) -> String {
         Effect::SortedSetAdd { key, member, score } => format!("zadd {} {score} {}", s(key), s(member)),
         Effect::SortedSetRemove { key, member } => format!("zrem {} {}", s(key), s(member)),
         Effect::SortedSetPop { key, from, member, .. } => format!("zpop {} {from:?} {}", s(key), s(member)),
+        Effect::Stream { key, change } => format!("stream {} {change:?}", s(key)),
         Effect::SwapSlot { with } => format!("swap {with}"),
         Effect::FlushSlot => "flush".to_owned(),
     }

@@ -73,6 +73,8 @@ pub(crate) struct Tuned {
     set_value: AtomicUsize,
     sorted_set_entries: AtomicUsize,
     sorted_set_value: AtomicUsize,
+    stream_node_entries: AtomicUsize,
+    stream_node_bytes: AtomicUsize,
     string_max: AtomicUsize,
     hll_sparse_max: AtomicUsize,
     counts: AtomicBool,
@@ -97,6 +99,8 @@ impl Tuned {
             set_value: AtomicUsize::default(),
             sorted_set_entries: AtomicUsize::default(),
             sorted_set_value: AtomicUsize::default(),
+            stream_node_entries: AtomicUsize::default(),
+            stream_node_bytes: AtomicUsize::default(),
             string_max: AtomicUsize::default(),
             hll_sparse_max: AtomicUsize::default(),
             counts: AtomicBool::default(),
@@ -121,6 +125,8 @@ impl Tuned {
         self.set_value.store(limits.set_value, Relaxed);
         self.sorted_set_entries.store(limits.sorted_set_entries, Relaxed);
         self.sorted_set_value.store(limits.sorted_set_value, Relaxed);
+        self.stream_node_entries.store(limits.stream_node_entries, Relaxed);
+        self.stream_node_bytes.store(limits.stream_node_bytes, Relaxed);
         self.string_max.store(string_max, Relaxed);
         self.hll_sparse_max.store(hll_sparse_max, Relaxed);
         if let Uses::Count(Counting { log_factor, decay_minutes }) = uses {
@@ -145,6 +151,8 @@ impl Tuned {
             set_value: self.set_value.load(Relaxed),
             sorted_set_entries: self.sorted_set_entries.load(Relaxed),
             sorted_set_value: self.sorted_set_value.load(Relaxed),
+            stream_node_entries: self.stream_node_entries.load(Relaxed),
+            stream_node_bytes: self.stream_node_bytes.load(Relaxed),
             hash_seed: self.hash_seed,
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Strings live inside their entry (`store/entry.rs`); everything else is an [`Object`], kept in the entry by value, so
 //! each collection is a few words itself and puts its bulk behind a pointer. An empty collection does not exist: the
-//! store removes a key whose object became empty, in one place.
+//! store removes a key whose object became empty, in one place. Only a stream stays.
 //!
 //! The collections are pure data structures, without keys, deadlines or locks. Each is compact while it is small and
 //! changes its form when it outgrows [`Limits`], which are Redis's:
@@ -13,6 +13,7 @@
 //! | [`List`] | one packed chunk | a row of chunks |
 //! | [`Set`] | sorted integers, packed items | a table over an arena |
 //! | [`SortedSet`] | packed items in order | a table over an arena, a counted B+tree |
+//! | [`Stream`] | one packed node | a row of nodes |
 //!
 //! Elements come out as [`Item`]s, borrowed, integers perhaps still as integers.
 //!
@@ -29,6 +30,7 @@ mod list;
 mod packed;
 mod set;
 mod sorted_set;
+pub mod stream;
 mod table;
 
 pub use hash::Hash;
@@ -38,6 +40,7 @@ pub use list::List;
 pub use set::Set;
 pub(crate) use sorted_set::Landing;
 pub use sorted_set::{Extreme, LexBound, LexRange, ScoreBound, ScoreRange, SortedSet, Upserted};
+pub use stream::Stream;
 
 pub(crate) use links::PartHash;
 pub(crate) use table::ScanOrder;
@@ -52,6 +55,7 @@ pub enum Kind {
     Set,
     SortedSet,
     Hash,
+    Stream,
 }
 
 impl Kind {
@@ -63,6 +67,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Hash => "hash",
+            Self::Stream => "stream",
         }
     }
 }
@@ -75,6 +80,7 @@ pub enum Object {
     List(List),
     Set(Set),
     SortedSet(SortedSet),
+    Stream(Box<Stream>),
 }
 
 impl Object {
@@ -85,6 +91,7 @@ impl Object {
             Self::List(_) => Kind::List,
             Self::Set(_) => Kind::Set,
             Self::SortedSet(_) => Kind::SortedSet,
+            Self::Stream(_) => Kind::Stream,
         }
     }
 
@@ -95,6 +102,7 @@ impl Object {
             Self::List(list) => list.len(),
             Self::Set(set) => set.len(),
             Self::SortedSet(set) => set.len(),
+            Self::Stream(stream) => stream.entries().len(),
         }
     }
 
@@ -105,6 +113,7 @@ impl Object {
             Self::List(list) => list.encoding(),
             Self::Set(set) => set.encoding(),
             Self::SortedSet(set) => set.encoding(),
+            Self::Stream(_) => "stream",
         }
     }
 
@@ -115,6 +124,7 @@ impl Object {
             Self::List(list) => list.memory_bytes(),
             Self::Set(set) => set.memory_bytes(),
             Self::SortedSet(set) => set.memory_bytes(),
+            Self::Stream(stream) => stream.memory_bytes(),
         }
     }
 
@@ -125,6 +135,7 @@ impl Object {
             Self::List(list) => list.free_effort(),
             Self::Set(set) => set.free_effort(),
             Self::SortedSet(set) => set.free_effort(),
+            Self::Stream(stream) => stream.free_effort(),
         }
     }
 
@@ -148,6 +159,7 @@ impl Object {
             Self::List(list) => list.shed(most),
             Self::Set(set) => set.shed(most),
             Self::SortedSet(set) => set.shed(most),
+            Self::Stream(stream) => stream.shed(most),
         }
     }
 
@@ -156,7 +168,7 @@ impl Object {
     fn table(&self) -> Option<&Table> {
         match self {
             Self::Hash(hash) => hash.table(),
-            Self::List(_) => None,
+            Self::List(_) | Self::Stream(_) => None,
             Self::Set(set) => set.table(),
             Self::SortedSet(set) => set.table(),
         }
@@ -179,9 +191,9 @@ impl Object {
         self.table()?.record_address(hash)
     }
 
-    /// Whether it has none, and so must not stay in the store.
+    /// Whether nothing is left of it, so that it must not stay in the store. Of a stream something always is.
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.len() == 0 && self.kind() != Kind::Stream
     }
 }
 
@@ -228,3 +240,21 @@ collection!(Hash, true);
 collection!(List);
 collection!(Set);
 collection!(SortedSet);
+
+impl Collection for Stream {
+    fn of(object: &Object) -> Option<&Self> {
+        if let Object::Stream(stream) = object { Some(stream) } else { None }
+    }
+
+    fn of_mut(object: &mut Object) -> Option<&mut Self> {
+        if let Object::Stream(stream) = object { Some(stream) } else { None }
+    }
+
+    fn into_object(self) -> Object {
+        Object::Stream(Box::new(self))
+    }
+
+    fn size(&self) -> usize {
+        self.entries().len()
+    }
+}

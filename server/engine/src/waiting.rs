@@ -21,12 +21,13 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use smallvec::{SmallVec, smallvec};
 
-use crate::command::{self, CommandError, Demand, Request};
+use crate::command::{self, Demand, Request};
 use crate::context::Context;
 use crate::effect::Running;
 use crate::engine::{self, Engine, Refused};
 use crate::store::locked::LockedSlots;
 use crate::store::slot::Place;
+use crate::value::Kind;
 
 /// How a wait ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,7 +40,7 @@ pub enum Outcome {
     Unblocked,
     /// The server became a replica, which gives nobody anything.
     Demoted,
-    /// The slot is not served here any more, or the client may not be given anything now: the command is to be run again.
+    /// The slot is not served here any more, the client may not be given anything now, or its group is gone: the command is to be run again.
     Moved,
 }
 
@@ -81,6 +82,14 @@ impl Waiter {
     /// What it waits for.
     pub(crate) fn demand(&self) -> &Demand {
         &self.demand
+    }
+
+    /// Whether serving it changes data.
+    pub fn writes(&self) -> bool {
+        match &self.demand {
+            Demand::Stream(reader) => reader.is_in_group(),
+            Demand::List { .. } | Demand::Move { .. } | Demand::SortedSet(_) => true,
+        }
     }
 
     /// The slot that must be locked with its own.
@@ -130,10 +139,19 @@ impl Wait {
 }
 
 impl Engine {
-    /// For how many keys anybody waits. It looks into every slot.
-    pub fn awaited_keys(&self) -> usize {
-        let slots = (0..self.databases()).filter_map(|db| self.existing_slots(db)).flatten();
-        slots.map(|slot| slot.lock().attention().map_or(0, |attention| attention.awaited().count())).sum()
+    /// For how many keys anybody waits, and for how many of them a consumer of a group. It looks into every slot.
+    pub fn awaited_keys(&self) -> (usize, usize) {
+        let (mut all, mut in_groups) = (0, 0);
+        for cell in (0..self.databases()).filter_map(|db| self.existing_slots(db)).flatten() {
+            let slot = cell.lock();
+            let Some(attention) = slot.attention() else { continue };
+            all += attention.awaited().count();
+            in_groups += attention
+                .awaited()
+                .filter(|key| attention.readers(key).any(|reader| reader.writes()))
+                .count();
+        }
+        (all, in_groups)
     }
 
     /// Runs a command that may have to wait. `None` if it did not: then its reply is written. Otherwise nothing is
@@ -158,7 +176,9 @@ impl Engine {
         if slots.is_followed() {
             cx.effects.begin(db, Running::Data(command, args));
         }
-        let tried = attempt(command, cx, &mut slots, args, reply);
+        cx.effects.join();
+        let tried = command::attempt(command, cx, &mut slots, args, reply);
+        cx.effects.part();
         if slots.is_followed() {
             cx.effects.done(true);
             cx.effects.end();
@@ -187,7 +207,7 @@ impl Engine {
         let keys: BTreeSet<_> = request.keys.iter().map(|key| (place(key), Box::from(key))).collect();
         let destination = match &request.demand {
             Demand::Move { destination, .. } => Some(place(destination)),
-            Demand::List { .. } | Demand::SortedSet(_) => None,
+            Demand::List { .. } | Demand::SortedSet(_) | Demand::Stream(_) => None,
         };
         let waiter = Arc::new(Waiter {
             id: self.next_number(),
@@ -228,44 +248,53 @@ impl Engine {
     }
 }
 
-/// Tries the command; the request, if it has to wait.
-fn attempt<'a>(
-    command: DataCommand,
-    cx: &mut Context<'_>,
-    slots: &mut LockedSlots<'_>,
-    args: Args<'a>,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Option<Request<'a>>, CommandError> {
-    match Request::parse(command, args, cx.now)? {
-        Some(request) if request.attempt(cx, slots, reply)? => Ok(None),
-        Some(request) => Ok(Some(request)),
-        None => command::run(command, cx, slots, args, reply).map(|()| None),
-    }
-}
-
 /// Gives those who wait for a key what it has for them now, until it has nothing more or nobody is left.
 pub(crate) fn serve(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Place, key: &[u8]) {
     slots.select(place.db);
+    serve_readers(cx, slots, place, key);
     while slots.slot_mut(place).is_some_and(|slot| slot.is_awaited(key)) {
-        let Some(kind) = slots.entry(cx, key).map(|entry| entry.kind()) else { return };
+        let Some(kind) = slots.entry(cx, key).map(|entry| entry.kind()).filter(|&kind| kind != Kind::Stream)
+        else {
+            return;
+        };
         let Some(waiter) = slots.slot_mut(place).and_then(|slot| slot.next_waiter(key, kind)) else { return };
-        if waiter.mailbox.is_refused() {
-            waiter.end(Outcome::Moved);
-        }
-        if !waiter.mailbox.is_open() || !waiter.claim() {
-            continue;
-        }
-        let mut out = Vec::new();
-        if slots.is_followed() {
-            cx.effects.begin(place.db, Running::Serving);
-        }
-        command::meet(&waiter.demand, cx, slots, key, &mut ReplyWriter::new(&mut out, waiter.protocol));
-        if slots.is_followed() {
-            cx.effects.done(true);
-            cx.effects.end();
-        }
-        waiter.mailbox.deliver(Outcome::Reply(out));
+        give(&waiter, cx, slots, key);
     }
+}
+
+/// The same for those who read a stream, each of whom has its own place in it.
+pub(crate) fn serve_readers(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Place, key: &[u8]) {
+    let attention = slots.slot_mut(place).and_then(|slot| slot.attention());
+    let readers: SmallVec<[_; 8]> =
+        attention.into_iter().flat_map(|attention| attention.readers(key)).cloned().collect();
+    for waiter in readers {
+        if matches!(&waiter.demand, Demand::Stream(reader) if reader.is_due(cx, slots, key))
+            && let Some(slot) = slots.slot_mut(place)
+        {
+            slot.attend_less(|attention| attention.leave(key, &waiter));
+            give(&waiter, cx, slots, key);
+        }
+    }
+}
+
+/// Ends the wait of one who has left the key's queue with what the key has for it.
+fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key: &[u8]) {
+    if waiter.writes() && waiter.mailbox.is_refused() {
+        waiter.end(Outcome::Moved);
+    }
+    if !waiter.mailbox.is_open() || !waiter.claim() {
+        return;
+    }
+    let (mut out, is_told) = (Vec::new(), waiter.writes() && slots.is_followed());
+    if is_told {
+        cx.effects.begin(slots.db(), Running::Serving);
+    }
+    command::meet(&waiter.demand, cx, slots, key, &mut ReplyWriter::new(&mut out, waiter.protocol));
+    if is_told {
+        cx.effects.done(true);
+        cx.effects.end();
+    }
+    waiter.mailbox.deliver(Outcome::Reply(out));
 }
 
 #[cfg(test)]

@@ -226,6 +226,8 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         | C::SlowlogHelp
         | C::ClusterHelp
         | C::ObjectHelp
+        | C::XGroupHelp
+        | C::XInfoHelp
         | C::FunctionHelp
         | C::ScriptHelp
         | C::PubsubHelp => help(args, reply),

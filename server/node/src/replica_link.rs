@@ -3,7 +3,7 @@
 //!
 //! It does what the newest order of [`Role`](crate::role::Role) says, and nothing else of the node's: no connection of a client
 //! lives here. A link that breaks is made again after a pause that grows, and goes on where it was if the primary still has
-//! what came since; otherwise all data comes anew. What this server has not (streams, functions, modules' data), and a
+//! what came since; otherwise all data comes anew. What this server has not (functions, modules' data), and a
 //! command that fails here, end the link for good: going on would leave out something that nobody notices. With
 //! `replica-skip-unsupported` such things are passed over and counted.
 //!

@@ -151,6 +151,7 @@ fn group(group: Group) -> &'static str {
         Group::Set => "set",
         Group::SortedSet => "sorted-set",
         Group::Geo => "geo",
+        Group::Stream => "stream",
         Group::Hash => "hash",
         Group::PubSub => "pubsub",
         Group::Transactions => "transactions",

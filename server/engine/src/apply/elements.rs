@@ -4,6 +4,7 @@ use nuthatch_proto::ids::Timestamp;
 
 use super::{Applied, Divergence};
 use crate::effect::End;
+use crate::value::stream::{Stream, StreamChange};
 use crate::value::{Hash, Limits, List, Set, SortedSet};
 
 /// Ok if the effect found what it was about.
@@ -92,4 +93,8 @@ pub(super) fn scored(member: &[u8], score: f64) -> impl FnOnce(&mut SortedSet, &
 
 pub(super) fn unscored(member: &[u8]) -> impl FnOnce(&mut SortedSet, &Limits) -> Applied {
     move |set, _| found(set.remove(member).is_some())
+}
+
+pub(super) fn streamed(change: StreamChange<'_>) -> impl FnOnce(&mut Stream, &Limits) -> Applied {
+    move |stream, limits| found(stream.apply(change, limits))
 }

@@ -11,10 +11,11 @@ use super::{Applied, Divergence};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::store::entry::Entry;
-use crate::store::locked::Guard;
+use crate::store::locked::{Guard, LockedSlots};
 use crate::store::slot::{Hashed, Place};
 use crate::tuning::Tuning;
 use crate::value::{Collection, Hash, Kind, Limits, Object};
+use crate::waiting;
 
 /// What it means that the collection an effect changes is not there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -176,6 +177,14 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         }
         self.slot.touch(key);
         Ok(())
+    }
+
+    /// Gives those who wait for streams of the slot what has come.
+    pub(super) fn serve_readers(self) {
+        let Some(attention) = self.slot.attention() else { return };
+        let keys: Vec<Box<[u8]>> = attention.awaited().map(Box::from).collect();
+        let mut slots = LockedSlots::one(self.engine, self.place.db, self.place.slot, self.slot);
+        keys.iter().for_each(|key| waiting::serve_readers(self.cx, &mut slots, self.place, key));
     }
 
     /// Exchanges the keys of the slot with those of the same slot in another database.

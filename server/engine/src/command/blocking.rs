@@ -1,4 +1,5 @@
-//! The commands that wait for an element: BLPOP, BRPOP, BLMOVE, BRPOPLPUSH, BLMPOP, BZPOPMIN, BZPOPMAX and BZMPOP.
+//! The commands that wait for an element: BLPOP, BRPOP, BLMOVE, BRPOPLPUSH, BLMPOP, BZPOPMIN, BZPOPMAX and BZMPOP; and
+//! XREAD and XREADGROUP, which know what they wait for only when they have looked (`stream/read`).
 //!
 //! Each is a [`Demand`], keys it may be met from, and how long the client waits. A demand is tried at once; if no key
 //! meets it, the engine keeps it ([`crate::waiting`]) and tries again when one of the keys changes. Inside a transaction
@@ -16,6 +17,7 @@ use super::args::MultiPop;
 use super::list::transfer::{self, PopShape};
 use super::long_double::LongDouble;
 use super::sorted_set::{Pop, Shape, parse_multi_pop};
+use super::stream::read::{self, Reader};
 use super::{CommandError, Handled};
 use crate::context::Context;
 use crate::effect::End;
@@ -31,6 +33,8 @@ pub(crate) enum Demand {
     Move { from: End, destination: Box<[u8]>, to: End },
     /// Members of a sorted set.
     SortedSet(Pop),
+    /// Entries of a stream.
+    Stream(Reader),
 }
 
 /// A demand, where it may be met from, and until when.
@@ -47,6 +51,7 @@ impl Demand {
         match self {
             Self::List { .. } | Self::Move { .. } => Kind::List,
             Self::SortedSet(_) => Kind::SortedSet,
+            Self::Stream(_) => Kind::Stream,
         }
     }
 
@@ -64,6 +69,7 @@ impl Demand {
                 transfer::move_element(cx, slots, (source, *from), (destination, *to), reply)
             }),
             Self::SortedSet(pop) => pop.run(cx, slots, keys, reply),
+            Self::Stream(reader) => keys.next().map_or(Ok(false), |key| reader.read(cx, slots, key, reply)),
         }
     }
 
@@ -72,7 +78,7 @@ impl Demand {
     fn reply_in_vain(&self, reply: &mut ReplyWriter<'_>) {
         match self {
             Self::Move { .. } => reply.null(),
-            Self::List { .. } | Self::SortedSet(_) => reply.null_array(),
+            Self::List { .. } | Self::SortedSet(_) | Self::Stream(_) => reply.null_array(),
         }
     }
 }
@@ -138,36 +144,43 @@ impl<'a> Request<'a> {
         let parser = PARSERS.iter().find(|(waits, _)| *waits == command);
         parser.map(|(_, parse)| parse(args, now)).transpose()
     }
+}
 
-    /// The demand tried on all its keys; whether it was met.
-    pub(crate) fn attempt(
-        &self,
-        cx: &mut Context<'_>,
-        slots: &mut LockedSlots<'_>,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Result<bool, CommandError> {
-        self.demand.take(cx, slots, self.keys.iter(), reply)
+/// Tries a command; what it waits for, if it has not replied.
+pub(crate) fn attempt<'a>(
+    command: DataCommand,
+    cx: &mut Context<'_>,
+    slots: &mut LockedSlots<'_>,
+    args: Args<'a>,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Option<Request<'a>>, CommandError> {
+    if matches!(command, DataCommand::XRead | DataCommand::XReadGroup) {
+        return read::attempt(command == DataCommand::XReadGroup, cx, slots, args, reply);
+    }
+    match Request::parse(command, args, cx.now)? {
+        Some(request) if request.demand.take(cx, slots, request.keys.iter(), reply)? => Ok(None),
+        Some(request) => Ok(Some(request)),
+        None => super::run(command, cx, slots, args, reply).map(|()| None),
     }
 }
 
 /// Until when a client waits that gives this timeout in seconds; 0 is for ever.
 fn deadline(text: &[u8], now: Timestamp) -> Result<Option<Timestamp>, CommandError> {
-    const OUT_OF_RANGE: CommandError = CommandError::Other("ERR timeout is out of range");
     let seconds = LongDouble::parse(text)
         .ok_or(CommandError::Other("ERR timeout is not a float or out of range"))?
         .to_f64();
-    let milliseconds = (seconds * 1000.0).ceil();
-    if milliseconds >= i64::MAX as f64 {
-        return Err(OUT_OF_RANGE);
+    deadline_in((seconds * 1000.0).ceil() as i64, now)
+}
+
+/// The same for milliseconds.
+pub(super) fn deadline_in(milliseconds: i64, now: Timestamp) -> Result<Option<Timestamp>, CommandError> {
+    let milliseconds =
+        u64::try_from(milliseconds).map_err(|_| CommandError::Other("ERR timeout is negative"))?;
+    let deadline = now.0.saturating_add(milliseconds);
+    if deadline >= i64::MAX as u64 {
+        return Err(CommandError::Other("ERR timeout is out of range"));
     }
-    if milliseconds < 0.0 {
-        return Err(CommandError::Other("ERR timeout is negative"));
-    }
-    if milliseconds == 0.0 {
-        return Ok(None);
-    }
-    let deadline = now.0.saturating_add(milliseconds as u64);
-    i64::try_from(deadline).map(|_| Some(Timestamp(deadline))).map_err(|_| OUT_OF_RANGE)
+    Ok((milliseconds > 0).then_some(Timestamp(deadline)))
 }
 
 /// One of the commands where nothing may wait: inside a transaction.
@@ -178,9 +191,7 @@ pub(super) fn at_once(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    if let Some(request) = Request::parse(command, args, cx.now)?
-        && !request.attempt(cx, slots, reply)?
-    {
+    if let Some(request) = attempt(command, cx, slots, args, reply)? {
         request.demand.reply_in_vain(reply);
     }
     Ok(())

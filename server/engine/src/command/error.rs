@@ -66,4 +66,7 @@ pub enum CommandError {
     /// A text that only one command has.
     #[error("{0}")]
     Other(&'static str),
+    /// The same with words of the client in it.
+    #[error("{0}")]
+    Worded(String),
 }

@@ -65,7 +65,7 @@ fn older_name(object: &Object) -> &'static str {
         (Object::List(_), _) => "quicklist",
         (Object::Set(_), "listpack") => "hashtable",
         (Object::Hash(_), "listpackex") => "listpack",
-        (Object::Set(_) | Object::Hash(_) | Object::SortedSet(_), name) => name,
+        (Object::Set(_) | Object::Hash(_) | Object::SortedSet(_) | Object::Stream(_), name) => name,
     }
 }
 

@@ -3,7 +3,7 @@
 //! The command table says where keys stand for everybody who is not the engine; here the same is a closed match,
 //! because nearly every command has one key, and then nothing must be computed at all.
 
-use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::command_table::{DataCommand, stream_keys};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 use smallvec::SmallVec;
@@ -38,6 +38,8 @@ enum Keys {
     Sorted,
     /// The first argument, and whatever stands behind a word that says where to store.
     Stored,
+    /// The first half of what stands behind `STREAMS`.
+    Streams,
 }
 
 /// The places of a command's keys in ascending order, each once; `None` if all keys are where the first one is. None at
@@ -60,7 +62,8 @@ pub(crate) fn places(
         | Keys::FirstTwoAcross
         | Keys::FirstAcross
         | Keys::Counted { .. }
-        | Keys::Sorted => false,
+        | Keys::Sorted
+        | Keys::Streams => false,
         // In a cluster the destination is in the same slot, or the command fails.
         Keys::Stored => engine.in_cluster(),
     };
@@ -88,6 +91,11 @@ fn several(keys: Keys, args: Args<'_>, first: Place, engine: &Engine) -> Option<
             let place = |key| Place { slot: Slot::of_key(key), ..first };
             std::iter::once(first).chain(destinations.map(place)).collect()
         }
+        Keys::Streams => stream_keys(args)
+            .into_iter()
+            .flatten()
+            .map(|at| Place { slot: Slot::of_key(args.at(at)), ..first })
+            .collect(),
         Keys::FirstAcross => {
             let db = key::move_database(args, engine.databases()).unwrap_or(first.db);
             SmallVec::from_slice(&[first, Place { db, ..first }])
@@ -117,7 +125,8 @@ fn listed(keys: Keys, args: Args<'_>, first: Place, databases: usize) -> SmallVe
         | Keys::EverySecond
         | Keys::Counted { .. }
         | Keys::Sorted
-        | Keys::Stored => args.len(),
+        | Keys::Stored
+        | Keys::Streams => args.len(),
     };
     let begin = if keys == Keys::AllButFirst { 2 } else { 1 };
     let rest = args.iter().skip(begin).step_by(step).take(count).skip(1);
@@ -165,13 +174,23 @@ fn keys(command: DataCommand) -> Keys {
         }
         C::BLMPop | C::BZMPop => Keys::Counted { count: 2, destination: false },
         C::ZDiffStore | C::ZInterStore | C::ZUnionStore => Keys::Counted { count: 2, destination: true },
+        C::XRead | C::XReadGroup => Keys::Streams,
         C::Copy => Keys::FirstTwoAcross,
         C::Move => Keys::FirstAcross,
         C::Sort | C::SortRo => Keys::Sorted,
         C::GeoRadius | C::GeoRadiusByMember => Keys::Stored,
         // The first key is the only one, wherever it stands.
         C::ObjectEncoding | C::ObjectFreq | C::ObjectIdleTime | C::ObjectRefCount => Keys::First,
-        C::MemoryUsage | C::PfDebug => Keys::First,
+        C::MemoryUsage
+        | C::PfDebug
+        | C::XGroupCreate
+        | C::XGroupCreateConsumer
+        | C::XGroupDelConsumer
+        | C::XGroupDestroy
+        | C::XGroupSetId
+        | C::XInfoConsumers
+        | C::XInfoGroups
+        | C::XInfoStream => Keys::First,
         C::Append
         | C::BitCount
         | C::BitField
@@ -265,6 +284,17 @@ fn keys(command: DataCommand) -> Keys {
         | C::GeoRadiusByMemberRo
         | C::GeoRadiusRo
         | C::GeoSearch
+        | C::XAck
+        | C::XAdd
+        | C::XAutoClaim
+        | C::XClaim
+        | C::XDel
+        | C::XLen
+        | C::XPending
+        | C::XRange
+        | C::XRevRange
+        | C::XSetId
+        | C::XTrim
         | C::ZAdd
         | C::ZCard
         | C::ZCount

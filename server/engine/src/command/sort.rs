@@ -149,7 +149,9 @@ fn run(
     let ordered = options.store.is_some() || cx.for_script;
     let sorted = match slots.read_entry(cx, key).map(Entry::value) {
         None => Vec::new(),
-        Some(ValueRef::String(_) | ValueRef::Object(Object::Hash(_))) => return Err(CommandError::WrongType),
+        Some(ValueRef::String(_) | ValueRef::Object(Object::Hash(_) | Object::Stream(_))) => {
+            return Err(CommandError::WrongType);
+        }
         Some(ValueRef::Object(object)) if options.keeps_order => as_they_are(object, &options, ordered),
         Some(ValueRef::Object(object)) => {
             let elements = all(object);
@@ -178,7 +180,7 @@ fn all(object: &Object) -> Vec<Vec<u8>> {
         Object::List(list) => list.iter().map(|item| item.to_vec()).collect(),
         Object::Set(set) => set.iter().map(|item| item.to_vec()).collect(),
         Object::SortedSet(set) => set.iter().map(|(item, _)| item.to_vec()).collect(),
-        Object::Hash(_) => Vec::new(),
+        Object::Hash(_) | Object::Stream(_) => Vec::new(),
     }
 }
 
@@ -201,7 +203,7 @@ fn as_they_are(object: &Object, options: &Options<'_>, ordered: bool) -> Vec<Vec
             set.range_reversed(reversed).map(|(item, _)| item.to_vec()).collect()
         }
         Object::SortedSet(set) => set.range(wanted).map(|(item, _)| item.to_vec()).collect(),
-        Object::Set(_) | Object::Hash(_) => {
+        Object::Set(_) | Object::Hash(_) | Object::Stream(_) => {
             let mut elements = all(object);
             if ordered {
                 elements.sort_unstable();

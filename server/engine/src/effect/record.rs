@@ -21,6 +21,7 @@
 
 mod append;
 mod read;
+mod stream;
 
 pub use append::{TooLong, append};
 pub use read::{Change, Malformed, Record};
@@ -59,6 +60,7 @@ mod kind {
     pub(super) const SWAP_SLOT: u8 = 20;
     pub(super) const FLUSH_SLOT: u8 = 21;
     pub(super) const LIST_REMOVE: u8 = 22;
+    pub(super) const STREAM: u8 = 23;
 }
 
 #[cfg(test)]

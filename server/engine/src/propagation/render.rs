@@ -78,6 +78,7 @@ impl Unit {
                 };
                 self.push(db, &[verb, key, number.format(count).as_bytes()]);
             }
+            Effect::Stream { key, change } => self.render_stream(db, key, change),
             // They are told by the commands that have them, which are written as they came.
             Effect::ListInsert { .. } | Effect::SwapSlot { .. } | Effect::FlushSlot => {}
         }
@@ -104,7 +105,7 @@ fn by_end(end: End, left: &'static str, right: &'static str) -> &'static str {
     }
 }
 
-/// An object's payload, for servers as old as Redis 5 unless it is one that only Redis 7.4 knows.
+/// An object's payload, for servers as old as Redis 5 unless it needs a newer one.
 fn payload(object: &Object) -> Vec<u8> {
     rdb::dump(ValueRef::Object(object), Version::Oldest)
 }

@@ -2,7 +2,7 @@
 //!
 //! A file is written from pieces that come in any order ([`RdbWriter`]), each some keys of one database, and says with
 //! every change of the database which one follows. It names the oldest version that has all the forms in it, so that
-//! servers as old as Redis 5 load it; only hashes of which fields have deadlines need Redis 7.4.
+//! servers as old as Redis 5 load it; only streams need Redis 7.0, and hashes of which fields have deadlines 7.4.
 //!
 //! Source: Redis' documentation of the RDB format and `rdb.h` for the numbers.
 
@@ -93,7 +93,13 @@ impl<W: Write> RdbWriter<W> {
     /// Begins a file with that content and these words about it.
     pub fn new(out: W, outline: &Outline, words: &[(&str, &str)]) -> io::Result<Self> {
         let mut writer = Self { out, checksum: CRC64.digest(), db: None, written: 0 };
-        let version = if outline.expiring_hashes { VERSION_EXPIRING_HASHES } else { VERSION };
+        let version = if outline.expiring_hashes {
+            VERSION_EXPIRING_HASHES
+        } else if outline.streams {
+            save::COUNTED_STREAMS
+        } else {
+            VERSION
+        };
         let mut head = format!("REDIS{version:04}").into_bytes();
         for (name, text) in words {
             head.push(opcode::AUX);

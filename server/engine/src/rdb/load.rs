@@ -5,7 +5,7 @@
 //! no value: Redis never writes them.
 
 use super::read::{Malformed, Read, Reader, parse_score};
-use super::{Value, kind, packed};
+use super::{Value, kind, packed, stream};
 use crate::effect::End;
 use crate::value::{Collection, Hash, IntegerText, Item, Limits, List, Set, SortedSet};
 use nuthatch_proto::ids::Timestamp;
@@ -44,6 +44,9 @@ pub(super) fn of_kind(reader: &mut Reader<'_>, kind: u8, limits: &Limits) -> Rea
         kind::ZSET_TEXT => sorted_set(reader, limits, Reader::score_text)?,
         kind::ZSET_ZIPLIST => blob(reader, Elements::<SortedSet>::new(limits), packed::ziplist)?,
         kind::ZSET_LISTPACK => blob(reader, Elements::<SortedSet>::new(limits), packed::listpack)?,
+        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => {
+            Value::Object(stream::load(reader, kind, limits)?.into_object())
+        }
         _ => return Err(Malformed),
     })
 }

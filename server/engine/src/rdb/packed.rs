@@ -11,40 +11,109 @@ use crate::value::Item;
 
 const END: u8 = 0xFF;
 
+/// How many bytes a listpack has, in four, and how many elements, in two.
+const LISTPACK_HEADER: usize = 6;
+
 /// Who is shown the elements; an error ends the reading.
 pub(super) type Visit<'v> = &'v mut dyn FnMut(Item<'_>) -> Read<()>;
 
 /// The elements of a listpack, in order.
 pub(super) fn listpack(blob: &[u8], visit: Visit<'_>) -> Read<()> {
-    let mut reader = Reader::new(blob);
-    reader.take(6)?;
-    loop {
-        let before = reader.left();
-        let first = reader.byte()?;
-        let item = match first {
-            END if reader.is_at_end() => return Ok(()),
-            0x00..=0x7F => Item::Integer(i64::from(first)),
-            0x80..=0xBF => Item::Bytes(reader.take(usize::from(first & 0x3F))?),
-            0xC0..=0xDF => {
-                let number = i64::from(first & 0x1F) << 8 | i64::from(reader.byte()?);
-                Item::Integer(if number >= 1 << 12 { number - (1 << 13) } else { number })
-            }
-            0xE0..=0xEF => {
-                let len = usize::from(first & 0x0F) << 8 | usize::from(reader.byte()?);
-                Item::Bytes(reader.take(len)?)
-            }
-            0xF0 => {
-                let len = u32::from_le_bytes(reader.array()?) as usize;
-                Item::Bytes(reader.take(len)?)
-            }
-            0xF1 => Item::Integer(i64::from(i16::from_le_bytes(reader.array()?))),
-            0xF2 => Item::Integer(integer_24(reader.array()?)),
-            0xF3 => Item::Integer(i64::from(i32::from_le_bytes(reader.array()?))),
-            0xF4 => Item::Integer(i64::from_le_bytes(reader.array()?)),
-            0xF5..=0xFF => return Err(Malformed),
-        };
-        reader.take(back_length(before - reader.left()))?;
+    let mut reader = listpack_items(blob)?;
+    while let Some(item) = listpack_item(&mut reader)? {
         visit(item)?;
+    }
+    Ok(())
+}
+
+/// A listpack behind its header.
+pub(super) fn listpack_items(blob: &[u8]) -> Read<Reader<'_>> {
+    blob.get(LISTPACK_HEADER..).map(Reader::new).ok_or(Malformed)
+}
+
+/// The next element of a listpack; none at its end.
+pub(super) fn listpack_item<'a>(reader: &mut Reader<'a>) -> Read<Option<Item<'a>>> {
+    let before = reader.left();
+    let first = reader.byte()?;
+    let item = match first {
+        END if reader.is_at_end() => return Ok(None),
+        0x00..=0x7F => Item::Integer(i64::from(first)),
+        0x80..=0xBF => Item::Bytes(reader.take(usize::from(first & 0x3F))?),
+        0xC0..=0xDF => {
+            let number = i64::from(first & 0x1F) << 8 | i64::from(reader.byte()?);
+            Item::Integer(if number >= 1 << 12 { number - (1 << 13) } else { number })
+        }
+        0xE0..=0xEF => {
+            let len = usize::from(first & 0x0F) << 8 | usize::from(reader.byte()?);
+            Item::Bytes(reader.take(len)?)
+        }
+        0xF0 => {
+            let len = u32::from_le_bytes(reader.array()?) as usize;
+            Item::Bytes(reader.take(len)?)
+        }
+        0xF1 => Item::Integer(i64::from(i16::from_le_bytes(reader.array()?))),
+        0xF2 => Item::Integer(integer_24(reader.array()?)),
+        0xF3 => Item::Integer(i64::from(i32::from_le_bytes(reader.array()?))),
+        0xF4 => Item::Integer(i64::from_le_bytes(reader.array()?)),
+        0xF5..=0xFF => return Err(Malformed),
+    };
+    reader.take(back_length(before - reader.left()))?;
+    Ok(Some(item))
+}
+
+/// A listpack that is being written, of less than 4 GiB.
+pub(super) struct Listpack {
+    bytes: Vec<u8>,
+    len: usize,
+}
+
+impl Listpack {
+    pub(super) fn new() -> Self {
+        Self { bytes: vec![0; LISTPACK_HEADER], len: 0 }
+    }
+
+    /// How many elements it has.
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn extend<'a>(&mut self, items: impl IntoIterator<Item = Item<'a>>) {
+        items.into_iter().for_each(|item| self.push(item));
+    }
+
+    fn push(&mut self, item: Item<'_>) {
+        let (begin, out) = (self.bytes.len(), &mut self.bytes);
+        match item {
+            Item::Integer(number @ 0..0x80) => out.push(number as u8),
+            Item::Integer(number @ -0x1000..0x1000) => {
+                out.extend((0xC000 | number as u16 & 0x1FFF).to_be_bytes())
+            }
+            Item::Integer(number) => match i32::try_from(number) {
+                Ok(short) => out.extend([0xF3].into_iter().chain(short.to_le_bytes())),
+                Err(_) => out.extend([0xF4].into_iter().chain(number.to_le_bytes())),
+            },
+            Item::Bytes(bytes) => {
+                match bytes.len() {
+                    len @ ..0x40 => out.push(0x80 | len as u8),
+                    len @ ..0x1000 => out.extend((0xE000 | len as u16).to_be_bytes()),
+                    len => out.extend([0xF0].into_iter().chain((len as u32).to_le_bytes())),
+                }
+                out.extend_from_slice(bytes);
+            }
+        }
+        // To be read backwards: seven bits a byte, and the eighth in all but the first.
+        let element = out.len() - begin;
+        let last = back_length(element) - 1;
+        out.extend((0..=last).map(|at| (element >> (7 * (last - at))) as u8 & 0x7F | u8::from(at > 0) << 7));
+        self.len += 1;
+    }
+
+    pub(super) fn finish(mut self) -> Vec<u8> {
+        self.bytes.push(END);
+        let (total, len) = (self.bytes.len() as u32, u16::try_from(self.len).unwrap_or(u16::MAX));
+        self.bytes[..4].copy_from_slice(&total.to_le_bytes());
+        self.bytes[4..LISTPACK_HEADER].copy_from_slice(&len.to_le_bytes());
+        self.bytes
     }
 }
 

@@ -3,7 +3,7 @@
 //! Strings that are small integers are written as integers, longer ones compressed where that makes them shorter, as
 //! Redis does; but not for a copy of ours, which is written under the lock of a slot and soon read again.
 
-use super::kind;
+use super::{kind, stream};
 use crate::store::entry::ValueRef;
 use crate::value::{Hash, IntegerText, Item, Object};
 
@@ -13,7 +13,7 @@ pub(crate) enum Version {
     /// Redis 7.2 and we.
     Current,
     /// Also servers as old as Redis 5, as a target of MIGRATE may be; but for hashes whose fields have deadlines, which
-    /// would lose them there without a word.
+    /// would lose them there without a word, and for streams, which are as Redis 7.0 has them.
     Oldest,
     /// Another node of ours.
     Ours,
@@ -30,6 +30,9 @@ impl Version {
 
 /// The first version that has hashes whose fields have deadlines.
 const EXPIRING_HASHES: u16 = 12;
+
+/// The first version whose streams count what was added to them and read.
+pub(super) const COUNTED_STREAMS: u16 = 10;
 
 /// Shorter strings are not worth compressing.
 const COMPRESS_FROM: usize = 21;
@@ -80,6 +83,12 @@ pub(super) fn value(out: &mut Vec<u8>, key: Option<&[u8]>, value: ValueRef<'_>, 
                 item(out, value);
             }
         }
+        ValueRef::Object(Object::Stream(value)) => {
+            let kind = if version == Version::Oldest { kind::STREAM_2 } else { kind::STREAM_3 };
+            begin(out, kind);
+            stream::save(out, value, kind, string);
+            return version.number().max(COUNTED_STREAMS);
+        }
         ValueRef::Object(Object::SortedSet(set)) => {
             begin(out, kind::ZSET);
             length(out, set.len());
@@ -108,7 +117,11 @@ fn expiring_hash(out: &mut Vec<u8>, hash: &Hash, item: impl Fn(&mut Vec<u8>, Ite
 }
 
 pub(super) fn length(out: &mut Vec<u8>, length: usize) {
-    let length = length as u64;
+    number(out, length as u64);
+}
+
+/// Any number, as a length is written.
+pub(super) fn number(out: &mut Vec<u8>, length: u64) {
     match length {
         0..=0x3F => out.push(length as u8),
         0x40..=0x3FFF => out.extend_from_slice(&(0x4000 | length as u16).to_be_bytes()),

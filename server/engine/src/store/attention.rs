@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use super::slot::Place;
 use crate::value::Kind;
-use crate::waiting::Waiter;
+use crate::waiting::{Outcome, Waiter};
 use crate::watch::Watcher;
 
 /// Who attends to the keys of one slot.
@@ -33,6 +33,7 @@ pub(crate) struct Attention {
 struct Queues {
     list: BTreeMap<u64, Arc<Waiter>>,
     sorted_set: BTreeMap<u64, Arc<Waiter>>,
+    stream: BTreeMap<u64, Arc<Waiter>>,
 }
 
 impl Queues {
@@ -41,12 +42,13 @@ impl Queues {
         match kind {
             Kind::List => Some(&mut self.list),
             Kind::SortedSet => Some(&mut self.sorted_set),
+            Kind::Stream => Some(&mut self.stream),
             Kind::String | Kind::Set | Kind::Hash => None,
         }
     }
 
     fn is_empty(&self) -> bool {
-        self.list.is_empty() && self.sorted_set.is_empty()
+        self.list.is_empty() && self.sorted_set.is_empty() && self.stream.is_empty()
     }
 }
 
@@ -129,13 +131,28 @@ impl Attention {
         Some(waiter)
     }
 
+    /// Those who wait for entries of a stream at the key, in their order.
+    pub(crate) fn readers(&self, key: &[u8]) -> impl Iterator<Item = &Arc<Waiter>> + use<'_> {
+        self.queues.get(key).into_iter().flat_map(|queues| queues.stream.values())
+    }
+
+    /// Has the consumers who wait for the key in a group ask again, to be told that it is gone: keys also go outside of
+    /// commands, where nobody is served.
+    #[cold]
+    pub(crate) fn recall(&self, key: &[u8]) {
+        for reader in self.readers(key).filter(|reader| reader.writes()) {
+            reader.end(Outcome::Moved);
+        }
+    }
+
     /// Takes everybody out of all queues.
     pub(crate) fn dismiss(&mut self) -> impl Iterator<Item = Arc<Waiter>> {
         self.destinations.clear();
         let queues = std::mem::take(&mut self.queues);
         queues
             .into_values()
-            .flat_map(|queues| queues.list.into_values().chain(queues.sorted_set.into_values()))
+            .flat_map(|Queues { list, sorted_set, stream }| [list, sorted_set, stream])
+            .flat_map(BTreeMap::into_values)
     }
 
     /// The slots that must be locked with this one.

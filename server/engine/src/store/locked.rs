@@ -82,6 +82,11 @@ impl Emitter<'_, '_> {
         self.limits
     }
 
+    /// The collection's key.
+    pub(crate) fn key(&self) -> &[u8] {
+        self.key
+    }
+
     /// Tells of one change.
     #[inline]
     pub(crate) fn emit(&self, effect: Effect<'_>) {

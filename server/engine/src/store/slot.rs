@@ -5,6 +5,7 @@
 //! shut gate refuses the command, and whoever shut it knows that nothing runs on the slot.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -106,7 +107,7 @@ impl Place {
     #[inline]
     pub(crate) fn emit_change(self, cx: &Context<'_>, effect: Effect<'_>, serves: bool) {
         if cx.touched.is_noting()
-            && let Some(key) = effect.key()
+            && let Some(key) = effect.noticed_key()
         {
             cx.touched.note(self, key, serves);
         }
@@ -445,6 +446,9 @@ impl SlotData {
         let entry = self.table.remove(hasher, place)?;
         self.count_deadline(entry.deadline(), None);
         self.count_field_deadlines(entry.has_field_deadlines(), false);
+        if let Some(attention) = &self.attention {
+            attention.recall(entry.key());
+        }
         Some(entry)
     }
 
@@ -510,6 +514,9 @@ impl SlotData {
         });
         self.count_deadline(None, entry.deadline());
         self.count_field_deadlines(false, entry.has_field_deadlines());
+        if entry.kind() == Kind::Stream {
+            key.hasher.had_streams.store(true, Ordering::Relaxed);
+        }
         if self.table.len() == 0 {
             key.hasher.occupied.note(Slot::of_key(key.bytes));
         }
@@ -596,6 +603,9 @@ impl SlotData {
 
     /// Removes everything.
     pub(crate) fn clear(&mut self) -> Table {
+        if let Some(attention) = &self.attention {
+            attention.awaited().for_each(|key| attention.recall(key));
+        }
         (self.expiring, self.deadlines, self.with_field_deadlines) = (0, 0, 0);
         std::mem::take(&mut self.table)
     }

@@ -345,6 +345,8 @@ mod tests {
         set_value: 10,
         sorted_set_entries: 8,
         sorted_set_value: 10,
+        stream_node_entries: 0,
+        stream_node_bytes: 0,
         hash_seed: 1,
     };
 

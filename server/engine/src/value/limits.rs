@@ -23,6 +23,10 @@ pub struct Limits {
     pub sorted_set_entries: usize,
     /// `zset-max-listpack-value`
     pub sorted_set_value: usize,
+    /// `stream-node-max-entries`; 0 is no limit.
+    pub stream_node_entries: usize,
+    /// `stream-node-max-bytes`; 0 is no limit.
+    pub stream_node_bytes: usize,
     /// What keys the hash tables, secret and per process.
     pub hash_seed: u64,
 }
@@ -38,6 +42,8 @@ impl Default for Limits {
             set_value: 64,
             sorted_set_entries: 128,
             sorted_set_value: 64,
+            stream_node_entries: 100,
+            stream_node_bytes: 4096,
             hash_seed: 0,
         }
     }

@@ -1,6 +1,8 @@
 //! Tests of waiting: who is served, in which order, by whom and with what; who is sent away, and that no element is lost
 //! between those who bring and those who wait.
 
+mod readers;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -395,8 +397,10 @@ fn timeouts_are_seconds() {
 
 #[test]
 fn every_command_that_blocks_waits() {
-    use nuthatch_proto::command_table::{Flags, Handler, commands};
-    for spec in commands().iter().filter(|spec| spec.flags.contains(Flags::BLOCKING)) {
+    use nuthatch_proto::command_table::{Flags, Group, Handler, commands};
+    for spec in
+        commands().iter().filter(|spec| spec.flags.contains(Flags::BLOCKING) && spec.group != Group::Stream)
+    {
         let Handler::Data(command) = spec.handler else { continue };
         // Whatever is wrong with these arguments, they are those of a command that waits.
         let args: OwnedArgs = ["x"; 6].into_iter().collect();

@@ -1,7 +1,7 @@
 //! A large value on its way: what part of it the target has, and which changes concern that part.
 //!
-//! A string is sent from its first byte on, a list from its first element, the others in the order in which a scan shows
-//! their elements. So of every change it is known whether it is about the part that the target has: then it is passed
+//! A string is sent from its first byte on, a list from its first element, a stream by its positions, the others in the order in
+//! which a scan shows their elements. So of every change it is known whether it is about the part that the target has: then it is passed
 //! on, perhaps cut to that part; or not: then it comes with a later piece. Nothing has a value begin anew.
 //!
 //! The key's deadline is told with the last piece. Until then the target may not even have the key, where all that was sent of it
@@ -12,6 +12,7 @@
 
 use crate::effect::record::Change;
 use crate::effect::{Effect, End};
+use crate::value::stream::Position;
 use crate::value::{Kind, ScanOrder};
 
 /// What part of a value the target has.
@@ -25,6 +26,8 @@ pub(super) enum Sent {
     Elements { count: usize, of: usize },
     /// The elements of a collection of that type that a scan shows before it comes to a cursor; perhaps there are none.
     Scanned { kind: Kind, cursor: u64 },
+    /// A stream up to [`Large::position`].
+    Stream,
     /// All of it with its deadline, or there is no such key any more.
     All,
 }
@@ -35,7 +38,7 @@ impl Sent {
         match self {
             Self::Nothing => Some(0),
             Self::Bytes(count) => Some(count),
-            Self::Elements { .. } | Self::Scanned { .. } | Self::All => None,
+            Self::Elements { .. } | Self::Scanned { .. } | Self::Stream | Self::All => None,
         }
     }
 
@@ -44,7 +47,7 @@ impl Sent {
         match self {
             Self::Nothing => Some(0),
             Self::Elements { count, .. } => Some(count),
-            Self::Bytes(_) | Self::Scanned { .. } | Self::All => None,
+            Self::Bytes(_) | Self::Scanned { .. } | Self::Stream | Self::All => None,
         }
     }
 
@@ -53,7 +56,7 @@ impl Sent {
         match self {
             Self::Nothing => Some(0),
             Self::Scanned { kind, cursor } => (kind == wanted).then_some(cursor),
-            Self::Bytes(_) | Self::Elements { .. } | Self::All => None,
+            Self::Bytes(_) | Self::Elements { .. } | Self::Stream | Self::All => None,
         }
     }
 }
@@ -64,6 +67,8 @@ pub(super) struct Large {
     pub(super) db: usize,
     pub(super) key: Box<[u8]>,
     pub(super) sent: Sent,
+    /// The words of the last position that was sent of a stream.
+    pub(super) position: Vec<Vec<u8>>,
 }
 
 /// What the target is to be told of a change.
@@ -81,7 +86,7 @@ pub(super) enum Verdict<'a> {
 
 impl Large {
     pub(super) fn new(db: usize, key: Box<[u8]>) -> Self {
-        Self { db, key, sent: Sent::Nothing }
+        Self { db, key, sent: Sent::Nothing, position: Vec::new() }
     }
 
     pub(super) fn is(&self, db: usize, key: &[u8]) -> bool {
@@ -119,6 +124,11 @@ impl Large {
             Effect::SortedSetAdd { member, .. }
             | Effect::SortedSetRemove { member, .. }
             | Effect::SortedSetPop { member, .. } => self.element(Kind::SortedSet, member, order),
+            Effect::Stream { change, .. } => match self.sent {
+                Sent::Stream if change.position() <= Position::of_words(&self.position) => Verdict::Same,
+                Sent::Nothing | Sent::Stream => Verdict::Later,
+                Sent::Bytes(_) | Sent::Elements { .. } | Sent::Scanned { .. } | Sent::All => self.replaced(),
+            },
             Effect::ListPush { end, .. } => self.list(|count, of| match end {
                 End::Left if count > 0 => (count + 1, of + 1, Verdict::Same),
                 End::Left | End::Right => (count, of + 1, Verdict::Later),
@@ -169,7 +179,7 @@ impl Large {
         let (count, of) = match self.sent {
             Sent::Nothing => return Verdict::Later,
             Sent::Elements { count, of } => (count, of),
-            Sent::Bytes(_) | Sent::Scanned { .. } | Sent::All => return self.replaced(),
+            Sent::Bytes(_) | Sent::Scanned { .. } | Sent::Stream | Sent::All => return self.replaced(),
         };
         let (count, of, verdict) = change(count, of);
         self.sent = if of == 0 { Sent::All } else { Sent::Elements { count, of } };

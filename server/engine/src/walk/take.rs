@@ -13,6 +13,7 @@ use crate::store::entry::{Entry, ValueRef};
 use crate::store::locked::Guard;
 use crate::store::slot::{Hashed, Place};
 use crate::store::table::Table;
+use crate::value::stream::{Position, Stream};
 use crate::value::{Hash, IntegerText, Item, Kind, List, Object, ScanOrder};
 
 /// How many buckets a piece looks at, of which most may be empty.
@@ -39,9 +40,10 @@ impl Engine {
         let before = out.len();
         match walk.current.large.pop() {
             None => self.next_keys(walk, &slots, out),
-            Some(large) => {
+            Some(mut large) => {
                 let guard = slots.iter_mut().find(|(place, _)| place.db == large.db);
-                let sent = guard.and_then(|(place, guard)| self.more_of(walk, &large, *place, guard, out));
+                let sent =
+                    guard.and_then(|(place, guard)| self.more_of(walk, &mut large, *place, guard, out));
                 walk.current.large.push(Large { sent: sent.unwrap_or(Sent::All), ..large });
             }
         }
@@ -88,7 +90,7 @@ impl Engine {
     fn more_of(
         &self,
         walk: &Walk,
-        large: &Large,
+        large: &mut Large,
         place: Place,
         slot: &mut Guard<'_>,
         out: &mut Vec<u8>,
@@ -101,6 +103,7 @@ impl Engine {
         let mut taken = Taken { place, key, enough: out.len() + walk.piece, records: out };
         let to = match entry.value() {
             ValueRef::Object(Object::List(list)) => taken.elements(list, large.sent),
+            ValueRef::Object(Object::Stream(stream)) => Some(taken.changes(stream, &mut large.position)),
             ValueRef::String(bytes) => taken.bytes(bytes, large.sent),
             ValueRef::Object(Object::Hash(hash)) => {
                 taken.scan(&walk.order, large.sent, Kind::Hash, |taken, cursor, is_new| {
@@ -130,7 +133,8 @@ fn is_large(entry: &Entry, piece: usize) -> bool {
     match entry.value() {
         ValueRef::String(bytes) => bytes.len() > piece,
         ValueRef::Object(object) => {
-            (object.is_table() || object.kind() == Kind::List) && object.memory_bytes() > piece
+            (object.is_table() || matches!(object.kind(), Kind::List | Kind::Stream))
+                && object.memory_bytes() > piece
         }
     }
 }
@@ -189,6 +193,19 @@ impl Taken<'_> {
             self.tell(Effect::ListPush { key: self.key, end: End::Right, element: element.bytes(&mut room) });
         }
         Some(Sent::All)
+    }
+
+    /// What builds a stream on from a position, which goes along; what is sent then.
+    fn changes(&mut self, stream: &Stream, position: &mut Vec<Vec<u8>>) -> Sent {
+        let before = std::mem::take(position);
+        for change in stream.changes_after(Position::of_words(&before)) {
+            self.tell(Effect::Stream { key: self.key, change });
+            if self.records.len() >= self.enough {
+                *position = change.position().words();
+                return Sent::Stream;
+            }
+        }
+        Sent::All
     }
 
     /// The next elements of a collection that `scan` shows; what is sent then. It is to tell of those that are new.

@@ -206,6 +206,21 @@ proptest! {
         }
         moved.finish();
     }
+
+    #[test]
+    fn so_is_a_stream_wherever_in_it_the_walk_is(seed: u64, changes in 0..8) {
+        let (mut moved, mut rng) = (Move::new(Swarm::new(0), 1), Rng::new(seed));
+        (0..9).for_each(|n| moved.run(&format!("XADD {{a}}k 0-* f {n}")));
+        for group in ["g0", "g1"] {
+            moved.run(&format!("XGROUP CREATE {{a}}k {group} 0"));
+            (0..3).for_each(|n| moved.run(&format!("XREADGROUP GROUP {group} {n} COUNT 2 STREAMS {{a}}k >")));
+        }
+        for _ in 0..60 {
+            moved.take();
+            (0..changes).for_each(|_| moved.source.run(commands::stream_write(&mut rng, "{a}k")));
+        }
+        moved.finish();
+    }
 }
 
 /// Makes a value of 200 elements at `{a}k`, sends it up to so many bytes, changes it by one command, and sends the rest; how
@@ -258,6 +273,7 @@ fn a_value_that_changes_faster_than_it_is_read_gets_across_in_pieces() {
     for (make, changes) in [
         ("RPUSH {a}k $", &["LREM {a}k 1 $", "RPUSH {a}k a b c d e f g h i"][..]),
         ("RPUSH {a}k $", &["LPOP {a}k 9", "RPUSH {a}k a b c d e f g h i"]),
+        ("XADD {a}k 0-* f $", &["XADD {a}k MAXLEN 1000 0-* f $"; 9]),
         ("APPEND {a}k 0123456789", &["APPEND {a}k 01234567890123456789"; 9]),
         (
             "SADD {a}k $",
@@ -278,7 +294,7 @@ fn a_value_that_changes_faster_than_it_is_read_gets_across_in_pieces() {
             }
             round += 1;
             assert!(
-                round < 400 && longest < 1_000,
+                round < 600 && longest < 1_000,
                 "{changes:?}: {round} rounds, a piece of {longest} bytes"
             );
         }

@@ -34,6 +34,8 @@ impl Values {
                 set_value: self.count("set-max-listpack-value"),
                 sorted_set_entries: self.count("zset-max-listpack-entries"),
                 sorted_set_value: self.count("zset-max-listpack-value"),
+                stream_node_entries: self.count("stream-node-max-entries"),
+                stream_node_bytes: self.count("stream-node-max-bytes"),
                 ..Limits::default()
             },
             string_max: self.count("proto-max-bulk-len"),

@@ -145,6 +145,7 @@ impl Window {
                 | Group::Connection
                 | Group::Server
                 | Group::Scripting
+                | Group::Stream
                 | Group::Cluster => return None,
             };
             Some(Sought { slot: request.slot, key: args.get(1)?, element, score })

@@ -5,7 +5,7 @@ use nuthatch_proto::command_table::{self, CommandSpec, Flags, Handler};
 use crate::Rng;
 
 /// Every command that writes, in its forms. A word that begins with `$` stands for something random: a key of a type
-/// (`$k` string, `$u` HyperLogLog, `$l` list, `$h` hash, `$s` set, `$z` sorted set, `$a` any), a value `$v`, a field `$f`, a member `$m`, a score
+/// (`$k` string, `$u` HyperLogLog, `$l` list, `$h` hash, `$s` set, `$z` sorted set, `$x` stream, `$a` any), an ID `$i`, a group `$g`, a value `$v`, a field `$f`, a member `$m`, a score
 /// `$r`, a small number `$n`, a count `$c`, a position `$p`, milliseconds `$d` and the absolute time `$t` that far away, seconds
 /// `$D` and `$T`, a database `$b`, a dumped value `$P`.
 const WRITES: &[&str] = &[
@@ -112,6 +112,22 @@ const WRITES: &[&str] = &[
     "SUNIONSTORE $s $s $s $s",
     "SWAPDB $b $b",
     "UNLINK $a",
+    "XACK $x $g $i $i $i",
+    "XADD $x 0-* f $v",
+    "XADD $x 0-* $f $v $f $v",
+    "XADD $x MAXLEN $c * f $v",
+    "XAUTOCLAIM $x $g $m $n $i COUNT $c",
+    "XCLAIM $x $g $m 0 $i $i FORCE LASTID $i",
+    "XDEL $x $i $i",
+    "XGROUP CREATE $x $g 0 MKSTREAM",
+    "XGROUP CREATECONSUMER $x $g $m",
+    "XGROUP DELCONSUMER $x $g $m",
+    "XGROUP DESTROY $x $g",
+    "XGROUP SETID $x $g $i",
+    "XREADGROUP GROUP $g $m BLOCK 0 COUNT $c STREAMS $x >",
+    "XREADGROUP GROUP $g $m STREAMS $x $i",
+    "XSETID $x $i ENTRIESADDED $d",
+    "XTRIM $x MINID $i",
     "ZADD $z $r $m $r $m $r $m",
     "ZADD $z GT CH $r $m",
     "ZADD $z INCR $r $m",
@@ -160,6 +176,10 @@ const READS: &[&str] = &[
     "SMEMBERS $s",
     "STRLEN $k",
     "TYPE $a",
+    "XINFO CONSUMERS $x $g",
+    "XINFO GROUPS $x",
+    "XPENDING $x $g - + 9",
+    "XRANGE $x - +",
     "ZCARD $z",
     "ZRANGE $z 0 -1 WITHSCORES",
     "ZRANK $z $m",
@@ -226,6 +246,14 @@ pub(crate) fn read(rng: &mut Rng, swarm: Swarm, now: u64) -> Command {
     filled(READS[rng.below(READS.len())], rng, swarm, now)
 }
 
+/// One that changes a stream, all of which are that one.
+pub(crate) fn stream_write(rng: &mut Rng, key: &str) -> Command {
+    let all = Vec::from_iter(
+        WRITES.iter().filter(|template| template.starts_with('X') && !template.contains(" * ")),
+    );
+    filled(&all[rng.below(all.len())].replace("$x", key), rng, Swarm::new(0), 0)
+}
+
 fn filled(template: &str, rng: &mut Rng, swarm: Swarm, now: u64) -> Command {
     let mut dumped = None;
     let words = template.split(' ').enumerate().map(|(index, word)| {
@@ -241,10 +269,10 @@ fn filled(template: &str, rng: &mut Rng, swarm: Swarm, now: u64) -> Command {
 }
 
 fn value(what: &str, rng: &mut Rng, swarm: Swarm, now: u64) -> String {
-    let types = ["k", "u", "l", "h", "s", "z"];
+    let types = ["k", "u", "l", "h", "s", "z", "x"];
     match what {
-        "k" | "u" | "l" | "h" | "s" | "z" if rng.below(16) > 0 => swarm.key(what, rng),
-        "k" | "u" | "l" | "h" | "s" | "z" | "a" | "P" => swarm.key(types[rng.below(types.len())], rng),
+        "k" | "u" | "l" | "h" | "s" | "z" | "x" if rng.below(16) > 0 => swarm.key(what, rng),
+        "k" | "u" | "l" | "h" | "s" | "z" | "x" | "a" | "P" => swarm.key(types[rng.below(types.len())], rng),
         "v" => match rng.below(8) {
             0 => "x".repeat(rng.below(200)),
             1 => "long and compressible ".repeat(rng.below(400)),
@@ -258,6 +286,8 @@ fn value(what: &str, rng: &mut Rng, swarm: Swarm, now: u64) -> String {
             1..=3 => rng.below(3).to_string(),
             _ => char::from(b'a' + rng.below(4) as u8).to_string(),
         },
+        "i" => format!("0-{}", rng.below(9)),
+        "g" => format!("g{}", rng.below(2)),
         "r" => ["1", "2.5", "-3", "0", "-0", "1e10", "0.1", "80"][rng.below(8)].to_owned(),
         "n" => (rng.below(9) as i64 - 3).to_string(),
         "p" => (rng.below(9) as i64 - 4).to_string(),

@@ -6,7 +6,6 @@ use nuthatch_proto::slot::Slot;
 use super::{KIND_BITS, RECORD_MAX, VERSION, kind};
 use crate::effect::{Effect, End};
 use crate::rdb;
-use crate::value::Object;
 
 /// An effect's record would be longer than [`RECORD_MAX`]: who follows the log must be given the slot anew.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -57,9 +56,11 @@ fn fields<'b, 'o>(body: &'b mut Body<'o>, effect: &Effect<'_>) -> &'b mut Body<'
         Effect::SetRange { key, offset, bytes } => {
             body.of(kind::SET_RANGE).bytes(key).count(offset).bytes(bytes)
         }
-        Effect::SetObject { key, object, deadline } => {
-            body.of(kind::SET_OBJECT).bytes(key).deadline(deadline).object(object)
-        }
+        Effect::SetObject { key, object, deadline } => body
+            .of(kind::SET_OBJECT)
+            .bytes(key)
+            .deadline(deadline)
+            .rest(|out| rdb::append_object(out, object)),
         Effect::Delete { key } => body.of(kind::DELETE).bytes(key),
         Effect::Expire { key } => body.of(kind::EXPIRE).bytes(key),
         Effect::Deadline { key, deadline } => body.of(kind::DEADLINE).bytes(key).deadline(deadline),
@@ -88,6 +89,7 @@ fn fields<'b, 'o>(body: &'b mut Body<'o>, effect: &Effect<'_>) -> &'b mut Body<'
         Effect::SortedSetRemove { key, member } | Effect::SortedSetPop { key, member, .. } => {
             body.of(kind::SORTED_SET_REMOVE).bytes(key).bytes(member)
         }
+        Effect::Stream { key, change } => body.of(kind::STREAM).bytes(key).stream_change(change),
         Effect::SwapSlot { with } => body.of(kind::SWAP_SLOT).count(with),
         Effect::FlushSlot => body.of(kind::FLUSH_SLOT),
     }
@@ -111,7 +113,7 @@ const SMALL_MAX: usize = 40;
 /// A record behind its length. Numbers gather in a word until there is a text to go behind them: a vector that grows by one byte
 /// at a time costs more than the record. In memory they would be written one by one and read all at once, and the processor waits
 /// for that.
-struct Body<'o> {
+pub(super) struct Body<'o> {
     out: &'o mut Vec<u8>,
     /// The lowest byte is the first.
     small: u64,
@@ -129,7 +131,7 @@ impl Body<'_> {
     }
 
     #[inline]
-    fn byte(&mut self, byte: u8) -> &mut Self {
+    pub(super) fn byte(&mut self, byte: u8) -> &mut Self {
         if self.used == u64::BITS {
             self.flush();
         }
@@ -149,7 +151,7 @@ impl Body<'_> {
     }
 
     #[inline]
-    fn number(&mut self, mut value: u64) -> &mut Self {
+    pub(super) fn number(&mut self, mut value: u64) -> &mut Self {
         while value > 0x7F {
             self.byte(value as u8 | 0x80);
             value >>= 7;
@@ -163,7 +165,7 @@ impl Body<'_> {
     }
 
     #[inline]
-    fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+    pub(super) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         // With the rest of the record: a long text is not to be moved again for a few bytes.
         let wanted = bytes.len() + 2 * SMALL_MAX;
         if self.out.capacity() - self.out.len() < wanted {
@@ -176,9 +178,14 @@ impl Body<'_> {
 
     #[inline]
     fn deadline(&mut self, deadline: Option<Timestamp>) -> &mut Self {
-        self.byte(u8::from(deadline.is_some()));
-        match deadline {
-            Some(Timestamp(deadline)) => self.number(deadline),
+        self.optional(deadline.map(|deadline| deadline.0))
+    }
+
+    #[inline]
+    pub(super) fn optional(&mut self, number: Option<u64>) -> &mut Self {
+        self.byte(u8::from(number.is_some()));
+        match number {
+            Some(number) => self.number(number),
             None => self,
         }
     }
@@ -196,9 +203,10 @@ impl Body<'_> {
         self
     }
 
-    fn object(&mut self, object: &Object) -> &mut Self {
+    /// Ends it with what needs no length.
+    pub(super) fn rest(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> &mut Self {
         self.flush();
-        rdb::append_object(self.out, object);
+        write(self.out);
         self
     }
 }

@@ -125,7 +125,7 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
         }
         kind::SET_OBJECT => {
             let (key, deadline) = (key()?, fields.deadline()?);
-            return Ok(Change::Object { key, deadline, bytes: std::mem::take(&mut fields.rest) });
+            return Ok(Change::Object { key, deadline, bytes: fields.rest() });
         }
         kind::DELETE => Effect::Delete { key: key()? },
         kind::EXPIRE => Effect::Expire { key: key()? },
@@ -162,6 +162,7 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
             Effect::SortedSetAdd { key: key()?, member: fields.bytes("member")?, score: fields.score()? }
         }
         kind::SORTED_SET_REMOVE => Effect::SortedSetRemove { key: key()?, member: fields.bytes("member")? },
+        kind::STREAM => Effect::Stream { key: key()?, change: fields.stream_change()? },
         kind::SWAP_SLOT => Effect::SwapSlot { with: fields.count("other database")? },
         kind::FLUSH_SLOT => Effect::FlushSlot,
         unknown => return Err(Malformed::Kind(unknown)),
@@ -170,7 +171,7 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
 }
 
 /// What is left of a record.
-struct Fields<'a> {
+pub(super) struct Fields<'a> {
     rest: &'a [u8],
 }
 
@@ -196,12 +197,12 @@ impl<'a> Fields<'a> {
         self.take(N, name)?.try_into().map_err(|_| Malformed::CutOff(name))
     }
 
-    fn byte(&mut self, name: &'static str) -> Result<u8, Malformed> {
+    pub(super) fn byte(&mut self, name: &'static str) -> Result<u8, Malformed> {
         Ok(self.array::<1>(name)?[0])
     }
 
     /// A number; one that is written longer than it must be is none, nor is one of more than 64 bits.
-    fn number(&mut self, name: &'static str) -> Result<u64, Malformed> {
+    pub(super) fn number(&mut self, name: &'static str) -> Result<u64, Malformed> {
         let mut number = 0;
         for shift in (0..u64::BITS).step_by(7) {
             let byte = self.byte(name)?;
@@ -221,18 +222,25 @@ impl<'a> Fields<'a> {
         usize::try_from(self.number(name)?).map_err(|_| Malformed::Value(name))
     }
 
-    fn bytes(&mut self, name: &'static str) -> Result<&'a [u8], Malformed> {
+    pub(super) fn bytes(&mut self, name: &'static str) -> Result<&'a [u8], Malformed> {
         let len = self.count(name)?;
         self.take(len, name)
     }
 
     fn deadline(&mut self) -> Result<Option<Timestamp>, Malformed> {
-        const NAME: &str = "deadline";
-        match self.byte(NAME)? {
+        Ok(self.optional("deadline")?.map(Timestamp))
+    }
+
+    pub(super) fn optional(&mut self, name: &'static str) -> Result<Option<u64>, Malformed> {
+        match self.byte(name)? {
             0 => Ok(None),
-            1 => self.number(NAME).map(|deadline| Some(Timestamp(deadline))),
-            _ => Err(Malformed::Value(NAME)),
+            1 => self.number(name).map(Some),
+            _ => Err(Malformed::Value(name)),
         }
+    }
+
+    pub(super) fn rest(&mut self) -> &'a [u8] {
+        std::mem::take(&mut self.rest)
     }
 
     fn end(&mut self) -> Result<End, Malformed> {

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use super::{Change, KIND_BITS, Malformed, RECORD_MAX, Record, TooLong, VERSION, append};
 use crate::effect::{Effect, End, Indexes};
 use crate::rdb;
+use crate::value::stream::{Activity, Cursor, Delivery, Fields, StreamChange, StreamId, Tally};
 use crate::value::{Collection, Hash, Limits, List, Object, Set, SortedSet};
 
 /// What effects are made of.
@@ -65,7 +66,7 @@ fn parts() -> impl Strategy<Value = Parts> {
 }
 
 fn kind() -> impl Strategy<Value = u8> {
-    (0..23_u8).prop_filter("there is none of that number any more", |kind| ![14, 19].contains(kind))
+    (0..24_u8).prop_filter("there is none of that number any more", |kind| ![14, 19].contains(kind))
 }
 
 /// The effect of each kind.
@@ -96,8 +97,32 @@ fn effect(kind: u8, parts: &Parts) -> Option<Effect<'_>> {
         20 => Effect::SwapSlot { with: count },
         21 => Effect::FlushSlot,
         22 => Effect::ListRemove { key, from: end, indexes: Indexes(name), element: value },
+        23 => Effect::Stream { key, change: stream_change(parts) },
         _ => return None,
     })
+}
+
+fn stream_change(parts: &Parts) -> StreamChange<'_> {
+    use StreamChange as C;
+    let (group, consumer, count) = (&parts.name[..], &parts.value[..], parts.count as u64);
+    let (id, time) = (StreamId { ms: count, seq: parts.score.to_bits() }, Timestamp(!count));
+    let cursor = Cursor { last: id, read: parts.deadline.map(|number| number.0) };
+    let activity = Activity { seen: time, active: parts.deadline };
+    let changes = [
+        C::Add { id, fields: Fields::of_record(b"\x01\0\0\x007\0\0\0\0").expect("a pair") },
+        C::Delete { id },
+        C::Trim { through: id },
+        C::Tally(Tally { last: id, max_deleted: StreamId::MAX, added: count }),
+        C::GroupCreate { group, cursor },
+        C::GroupMove { group, cursor },
+        C::GroupDestroy { group },
+        C::ConsumerCreate { group, consumer, activity },
+        C::ConsumerSeen { group, consumer, activity },
+        C::ConsumerDelete { group, consumer },
+        C::Deliver { group, consumer, id, delivery: Delivery { time, count } },
+        C::Acknowledge { group, id },
+    ];
+    changes[parts.count % changes.len()]
 }
 
 fn appended(db: usize, slot: Slot, effect: Effect<'_>) -> Vec<u8> {

@@ -165,7 +165,7 @@ impl Engine {
                     tape.key = tape.text()?;
                     let before = std::mem::take(&mut before);
                     if wanted.known_only && foreign::can_be_passed(kind) {
-                        tape.pass_value(kind)?;
+                        tape.pass_value()?;
                         loaded.passed_over += 1;
                     } else {
                         tape.value(kind)?;

@@ -62,7 +62,7 @@ pub(super) fn clients(page: &mut Page, call: &Call<'_>) {
         .map(|client| client.held())
         .fold((0, 0), |(input, output), held| (input.max(held.input), output.max(held.output)));
     let blocked = call.node.clients.blocked();
-    let awaited = if blocked > 0 { call.node.engine.awaited_keys() } else { 0 };
+    let (awaited, in_groups) = if blocked > 0 { call.node.engine.awaited_keys() } else { (0, 0) };
     page.section("Clients");
     page.fields(&[
         ("connected_clients", &(call.node.clients.len().saturating_sub(call.node.feed.followers().len()))),
@@ -75,7 +75,7 @@ pub(super) fn clients(page: &mut Page, call: &Call<'_>) {
         ("clients_in_timeout_table", &0),
         ("total_blocking_keys", &awaited),
         // Only who reads a stream as one of a group waits for the end of a key.
-        ("total_blocking_keys_on_nokey", &0),
+        ("total_blocking_keys_on_nokey", &in_groups),
     ]);
 }
 

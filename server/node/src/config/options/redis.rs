@@ -26,7 +26,7 @@ const NO_USERS: &str =
     "there are no users and access lists yet: leave the option out, and let clients in by requirepass";
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 111] = [
+pub(super) static OPTIONS: [OptionSpec; 109] = [
     kept("acl-pubsub-default", Kind::Word(&["allchannels", "resetchannels"]), "resetchannels"),
     kept("aclfile", TEXT, "").fixed().withheld(NO_USERS),
     kept("acllog-max-len", COUNT, "128"),
@@ -106,8 +106,6 @@ pub(super) static OPTIONS: [OptionSpec; 111] = [
     kept("shutdown-on-sigterm", Kind::Flags(SIGNAL), "default"),
     kept("socket-mark-id", Kind::Integer(0, 4294967295), "0").fixed(),
     kept("stop-writes-on-bgsave-error", BOOL, "yes"),
-    kept("stream-node-max-bytes", MEMORY, "4096"),
-    kept("stream-node-max-entries", COUNT, "100"),
     kept("syslog-enabled", BOOL, "no").fixed(),
     kept(
         "syslog-facility",

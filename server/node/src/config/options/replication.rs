@@ -162,7 +162,7 @@ pub(super) static OPTIONS: [OptionSpec; 26] = [
         "replica-skip-unsupported",
         Kind::Bool,
         "no",
-        "Whether what this server has not (streams, functions, data of modules), and commands that fail here, are left out of \
+        "Whether what this server has not (functions, data of modules), and commands that fail here, are left out of \
          what the server which is followed sends. Otherwise they end the link.",
     ),
 ];

@@ -47,9 +47,9 @@ impl Connection<'_> {
         let mut reply = ReplyWriter::new(&mut replies, self.session.protocol());
         let (outcome, stake) = outcome?;
         let deed = match outcome {
-            Outcome::Reply(_) => Some(Deed::Wrote),
+            Outcome::Reply(_) if waiter.writes() => Some(Deed::Wrote),
             // That nothing has come is a word about the data too.
-            Outcome::TimedOut => Some(Deed::Read),
+            Outcome::Reply(_) | Outcome::TimedOut => Some(Deed::Read),
             Outcome::Unblocked | Outcome::Demoted | Outcome::Moved => None,
         };
         match outcome {

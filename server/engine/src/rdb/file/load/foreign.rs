@@ -1,4 +1,4 @@
-//! What Redis has and this server has not: streams, functions, and whatever modules keep.
+//! What Redis has and this server has not: functions, and whatever modules keep.
 //!
 //! They are named where they end a loading, and passed over where they may be missing. For that their lengths must be
 //! known: the first form of modules' values does not give them, so nothing behind one can be read.
@@ -13,9 +13,6 @@ use super::tape::Tape;
 
 const MODULE_FIRST: u8 = 6;
 const MODULE: u8 = 7;
-const STREAM: u8 = 15;
-const STREAM_2: u8 = 19;
-const STREAM_3: u8 = 21;
 
 /// The parts that the value of a module consists of.
 mod part {
@@ -27,23 +24,17 @@ mod part {
     pub(super) const STRING: u64 = 5;
 }
 
-/// How many bytes the id of an entry has where it is not written as two numbers.
-const ID: u64 = 16;
-/// How many bytes a time has.
-const TIME: u64 = 8;
-
 /// What a type that does not exist here is.
 pub(super) fn name(kind: u8) -> &'static str {
     match kind {
         MODULE_FIRST | MODULE => "the data of a module",
-        STREAM | STREAM_2 | STREAM_3 => "a stream",
         _ => "a value of an unknown type",
     }
 }
 
 /// Whether a value of that type does not exist here, and where it ends is known.
 pub(super) fn can_be_passed(kind: u8) -> bool {
-    matches!(kind, MODULE | STREAM | STREAM_2 | STREAM_3)
+    kind == MODULE
 }
 
 impl<R: Read> Tape<R> {
@@ -57,50 +48,21 @@ impl<R: Read> Tape<R> {
         if code == opcode::FUNCTION {
             return self.pass_string();
         }
-        self.pass_lengths(3)?;
+        self.lengths(3)?;
         self.pass_parts()
     }
 
     /// Passes over a value that [`can_be_passed`].
-    pub(super) fn pass_value(&mut self, kind: u8) -> Result<(), LoadError> {
-        if kind == MODULE {
-            self.length()?;
-            return self.pass_parts();
-        }
-        for _ in 0..self.length()? {
-            self.pass_string()?;
-            self.pass_string()?;
-        }
-        // How many entries, and the last id; later also the first, the highest one deleted, and how many there ever were.
-        self.pass_lengths(if kind == STREAM { 3 } else { 8 })?;
-        for _ in 0..self.length()? {
-            self.pass_group(kind)?;
-        }
-        Ok(())
-    }
-
-    fn pass_group(&mut self, kind: u8) -> Result<(), LoadError> {
-        self.pass_string()?;
-        self.pass_lengths(if kind == STREAM { 2 } else { 3 })?;
-        for _ in 0..self.length()? {
-            self.pass(ID + TIME)?;
-            self.length()?;
-        }
-        for _ in 0..self.length()? {
-            self.pass_string()?;
-            self.pass(if kind == STREAM_3 { 2 * TIME } else { TIME })?;
-            for _ in 0..self.length()? {
-                self.pass(ID)?;
-            }
-        }
-        Ok(())
+    pub(super) fn pass_value(&mut self) -> Result<(), LoadError> {
+        self.length()?;
+        self.pass_parts()
     }
 
     fn pass_parts(&mut self) -> Result<(), LoadError> {
         loop {
             match self.length()? {
                 part::END => return Ok(()),
-                part::SIGNED | part::UNSIGNED => self.pass_lengths(1)?,
+                part::SIGNED | part::UNSIGNED => self.lengths(1)?,
                 part::FLOAT => self.pass(4)?,
                 part::DOUBLE => self.pass(8)?,
                 part::STRING => self.pass_string()?,
@@ -113,9 +75,5 @@ impl<R: Read> Tape<R> {
     fn pass_string(&mut self) -> Result<(), LoadError> {
         let len = self.string_length()?;
         self.pass(len)
-    }
-
-    fn pass_lengths(&mut self, count: usize) -> Result<(), LoadError> {
-        (0..count).try_for_each(|_| self.length().map(drop))
     }
 }

@@ -167,11 +167,34 @@ impl<R: Read> Tape<R> {
                 self.hold(8)?;
                 self.string()
             }
+            kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => self.stream(kind),
             _ => {
                 let place = format!("the key '{}'", String::from_utf8_lossy(&self.key));
                 Err(LoadError::Unknown { what: foreign::name(kind), place })
             }
         }
+    }
+
+    /// Holds a stream; `rdb/stream` says what its parts are.
+    fn stream(&mut self, kind: u8) -> Result<(), LoadError> {
+        const ID: u64 = 16;
+        const TIME: u64 = 8;
+        self.times(|tape| tape.string().and_then(|()| tape.string()))?;
+        self.lengths(if kind == kind::STREAM { 3 } else { 8 })?;
+        self.times(|tape| {
+            tape.string()?;
+            tape.lengths(if kind == kind::STREAM { 2 } else { 3 })?;
+            tape.times(|tape| tape.hold(ID + TIME).and_then(|_| tape.lengths(1)))?;
+            tape.times(|tape| {
+                tape.string()?;
+                tape.hold(if kind == kind::STREAM_3 { 2 * TIME } else { TIME })?;
+                tape.times(|tape| tape.hold(ID).map(drop))
+            })
+        })
+    }
+
+    pub(super) fn lengths(&mut self, count: usize) -> Result<(), LoadError> {
+        (0..count).try_for_each(|_| self.length().map(drop))
     }
 
     pub(super) fn times(

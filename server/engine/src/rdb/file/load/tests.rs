@@ -160,7 +160,7 @@ fn files_that_are_none_say_why() {
     other.extend([0; 8]);
     assert_eq!(loaded(&other).1.expect("a file without a checksum").keys, 1000);
     assert!(why(b"REDIS0011\xfe\x40\x63").ends_with("database 99: raise `databases` to more than that"));
-    assert!(why(b"REDIS0011\x15\x01x").starts_with("it contains a stream (the key 'x')"));
+    assert!(why(b"REDIS0011\x07\x01x").starts_with("it contains the data of a module (the key 'x')"));
     // A length that only promises.
     assert!(why(b"REDIS0011\x00\x01x\x81\x7f\xff\xff\xff\xff\xff\xff\xff").starts_with("it is cut off"));
 }
@@ -185,19 +185,10 @@ fn a_file_of_redis_is_loaded() {
     bench.check("SMISMEMBER s 1 2 300", "[:1 :1 :1]");
 }
 
-/// What stands in the files of other servers and not in ours: a function, a module's data, a stream with a group and a
-/// consumer, and a module's key.
+/// What stands in the files of other servers and not in ours: a function, a module's data, and a module's key.
 fn foreign() -> Vec<u8> {
     let mut file = b"REDIS0011\xfa\x0erepl-stream-db\xc0\x03\xf5\x06#!lua\n".to_vec();
     file.extend(b"\xf7\x81\x01\x02\x03\x04\x05\x06\x07\x08\x02\x01\x05\x03abc\x00");
-    file.extend(b"\x15\x06stream\x01\x10");
-    file.extend([0; 16]);
-    file.extend(b"\x05packs\x02\x05\x01\x05\x00\x00\x00\x02\x01\x05group\x05\x01\x02\x01");
-    file.extend([0; 24]);
-    file.extend(b"\x01\x01\x08consumer");
-    file.extend([0; 16]);
-    file.extend(b"\x01");
-    file.extend([0; 16]);
     file.extend(b"\x07\x03mod\x40\x80\x01\x05\x02\x06\x04");
     file.extend([0; 8]);
     file.extend(b"\x03\x00\x00\x00\x00\x05\x01x\x00\x00\x01a\x01b\xff");
@@ -210,7 +201,7 @@ fn foreign() -> Vec<u8> {
 fn what_does_not_exist_here_is_passed_over_where_it_may_be_missing() {
     let wanted = Wanted { known_only: true, ..Wanted::default() };
     let (mut bench, result) = loaded_some(&foreign(), wanted);
-    let expected = Loaded { keys: 1, passed_over: 4, stream_db: Some(3), ..Loaded::default() };
+    let expected = Loaded { keys: 1, passed_over: 3, stream_db: Some(3), ..Loaded::default() };
     assert_eq!(result.expect("all else is known"), expected);
     bench.check_all(&[("GET a", "b"), ("DBSIZE", ":1")]);
     let why = loaded(&foreign()).1.expect_err("it may not be missing").to_string();
@@ -250,7 +241,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_file_of_others_is_refused(at in 9_usize..100, byte in any::<u8>()) {
+    fn a_damaged_file_of_others_is_refused(at in 0..foreign().len(), byte in any::<u8>()) {
         let mut file = foreign();
         prop_assume!(file[at] != byte);
         file[at] = byte;

@@ -1,0 +1,299 @@
+//! XREAD and XREADGROUP: the entries of some streams that the client has not seen, or a wait for such.
+//!
+//! Who waits leaves a [`Reader`], in which `$` has become an ID. Unlike those who wait for a list, readers are not served strictly in turn:
+//! each is asked whether the stream has something for it.
+
+use std::collections::BTreeMap;
+
+use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
+use smallvec::SmallVec;
+
+use super::group::Member;
+use super::{amount, edit, id, no_key_or_group, or_all, reply_all, reply_entry, reply_id};
+use crate::command::CommandError::{self, Other};
+use crate::command::args::{is, parse_integer};
+use crate::command::blocking::deadline_in;
+use crate::command::{Demand, Request};
+use crate::context::Context;
+use crate::store::locked::{Emitter, LockedSlots};
+use crate::value::stream::{Delivery, Stream, StreamChange, StreamId};
+
+/// What `>` stands for, as in Redis: nothing can be pending behind this ID.
+const NEW: StreamId = StreamId::MAX;
+
+/// How streams are read.
+#[derive(Debug, Clone, Copy)]
+struct Manner<'a> {
+    /// So many entries of each at most.
+    count: usize,
+    member: Option<Member<'a>>,
+    /// What is read is not pending afterwards.
+    no_ack: bool,
+}
+
+/// The arguments.
+struct Options<'a> {
+    manner: Manner<'a>,
+    waits: bool,
+    deadline: Option<Timestamp>,
+    keys: Args<'a>,
+    ids: Args<'a>,
+}
+
+impl<'a> Options<'a> {
+    fn parse(in_group: bool, args: Args<'a>, now: Timestamp) -> Result<Self, CommandError> {
+        let mut manner = Manner { count: usize::MAX, member: None, no_ack: false };
+        let (mut waits, mut deadline, mut rest) = (false, None, args.skip(1));
+        let only_in_group = |option| match in_group {
+            true => Ok(()),
+            false => Err(CommandError::Worded(format!(
+                "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+            ))),
+        };
+        let streams = loop {
+            let word = rest.get(0).ok_or(CommandError::Syntax)?;
+            rest = rest.skip(match (rest.get(1), rest.get(2)) {
+                (Some(_), _) if is(word, "STREAMS") => break rest.skip(1),
+                (Some(time), _) if is(word, "BLOCK") => {
+                    let time =
+                        parse_integer(time).ok_or(Other("ERR timeout is not an integer or out of range"))?;
+                    (waits, deadline) = (true, deadline_in(time, now)?);
+                    2
+                }
+                (Some(count), _) if is(word, "COUNT") => {
+                    manner.count = or_all(amount(count)?);
+                    2
+                }
+                (Some(group), Some(consumer)) if is(word, "GROUP") => {
+                    only_in_group("GROUP")?;
+                    manner.member = Some(Member { group, consumer });
+                    3
+                }
+                _ if is(word, "NOACK") => {
+                    only_in_group("NOACK")?;
+                    manner.no_ack = true;
+                    1
+                }
+                _ => return Err(CommandError::Syntax),
+            });
+        };
+        if !streams.len().is_multiple_of(2) {
+            let (name, sign) = if in_group { ("xreadgroup", '>') } else { ("xread", '$') };
+            return Err(CommandError::Worded(format!(
+                "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."
+            )));
+        }
+        if in_group && manner.member.is_none() {
+            return Err(Other("ERR Missing GROUP option for XREADGROUP"));
+        }
+        let half = streams.len() / 2;
+        Ok(Self { manner, waits, deadline, keys: streams.take(half), ids: streams.skip(half) })
+    }
+}
+
+impl Manner<'_> {
+    /// The stream at a key, which must have the group if there is one.
+    fn find<'s>(
+        self,
+        cx: &mut Context<'_>,
+        slots: &'s mut LockedSlots<'_>,
+        key: &[u8],
+    ) -> Result<Option<&'s Stream>, CommandError> {
+        let stream = slots.look::<Stream>(cx, key)?;
+        match self.member.filter(|member| stream.and_then(|stream| stream.group(member.group)).is_none()) {
+            Some(member) => Err(no_key_or_group(key, member.group, " in XREADGROUP with GROUP option")),
+            None => Ok(stream),
+        }
+    }
+
+    /// Behind which ID an argument says to read.
+    fn begin(self, stream: Option<&Stream>, text: &[u8]) -> Result<StreamId, CommandError> {
+        match (text, self.member) {
+            (b"$", None) => Ok(stream.map_or(StreamId::MIN, |stream| stream.tally().last)),
+            (b">", Some(_)) => Ok(NEW),
+            (b"$", Some(_)) => Err(Other(
+                "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+                 specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
+            )),
+            (b">", None) => Err(Other(
+                "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+            )),
+            _ => id(text),
+        }
+    }
+
+    /// Whether a stream has a part in the reply. What is pending with a consumer has, even if that is nothing.
+    fn has_answer(self, stream: &Stream, after: StreamId) -> bool {
+        match self.member.and_then(|member| stream.group(member.group)) {
+            Some(group) => after != NEW || stream.entries().last_id() > group.cursor.last,
+            None => stream.entries().last_id() > after,
+        }
+    }
+
+    /// Replies what the streams have behind those IDs, unless none has anything; whether it did.
+    fn read(
+        self,
+        cx: &mut Context<'_>,
+        slots: &mut LockedSlots<'_>,
+        streams: &[(&[u8], StreamId)],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<bool, CommandError> {
+        let (mark, now, mut answered) = (reply.deferred_array(), cx.now, 0);
+        for &(key, after) in streams {
+            let stream = slots.read::<Stream>(cx, key)?.filter(|stream| self.has_answer(stream, after));
+            let answers = stream.is_some();
+            if answers {
+                answered += 1;
+                if reply.protocol() == Protocol::Resp2 {
+                    reply.array(2);
+                }
+                reply.bulk(key);
+            }
+            if let Some(member) = self.member {
+                slots.modify(cx, key, |stream, emitter| {
+                    member.join(stream, emitter, now);
+                    if after != NEW {
+                        self.read_again(member, (stream, emitter), after, now, reply);
+                    } else if answers {
+                        self.read_new(member, (stream, emitter), now, reply);
+                    }
+                    member.seen(stream, emitter, now, answers && after == NEW && !self.no_ack);
+                })?;
+            } else if let Some(stream) = stream {
+                reply_all(reply, stream.entries().after(after).take(self.count), reply_entry);
+            }
+        }
+        match reply.protocol() {
+            Protocol::Resp2 | Protocol::Resp3 if answered == 0 => reply.rewind(mark),
+            Protocol::Resp2 => reply.finish_array(mark, answered),
+            Protocol::Resp3 => reply.finish_map(mark, answered),
+        }
+        Ok(answered > 0)
+    }
+
+    /// Gives a consumer what nobody of its group was given.
+    fn read_new(
+        self,
+        member: Member<'_>,
+        (stream, emitter): (&mut Stream, &Emitter<'_, '_>),
+        now: Timestamp,
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        let mut cursor = stream.group(member.group).map(|group| group.cursor).unwrap_or_default();
+        let mut given: SmallVec<[StreamId; 16]> = SmallVec::new();
+        reply_all(reply, stream.entries().after(cursor.last).take(self.count), |reply, (id, fields)| {
+            reply_entry(reply, (id, fields));
+            cursor = stream.advanced(cursor, id);
+            given.extend((!self.no_ack).then_some(id));
+        });
+        given.into_iter().for_each(|id| member.take(stream, emitter, id, Delivery { time: now, count: 1 }));
+        edit(stream, emitter, StreamChange::GroupMove { group: member.group, cursor });
+    }
+
+    /// Gives it once more what is pending with it behind an ID; of what was deleted, the ID alone.
+    fn read_again(
+        self,
+        member: Member<'_>,
+        (stream, emitter): (&mut Stream, &Emitter<'_, '_>),
+        after: StreamId,
+        now: Timestamp,
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        let pending = stream
+            .group(member.group)
+            .zip(after.next())
+            .map(|(group, first)| group.pending_from(first, Some(member.consumer)));
+        let pending: SmallVec<[_; 16]> = pending
+            .into_iter()
+            .flatten()
+            .take(self.count)
+            .map(|(&id, pending)| (id, pending.delivery.count))
+            .collect();
+        reply.array(pending.len());
+        for (id, count) in pending {
+            if let Some(fields) = stream.entries().get(id) {
+                reply_entry(reply, (id, fields));
+                member.take(stream, emitter, id, Delivery { time: now, count: count.saturating_add(1) });
+            } else {
+                reply.array(2);
+                reply_id(reply, id);
+                reply.null_array();
+            }
+        }
+    }
+}
+
+/// What a client waits for in some streams.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    count: usize,
+    /// The group and the consumer.
+    member: Option<[Box<[u8]>; 2]>,
+    no_ack: bool,
+    /// Behind which ID, for each key.
+    after: BTreeMap<Box<[u8]>, StreamId>,
+}
+
+impl Reader {
+    fn manner(&self) -> Manner<'_> {
+        let member = self.member.as_ref().map(|[group, consumer]| Member { group, consumer });
+        Manner { count: self.count, member, no_ack: self.no_ack }
+    }
+
+    fn after(&self, key: &[u8]) -> StreamId {
+        self.after.get(key).copied().unwrap_or(NEW)
+    }
+
+    pub(crate) fn is_in_group(&self) -> bool {
+        self.member.is_some()
+    }
+
+    /// Whether its wait ends by that key: there are entries for it, or its group is gone.
+    pub(crate) fn is_due(&self, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key: &[u8]) -> bool {
+        match self.manner().find(cx, slots, key) {
+            Ok(stream) => stream.is_some_and(|stream| self.manner().has_answer(stream, self.after(key))),
+            Err(_) => self.member.is_some(),
+        }
+    }
+
+    /// Replies what that key has for it; whether it has anything.
+    pub(in crate::command) fn read(
+        &self,
+        cx: &mut Context<'_>,
+        slots: &mut LockedSlots<'_>,
+        key: &[u8],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<bool, CommandError> {
+        self.manner().find(cx, slots, key)?;
+        self.manner().read(cx, slots, &[(key, self.after(key))], reply)
+    }
+}
+
+/// XREAD, or XREADGROUP if `in_group`; what it waits for, if it has not replied.
+pub(in crate::command) fn attempt<'a>(
+    in_group: bool,
+    cx: &mut Context<'_>,
+    slots: &mut LockedSlots<'_>,
+    args: Args<'a>,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Option<Request<'a>>, CommandError> {
+    let Options { manner, waits, deadline, keys, ids } = Options::parse(in_group, args, cx.now)?;
+    let mut streams: SmallVec<[_; 8]> = SmallVec::new();
+    for (key, text) in keys.iter().zip(ids.iter()) {
+        streams.push((key, manner.begin(manner.find(cx, slots, key)?, text)?));
+    }
+    if manner.read(cx, slots, &streams, reply)? {
+        return Ok(None);
+    }
+    if !waits {
+        reply.null_array();
+        return Ok(None);
+    }
+    // Of a key that is named twice the lower ID counts.
+    streams.sort_unstable_by_key(|&(_, after)| std::cmp::Reverse(after));
+    let after = streams.into_iter().map(|(key, after)| (key.into(), after)).collect();
+    let member = manner.member.map(|member| [member.group.into(), member.consumer.into()]);
+    let reader = Reader { count: manner.count, member, no_ack: manner.no_ack, after };
+    Ok(Some(Request { demand: Demand::Stream(reader), keys, deadline }))
+}

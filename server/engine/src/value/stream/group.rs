@@ -1,0 +1,175 @@
+//! A consumer group: how far it has read its stream, and who was given what and has not acknowledged it.
+//!
+//! Invariant: what is pending in the group is pending with exactly one of its consumers, and the other way round.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use nuthatch_proto::ids::Timestamp;
+
+use super::change::Part;
+use super::{StreamChange, StreamId};
+
+/// About how many bytes a consumer or a pending entry takes in trees that are half full.
+const PART_BYTES: usize = 128;
+
+/// How far a group has read.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct Cursor {
+    /// Entries above this ID are new to it.
+    pub last: StreamId,
+    /// How many were ever added up to there, if that is known.
+    pub read: Option<u64>,
+}
+
+/// When a consumer was last heard of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Activity {
+    /// When it asked for entries.
+    pub seen: Timestamp,
+    /// When it got some, if ever.
+    pub active: Option<Timestamp>,
+}
+
+/// How an entry was given out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Delivery {
+    /// When last.
+    pub time: Timestamp,
+    /// How often.
+    pub count: u64,
+}
+
+/// A member of a group.
+#[derive(Debug, Clone)]
+pub(crate) struct Consumer {
+    pub(crate) name: Arc<[u8]>,
+    pub(crate) activity: Activity,
+    pub(crate) pending: BTreeSet<StreamId>,
+}
+
+/// An entry that was not acknowledged.
+#[derive(Debug, Clone)]
+pub(crate) struct Pending {
+    pub(crate) consumer: Arc<[u8]>,
+    pub(crate) delivery: Delivery,
+}
+
+/// See the module. Outside of its stream it is only ever looked at.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Group {
+    pub(crate) cursor: Cursor,
+    pub(crate) consumers: BTreeMap<Arc<[u8]>, Consumer>,
+    pub(crate) pending: BTreeMap<StreamId, Pending>,
+    /// How long the names of the consumers are together.
+    names: usize,
+}
+
+impl Group {
+    pub(super) fn new(cursor: Cursor) -> Self {
+        Self { cursor, ..Self::default() }
+    }
+
+    /// What is pending from an ID on: with that consumer, or with any.
+    pub(crate) fn pending_from(
+        &self,
+        first: StreamId,
+        consumer: Option<&[u8]>,
+    ) -> impl Iterator<Item = (&StreamId, &Pending)> + use<'_> {
+        let all = consumer.is_none().then(|| self.pending.range(first..));
+        let own = consumer
+            .and_then(|name| self.consumers.get(name))
+            .map(|consumer| consumer.pending.range(first..));
+        all.into_iter()
+            .flatten()
+            .chain(own.into_iter().flatten().filter_map(|id| self.pending.get_key_value(id)))
+    }
+
+    /// Adds a consumer; whether it is new.
+    pub(super) fn join(&mut self, name: &[u8], activity: Activity) -> bool {
+        let is_new = !self.consumers.contains_key(name);
+        if is_new {
+            self.names += name.len();
+            let name = Arc::from(name);
+            self.consumers.insert(Arc::clone(&name), Consumer { name, activity, pending: BTreeSet::new() });
+        }
+        is_new
+    }
+
+    /// Notes when a consumer was heard of; whether there is one.
+    pub(super) fn see(&mut self, name: &[u8], activity: Activity) -> bool {
+        self.consumers.get_mut(name).map(|consumer| consumer.activity = activity).is_some()
+    }
+
+    /// Removes a consumer, and what is pending with it; whether there was one.
+    pub(super) fn expel(&mut self, name: &[u8]) -> bool {
+        let Some(consumer) = self.consumers.remove(name) else { return false };
+        self.names -= name.len();
+        consumer.pending.iter().for_each(|id| _ = self.pending.remove(id));
+        true
+    }
+
+    /// Has an entry be pending with that consumer, whoever had it; whether there is one.
+    pub(super) fn deliver(&mut self, name: &[u8], id: StreamId, delivery: Delivery) -> bool {
+        let Some(consumer) = self.consumers.get_mut(name) else { return false };
+        let is_new = consumer.pending.insert(id);
+        let before = self.pending.insert(id, Pending { consumer: Arc::clone(&consumer.name), delivery });
+        if let Some(before) = before.filter(|_| is_new) {
+            self.relieve(&before.consumer, id);
+        }
+        true
+    }
+
+    /// Has an entry be pending no more; whether it was.
+    pub(super) fn acknowledge(&mut self, id: StreamId) -> bool {
+        self.pending.remove(&id).map(|pending| self.relieve(&pending.consumer, id)).is_some()
+    }
+
+    fn relieve(&mut self, name: &[u8], id: StreamId) {
+        if let Some(consumer) = self.consumers.get_mut(name) {
+            consumer.pending.remove(&id);
+        }
+    }
+
+    /// The changes that build it under that name, but for those up to a part.
+    pub(super) fn changes_after<'a>(
+        &'a self,
+        group: &'a [u8],
+        after: Option<Part<'a>>,
+    ) -> impl Iterator<Item = StreamChange<'a>> {
+        let (consumers, pending) = match after {
+            None | Some(Part::Itself) => (Some(Unbounded), Unbounded),
+            Some(Part::Consumer(name)) => (Some(Excluded(name)), Unbounded),
+            Some(Part::Pending(id)) => (None, Excluded(id)),
+        };
+        let itself = after.is_none().then_some(StreamChange::GroupCreate { group, cursor: self.cursor });
+        let consumers =
+            consumers.into_iter().flat_map(|first| self.consumers.range::<[u8], _>((first, Unbounded)));
+        let consumers = consumers.map(move |(consumer, &Consumer { activity, .. })| {
+            StreamChange::ConsumerCreate { group, consumer, activity }
+        });
+        let pending =
+            self.pending.range((pending, Unbounded)).map(move |(&id, Pending { consumer, delivery })| {
+                StreamChange::Deliver { group, consumer, id, delivery: *delivery }
+            });
+        itself.into_iter().chain(consumers).chain(pending)
+    }
+
+    /// How many changes build it.
+    pub(super) fn parts(&self) -> usize {
+        1 + self.consumers.len() + self.pending.len()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.names + self.parts() * PART_BYTES
+    }
+
+    /// Frees a part of a group that is not used any more; whether there was one left.
+    pub(super) fn shed(&mut self) -> bool {
+        match self.pending.last_key_value() {
+            Some((&id, _)) => self.acknowledge(id),
+            None => self.consumers.pop_last().is_some(),
+        }
+    }
+}
