@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Moves one slot with a huge hash and a huge list while both are written to, and watches for how long any thread is busy.
+"""Moves one slot with a huge hash, list and stream while they are written to, and watches for how long any thread is busy.
 
 usage: moving_big.py BINARY [MEGABYTES [ITEMS]]
 
 Two shards with a replica each. The hash has values of 1,000 bytes, so many megabytes of them (1024), the list so many items (5,000,000).
-One client changes fields and appends items, one after the other, and follows the slot. Others ask each primary for a PING every two
+The stream has a fifth as many entries, all pending in a group.
+One client changes fields, appends to the list and removes from it, and adds and consumes entries, one after the other, and follows the slot. Others ask each primary for a PING every two
 milliseconds, on eight connections, which all of its threads serve: who waits long has met a busy thread, or a busy machine, and therefore
 the same is measured before anything moves. In the end everything that was acknowledged must be there.
 """
@@ -20,6 +21,8 @@ binary = sys.argv[1]
 fields = (int(sys.argv[2]) if len(sys.argv) > 2 else 1024) * 1024 * 1024 // 1000
 items = int(sys.argv[3]) if len(sys.argv) > 3 else 5_000_000
 HASH, LIST, CONNECTIONS, CALM = "{big}hash", "{big}list", 8, 10
+STREAM, entries = "{big}stream", items // 5
+CONSUME = ("XREADGROUP", "GROUP", "group", "consumer", "STREAMS", STREAM, ">")
 
 
 def send_all(connection, commands):
@@ -38,6 +41,10 @@ def fill(port):
     for first in range(0, items, 10_000):
         numbers = [b"%d" % number for number in range(first, min(first + 10_000, items))]
         send_all(connection, [(b"RPUSH", LIST.encode(), *numbers)])
+    connection.call("XGROUP", "CREATE", STREAM, "group", 0, "MKSTREAM")
+    for first in range(0, entries, 2000):
+        send_all(connection, [(b"XADD", STREAM.encode(), b"*", b"number", b"%d" % number) for number in range(first, min(first + 2000, entries))])
+        connection.call(*CONSUME)
     connection.close()
 
 
@@ -58,8 +65,9 @@ def write(port, stop, out):
     connection, changed, appended, longest = Connection(port), {}, items, 0
     while not stop.is_set():
         field, value = random.randrange(fields), f"new{appended}"
-        begin = time.perf_counter()
-        for words in ("HSET", HASH, field, value), ("RPUSH", LIST, appended):
+        of_list = ("RPUSH", LIST, appended), ("LPUSH", LIST, "passing"), ("LREM", LIST, 1, "passing")
+        for words in ("HSET", HASH, field, value), *of_list, ("XADD", STREAM, "*", "number", appended), CONSUME:
+            begin = time.perf_counter()
             while True:
                 try:
                     connection.call(*words)
@@ -69,7 +77,7 @@ def write(port, stop, out):
                         raise
                     connection.close()
                     connection = Connection(int(str(error).rsplit(":", 1)[1]))
-        longest = max(longest, time.perf_counter() - begin)
+            longest = max(longest, time.perf_counter() - begin)
         changed[field] = value
         appended += 1
     out.put((changed, appended, longest * 1000))
@@ -109,15 +117,16 @@ def main():
     stop.set()
     changed, appended, longest = out.get()
     writer.join()
-    print(f"{fields} fields and {items} items moved in {took:.1f} s, {len(changed)} fields changed, {appended - items} items appended")
+    print(f"{fields} fields, {items} items and {entries} entries moved in {took:.1f} s, {len(changed)} fields changed, {appended - items} items appended")
     print(f"longest PING at source and target before: {before[0]:.1f} and {before[1]:.1f} ms, while they moved: {during[0]:.1f} and {during[1]:.1f} ms")
-    print(f"longest HSET and RPUSH together: {longest:.1f} ms")
+    print(f"longest write, with the change of hands: {longest:.1f} ms")
     here = Connection(target.port, 60)
-    sizes = here.call("HLEN", HASH), here.call("LLEN", LIST)
+    sizes = here.call("HLEN", HASH), here.call("LLEN", LIST), here.call("XLEN", STREAM), here.call("XPENDING", STREAM, "group")[0]
+    expected = (fields, appended, *[entries + appended - items] * 2)
     wrong = sum(here.call("HGET", HASH, field) != value for field, value in changed.items())
     tail = here.call("LRANGE", LIST, items - 1000, -1)
-    if sizes != (fields, appended) or wrong or tail != [str(number) for number in range(items - 1000, appended)]:
-        sys.exit(f"something is lost: {sizes} instead of {(fields, appended)}, {wrong} fields are wrong")
+    if sizes != expected or wrong or tail != [str(number) for number in range(items - 1000, appended)]:
+        sys.exit(f"something is lost: {sizes} instead of {expected}, {wrong} fields are wrong")
     print("nothing is lost")
 
 

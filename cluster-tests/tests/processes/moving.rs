@@ -134,3 +134,33 @@ fn no_key_is_evicted_for_slots_that_come_unless_that_is_allowed() {
     eventually("the slot has come", || target.command("EXISTS a") == "0");
     eventually("room is made", || target.info("evicted_keys") != "0");
 }
+
+#[test]
+fn who_waits_in_a_slot_is_sent_after_it_and_goes_on_there() {
+    let [source, target] = all_and_nothing();
+    let replica = replica_of(&source);
+    eventually("it is written", || source.command("XGROUP CREATE {a}s g 0 MKSTREAM") == "OK");
+    let (read, consume) = ("XREAD BLOCK 0 STREAMS {a}s $", "XREADGROUP GROUP g c BLOCK 0 STREAMS {a}s >");
+    let waits = |ending: &dyn Fn()| {
+        thread::scope(|scope| {
+            let all = [(&source, "BLPOP {a}l 0"), (&source, read), (&source, consume), (&replica, read)];
+            let all = all
+                .map(|(node, command)| scope.spawn(move || node.converse(&["READONLY", command]).remove(1)));
+            eventually("all wait", || {
+                [&source, &replica].map(|node| node.info("blocked_clients")) == ["3", "1"]
+            });
+            ending();
+            all.map(|client| client.join().expect("it is answered"))
+        })
+    };
+    let served = waits(&|| _ = source.converse(&["RPUSH {a}l first", "XADD {a}s 1 f first"]));
+    assert_eq!(served, ["*2", "*1", "*1", "*1"]);
+    let (sent, moved) =
+        (waits(&|| send(&source, &target)), format!("MOVED {SLOT} 127.0.0.1:{}", target.port));
+    assert!(sent.iter().all(|reply| reply.contains(&moved)), "{sent:?}");
+
+    eventually("the slot has come", || target.command("XADD {a}s 2 f second") == "2-0");
+    let next = target.command(consume);
+    assert!(next.contains("second") && !next.contains("first"), "{next}");
+    assert_eq!(target.command("XACK {a}s g 1 2"), "2");
+}
