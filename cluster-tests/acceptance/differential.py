@@ -4,10 +4,10 @@
 usage: differential.py REDIS_PORT OUR_PORT [COMMANDS] [SEED] [FAMILY]
 
 Both servers are flushed first. Commands come in RESP2 and in RESP3, right ones and wrong ones, on few keys, so that
-types collide and values grow; `differential_commands.py` makes them, `differential_geography.py` those on positions and
-`differential_bits.py` those on bits.
+types collide and values grow; `differential_commands.py` makes them, `differential_geography.py` those on positions,
+`differential_bits.py` those on bits and `differential_streams.py` those on streams.
 Besides the replies, all that the databases hold is compared every 2,000 commands. A FAMILY (strings, hashes, lists, sets,
-sorted_sets, hyperloglogs, geography, bitmaps, keys, transactions, blocking) sends only that family's commands. Prints each difference
+sorted_sets, hyperloglogs, geography, bitmaps, streams, keys, transactions, blocking) sends only that family's commands. Prints each difference
 with the last commands on its keys; exits with 1 if there was one.
 
 Not compared, or not word for word, because Redis 7.0 and 7.2 differ by design, or because Redis does not define it:
@@ -30,6 +30,7 @@ import time
 import differential_commands as commands_of
 import differential_bits  # adds its family to those
 import differential_geography  # and this its own
+import differential_streams
 from differential_commands import Step
 
 redis_port, our_port = int(sys.argv[1]), int(sys.argv[2])
@@ -136,6 +137,8 @@ def shape(step, reply):
     name = str(words[0]).upper()
     if name == "OBJECT" and len(words) > 2:
         name = str(words[1]).upper()
+    if name in ("XINFO", "XPENDING"):
+        return differential_streams.timeless(name, reply)
     if name[0] == "Z" or name == "BZMPOP" or name.startswith("BZPOP"):
         reply = scores_as_numbers(reply)
     kind, value = reply
@@ -168,7 +171,7 @@ def same(words, theirs, ours):
 
 def sweep():
     """Asks for everything that the databases hold."""
-    steps, read = [], {b"string": ["GET"], b"list": ["LRANGE", "0", "-1"], b"set": ["SMEMBERS"], b"hash": ["HGETALL"]}
+    steps, read = [], {b"string": ["GET"], b"list": ["LRANGE", "0", "-1"], b"set": ["SMEMBERS"], b"hash": ["HGETALL"], b"stream": ["XRANGE", "-", "+"]}
     for database in ("0", "1", "3"):
         steps += [Step(["SELECT", database]), Step(["KEYS", "*"])]
         asked = servers[2][0].clients[0]

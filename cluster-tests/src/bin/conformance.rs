@@ -52,6 +52,10 @@ Nuthatch answers as Redis 7.2 does. Where it goes with a newer one, no program f
 `BITFIELD` refuses an offset that is no number of 64 bits, such as `#2305843009213693952` of a `u8`; with Redis that is the string's
 first byte.
 
+Of streams: `XGROUP DESTROY` counts as a change for `WATCH`; a client that waits for several is given the first that has something; the
+`radix-tree-*` figures of `XINFO` count this server's own nodes. Files and `MIGRATE` write them as 7.0 does, so after either a consumer was last
+active when it was last seen.
+
 The texts of `HELP`, `LATENCY DOCTOR`, `MEMORY DOCTOR` and `LOLWUT` are its own.
 ";
 

@@ -73,8 +73,8 @@ pub const FILES: [&str; 32] = [
 ];
 
 /// How the names of cases begin that are about commands that do not exist here: access lists, arrays, sketches,
-/// streams, scripts, modules, replication, digests and the like of later versions.
-const LEFT_OUT: [&str; 37] = [
+/// scripts, modules, replication, digests and the like of later versions.
+const LEFT_OUT: [&str; 26] = [
     "test_acl",
     "test_array",
     "test_ar",
@@ -82,17 +82,6 @@ const LEFT_OUT: [&str; 37] = [
     "test_cluster_pf",
     "test_spfmerge",
     "test_stralgo",
-    "test_xa",
-    "test_xc",
-    "test_xd",
-    "test_xg",
-    "test_xi",
-    "test_xl",
-    "test_xn",
-    "test_xp",
-    "test_xr",
-    "test_xt",
-    "test_async_xread",
     "test_script",
     "test_lua_script",
     "test_eval",

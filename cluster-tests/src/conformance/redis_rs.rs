@@ -5,7 +5,7 @@
 //! of tests is a unit; one test runs at a time, because they share what they do on a panic.
 //!
 //! **The selection**, all of it here: [`FILES`] are the files that talk to a server about what exists here, which leaves
-//! out access lists, caching on the client's side, places on the globe, scripts, sentinel, streams, modules and TLS;
+//! out access lists, caching on the client's side, places on the globe, scripts, sentinel, modules and TLS;
 //! [`LEFT_OUT`] are parts of the names of cases about commands that do not exist, or that need replicas.
 
 use std::fs;
@@ -23,12 +23,19 @@ use super::{Case, Outcome, Setup, Side, Trouble};
 pub const SUITE: &str = "redis-rs";
 
 /// The files whose cases run.
-pub const FILES: [&str; 6] =
-    ["test_basic", "test_types", "test_geospatial", "test_async", "test_cluster", "test_cluster_async"];
+pub const FILES: [&str; 7] = [
+    "test_basic",
+    "test_types",
+    "test_geospatial",
+    "test_streams",
+    "test_async",
+    "test_cluster",
+    "test_cluster_async",
+];
 
 /// Parts of the names of cases about access lists, caching on the client's side, digests, modules,
-/// scripts, streams and vector sets, and of those that read from replicas.
-const LEFT_OUT: [&str; 18] = [
+/// scripts and vector sets, and of those that read from replicas.
+const LEFT_OUT: [&str; 17] = [
     "acl",
     "username_and_password",
     "client_tracking",
@@ -42,7 +49,6 @@ const LEFT_OUT: [&str; 18] = [
     "basic_script",
     "cluster_script",
     "_eval",
-    "stream_blocks",
     "vector_sets",
     "replica_read",
     "read_from_replicas",

@@ -13,7 +13,7 @@ use super::servers::{self, Reference};
 use super::{Case, Outcome, Setup, Side, Trouble};
 
 /// The units of the commands that exist here.
-pub const UNITS: [&str; 38] = [
+pub const UNITS: [&str; 40] = [
     "unit/dump",
     "unit/auth",
     "unit/protocol",
@@ -29,6 +29,8 @@ pub const UNITS: [&str; 38] = [
     "unit/type/set",
     "unit/type/zset",
     "unit/type/hash",
+    "unit/type/stream",
+    "unit/type/stream-cgroups",
     "unit/bitops",
     "unit/bitfield",
     "unit/geo",
