@@ -103,9 +103,10 @@ impl Audit {
 
 impl Engine {
     /// The next sum of an audit, with what `at` says at that moment: called under the slot's lock, it must not call the engine.
+    /// None if it is over, and while a slow command has the slot.
     pub fn audit_on<T>(&self, audit: &mut Audit, at: impl Fn() -> T) -> Option<(Sum, T)> {
         let &slot = audit.slots.front()?;
-        let (mut slots, at) = self.lock_everywhere(slot, at);
+        let (mut slots, at) = self.try_lock_everywhere(slot, at)?;
         if audit.tasks.is_empty() && !audit.is_small(&slots) {
             let keys = slots.iter().map(|(place, slot)| Task {
                 db: place.db,

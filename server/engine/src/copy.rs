@@ -13,6 +13,8 @@
 //! slot: who has no time for that says how much it has time for.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
 
 use nuthatch_proto::slot::Slot;
 
@@ -21,7 +23,7 @@ use crate::engine::Engine;
 use crate::rdb::{Value, Version, file};
 use crate::store::entry::Entry;
 use crate::store::locked::Guard;
-use crate::store::slot::{Hashed, Place, SlotData};
+use crate::store::slot::{Hashed, Place, SlotCell, SlotData};
 
 /// A piece is about so long, unless a single key is longer.
 const PIECE: usize = 256 * 1024;
@@ -68,10 +70,16 @@ impl SlotCopy {
     }
 }
 
+/// For how long a thread with other duties waits for a slot that a command has.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(2);
+
+/// A slot in all databases.
+type Everywhere<'e> = Vec<(Place, Guard<'e>)>;
+
 impl Engine {
     /// Copies the keys of a slot in all databases, with what `at` says at that moment. `take` is given each piece and its
     /// database; both are called under the slot's lock and must not call the engine. `None` if the keys take more than `most`
-    /// bytes of memory: then the pieces that were taken are not all.
+    /// bytes of memory: then the pieces that were taken are not all. Who sets such a limit does not wait for a slow command either.
     pub fn export_slot<T>(
         &self,
         slot: Slot,
@@ -79,7 +87,11 @@ impl Engine {
         at: impl Fn() -> T,
         mut take: impl FnMut(usize, Vec<u8>),
     ) -> Option<T> {
-        let (slots, at) = self.lock_everywhere(slot, at);
+        let (slots, at) = if most == usize::MAX {
+            self.lock_everywhere(slot, at)
+        } else {
+            self.try_lock_everywhere(slot, at)?
+        };
         let mut left = most;
         for (place, slot) in &slots {
             let mut piece = Vec::new();
@@ -163,17 +175,37 @@ impl Engine {
     }
 
     /// Locks a slot in all databases, in the order of all locks, and asks something at that moment.
-    pub(crate) fn lock_everywhere<T>(&self, slot: Slot, at: impl Fn() -> T) -> (Vec<(Place, Guard<'_>)>, T) {
+    pub(crate) fn lock_everywhere<T>(&self, slot: Slot, at: impl Fn() -> T) -> (Everywhere<'_>, T) {
+        let Ok(locked) = self.lock_each(slot, at, |cell| Ok::<_, Infallible>(cell.lock()));
+        locked
+    }
+
+    /// The same, unless a command keeps it for long.
+    pub(crate) fn try_lock_everywhere<T>(
+        &self,
+        slot: Slot,
+        at: impl Fn() -> T,
+    ) -> Option<(Everywhere<'_>, T)> {
+        self.lock_each(slot, at, |cell| cell.lock_within(PATIENCE).ok_or(())).ok()
+    }
+
+    fn lock_each<T, E>(
+        &self,
+        slot: Slot,
+        at: impl Fn() -> T,
+        lock: impl Fn(&SlotCell) -> Result<Guard<'_>, E>,
+    ) -> Result<(Everywhere<'_>, T), E> {
         let existing = || {
             let places = (0..self.databases()).map(move |db| Place { db, slot });
             places.filter_map(|place| Some((place, self.existing_slot(place)?)))
         };
         loop {
-            let slots: Vec<_> = existing().map(|(place, cell)| (place, cell.lock())).collect();
+            let slots: Vec<_> =
+                existing().map(|(place, cell)| Ok((place, lock(cell)?))).collect::<Result<_, E>>()?;
             let at = at();
             // In a database that has come into being since, something may have happened before that moment.
             if existing().count() == slots.len() {
-                return (slots, at);
+                return Ok((slots, at));
             }
         }
     }

@@ -408,6 +408,11 @@ impl Engine {
         self.databases.set_gate(slot, gate);
     }
 
+    /// Shuts a slot, unless a slow command has it; whether it did.
+    pub fn try_shut(&self, slot: Slot) -> bool {
+        self.databases.shut_within(slot, crate::copy::PATIENCE)
+    }
+
     pub(crate) fn in_cluster(&self) -> bool {
         self.in_cluster
     }

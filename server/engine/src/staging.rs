@@ -122,4 +122,24 @@ mod tests {
         assert_eq!(bench.effects(), ["flush", "flush"]);
         assert_eq!(bench.engine.lazyfree().pending, 200);
     }
+
+    #[test]
+    fn who_moves_or_copies_a_slot_does_not_wait_for_a_slow_command() {
+        let (mut bench, slot) = (Bench::new(), Slot::of_key(b"a"));
+        bench.run("SET a 1");
+        let engine = &bench.engine;
+        let all_are_done = |done: bool| {
+            let piece =
+                engine.walk_on(&mut engine.walk([slot]), &mut Vec::new(), || (), |_, (), _| Ok::<_, ()>(()));
+            let sum = engine.audit_on(&mut crate::Audit::new([slot]), || ());
+            let copy = engine.export_slot(slot, 1 << 20, || (), |_, _| {});
+            assert_eq!([piece != Ok(0), sum.is_some(), copy.is_some(), engine.try_shut(slot)], [done; 4]);
+        };
+        let command = engine.open_slot(0, slot);
+        all_are_done(false);
+        drop(command);
+        assert!(engine.serves(slot));
+        all_are_done(true);
+        assert!(!engine.serves(slot));
+    }
 }

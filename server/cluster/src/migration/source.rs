@@ -164,8 +164,7 @@ impl Source {
 
     /// What to do next. To be asked again when it is done, when something was heard, and as time goes by.
     pub fn step(&mut self, now: Time, facts: &Facts) -> Step {
-        if let Some(reason) = self.obstacle(now) {
-            self.phase = Phase::Over;
+        if let Some(reason) = self.give_up(now) {
             return Step::GiveUp(reason);
         }
         let rules = self.limits.rules;
@@ -181,6 +180,11 @@ impl Source {
             }
             Phase::Greeting | Phase::Granted | Phase::Over => Step::Wait,
         }
+    }
+
+    /// Why an abort is to be asked for now, if it is: for who cannot get done with a step.
+    pub fn give_up(&mut self, now: Time) -> Option<AbortReason> {
+        self.obstacle(now).inspect(|_| self.phase = Phase::Over)
     }
 
     /// Whether writes to the slots are to wait now, so that the stream catches up. To be asked with each step.

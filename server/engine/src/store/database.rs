@@ -6,6 +6,7 @@
 //! under a lock that orders "a database is born" and "a gate is set".
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::Mutex;
@@ -92,6 +93,20 @@ impl Databases {
             }
             Database { slots, wheels: Wheels::default() }
         })
+    }
+
+    /// Shuts a slot in every database, unless a command keeps it for longer than that; whether it did.
+    pub(crate) fn shut_within(&self, slot: Slot, time: Duration) -> bool {
+        let Some(mut gates) = self.gates.try_lock_for(time) else { return false };
+        let slots = self
+            .each
+            .iter()
+            .filter_map(OnceLock::get)
+            .map(|database| database.slots[slot.index()].lock_within(time));
+        let Some(slots) = slots.collect::<Option<SmallVec<[_; 4]>>>() else { return false };
+        gates[slot.index()] = Gate::Shut;
+        slots.into_iter().for_each(|mut slot| slot.gate = Gate::Shut);
+        true
     }
 
     /// Opens or shuts a slot in every database. When this returns, no command runs on a slot that was shut.

@@ -20,7 +20,7 @@ use crate::value::{Hash, IntegerText, Item, Kind, List, Object, ScanOrder};
 const STEPS: usize = 1024;
 
 impl Engine {
-    /// Appends the next piece of a walk to `out`; how many bytes it has. In a turn, as any command.
+    /// Appends the next piece of a walk to `out`; how many bytes it has, none while a slow command has the slot. In a turn, as any command.
     ///
     /// Under the slot's lock `at` is asked where the log ends, and `pass` has the walk [pass on](Walk::pass) the log up to there; what
     /// that fails with is the error. Neither may call the engine.
@@ -32,7 +32,7 @@ impl Engine {
         pass: impl FnOnce(&mut Walk, T, &mut Vec<u8>) -> Result<(), E>,
     ) -> Result<u64, E> {
         let Some(&slot) = walk.slots.get(walk.done) else { return Ok(0) };
-        let (mut slots, at) = self.lock_everywhere(slot, at);
+        let Some((mut slots, at)) = self.try_lock_everywhere(slot, at) else { return Ok(0) };
         pass(walk, at, out)?;
         if walk.slots.get(walk.done) != Some(&slot) {
             return Ok(0);

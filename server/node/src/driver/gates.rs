@@ -212,21 +212,23 @@ impl Gates {
         }
     }
 
-    /// Shuts the gates of a migration's slots until the topology says what became of it; whether it was undecided. None, and
-    /// nothing is done, while a thread has all others stand still.
+    /// Shuts the gates of a migration's slots until the topology says what became of it; whether it was undecided. None while a
+    /// thread has all others stand still, or a slow command has one of the slots: then not all are shut yet.
     pub(crate) fn part_with(&mut self, topology: &Topology, migration: MigrationId) -> Option<bool> {
         let Some(migration) = topology.migration(migration).filter(|known| known.is_syncing()) else {
             return Some(false);
         };
         let _turn = self.seat.try_turn()?;
+        if self.leaving.iter().all(|(id, _)| *id != migration.id) {
+            self.leaving.push((migration.id, migration.slots.clone()));
+        }
         for slot in migration.slots.iter().flat_map(|range| range.slots()) {
             let state = &mut self.states[slot.index()];
             if !is_broken(Mutation::OpenGates) {
+                self.engine.try_shut(slot).then_some(())?;
                 *state = State { open: false, leaving: true, ..*state };
-                self.engine.set_gate(slot, Gate::Shut);
             }
         }
-        self.leaving.push((migration.id, migration.slots.clone()));
         Some(true)
     }
 

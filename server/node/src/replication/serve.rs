@@ -457,8 +457,9 @@ impl Core {
         let Some(conversation) = self.conversations.get_mut(&to) else { return Next::Over };
         let Stage::Copying(slots) = &mut conversation.stage else { return Next::Nothing };
         // A slot without keys that was not written to since is one without keys where the records end that were sent.
-        let is_empty = |slot: Slot| {
-            (0..engine.databases()).all(|db| engine.count_keys_in_slot(db, slot) == 0)
+        // One that a slow command has is copied aside.
+        let is_empty = |slot| {
+            engine.export_slot(slot, 0, || (), |_, _| {}).is_some()
                 && log.written(slot) <= conversation.cursor
         };
         let Some(&first) = slots.front() else {

@@ -327,8 +327,18 @@ async fn shut(core: &Shares, id: MigrationId) {
         let gates = gates.try_lock_for(GATES_WITHIN);
         match gates.and_then(|mut gates| gates.part_with(&shared.view().topology, id)) {
             Some(parted) => break parted,
-            // A script has all others stand still. It may take long, and this thread has others to answer.
+            // A script or a slow command runs. It may take long, and this thread has others to answer.
             None => sleep(PAUSE).await,
+        }
+        // Nor may the clients of the other slots wait for it.
+        if let Some(reason) = core
+            .borrow_mut()
+            .migrations
+            .outgoing
+            .get_mut(&id)
+            .and_then(|outgoing| outgoing.machine.give_up(now()))
+        {
+            return give_up(&shared, id, reason);
         }
     };
     if !parted {
