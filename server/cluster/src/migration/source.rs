@@ -230,11 +230,13 @@ impl Source {
     /// The same when all are read, as they have been since then.
     fn catch_up(&mut self, now: Time, since: Time, facts: &Facts) -> Step {
         self.phase = Phase::Sending(Some(since));
-        let Limits { lag, drain_ms, patience_ms, .. } = self.limits;
+        let Limits { window, lag, drain_ms, patience_ms, .. } = self.limits;
         let (missing, waited) = (facts.unread + self.sent - self.held, now.since(since));
         // How long the last round trip took says nothing where nothing is on its way.
         let is_quick = missing == 0 || self.round_trip_ms <= drain_ms;
-        if (missing <= lag && (is_quick || waited >= patience_ms)) || waited >= 2 * patience_ms {
+        // Only one long record is so far beyond the window, and it would not arrive within the pause.
+        let is_overdue = waited >= 2 * patience_ms && self.sent - self.held <= 2 * window;
+        if (missing <= lag && (is_quick || waited >= patience_ms)) || is_overdue {
             (self.phase, self.shut) = (Phase::Shutting, now);
             Step::Shut
         } else if facts.unread > 0 && self.has_room() {
@@ -406,5 +408,16 @@ mod tests {
         assert!(!source.brakes(Time(3), &owing(lag + 1)));
         assert!(source.brakes(Time(3), &owing(2 * behind)));
         assert!(!source.brakes(Time(4), &owing(lag)));
+    }
+
+    #[test]
+    fn gates_stay_open_while_a_long_record_is_on_its_way() {
+        let mut source = ready();
+        source.note_sent(Time(3), 100 << 20);
+        assert_eq!(source.step(Time(3), &FOLLOWING), Step::Wait);
+        source.hear(Time(9_000), Said::Held(50 << 20));
+        assert_eq!(source.step(Time(9_000), &FOLLOWING), Step::Wait);
+        source.hear(Time(9_001), Said::Held(99 << 20));
+        assert_eq!(source.step(Time(9_001), &FOLLOWING), Step::Shut);
     }
 }

@@ -192,6 +192,9 @@ impl Core {
         }
         if !incoming.rest.is_empty() {
             incoming.rest.extend_from_slice(&records);
+            if Record::slot_of(&incoming.rest) == Ok(None) {
+                return None;
+            }
             records = std::mem::take(&mut incoming.rest).into();
         }
         let is_long = matches!(Record::read(&records), Ok(Some((_, length))) if length > AT_ONCE);
