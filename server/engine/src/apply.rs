@@ -168,6 +168,7 @@ impl Target<'_, '_, '_> {
             Effect::SetObject { key, object, deadline } => self.put(key, object.clone(), deadline),
             Effect::Delete { key } => self.remove(key),
             Effect::Expire { key } => self.expire(key),
+            Effect::Rename { key, to } => self.rename(key, to),
             Effect::Deadline { key, deadline } => self.set_deadline(key, deadline),
             Effect::HashSet { key, field, value } => {
                 self.change(key, Absent::Empty, |hash: &mut Hash, limits| {

@@ -64,6 +64,13 @@ pub enum Effect<'a> {
         /// The key.
         key: &'a [u8],
     },
+    /// Another key of the slot holds what the key held, with its deadline, and the key is gone. If it held nothing, both are gone.
+    Rename {
+        /// The key.
+        key: &'a [u8],
+        /// The other one.
+        to: &'a [u8],
+    },
     /// The key's deadline changed, and nothing else.
     Deadline {
         /// The key.
@@ -216,6 +223,7 @@ impl<'a> Effect<'a> {
             | Self::SetObject { key, .. }
             | Self::Delete { key }
             | Self::Expire { key }
+            | Self::Rename { key, .. }
             | Self::Deadline { key, .. }
             | Self::HashSet { key, .. }
             | Self::HashDeadline { key, .. }
@@ -260,6 +268,7 @@ impl<'a> Effect<'a> {
             Self::Stream { change, .. } => change.weight(),
             Self::Delete { .. }
             | Self::Expire { .. }
+            | Self::Rename { .. }
             | Self::Deadline { .. }
             | Self::HashDeadline { .. }
             | Self::HashDelete { .. }

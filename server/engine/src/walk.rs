@@ -20,6 +20,8 @@
 mod large;
 mod take;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use nuthatch_proto::slot::Slot;
 
 use crate::effect::Effect;
@@ -69,10 +71,18 @@ struct Current {
     point: Point,
     /// Keys below the point of which a part is sent, or nothing yet.
     large: Vec<Large>,
+    /// Keys that count as below the point, by database: one that was has been renamed to them.
+    early: BTreeMap<usize, BTreeSet<Box<[u8]>>>,
     /// A key of the slot, if the target may have any: with it the slot is emptied there whether it has keys or not.
     known: Option<Box<[u8]>>,
     /// See [`Walk::owed`].
     owed: u64,
+}
+
+impl Current {
+    fn is_early(&self, db: usize, key: &[u8]) -> bool {
+        self.early.get(&db).is_some_and(|keys| keys.contains(key))
+    }
 }
 
 /// A point in the order of a slot's keys: the databases one after the other, in each the order of [`Table`].
@@ -156,7 +166,11 @@ impl Walk {
     fn judge(&mut self, record: &Record<'_>, bytes: &[u8], out: &mut Vec<u8>) {
         let (db, slot) = (record.db, record.slot);
         let Some(key) = record.change.key() else { return self.judge_slot(record, bytes, out) };
-        if let Some(large) = self.current.large.iter_mut().find(|large| large.is(db, key)) {
+        if let Change::Effect(Effect::Rename { to, .. }) = record.change {
+            if self.rename(db, key, to) {
+                out.extend_from_slice(bytes);
+            }
+        } else if let Some(large) = self.current.large.iter_mut().find(|large| large.is(db, key)) {
             match large.judge(&record.change, &self.order) {
                 Verdict::Later => self.current.owed += bytes.len() as u64,
                 Verdict::Same => out.extend_from_slice(bytes),
@@ -168,7 +182,7 @@ impl Walk {
                 }
             }
             self.settle();
-        } else if (Point { db, at: Table::point(self.hash.of(key)) }) < self.current.point {
+        } else if self.has_passed(db, key) {
             self.current.known.get_or_insert_with(|| key.into());
             out.extend_from_slice(bytes);
         } else {
@@ -176,7 +190,29 @@ impl Walk {
         }
     }
 
-    /// The same for one that is about all keys.
+    fn has_passed(&self, db: usize, key: &[u8]) -> bool {
+        Point { db, at: Table::point(self.hash.of(key)) } < self.current.point
+            || self.current.is_early(db, key)
+    }
+
+    /// What was sent of a key is of another from now on; whether the target may have either.
+    fn rename(&mut self, db: usize, key: &[u8], to: &[u8]) -> bool {
+        let passed = [key, to].map(|key| self.has_passed(db, key));
+        let Current { large, early, .. } = &mut self.current;
+        large.retain(|large| !large.is(db, to));
+        large.iter_mut().filter(|large| large.is(db, key)).for_each(|large| large.key = to.into());
+        match passed {
+            [true, false] => _ = early.entry(db).or_default().insert(to.into()),
+            [false, true] => large.push(Large::new(db, to.into())),
+            [true, true] => {}
+            [false, false] => return false,
+        }
+        self.current.known.get_or_insert_with(|| key.into());
+        self.settle();
+        true
+    }
+
+    /// Judges a record that is about all keys.
     fn judge_slot(&mut self, record: &Record<'_>, bytes: &[u8], out: &mut Vec<u8>) {
         let (db, slot) = (record.db, record.slot);
         let swapped = match record.change {
@@ -193,7 +229,7 @@ impl Walk {
             // What was a part of one is a part of the other, which this does not keep apart: the slot begins anew.
             (_, Some(with)) if extent != self.extent(with) || extent == Extent::Part => {
                 (0..self.databases.min(self.current.point.db + 1)).for_each(|db| self.empty(db, slot, out));
-                (self.current.point, self.current.large) = (Point::default(), Vec::new());
+                self.current = Current { known: self.current.known.take(), ..Current::default() };
             }
             (Extent::All, _) => out.extend_from_slice(bytes),
             (Extent::Nothing | Extent::Part, _) => {}

@@ -97,20 +97,35 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         Ok(())
     }
 
-    pub(super) fn put(&mut self, key: &[u8], mut object: Object, deadline: Option<Timestamp>) -> Applied {
+    pub(super) fn put(&mut self, key: &[u8], object: Object, deadline: Option<Timestamp>) -> Applied {
         if object.is_empty() {
             return Err(Divergence::BadValue);
         }
+        self.replace(key, Some(Entry::object(key, object, deadline)));
+        Ok(())
+    }
+
+    pub(super) fn rename(&mut self, key: &[u8], to: &[u8]) -> Applied {
         let hashed = self.hashed(key);
-        let call = object.expiring_mut().and_then(|hash| hash.call(self.cx.now));
+        let entry = self.slot.remove(hashed);
+        self.slot.touch(key);
+        self.replace(to, entry.map(|entry| entry.renamed(to)));
+        Ok(())
+    }
+
+    /// Puts an entry at its key, or nothing, whatever is there.
+    fn replace(&mut self, key: &[u8], entry: Option<Entry>) {
+        let hashed = self.hashed(key);
         if let Some(old) = self.slot.remove(hashed) {
             hashed.hasher.reclaim.entry(old);
         }
-        self.slot.insert(self.cx, hashed, Entry::object(key, object, deadline));
-        self.call_at(hashed, deadline);
-        self.call_at(hashed, call);
+        if let Some(mut entry) = entry {
+            let hash = entry.object_mut().and_then(Object::expiring_mut);
+            let calls = [hash.and_then(|hash| hash.call(self.cx.now).or(hash.called())), entry.deadline()];
+            self.slot.insert(self.cx, hashed, entry);
+            calls.into_iter().for_each(|at| self.call_at(hashed, at));
+        }
         self.slot.touch(key);
-        Ok(())
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Applied {

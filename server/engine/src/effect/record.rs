@@ -61,6 +61,7 @@ mod kind {
     pub(super) const FLUSH_SLOT: u8 = 21;
     pub(super) const LIST_REMOVE: u8 = 22;
     pub(super) const STREAM: u8 = 23;
+    pub(super) const RENAME: u8 = 24;
 }
 
 #[cfg(test)]

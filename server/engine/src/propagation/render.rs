@@ -32,6 +32,7 @@ impl Unit {
             }
             Effect::Delete { key } if self.manner.unlink => self.say(db, "UNLINK", None, &[key]),
             Effect::Delete { key } | Effect::Expire { key } => self.say(db, "DEL", None, &[key]),
+            Effect::Rename { key, to } => self.push(db, &[b"RENAME", key, to]),
             Effect::Deadline { key, deadline: None } => self.push(db, &[b"PERSIST", key]),
             Effect::Deadline { key, deadline: Some(at) } => {
                 self.push(db, &[b"PEXPIREAT", key, number.format(at.0).as_bytes()]);

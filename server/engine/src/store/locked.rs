@@ -49,12 +49,17 @@ fn index_of(guards: &[(Place, Guard<'_>)], place: Place) -> Option<usize> {
 
 /// What an entry that is put in the place of another counts as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Replacing {
+enum Replacing<'k> {
     /// A new key: the old one was deleted first.
     Key,
     /// A new value of the old key.
     Value,
+    /// A new key with the value that this one of the same slot had, which is all that is told.
+    Renamed(&'k [u8]),
 }
+
+/// A value of more bytes is not told again when it is renamed within its slot.
+const RETOLD_MAX: usize = 1024;
 
 #[inline]
 fn tell_miss(cx: &mut Context<'_>, at: Place, key: &[u8]) {
@@ -561,6 +566,9 @@ impl<'a> LockedSlots<'a> {
         let hashed = self.hashed(from);
         let (place, slot) = self.at(self.db, from);
         if let Some(entry) = slot.remove(hashed) {
+            if entry.memory_bytes() > RETOLD_MAX && place == (Place { db, slot: Slot::of_key(to) }) {
+                return self.put(cx, db, to, entry.renamed(to), Replacing::Renamed(from));
+            }
             place.emit(cx, Effect::Delete { key: from });
             self.put(cx, db, to, entry.renamed(to), Replacing::Key);
         }
@@ -594,11 +602,11 @@ impl<'a> LockedSlots<'a> {
         self.at(self.db, key).1.set_used(hashed, cx.now, used);
     }
 
-    fn put(&mut self, cx: &mut Context<'_>, db: usize, key: &[u8], entry: Entry, replacing: Replacing) {
+    fn put(&mut self, cx: &mut Context<'_>, db: usize, key: &[u8], entry: Entry, replacing: Replacing<'_>) {
         let hashed = self.hashed(key);
         let (place, slot) = self.at(db, key);
         let replaced = slot.remove(hashed);
-        let is_new = replacing == Replacing::Key || replaced.is_none();
+        let is_new = replacing != Replacing::Value || replaced.is_none();
         replaced.into_iter().for_each(|old| hashed.hasher.reclaim.entry(old));
         let Some(entry) = slot.insert(cx, hashed, entry) else { return };
         if is_new {
@@ -611,8 +619,16 @@ impl<'a> LockedSlots<'a> {
                 (Effect::SetObject { key, object, deadline }, object.expiring().and_then(Hash::called))
             }
         };
-        // As in Redis, a new value of an old key serves nobody: who waits for the key has passed it over.
-        place.emit_change(cx, effect, is_new);
+        match replacing {
+            // As in Redis, a new value of an old key serves nobody: who waits for the key has passed it over.
+            Replacing::Key | Replacing::Value => place.emit_change(cx, effect, is_new),
+            Replacing::Renamed(from) => {
+                place.emit(cx, Effect::Rename { key: from, to: key });
+                if cx.touched.is_noting() {
+                    cx.touched.note(place, key, true);
+                }
+            }
+        }
         deadline.into_iter().chain(call).for_each(|at| self.engine.push_hint(cx, place, hashed.hash, at));
     }
 }

@@ -68,7 +68,7 @@ impl Engine {
                 cursor = slot.scan(cursor, |entry| {
                     let key = entry.key();
                     // A table that was laid out anew may show again what was sent.
-                    if Table::point(self.hash().of(key)) < begin {
+                    if Table::point(self.hash().of(key)) < begin || walk.current.is_early(place.db, key) {
                         return;
                     }
                     walk.current.known.get_or_insert_with(|| Box::from(key));

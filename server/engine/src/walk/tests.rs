@@ -154,6 +154,10 @@ impl Move {
             ("+string", true) => format!("SETRANGE {key} {first} {}", "other".repeat(last - first)),
             (_, _) => format!("DEL {key}"),
         });
+        if rng.below(4) == 0 {
+            let other = format!("{key}{}", rng.below(9));
+            self.run(&[format!("RENAME {key} {other}"), format!("RENAME {other} {key}")][rng.below(2)]);
+        }
         if rng.below(16) == 0 {
             self.run(&format!("DEL {key}"));
         }
@@ -208,6 +212,20 @@ proptest! {
     }
 
     #[test]
+    fn so_are_values_that_are_renamed_across_the_walk(seed: u64) {
+        let (mut moved, mut rng) = (Move::new(Swarm::new(0), 500), Rng::new(seed));
+        for round in 0..200 {
+            let [key, other] = [(); 2].map(|()| format!("{{a}}{}", rng.below(60)));
+            moved.run(&format!("RPUSH {key}{}", format!(" {round:0300}").repeat(4)));
+            if round > 100 {
+                moved.run(&format!("RENAME {other} {key}"));
+                (0..6).for_each(|_| _ = moved.take());
+            }
+        }
+        moved.finish();
+    }
+
+    #[test]
     fn so_is_a_stream_wherever_in_it_the_walk_is(seed: u64, changes in 0..8) {
         let (mut moved, mut rng) = (Move::new(Swarm::new(0), 1), Rng::new(seed));
         (0..9).for_each(|n| moved.run(&format!("XADD {{a}}k 0-* f {n}")));
@@ -252,13 +270,18 @@ fn a_large_value_goes_on_where_it_was() {
                 "LINSERT {a}k BEFORE 20 x",
                 "LSET {a}k 20 x",
                 "LREM {a}k 1 20",
+                "RENAME {a}k {a}l",
+                "RENAME {a}k {a}m",
                 "LREM {a}k -1 180",
             ][..],
         ),
         ("SADD {a}k $", &["SPOP {a}k 9", "DEL {a}k", "RENAME {a}k {a}l", "FLUSHALL"]),
         ("HSET {a}k $ v", &["HDEL {a}k 1 2 3 4 5 6", "PEXPIRE {a}k 1000"]),
         ("ZADD {a}k $ $", &["ZPOPMIN {a}k 9", "ZREMRANGEBYRANK {a}k 2 9"]),
-        ("APPEND {a}k 0123456789abcdef-$", &["SETRANGE {a}k 40 everywhere", "APPEND {a}k more"]),
+        (
+            "APPEND {a}k 0123456789abcdef-$",
+            &["SETRANGE {a}k 40 everywhere", "APPEND {a}k more", "RENAME {a}k {a}l"],
+        ),
     ] {
         let all = sent_after(make, 0, "GET {a}none");
         for change in changes {

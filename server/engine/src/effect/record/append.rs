@@ -63,6 +63,7 @@ fn fields<'b, 'o>(body: &'b mut Body<'o>, effect: &Effect<'_>) -> &'b mut Body<'
             .rest(|out| rdb::append_object(out, object)),
         Effect::Delete { key } => body.of(kind::DELETE).bytes(key),
         Effect::Expire { key } => body.of(kind::EXPIRE).bytes(key),
+        Effect::Rename { key, to } => body.of(kind::RENAME).bytes(key).bytes(to),
         Effect::Deadline { key, deadline } => body.of(kind::DEADLINE).bytes(key).deadline(deadline),
         Effect::HashSet { key, field, value } => body.of(kind::HASH_SET).bytes(key).bytes(field).bytes(value),
         Effect::HashDeadline { key, field, deadline } => {

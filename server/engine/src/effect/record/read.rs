@@ -89,7 +89,10 @@ impl<'a> Record<'a> {
             return Err(Malformed::Trailing(fields.rest.len()));
         }
         // A key in another slot's table would be found by nobody.
-        if change.key().is_some_and(|key| Slot::of_key(key) != slot) {
+        let is_elsewhere = |key| Slot::of_key(key) != slot;
+        if change.key().is_some_and(is_elsewhere)
+            || matches!(change, Change::Effect(Effect::Rename { to, .. }) if is_elsewhere(to))
+        {
             return Err(Malformed::OtherSlot(slot));
         }
         Ok(Self { db, slot, change })
@@ -129,6 +132,7 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
         }
         kind::DELETE => Effect::Delete { key: key()? },
         kind::EXPIRE => Effect::Expire { key: key()? },
+        kind::RENAME => Effect::Rename { key: key()?, to: key()? },
         kind::DEADLINE => Effect::Deadline { key: key()?, deadline: fields.deadline()? },
         kind::HASH_SET => {
             Effect::HashSet { key: key()?, field: fields.bytes("field")?, value: fields.bytes("value")? }

@@ -66,7 +66,7 @@ fn parts() -> impl Strategy<Value = Parts> {
 }
 
 fn kind() -> impl Strategy<Value = u8> {
-    (0..24_u8).prop_filter("there is none of that number any more", |kind| ![14, 19].contains(kind))
+    (0..25_u8).prop_filter("there is none of that number any more", |kind| ![14, 19].contains(kind))
 }
 
 /// The effect of each kind.
@@ -98,6 +98,7 @@ fn effect(kind: u8, parts: &Parts) -> Option<Effect<'_>> {
         21 => Effect::FlushSlot,
         22 => Effect::ListRemove { key, from: end, indexes: Indexes(name), element: value },
         23 => Effect::Stream { key, change: stream_change(parts) },
+        24 => Effect::Rename { key, to: key },
         _ => return None,
     })
 }
@@ -200,6 +201,7 @@ fn what_is_wrong_is_named() {
     check(&[0x20, 0, 0, 0x40], Malformed::Value("slot"));
     check(&[0x23, 0, low, high, 9, b'k'], Malformed::CutOff("key"));
     check(&[0x23, 0, 0, 0, 1, b'k'], Malformed::OtherSlot(Slot::new(0).expect("a slot")));
+    check(&[0x38, 0, low, high, 1, b'k', 1, b'l'], Malformed::OtherSlot(Slot::of_key(b"k")));
     check(&[0x23, 0, low, high, 1, b'k', 7], Malformed::Trailing(1));
     check(&[0x23, 0, low, high, 0x81, 0, b'k'], Malformed::Value("key"));
     check(&[0x25, 0, low, high, 1, b'k', 2], Malformed::Value("deadline"));
