@@ -117,16 +117,18 @@ fn no_key_is_evicted_for_slots_that_come_unless_that_is_allowed() {
     let [source, target] = all_and_nothing();
     // The slot of `b`.
     source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", id(&target)));
-    for (node, tag, length) in [(&source, 'a', 500_000), (&target, 'b', 1_000_000)] {
-        for key in 0..KEYS {
-            let write = format!("SETRANGE {{{tag}}}{key} {} x", length - 1);
-            eventually("it is written", || node.command(&write) == length.to_string());
-        }
+    for key in 0..KEYS {
+        eventually("it is written", || target.command(&format!("SETRANGE {{b}}{key} 999999 x")) == "1000000");
     }
-    let limit = target.info("used_memory").parse::<u64>().expect("a number") + 10_000_000;
+    // One value, which takes more while it grows than what has come of it.
+    assert_eq!(source.command("SETRANGE {a}large 19999999 x"), "20000000");
+    let limit = target.info("used_memory").parse::<u64>().expect("a number") + 14_000_000;
     target.ok(&format!("CONFIG SET maxmemory-policy allkeys-lru maxmemory {limit}"));
     send(&source, &target);
-    eventually("it is refused", || source.command("CLUSTER GETSLOTMIGRATIONS").contains("out of memory"));
+    eventually("it is refused", || {
+        target.converse(&["SET b 1"; 100]);
+        source.command("CLUSTER GETSLOTMIGRATIONS").contains("out of memory")
+    });
     assert_eq!(target.info("evicted_keys"), "0");
 
     target.ok("CONFIG SET cluster-migration-evicts yes");

@@ -29,6 +29,14 @@ impl Peak {
 static LOG: AtomicU64 = AtomicU64::new(0);
 static FOLLOWERS: AtomicU64 = AtomicU64::new(0);
 
+/// How far slots that come, or came in vain, may have taken the node over its limit. They go again for that, and no other key.
+static ARRIVING: AtomicU64 = AtomicU64::new(0);
+
+/// Slots that are not served here may take so many bytes.
+pub(crate) fn note_arriving(bytes: u64) {
+    ARRIVING.store(bytes, Relaxed);
+}
+
 /// How many bytes are used.
 pub(crate) fn used() -> u64 {
     allocated()
@@ -65,5 +73,5 @@ pub(crate) fn limit_for_slots(settings: &Settings) -> u64 {
 
 /// Whether more is used than may be.
 pub(crate) fn is_over_limit(settings: &Settings) -> bool {
-    settings.maxmemory > 0 && counted() > settings.maxmemory
+    settings.maxmemory > 0 && counted().saturating_sub(ARRIVING.load(Relaxed)) > settings.maxmemory
 }

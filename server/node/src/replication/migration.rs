@@ -23,7 +23,7 @@ use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::topology::{
     AbortReason, Holding, Migration, MigrationId, MigrationState, Topology, TopologyChange,
 };
-use nuthatch_engine::{Context, Rng, Stats};
+use nuthatch_engine::{Context, Debt, Rng, Stats};
 use nuthatch_proto::slot::Slot;
 
 use super::applier;
@@ -58,6 +58,10 @@ pub(super) struct Migrations {
     unswept: BTreeSet<Slot>,
     /// When it was last looked whose copies are not needed any more.
     looked: Option<Time>,
+    /// How many bytes beyond the limit are put down to slots that come.
+    allowance: u64,
+    /// What was still to be freed when none came any more.
+    leftovers: Option<Debt>,
     pace: Pace,
     failpoints: Failpoints,
 }
@@ -129,6 +133,7 @@ pub(super) fn tick(core: &Shares) {
     }
     let core = &mut *core.borrow_mut();
     core.sweep(&view.topology);
+    core.end_allowance();
     let latency = core.shared.replication.latency.lock().take();
     if let Some(latency) = latency {
         core.migrations.pace.adapt(latency, core.shared.rules().migration_max_latency);
@@ -190,6 +195,7 @@ impl Core {
     fn sweep(&mut self, topology: &Arc<Topology>) {
         let Some((shard, _)) = self.serves() else {
             self.migrations.swept = None;
+            self.migrations.unswept.clear();
             return;
         };
         let before = self.migrations.swept.replace(Arc::clone(topology));

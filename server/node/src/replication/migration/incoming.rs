@@ -40,6 +40,9 @@ use crate::{clock, memory};
 /// How long to wait before slots are emptied that cannot be now.
 const PAUSE: Duration = Duration::from_millis(2);
 
+/// How many times their bytes records may take while a value grows by them.
+const GROWTH: u64 = 4;
+
 /// Records that another thread applies, and what tells how many bytes of them it has.
 type Aside = (Bytes, oneshot::Receiver<Result<usize, Unapplied>>);
 
@@ -179,17 +182,42 @@ impl Core {
         }
     }
 
+    /// Whether so many bytes more would leave clients too little memory.
+    fn lacks_room(&self, bytes: usize) -> bool {
+        let limit = self.shared.rules().memory_limit;
+        limit > 0 && memory::counted() + bytes as u64 > limit
+    }
+
+    /// Keeps clients from paying for what is about to be applied: how much memory a record takes is known only afterwards.
+    fn allow_for_arrivals(&mut self) {
+        if self.shared.rules().memory_limit > 0 {
+            let taken: u64 = self.migrations.incoming.values().map(|incoming| incoming.machine.taken()).sum();
+            self.migrations.allowance = self.migrations.allowance.max(taken.saturating_mul(GROWTH));
+            self.migrations.leftovers = None;
+            memory::note_arriving(self.migrations.allowance);
+        }
+    }
+
+    /// Ends that when nothing comes, and what came in vain has been freed. After a sweep.
+    pub(super) fn end_allowance(&mut self) {
+        let migrations = &mut self.migrations;
+        let is_gone =
+            migrations.allowance > 0 && migrations.incoming.is_empty() && migrations.unswept.is_empty();
+        if is_gone && self.engine.is_paid(*migrations.leftovers.get_or_insert_with(|| self.engine.debt())) {
+            (migrations.allowance, migrations.leftovers) = (0, None);
+            memory::note_arriving(0);
+        }
+    }
+
     /// Applies records to slots that nobody sees yet, and has the replicas do the same. What may take long is done aside: then those
     /// are what [`Self::note_staged`] is to hear of.
     fn stage(&mut self, id: MigrationId, mut records: Bytes) -> Option<Aside> {
-        let incoming = self.migrations.incoming.get_mut(&id)?;
-        let limit = self.shared.rules().memory_limit;
-        // Before they are applied: afterwards keys may have been evicted for them.
-        let wanted = (incoming.rest.len() + records.len()) as u64;
-        if limit > 0 && wanted > 0 && memory::counted() + wanted > limit {
+        if !records.is_empty() && self.lacks_room(records.len()) {
             self.fail(id, AbortReason::TargetFull);
             return None;
         }
+        self.allow_for_arrivals();
+        let incoming = self.migrations.incoming.get_mut(&id)?;
         if !incoming.rest.is_empty() {
             incoming.rest.extend_from_slice(&records);
             if Record::slot_of(&incoming.rest) == Ok(None) {
@@ -263,8 +291,11 @@ impl Core {
     /// Does what the machine says next; whether there may be more.
     fn act(&mut self, id: MigrationId) -> bool {
         let commit = self.member.as_ref().map(|(_, member)| member.commit()).unwrap_or_default();
-        let shared = Arc::clone(&self.shared);
+        let (shared, is_full) = (Arc::clone(&self.shared), self.lacks_room(0));
         let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return false };
+        if is_full && incoming.machine.taken() > 0 {
+            incoming.machine.fail(AbortReason::TargetFull);
+        }
         while let Some(&(_, taken)) = incoming.marks.front().filter(|(end, _)| *end <= commit) {
             incoming.held = taken;
             incoming.marks.pop_front();
