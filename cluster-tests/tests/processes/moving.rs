@@ -166,3 +166,15 @@ fn who_waits_in_a_slot_is_sent_after_it_and_goes_on_there() {
     assert!(next.contains("second") && !next.contains("first"), "{next}");
     assert_eq!(target.command("XACK {a}s g 1 2"), "2");
 }
+
+#[test]
+fn of_two_copies_only_one_is_drained() {
+    let [primary, _other] = all_and_nothing();
+    let replica = replica_of(&primary);
+    let drain = |node| primary.command(&format!("CLUSTER NODE DRAIN {}", id(node)));
+    eventually("it has handed over", || drain(&primary) == "OK");
+    eventually("it is in sync again", || replica.command("WAIT 1 100") == "1");
+    assert!(drain(&replica).contains("not drained"));
+    primary.ok(&format!("CLUSTER NODE WEIGHT {} 100", id(&primary)));
+    eventually("the other may go instead", || drain(&replica) == "OK");
+}

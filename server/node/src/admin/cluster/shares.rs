@@ -2,11 +2,11 @@
 //!
 //! Nothing moves here: shares are agreed, and the leader of the metadata group has slots move accordingly
 //! (`migration/planner`). NODE DRAIN can be repeated until it says that the node may go; it never says so while the node has
-//! the only copy of anything.
+//! the only copy of anything, and the copy of a node that was told so before does not count.
 
 use nuthatch_cluster::rebalance::{self, ONCE, Scope, Unit};
 use nuthatch_cluster::topology::{
-    Grant, Migration, MigrationState, NodeState, Rejected, Shard, Topology, TopologyChange,
+    Grant, Migration, MigrationState, Node, NodeState, Rejected, Shard, Topology, TopologyChange,
 };
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::resp::ReplyWriter;
@@ -52,7 +52,9 @@ pub(super) async fn node(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result
         (5, Some(weight)) if is(action, "weight") => {
             let weight =
                 parse_integer(weight).and_then(|weight| u32::try_from(weight).ok()).ok_or(NOT_INTEGER)?;
-            make(call, TopologyChange::SetWeight { node: known(id, &view)?, weight }).await?;
+            let node = known(id, &view)?;
+            make(call, TopologyChange::SetWeight { node, weight }).await?;
+            mark(call, node, false).await?;
             reply.ok();
         }
         (4, _) if is(action, "drain") => return drain(call, reply, false).await,
@@ -68,21 +70,20 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
     let node = known(call.args.at(3), &view)?;
     let shard = view.topology.shard_of(node).ok_or_else(|| Rejected::UnknownNode(node).to_string())?;
     if !whole && shard.primary.node != node {
-        if view.topology.has_slots(shard.id) && !has_other_copy(call, shard, node).await {
-            return Err(format!(
-                "ERR Node {node} may have the last copy of its shard: no other one in sync answers"
-            ));
+        if view.topology.has_slots(shard.id) {
+            release(call, node).await?;
         }
         reply.ok();
         return Ok(());
     }
     if !whole && !shard.replicas.is_empty() && view.topology.has_slots(shard.id) {
-        let heir = heir(&view.topology, shard).ok_or_else(|| {
+        let heir = staying(&view.topology, node).first().copied().ok_or_else(|| {
             format!(
-                "ERR No replica of node {node} is in sync: wait for one, or drain the whole shard (SHARD)"
+                "ERR No replica of node {node} is in sync and not drained: wait for one, or drain the whole shard (SHARD)"
             )
         })?;
         call.handle.promote(shard, heir).await.map_err(|error| error.to_string())?;
+        release(call, node).await?;
         reply.ok();
         return Ok(());
     }
@@ -98,9 +99,32 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
     Ok(())
 }
 
-/// Whether another member in sync answers now: that one is gone the cluster knows only later.
-async fn has_other_copy(call: &Call<'_>, shard: &Shard, node: NodeId) -> bool {
-    for member in shard.isr.iter().filter(|member| member.node != node) {
+/// Lets a member of a shard go, if another stays.
+async fn release(call: &Call<'_>, node: NodeId) -> Result<(), Refusal> {
+    if has_other_copy(call, node).await {
+        mark(call, node, true).await?;
+        // Somebody may have let the other go meanwhile.
+        if has_other_copy(call, node).await {
+            return Ok(());
+        }
+    }
+    Err(format!(
+        "ERR Node {node} may have the last copy of its shard: no other one answers that is in sync and not drained"
+    ))
+}
+
+async fn mark(call: &Call<'_>, node: NodeId, is_drained: bool) -> Result<(), Refusal> {
+    let topology = call.handle.topology();
+    match topology.node(node).filter(|node| rebalance::is_drained(&topology, node) != is_drained) {
+        Some(node) => make(call, rebalance::set_drained(node, is_drained)).await,
+        None => Ok(()),
+    }
+}
+
+/// Whether another member that stays answers now: that one is gone the cluster knows only later.
+async fn has_other_copy(call: &Call<'_>, node: NodeId) -> bool {
+    let topology = call.handle.topology();
+    for member in staying(&topology, node) {
         if call.handle.answers(member.node).await {
             return true;
         }
@@ -108,11 +132,13 @@ async fn has_other_copy(call: &Call<'_>, shard: &Shard, node: NodeId) -> bool {
     false
 }
 
-/// A replica that could take over.
-fn heir(topology: &Topology, shard: &Shard) -> Option<Grant> {
-    let is_there =
-        |grant: &&Grant| topology.node(grant.node).is_some_and(|node| node.state == NodeState::Active);
-    shard.isr.iter().filter(|grant| **grant != shard.primary).find(is_there).copied()
+/// The other members of a node's shard that are in sync, there, and not drained.
+fn staying(topology: &Topology, node: NodeId) -> Vec<Grant> {
+    let stays = |other: &Node| {
+        other.id != node && other.state == NodeState::Active && !rebalance::is_drained(topology, other)
+    };
+    let members = topology.shard_of(node).into_iter().flat_map(|shard| shard.isr.iter().copied());
+    members.filter(|member| topology.node(member.node).is_some_and(stays)).collect()
 }
 
 /// What of a shard's data is not safe elsewhere yet.
