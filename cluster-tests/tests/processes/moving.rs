@@ -178,3 +178,14 @@ fn of_two_copies_only_one_is_drained() {
     primary.ok(&format!("CLUSTER NODE WEIGHT {} 100", id(&primary)));
     eventually("the other may go instead", || drain(&replica) == "OK");
 }
+
+#[test]
+fn a_replica_has_the_channels_of_its_shard_until_they_move() {
+    let [source, target] = all_and_nothing();
+    let replica = replica_of(&source);
+    assert_eq!(replica.command("SPUBLISH a word"), "0");
+    send(&source, &target);
+    eventually("they have gone", || {
+        replica.command("SPUBLISH a word").contains(&format!(":{}", target.port))
+    });
+}

@@ -62,7 +62,8 @@ pub(crate) fn served(node: &Node, session: &Session, channels: Args<'_>) -> Resu
     if when_down && view.standing.owns(&view.topology, slot) {
         return Ok(());
     }
-    let access = Access { write: false, readonly: session.readonly, asking: session.asking };
+    // As in Redis, a replica has the channels of its shard without READONLY.
+    let access = Access { write: false, readonly: true, asking: session.asking };
     route(&view.topology, &view.standing, slot, access).refusal().map_or(Ok(()), Err)
 }
 
