@@ -29,7 +29,7 @@ const SAME_NAMES: i64 = 2;
 /// Stands for a count or a time that there is not.
 const NONE: u64 = u64::MAX;
 
-/// The names of a listpack, written out for each of its entries, are at most so many times as long as it is.
+/// The entries of a node, each with its names, are at most so many times as long as it was written. Nodes of the usual 100 entries are far below.
 const EXPANSION: usize = 1024;
 
 type WriteString = fn(&mut Vec<u8>, &[u8]);
@@ -116,13 +116,15 @@ pub(super) fn load(reader: &mut Reader<'_>, kind: u8, limits: &Limits) -> Read<S
     let mut loading = Loading { stream: Stream::default(), kind, limits };
     for _ in 0..reader.length()? {
         let base = StreamId::from_bytes(&reader.string()?).ok_or(Malformed)?;
-        loading.node(base, &reader.string()?)?;
+        let (before, blob) = (reader.left(), reader.string()?);
+        loading.node(base, &blob, (before - reader.left()).saturating_mul(EXPANSION))?;
     }
     let mut tally = Tally { added: reader.length()?, last: id(reader)?, max_deleted: StreamId::MIN };
     require(tally.added == loading.stream.entries().len() as u64)?;
     if kind != kind::STREAM {
         (_, tally.max_deleted, tally.added) = (id(reader)?, id(reader)?, reader.length()?);
     }
+    require(tally.added >= loading.stream.entries().len() as u64)?;
     loading.apply(StreamChange::Tally(tally))?;
     for _ in 0..reader.length()? {
         loading.group(reader)?;
@@ -167,12 +169,12 @@ impl Loading<'_> {
         require(self.stream.apply(change, self.limits))
     }
 
-    fn node(&mut self, base: StreamId, blob: &[u8]) -> Read<()> {
+    fn node(&mut self, base: StreamId, blob: &[u8], mut allowed: usize) -> Read<()> {
         let items = &mut packed::listpack_items(blob)?;
         let (count, shared) = (integer(items)?.saturating_add(integer(items)?), integer(items)?);
         let names = *items;
         (0..=shared).try_for_each(|_| item(items).map(drop))?;
-        let (mut record, mut allowed) = (Vec::new(), blob.len().saturating_mul(EXPANSION));
+        let mut record = Vec::new();
         for _ in 0..count {
             let (flags, id, mut names) =
                 (integer(items)?, base.offset_by([integer(items)?, integer(items)?]), names);
@@ -217,5 +219,33 @@ impl Loading<'_> {
             }
         }
         require(pending.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rdb::save::string;
+
+    /// Whether a stream is loaded that has so many entries with a name so long in one node, and says that so many were added.
+    fn is_loaded(entries: u64, name: usize, added: u64) -> bool {
+        let (mut record, mut out, id) = (Vec::new(), vec![1], |seq| StreamId { ms: 1, seq });
+        [name, 1].into_iter().for_each(|len| Fields::record(&mut record, Item::Bytes(&vec![b'n'; len])));
+        let fields = Fields::of_record(&record).expect("a pair");
+        string(&mut out, &id(0).to_bytes());
+        string(&mut out, &listpack(&Vec::from_iter((0..entries).map(|seq| (id(seq), fields)))));
+        [entries, 2, 0, 1, 0, 0, 0, added, 0].into_iter().for_each(|part| number(&mut out, part));
+        load(&mut Reader::new(&out), kind::STREAM_3, &Limits::default()).is_ok()
+    }
+
+    #[test]
+    fn a_few_bytes_do_not_become_a_huge_stream() {
+        assert!(is_loaded(100, 2_000, 100) && is_loaded(1, 100_000, 1));
+        assert!(!is_loaded(900, 100_000, 900));
+    }
+
+    #[test]
+    fn no_fewer_were_added_than_there_are() {
+        assert!(is_loaded(2, 1, 2) && !is_loaded(2, 1, 1));
     }
 }
