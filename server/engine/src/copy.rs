@@ -146,7 +146,7 @@ impl Engine {
 
     /// Puts a copy in the place of what the slot holds, in all databases at one moment, its gate open or shut. Those who
     /// watch keys of it hear that they changed; what was there is freed later.
-    pub fn replace_slot(&self, cx: &Context<'_>, copy: SlotCopy) {
+    pub fn replace_slot(&self, cx: &mut Context<'_>, copy: SlotCopy) {
         let SlotCopy { slot, databases: mut new } = copy;
         // Databases that the copy needs and nobody has used yet.
         for &db in new.keys() {
@@ -167,10 +167,11 @@ impl Engine {
             old.push(new.clear());
         }
         self.hash().reclaim.tables(old);
+        self.serve_anew(cx, slot);
     }
 
     /// Empties a slot in all databases at one moment, as [`Self::replace_slot`] does.
-    pub fn clear_slot(&self, cx: &Context<'_>, slot: Slot) {
+    pub fn clear_slot(&self, cx: &mut Context<'_>, slot: Slot) {
         self.replace_slot(cx, SlotCopy::new(slot));
     }
 

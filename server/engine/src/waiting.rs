@@ -25,7 +25,7 @@ use crate::command::{self, Demand, Request};
 use crate::context::Context;
 use crate::effect::Running;
 use crate::engine::{self, Engine, Refused};
-use crate::store::locked::LockedSlots;
+use crate::store::locked::{Guard, LockedSlots};
 use crate::store::slot::Place;
 use crate::value::Kind;
 
@@ -233,6 +233,28 @@ impl Engine {
         }
     }
 
+    /// Gives those who wait for these keys of a copy what streams have for them.
+    pub(crate) fn serve_copied(
+        &self,
+        cx: &mut Context<'_>,
+        place: Place,
+        slot: Guard<'_>,
+        keys: &[Box<[u8]>],
+    ) {
+        let mut slots = LockedSlots::one(self, place.db, place.slot, slot);
+        keys.iter().for_each(|key| serve_readers(cx, &mut slots, place, key));
+    }
+
+    /// The same for all who wait in a slot whose keys have come anew.
+    pub(crate) fn serve_anew(&self, cx: &mut Context<'_>, slot: Slot) {
+        for (place, slot) in self.lock_everywhere(slot, || ()).0 {
+            let keys = Vec::from_iter(
+                slot.attention().into_iter().flat_map(|attention| attention.awaited()).map(Box::from),
+            );
+            self.serve_copied(cx, place, slot, &keys);
+        }
+    }
+
     /// Ends the waits in a slot that is not served here any more. Its watched keys count as changed: elsewhere they may be.
     pub fn dismiss(&self, slot: Slot) {
         for db in 0..self.databases() {
@@ -263,7 +285,7 @@ pub(crate) fn serve(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Pl
 }
 
 /// The same for those who read a stream, each of whom has its own place in it.
-pub(crate) fn serve_readers(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Place, key: &[u8]) {
+fn serve_readers(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Place, key: &[u8]) {
     let attention = slots.slot_mut(place).and_then(|slot| slot.attention());
     let readers: SmallVec<[_; 8]> =
         attention.into_iter().flat_map(|attention| attention.readers(key)).cloned().collect();

@@ -11,11 +11,10 @@ use super::{Applied, Divergence};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::store::entry::Entry;
-use crate::store::locked::{Guard, LockedSlots};
+use crate::store::locked::Guard;
 use crate::store::slot::{Hashed, Place};
 use crate::tuning::Tuning;
 use crate::value::{Collection, Hash, Kind, Limits, Object};
-use crate::waiting;
 
 /// What it means that the collection an effect changes is not there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +31,8 @@ pub(super) struct Target<'e, 'x, 'c> {
     cx: &'x mut Context<'c>,
     place: Place,
     slot: Guard<'e>,
+    /// The keys that changed and that somebody waits for.
+    awaited: Vec<Box<[u8]>>,
 }
 
 impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
@@ -52,7 +53,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
 
     fn of(engine: &'e Engine, cx: &'x mut Context<'c>, place: Place, slot: Guard<'e>) -> Self {
         engine.preserve_slot(place, &slot);
-        Self { engine, cx, place, slot }
+        Self { engine, cx, place, slot, awaited: Vec::new() }
     }
 
     /// Until when collections stay compact.
@@ -77,7 +78,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         let hashed = self.hashed(key);
         self.slot.overwrite(self.cx, hashed, value, deadline);
         self.call_at(hashed, deadline);
-        self.slot.touch(key);
+        self.touch(key);
         Ok(())
     }
 
@@ -93,7 +94,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
             return Err(Divergence::BadValue);
         }
         entry.write_at(offset, bytes);
-        self.slot.touch(key);
+        self.touch(key);
         Ok(())
     }
 
@@ -108,7 +109,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     pub(super) fn rename(&mut self, key: &[u8], to: &[u8]) -> Applied {
         let hashed = self.hashed(key);
         let entry = self.slot.remove(hashed);
-        self.slot.touch(key);
+        self.touch(key);
         self.replace(to, entry.map(|entry| entry.renamed(to)));
         Ok(())
     }
@@ -125,14 +126,14 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
             self.slot.insert(self.cx, hashed, entry);
             calls.into_iter().for_each(|at| self.call_at(hashed, at));
         }
-        self.slot.touch(key);
+        self.touch(key);
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Applied {
         let hashed = self.hashed(key);
         let entry = self.slot.remove(hashed).ok_or(Divergence::NoKey)?;
         hashed.hasher.reclaim.entry(entry);
-        self.slot.touch(key);
+        self.touch(key);
         Ok(())
     }
 
@@ -150,7 +151,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
             return Err(Divergence::NoKey);
         }
         self.call_at(hashed, deadline);
-        self.slot.touch(key);
+        self.touch(key);
         Ok(())
     }
 
@@ -190,21 +191,28 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
             self.slot.note_field_deadlines(hashed);
             self.call_at(hashed, call);
         }
-        self.slot.touch(key);
+        self.touch(key);
         Ok(())
+    }
+
+    /// Tells those who watch a key that it changed, and notes it for those who wait.
+    fn touch(&mut self, key: &[u8]) {
+        self.slot.touch(key);
+        if self.slot.is_awaited(key) && self.awaited.last().is_none_or(|last| **last != *key) {
+            self.awaited.push(key.into());
+        }
     }
 
     /// Gives those who wait for streams of the slot what has come.
     pub(super) fn serve_readers(self) {
-        let Some(attention) = self.slot.attention() else { return };
-        let keys: Vec<Box<[u8]>> = attention.awaited().map(Box::from).collect();
-        let mut slots = LockedSlots::one(self.engine, self.place.db, self.place.slot, self.slot);
-        keys.iter().for_each(|key| waiting::serve_readers(self.cx, &mut slots, self.place, key));
+        if !self.awaited.is_empty() {
+            self.engine.serve_copied(self.cx, self.place, self.slot, &self.awaited);
+        }
     }
 
     /// Exchanges the keys of the slot with those of the same slot in another database.
     pub(super) fn swap(self, with: usize) -> Applied {
-        let Self { engine, cx, place, slot } = self;
+        let Self { engine, cx, place, slot, .. } = self;
         // Both are locked in the order of all locks.
         drop(slot);
         if with >= engine.databases() || with == place.db {

@@ -51,8 +51,8 @@ fn a_slot_takes_the_place_of_what_was_there() {
         (slot(), format!("SlotCopy {{ slot: {:?}, keys: 4, .. }}", slot()))
     );
     to.check("GET {t}old", "1");
-    let (engine, cx) = to.parts();
-    engine.replace_slot(&cx, copy);
+    let (engine, mut cx) = to.parts();
+    engine.replace_slot(&mut cx, copy);
     assert_eq!(from.engine.digest_slot(slot(), || 0), to.engine.digest_slot(slot(), || 0));
     assert_eq!(from.engine.digest_slot(slot(), || 0).0.keys, 4);
     to.check_all(&[("EXISTS {t}old elsewhere", ":0"), ("GET other", "1"), ("PTTL {t}s", ":5000")]);
@@ -61,8 +61,8 @@ fn a_slot_takes_the_place_of_what_was_there() {
     to.now += 8000;
     to.expire(100);
     assert_eq!(to.effects(), ["delete {t}s", "hdel {t}h a"]);
-    let (engine, cx) = to.parts();
-    engine.clear_slot(&cx, slot());
+    let (engine, mut cx) = to.parts();
+    engine.clear_slot(&mut cx, slot());
     to.check_all(&[("DBSIZE", ":1"), ("EXISTS {t}h {t}l", ":0")]);
     to.db = 3;
     to.check("DBSIZE", ":0");
@@ -122,8 +122,8 @@ fn watched_keys_change_and_memory_is_given_back_later() {
         engine.watch(&mut cx, &mut watching, 0, slot(), key.as_bytes()).expect("gates are open");
         watched.push(watching);
     }
-    let (engine, cx) = bench.parts();
-    engine.clear_slot(&cx, slot());
+    let (engine, mut cx) = bench.parts();
+    engine.clear_slot(&mut cx, slot());
     assert_eq!(engine.lazyfree().pending, 200);
     assert_eq!(watched.iter().map(|watching| watching.is_touched()).collect::<Vec<_>>(), [true, false]);
     watched.into_iter().for_each(|watching| engine.unwatch(watching));

@@ -577,10 +577,10 @@ impl Core {
         self.feed.log.restart(ReplicationOffset(0));
         if std::mem::take(&mut self.copied) {
             let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-            let cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+            let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
             for slot in Slot::all() {
                 let _turn = self.seat.turn();
-                self.engine.clear_slot(&cx, slot);
+                self.engine.clear_slot(&mut cx, slot);
             }
         }
     }

@@ -389,7 +389,7 @@ impl Core {
             return Err(Ended::Misfit("slots that were not asked for"));
         };
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+        let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
         let _turn = self.seat.turn();
         let mut copy = copying.building.take();
         if copy.as_ref().is_some_and(|copy| copy.slot() != first || first != last) {
@@ -404,7 +404,7 @@ impl Core {
             let has_keys =
                 || (0..self.engine.databases()).any(|db| self.engine.count_keys_in_slot(db, slot) > 0);
             if copy.is_some() || has_keys() {
-                self.engine.replace_slot(&cx, copy.unwrap_or_else(|| SlotCopy::new(slot)));
+                self.engine.replace_slot(&mut cx, copy.unwrap_or_else(|| SlotCopy::new(slot)));
             }
             self.feed.log.note_copied(slot);
         }

@@ -182,6 +182,7 @@ impl Engine {
                 return Err(LoadError::Checksum);
             }
         }
+        self.hash().occupied.from(0).for_each(|slot| self.serve_anew(cx, slot));
         Ok(loaded)
     }
 
