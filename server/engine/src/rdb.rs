@@ -99,6 +99,13 @@ pub(crate) fn read_object(bytes: &[u8], limits: &Limits) -> Option<Object> {
     }
 }
 
+/// Whether a payload says that it is of a version which servers as old as Redis 5 read.
+pub(crate) fn is_widely_read(payload: &[u8]) -> bool {
+    payload
+        .last_chunk::<FOOTER>()
+        .is_some_and(|&[low, high, ..]| u16::from_le_bytes([low, high]) <= Version::Oldest.number())
+}
+
 /// The value of a payload.
 pub(crate) fn restore(payload: &[u8], limits: &Limits) -> Result<Value, BadPayload> {
     let at = payload.len().checked_sub(FOOTER).ok_or(BadPayload::Footer)?;

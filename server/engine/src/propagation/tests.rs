@@ -9,6 +9,7 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use proptest::prelude::*;
 
+use crate::rdb::Version;
 use crate::testing::{Bench, printed, row};
 use crate::{Context, Effect, EffectSink, Places, Rng, Running, Stats, Unit};
 
@@ -178,12 +179,11 @@ fn what_has_expired_goes_first_and_alone() {
     assert_eq!(primary.written(), "[DEL a] [RENAMENX c a] [DEL b]");
 }
 
-#[test]
-fn a_payload_is_restored_until_the_same_moment() {
+/// What is written for a RESTORE of such a payload.
+fn restored(version: Version) -> String {
     let mut primary = Primary::new();
     let (engine, mut cx) = primary.bench.parts();
-    let payload =
-        crate::rdb::dump(crate::store::entry::ValueRef::String(b"some text"), crate::rdb::Version::Oldest);
+    let payload = crate::rdb::dump(crate::store::entry::ValueRef::String(b"some text"), version);
     let words: [&[u8]; 4] = [b"RESTORE", b"a", b"500", &payload];
     let args: OwnedArgs = words.iter().collect();
     cx.effects = &primary.stream;
@@ -192,7 +192,13 @@ fn a_payload_is_restored_until_the_same_moment() {
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
     engine.execute(&mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
     drop(cx);
-    let written = primary.written();
+    primary.written()
+}
+
+#[test]
+fn a_payload_is_restored_until_the_same_moment_and_by_old_replicas_too() {
+    assert_eq!(restored(Version::Current), "[SELECT 0] [SET a some text PXAT 1000500]");
+    let written = restored(Version::Oldest);
     assert!(
         written.starts_with("[SELECT 0] [RESTORE a 1000500 ") && written.ends_with(" ABSTTL]"),
         "{written}"

@@ -2,7 +2,8 @@
 //!
 //! Some have effects that no command of Redis has (LINSERT), some effects that are much longer than they are (RENAME of a
 //! long list). A command may be among them only if its outcome follows from the data and its words. One with a relative time, a
-//! random choice or the order of a set in it is not, and none that may wait. RESTORE is, with its deadline made absolute.
+//! random choice or the order of a set in it is not, and none that may wait. RESTORE is, with its deadline made absolute,
+//! unless its payload may be too new for a replica.
 
 use nuthatch_proto::command_table::{DataCommand, KeyspaceCommand};
 use nuthatch_proto::ids::Timestamp;
@@ -12,9 +13,13 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use super::Manner;
 use crate::command::is_old_operation;
 use crate::effect::{Effect, Running};
+use crate::rdb;
 
 /// Where RESTORE has its time.
 const RESTORE_TTL: usize = 2;
+
+/// Where it has its payload.
+const RESTORE_PAYLOAD: usize = 3;
 
 /// Where the options of RESTORE begin.
 const RESTORE_OPTIONS: usize = 4;
@@ -127,7 +132,7 @@ pub(crate) fn changes(command: KeyspaceCommand) -> bool {
 
 fn is_told(command: DataCommand, args: Args<'_>) -> bool {
     use DataCommand as C;
-    is_restore(command)
+    (is_restore(command) && rdb::is_widely_read(args.at(RESTORE_PAYLOAD)))
         || (command == C::BitOp && is_old_operation(args.at(1)))
         || matches!(
             command,

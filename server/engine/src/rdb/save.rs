@@ -20,7 +20,7 @@ pub(crate) enum Version {
 }
 
 impl Version {
-    fn number(self) -> u16 {
+    pub(super) fn number(self) -> u16 {
         match self {
             Self::Current | Self::Ours => 11,
             Self::Oldest => 9,
