@@ -104,7 +104,11 @@ impl Node {
     }
 
     fn iter(&self) -> impl Iterator<Item = Stored<'_>> {
-        let mut at = self.names as usize;
+        self.iter_at(self.names as usize)
+    }
+
+    /// The entries from the one that begins there on.
+    fn iter_at(&self, mut at: usize) -> impl Iterator<Item = Stored<'_>> {
         std::iter::from_fn(move || {
             let begin = at;
             let mut integer = || {
@@ -192,8 +196,12 @@ impl Entries {
         let nodes = self.nodes.range(..self.nodes.len().min(self.locate(last) + 1));
         nodes.rev().flat_map(move |node| {
             let stored = node.iter().take_while(|entry| entry.id <= last);
-            let entries: SmallVec<[_; 8]> = stored.map(|entry| (entry.id, entry.fields)).collect();
-            entries.into_iter().rev()
+            let begins: SmallVec<[u32; 128]> = stored.map(|entry| entry.span.start as u32).collect();
+            begins
+                .into_iter()
+                .rev()
+                .filter_map(|at| node.iter_at(at as usize).next())
+                .map(|entry| (entry.id, entry.fields))
         })
     }
 
