@@ -8,6 +8,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
 use super::Found;
 use super::chunk::Chunk;
 use crate::effect::End;
@@ -215,7 +217,7 @@ impl Row {
 
     /// Takes away the elements that are `wanted`, up to so many from that end on; where they stood.
     pub(super) fn remove_matching(&mut self, wanted: Item<'_>, from: End, count: usize) -> Found {
-        let (mut removed, mut passed) = (Found::new(), 0);
+        let (mut removed, mut passed, mut seen) = (Found::new(), 0, 0);
         for step in 0..self.chunks.len() {
             if removed.len() == count {
                 break;
@@ -225,7 +227,7 @@ impl Row {
                 End::Left => (step, passed),
                 End::Right => (last, self.items - passed - self.chunks[last].len()),
             };
-            passed += self.chunks[number].len();
+            (passed, seen) = (passed + self.chunks[number].len(), step + 1);
             self.edit(number, |chunk| {
                 let found = chunk.remove_matching(wanted, from, count - removed.len());
                 if !found.is_empty() {
@@ -236,7 +238,7 @@ impl Row {
         }
         self.items -= removed.len();
         if !removed.is_empty() {
-            self.join_all();
+            self.join_at(from, seen + 1);
         }
         removed.sort_unstable();
         removed
@@ -290,18 +292,26 @@ impl Row {
         }
     }
 
-    /// Joins all neighbours that are thin enough, and drops chunks that are empty.
-    fn join_all(&mut self) {
-        let mut joined = VecDeque::<Chunk>::with_capacity(self.chunks.len());
-        for chunk in self.chunks.drain(..) {
-            match joined.back_mut() {
+    /// Among so many chunks at an end, joins all neighbours that are thin enough, and drops those that are empty.
+    fn join_at(&mut self, end: End, count: usize) {
+        let (len, mut joined) = (self.chunks.len(), SmallVec::<[Chunk; 2]>::new());
+        let among = match end {
+            End::Left => 0..count.min(len),
+            End::Right => len.saturating_sub(count)..len,
+        };
+        for chunk in self.chunks.drain(among) {
+            self.memory -= chunk.memory_bytes();
+            match joined.last_mut() {
                 _ if chunk.len() == 0 => {}
                 Some(last) if last.used() + chunk.used() <= JOINED => last.append(&chunk),
-                _ => joined.push_back(chunk),
+                _ => joined.push(chunk),
             }
         }
-        self.memory = joined.iter().map(Chunk::memory_bytes).sum();
-        self.chunks = joined;
+        self.memory += joined.iter().map(Chunk::memory_bytes).sum::<usize>();
+        match end {
+            End::Left => joined.into_iter().rev().for_each(|chunk| self.chunks.push_front(chunk)),
+            End::Right => self.chunks.extend(joined),
+        }
         self.fit();
     }
 
