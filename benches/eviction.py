@@ -7,7 +7,6 @@ redis-benchmark sets four million keys, drawn from ten million, with values of 2
 200 MB. Shown are how many keys are left, the most memory that was used and what is resident, and the CPU time per SET. Servers
 take turns, three rounds; one IO thread.
 """
-import os
 import statistics
 import subprocess
 import sys
@@ -17,7 +16,6 @@ from side_by_side import Server, arguments_of
 redis_server, ours, *limit = sys.argv[1:]
 LIMIT = int(limit[0]) if limit else 200
 REQUESTS, ROUNDS = 4_000_000, 3
-TICKS = os.sysconf("SC_CLK_TCK")
 SERVERS = arguments_of(redis_server, ours, "--io-threads", "1")
 ROWS = [("redis", "allkeys-lru"), ("ours", "allkeys-lru"), ("ours", "allkeys-s3fifo")]
 
@@ -32,12 +30,10 @@ def measured(name, policy):
     server = Server([*SERVERS[name], "--maxmemory", f"{LIMIT}mb", "--maxmemory-policy", policy])
     load = ["redis-benchmark", "-p", str(server.port), "-t", "set", "-d", "200", "-P", "16", "-r", "10000000", "-q"]
     subprocess.run([*load, "-n", str(REQUESTS)], stdout=subprocess.DEVNULL, check=True)
-    with open(f"/proc/{server.process.pid}/stat") as file:
-        user, system = file.read().rsplit(")", 1)[1].split()[11:13]
+    cpu = server.cpu() * 1e6 / REQUESTS
     fields = info(server)
     server.stop()
     keys = int(fields["db0"].split(",")[0].removeprefix("keys="))
-    cpu = (int(user) + int(system)) / TICKS * 1e6 / REQUESTS
     return keys, int(fields["used_memory_peak"]) / 2**20, int(fields["used_memory_rss"]) / 2**20, cpu
 
 

@@ -1,4 +1,4 @@
-"""A redis-server and this server, started for a measurement: shared by footprint.py and freeing.py."""
+"""A redis-server and this server, started for a measurement: shared by the scripts beside it."""
 import os
 import socket
 import subprocess
@@ -7,6 +7,7 @@ import threading
 import time
 
 PAGE = os.sysconf("SC_PAGE_SIZE")
+TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def arguments_of(redis_server, ours, *more):
@@ -70,6 +71,11 @@ class Server:
         time.sleep(0.3)
         with open(f"/proc/{self.process.pid}/statm") as file:
             return int(file.read().split()[1]) * PAGE
+
+    def cpu(self):
+        """How many seconds of CPU it has taken."""
+        with open(f"/proc/{self.process.pid}/stat") as file:
+            return sum(map(int, file.read().rsplit(")", 1)[1].split()[11:13])) / TICKS
 
     def stop(self):
         self.process.kill()
