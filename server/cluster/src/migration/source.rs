@@ -93,6 +93,8 @@ pub struct Source {
     shut: Time,
     sent: u64,
     held: u64,
+    /// Up to where a few bytes may be much work for the target, which is not to fall into the pause: sums, the end of a long record.
+    heavy: u64,
     /// A place in the stream, and when it was sent.
     probe: Option<(u64, Time)>,
     /// How long the last one took to be held.
@@ -113,6 +115,7 @@ impl Source {
             shut: now,
             sent: 0,
             held: 0,
+            heavy: 0,
             probe: None,
             round_trip_ms: 0,
         }
@@ -121,6 +124,10 @@ impl Source {
     /// So many bytes more were sent.
     pub fn note_sent(&mut self, now: Time, bytes: u64) {
         self.sent += bytes;
+        // Only one long record is so far beyond the window.
+        if self.phase == Phase::Sending(None) || self.sent - self.held > 2 * self.limits.window {
+            self.heavy = self.sent;
+        }
         if self.probe.is_none() && bytes > 0 {
             self.probe = Some((self.sent, now));
         }
@@ -230,13 +237,13 @@ impl Source {
     /// The same when all are read, as they have been since then.
     fn catch_up(&mut self, now: Time, since: Time, facts: &Facts) -> Step {
         self.phase = Phase::Sending(Some(since));
-        let Limits { window, lag, drain_ms, patience_ms, .. } = self.limits;
+        let Limits { lag, drain_ms, patience_ms, .. } = self.limits;
         let (missing, waited) = (facts.unread + self.sent - self.held, now.since(since));
         // How long the last round trip took says nothing where nothing is on its way.
         let is_quick = missing == 0 || self.round_trip_ms <= drain_ms;
-        // Only one long record is so far beyond the window, and it would not arrive within the pause.
-        let is_overdue = waited >= 2 * patience_ms && self.sent - self.held <= 2 * window;
-        if (missing <= lag && (is_quick || waited >= patience_ms)) || is_overdue {
+        if self.held < self.heavy {
+            Step::Wait
+        } else if (missing <= lag && (is_quick || waited >= patience_ms)) || waited >= 2 * patience_ms {
             (self.phase, self.shut) = (Phase::Shutting, now);
             Step::Shut
         } else if facts.unread > 0 && self.has_room() {
@@ -411,13 +418,16 @@ mod tests {
     }
 
     #[test]
-    fn gates_stay_open_while_a_long_record_is_on_its_way() {
-        let mut source = ready();
-        source.note_sent(Time(3), 100 << 20);
-        assert_eq!(source.step(Time(3), &FOLLOWING), Step::Wait);
-        source.hear(Time(9_000), Said::Held(50 << 20));
-        assert_eq!(source.step(Time(9_000), &FOLLOWING), Step::Wait);
-        source.hear(Time(9_001), Said::Held(99 << 20));
-        assert_eq!(source.step(Time(9_001), &FOLLOWING), Step::Shut);
+    fn gates_stay_open_until_the_copy_and_long_records_are_held_to_their_last_byte() {
+        let far = Facts { unread: 100 << 20, ..FOLLOWING };
+        for (facts, bytes) in [(COPYING, 30), (far, far.unread)] {
+            let mut source = ready();
+            source.step(Time(3), &facts);
+            source.note_sent(Time(3), bytes);
+            source.hear(Time(9_000), Said::Held(bytes - 1));
+            assert_eq!(source.step(Time(9_000), &FOLLOWING), Step::Wait);
+            source.hear(Time(9_001), Said::Held(bytes));
+            assert_eq!(source.step(Time(9_001), &FOLLOWING), Step::Shut);
+        }
     }
 }
