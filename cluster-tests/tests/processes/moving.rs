@@ -189,3 +189,20 @@ fn a_replica_has_the_channels_of_its_shard_until_they_move() {
         replica.command("SPUBLISH a word").contains(&format!(":{}", target.port))
     });
 }
+
+#[test]
+fn clients_have_no_more_memory_while_slots_come() {
+    let [mut source, target] = all_and_nothing();
+    source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", id(&target)));
+    let used = || target.info("used_memory").parse::<u64>().expect("a number");
+    let before = used();
+    target.ok(&format!("CONFIG SET maxmemory {}", before + 30_000_000));
+    eventually("it is written", || source.command("SETRANGE a 99999999 x") == "100000000");
+    source.ok("CONFIG SET cluster-migration-max-rate 5mb");
+    send(&source, &target);
+    eventually("much has come", || used() > before + 10_000_000);
+    // Of two nodes one cannot decide that the move is over.
+    source.kill();
+    (0..60).for_each(|key| _ = target.command(&format!("SETRANGE {{b}}{key} 999999 x")));
+    assert!(used() < before + 35_000_000, "{} bytes more", used() - before);
+}

@@ -139,11 +139,13 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
                 incoming.machine.take(now(), records.start, records.records.len() as u64)
             };
             if takes {
+                let before = core.borrow().allow_for_growth();
                 let aside = core.borrow_mut().stage(id, records.records);
                 if let Some((records, applied)) = aside {
                     let applied = applied.await;
                     core.borrow_mut().note_staged(id, &records, applied.ok());
                 }
+                core.borrow_mut().note_growth(before);
                 // The machine that says what is on the replicas must know of it.
                 grown(core);
                 core.borrow().migrations.failpoints.reach(Place::TargetTaking);
@@ -189,20 +191,29 @@ impl Core {
     }
 
     /// Keeps clients from paying for what is about to be applied: how much memory a record takes is known only afterwards.
-    fn allow_for_arrivals(&mut self) {
+    /// Answers how much is used now.
+    fn allow_for_growth(&self) -> u64 {
         if self.shared.rules().memory_limit > 0 {
             let taken: u64 = self.migrations.incoming.values().map(|incoming| incoming.machine.taken()).sum();
-            self.migrations.allowance = self.migrations.allowance.max(taken.saturating_mul(GROWTH));
-            self.migrations.leftovers = None;
-            memory::note_arriving(self.migrations.allowance);
+            memory::note_arriving(self.migrations.allowance.max(taken.saturating_mul(GROWTH)));
         }
+        memory::counted()
+    }
+
+    /// It is applied. If that was too much the slots will go again, and until then this last step does not count.
+    fn note_growth(&mut self, before: u64) {
+        if self.lacks_room(0) {
+            self.migrations.allowance =
+                self.migrations.allowance.max(memory::counted().saturating_sub(before));
+            self.migrations.leftovers = None;
+        }
+        memory::note_arriving(self.migrations.allowance);
     }
 
     /// Ends that when nothing comes, and what came in vain has been freed. After a sweep.
     pub(super) fn end_allowance(&mut self) {
         let migrations = &mut self.migrations;
-        let is_gone =
-            migrations.allowance > 0 && migrations.incoming.is_empty() && migrations.unswept.is_empty();
+        let is_gone = migrations.incoming.is_empty() && migrations.unswept.is_empty();
         if is_gone && self.engine.is_paid(*migrations.leftovers.get_or_insert_with(|| self.engine.debt())) {
             (migrations.allowance, migrations.leftovers) = (0, None);
             memory::note_arriving(0);
@@ -216,7 +227,6 @@ impl Core {
             self.fail(id, AbortReason::TargetFull);
             return None;
         }
-        self.allow_for_arrivals();
         let incoming = self.migrations.incoming.get_mut(&id)?;
         if !incoming.rest.is_empty() {
             incoming.rest.extend_from_slice(&records);
