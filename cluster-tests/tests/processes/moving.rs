@@ -206,3 +206,18 @@ fn clients_have_no_more_memory_while_slots_come() {
     (0..60).for_each(|key| _ = target.command(&format!("SETRANGE {{b}}{key} 999999 x")));
     assert!(used() < before + 35_000_000, "{} bytes more", used() - before);
 }
+
+#[test]
+fn of_two_that_are_drained_at_once_the_one_that_may_go_does_not_take_over() {
+    let [primary, _other] = all_and_nothing();
+    let replica = replica_of(&primary);
+    let asked = [&primary, &replica].map(|node| (node, format!("CLUSTER NODE DRAIN {}", id(node))));
+    let answers = thread::scope(|scope| {
+        let asking = asked.each_ref().map(|(node, drain)| scope.spawn(|| node.command(drain)));
+        asking.map(|asking| asking.join().expect("it is answered"))
+    });
+    for ((node, _), _) in asked.iter().zip(answers).filter(|(_, answer)| answer == "OK") {
+        eventually("who may go is no primary", || node.info("role") == "slave");
+    }
+    eventually("one may go", || asked.iter().any(|(node, drain)| node.command(drain) == "OK"));
+}

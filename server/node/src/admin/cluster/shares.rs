@@ -77,13 +77,21 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
         return Ok(());
     }
     if !whole && !shard.replicas.is_empty() && view.topology.has_slots(shard.id) {
-        let heir = staying(&view.topology, node).first().copied().ok_or_else(|| {
-            format!(
-                "ERR No replica of node {node} is in sync and not drained: wait for one, or drain the whole shard (SHARD)"
-            )
-        })?;
-        call.handle.promote(shard, heir).await.map_err(|error| error.to_string())?;
+        let heir = |topology: &Topology| {
+            let none = || {
+                format!(
+                    "ERR No replica of node {node} is in sync and not drained: wait for one, or drain the whole shard (SHARD)"
+                )
+            };
+            staying(topology, node).first().copied().ok_or_else(none)
+        };
+        heir(&view.topology)?;
+        // First, so that nobody lets the heir go for this node's sake.
         release(call, node).await?;
+        call.handle
+            .promote(shard, heir(&call.handle.topology())?)
+            .await
+            .map_err(|error| error.to_string())?;
         reply.ok();
         return Ok(());
     }
@@ -102,22 +110,24 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
 /// Lets a member of a shard go, if another stays.
 async fn release(call: &Call<'_>, node: NodeId) -> Result<(), Refusal> {
     if has_other_copy(call, node).await {
-        mark(call, node, true).await?;
+        let is_new = mark(call, node, true).await?;
         // Somebody may have let the other go meanwhile.
         if has_other_copy(call, node).await {
             return Ok(());
         }
+        mark(call, node, !is_new).await?;
     }
     Err(format!(
         "ERR Node {node} may have the last copy of its shard: no other one answers that is in sync and not drained"
     ))
 }
 
-async fn mark(call: &Call<'_>, node: NodeId, is_drained: bool) -> Result<(), Refusal> {
+/// Has a node count as drained or not; whether that is news.
+async fn mark(call: &Call<'_>, node: NodeId, is_drained: bool) -> Result<bool, Refusal> {
     let topology = call.handle.topology();
     match topology.node(node).filter(|node| rebalance::is_drained(&topology, node) != is_drained) {
-        Some(node) => make(call, rebalance::set_drained(node, is_drained)).await,
-        None => Ok(()),
+        Some(node) => make(call, rebalance::set_drained(node, is_drained)).await.map(|()| true),
+        None => Ok(false),
     }
 }
 
