@@ -221,3 +221,14 @@ fn of_two_that_are_drained_at_once_the_one_that_may_go_does_not_take_over() {
     }
     eventually("one may go", || asked.iter().any(|(node, drain)| node.command(drain) == "OK"));
 }
+
+#[test]
+fn a_replica_that_was_drained_before_its_shard_had_slots_is_no_heir() {
+    let [source, primary] = all_and_nothing();
+    let replica = replica_of(&primary);
+    let drain = |node| primary.command(&format!("CLUSTER NODE DRAIN {}", id(node)));
+    eventually("it is not needed", || drain(&replica) == "OK");
+    send(&source, &primary);
+    eventually("the slot has come", || primary.command("SET a 1") == "OK");
+    assert!(drain(&primary).contains("not drained"));
+}

@@ -17,8 +17,7 @@ use nuthatch_proto::slot::Slot;
 use crate::ring::{self, Member};
 use crate::topology::migration::MAX_MIGRATIONS;
 use crate::topology::{
-    AbortReason, Grant, Migration, MigrationId, MigrationState, Node, NodeState, Shard, SlotRange, Topology,
-    TopologyChange,
+    AbortReason, Grant, Migration, MigrationId, MigrationState, NodeState, Shard, SlotRange, Topology,
 };
 
 /// The most slots that move together.
@@ -255,24 +254,6 @@ impl Loads {
         (*source, *target, self.room) = (*source + 1, *target + 1, self.room - 1);
         true
     }
-}
-
-/// The setting that says in which of its lives a node was told that it may go.
-pub(crate) fn drained_setting(node: NodeId) -> String {
-    format!("drained:{node}")
-}
-
-/// Has a node count as drained until it starts again, or no longer.
-pub fn set_drained(node: &Node, is_drained: bool) -> TopologyChange {
-    TopologyChange::Config {
-        key: drained_setting(node.id),
-        value: is_drained.then(|| node.incarnation.0.to_string()),
-    }
-}
-
-/// Whether a node may be ended at any moment, so that its copy counts for nothing.
-pub fn is_drained(topology: &Topology, node: &Node) -> bool {
-    topology.setting(&drained_setting(node.id)).is_some_and(|life| life.parse() == Ok(node.incarnation.0))
 }
 
 #[cfg(test)]

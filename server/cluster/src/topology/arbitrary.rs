@@ -170,6 +170,7 @@ fn any_change_of_migrations() -> impl Strategy<Value = TopologyChange> {
         }),
         1 => (id(), any_reason()).prop_map(|(id, reason)| TopologyChange::AbortMigration { id, reason }),
         1 => id().prop_map(|id| TopologyChange::FinishMigration { id }),
+        1 => any_node().prop_map(|node| TopologyChange::Drain { node }),
         1 => (any_node(), 0..1200u32).prop_map(|(node, weight)| TopologyChange::SetWeight { node, weight }),
     ]
 }

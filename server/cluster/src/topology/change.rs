@@ -4,10 +4,11 @@
 //! decides alike. A change checks its own preconditions at apply, because what its proposer saw may be gone by then.
 //! The match over [`TopologyChange`] is closed; one file per kind does the work:
 //! `membership` (register, join, forget, leave), `slots` (assignment), `replication` (replicas, in-sync sets, promotion),
-//! `migration` (slots that move with their keys), `settings` (roles, health, configuration).
+//! `migration` (slots that move with their keys), `drain` (members that may go), `settings` (roles, health, configuration).
 //!
 //! What a change cannot see, its proposer vouches for: that a slot is empty, that a restart was real.
 
+mod drain;
 mod membership;
 mod migration;
 mod replication;
@@ -211,6 +212,11 @@ pub enum TopologyChange {
         /// 100 is usual; 0 takes all its slots away.
         weight: u32,
     },
+    /// A member may go, so that its copy counts for nothing until it starts again. Refused unless another one stays.
+    Drain {
+        /// The member.
+        node: NodeId,
+    },
 }
 
 impl Topology {
@@ -292,6 +298,7 @@ impl Topology {
             &TopologyChange::AbortMigration { id, reason } => self.abort_migration(id, reason),
             &TopologyChange::FinishMigration { id } => self.finish_migration(id),
             &TopologyChange::SetWeight { node, weight } => self.set_weight(node, weight),
+            &TopologyChange::Drain { node } => self.drain(node),
         }
     }
 

@@ -46,6 +46,11 @@ pub enum Rejected {
     /// No member has that id.
     #[error("ERR Unknown node {0}")]
     UnknownNode(NodeId),
+    /// Without that member nobody might have its shard's data.
+    #[error(
+        "ERR Node {0} may have the last copy of its shard: no other one answers that is in sync and not drained"
+    )]
+    LastCopy(NodeId),
     /// Slots are given to primaries only.
     #[error("ERR Target node is not a master")]
     NotAPrimary(NodeId),

@@ -133,7 +133,7 @@ impl Topology {
     fn remove(&mut self, index: LogIndex, id: NodeId) {
         self.withdraw(index, id);
         self.nodes.remove(&id);
-        self.settings.remove(&crate::rebalance::drained_setting(id));
+        self.undrain(id);
         self.tombstones.insert(id, index);
         if self.tombstones.len() > MAX_TOMBSTONES {
             let oldest = self.tombstones.iter().min_by_key(|(id, index)| (**index, **id)).map(|(id, _)| *id);

@@ -126,6 +126,9 @@ impl Topology {
     }
 
     pub(super) fn set_weight(&mut self, node: NodeId, weight: u32) -> Result<(), Rejected> {
+        if weight > 0 {
+            self.undrain(node);
+        }
         let shard = self.shard_of(node).ok_or(Rejected::UnknownNode(node))?.id;
         if weight > MAX_WEIGHT {
             return Err(Rejected::TooHeavy(MAX_WEIGHT));

@@ -105,6 +105,7 @@ fn to_kind(change: &TopologyChange) -> kinds::Kind {
         TopologyChange::FinishMigration { id } => {
             kinds::Kind::FinishMigration(kinds::FinishMigration { id: id.0 })
         }
+        TopologyChange::Drain { node } => kinds::Kind::Drain(kinds::Drain { node: node.0.to_vec().into() }),
         TopologyChange::SetWeight { node, weight } => {
             kinds::Kind::SetWeight(kinds::SetWeight { node: node.0.to_vec().into(), weight: *weight })
         }
@@ -174,6 +175,7 @@ fn from_kind(kind: kinds::Kind) -> Result<TopologyChange, DecodeError> {
         kinds::Kind::CommitMigration(message) => migration::from_commit(&message)?,
         kinds::Kind::AbortMigration(message) => migration::from_abort(&message)?,
         kinds::Kind::FinishMigration(message) => migration::from_finish(&message)?,
+        kinds::Kind::Drain(message) => TopologyChange::Drain { node: super::node_id(&message.node)? },
         kinds::Kind::SetWeight(message) => {
             TopologyChange::SetWeight { node: super::node_id(&message.node)?, weight: message.weight }
         }

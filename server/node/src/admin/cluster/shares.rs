@@ -6,7 +6,7 @@
 
 use nuthatch_cluster::rebalance::{self, ONCE, Scope, Unit};
 use nuthatch_cluster::topology::{
-    Grant, Migration, MigrationState, Node, NodeState, Rejected, Shard, Topology, TopologyChange,
+    Grant, Migration, MigrationState, Rejected, Shard, Topology, TopologyChange,
 };
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::resp::ReplyWriter;
@@ -54,7 +54,6 @@ pub(super) async fn node(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result
                 parse_integer(weight).and_then(|weight| u32::try_from(weight).ok()).ok_or(NOT_INTEGER)?;
             let node = known(id, &view)?;
             make(call, TopologyChange::SetWeight { node, weight }).await?;
-            mark(call, node, false).await?;
             reply.ok();
         }
         (4, _) if is(action, "drain") => return drain(call, reply, false).await,
@@ -69,29 +68,9 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
     let view = call.handle.view();
     let node = known(call.args.at(3), &view)?;
     let shard = view.topology.shard_of(node).ok_or_else(|| Rejected::UnknownNode(node).to_string())?;
-    if !whole && shard.primary.node != node {
-        if view.topology.has_slots(shard.id) {
-            release(call, node).await?;
-        }
-        reply.ok();
-        return Ok(());
-    }
-    if !whole && !shard.replicas.is_empty() && view.topology.has_slots(shard.id) {
-        let heir = |topology: &Topology| {
-            let none = || {
-                format!(
-                    "ERR No replica of node {node} is in sync and not drained: wait for one, or drain the whole shard (SHARD)"
-                )
-            };
-            staying(topology, node).first().copied().ok_or_else(none)
-        };
-        heir(&view.topology)?;
-        // First, so that nobody lets the heir go for this node's sake.
-        release(call, node).await?;
-        call.handle
-            .promote(shard, heir(&call.handle.topology())?)
-            .await
-            .map_err(|error| error.to_string())?;
+    let can_be_replaced = !shard.replicas.is_empty() && view.topology.has_slots(shard.id);
+    if !whole && (shard.primary.node != node || can_be_replaced) {
+        release(call, shard, node).await?;
         reply.ok();
         return Ok(());
     }
@@ -108,47 +87,29 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
 }
 
 /// Lets a member of a shard go, if another stays.
-async fn release(call: &Call<'_>, node: NodeId) -> Result<(), Refusal> {
-    if has_other_copy(call, node).await {
-        let is_new = mark(call, node, true).await?;
-        // Somebody may have let the other go meanwhile.
-        if has_other_copy(call, node).await {
-            return Ok(());
-        }
-        mark(call, node, !is_new).await?;
+async fn release(call: &Call<'_>, shard: &Shard, node: NodeId) -> Result<(), Refusal> {
+    if call.handle.topology().has_slots(shard.id) {
+        heir(call, node).await?;
     }
-    Err(format!(
-        "ERR Node {node} may have the last copy of its shard: no other one answers that is in sync and not drained"
-    ))
-}
-
-/// Has a node count as drained or not; whether that is news.
-async fn mark(call: &Call<'_>, node: NodeId, is_drained: bool) -> Result<bool, Refusal> {
+    // First, so that nobody lets the heir go for this node's sake.
+    make(call, TopologyChange::Drain { node }).await?;
     let topology = call.handle.topology();
-    match topology.node(node).filter(|node| rebalance::is_drained(&topology, node) != is_drained) {
-        Some(node) => make(call, rebalance::set_drained(node, is_drained)).await.map(|()| true),
-        None => Ok(false),
-    }
-}
-
-/// Whether another member that stays answers now: that one is gone the cluster knows only later.
-async fn has_other_copy(call: &Call<'_>, node: NodeId) -> bool {
-    let topology = call.handle.topology();
-    for member in staying(&topology, node) {
-        if call.handle.answers(member.node).await {
-            return true;
-        }
-    }
-    false
-}
-
-/// The other members of a node's shard that are in sync, there, and not drained.
-fn staying(topology: &Topology, node: NodeId) -> Vec<Grant> {
-    let stays = |other: &Node| {
-        other.id != node && other.state == NodeState::Active && !rebalance::is_drained(topology, other)
+    let Some(shard) = topology.shard_of(node).filter(|shard| shard.primary.node == node) else {
+        return Ok(());
     };
-    let members = topology.shard_of(node).into_iter().flat_map(|shard| shard.isr.iter().copied());
-    members.filter(|member| topology.node(member.node).is_some_and(stays)).collect()
+    let promoted = call.handle.promote(shard, heir(call, node).await?).await;
+    promoted.map_err(|error| format!("{error}. Ask again, or take the drain back with CLUSTER NODE WEIGHT"))
+}
+
+/// Another member that stays and answers now: that one is gone the cluster knows only later.
+async fn heir(call: &Call<'_>, node: NodeId) -> Result<Grant, Refusal> {
+    let staying: Vec<_> = call.handle.topology().staying(node).collect();
+    for member in staying {
+        if call.handle.answers(member.node).await {
+            return Ok(member);
+        }
+    }
+    Err(format!("{}. Wait for one, or drain the whole shard (SHARD)", Rejected::LastCopy(node)))
 }
 
 /// What of a shard's data is not safe elsewhere yet.

@@ -1,0 +1,74 @@
+//! Members that were told that they may go, and so may be ended at any moment.
+//!
+//! That another copy stays is checked by the change that lets one go: of two that ask at once, the log refuses the second. It holds
+//! for one life of the member, or until that is given a weight.
+
+use nuthatch_proto::ids::NodeId;
+
+use super::super::{Grant, Node, NodeState, Rejected, Topology};
+
+/// The setting that says in which of its lives a member was drained.
+fn setting(node: NodeId) -> String {
+    format!("drained:{node}")
+}
+
+impl Topology {
+    /// The other members of a node's shard that are in sync, active, and not drained.
+    pub fn staying(&self, node: NodeId) -> impl Iterator<Item = Grant> {
+        let stays = move |other: &Node| {
+            other.id != node && other.state == NodeState::Active && !self.is_drained(other)
+        };
+        let members = self.shard_of(node).into_iter().flat_map(|shard| shard.isr.iter().copied());
+        members.filter(move |member| self.node(member.node).is_some_and(stays))
+    }
+
+    fn is_drained(&self, node: &Node) -> bool {
+        self.setting(&setting(node.id)).is_some_and(|life| life.parse() == Ok(node.incarnation.0))
+    }
+
+    pub(super) fn drain(&mut self, id: NodeId) -> Result<(), Rejected> {
+        let (node, shard) = self.node(id).zip(self.shard_of(id)).ok_or(Rejected::UnknownNode(id))?;
+        if self.has_slots(shard.id) && self.staying(id).next().is_none() {
+            return Err(Rejected::LastCopy(id));
+        }
+        self.set_config(&setting(id), Some(&node.incarnation.0.to_string()))
+    }
+
+    pub(super) fn undrain(&mut self, id: NodeId) {
+        self.settings.remove(&setting(id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topology::arbitrary::{after, alone, joiner, node_id};
+    use crate::topology::{Role, TopologyChange as Change};
+
+    fn two_copies() -> Result<Topology, Rejected> {
+        let changes = [
+            Change::AssignByRing,
+            Change::Join { joiner: joiner(2, Vec::new()), role: Role::Watcher },
+            Change::Replicate { node: node_id(2), primary: node_id(1) },
+        ];
+        let topology = changes.iter().try_fold(alone(), |topology, change| after(&topology, change))?;
+        let shard = topology.shard_of(node_id(1)).expect("it is a member");
+        let (epoch, isr_version, by) = (shard.epoch, shard.isr_version, shard.primary);
+        let replica = topology.node(node_id(2)).expect("it is a member");
+        let member = Grant { node: replica.id, incarnation: replica.incarnation };
+        after(&topology, &Change::GrowIsr { shard: shard.id, epoch, isr_version, by, member })
+    }
+
+    #[test]
+    fn the_second_of_two_copies_is_refused_until_the_first_is_taken_back() -> Result<(), Rejected> {
+        let drain = |topology: &Topology, node| after(topology, &Change::Drain { node });
+        for [first, second] in [[1, 2], [2, 1]].map(|order| order.map(node_id)) {
+            let drained = drain(&drain(&two_copies()?, first)?, first)?;
+            let weighed = |weight| after(&drained, &Change::SetWeight { node: first, weight });
+            assert_eq!(drain(&drained, second), Err(Rejected::LastCopy(second)));
+            assert_eq!(drain(&weighed(0)?, second), Err(Rejected::LastCopy(second)));
+            drain(&weighed(100)?, second)?;
+        }
+        Ok(())
+    }
+}
