@@ -194,7 +194,7 @@ impl Move {
     /// Whether a fault has ended it, so that the cluster must begin it again.
     pub fn is_interrupted(&self) -> bool {
         use AbortReason as R;
-        let faults = [R::SourceChanged, R::TargetChanged, R::LinkLost, R::PauseOverrun];
+        let faults = [R::SourceChanged, R::TargetChanged, R::LinkLost, R::PauseOverrun, R::FellBehind];
         faults.iter().any(|fault| fault.to_string() == self.reason)
     }
 }

@@ -217,6 +217,7 @@ fn patience(topology: &Topology, unit: &Unit, ended: impl Fn(MigrationId) -> u64
         | AbortReason::TargetChanged
         | AbortReason::SlotsReassigned
         | AbortReason::LinkLost
+        | AbortReason::FellBehind
         | AbortReason::PauseOverrun
         | AbortReason::CopyDiffers
         | AbortReason::Flushed => (PATIENCE_MIN << doubled).min(PATIENCE_MAX),

@@ -76,13 +76,20 @@ pub enum AbortReason {
     /// FLUSHALL or the like: there is something else to copy now.
     #[error("the data was flushed")]
     Flushed,
+    /// Changes left the source's log before they were passed on.
+    #[error("the target fell further behind than the source's repl-backlog-size")]
+    FellBehind,
 }
 
 impl AbortReason {
     /// Whether a node or a link was at fault, so that the same migration is still wanted, and may go well the next time.
     pub fn is_fault(self) -> bool {
         match self {
-            Self::SourceChanged | Self::TargetChanged | Self::LinkLost | Self::PauseOverrun => true,
+            Self::SourceChanged
+            | Self::TargetChanged
+            | Self::LinkLost
+            | Self::PauseOverrun
+            | Self::FellBehind => true,
             Self::Cancelled
             | Self::SlotsReassigned
             | Self::TargetFull

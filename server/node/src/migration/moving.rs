@@ -174,6 +174,7 @@ fn passes(reason: AbortReason) -> bool {
         AbortReason::SourceChanged
         | AbortReason::TargetChanged
         | AbortReason::LinkLost
+        | AbortReason::FellBehind
         | AbortReason::PauseOverrun
         | AbortReason::CopyDiffers
         | AbortReason::Flushed => true,

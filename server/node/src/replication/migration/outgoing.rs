@@ -468,7 +468,7 @@ fn pass_some(
         Found::Records(records) => records,
         Found::End => return Ok(from),
         // It was pushed out, and can be had no more.
-        Found::Gone => return Err(AbortReason::LinkLost),
+        Found::Gone => return Err(AbortReason::FellBehind),
     };
     records.truncate(usize::try_from(to.0.saturating_sub(from.0)).unwrap_or(usize::MAX));
     match walk.pass(&records, out) {
