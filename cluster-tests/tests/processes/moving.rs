@@ -232,3 +232,19 @@ fn a_replica_that_was_drained_before_its_shard_had_slots_is_no_heir() {
     eventually("the slot has come", || primary.command("SET a 1") == "OK");
     assert!(drain(&primary).contains("not drained"));
 }
+
+#[test]
+fn no_key_is_evicted_to_send_a_long_element() {
+    let [source, target] = all_and_nothing();
+    eventually("it is written", || source.command("SET b 1") == "OK");
+    source.try_command(&["HSET", "a", "f", &"x".repeat(40_000_000)]).expect("it answers");
+    let used = || source.info("used_memory").parse::<u64>().expect("a number");
+    eventually("the request is freed", || used() < 70_000_000);
+    source.ok(&format!("CONFIG SET maxmemory-policy allkeys-lru maxmemory {}", used() + 20_000_000));
+    send(&source, &target);
+    eventually("the slot has come", || {
+        source.converse(&["SET b 1"; 100]);
+        target.command("EXISTS {a}none") == "0"
+    });
+    assert_eq!([source.info("evicted_keys"), target.command("HSTRLEN a f")], ["0", "40000000"]);
+}

@@ -34,6 +34,9 @@ use large::{Large, Sent, Verdict};
 /// A piece is about so many bytes, and a value that takes more is sent in several.
 const PIECE: usize = 64 * 1024;
 
+/// An element of more bytes is long: it is copied only into a buffer that has room for it already. See [`Walk::lacks`].
+const LONG: usize = 2 * 1024 * 1024;
+
 /// The copying of slots that are about to move. See the module.
 #[derive(Debug)]
 pub struct Walk {
@@ -49,6 +52,7 @@ pub struct Walk {
     current: Current,
     keys: u64,
     bytes: u64,
+    lacks: usize,
 }
 
 /// How far a walk has come.
@@ -116,6 +120,7 @@ impl Engine {
             current: Current::default(),
             keys: 0,
             bytes: 0,
+            lacks: 0,
         }
     }
 }
@@ -155,6 +160,12 @@ impl Walk {
     /// How many bytes were written to what is still to be sent of the current slot, and not made up for.
     pub fn owed(&self) -> u64 {
         self.current.owed
+    }
+
+    /// If the last piece was left out for its long elements: about how many bytes of spare capacity it needs. So the caller can
+    /// account for the memory before it is taken, and choose a thread that has the time.
+    pub fn lacks(&self) -> Option<usize> {
+        (self.lacks > 0).then_some(self.lacks)
     }
 
     /// A piece of so many bytes was sent for what is owed.

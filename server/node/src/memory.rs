@@ -37,6 +37,27 @@ pub(crate) fn note_arriving(bytes: u64) {
     ARRIVING.store(bytes, Relaxed);
 }
 
+/// Nor does the copy of a long element count that is on its way to another shard: slots may be leaving for lack of memory.
+static LEAVING: AtomicU64 = AtomicU64::new(0);
+
+/// Has so many bytes not count while it lives.
+#[derive(Debug)]
+pub(crate) struct Leaving(u64);
+
+impl Leaving {
+    /// Before they are allocated.
+    pub(crate) fn new(bytes: usize) -> Self {
+        LEAVING.fetch_add(bytes as u64, Relaxed);
+        Self(bytes as u64)
+    }
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        LEAVING.fetch_sub(self.0, Relaxed);
+    }
+}
+
 /// How many bytes are used.
 pub(crate) fn used() -> u64 {
     allocated()
@@ -54,7 +75,7 @@ pub(crate) fn note_followers(bytes: usize) {
 
 /// How many of them do not count towards the limit.
 pub(crate) fn exempted() -> u64 {
-    LOG.load(Relaxed) + FOLLOWERS.load(Relaxed)
+    LOG.load(Relaxed) + FOLLOWERS.load(Relaxed) + LEAVING.load(Relaxed)
 }
 
 /// How many of them count towards the limit.

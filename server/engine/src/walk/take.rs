@@ -5,7 +5,7 @@
 use nuthatch_proto::ids::Timestamp;
 
 use super::large::{Large, Sent};
-use super::{Point, Walk, tell};
+use super::{LONG, Point, Walk, tell};
 use crate::effect::record;
 use crate::effect::{Effect, End};
 use crate::engine::Engine;
@@ -20,7 +20,8 @@ use crate::value::{Hash, IntegerText, Item, Kind, List, Object, ScanOrder};
 const STEPS: usize = 1024;
 
 impl Engine {
-    /// Appends the next piece of a walk to `out`; how many bytes it has, none while a slow command has the slot. In a turn, as any command.
+    /// Appends the next piece of a walk to `out`; how many bytes it has, none while a slow command has the slot, or `out`
+    /// [lacks](Walk::lacks) room. In a turn, as any command.
     ///
     /// Under the slot's lock `at` is asked where the log ends, and `pass` has the walk [pass on](Walk::pass) the log up to there; what
     /// that fails with is the error. Neither may call the engine.
@@ -31,6 +32,7 @@ impl Engine {
         at: impl Fn() -> T,
         pass: impl FnOnce(&mut Walk, T, &mut Vec<u8>) -> Result<(), E>,
     ) -> Result<u64, E> {
+        walk.lacks = 0;
         let Some(&slot) = walk.slots.get(walk.done) else { return Ok(0) };
         let Some((mut slots, at)) = self.try_lock_everywhere(slot, at) else { return Ok(0) };
         pass(walk, at, out)?;
@@ -89,7 +91,7 @@ impl Engine {
     /// More of a large value; what is sent then. None if it is gone.
     fn more_of(
         &self,
-        walk: &Walk,
+        walk: &mut Walk,
         large: &mut Large,
         place: Place,
         slot: &mut Guard<'_>,
@@ -100,7 +102,8 @@ impl Engine {
         if large.sent == Sent::Nothing && !is_large(entry, walk.piece) && whole(out, place, entry) {
             return Some(Sent::All);
         }
-        let mut taken = Taken { place, key, enough: out.len() + walk.piece, records: out };
+        let before = out.len();
+        let mut taken = Taken { place, key, enough: before + walk.piece, records: out, lacks: 0 };
         let to = match entry.value() {
             ValueRef::Object(Object::List(list)) => taken.elements(list, large.sent),
             ValueRef::Object(Object::Stream(stream)) => Some(taken.changes(stream, &mut large.position)),
@@ -121,6 +124,11 @@ impl Engine {
                 })
             }
         };
+        if taken.lacks > 0 {
+            walk.lacks = taken.lacks + out.len() - before;
+            out.truncate(before);
+            return Some(large.sent);
+        }
         if to == Some(Sent::All) {
             taken.end(entry.deadline());
         }
@@ -156,11 +164,26 @@ struct Taken<'k> {
     records: &'k mut Vec<u8>,
     /// How long they may become.
     enough: usize,
+    /// How many bytes of long elements there was no room for.
+    lacks: usize,
 }
 
 impl Taken<'_> {
     fn tell(&mut self, effect: Effect<'_>) {
         tell(self.records, self.place.db, self.place.slot, effect);
+    }
+
+    /// The same of an element of so many bytes.
+    fn element(&mut self, bytes: usize, effect: Effect<'_>) {
+        if bytes > LONG && bytes > self.records.capacity() - self.records.len() {
+            self.lacks += bytes;
+        } else {
+            self.tell(effect);
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.records.len() >= self.enough || self.lacks > 0
     }
 
     /// The last piece has the key's deadline.
@@ -187,10 +210,11 @@ impl Taken<'_> {
     fn elements(&mut self, list: &List, sent: Sent) -> Option<Sent> {
         let (had, mut room) = (sent.elements()?, IntegerText::new());
         for (count, element) in (had..).zip(list.iter_from(had)) {
-            if self.records.len() >= self.enough {
+            if self.is_full() {
                 return Some(Sent::Elements { count, of: list.len() });
             }
-            self.tell(Effect::ListPush { key: self.key, end: End::Right, element: element.bytes(&mut room) });
+            let element = element.bytes(&mut room);
+            self.element(element.len(), Effect::ListPush { key: self.key, end: End::Right, element });
         }
         Some(Sent::All)
     }
@@ -199,9 +223,9 @@ impl Taken<'_> {
     fn changes(&mut self, stream: &Stream, position: &mut Vec<Vec<u8>>) -> Sent {
         let before = std::mem::take(position);
         for change in stream.changes_after(Position::of_words(&before)) {
-            self.tell(Effect::Stream { key: self.key, change });
-            if self.records.len() >= self.enough {
-                *position = change.position().words();
+            self.element(change.weight(), Effect::Stream { key: self.key, change });
+            if self.is_full() {
+                *position = if self.lacks > 0 { before.clone() } else { change.position().words() };
                 return Sent::Stream;
             }
         }
@@ -224,7 +248,7 @@ impl Taken<'_> {
             if cursor == 0 {
                 return Some(Sent::All);
             }
-            if self.records.len() >= self.enough || steps == STEPS {
+            if self.is_full() || steps == STEPS {
                 return Some(Sent::Scanned { kind, cursor });
             }
         }
@@ -235,10 +259,13 @@ impl Taken<'_> {
         let (key, mut room) = (self.key, IntegerText::new());
         let member = member.bytes(&mut room);
         if is_new(member) {
-            self.tell(match score {
-                None => Effect::SetAdd { key, member },
-                Some(score) => Effect::SortedSetAdd { key, member, score },
-            });
+            self.element(
+                member.len(),
+                match score {
+                    None => Effect::SetAdd { key, member },
+                    Some(score) => Effect::SortedSetAdd { key, member, score },
+                },
+            );
         }
     }
 
@@ -247,10 +274,10 @@ impl Taken<'_> {
         let (key, mut field_room, mut value_room) = (self.key, IntegerText::new(), IntegerText::new());
         let (field, value) = (field.bytes(&mut field_room), value.bytes(&mut value_room));
         if is_new(field) {
-            self.tell(Effect::HashSet { key, field, value });
+            self.element(field.len() + value.len(), Effect::HashSet { key, field, value });
             let deadline = hash.deadline(field);
             if deadline.is_some() {
-                self.tell(Effect::HashDeadline { key, field, deadline });
+                self.element(field.len(), Effect::HashDeadline { key, field, deadline });
             }
         }
     }

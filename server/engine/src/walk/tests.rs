@@ -60,7 +60,8 @@ impl Move {
 
     /// Sends the next piece; how long it is.
     fn take(&mut self) -> u64 {
-        let (Pair { primary, log, .. }, mut out) = (&self.source, Vec::new());
+        let Pair { primary, log, .. } = &self.source;
+        let mut out = Vec::with_capacity(self.walk.lacks().map_or(0, |bytes| bytes + 1024));
         let piece = primary.engine.walk_on(
             &mut self.walk,
             &mut out,
@@ -339,4 +340,20 @@ fn what_a_shrunk_collection_shows_again_is_not_sent_again() {
         moved.run(&format!("SREM {{a}}k{}", members(left)));
     }
     moved.finish();
+}
+
+#[test]
+fn a_long_element_waits_for_a_buffer_with_room_while_its_value_changes() {
+    for add in ["RPUSH {a}k $", "SADD {a}k $", "ZADD {a}k 1 $", "HSET {a}k $ $", "XADD {a}k * f $"] {
+        let (mut moved, long) = (Move::new(Swarm::new(0), 60), "x".repeat(super::LONG + 1));
+        for element in ["a", "b", "c", "d", "e", "f", &long, "g"] {
+            moved.run(&add.replace('$', element));
+        }
+        moved.passed = moved.source.log.len();
+        while moved.walk.lacks().is_none() {
+            assert!(moved.take() < 1_000 && !moved.walk.is_whole(), "{add}");
+        }
+        moved.run(&add.replace('$', "h"));
+        moved.finish();
+    }
 }

@@ -13,6 +13,7 @@
 
 pub(super) mod incoming;
 pub(super) mod outgoing;
+mod reader;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The source's side: slots are copied out of the engine while clients go on, and given up when the target has all.
 //!
-//! The stream is made of what the engine's walk yields: pieces of the slots, and between them what the log of effects has of
+//! The stream is made of what `reader` yields: pieces of the slots, and between them what the log of effects has of
 //! them. It is never divided by records, only by length, and never longer than what the machine lets be on its way, so that
 //! the queue to the target needs no limit of its own. When all is sent, the sums of an audit follow in the same way.
 //!
@@ -9,27 +9,26 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nuthatch_cluster::migration::Limits;
 use nuthatch_cluster::migration::source::{Facts, Said, Source, Step};
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, Topology};
-use nuthatch_engine::{Audit, Engine, Walk};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::rpc::migration_frame::Frame;
 use nuthatch_proto::rpc::{MigrationEnd, MigrationFrame, MigrationGreeting, MigrationRecords};
 use tokio::sync::mpsc;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::super::driver::{Core, Shares, grown, now};
-use super::super::log::{EffectLog, Found};
 use super::super::{Replication, wire};
 use super::give_up;
+use super::reader::{Job, Origin, Reader, Reading, Stop};
 use crate::clock;
 use crate::failpoints::Place;
 use crate::migration::progress::{Migrations, Progress, Stage};
@@ -53,10 +52,8 @@ const PART: usize = 1024 * 1024;
 pub(super) struct Outgoing {
     migration: Migration,
     machine: Source,
-    walk: Walk,
-    /// Up to where the log has been passed on; none before there is anything that it could be about.
-    cursor: Option<ReplicationOffset>,
-    audit: Audit,
+    /// None while another thread has it.
+    reader: Option<Reader>,
     /// Where the log ended when the gates were shut.
     shut: Option<ReplicationOffset>,
     /// The lease clock when commands began to wait.
@@ -93,6 +90,8 @@ enum Next {
     Nothing,
     /// Nothing yet: what was read of the log was about other slots.
     Again,
+    /// Have another thread do that job up to there in the log, with room for so many bytes.
+    Aside(Job, ReplicationOffset, usize),
     /// Have commands wait, and shut the gates.
     Shut,
     /// Ask for an abort, and wait for what is decided.
@@ -106,12 +105,11 @@ impl Outgoing {
     pub(super) fn begin(core: &Shares, topology: &Topology, migration: &Migration) {
         let target = topology.shard(migration.to).and_then(|shard| topology.node(shard.primary.node));
         let Some(target) = target else { return };
-        let (address, walk) = {
+        let (address, reader) = {
             let core = core.borrow();
             // A copy of a slot has what came before; what comes after it must be heard.
             core.feed.keep_log(true);
-            let slots = migration.slots.iter().flat_map(|range| range.slots());
-            (core.shared.address_of(target), core.engine.walk(slots))
+            (core.shared.address_of(target), Reader::new(&core.engine, migration))
         };
         tracing::info!("migration {}: {} slots leave for {address}", migration.id.0, migration.slot_count());
         let greeting = MigrationGreeting {
@@ -125,9 +123,7 @@ impl Outgoing {
         let outgoing = Self {
             migration: migration.clone(),
             machine: Source::new(now(), Limits::default()),
-            walk,
-            cursor: None,
-            audit: Audit::new(migration.slots.iter().flat_map(|range| range.slots())),
+            reader: Some(reader),
             shut: None,
             paused: None,
             sent: 0,
@@ -149,68 +145,21 @@ impl Outgoing {
     }
 
     /// Notes how far it is, for whoever asks.
-    fn report(&self, facts: &Facts) {
+    fn report(&self, facts: &Facts, keys: u64) {
         let stage = match self.machine.is_pausing() {
             true => Stage::Pausing,
             false if facts.copied => Stage::Following,
             false if self.sent > 0 => Stage::Copying,
             false => Stage::Waiting,
         };
-        let ((sent, held), keys) = (self.machine.progress(), self.walk.progress().keys);
+        let (sent, held) = self.machine.progress();
         self.notes.note(self.migration.id, |progress| {
             *progress = Progress { stage: progress.stage.max(stage), sent, held, keys, ..*progress };
         });
     }
 
-    /// Makes ready what the log has next, up to `end`.
-    fn follow(&mut self, log: &EffectLog, end: ReplicationOffset) -> Result<(), AbortReason> {
-        let (Some(cursor), mut records) = (self.cursor, Vec::new()) else { return Ok(()) };
-        self.cursor = Some(pass_some(log, &mut self.walk, cursor, end, &mut records)?);
-        self.say(records);
-        Ok(())
-    }
-
-    /// Makes ready the next piece of the slots; how many bytes it has. The log reaches to `end` at least.
-    fn take_piece(
-        &mut self,
-        engine: &Engine,
-        log: &EffectLog,
-        end: ReplicationOffset,
-    ) -> Result<u64, AbortReason> {
-        let (cursor, mut records) = (&mut self.cursor, Vec::new());
-        // Little is to be left for when the slot is locked.
-        pass(log, &mut self.walk, cursor, end, &mut records)?;
-        let bytes = engine.walk_on(
-            &mut self.walk,
-            &mut records,
-            || log.end(),
-            |walk, at, out| pass(log, walk, cursor, at, out),
-        )?;
-        self.say(records);
-        Ok(bytes)
-    }
-
-    /// Makes ready what comes next in the stream: a piece of the slots, or a sum.
-    fn read_on(
-        &mut self,
-        engine: &Engine,
-        log: &EffectLog,
-        end: ReplicationOffset,
-    ) -> Result<(), AbortReason> {
-        if !self.walk.is_whole() {
-            return self.take_piece(engine, log, end).map(drop);
-        }
-        let Some((sum, at)) = engine.audit_on(&mut self.audit, || log.end()) else { return Ok(()) };
-        let mut records = Vec::new();
-        pass(log, &mut self.walk, &mut self.cursor, at, &mut records)?;
-        self.say(records);
-        let sum = wire::sum_out(sum);
-        self.send(wire::sum_length(&sum), Frame::Sum(sum));
-        Ok(())
-    }
-
-    fn say(&mut self, records: Vec<u8>) {
-        let mut records = Bytes::from(records);
+    /// Makes ready what was read; for how many bytes there was no room, if any.
+    fn say(&mut self, Reading { mut records, sum }: Reading) -> Option<usize> {
         while !records.is_empty() {
             let part = records.split_to(records.len().min(PART));
             self.send(
@@ -218,6 +167,13 @@ impl Outgoing {
                 Frame::Records(MigrationRecords { start: self.sent, records: part }),
             );
         }
+        match sum.map(|sum| sum.map(wire::sum_out)) {
+            Ok(None) => {}
+            Ok(Some(sum)) => self.send(wire::sum_length(&sum), Frame::Sum(sum)),
+            Err(Stop::Failed(reason)) => self.machine.hear(now(), Said::Failed(reason)),
+            Err(Stop::Lacks(bytes)) => return Some(bytes),
+        }
+        None
     }
 
     /// Makes ready a frame that is so many bytes of the stream.
@@ -288,6 +244,7 @@ async fn tell(core: &Shares, id: MigrationId, out: &mpsc::UnboundedSender<Migrat
                 }
             }
             Next::Again => {}
+            Next::Aside(job, end, room) => read_aside(core, id, job, end, room).await,
             Next::Shut => shut(core, id).await,
             Next::GiveUp(reason) => {
                 give_up(&core.borrow().shared, id, reason);
@@ -299,6 +256,26 @@ async fn tell(core: &Shares, id: MigrationId, out: &mpsc::UnboundedSender<Migrat
         }
         // Acknowledgements and ticks are for the same thread.
         tokio::task::yield_now().await;
+    }
+}
+
+/// Has another thread copy what is long.
+async fn read_aside(core: &Shares, id: MigrationId, job: Job, end: ReplicationOffset, room: usize) {
+    let reader =
+        core.borrow_mut().migrations.outgoing.get_mut(&id).and_then(|outgoing| outgoing.reader.take());
+    let Some(mut reader) = reader else { return };
+    let (engine, feed) = (Arc::clone(&core.borrow().engine), Arc::clone(&core.borrow().feed));
+    let work = move || {
+        let origin = Origin { engine: &engine, seat: &engine.seat(), log: &feed.log, end };
+        (reader.read(job, origin, Some(room)), reader)
+    };
+    let done = spawn_blocking(work).await;
+    let core = &mut *core.borrow_mut();
+    // An error means that the node is stopping.
+    if let (Ok((reading, reader)), Some(outgoing)) = (done, core.migrations.outgoing.get_mut(&id)) {
+        outgoing.reader = Some(reader);
+        // What is still lacking the next job finds again.
+        core.note_read(id, job, clock::monotonic(), reading);
     }
 }
 
@@ -377,40 +354,19 @@ impl Core {
             return Next::Frame(frame);
         }
         let end = outgoing.shut.unwrap_or(log_end);
-        let facts = Facts {
-            copied: outgoing.walk.is_whole() && outgoing.audit.is_over(),
-            unread: outgoing.cursor.map_or(0, |cursor| end.0.saturating_sub(cursor.0)),
-            owed: outgoing.walk.owed(),
-            shut: outgoing.shut.is_some(),
-            others_wait,
-            rests: self.migrations.pace.rests(),
-        };
-        outgoing.report(&facts);
+        let Some(reader) = &outgoing.reader else { return Next::Over };
+        let (shut, rests) = (outgoing.shut.is_some(), self.migrations.pace.rests());
+        let facts = Facts { shut, others_wait, rests, ..reader.facts(end) };
+        outgoing.report(&facts, reader.keys());
         let brakes = outgoing.machine.brakes(now(), &facts);
         outgoing.brake(brakes);
-        let (sent, engine, log) = (outgoing.sent, &self.engine, &self.feed.log);
         match outgoing.machine.step(now(), &facts) {
             Step::Wait => Next::Nothing,
-            Step::Read => {
-                let began = clock::monotonic();
-                let read = self.seat.try_turn().map_or(Ok(()), |_turn| outgoing.read_on(engine, log, end));
-                let copied = outgoing.sent - sent;
-                let (rate, served) =
-                    (self.shared.rules().migration_max_rate, self.shared.replication.serves_clients());
-                self.migrations.pace.worked(began, copied, rate, served);
-                self.next_frame(id, read).unwrap_or(Next::Nothing)
-            }
-            Step::MakeUp => {
-                let piece = self.seat.try_turn().map_or(Ok(0), |_turn| outgoing.take_piece(engine, log, end));
-                let read = piece.map(|bytes| outgoing.walk.make_up(bytes));
-                self.next_frame(id, read).unwrap_or(Next::Nothing)
-            }
-            Step::Follow => {
-                let read = outgoing.follow(log, end);
-                self.next_frame(id, read).unwrap_or(Next::Again)
-            }
+            Step::Read => self.read_for(id, Job::Read, end).unwrap_or(Next::Nothing),
+            Step::MakeUp => self.read_for(id, Job::MakeUp, end).unwrap_or(Next::Nothing),
+            Step::Follow => self.read_for(id, Job::Follow, end).unwrap_or(Next::Again),
             Step::Ping => {
-                Next::Frame(Frame::Records(MigrationRecords { start: sent, records: Bytes::new() }))
+                Next::Frame(Frame::Records(MigrationRecords { start: outgoing.sent, records: Bytes::new() }))
             }
             Step::Shut => Next::Shut,
             Step::Conclude => {
@@ -421,13 +377,27 @@ impl Core {
         }
     }
 
-    /// What was made ready, if anything; the machine hears if that failed.
-    fn next_frame(&mut self, id: MigrationId, read: Result<(), AbortReason>) -> Option<Next> {
-        let outgoing = self.migrations.outgoing.get_mut(&id)?;
-        if let Err(reason) = read {
-            outgoing.machine.hear(now(), Said::Failed(reason));
+    /// Does a job as far as that is quick; what comes of it, if anything.
+    fn read_for(&mut self, id: MigrationId, job: Job, end: ReplicationOffset) -> Option<Next> {
+        let began = clock::monotonic();
+        let origin = Origin { engine: &self.engine, seat: &self.seat, log: &self.feed.log, end };
+        let reading = self.migrations.outgoing.get_mut(&id)?.reader.as_mut()?.read(job, origin, None);
+        match self.note_read(id, job, began, reading) {
+            Some(lacks) => Some(Next::Aside(job, end, lacks)),
+            None => self.migrations.outgoing.get_mut(&id)?.ready.pop_front().map(Next::Frame),
         }
-        outgoing.ready.pop_front().map(Next::Frame)
+    }
+
+    /// [`Outgoing::say`], and the rest that this thread's work since then has earned.
+    fn note_read(&mut self, id: MigrationId, job: Job, began: Instant, reading: Reading) -> Option<usize> {
+        let outgoing = self.migrations.outgoing.get_mut(&id)?;
+        let (before, lacks) = (outgoing.sent, outgoing.say(reading));
+        if job == Job::Read {
+            let (rate, served) =
+                (self.shared.rules().migration_max_rate, self.shared.replication.serves_clients());
+            self.migrations.pace.worked(began, outgoing.sent - before, rate, served);
+        }
+        lacks
     }
 
     /// What the slots hold behind their shut gates.
@@ -438,41 +408,5 @@ impl Core {
             end: outgoing.sent,
             keys: slots.map(|slot| self.engine.count_slot(slot, || ()).0 as u64).collect(),
         }
-    }
-}
-
-/// Passes on what the log has from the cursor, which goes along, up to a record.
-fn pass(
-    log: &EffectLog,
-    walk: &mut Walk,
-    cursor: &mut Option<ReplicationOffset>,
-    to: ReplicationOffset,
-    out: &mut Vec<u8>,
-) -> Result<(), AbortReason> {
-    let from = cursor.get_or_insert(to);
-    while *from < to {
-        *from = pass_some(log, walk, *from, to, out)?;
-    }
-    Ok(())
-}
-
-/// The same for as much as the log gives at once; where that ends.
-fn pass_some(
-    log: &EffectLog,
-    walk: &mut Walk,
-    from: ReplicationOffset,
-    to: ReplicationOffset,
-    out: &mut Vec<u8>,
-) -> Result<ReplicationOffset, AbortReason> {
-    let mut records = match log.read(from) {
-        Found::Records(records) => records,
-        Found::End => return Ok(from),
-        // It was pushed out, and can be had no more.
-        Found::Gone => return Err(AbortReason::FellBehind),
-    };
-    records.truncate(usize::try_from(to.0.saturating_sub(from.0)).unwrap_or(usize::MAX));
-    match walk.pass(&records, out) {
-        Ok(taken) if taken == records.len() => Ok(ReplicationOffset(from.0 + taken as u64)),
-        Ok(_) | Err(_) => Err(AbortReason::CopyDiffers),
     }
 }
