@@ -33,7 +33,7 @@ pub struct Limits {
     pub drain_ms: u64,
     /// How much of the log may wait to be passed on before writers of the slots are slowed down.
     pub behind: u64,
-    /// For how long at a time they wait then.
+    /// For how long at a time they wait then, once the target has taken nothing for `pause_ms`.
     pub brake_ms: u64,
     /// After how long of following, without ever being near, they are slowed down too; after twice as long the gates are shut all the same.
     pub patience_ms: u64,

@@ -1,8 +1,8 @@
 //! The side that slots leave.
 //!
-//! Writers must not outrun the stream, or it would never end. So the log goes before further keys, and while the target cannot take it as
-//! fast as it grows, writes to the slots wait most of the time ([`Source::brakes`]). What is written ahead of the reading
-//! counts as the log does: as much again is read without a rest.
+//! Writers must not outrun the stream, or it would never end. The log goes before further keys, but what it takes from them is owed to them,
+//! as is what is written ahead of the reading: as much again is read without a rest. When too much is unread or owed, writes to the slots wait
+//! until it is sent ([`Source::brakes`]). So keys have half of the stream, however narrow that is.
 //!
 //! Invariants: the gates are shut before it is said what there is, and stay so whatever this machine does afterwards; it is
 //! said once, and gives the slots up to whoever finds it so; it asks for an abort once.
@@ -14,6 +14,9 @@ use crate::topology::AbortReason;
 
 /// For how many milliseconds writers that are slowed down go on between two waits.
 const RELEASE_MS: u64 = 2;
+
+/// For how many bytes one reading counts: a sum has few, and is as much work.
+const PIECE: u64 = 64 * 1024;
 
 /// How often a source that rests says that it is there, within the time that it may be silent.
 const PINGS: u64 = 5;
@@ -89,6 +92,12 @@ pub struct Source {
     brake: (bool, Time),
     /// Too much of the log was waiting, and not all of it was read since.
     is_behind: bool,
+    /// What is sent now goes before keys whose turn it was.
+    displaces: bool,
+    /// How many bytes did, and were not made up for.
+    displaced: u64,
+    /// When the target last took something, or was given something after it had all.
+    advanced: Time,
     /// When the gates were to be shut.
     shut: Time,
     sent: u64,
@@ -112,6 +121,9 @@ impl Source {
             pinged: now,
             brake: (false, now),
             is_behind: false,
+            displaces: false,
+            displaced: 0,
+            advanced: now,
             shut: now,
             sent: 0,
             held: 0,
@@ -123,6 +135,12 @@ impl Source {
 
     /// So many bytes more were sent.
     pub fn note_sent(&mut self, now: Time, bytes: u64) {
+        if self.sent == self.held {
+            self.advanced = now;
+        }
+        if self.displaces {
+            self.displaced += bytes;
+        }
         self.sent += bytes;
         // Only one long record is so far beyond the window.
         if self.phase == Phase::Sending(None) || self.sent - self.held > 2 * self.limits.window {
@@ -144,7 +162,9 @@ impl Source {
         match said {
             Said::Ready if self.phase == Phase::Greeting => self.phase = Phase::Sending(None),
             Said::Held(end) if end <= self.sent => {
-                self.held = self.held.max(end);
+                if end > self.held {
+                    (self.held, self.advanced) = (end, now);
+                }
                 if let Some((_, sent)) = self.probe.filter(|(place, _)| *place <= self.held) {
                     self.round_trip_ms = now.since(sent);
                     self.probe = None;
@@ -174,6 +194,7 @@ impl Source {
         if let Some(reason) = self.give_up(now) {
             return Step::GiveUp(reason);
         }
+        self.displaces = false;
         let rules = self.limits.rules;
         match self.phase {
             Phase::Sending(_) if facts.others_wait => Step::Wait,
@@ -198,17 +219,26 @@ impl Source {
     pub fn brakes(&mut self, now: Time, facts: &Facts) -> bool {
         let Phase::Sending(following) = self.phase else { return false };
         let is_late = following.is_some_and(|since| now.since(since) >= self.limits.patience_ms);
-        // Until keys have their turn again.
-        let backlog = facts.unread + facts.owed.saturating_sub(self.limits.lag);
-        self.is_behind = backlog > if self.is_behind { 0 } else { self.limits.behind };
-        let is_outrun = is_late || self.is_behind;
+        let Limits { lag, behind, brake_ms, pause_ms, .. } = self.limits;
+        let backlog = facts.unread.saturating_sub(lag) + self.owed(facts).saturating_sub(lag);
+        // Until keys have had their turn; if there are no more, until the gates are shut.
+        self.is_behind = backlog > behind || (self.is_behind && (backlog > 0 || facts.copied));
         let (was_on, since) = self.brake;
-        let is_on = is_outrun
-            && if was_on { now.since(since) < self.limits.brake_ms } else { now.since(since) >= RELEASE_MS };
+        // A target that is gone looks like a slow one for seconds: nobody waits all that time.
+        let is_due = match was_on {
+            true => now.since(since) < brake_ms || now.since(self.advanced) < pause_ms,
+            false => now.since(since) >= RELEASE_MS,
+        };
+        let is_on = is_due && (is_late || self.is_behind);
         if is_on != was_on {
             self.brake = (is_on, now);
         }
         is_on
+    }
+
+    /// How many bytes of keys are to be read without a rest.
+    fn owed(&self, facts: &Facts) -> u64 {
+        if facts.copied { 0 } else { facts.owed.max(self.displaced) }
     }
 
     fn has_room(&self) -> bool {
@@ -224,8 +254,10 @@ impl Source {
         } else if !self.has_room() {
             Step::Wait
         } else if facts.unread > self.limits.lag {
+            self.displaces = !facts.rests;
             Step::Follow
-        } else if facts.owed > self.limits.lag {
+        } else if self.owed(facts) > self.limits.lag {
+            self.displaced = self.displaced.saturating_sub(PIECE);
             Step::MakeUp
         } else if facts.rests {
             Step::Wait
@@ -369,31 +401,42 @@ mod tests {
         assert_eq!(silent.step(Time(5_002), &COPYING), Step::GiveUp(AbortReason::LinkLost));
     }
 
-    /// Writers make five times what the target takes.
+    /// The target takes a piece in each millisecond, and writers make so many.
     #[test]
-    fn writers_that_outrun_the_stream_are_slowed_down_and_never_stopped() {
-        const TAKEN: u64 = 64 * 1024;
-        let (mut source, limits) = (ready(), Limits::default());
-        let (mut facts, mut pieces, mut wrote) = (COPYING, 100, 2);
-        for now in (3..).map(Time) {
-            assert!(now.0 < 60_000 && facts.unread < 2 * limits.behind, "{now:?}: {facts:?}");
-            if !source.brakes(now, &facts) {
-                (facts.unread, wrote) = (facts.unread + 5 * TAKEN, now.0);
-            }
-            assert!(now.0 - wrote <= limits.brake_ms);
-            match source.step(now, &facts) {
-                Step::Read => pieces -= 1,
-                Step::Follow => facts.unread -= TAKEN,
-                Step::Shut => break,
-                other @ (Step::Wait | Step::MakeUp | Step::Ping | Step::Conclude | Step::GiveUp(_)) => {
-                    panic!("{other:?}")
+    fn keys_have_half_of_the_stream_however_fast_writers_are() {
+        const PIECES: u64 = 1_000;
+        for written in [1, 5, 100] {
+            let (mut source, limits) = (ready(), Limits::default());
+            let (mut facts, mut pieces, mut wrote) = (COPYING, PIECES, 2);
+            for now in (3..).map(Time) {
+                assert!(facts.unread < 4 * limits.behind, "{written}, {now:?}: {facts:?}");
+                assert!(now.0 < 3 * PIECES + if facts.copied { limits.patience_ms } else { 0 }, "{written}");
+                if !source.brakes(now, &facts) {
+                    (facts.unread, wrote) = (facts.unread + written * PIECE, now.0);
                 }
+                assert!(now.0 - wrote < PIECES / 2, "{written}: writers have their turns too");
+                match source.step(now, &facts) {
+                    Step::Read | Step::MakeUp => pieces -= 1,
+                    Step::Follow => facts.unread -= PIECE,
+                    Step::Shut => break,
+                    other @ (Step::Wait | Step::Ping | Step::Conclude | Step::GiveUp(_)) => {
+                        panic!("{other:?}")
+                    }
+                }
+                facts.copied = pieces == 0;
+                source.note_sent(now, PIECE);
+                source.hear(now, Said::Held(source.progress().0));
             }
-            facts.copied = pieces == 0;
-            source.note_sent(now, TAKEN);
-            source.hear(now, Said::Held(source.progress().0));
+            assert!(facts.unread <= limits.lag);
         }
-        assert!(facts.unread <= limits.lag);
+    }
+
+    #[test]
+    fn writers_are_not_stopped_for_a_target_that_takes_nothing() {
+        let (mut source, far) = (ready(), Facts { unread: 2 * Limits::default().behind, ..COPYING });
+        source.note_sent(Time(10), PIECE);
+        let free = (10..280).filter(|&now| !source.brakes(Time(now), &far));
+        assert_eq!(Vec::from_iter(free), [260, 261, 277, 278]);
     }
 
     #[test]
