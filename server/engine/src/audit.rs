@@ -5,8 +5,8 @@
 //! [`Excerpt`]s: some keys, or some elements of a large value. They are given by name, for the two keep them in different orders. How
 //! many keys the slot has and how long the value is counts each time, which shows what the copy has too much.
 //!
-//! As with SCAN, what is there all the time is seen. Not seen are names longer than [`NAME_MAX`], elements of a list that slip
-//! past as it is popped, and the rest of what has more than doubled meanwhile: an audit ends.
+//! As with SCAN, what is there all the time is seen. Not seen are names longer than [`NAME_MAX`], the middle of an element of
+//! megabytes, elements of a list that slip past as it is popped, and the rest of what has more than doubled meanwhile: an audit ends.
 //!
 //! Neighbours: `walk` makes the copy, `digest` has the digests.
 
@@ -123,7 +123,7 @@ impl Engine {
         Some((Sum { slot, excerpt, found }, at))
     }
 
-    /// The exact digest of a part of a slot, or of all, with the number of all its keys.
+    /// The digest of a part of a slot, or of all, with the number of all its keys.
     pub fn digest_excerpt(&self, slot: Slot, excerpt: Option<&Excerpt>) -> SlotDigest {
         self.digest_locked(&mut self.lock_everywhere(slot, || ()).0, excerpt)
     }
@@ -352,6 +352,20 @@ mod tests {
             let (key, names) = (Some(b"{a}k".to_vec()), vec![b"none".to_vec()]);
             let excerpt = Excerpt { db: 0, key, names, first: usize::MAX, count: usize::MAX };
             assert_ne!(made(make, 1).engine.digest_excerpt(Slot::of_key(b"a"), Some(&excerpt)).keys, 0);
+        }
+    }
+
+    #[test]
+    fn of_a_long_element_the_length_and_the_ends_are_read() {
+        let half = "x".repeat(1_100_000);
+        for make in ["HSET a f", "RPUSH a", "XADD a 1 f"] {
+            let sums = |element: &str| {
+                let (mut bench, mut audit) = (Bench::new(), audit());
+                bench.run(&format!("{make} {}", element.replace('-', &half)));
+                Vec::from_iter(std::iter::from_fn(|| bench.engine.audit_on(&mut audit, || ())))
+            };
+            let alike = ["a-B-c", "A-b-c", "a-b-C", "a-bb-c"].map(|other| sums(other) == sums("a-b-c"));
+            assert_eq!(alike, [true, false, false, false], "{make}");
         }
     }
 }

@@ -43,14 +43,32 @@ enum Seen {
     At(Timestamp),
     /// All that is stored.
     Stored,
+    /// The same, but of a long element only its length and its [ends](END).
+    Abridged,
 }
+
+/// So many bytes are read at either end of an element that is abridged.
+const END: usize = 1024 * 1024;
 
 impl Seen {
     /// Whether what has that deadline is gone.
     fn is_gone(self, deadline: Timestamp) -> bool {
         match self {
             Self::At(now) => deadline <= now,
-            Self::Stored => false,
+            Self::Stored | Self::Abridged => false,
+        }
+    }
+
+    /// The digest of an element.
+    fn item(self, item: Item<'_>) -> Digest {
+        let mut room = IntegerText::new();
+        let bytes = item.bytes(&mut room);
+        match self {
+            Self::Abridged if bytes.len() > 2 * END => {
+                let ends = Digest::pair(Digest::of(&bytes[..END]), Digest::of(&bytes[bytes.len() - END..]));
+                Digest::of_words(ends.0.into_iter(), bytes.len())
+            }
+            Self::At(_) | Self::Stored | Self::Abridged => Digest::of(bytes),
         }
     }
 
@@ -58,7 +76,7 @@ impl Seen {
     fn mark(self, deadline: Timestamp) -> Digest {
         match self {
             Self::At(_) => Digest::of(b"expires"),
-            Self::Stored => Digest::of(&deadline.0.to_le_bytes()),
+            Self::Stored | Self::Abridged => Digest::of(&deadline.0.to_le_bytes()),
         }
     }
 }
@@ -181,7 +199,7 @@ pub(crate) fn of_value(entry: &Entry) -> Digest {
     value(entry, Seen::Stored).unwrap_or_default()
 }
 
-/// The exact digest of a part of a value, with the type, the size and the deadline of all of it.
+/// The digest of a part of a value, with the type, the size and the deadline of all of it.
 pub(crate) fn of_part(entry: &Entry, &Excerpt { ref names, first, count, .. }: &Excerpt) -> Digest {
     let size = Digest::of(&(size(entry) as u64).to_le_bytes());
     let mut digest = Digest::pair(Digest::of(entry.kind().name().as_bytes()), size);
@@ -193,17 +211,17 @@ pub(crate) fn of_part(entry: &Entry, &Excerpt { ref names, first, count, .. }: &
             append(bytes.get(first..bytes.len().min(first.saturating_add(count))).map(Digest::of))
         }
         ValueRef::Object(Object::List(list)) => {
-            list.iter_from(first).take(count).for_each(|element| append(Some(item(element))))
+            list.iter_from(first).take(count).for_each(|element| append(Some(Seen::Abridged.item(element))))
         }
         ValueRef::Object(Object::Set(set)) => {
             names.for_each(|name| append(set.contains(name).then(|| Digest::of(name))))
         }
         ValueRef::Object(Object::SortedSet(set)) => names.for_each(|name| append(set.score(name).map(score))),
         ValueRef::Object(Object::Stream(stream)) => {
-            append(Some(changes(stream.changes_after(after).take(count))))
+            append(Some(changes(stream.changes_after(after).take(count), Seen::Abridged)))
         }
         ValueRef::Object(Object::Hash(hash)) => names.for_each(|name| {
-            append(hash.get(name).and_then(|value| field(hash, (Item::Bytes(name), value), Seen::Stored)));
+            append(hash.get(name).and_then(|value| field(hash, (Item::Bytes(name), value), Seen::Abridged)));
         }),
     }
     digest
@@ -232,15 +250,17 @@ fn value(entry: &Entry, seen: Seen) -> Option<Digest> {
     let mut digest = Digest::of(entry.kind().name().as_bytes());
     match entry.value() {
         ValueRef::String(bytes) => digest.append(Digest::of(bytes)),
-        ValueRef::Object(Object::List(list)) => list.iter().for_each(|element| digest.append(item(element))),
-        ValueRef::Object(Object::Set(set)) => set.iter().for_each(|member| digest.add(item(member))),
+        ValueRef::Object(Object::List(list)) => {
+            list.iter().for_each(|element| digest.append(seen.item(element)))
+        }
+        ValueRef::Object(Object::Set(set)) => set.iter().for_each(|member| digest.add(seen.item(member))),
         ValueRef::Object(Object::SortedSet(set)) => {
-            set.iter().for_each(|(member, its)| digest.add(Digest::pair(item(member), score(its))));
+            set.iter().for_each(|(member, its)| digest.add(Digest::pair(seen.item(member), score(its))));
         }
         ValueRef::Object(Object::Stream(stream)) => {
             // As in Redis, whose replicas do not know when consumers were seen.
             let counts = |change: &StreamChange<'_>| matches!(seen, Seen::Stored) || change.is_of_entries();
-            digest.append(changes(stream.changes_after(Position::START).take_while(counts)));
+            digest.append(changes(stream.changes_after(Position::START).take_while(counts), seen));
         }
         ValueRef::Object(Object::Hash(hash)) => {
             let mut fields = hash.iter_all().filter_map(|pair| field(hash, pair, seen)).peekable();
@@ -257,7 +277,7 @@ fn value(entry: &Entry, seen: Seen) -> Option<Digest> {
 
 /// The digest of a hash's field with its value, unless its time has passed.
 fn field(hash: &Hash, (field, value): (Item<'_>, Item<'_>), seen: Seen) -> Option<Digest> {
-    let pair = Digest::pair(item(field), item(value));
+    let pair = Digest::pair(seen.item(field), seen.item(value));
     match hash.deadline(field.bytes(&mut IntegerText::new())) {
         Some(deadline) if seen.is_gone(deadline) => None,
         Some(deadline) => Some(Digest::pair(pair, seen.mark(deadline))),
@@ -265,12 +285,17 @@ fn field(hash: &Hash, (field, value): (Item<'_>, Item<'_>), seen: Seen) -> Optio
     }
 }
 
-/// The digest of a stream's parts, by their records.
-fn changes<'a>(changes: impl Iterator<Item = StreamChange<'a>>) -> Digest {
+/// The digest of a stream's parts. Entries may be long, and are read where they are; the others by their records.
+fn changes<'a>(changes: impl Iterator<Item = StreamChange<'a>>, seen: Seen) -> Digest {
     let (mut digest, mut bytes) = (Digest::default(), Vec::new());
     for change in changes {
         bytes.clear();
-        if record::append(&mut bytes, 0, Slot::of_key(b""), &Effect::Stream { key: b"", change }).is_ok() {
+        if let StreamChange::Add { id, fields } = change {
+            digest.append(Digest::of(&id.to_bytes()));
+            fields.iter().for_each(|item| digest.append(seen.item(item)));
+        } else if record::append(&mut bytes, 0, Slot::of_key(b""), &Effect::Stream { key: b"", change })
+            .is_ok()
+        {
             digest.append(Digest::of(&bytes));
         }
     }
@@ -280,10 +305,6 @@ fn changes<'a>(changes: impl Iterator<Item = StreamChange<'a>>) -> Digest {
 fn score(score: f64) -> Digest {
     // Makes 0 of -0: they are equal scores, and a compact form does not tell them apart.
     Digest::of(&(score + 0.0).to_le_bytes())
-}
-
-fn item(item: Item<'_>) -> Digest {
-    Digest::of(item.bytes(&mut IntegerText::new()))
 }
 
 #[cfg(test)]
