@@ -26,7 +26,7 @@ use bytes::Bytes;
 use nuthatch_engine::effect::record::Record;
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 
 use crate::memory;
@@ -119,14 +119,18 @@ impl EffectLog {
 
     fn extend_with(&self, records: &[u8], keep: impl Fn(&[u8]) -> Bytes) {
         let mut ring = self.ring.lock();
-        let (mut at, end) = (0, ring.end);
+        let mut at = 0;
         while let Ok(Some((record, taken))) = Record::read(&records[at..]) {
             match &records[at..at + taken] {
-                long if taken >= LONG => ring.add_long(keep(long), taken),
+                long if taken >= LONG => {
+                    // What clients append meanwhile is about other slots.
+                    let long = MutexGuard::unlocked(&mut ring, || keep(long));
+                    ring.add_long(long, taken);
+                }
                 short => ring.add(short),
             }
             at += taken;
-            self.written[record.slot.index()].store(end + at as u64, Ordering::Relaxed);
+            self.written[record.slot.index()].store(ring.end, Ordering::Relaxed);
         }
         self.note(&ring);
     }

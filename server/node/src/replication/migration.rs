@@ -43,6 +43,9 @@ const OUTGOING_MAX: usize = 2;
 /// How often it is looked which copies are not needed any more, in milliseconds: the group decides on all of them at once.
 const FINISH_EVERY_MS: u64 = 1_000;
 
+/// A frame has at most so many bytes of records.
+const PART: usize = 1024 * 1024;
+
 /// How much of the log is kept while slots leave, so that they can fall behind for a moment.
 const BACKLOG_MIN: usize = 64 * 1024 * 1024;
 

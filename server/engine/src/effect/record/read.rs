@@ -82,6 +82,13 @@ impl<'a> Record<'a> {
         Ok(Some((fields.begin()?.2, taken)))
     }
 
+    /// How many bytes the record will take that these are the beginning of, if they tell that and it may be so long.
+    pub fn length_of(bytes: &[u8]) -> Option<usize> {
+        let mut fields = Fields { rest: bytes };
+        let length = fields.number("length").ok().filter(|length| *length <= RECORD_MAX)?;
+        usize::try_from(length).ok()?.checked_add(bytes.len() - fields.rest.len())
+    }
+
     fn of(mut fields: Fields<'a>) -> Result<Self, Malformed> {
         let (head, db, slot) = fields.begin()?;
         let change = change(&mut fields, head & ((1 << KIND_BITS) - 1))?;

@@ -30,7 +30,7 @@ use tonic::Streaming;
 use super::super::applier::{self, AT_ONCE};
 use super::super::driver::{Core, Shares, grown, now};
 use super::super::wire;
-use super::{give_up, propose};
+use super::{PART, give_up, propose};
 use crate::driver::shared::{Event as MetadataEvent, Shared};
 use crate::failpoints::Place;
 use crate::migration::progress::{Progress, Stage};
@@ -223,12 +223,16 @@ impl Core {
     /// Applies records to slots that nobody sees yet, and has the replicas do the same. What may take long is done aside: then those
     /// are what [`Self::note_staged`] is to hear of.
     fn stage(&mut self, id: MigrationId, mut records: Bytes) -> Option<Aside> {
-        if !records.is_empty() && self.lacks_room(records.len()) {
+        // A long record gets all its room at once: a buffer that grows is copied each time.
+        let rest = &self.migrations.incoming.get(&id)?.rest;
+        let room = Record::length_of(rest).map_or(0, |length| length + PART);
+        if !records.is_empty() && self.lacks_room(records.len().max(room.saturating_sub(rest.capacity()))) {
             self.fail(id, AbortReason::TargetFull);
             return None;
         }
         let incoming = self.migrations.incoming.get_mut(&id)?;
         if !incoming.rest.is_empty() {
+            incoming.rest.reserve_exact(room.saturating_sub(incoming.rest.len()));
             incoming.rest.extend_from_slice(&records);
             if Record::slot_of(&incoming.rest) == Ok(None) {
                 return None;

@@ -27,8 +27,8 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::super::driver::{Core, Shares, grown, now};
 use super::super::{Replication, wire};
-use super::give_up;
 use super::reader::{Job, Origin, Reader, Reading, Stop};
+use super::{PART, give_up};
 use crate::clock;
 use crate::failpoints::Place;
 use crate::migration::progress::{Migrations, Progress, Stage};
@@ -43,9 +43,6 @@ const GATES_WITHIN: Duration = Duration::from_millis(1);
 
 /// How long the target may take to take the call.
 const BEGIN_DEADLINE: Duration = Duration::from_secs(3);
-
-/// A frame has at most so many bytes of records.
-const PART: usize = 1024 * 1024;
 
 /// A migration out of this shard.
 #[derive(Debug)]
