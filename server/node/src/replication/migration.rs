@@ -11,6 +11,7 @@
 //!
 //! Neighbours: `driver/gates` shuts and opens, `admin/pause` has commands wait meanwhile.
 
+mod allowance;
 pub(super) mod incoming;
 pub(super) mod outgoing;
 mod reader;
@@ -34,6 +35,7 @@ use crate::clock;
 use crate::driver::shared::{Shared, View};
 use crate::failpoints::{Failpoints, Place};
 use crate::feed::Departures;
+use allowance::Allowance;
 use incoming::Incoming;
 use outgoing::Outgoing;
 
@@ -62,8 +64,7 @@ pub(super) struct Migrations {
     unswept: BTreeSet<Slot>,
     /// When it was last looked whose copies are not needed any more.
     looked: Option<Time>,
-    /// How many bytes beyond the limit are put down to slots that come.
-    allowance: u64,
+    allowance: Allowance,
     /// What was still to be freed when none came any more.
     leftovers: Option<Debt>,
     pace: Pace,

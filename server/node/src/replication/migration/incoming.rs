@@ -40,9 +40,6 @@ use crate::{clock, memory};
 /// How long to wait before slots are emptied that cannot be now.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// How many times their bytes records may take while a value grows by them.
-const GROWTH: u64 = 4;
-
 /// Records that another thread applies, and what tells how many bytes of them it has.
 type Aside = (Bytes, oneshot::Receiver<Result<usize, Unapplied>>);
 
@@ -139,13 +136,13 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
                 incoming.machine.take(now(), records.start, records.records.len() as u64)
             };
             if takes {
-                let before = core.borrow().allow_for_growth();
+                let before = core.borrow_mut().allow_for_growth(id);
                 let aside = core.borrow_mut().stage(id, records.records);
                 if let Some((records, applied)) = aside {
                     let applied = applied.await;
                     core.borrow_mut().note_staged(id, &records, applied.ok());
                 }
-                core.borrow_mut().note_growth(before);
+                core.borrow_mut().note_growth(id, before);
                 // The machine that says what is on the replicas must know of it.
                 grown(core);
                 core.borrow().migrations.failpoints.reach(Place::TargetTaking);
@@ -184,40 +181,47 @@ impl Core {
         }
     }
 
-    /// Whether so many bytes more would leave clients too little memory.
-    fn lacks_room(&self, bytes: usize) -> bool {
+    /// By how much so many bytes more would leave clients too little memory.
+    fn excess(&self, bytes: usize) -> u64 {
         let limit = self.shared.rules().memory_limit;
-        limit > 0 && memory::counted() + bytes as u64 > limit
+        if limit > 0 { (memory::counted() + bytes as u64).saturating_sub(limit) } else { 0 }
     }
 
-    /// Keeps clients from paying for what is about to be applied: how much memory a record takes is known only afterwards.
-    /// Answers how much is used now.
-    fn allow_for_growth(&self) -> u64 {
-        if self.shared.rules().memory_limit > 0 {
-            let taken: u64 = self.migrations.incoming.values().map(|incoming| incoming.machine.taken()).sum();
-            memory::note_arriving(self.migrations.allowance.max(taken.saturating_mul(GROWTH)));
+    fn lacks_room(&self, bytes: usize) -> bool {
+        self.excess(bytes) > 0
+    }
+
+    /// Keeps clients from paying for what is about to be applied. Answers how much is used now.
+    fn allow_for_growth(&mut self, id: MigrationId) -> u64 {
+        if let Some(incoming) =
+            self.migrations.incoming.get(&id).filter(|_| self.shared.rules().memory_limit > 0)
+        {
+            self.migrations.allowance.begin(id, incoming.machine.taken());
+            memory::note_arriving(self.migrations.allowance.bytes());
         }
         memory::counted()
     }
 
     /// It is applied. If that was too much the slots will go again, and until then this last step does not count.
-    fn note_growth(&mut self, before: u64) {
-        if self.lacks_room(0) {
-            self.migrations.allowance =
-                self.migrations.allowance.max(memory::counted().saturating_sub(before));
-            self.migrations.leftovers = None;
-        }
-        memory::note_arriving(self.migrations.allowance);
+    fn note_growth(&mut self, id: MigrationId, before: u64) {
+        let (grown, excess) = (memory::counted().saturating_sub(before), self.excess(0));
+        self.migrations.allowance.end(id, grown, excess);
+        self.migrations.leftovers = None;
+        memory::note_arriving(self.migrations.allowance.bytes());
     }
 
     /// Ends that when nothing comes, and what came in vain has been freed. After a sweep.
     pub(super) fn end_allowance(&mut self) {
-        let migrations = &mut self.migrations;
+        if self.applier.is_behind() {
+            return;
+        }
+        let (excess, migrations) = (self.excess(0), &mut self.migrations);
+        migrations.allowance.end_decided(|id| !migrations.incoming.contains_key(id), excess);
         let is_gone = migrations.incoming.is_empty() && migrations.unswept.is_empty();
         if is_gone && self.engine.is_paid(*migrations.leftovers.get_or_insert_with(|| self.engine.debt())) {
-            (migrations.allowance, migrations.leftovers) = (0, None);
-            memory::note_arriving(0);
+            (migrations.allowance, migrations.leftovers) = Default::default();
         }
+        memory::note_arriving(migrations.allowance.bytes());
     }
 
     /// Applies records to slots that nobody sees yet, and has the replicas do the same. What may take long is done aside: then those
