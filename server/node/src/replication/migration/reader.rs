@@ -17,9 +17,6 @@ use crate::memory::Leaving;
 /// So many bytes of the log are copied at a time without having been given room.
 const SHORT: usize = 2 * 1024 * 1024;
 
-/// Room beside what was lacking, for what is written meanwhile.
-const SLACK: usize = 1024 * 1024;
-
 /// What to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Job {
@@ -101,8 +98,14 @@ impl Reader {
 
     /// Does a job, with the room that it lacked before, if any.
     pub(super) fn read(&mut self, job: Job, origin: Origin<'_>, lacked: Option<usize>) -> Reading {
-        let room = lacked.map_or(0, |bytes| bytes + SLACK);
+        // As much again is for what is written meanwhile.
+        let room = lacked.map_or(0, |bytes| 2 * bytes);
         let mut parcel = Parcel { _exempt: Leaving::new(room), records: Vec::with_capacity(room) };
+        if let Some(bytes) = lacked.and(self.walk.lacks()) {
+            // Getting pages takes longer than filling them, and needs no slot's lock.
+            parcel.records.resize(bytes.min(room), 1);
+            std::hint::black_box(&mut parcel.records).clear();
+        }
         let sum = self.fill(job, origin, &mut parcel.records);
         Reading { records: Bytes::from_owner(parcel), sum }
     }
