@@ -51,6 +51,11 @@ pub enum Rejected {
         "ERR Node {0} may have the last copy of its shard: no other one answers that is in sync and not drained"
     )]
     LastCopy(NodeId),
+    /// That primary is to go, and any replica may be about to take over from it.
+    #[error(
+        "ERR The shard's master is being drained: first repeat CLUSTER NODE DRAIN {0} until it answers OK"
+    )]
+    PrimaryDrained(NodeId),
     /// Slots are given to primaries only.
     #[error("ERR Target node is not a master")]
     NotAPrimary(NodeId),

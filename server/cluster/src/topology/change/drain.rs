@@ -31,6 +31,10 @@ impl Topology {
         if self.has_slots(shard.id) && self.staying(id).next().is_none() {
             return Err(Rejected::LastCopy(id));
         }
+        let is_leaving = self.node(shard.primary.node).is_some_and(|primary| self.is_drained(primary));
+        if is_leaving && self.has_slots(shard.id) && !self.is_drained(node) {
+            return Err(Rejected::PrimaryDrained(shard.primary.node));
+        }
         self.set_config(&setting(id), Some(&node.incarnation.0.to_string()))
     }
 
@@ -45,25 +49,37 @@ mod tests {
     use crate::topology::arbitrary::{after, alone, joiner, node_id};
     use crate::topology::{Role, TopologyChange as Change};
 
-    fn two_copies() -> Result<Topology, Rejected> {
-        let changes = [
-            Change::AssignByRing,
-            Change::Join { joiner: joiner(2, Vec::new()), role: Role::Watcher },
-            Change::Replicate { node: node_id(2), primary: node_id(1) },
-        ];
-        let topology = changes.iter().try_fold(alone(), |topology, change| after(&topology, change))?;
-        let shard = topology.shard_of(node_id(1)).expect("it is a member");
-        let (epoch, isr_version, by) = (shard.epoch, shard.isr_version, shard.primary);
-        let replica = topology.node(node_id(2)).expect("it is a member");
-        let member = Grant { node: replica.id, incarnation: replica.incarnation };
-        after(&topology, &Change::GrowIsr { shard: shard.id, epoch, isr_version, by, member })
+    /// Node 1 with all slots, and the others in sync with it.
+    fn copies(count: u8) -> Result<Topology, Rejected> {
+        (2..=count).try_fold(after(&alone(), &Change::AssignByRing)?, |topology, number| {
+            let (node, joiner) = (node_id(number), joiner(number, Vec::new()));
+            let topology = after(&topology, &Change::Join { joiner, role: Role::Watcher })?;
+            let topology = after(&topology, &Change::Replicate { node, primary: node_id(1) })?;
+            let (replica, shard) = topology.node(node).zip(topology.shard_of(node)).expect("it is a member");
+            let (epoch, isr_version, by) = (shard.epoch, shard.isr_version, shard.primary);
+            let member = Grant { node, incarnation: replica.incarnation };
+            after(&topology, &Change::GrowIsr { shard: shard.id, epoch, isr_version, by, member })
+        })
+    }
+
+    fn drain(topology: &Topology, node: NodeId) -> Result<Topology, Rejected> {
+        after(topology, &Change::Drain { node })
+    }
+
+    #[test]
+    fn no_heir_may_go_before_a_drained_primary_has_handed_over() -> Result<(), Rejected> {
+        let [primary, replica] = [1, 2].map(node_id);
+        assert!(drain(&drain(&copies(3)?, primary)?, replica).is_err());
+        [replica, primary, replica]
+            .into_iter()
+            .try_fold(copies(3)?, |topology, node| drain(&topology, node))
+            .map(drop)
     }
 
     #[test]
     fn the_second_of_two_copies_is_refused_until_the_first_is_taken_back() -> Result<(), Rejected> {
-        let drain = |topology: &Topology, node| after(topology, &Change::Drain { node });
         for [first, second] in [[1, 2], [2, 1]].map(|order| order.map(node_id)) {
-            let drained = drain(&drain(&two_copies()?, first)?, first)?;
+            let drained = drain(&drain(&copies(2)?, first)?, first)?;
             let weighed = |weight| after(&drained, &Change::SetWeight { node: first, weight });
             assert_eq!(drain(&drained, second), Err(Rejected::LastCopy(second)));
             assert_eq!(drain(&weighed(0)?, second), Err(Rejected::LastCopy(second)));

@@ -98,7 +98,9 @@ async fn release(call: &Call<'_>, shard: &Shard, node: NodeId) -> Result<(), Ref
         return Ok(());
     };
     let promoted = call.handle.promote(shard, heir(call, node).await?).await;
-    promoted.map_err(|error| format!("{error}. Ask again, or take the drain back with CLUSTER NODE WEIGHT"))
+    promoted.map_err(|error| {
+        format!("{error}. Ask again, or take the drain back with CLUSTER NODE WEIGHT {node} 100")
+    })
 }
 
 /// Another member that stays and answers now: that one is gone the cluster knows only later.
