@@ -169,9 +169,9 @@ fn pass_some(
 ) -> Result<ReplicationOffset, Stop> {
     let mut records = match log.read(from) {
         Found::Records(records) => records,
-        Found::End => return Ok(from),
-        // It was pushed out, and can be had no more.
-        Found::Gone => return Err(Stop::Failed(AbortReason::FellBehind)),
+        Found::End if from >= to => return Ok(from),
+        // It was pushed out, or cut off when this node became a replica.
+        Found::End | Found::Gone => return Err(Stop::Failed(AbortReason::FellBehind)),
     };
     records.truncate(usize::try_from(to.0.saturating_sub(from.0)).unwrap_or(usize::MAX));
     if records.len() > SHORT.max(out.capacity() - out.len()) {
