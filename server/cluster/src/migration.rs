@@ -25,7 +25,7 @@ use crate::mutation::{Mutation, Rules};
 /// How much and how long, in bytes and milliseconds, and by which rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// How much may be on its way, or not yet on the target's whole in-sync set, while slots are copied.
+    /// How much may be on its way, or not yet on the target's whole in-sync set, while slots are copied; and as much again of changes.
     pub window: u64,
     /// How much may be missing when the gates are shut.
     pub lag: u64,

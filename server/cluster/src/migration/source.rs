@@ -2,7 +2,7 @@
 //!
 //! Writers must not outrun the stream, or it would never end. The log goes before further keys, but what it takes from them is owed to them,
 //! as is what is written ahead of the reading: as much again is read without a rest. When too much is unread or owed, writes to the slots wait
-//! until it is sent ([`Source::brakes`]). So keys have half of the stream, however narrow that is.
+//! until it is sent ([`Source::brakes`]). So keys that do not rest have half of the stream, however narrow that is.
 //!
 //! Invariants: the gates are shut before it is said what there is, and stay so whatever this machine does afterwards; it is
 //! said once, and gives the slots up to whoever finds it so; it asks for an abort once.
@@ -14,6 +14,9 @@ use crate::topology::AbortReason;
 
 /// For how many milliseconds writers that are slowed down go on between two waits.
 const RELEASE_MS: u64 = 2;
+
+/// For how many milliseconds at a time they wait for keys, as long as less is owed to those each time.
+const TURN_MS: u64 = 100;
 
 /// For how many bytes one reading counts: a sum has few, and is as much work.
 const PIECE: u64 = 64 * 1024;
@@ -56,7 +59,7 @@ pub enum Step {
     Wait,
     /// Read on in the slots, and send it.
     Read,
-    /// The same for what is owed, which earns no rest.
+    /// The same for what was written ahead of the reading, which earns no rest.
     MakeUp,
     /// Send what the log has next.
     Follow,
@@ -92,6 +95,10 @@ pub struct Source {
     brake: (bool, Time),
     /// Too much of the log was waiting, and not all of it was read since.
     is_behind: bool,
+    /// How much was waiting when writers were last let go in the midst of that.
+    released: Option<u64>,
+    /// From where on the stream has only what the log brought, if it ends so.
+    followed: Option<u64>,
     /// What is sent now goes before keys whose turn it was.
     displaces: bool,
     /// How many bytes did, and were not made up for.
@@ -121,6 +128,8 @@ impl Source {
             pinged: now,
             brake: (false, now),
             is_behind: false,
+            released: None,
+            followed: None,
             displaces: false,
             displaced: 0,
             advanced: now,
@@ -225,11 +234,14 @@ impl Source {
         self.is_behind = backlog > behind || (self.is_behind && (backlog > 0 || facts.copied));
         let (was_on, since) = self.brake;
         // A target that is gone looks like a slow one for seconds: nobody waits all that time.
-        let is_due = match was_on {
-            true => now.since(since) < brake_ms || now.since(self.advanced) < pause_ms,
-            false => now.since(since) >= RELEASE_MS,
+        let is_stuck = now.since(self.advanced) >= pause_ms;
+        let gains = !facts.copied && facts.unread <= lag && self.released.is_none_or(|then| backlog < then);
+        let is_due = match (was_on, now.since(since)) {
+            (true, waited) => !((is_stuck && waited >= brake_ms) || (gains && waited >= TURN_MS)),
+            (false, free) => free >= RELEASE_MS,
         };
         let is_on = is_due && (is_late || self.is_behind);
+        self.released = (was_on && !is_on).then_some(backlog).or(self.released).filter(|_| self.is_behind);
         if is_on != was_on {
             self.brake = (is_on, now);
         }
@@ -245,24 +257,26 @@ impl Source {
         self.sent - self.held < self.limits.window
     }
 
+    /// The log has a window of its own behind the last keys: most of it may be about other slots, and it is not kept for long.
+    fn follow(&mut self) -> Step {
+        let from = self.held.max(*self.followed.get_or_insert(self.sent));
+        if self.sent - from < self.limits.window { Step::Follow } else { Step::Wait }
+    }
+
     /// The next step while keys are still to be read.
     fn copy(&mut self, now: Time, facts: &Facts) -> Step {
         let is_quiet = now.since(self.heard.max(self.pinged)) >= self.limits.silence_ms / PINGS;
         if is_quiet && self.sent == self.held {
             self.pinged = now;
             Step::Ping
-        } else if !self.has_room() {
-            Step::Wait
         } else if facts.unread > self.limits.lag {
             self.displaces = !facts.rests;
-            Step::Follow
-        } else if self.owed(facts) > self.limits.lag {
-            self.displaced = self.displaced.saturating_sub(PIECE);
-            Step::MakeUp
-        } else if facts.rests {
+            self.follow()
+        } else if !self.has_room() || (facts.rests && self.owed(facts) <= self.limits.lag) {
             Step::Wait
         } else {
-            Step::Read
+            (self.followed, self.displaced) = (None, self.displaced.saturating_sub(PIECE));
+            if facts.owed > self.limits.lag { Step::MakeUp } else { Step::Read }
         }
     }
 
@@ -273,13 +287,12 @@ impl Source {
         let (missing, waited) = (facts.unread + self.sent - self.held, now.since(since));
         // How long the last round trip took says nothing where nothing is on its way.
         let is_quick = missing == 0 || self.round_trip_ms <= drain_ms;
-        if self.held < self.heavy {
-            Step::Wait
-        } else if (missing <= lag && (is_quick || waited >= patience_ms)) || waited >= 2 * patience_ms {
+        let is_near = missing <= lag && (is_quick || waited >= patience_ms);
+        if self.held >= self.heavy && (is_near || waited >= 2 * patience_ms) {
             (self.phase, self.shut) = (Phase::Shutting, now);
             Step::Shut
-        } else if facts.unread > 0 && self.has_room() {
-            Step::Follow
+        } else if facts.unread > 0 {
+            self.follow()
         } else {
             Step::Wait
         }
@@ -472,5 +485,31 @@ mod tests {
             source.hear(Time(9_001), Said::Held(bytes));
             assert_eq!(source.step(Time(9_001), &FOLLOWING), Step::Shut);
         }
+    }
+
+    #[test]
+    fn writers_have_turns_while_what_one_large_write_owes_shrinks() {
+        let (mut source, mut free) = (ready(), Vec::new());
+        for now in 10..300 {
+            if !source.brakes(Time(now), &Facts { owed: (500 - now) * PIECE, ..COPYING }) {
+                free.push(now);
+            }
+            source.note_sent(Time(now), PIECE);
+            source.hear(Time(now), Said::Held(source.progress().0));
+        }
+        assert_eq!(free, [110, 111, 212, 213]);
+        assert!(source.brakes(Time(400), &Facts { owed: 500 * PIECE, ..COPYING }), "it has grown");
+    }
+
+    #[test]
+    fn the_log_has_a_window_of_its_own_and_what_it_displaces_earns_rest() {
+        let (mut source, Limits { window, .. }) = (ready(), Limits::default());
+        let far = Facts { unread: 9 * window, ..COPYING };
+        source.note_sent(Time(3), 100 * window);
+        assert_eq!(source.step(Time(4), &far), Step::Follow, "it may all be about other slots");
+        source.note_sent(Time(4), window);
+        assert_eq!(source.step(Time(4), &far), Step::Wait);
+        source.hear(Time(5), Said::Held(101 * window));
+        assert_eq!(source.step(Time(5), &Facts { rests: true, ..COPYING }), Step::Read);
     }
 }
