@@ -7,7 +7,7 @@ Two shards with a replica each. The hash has values of 1,000 bytes, so many mega
 The stream has a fifth as many entries, all pending in a group.
 One client changes fields, appends to the list and removes from it, and adds and consumes entries, one after the other, and follows the slot. Others ask each primary for a PING every two
 milliseconds, on eight connections, which all of its threads serve: who waits long has met a busy thread, or a busy machine, and therefore
-the same is measured before anything moves. In the end everything that was acknowledged must be there.
+the same is measured for about as long before anything moves. In the end everything that was acknowledged must be there.
 """
 import multiprocessing
 import os
@@ -20,7 +20,7 @@ from copies import Connection, ReplyError, call, primary_of, start, wait
 binary = sys.argv[1]
 fields = (int(sys.argv[2]) if len(sys.argv) > 2 else 1024) * 1024 * 1024 // 1000
 items = int(sys.argv[3]) if len(sys.argv) > 3 else 5_000_000
-HASH, LIST, CONNECTIONS, CALM = "{big}hash", "{big}list", 8, 10
+HASH, LIST, CONNECTIONS, CALM = "{big}hash", "{big}list", 8, 100
 STREAM, entries = "{big}stream", items // 5
 CONSUME = ("XREADGROUP", "GROUP", "group", "consumer", "STREAMS", STREAM, ">")
 
