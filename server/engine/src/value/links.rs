@@ -1,24 +1,26 @@
 //! The hash index of a [`Table`](super::table::Table): from a part of a key's hash to the place of its record.
 //!
-//! A bucket is one cache line: seven links, and a byte of hash for each of them, all seven looked at with one word.
-//! So finding a record reads one line here and one in the arena. A link is a place and, in the bits above it, 24 bits of
+//! Finding a record reads one cache line here and one in the arena. A link is a place and, in the bits above it, 24 bits of
 //! hash; these bits alone decide where it stands, so growing reads no record.
 //!
-//! Buckets are searched from the home one on until one with an empty slot. A link removed from a full bucket leaves a
-//! gravestone, since others may stand further on for its sake; a rebuild clears them.
+//! A small index is one [`Segment`], which is built anew when it is full or sparse. For a million links that would hold a thread
+//! for tens of milliseconds, so a large index is [`SEGMENTS`] of them, chosen by the lowest bits of the hash, each of which grows
+//! and shrinks by itself.
+//!
+//! Invariant: a link's home is some lowest bits of its hash, those of the segment and those of the bucket in it. Cursors rest on that.
+
+mod segment;
 
 use super::arena::{PLACE_BITS, Place};
 use crate::context::Rng;
+use segment::Segment;
 
-/// Links in a bucket.
-const LINKS: usize = 7;
-/// Tags of slots without a link; others are at least [`FIRST_TAG`].
-const EMPTY: u8 = 0;
-const GRAVE: u8 = 1;
-const FIRST_TAG: u8 = 2;
-/// One bit per lane of a word of tags.
-const ONES: u64 = 0x0101_0101_0101_0101;
-const TOPS: u64 = ONES << 7;
+const SEGMENT_BITS: u16 = 10;
+const SEGMENTS: usize = 1 << SEGMENT_BITS;
+/// One segment is built for at most so many links: 256 KiB of buckets.
+const WHOLE_MAX: usize = 6 * 4096;
+/// Many become one again when they have fewer links than these.
+const DIVIDED_MIN: usize = WHOLE_MAX / 4;
 /// How many slots are drawn at random before the next used one is looked for.
 const DRAWS: usize = 128;
 
@@ -43,9 +45,10 @@ impl PartHash {
         u64::from(self.0).reverse_bits() < cursor.reverse_bits()
     }
 
+    /// Which of many segments it belongs to.
     #[inline]
-    fn tag(self) -> u8 {
-        ((self.0 >> 16) as u8).max(FIRST_TAG)
+    fn segment(self) -> usize {
+        self.0 as usize % SEGMENTS
     }
 }
 
@@ -65,117 +68,125 @@ impl Link {
     }
 }
 
-/// Seven links and their tags; the eighth tag is a gravestone for good, so that no search stops or matches there.
-#[derive(Debug, Clone, Copy)]
-#[repr(C, align(64))]
-struct Bucket {
-    tags: [u8; 8],
-    links: [Link; LINKS],
-}
-
-const _: () = assert!(size_of::<Bucket>() == 64, "a bucket is one cache line");
-
-impl Bucket {
-    const EMPTY: Self =
-        Self { tags: [EMPTY, EMPTY, EMPTY, EMPTY, EMPTY, EMPTY, EMPTY, GRAVE], links: [Link(0); LINKS] };
-
-    /// The lanes whose tag is this one, a bit set in each; perhaps a lane above one of them that is not.
-    #[inline]
-    fn lanes(&self, tag: u8) -> u64 {
-        let differing = u64::from_le_bytes(self.tags) ^ (ONES * u64::from(tag));
-        differing.wrapping_sub(ONES) & !differing & TOPS
-    }
-
-    #[inline]
-    fn has_empty(&self) -> bool {
-        self.lanes(EMPTY) != 0
-    }
-}
-
-/// Where a link stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Position {
-    bucket: usize,
-    lane: usize,
-}
-
-/// Links in buckets.
+/// See the module.
 #[derive(Debug, Clone)]
-pub(super) struct Links {
-    /// A power of two of them.
-    buckets: Box<[Bucket]>,
+pub(super) enum Links {
+    Whole(Segment),
+    Divided(Divided),
+}
+
+/// The segments of a large index, and what would take a look at all of them to tell.
+#[derive(Debug, Clone)]
+pub(super) struct Divided {
+    segments: Box<[Segment]>,
     len: usize,
-    graves: usize,
+    bytes: usize,
+    /// How many slots the largest has.
+    widest: usize,
+}
+
+impl Divided {
+    fn new(capacity: usize) -> Self {
+        let segment = |number| Segment::part(number, capacity.div_ceil(SEGMENTS));
+        let segments: Box<[Segment]> = (0..1 << SEGMENT_BITS).map(segment).collect();
+        let bytes = size_of_val(&*segments) + SEGMENTS * segments[0].memory_bytes();
+        Self { widest: segments[0].slots(), segments, len: 0, bytes }
+    }
+
+    fn rebuild(&mut self, hash: PartHash) {
+        let segment = &mut self.segments[hash.segment()];
+        let (bytes, slots) = (segment.memory_bytes(), segment.slots());
+        segment.rebuild();
+        self.bytes = self.bytes - bytes + segment.memory_bytes();
+        self.widest = match segment.slots() {
+            fewer if fewer < slots => self.segments.iter().map(Segment::slots).max().unwrap_or(fewer),
+            more => self.widest.max(more),
+        };
+    }
 }
 
 impl Links {
     /// An index with room for so many links.
     pub(super) fn new(capacity: usize) -> Self {
-        let buckets = capacity.div_ceil(LINKS - 1).next_power_of_two();
-        Self { buckets: vec![Bucket::EMPTY; buckets].into_boxed_slice(), len: 0, graves: 0 }
+        if capacity <= WHOLE_MAX {
+            Self::Whole(Segment::whole(capacity))
+        } else {
+            Self::Divided(Divided::new(capacity))
+        }
     }
 
     /// How many links there are.
     #[inline]
     pub(super) fn len(&self) -> usize {
-        self.len
+        match self {
+            Self::Whole(segment) => segment.len(),
+            Self::Divided(divided) => divided.len,
+        }
     }
 
     /// The heap memory it holds.
     pub(super) fn memory_bytes(&self) -> usize {
-        size_of_val(&*self.buckets)
+        match self {
+            Self::Whole(segment) => segment.memory_bytes(),
+            Self::Divided(divided) => divided.bytes,
+        }
     }
 
-    /// Six in seven slots are used at most.
-    fn capacity(&self) -> usize {
-        self.buckets.len() * (LINKS - 1)
+    /// How many allocations freeing it returns.
+    pub(super) fn free_effort(&self) -> usize {
+        self.segments().len()
+    }
+
+    /// Frees up to so many allocations of an index that is not used any more; how many.
+    pub(super) fn shed(&mut self, most: usize) -> usize {
+        let Self::Divided(divided) = self else { return 0 };
+        let mut segments = Vec::from(std::mem::take(&mut divided.segments));
+        let shed = most.min(segments.len());
+        segments.truncate(segments.len() - shed);
+        divided.segments = segments.into();
+        shed
+    }
+
+    fn segments(&self) -> &[Segment] {
+        match self {
+            Self::Whole(segment) => std::slice::from_ref(segment),
+            Self::Divided(divided) => &divided.segments,
+        }
     }
 
     #[inline]
-    fn home(&self, hash: PartHash) -> usize {
-        hash.0 as usize & (self.buckets.len() - 1)
+    fn segment(&self, hash: PartHash) -> &Segment {
+        match self {
+            Self::Whole(segment) => segment,
+            Self::Divided(divided) => &divided.segments[hash.segment()],
+        }
+    }
+
+    #[inline]
+    fn segment_mut(&mut self, hash: PartHash) -> &mut Segment {
+        match self {
+            Self::Whole(segment) => segment,
+            Self::Divided(divided) => &mut divided.segments[hash.segment()],
+        }
     }
 
     /// The address of the bucket where the search for a hash begins.
     #[inline]
     pub(super) fn home_address(&self, hash: PartHash) -> *const u8 {
-        (&raw const self.buckets[self.home(hash)]).cast()
+        self.segment(hash).home_address(hash)
     }
 
     /// The place of the first link in the home bucket that may be of that hash.
     #[inline]
     pub(super) fn likely(&self, hash: PartHash) -> Option<Place> {
-        let bucket = &self.buckets[self.home(hash)];
-        let lanes = bucket.lanes(hash.tag());
-        let link = bucket.links.get(lanes.trailing_zeros() as usize / 8)?;
-        Some(link.place())
+        self.segment(hash).likely(hash)
     }
 
-    /// Finds the link of that hash whose place `is` accepts.
+    /// The place that `is` accepts among those of the links of that hash.
     #[inline]
-    pub(super) fn find(&self, hash: PartHash, is: impl Fn(Place) -> bool) -> Option<Position> {
-        let (mask, tag) = (self.buckets.len() - 1, hash.tag());
-        let mut number = self.home(hash);
-        // Never all slots are used, so an empty one ends the search.
-        loop {
-            let bucket = &self.buckets[number];
-            let mut lanes = bucket.lanes(tag);
-            while lanes != 0 {
-                let lane = lanes.trailing_zeros() as usize / 8;
-                if let Some(&link) = bucket.links.get(lane)
-                    && bucket.tags[lane] == tag
-                    && link.hash() == hash
-                    && is(link.place())
-                {
-                    return Some(Position { bucket: number, lane });
-                }
-                lanes &= lanes - 1;
-            }
-            if bucket.has_empty() {
-                return None;
-            }
-            number = (number + 1) & mask;
-        }
+    pub(super) fn find(&self, hash: PartHash, is: impl Fn(Place) -> bool) -> Option<Place> {
+        let segment = self.segment(hash);
+        segment.find(hash, is).map(|position| segment.place(position))
     }
 
     /// Shows the places of all links whose home is the cursor's bucket; the next cursor, 0 after the last.
@@ -183,254 +194,86 @@ impl Links {
     /// Cursors count homes with their bits in reverse, so that one goes on meaning "these homes are done" when the
     /// index has doubled or halved in between: the homes that a home splits into, or joins, are those with the same low
     /// bits, and they are done or not done together. Joining may show some links twice.
-    pub(super) fn scan(&self, cursor: u64, mut visit: impl FnMut(Place)) -> u64 {
-        let mask = self.buckets.len() - 1;
-        let home = cursor as usize & mask;
-        let mut number = home;
-        // Links of this home stand in it and, if it was full, beyond it.
-        loop {
-            let bucket = &self.buckets[number];
-            for (&tag, &link) in bucket.tags.iter().zip(&bucket.links) {
-                if tag >= FIRST_TAG && self.home(link.hash()) == home {
-                    visit(link.place());
-                }
-            }
-            if bucket.has_empty() {
-                break;
-            }
-            number = (number + 1) & mask;
-        }
-        (cursor | !(mask as u64)).reverse_bits().wrapping_add(1).reverse_bits()
+    pub(super) fn scan(&self, cursor: u64, visit: impl FnMut(Place)) -> u64 {
+        self.segment(PartHash(cursor as u32)).scan(cursor, visit)
     }
 
     /// The place of a link that the dice choose, each with the same chance.
     pub(super) fn random(&self, rng: &mut Rng) -> Option<Place> {
-        if self.len == 0 {
+        if self.len() == 0 {
             return None;
         }
-        let slots = self.buckets.len() * LINKS;
-        // At least one slot in eight is used, but for an index that was made for more: then the walk below, whose
+        let (segments, widest) = match self {
+            Self::Whole(segment) => (self.segments(), segment.slots()),
+            Self::Divided(divided) => (self.segments(), divided.widest),
+        };
+        // As if all segments were as large as the largest.
+        let slots = segments.len() * widest;
+        let used = |slot: usize| segments[slot & (segments.len() - 1)].used(slot >> segments.len().ilog2());
+        // Enough slots are used for a draw to meet one, but in an index that was made for more: then the walk below, whose
         // chances are not quite equal, ends the search.
-        for _ in 0..DRAWS {
-            if let Some(place) = self.used(rng.below(slots)) {
-                return Some(place);
-            }
-        }
-        let start = rng.below(slots);
-        (start..slots).chain(0..start).find_map(|slot| self.used(slot))
-    }
-
-    /// The place in a slot, counted through all buckets, if it is used.
-    fn used(&self, slot: usize) -> Option<Place> {
-        let bucket = &self.buckets[slot / LINKS];
-        let lane = slot % LINKS;
-        (bucket.tags[lane] >= FIRST_TAG).then(|| bucket.links[lane].place())
-    }
-
-    /// The place that the link at a position names.
-    #[inline]
-    pub(super) fn place(&self, position: Position) -> Place {
-        self.buckets[position.bucket].links[position.lane].place()
-    }
-
-    /// Lets the link at a position name another place.
-    pub(super) fn set_place(&mut self, position: Position, place: Place) {
-        let link = &mut self.buckets[position.bucket].links[position.lane];
-        *link = Link::new(link.hash(), place);
+        (0..DRAWS).find_map(|_| used(rng.below(slots))).or_else(|| {
+            let start = rng.below(slots);
+            (start..slots).chain(0..start).find_map(used)
+        })
     }
 
     /// Adds a link.
-    pub(super) fn insert(&mut self, hash: PartHash, place: Place) {
-        if self.len + self.graves >= self.capacity() {
-            self.rebuild(self.len * 2);
-        }
-        self.put(Link::new(hash, place));
-        self.len += 1;
-    }
-
-    /// Puts a link into the first free slot from its home on.
     #[inline]
-    fn put(&mut self, link: Link) {
-        let (mask, hash) = (self.buckets.len() - 1, link.hash());
-        let mut number = self.home(hash);
-        loop {
-            let bucket = &mut self.buckets[number];
-            let free = bucket.tags[..LINKS].iter().position(|&tag| tag < FIRST_TAG);
-            if let Some(lane) = free {
-                self.graves -= usize::from(bucket.tags[lane] == GRAVE);
-                bucket.tags[lane] = hash.tag();
-                bucket.links[lane] = link;
-                return;
+    pub(super) fn insert(&mut self, hash: PartHash, place: Place) {
+        if self.segment(hash).is_full() {
+            self.rebuild(hash);
+        }
+        self.segment_mut(hash).put(Link::new(hash, place));
+        if let Self::Divided(divided) = self {
+            divided.len += 1;
+        }
+    }
+
+    /// Lets the link to a place, if there is one, name another.
+    pub(super) fn redirect(&mut self, hash: PartHash, old: Place, new: Place) {
+        let segment = self.segment_mut(hash);
+        if let Some(position) = segment.find(hash, |place| place == old) {
+            segment.set_place(position, new);
+        }
+    }
+
+    /// Takes the link to a place away, if there is one.
+    pub(super) fn remove(&mut self, hash: PartHash, place: Place) {
+        let segment = self.segment_mut(hash);
+        let Some(position) = segment.find(hash, |other| other == place) else { return };
+        segment.remove(position);
+        let is_sparse = segment.is_sparse();
+        if let Self::Divided(divided) = self {
+            divided.len -= 1;
+            if divided.len < DIVIDED_MIN {
+                return self.rebuild_all();
             }
-            number = (number + 1) & mask;
+        }
+        if is_sparse {
+            self.rebuild(hash);
         }
     }
 
-    /// Takes the link at a position away. Positions found before are good no longer.
-    pub(super) fn remove(&mut self, position: Position) {
-        let bucket = &mut self.buckets[position.bucket];
-        let leaves_grave = !bucket.has_empty();
-        bucket.tags[position.lane] = if leaves_grave { GRAVE } else { EMPTY };
-        self.graves += usize::from(leaves_grave);
-        self.len -= 1;
-        if self.buckets.len() > 16 && self.len < self.capacity() / 8 {
-            self.rebuild(self.len * 2);
-        }
-    }
-
-    /// Builds the index anew, without graves and with room for so many links.
+    /// Builds the segment of a hash anew, unless it is time to have many.
     #[cold]
-    fn rebuild(&mut self, capacity: usize) {
-        let old = std::mem::replace(self, Self::new(capacity));
-        for bucket in &*old.buckets {
-            for (lane, &link) in bucket.links.iter().enumerate() {
-                if bucket.tags[lane] >= FIRST_TAG {
-                    self.put(link);
-                }
-            }
+    fn rebuild(&mut self, hash: PartHash) {
+        match self {
+            Self::Whole(segment) if 2 * segment.len() <= WHOLE_MAX => segment.rebuild(),
+            Self::Whole(_) => self.rebuild_all(),
+            Self::Divided(divided) => divided.rebuild(hash),
         }
-        self.len = old.len;
+    }
+
+    /// Builds the index anew, of as many segments as twice its links need.
+    #[cold]
+    fn rebuild_all(&mut self) {
+        let old = std::mem::replace(self, Self::new(2 * self.len()));
+        for link in old.segments().iter().flat_map(Segment::links) {
+            self.insert(link.hash(), link.place());
+        }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::context::Rng;
-
-    /// A hash of few values, so that buckets overflow and hashes tie.
-    fn hash(key: u64) -> PartHash {
-        PartHash::of((key % 37) << 45 | (key % 11) << 60)
-    }
-
-    proptest! {
-        #[test]
-        fn agrees_with_a_set(operations in prop::collection::vec((0_u8..5, 0_u64..400), 0..1_500)) {
-            let (mut links, mut model) = (Links::new(0), BTreeSet::new());
-            for (kind, key) in operations {
-                let found = links.find(hash(key), |place| place.0 == key);
-                prop_assert_eq!(found.is_some(), model.contains(&key));
-                match (kind, found) {
-                    (0..3, None) => {
-                        links.insert(hash(key), Place(key));
-                        model.insert(key);
-                    }
-                    (3..5, Some(position)) => {
-                        prop_assert_eq!(links.place(position), Place(key));
-                        links.remove(position);
-                        model.remove(&key);
-                    }
-                    _ => {}
-                }
-                prop_assert_eq!(links.len(), model.len());
-            }
-            for key in 0..400 {
-                prop_assert_eq!(links.find(hash(key), |place| place.0 == key).is_some(), model.contains(&key));
-            }
-        }
-    }
-
-    fn spread(key: u64) -> PartHash {
-        PartHash::of(key.wrapping_mul(0x9E37_79B9_7F4A_7C15))
-    }
-
-    proptest! {
-        /// However the index grows, shrinks and fills with graves between the calls of a scan, a link that is there
-        /// throughout is shown.
-        #[test]
-        fn a_scan_shows_what_stays(
-            clustered: bool,
-            start in 0_u64..3_000,
-            changes in prop::collection::vec((any::<bool>(), 0_u64..3_000, 1_u64..600, 1_usize..40), 0..12),
-        ) {
-            let hash = |key| if clustered { hash(key) } else { spread(key) };
-            let mut links = Links::new(0);
-            let mut model: BTreeSet<u64> = (0..start).collect();
-            model.iter().for_each(|&key| links.insert(hash(key), Place(key)));
-            let mut stayed = model.clone();
-            let (mut seen, mut cursor) = (BTreeSet::new(), 0);
-            let mut pages = changes.into_iter();
-            loop {
-                let page = pages.next();
-                for _ in 0..page.map_or(usize::MAX, |(.., steps)| steps) {
-                    cursor = links.scan(cursor, |place| {
-                        seen.insert(place.0);
-                    });
-                    if cursor == 0 {
-                        break;
-                    }
-                }
-                let Some((add, first, count, _)) = page.filter(|_| cursor != 0) else { break };
-                for key in first..first + count {
-                    if add && model.insert(key) {
-                        links.insert(hash(key), Place(key));
-                    } else if !add && model.remove(&key) {
-                        let position = links.find(hash(key), |place| place.0 == key).expect("it was put there");
-                        links.remove(position);
-                        stayed.remove(&key);
-                    }
-                }
-            }
-            prop_assert!(seen.is_superset(&stayed));
-        }
-    }
-
-    #[test]
-    fn an_undisturbed_scan_shows_everything_once() {
-        let mut links = Links::new(0);
-        (0..5_000).for_each(|key| links.insert(spread(key), Place(key)));
-        let (mut seen, mut cursor) = (Vec::new(), 0);
-        loop {
-            cursor = links.scan(cursor, |place| seen.push(place.0));
-            if cursor == 0 {
-                break;
-            }
-        }
-        seen.sort_unstable();
-        assert_eq!(seen, (0..5_000).collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn every_link_is_drawn_about_equally_often() {
-        let mut links = Links::new(0);
-        assert_eq!(links.random(&mut Rng::new(1)), None);
-        (0..20).for_each(|key| links.insert(spread(key), Place(key)));
-        let (mut rng, mut drawn) = (Rng::new(1), [0; 20]);
-        for _ in 0..20_000 {
-            drawn[links.random(&mut rng).expect("there are links").0 as usize] += 1;
-        }
-        assert!(drawn.iter().all(|count| (850..1_150).contains(count)), "{drawn:?}");
-        // An index made for many more is no endless search.
-        let mut wide = Links::new(100_000);
-        wide.insert(spread(3), Place(3));
-        assert_eq!(wide.random(&mut rng), Some(Place(3)));
-    }
-
-    #[test]
-    fn a_queue_of_links_does_not_grow_the_index() {
-        let mut links = Links::new(1_000);
-        let held = links.memory_bytes();
-        for key in 0..50_000 {
-            links.insert(spread(key), Place(key));
-            if let Some(old) = key.checked_sub(500) {
-                let position = links.find(spread(old), |place| place.0 == old).expect("it was put there");
-                links.remove(position);
-            }
-        }
-        assert!(links.memory_bytes() <= held, "{} of {held}", links.memory_bytes());
-    }
-
-    #[test]
-    fn a_link_follows_its_record() {
-        let mut links = Links::new(0);
-        links.insert(hash(5), Place(5));
-        let position = links.find(hash(5), |_| true).expect("it was put there");
-        links.set_place(position, Place(77));
-        assert!(links.find(hash(5), |place| place == Place(77)).is_some());
-        assert!(links.find(hash(5), |place| place == Place(5)).is_none());
-    }
-}
+mod tests;

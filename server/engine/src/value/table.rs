@@ -83,12 +83,13 @@ impl Table {
 
     /// How many allocations freeing it returns.
     pub(super) fn free_effort(&self) -> usize {
-        1 + self.arena.chunk_count()
+        self.links.free_effort() + self.arena.chunk_count()
     }
 
     /// Frees up to so many allocations of a table that is not used any more; how many.
     pub(super) fn shed(&mut self, most: usize) -> usize {
-        self.arena.shed(most)
+        let chunks = self.arena.shed(most);
+        chunks + self.links.shed(most - chunks)
     }
 
     /// The records, in the order of the arena.
@@ -126,8 +127,7 @@ impl Table {
 
     #[inline]
     fn find_hashed(&self, hash: PartHash, key: &[u8]) -> Option<Place> {
-        let position = self.links.find(hash, |place| self.arena.key(place) == key)?;
-        Some(self.links.place(position))
+        self.links.find(hash, |place| self.arena.key(place) == key)
     }
 
     /// A key's hash and the address of the bucket its link would be in.
@@ -211,10 +211,7 @@ impl Table {
     /// Takes the record at a place away. The caller settles the sparse chunk, if that left one.
     #[must_use]
     pub(super) fn remove_record(&mut self, place: Place) -> Option<Sparse> {
-        let hash = self.hash(self.arena.key(place));
-        if let Some(position) = self.links.find(hash, |other| other == place) {
-            self.links.remove(position);
-        }
+        self.links.remove(self.hash(self.arena.key(place)), place);
         self.arena.free(place).map(Sparse)
     }
 
@@ -239,10 +236,7 @@ impl Table {
     }
 
     fn relink(&mut self, old: Place, new: Place) {
-        let hash = self.hash(self.arena.key(new));
-        if let Some(position) = self.links.find(hash, |place| place == old) {
-            self.links.set_place(position, new);
-        }
+        self.links.redirect(self.hash(self.arena.key(new)), old, new);
     }
 }
 
