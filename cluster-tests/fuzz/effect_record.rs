@@ -35,6 +35,7 @@ fn is_harmless(data: &[u8]) -> bool {
         assert!((0..taken).all(|len| matches!(Record::read(&bytes[..len]), Ok(None))));
         match record.change {
             Change::Effect(Effect::SetRange { offset, .. }) if offset > OFFSET_MAX => return false,
+            Change::Effect(Effect::Reserve { capacity, .. }) if capacity > OFFSET_MAX => return false,
             Change::Effect(effect) => {
                 let mut again = Vec::new();
                 append(&mut again, record.db, record.slot, effect).expect("it is as short as it was");

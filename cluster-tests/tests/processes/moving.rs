@@ -120,7 +120,7 @@ fn no_key_is_evicted_for_slots_that_come_unless_that_is_allowed() {
     for key in 0..KEYS {
         eventually("it is written", || target.command(&format!("SETRANGE {{b}}{key} 999999 x")) == "1000000");
     }
-    // One value, which takes more while it grows than what has come of it.
+    // One value, which takes all its room when little of it has come.
     assert_eq!(source.command("SETRANGE {a}large 19999999 x"), "20000000");
     let limit = target.info("used_memory").parse::<u64>().expect("a number") + 14_000_000;
     target.ok(&format!("CONFIG SET maxmemory-policy allkeys-lru maxmemory {limit}"));
@@ -197,7 +197,9 @@ fn clients_have_no_more_memory_while_slots_come() {
     let used = || target.info("used_memory").parse::<u64>().expect("a number");
     let before = used();
     target.ok(&format!("CONFIG SET maxmemory {}", before + 30_000_000));
-    eventually("it is written", || source.command("SETRANGE a 99999999 x") == "100000000");
+    for key in 0..100 {
+        eventually("it is written", || source.command(&format!("SETRANGE {{a}}{key} 999999 x")) == "1000000");
+    }
     source.ok("CONFIG SET cluster-migration-max-rate 5mb");
     send(&source, &target);
     eventually("much has come", || used() > before + 10_000_000);

@@ -165,6 +165,7 @@ impl Target<'_, '_, '_> {
         match effect {
             Effect::Set { key, value, deadline } => self.set(key, value, deadline),
             Effect::SetRange { key, offset, bytes } => self.write_at(key, offset, bytes),
+            Effect::Reserve { key, capacity } => self.reserve(key, capacity),
             Effect::SetObject { key, object, deadline } => self.put(key, object.clone(), deadline),
             Effect::Delete { key } => self.remove(key),
             Effect::Expire { key } => self.expire(key),

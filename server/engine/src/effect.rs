@@ -45,6 +45,14 @@ pub enum Effect<'a> {
         /// The bytes.
         bytes: &'a [u8],
     },
+    /// The string at the key is as it was, and more of it is to come. Only a walk tells it, of a string that it sends in pieces: room
+    /// that is made bit by bit is copied each time, and in the end up to twice what is needed.
+    Reserve {
+        /// The key.
+        key: &'a [u8],
+        /// For how many bytes it is to have room.
+        capacity: usize,
+    },
     /// The key now holds this object and this deadline, whatever it held before.
     SetObject {
         /// The key.
@@ -220,6 +228,7 @@ impl<'a> Effect<'a> {
         match *self {
             Self::Set { key, .. }
             | Self::SetRange { key, .. }
+            | Self::Reserve { key, .. }
             | Self::SetObject { key, .. }
             | Self::Delete { key }
             | Self::Expire { key }
@@ -266,7 +275,8 @@ impl<'a> Effect<'a> {
             | Self::SortedSetRemove { member, .. }
             | Self::SortedSetPop { member, .. } => member.len(),
             Self::Stream { change, .. } => change.weight(),
-            Self::Delete { .. }
+            Self::Reserve { .. }
+            | Self::Delete { .. }
             | Self::Expire { .. }
             | Self::Rename { .. }
             | Self::Deadline { .. }

@@ -63,6 +63,7 @@ pub(crate) fn text_of(effect: Effect<'_>) -> String {
             format!("put {} {}{}", s(key), object.kind().name(), at(deadline))
         }
         Effect::Delete { key } | Effect::Expire { key } => format!("delete {}", s(key)),
+        Effect::Reserve { key, capacity } => format!("reserve {} {capacity}", s(key)),
         Effect::Rename { key, to } => format!("rename {} {}", s(key), s(to)),
         Effect::Deadline { key, deadline } => format!("deadline {}{}", s(key), at(deadline)),
         Effect::HashSet { key, field, value } => format!("hset {} {} {}", s(key), s(field), s(value)),

@@ -83,19 +83,30 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     }
 
     pub(super) fn write_at(&mut self, key: &[u8], offset: usize, bytes: &[u8]) -> Applied {
-        let hashed = self.hashed(key);
-        let entry = self.slot.stored(self.cx, hashed).ok_or(Divergence::NoKey)?;
-        if entry.kind() != Kind::String {
-            return Err(Divergence::OtherType);
-        }
-        // A short record can make a long string, but none that is longer than any is, here or by default.
-        let longest = self.engine.hash().tuned.string_max().max(Tuning::default().string_max);
+        let longest = self.longest_string();
+        let entry = self.string(key)?;
         if offset.checked_add(bytes.len()).is_none_or(|end| end > longest) {
             return Err(Divergence::BadValue);
         }
         entry.write_at(offset, bytes);
         self.touch(key);
         Ok(())
+    }
+
+    pub(super) fn reserve(&mut self, key: &[u8], capacity: usize) -> Applied {
+        let capacity = capacity.min(self.longest_string());
+        self.string(key).map(|entry| entry.reserve(capacity))
+    }
+
+    /// A short record can make a long string, but none that is longer than any is, here or by default.
+    fn longest_string(&self) -> usize {
+        self.engine.hash().tuned.string_max().max(Tuning::default().string_max)
+    }
+
+    fn string(&mut self, key: &[u8]) -> Result<&mut Entry, Divergence> {
+        let hashed = self.hashed(key);
+        let entry = self.slot.stored(self.cx, hashed).ok_or(Divergence::NoKey)?;
+        if entry.kind() == Kind::String { Ok(entry) } else { Err(Divergence::OtherType) }
     }
 
     pub(super) fn put(&mut self, key: &[u8], object: Object, deadline: Option<Timestamp>) -> Applied {

@@ -417,6 +417,7 @@ fn an_effect_that_does_not_fit_is_told() {
         Effect::Expire { key },
         Effect::Deadline { key, deadline: None },
         Effect::SetRange { key, offset: 0, bytes: element },
+        Effect::Reserve { key, capacity: 9 },
         Effect::HashDelete { key, field },
         Effect::ListPop { key, end, count: 1 },
         Effect::SetRemove { key, member: element },
@@ -426,6 +427,7 @@ fn an_effect_that_does_not_fit_is_told() {
     }
     for effect in [
         Effect::SetRange { key, offset: 0, bytes: element },
+        Effect::Reserve { key, capacity: 9 },
         Effect::HashSet { key, field, value: element },
         Effect::SetAdd { key, member: element },
         Effect::SortedSetAdd { key, member: element, score: 1.0 },

@@ -62,6 +62,7 @@ mod kind {
     pub(super) const LIST_REMOVE: u8 = 22;
     pub(super) const STREAM: u8 = 23;
     pub(super) const RENAME: u8 = 24;
+    pub(super) const RESERVE: u8 = 25;
 }
 
 #[cfg(test)]

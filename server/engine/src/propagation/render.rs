@@ -30,6 +30,7 @@ impl Unit {
             Effect::SetRange { key, offset, bytes } => {
                 self.push(db, &[b"SETRANGE", key, number.format(offset).as_bytes(), bytes]);
             }
+            Effect::Reserve { .. } => {}
             Effect::Delete { key } if self.manner.unlink => self.say(db, "UNLINK", None, &[key]),
             Effect::Delete { key } | Effect::Expire { key } => self.say(db, "DEL", None, &[key]),
             Effect::Rename { key, to } => self.push(db, &[b"RENAME", key, to]),

@@ -463,6 +463,23 @@ impl Entry {
         self.write_header(Header { form: header.form & !(EDITED | COMPUTED) | bits, ..header });
     }
 
+    /// How long a string that is kept apart from its key can become without being copied; 0 for other values.
+    pub(crate) fn capacity(&self) -> usize {
+        let shape = self.shape();
+        // SAFETY: the form says that a vector was written there; it is borrowed from the entry.
+        if shape.body() == OUTLINE { unsafe { (*self.at::<Vec<u8>>(shape.body_at())).capacity() } } else { 0 }
+    }
+
+    /// Lets such a string become so long without being copied. The pages are not touched before it does.
+    pub(crate) fn reserve(&mut self, capacity: usize) {
+        let shape = self.shape();
+        if shape.body() == OUTLINE {
+            // SAFETY: the form says that a vector was written there; it is borrowed from the entry, mutably.
+            let string = unsafe { &mut *self.at::<Vec<u8>>(shape.body_at()) };
+            string.reserve_exact(capacity.saturating_sub(string.len()));
+        }
+    }
+
     /// Writes over a part of the string, which grows as needed, with zeros before `offset`. Does nothing to an object.
     pub(crate) fn write_at(&mut self, offset: usize, bytes: &[u8]) {
         self.overwrite_at(offset, bytes);

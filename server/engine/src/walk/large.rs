@@ -105,7 +105,7 @@ impl Large {
                 let had = std::mem::replace(&mut self.sent, Sent::All);
                 if had == Sent::Nothing { Verdict::Later } else { Verdict::Gone }
             }
-            Effect::Deadline { .. } => Verdict::Later,
+            Effect::Deadline { .. } | Effect::Reserve { .. } => Verdict::Later,
             // They are about more than one key, and judged by the walk.
             Effect::Rename { .. } | Effect::SwapSlot { .. } | Effect::FlushSlot => Verdict::Later,
             Effect::SetRange { key, offset, bytes } => match self.sent.bytes() {

@@ -107,7 +107,7 @@ impl Engine {
         let to = match entry.value() {
             ValueRef::Object(Object::List(list)) => taken.elements(list, large.sent),
             ValueRef::Object(Object::Stream(stream)) => Some(taken.changes(stream, &mut large.position)),
-            ValueRef::String(bytes) => taken.bytes(bytes, large.sent),
+            ValueRef::String(bytes) => taken.bytes(bytes, entry.capacity(), large.sent),
             ValueRef::Object(Object::Hash(hash)) => {
                 taken.scan(&walk.order, large.sent, Kind::Hash, |taken, cursor, is_new| {
                     hash.scan(cursor, |field, value| taken.field(hash, field, value, is_new))
@@ -193,16 +193,17 @@ impl Taken<'_> {
         }
     }
 
-    /// The next bytes of a string; what is sent then.
-    fn bytes(&mut self, string: &[u8], sent: Sent) -> Option<Sent> {
+    /// The next bytes of a string that has room for so many; what is sent then.
+    fn bytes(&mut self, string: &[u8], capacity: usize, sent: Sent) -> Option<Sent> {
         let (key, had) = (self.key, sent.bytes()?);
         let end = string.len().min(had + self.enough - self.records.len());
         let bytes = string.get(had..end)?;
-        self.tell(if sent == Sent::Nothing {
-            Effect::Set { key, value: bytes, deadline: None }
+        if sent == Sent::Nothing {
+            self.tell(Effect::Set { key, value: bytes, deadline: None });
+            self.tell(Effect::Reserve { key, capacity });
         } else {
-            Effect::SetRange { key, offset: had, bytes }
-        });
+            self.tell(Effect::SetRange { key, offset: had, bytes });
+        }
         Some(if end == string.len() { Sent::All } else { Sent::Bytes(end) })
     }
 

@@ -56,6 +56,7 @@ fn fields<'b, 'o>(body: &'b mut Body<'o>, effect: &Effect<'_>) -> &'b mut Body<'
         Effect::SetRange { key, offset, bytes } => {
             body.of(kind::SET_RANGE).bytes(key).count(offset).bytes(bytes)
         }
+        Effect::Reserve { key, capacity } => body.of(kind::RESERVE).bytes(key).count(capacity),
         Effect::SetObject { key, object, deadline } => body
             .of(kind::SET_OBJECT)
             .bytes(key)

@@ -89,6 +89,18 @@ impl<'a> Record<'a> {
         usize::try_from(length).ok()?.checked_add(bytes.len() - fields.rest.len())
     }
 
+    /// How many bytes the whole records among these [reserve](Effect::Reserve), up to the first that is malformed.
+    pub fn reserved(mut bytes: &'a [u8]) -> usize {
+        let mut sum = 0_usize;
+        while let Ok(Some((record, taken))) = Self::read(bytes) {
+            if let Change::Effect(Effect::Reserve { capacity, .. }) = record.change {
+                sum = sum.saturating_add(capacity);
+            }
+            bytes = &bytes[taken..];
+        }
+        sum
+    }
+
     fn of(mut fields: Fields<'a>) -> Result<Self, Malformed> {
         let (head, db, slot) = fields.begin()?;
         let change = change(&mut fields, head & ((1 << KIND_BITS) - 1))?;
@@ -139,6 +151,7 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
         }
         kind::DELETE => Effect::Delete { key: key()? },
         kind::EXPIRE => Effect::Expire { key: key()? },
+        kind::RESERVE => Effect::Reserve { key: key()?, capacity: fields.count("capacity")? },
         kind::RENAME => Effect::Rename { key: key()?, to: key()? },
         kind::DEADLINE => Effect::Deadline { key: key()?, deadline: fields.deadline()? },
         kind::HASH_SET => {

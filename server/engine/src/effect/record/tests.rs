@@ -66,7 +66,7 @@ fn parts() -> impl Strategy<Value = Parts> {
 }
 
 fn kind() -> impl Strategy<Value = u8> {
-    (0..25_u8).prop_filter("there is none of that number any more", |kind| ![14, 19].contains(kind))
+    (0..26_u8).prop_filter("there is none of that number any more", |kind| ![14, 19].contains(kind))
 }
 
 /// The effect of each kind.
@@ -99,6 +99,7 @@ fn effect(kind: u8, parts: &Parts) -> Option<Effect<'_>> {
         22 => Effect::ListRemove { key, from: end, indexes: Indexes(name), element: value },
         23 => Effect::Stream { key, change: stream_change(parts) },
         24 => Effect::Rename { key, to: key },
+        25 => Effect::Reserve { key, capacity: count },
         _ => return None,
     })
 }

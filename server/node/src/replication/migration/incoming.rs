@@ -243,6 +243,10 @@ impl Core {
             }
             records = std::mem::take(&mut incoming.rest).into();
         }
+        if self.shared.rules().memory_limit > 0 && self.lacks_room(Record::reserved(&records)) {
+            self.fail(id, AbortReason::TargetFull);
+            return None;
+        }
         let is_long = matches!(Record::read(&records), Ok(Some((_, length))) if length > AT_ONCE);
         let apart = (!is_long).then(|| self.feed.log.staging.try_lock()).flatten();
         // A script has all others stand still. It may take long, and this thread has replicas to answer.
