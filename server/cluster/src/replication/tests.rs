@@ -25,6 +25,7 @@ fn shard(epoch: u64, primary: u8, isr: &[u8], isr_version: u64) -> Shard {
         history: LogIndex(1),
         slot_epoch: LogIndex(1),
         weight: 100,
+        drained: Vec::new(),
         epoch: Epoch(epoch),
         primary: grant(primary),
         isr: isr.iter().map(|number| grant(*number)).collect(),

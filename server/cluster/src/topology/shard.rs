@@ -62,6 +62,8 @@ pub struct Shard {
     pub slot_epoch: LogIndex,
     /// How much of the slots it should own, in proportion to the others.
     pub weight: u32,
+    /// Lives that were told that they may go, one of a node at most.
+    pub drained: Vec<Grant>,
 }
 
 impl Shard {
@@ -78,6 +80,7 @@ impl Shard {
             history: index,
             slot_epoch,
             weight: USUAL_WEIGHT,
+            drained: Vec::new(),
         }
     }
 
@@ -100,6 +103,11 @@ impl Shard {
     /// Whether that life of that node holds every committed write.
     pub fn is_in_sync(&self, grant: Grant) -> bool {
         self.isr.binary_search(&grant).is_ok()
+    }
+
+    /// Whether that life may be ended at any moment, so that it is the last choice for a primary.
+    pub fn is_drained(&self, grant: Grant) -> bool {
+        self.drained.contains(&grant)
     }
 
     /// Whether that node copies the shard, in sync or not.

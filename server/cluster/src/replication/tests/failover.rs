@@ -74,6 +74,30 @@ fn an_epoch_counts_more_than_an_offset_and_the_late_are_left_behind() {
 }
 
 #[test]
+fn a_drained_member_is_promoted_only_if_no_other_answers() {
+    for (other, chosen) in [(fenced(1, 90), 3), (FenceAnswer::Promised { ends_in_ms: 500 }, 2)] {
+        let mut leader = Leader::new();
+        let shard = Shard { drained: vec![grant(2)], ..shard(1, 1, &[1, 2, 3], 4) };
+        leader.at(0, FailoverInput::View { shard, primary_lives: true });
+        leader.suspect(410, 2);
+        leader.answer(420, 2, fenced(1, 91));
+        let out = leader.answer(520, 3, other);
+        assert_eq!(promoted(&out).map(|(primary, _)| primary), Some(grant(chosen)));
+    }
+}
+
+#[test]
+fn nor_does_a_primary_make_way_for_one_while_there_is_another() {
+    for (drained, chosen) in [(2, 3), (3, 2)] {
+        let mut group = Group::in_sync();
+        group.step(1, Input::View(Shard { drained: vec![grant(drained)], ..group.shard.clone() }));
+        group.step(1, Input::Leave);
+        let (_, _, change) = group.proposed.last().expect("a promotion");
+        assert!(matches!(change, Change::Promote { primary, .. } if *primary == grant(chosen)), "{change:?}");
+    }
+}
+
+#[test]
 fn a_primary_that_is_heard_gets_the_time_to_shrink() {
     let mut leader = Leader::new();
     leader.at(400, FailoverInput::Heard);

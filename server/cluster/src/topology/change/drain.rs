@@ -1,16 +1,11 @@
 //! Members that were told that they may go, and so may be ended at any moment.
 //!
 //! That another copy stays is checked by the change that lets one go: of two that ask at once, the log refuses the second. It holds
-//! for one life of the member, or until that is given a weight.
+//! for one life of the member in its shard, or until that is given a weight.
 
 use nuthatch_proto::ids::NodeId;
 
 use super::super::{Grant, Node, NodeState, Rejected, Topology};
-
-/// The setting that says in which of its lives a member was drained.
-fn setting(node: NodeId) -> String {
-    format!("drained:{node}")
-}
 
 impl Topology {
     /// The other members of a node's shard that are in sync, active, and not drained.
@@ -23,7 +18,8 @@ impl Topology {
     }
 
     fn is_drained(&self, node: &Node) -> bool {
-        self.setting(&setting(node.id)).is_some_and(|life| life.parse() == Ok(node.incarnation.0))
+        let life = Grant { node: node.id, incarnation: node.incarnation };
+        self.shard(node.shard).is_some_and(|shard| shard.is_drained(life))
     }
 
     pub(super) fn drain(&mut self, id: NodeId) -> Result<(), Rejected> {
@@ -35,11 +31,16 @@ impl Topology {
         if is_leaving && self.has_slots(shard.id) && !self.is_drained(node) {
             return Err(Rejected::PrimaryDrained(shard.primary.node));
         }
-        self.set_config(&setting(id), Some(&node.incarnation.0.to_string()))
+        let (life, shard) = (Grant { node: id, incarnation: node.incarnation }, shard.id);
+        if !self.is_drained(node) {
+            self.undrain(id);
+            self.shard_mut(shard)?.drained.push(life);
+        }
+        Ok(())
     }
 
     pub(super) fn undrain(&mut self, id: NodeId) {
-        self.settings.remove(&setting(id));
+        self.shards.iter_mut().for_each(|shard| shard.drained.retain(|life| life.node != id));
     }
 }
 

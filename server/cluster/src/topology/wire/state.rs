@@ -136,6 +136,7 @@ fn shard_message(shard: &Shard, slots: &[SlotRange]) -> rpc::TopologyShard {
         state: super::shard_state_number(shard.state),
         history: shard.history.0,
         weight: Some(shard.weight),
+        drained: shard.drained.iter().copied().map(super::grant_message).collect(),
     }
 }
 
@@ -158,6 +159,7 @@ fn shard(message: &rpc::TopologyShard) -> Result<Shard, DecodeError> {
         history: LogIndex(message.history),
         slot_epoch: LogIndex(super::counter(message.slot_epoch, "an epoch of slots")?),
         weight: message.weight.unwrap_or(USUAL_WEIGHT).min(MAX_WEIGHT),
+        drained: super::grants(&message.drained)?,
     })
 }
 
