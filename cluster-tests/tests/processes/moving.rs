@@ -250,3 +250,31 @@ fn no_key_is_evicted_to_send_a_long_element() {
     });
     assert_eq!([source.info("evicted_keys"), target.command("HSTRLEN a f")], ["0", "40000000"]);
 }
+
+#[test]
+fn what_commands_cost_is_told_by_slot_until_the_slot_leaves() {
+    let [source, target] = all_and_nothing();
+    let told = |wish: &str| source.command(&format!("CLUSTER SLOT-STATS {wish}"));
+    let traffic = || {
+        let told = told(&format!("SLOTSRANGE {SLOT} {SLOT}"));
+        let numbers =
+            told.split(|letter: char| !letter.is_ascii_digit()).filter_map(|word| word.parse().ok());
+        numbers.collect::<Vec<u64>>().last_chunk().copied()
+    };
+    eventually("it is written", || source.command("SET b 1") == "OK");
+    assert!(told("ORDERBY cpu-usec").contains("Unrecognized sort metric"));
+    source.ok("CONFIG SET cluster-slot-stats-enabled yes");
+    // Each is counted once: on its own, in a transaction, as a script, and when it has waited.
+    source.converse(&["SET a 1", "MULTI", "GET a", "EXEC"]);
+    source.command("BLPOP {a}l 0.01");
+    source.command("EVAL return(redis.call('GET',KEYS[1])) 1 a");
+    assert_eq!(traffic(), Some([27 + 20 + 35 + 68, 5 + 7 + 5 + 7]));
+    assert!(told("ORDERBY cpu-usec LIMIT 1").contains(&SLOT.to_string()));
+    send(&source, &target);
+    eventually("the slot has gone", || target.command("GET a") == "1");
+    send(&target, &source);
+    eventually("it is back", || source.command("GET a") == "1");
+    assert_eq!(traffic(), Some([20, 7]));
+    source.ok("CONFIG RESETSTAT");
+    assert_eq!(traffic(), Some([0, 0]));
+}

@@ -253,7 +253,7 @@ const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
         .cost("O(N log N), N the number of slots")
         .tips(&["nondeterministic_output"])
         .syntax("<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>")
-        .about("Returns how many keys the slots of this node's shard have; as in Valkey 8, not in Redis."),
+        .about("Returns the keys, time and traffic of the slots of this node's shard; as in Valkey 8, not in Redis."),
     node("slots", NodeCommand::ClusterSlots, 2)
         .flags(&[LOADING, STALE])
         .since("3.0.0")

@@ -29,6 +29,7 @@ use cluster::{Change, Query};
 use nuthatch_proto::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
+use nuthatch_proto::slot::Slot;
 
 use crate::dispatch::Deferred;
 use crate::dispatch::ledger::Held;
@@ -213,6 +214,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
             call.node.telemetry.reset();
             call.node.persistence.forget_changes();
             call.node.engine.reset_freed();
+            call.node.cluster.iter().for_each(|cluster| cluster.replication().usage.reset(Slot::all()));
             reply.ok();
         }
         C::ConfigRewrite => config::rewrite(call, reply),
@@ -355,7 +357,7 @@ pub(crate) async fn wait(
         Deferral::WaitAof => return wait::wait_aof(node, &session.client, args, &mut reply).await,
         Deferral::Cluster(change) => match &node.cluster {
             Some(handle) => {
-                let call = cluster::Call { handle, engine: &node.engine, args };
+                let call = cluster::Call { handle, node, args };
                 cluster::change(change, call, &mut reply).await;
             }
             None => reply.error(NO_CLUSTER),
@@ -368,7 +370,7 @@ pub(crate) async fn wait(
 fn read(query: Query, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     match &call.node.cluster {
         Some(handle) => {
-            let call = cluster::Call { handle, engine: &call.node.engine, args: call.args };
+            let call = cluster::Call { handle, node: call.node, args: call.args };
             cluster::read(query, call, reply);
         }
         None => reply.error(NO_CLUSTER),
@@ -379,7 +381,7 @@ fn read(query: Query, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
 /// Whether the keys of a slot are on their way to another node.
 fn is_leaving(call: &Call<'_>) -> bool {
     let Some(handle) = &call.node.cluster else { return false };
-    cluster::is_leaving(cluster::Call { handle, engine: &call.node.engine, args: call.args })
+    cluster::is_leaving(cluster::Call { handle, node: call.node, args: call.args })
 }
 
 /// CLUSTER's changes wait for the metadata group.

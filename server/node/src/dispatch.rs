@@ -500,6 +500,7 @@ impl<'a> Batch<'a> {
             return Flow::Close;
         }
         self.count(spec, &replies[begin..]);
+        self.count_traffic(spec, args, &replies[begin..]);
         if self.counted {
             self.show(spec, args, Sender::Client);
         }

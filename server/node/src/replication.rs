@@ -40,6 +40,7 @@ use tonic::Streaming;
 use crate::admin::pause::Pause;
 use crate::clock;
 use crate::rpc::direct::Line;
+use crate::telemetry::slot_usage::SlotUsage;
 use reign::Reign;
 
 /// How many events wait for the thread; who brings another one waits.
@@ -148,6 +149,8 @@ pub(crate) struct Replication {
     serves_clients: AtomicBool,
     /// The most milliseconds that one of their threads was late, since that was last asked, if any has looked.
     latency: Mutex<Option<u64>>,
+    /// What commands have cost in each slot since it came to the shard.
+    pub(crate) usage: SlotUsage,
 }
 
 impl Replication {
@@ -155,7 +158,7 @@ impl Replication {
     pub(crate) fn new() -> (Self, mpsc::Receiver<Event>) {
         let (events, queue) = mpsc::channel(EVENTS_MAX);
         let (stop, pause, ready, readable_until, ahead, report, serves_clients) = Default::default();
-        let (reign, agreed, latency) = Default::default();
+        let (reign, agreed, latency, usage) = Default::default();
         let it = Self {
             events,
             stop,
@@ -168,6 +171,7 @@ impl Replication {
             agreed,
             serves_clients,
             latency,
+            usage,
         };
         (it, queue)
     }

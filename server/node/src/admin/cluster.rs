@@ -19,11 +19,11 @@ mod words;
 
 use nuthatch_cluster::topology::TopologyChange;
 use nuthatch_cluster::views;
-use nuthatch_engine::Engine;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use crate::driver::MetadataHandle;
+use crate::node::Node;
 
 pub(super) use together::exec;
 
@@ -31,7 +31,7 @@ pub(super) use together::exec;
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) handle: &'a MetadataHandle,
-    pub(crate) engine: &'a Engine,
+    pub(crate) node: &'a Node,
     /// The whole request.
     pub(crate) args: Args<'a>,
 }

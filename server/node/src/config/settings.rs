@@ -228,8 +228,10 @@ pub struct Settings {
     pub slowlog: SlowlogSettings,
     /// What is kept of latencies.
     pub latency: LatencySettings,
-    /// From how many nanoseconds on a command is noted by SLOWLOG or LATENCY.
+    /// From how many nanoseconds on a command is noted by SLOWLOG, LATENCY or CLUSTER SLOT-STATS.
     pub noteworthy: u64,
+    /// Whether what commands cost is counted by slot (`cluster-slot-stats-enabled`).
+    pub slot_stats: bool,
     /// What concerns replicas.
     pub replication: ReplicationSettings,
     /// The file in `dir` that the data is written to (`dbfilename`).

@@ -162,7 +162,8 @@ impl Values {
             disable_thp: self.yes("disable-thp"),
             tuning: self.tuning(),
             busy_reply_threshold: self.number("busy-reply-threshold"),
-            noteworthy: noteworthy(&self.slowlog(), &self.latency()),
+            noteworthy: if self.slot_stats() { 0 } else { noteworthy(&self.slowlog(), &self.latency()) },
+            slot_stats: self.slot_stats(),
             slowlog: self.slowlog(),
             latency: self.latency(),
             replication,
@@ -234,6 +235,10 @@ impl Values {
             slower_than: self.text("slowlog-log-slower-than").parse().ok().map(Duration::from_micros),
             max_len: self.number("slowlog-max-len"),
         }
+    }
+
+    fn slot_stats(&self) -> bool {
+        self.yes("cluster-enabled") && self.yes("cluster-slot-stats-enabled")
     }
 
     fn latency(&self) -> LatencySettings {

@@ -8,6 +8,7 @@
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand, lookup};
 use nuthatch_proto::resp::Args;
 
+use super::transaction::first_slot;
 use super::window::Request;
 use super::{Batch, Deferred, Window, refuse};
 use crate::admin::Deferral;
@@ -17,6 +18,7 @@ use crate::config::Settings;
 use crate::net::clients::Client;
 use crate::net::io_thread::Thread;
 use crate::telemetry::events::{Event, Sample};
+use crate::telemetry::slot_usage::Cost;
 use crate::telemetry::slowlog::{SlowCommand, abridged};
 
 /// Requests of a window that ran since the clock was read.
@@ -67,7 +69,20 @@ impl Batch<'_> {
         took(self.thread, &self.engine.settings, Some(&self.session.client), spec, args, nanoseconds);
     }
 
-    /// The same of a command that a script ran: nobody sent it.
+    /// Counts a client's command that was run and its reply towards their slot, if that is asked for.
+    #[inline]
+    pub(super) fn count_traffic(&self, spec: &CommandSpec, args: Args<'_>, reply: &[u8]) {
+        if self.engine.settings.slot_stats && self.counted {
+            charge(
+                self.thread,
+                spec,
+                args,
+                &[(Cost::BytesIn, length(args)), (Cost::BytesOut, reply.len() as u64)],
+            );
+        }
+    }
+
+    /// Counts how long a command took that a script ran: nobody sent it.
     pub(super) fn took_in_script(&self, spec: &CommandSpec, args: Args<'_>, nanoseconds: u64) {
         took(self.thread, &self.engine.settings, None, spec, args, nanoseconds);
     }
@@ -93,16 +108,34 @@ pub(crate) fn ended_apart(thread: &Thread, client: &Client, args: Args<'_>, nano
     }
 }
 
-/// Counts a reply that was made apart from its window, if it is an error.
+/// Counts a reply that was made apart from its window.
 pub(crate) fn answered_apart(thread: &Thread, args: Args<'_>, reply: &[u8]) {
+    let spec = refuse::resolve(args.get(0).and_then(lookup), args).ok();
+    if let Some(spec) = spec.filter(|_| thread.node.config.settings().slot_stats) {
+        charge(thread, spec, args, &[(Cost::BytesOut, reply.len() as u64)]);
+    }
     if reply.first() != Some(&b'-') {
         return;
     }
-    if let Ok(spec) = refuse::resolve(args.get(0).and_then(lookup), args) {
+    if let Some(spec) = spec {
         thread.counters.command(spec.handler).failed.add(1);
     }
     thread.counters.error_replies.add(1);
     thread.node.telemetry.error(reply);
+}
+
+/// Counts what a command has cost towards its slot, if it has one.
+#[cold]
+fn charge(thread: &Thread, spec: &CommandSpec, args: Args<'_>, costs: &[(Cost, u64)]) {
+    if let Some((cluster, slot)) = thread.node.cluster.as_ref().zip(first_slot(spec, args)) {
+        costs.iter().for_each(|&(cost, amount)| cluster.replication().usage.add(slot, cost, amount));
+    }
+}
+
+/// How many bytes a request has as an array of bulk strings.
+fn length(args: Args<'_>) -> u64 {
+    let head = |count: usize| u64::from(count.checked_ilog10().unwrap_or(0)) + "*0\r\n".len() as u64;
+    head(args.len()) + args.iter().map(|arg| head(arg.len()) + arg.len() as u64 + 2).sum::<u64>()
 }
 
 /// Counts a command, and notes it if it took long.
@@ -131,7 +164,7 @@ fn count(thread: &Thread, settings: &Settings, spec: &CommandSpec, nanoseconds: 
     }
 }
 
-/// Tells SLOWLOG and LATENCY of a command that took long enough for one of them.
+/// Tells SLOWLOG, LATENCY and CLUSTER SLOT-STATS of a command that took long enough for one of them.
 #[cold]
 fn note(
     thread: &Thread,
@@ -141,7 +174,11 @@ fn note(
     args: Args<'_>,
     nanoseconds: u64,
 ) {
-    let (telemetry, now) = (&thread.node.telemetry, clock::since_epoch().as_secs());
+    let (telemetry, now) = (&thread.node.telemetry, || clock::since_epoch().as_secs());
+    // A script's time has that of its commands in it.
+    if settings.slot_stats && client.is_some() {
+        charge(thread, spec, args, &[(Cost::Nanoseconds, nanoseconds)]);
+    }
     // EXEC is as long as the commands in it, which are noted themselves.
     let is_exec = spec.handler == Handler::Transaction(TransactionCommand::Exec);
     let is_slow =
@@ -149,7 +186,7 @@ fn note(
     if is_slow && !is_exec {
         let entry = SlowCommand {
             id: 0,
-            time: now,
+            time: now(),
             microseconds: nanoseconds / 1000,
             words: abridged(args, |index| is_secret(args, index)),
             // As Redis names the client that it runs the commands of scripts for.
@@ -161,6 +198,6 @@ fn note(
     let (milliseconds, threshold) = (nanoseconds / 1_000_000, settings.latency.threshold);
     if threshold > 0 && milliseconds >= threshold {
         let event = if spec.flags.contains(Flags::FAST) { Event::FastCommand } else { Event::Command };
-        telemetry.events.add(event, Sample { second: now, milliseconds });
+        telemetry.events.add(event, Sample { second: now(), milliseconds });
     }
 }

@@ -179,6 +179,7 @@ impl Batch<'_> {
         let elapsed = clock::since_epoch().saturating_sub(started).as_nanos();
         self.took(spec, args, u64::try_from(elapsed).unwrap_or(u64::MAX));
         self.count(spec, reply.since(begin));
+        self.count_traffic(spec, args, reply.since(begin));
         Flow::Done
     }
 

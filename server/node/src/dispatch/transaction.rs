@@ -610,14 +610,15 @@ impl Batch<'_> {
         }
         let elapsed = clock::since_epoch().saturating_sub(started).as_nanos();
         let elapsed = u64::try_from(elapsed).unwrap_or(u64::MAX);
+        self.count(spec, reply.since(begin));
         match sender {
             Sender::Client => {
                 self.took(spec, args, elapsed);
+                self.count_traffic(spec, args, reply.since(begin));
                 self.session.last_command = counters::place(spec.handler);
             }
             Sender::Script => self.took_in_script(spec, args, elapsed),
         }
-        self.count(spec, reply.since(begin));
         self.enter_within(spec, args, reply.since(begin), self.thread.counters.effects() != effects);
         self.silence_part(begin, reply);
         self.show(spec, args, sender);

@@ -170,6 +170,9 @@ impl Gates {
                 let of_shard = || mine.map(|shard| topology.holdings(shard)).unwrap_or_default();
                 let holdings = holdings.get_or_insert_with(of_shard);
                 let holding = holdings.get(slot.index()).copied().unwrap_or(Holding::Unowned);
+                if holding != Holding::Own {
+                    self.replication.usage.reset([slot]);
+                }
                 state.used &= match holding {
                     Holding::Own | Holding::Unowned | Holding::Kept => true,
                     // What is there from now on is the migration's, which sees to it.

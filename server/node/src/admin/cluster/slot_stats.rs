@@ -1,6 +1,6 @@
-//! SLOT-STATS: how many keys the slots of this node's shard have, with the words of Valkey 8.
+//! SLOT-STATS: what the slots of this node's shard hold, and what their commands have cost here, with the words of Valkey 8.
 //!
-//! Only keys are counted: what the other metrics need would cost every command something.
+//! As there, only keys are counted unless `cluster-slot-stats-enabled` says otherwise: the rest costs every command something.
 
 use std::cmp::Reverse;
 
@@ -11,16 +11,43 @@ use super::slots::DB;
 use super::words::{self, is};
 use super::{Call, Refusal};
 use crate::admin::{SYNTAX_ERROR, text, wrong_subcommand};
+use crate::telemetry::slot_usage::Cost;
+
+/// What is told of a slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Metric {
+    Keys,
+    Cost(Cost),
+}
+
+/// By name; the first is always there.
+const METRICS: [(&str, Metric); 4] = [
+    ("key-count", Metric::Keys),
+    ("cpu-usec", Metric::Cost(Cost::Nanoseconds)),
+    ("network-bytes-in", Metric::Cost(Cost::BytesIn)),
+    ("network-bytes-out", Metric::Cost(Cost::BytesOut)),
+];
+
+impl Metric {
+    fn of(self, call: &Call<'_>, slot: Slot) -> u64 {
+        let usage = &call.handle.replication().usage;
+        match self {
+            Self::Keys => call.node.engine.count_keys_in_slot(DB, slot) as u64,
+            Self::Cost(cost @ Cost::Nanoseconds) => usage.get(slot, cost) / 1000,
+            Self::Cost(cost @ (Cost::BytesIn | Cost::BytesOut)) => usage.get(slot, cost),
+        }
+    }
+}
 
 /// Which slots, in which order.
 #[derive(Debug, PartialEq, Eq)]
 enum Wish {
     Range(Slot, Slot),
-    ByKeys { limit: usize, descending: bool },
+    By { metric: Metric, limit: usize, descending: bool },
 }
 
 impl Wish {
-    fn read(args: Args<'_>) -> Result<Self, Refusal> {
+    fn read(args: Args<'_>, metrics: &[(&str, Metric)]) -> Result<Self, Refusal> {
         if args.len() == 5 && is(args.at(2), "slotsrange") {
             let (first, last) = (words::slot(args.at(3))?, words::slot(args.at(4))?);
             if first > last {
@@ -31,9 +58,8 @@ impl Wish {
         if !is(args.at(2), "orderby") {
             return Err(text(&wrong_subcommand("CLUSTER", args)));
         }
-        if !is(args.at(3), "key-count") {
-            return Err("ERR Unrecognized sort metric for ORDERBY.".to_owned());
-        }
+        let named = metrics.iter().find(|(name, _)| is(args.at(3), name));
+        let &(_, metric) = named.ok_or("ERR Unrecognized sort metric for ORDERBY.")?;
         let (mut limit, mut descending, mut rest) = (None, None, args.skip(4));
         while let Some(word) = rest.get(0) {
             let repeated = match (is(word, "limit"), rest.get(1)) {
@@ -53,35 +79,38 @@ impl Wish {
             rest = rest.skip(1);
         }
         let limit = limit.unwrap_or(usize::from(SLOT_COUNT));
-        Ok(Self::ByKeys { limit, descending: descending.unwrap_or(true) })
+        Ok(Self::By { metric, limit, descending: descending.unwrap_or(true) })
     }
 }
 
 /// SLOT-STATS.
 pub(super) fn show(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
-    let wish = Wish::read(call.args)?;
+    let metrics = if call.node.config.settings().slot_stats { &METRICS[..] } else { &METRICS[..1] };
+    let wish = Wish::read(call.args, metrics)?;
     let view = call.handle.view();
     let mine = view.topology.shard_of(view.me).map(|shard| shard.id);
     let is_mine = |slot: &Slot| mine.is_some() && view.topology.owner(*slot).map(|shard| shard.id) == mine;
-    let counted = |slot: Slot| (slot, call.engine.count_keys_in_slot(DB, slot));
-    let mut stats: Vec<(Slot, usize)> = Slot::all().filter(is_mine).map(counted).collect();
+    let mut slots: Vec<Slot> = Slot::all().filter(is_mine).collect();
     match wish {
-        Wish::Range(first, last) => stats.retain(|(slot, _)| (first..=last).contains(slot)),
-        Wish::ByKeys { limit, descending } => {
+        Wish::Range(first, last) => slots.retain(|slot| (first..=last).contains(slot)),
+        Wish::By { metric, limit, descending } => {
+            // Each is read once, for they change meanwhile; equal ones stay in the order of their numbers.
             match descending {
-                true => stats.sort_by_key(|&(slot, keys)| (Reverse(keys), slot)),
-                false => stats.sort_by_key(|&(slot, keys)| (keys, slot)),
+                true => slots.sort_by_cached_key(|&slot| Reverse(metric.of(call, slot))),
+                false => slots.sort_by_cached_key(|&slot| metric.of(call, slot)),
             }
-            stats.truncate(limit);
+            slots.truncate(limit);
         }
     }
-    reply.array(stats.len());
-    for (slot, keys) in stats {
+    reply.array(slots.len());
+    for slot in slots {
         reply.array(2);
         reply.integer(slot.number().into());
-        reply.map(1);
-        reply.bulk(b"key-count");
-        reply.count(keys);
+        reply.map(metrics.len());
+        for (name, metric) in metrics {
+            reply.bulk(name.as_bytes());
+            reply.integer(i64::try_from(metric.of(call, slot)).unwrap_or(i64::MAX));
+        }
     }
     Ok(())
 }
@@ -96,7 +125,7 @@ mod tests {
     fn check(line: &str, expected: &str) {
         let words: OwnedArgs =
             ["CLUSTER", "SLOT-STATS"].into_iter().chain(line.split_whitespace()).map(str::as_bytes).collect();
-        let shown = match Wish::read(words.as_args()) {
+        let shown = match Wish::read(words.as_args(), &METRICS[..2]) {
             Ok(wish) => format!("{wish:?}"),
             Err(refusal) => refusal,
         };
@@ -107,13 +136,14 @@ mod tests {
     fn wishes_are_read_as_valkey_reads_them() {
         check("SLOTSRANGE 0 5", "Range(Slot(0), Slot(5))");
         check("SLOTSRANGE 5 0", "ERR Start slot number 5 is greater than end slot number 0");
-        check("ORDERBY key-count", "ByKeys { limit: 16384, descending: true }");
-        check("orderby KEY-COUNT limit 3 asc", "ByKeys { limit: 3, descending: false }");
+        check("ORDERBY key-count", "By { metric: Keys, limit: 16384, descending: true }");
+        check("orderby KEY-COUNT limit 3 asc", "By { metric: Keys, limit: 3, descending: false }");
         check("ORDERBY key-count ASC DESC", "ERR Multiple filters of the same type are disallowed.");
         check("ORDERBY key-count LIMIT", SYNTAX_ERROR);
         let wrong = "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).";
         check("ORDERBY key-count LIMIT 0", wrong);
-        check("ORDERBY memory", "ERR Unrecognized sort metric for ORDERBY.");
+        check("ORDERBY cpu-usec LIMIT 1", "By { metric: Cost(Nanoseconds), limit: 1, descending: true }");
+        check("ORDERBY network-bytes-in", "ERR Unrecognized sort metric for ORDERBY.");
         let wrong = "ERR unknown subcommand or wrong number of arguments for 'SLOT-STATS'. Try CLUSTER HELP.";
         check("SLOTSRANGE 0", wrong);
     }

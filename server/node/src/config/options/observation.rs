@@ -7,7 +7,7 @@ use super::{Kind, OptionSpec, works};
 const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 6] = [
+pub(super) static OPTIONS: [OptionSpec; 7] = [
     works(
         "busy-reply-threshold",
         COUNT,
@@ -15,6 +15,12 @@ pub(super) static OPTIONS: [OptionSpec; 6] = [
         "For how many milliseconds a script runs before other clients are told that the server is busy.",
     )
     .alias("lua-time-limit"),
+    works(
+        "cluster-slot-stats-enabled",
+        Kind::Bool,
+        "no",
+        "Whether CLUSTER SLOT-STATS also tells how much time and traffic the commands of each slot have taken.",
+    ),
     works(
         "slowlog-log-slower-than",
         Kind::Integer(-1, i64::MAX as u64),
