@@ -22,12 +22,16 @@ class Connection:
         self.reader = self.socket.makefile("rb")
 
     def call(self, *words):
-        request = b"*%d\r\n" % len(words)
-        for word in words:
-            word = str(word).encode()
-            request += b"$%d\r\n%s\r\n" % (len(word), word)
-        self.socket.sendall(request)
+        self.send(words)
         return self.read()
+
+    def send(self, *commands):
+        """Sends them in one piece, and reads no reply."""
+        pieces = []
+        for words in commands:
+            pieces.append(b"*%d\r\n" % len(words))
+            pieces += (b"$%d\r\n%s\r\n" % (len(word), word) for word in (str(word).encode() for word in words))
+        self.socket.sendall(b"".join(pieces))
 
     def read(self):
         line = self.reader.readline()
@@ -57,7 +61,7 @@ def call(port, *words, timeout=10):
         connection.close()
 
 
-def wait(what, condition, seconds=30):
+def wait(what, condition, seconds=30, every=0.01):
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         try:
@@ -65,12 +69,16 @@ def wait(what, condition, seconds=30):
                 return
         except (OSError, ReplyError):
             pass
-        time.sleep(0.01)
+        time.sleep(every)
     sys.exit(f"waited {seconds} s in vain: {what}")
 
 
+def is_redis(binary):
+    return os.path.basename(binary) == "redis-server"
+
+
 class Node:
-    """A server process in a directory of its own."""
+    """A server process in a directory of its own; of Redis, if the binary is `redis-server`."""
 
     def __init__(self, binary, root, port, options=()):
         self.binary, self.port, self.options = binary, port, options
@@ -81,7 +89,7 @@ class Node:
 
     def start(self):
         log = open(os.path.join(self.dir, "log"), "a")
-        arguments = [self.binary, "server", "--port", str(self.port), "--bind", "127.0.0.1"]
+        arguments = [self.binary, *([] if is_redis(self.binary) else ["server"]), "--port", str(self.port), "--bind", "127.0.0.1"]
         arguments += ["--cluster-enabled", "yes", "--dir", self.dir, *self.options]
         environment = {**os.environ, "NUTHATCH_FAILPOINTS": os.path.join(self.dir, "failpoints")}
         self.process = subprocess.Popen(arguments, stdout=log, stderr=log, env=environment)
@@ -121,7 +129,10 @@ def start(binary, base, primaries=3, replicas=1, options=()):
     for node in nodes[1:]:
         call(node.port, "CLUSTER", "MEET", "127.0.0.1", nodes[0].port)
     for number, node in enumerate(nodes[primaries:]):
-        call(node.port, "CLUSTER", "REPLICATE", nodes[number % primaries].id)
+        # Redis takes its time to meet.
+        primary = nodes[number % primaries]
+        wait("a replica knows its primary", lambda: primary.id in call(node.port, "CLUSTER", "NODES"))
+        call(node.port, "CLUSTER", "REPLICATE", primary.id)
     wait("every copy is in sync", lambda: in_sync(nodes))
     return nodes
 

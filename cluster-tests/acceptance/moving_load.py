@@ -1,43 +1,65 @@
 #!/usr/bin/env python3
-"""Has three shards become four and three again while clients write, and tells for how long slots waited when they changed hands.
+"""Has three shards become four and three again while clients write, and tells what they notice.
 
 usage: moving_load.py BINARY [ROUNDS [KEYS]]
 
-Each shard has a replica. The clients are those of `while-moving`, which must lie beside the binary: 20,000 writes a second, and a read for
-nine of them, of so many keys (2,097,152) with values of 1 KiB. The pauses are those that the sources write to their logs.
+Each shard has a replica. The clients are those of `target/release/while-moving`: 20,000 writes a second, and a read for nine of them, of so
+many keys (2,097,152) with values of 1 KiB. If the binary is `redis-server`, `redis-cli --cluster reshard` moves the slots. Otherwise the cluster does,
+and its sources write to their logs for how long slots waited when they changed hands.
+
+Exits with 1 if anything was lost or failed, the p99 of a move was more than twice that of before, or pauses were too long.
 """
 import os
 import re
 import subprocess
 import sys
 
-from copies import call, start
+from copies import call, is_redis, start
 
 PORT, OPERATIONS = 19101, 22_500
+HERE = os.path.relpath(os.path.dirname(__file__))
+# No files, as for a cache; and a primary without slots stays one.
+REDIS = ["--save", "", "--cluster-allow-replica-migration", "no", "--repl-diskless-sync-delay", "0"]
 binary = sys.argv[1]
 rounds = sys.argv[2] if len(sys.argv) > 2 else "5"
 keys = sys.argv[3] if len(sys.argv) > 3 else str(2 << 20)
 
 
 def weigh(way):
-    return f"{sys.executable} {os.path.relpath(os.path.dirname(__file__))}/weigh.py {PORT} {way}"
+    return f"{sys.executable} {HERE}/weigh.py {PORT} {way}{' reshard' if is_redis(binary) else ''}"
 
 
 def logs(nodes):
     return [open(os.path.join(node.dir, "log")).read() for node in nodes]
 
 
-def main():
-    nodes = start(binary, PORT, primaries=4)
-    call(PORT, "CONFIG", "SET", "cluster-auto-rebalance", "yes")
-    subprocess.run(weigh("out"), shell=True, check=True)
-    before = logs(nodes)
-    clients = [os.path.join(os.path.dirname(binary), "while-moving"), "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(OPERATIONS)]
-    subprocess.run([*clients, "--rounds", rounds, "--run", weigh("in"), "--run", weigh("out")], check=True)
-    said = "".join(log[len(old):] for old, log in zip(before, logs(nodes)))
+def clients_are_content():
+    """Runs them, and the moves."""
+    words = [f"{HERE}/../../target/release/while-moving", "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(OPERATIONS)]
+    with subprocess.Popen([*words, "--rounds", rounds, "--run", weigh("in"), "--run", weigh("out")], stdout=subprocess.PIPE, text=True) as clients:
+        said = "".join(print(line, end="", flush=True) or line for line in clients.stdout)
+    before, *during = map(float, re.findall(r"p99 +([\d.]+)", said))
+    print(f"p99 while slots move: {min(during) / before:.2f} to {max(during) / before:.2f} times that of before")
+    return clients.returncode == 0 and not re.search(r"(failed|stale|lost) [1-9]", said) and max(during) <= 2 * before
+
+
+def pauses_are_short(said):
     pauses = sorted(map(int, re.findall(r"their clients waited for (\d+) ms", said)))
     median, p90, p99 = (pauses[len(pauses) * part // 100] for part in (50, 90, 99))
     print(f"{len(pauses)} pauses: median {median} ms, p90 {p90} ms, p99 {p99} ms, longest {pauses[-1]} ms; {said.count('is given up')} migrations given up")
+    return p99 <= 20 and pauses[-1] <= 250
+
+
+def main():
+    nodes = start(binary, PORT, primaries=4, options=REDIS if is_redis(binary) else [])
+    if not is_redis(binary):
+        call(PORT, "CONFIG", "SET", "cluster-auto-rebalance", "yes")
+    subprocess.run(weigh("out"), shell=True, check=True)
+    before = logs(nodes)
+    is_good = clients_are_content()
+    if not is_redis(binary):
+        is_good &= pauses_are_short("".join(log[len(old):] for old, log in zip(before, logs(nodes))))
+    sys.exit(not is_good)
 
 
 if __name__ == "__main__":

@@ -215,7 +215,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let ended =
             tokio::task::spawn_blocking(move || Command::new("sh").args(["-c", &line]).output()).await??;
         if !ended.status.success() {
-            say(&format!("{command}: {}", String::from_utf8_lossy(&ended.stdout)));
+            let said = [ended.stdout, ended.stderr].concat();
+            return Err(format!("{command}: {}", String::from_utf8_lossy(&said)).into());
         }
     }
     shared.stop.store(true, Ordering::Relaxed);
