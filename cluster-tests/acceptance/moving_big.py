@@ -1,51 +1,116 @@
 #!/usr/bin/env python3
-"""Moves one slot with a huge hash, list and stream while they are written to, and watches for how long any thread is busy.
+"""Moves one slot with huge values while they are written to, and watches for how long any thread stalls.
 
-usage: moving_big.py BINARY [MEGABYTES [ITEMS]]
+usage: moving_big.py BINARY [KIND ...]      kinds: hash list (the default), set zset stream string deadlines keys
 
-Two shards with a replica each. The hash has values of 1,000 bytes, so many megabytes of them (1024), the list so many items (5,000,000).
-The stream has a fifth as many entries, all pending in a group.
-One client changes fields, appends to the list and removes from it, and adds and consumes entries, one after the other, and follows the slot. Others ask each primary for a PING every two
-milliseconds, on eight connections, which all of its threads serve: who waits long has met a busy thread, or a busy machine, and therefore
-the same is measured for about as long before anything moves. In the end everything that was acknowledged must be there.
+Two shards with a replica each. One client changes the values, one command after the other, and follows the slot. Others ask each
+primary for a PING every two milliseconds, on eight connections, which all of its threads serve. stalls.py watches the threads of all
+four nodes, from before the move until the source has freed its copy. Exits with 1 if one stalled for more than 10 ms, or if anything
+that was acknowledged is not there in the end.
 """
+import itertools
 import multiprocessing
 import os
-import random
 import sys
 import time
+from typing import Callable, NamedTuple
 
 from copies import Connection, ReplyError, call, primary_of, start, wait
+from stalls import Stalls
 
+LIMIT_MS, CONNECTIONS, BATCH = 10, 8, 1000
+FIELDS, ITEMS, MILLION, MEBIBYTE = (1 << 30) // 1000, 5_000_000, 1_000_000, 1 << 20
+
+
+class Kind(NamedTuple):
+    """A huge value: how it is made, its n-th change, and what must be answered after so many changes."""
+    about: str
+    fill: Callable
+    change: Callable
+    check: Callable
+
+
+def batches(count, words):
+    """The words for each of so many numbers, those of a thousand together."""
+    for first in range(0, count, BATCH):
+        yield [word for number in range(first, min(first + BATCH, count)) for word in words(number)]
+
+
+def consume(key):
+    return "XREADGROUP", "GROUP", "group", "consumer", "STREAMS", key, ">"
+
+
+def fill_stream(key):
+    yield "XGROUP", "CREATE", key, "group", 0, "MKSTREAM"
+    for number in range(MILLION):
+        yield "XADD", key, "*", "number", number
+        if number % BATCH == BATCH - 1:
+            yield consume(key)
+
+
+def fill_deadlines(key):
+    for fields in batches(MILLION, lambda number: [number]):
+        yield "HSET", key, *(word for field in fields for word in (field, "value"))
+        yield "HEXPIRE", key, 100_000, "FIELDS", len(fields), *fields
+
+
+def field(n):
+    """No two changes are of the same field."""
+    return n * 7919 % MILLION
+
+
+KINDS = {
+    "hash": Kind(
+        f"a hash of 1 GiB in {FIELDS:,} fields",
+        lambda key: (("HSET", key, *words) for words in batches(FIELDS, lambda n: (n, os.urandom(500).hex()))),
+        lambda key, n: [("HSET", key, field(n), n)],
+        lambda key, count: [(("HLEN", key), FIELDS), *((("HGET", key, field(n)), str(n)) for n in range(count)[-MILLION:])]),
+    "list": Kind(
+        f"a list of {ITEMS:,} items",
+        lambda key: (("RPUSH", key, *words) for words in batches(ITEMS, lambda n: [n])),
+        lambda key, n: [("RPUSH", key, ITEMS + n), ("LPUSH", key, "passing"), ("LREM", key, 1, "passing")],
+        lambda key, count: [(("LLEN", key), ITEMS + count), (("LRANGE", key, ITEMS - 9, -1), list(map(str, range(ITEMS - 9, ITEMS + count))))]),
+    "set": Kind(
+        f"a set of {ITEMS:,} members",
+        lambda key: (("SADD", key, *words) for words in batches(ITEMS, lambda n: [n])),
+        lambda key, n: [("SADD", key, ITEMS + n), ("SREM", key, n)],
+        lambda key, count: [(("SCARD", key), ITEMS), *((("SMISMEMBER", key, n, ITEMS + n), [0, 1]) for n in range(count))]),
+    "zset": Kind(
+        f"a sorted set of {2 * MILLION:,} members",
+        lambda key: (("ZADD", key, *words) for words in batches(2 * MILLION, lambda n: (n, n))),
+        lambda key, n: [("ZADD", key, 2 * MILLION + n, 2 * MILLION + n), ("ZPOPMIN", key)],
+        lambda key, count: [(("ZCARD", key), 2 * MILLION), (("ZCOUNT", key, count, 2 * MILLION + count), 2 * MILLION)]),
+    "stream": Kind(
+        f"a stream of {MILLION:,} pending entries",
+        fill_stream,
+        lambda key, n: [("XADD", key, "*", "number", n), consume(key)],
+        lambda key, count: [(("XLEN", key), MILLION + count), (("EVAL", "return redis.call('XPENDING', KEYS[1], 'group')[1]", 1, key), MILLION + count)]),
+    "string": Kind(
+        "a string of 400 MiB",
+        lambda key: (("APPEND", key, os.urandom(MEBIBYTE // 2).hex()) for _ in range(400)),
+        lambda key, n: [("SETRANGE", key, field(n) * 400, f"{n:9}")],
+        lambda key, count: [(("STRLEN", key), 400 * MEBIBYTE), *((("GETRANGE", key, field(n) * 400, field(n) * 400 + 8), f"{n:9}") for n in range(count)[-MILLION:])]),
+    "deadlines": Kind(
+        f"a hash of {MILLION:,} fields with deadlines",
+        fill_deadlines,
+        lambda key, n: [("HPERSIST", key, "FIELDS", 1, field(n))],
+        lambda key, count: [(("HLEN", key), MILLION), *((("HTTL", key, "FIELDS", 1, field(n)), [-1]) for n in range(count))]),
+    "keys": Kind(
+        f"{2 * MILLION:,} keys with deadlines",
+        lambda key: (("SET", f"{key}{n}", n, "EX", 100_000) for n in range(2 * MILLION)),
+        lambda key, n: [("SET", f"{key}{field(n)}", "new")],
+        lambda key, count: [(("GET", f"{key}{field(n)}"), "new") for n in range(count)]),
+}
 binary = sys.argv[1]
-fields = (int(sys.argv[2]) if len(sys.argv) > 2 else 1024) * 1024 * 1024 // 1000
-items = int(sys.argv[3]) if len(sys.argv) > 3 else 5_000_000
-HASH, LIST, CONNECTIONS, CALM = "{big}hash", "{big}list", 8, 100
-STREAM, entries = "{big}stream", items // 5
-CONSUME = ("XREADGROUP", "GROUP", "group", "consumer", "STREAMS", STREAM, ">")
+kinds = {f"{{big}}{name}": KINDS[name] for name in sys.argv[2:] or ["hash", "list"]}
 
 
-def send_all(connection, commands):
-    """Many commands at once; none may fail."""
-    request = b"".join(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words) for words in commands)
-    connection.socket.sendall(request)
-    for _ in commands:
-        connection.read()
-
-
-def fill(port):
-    connection = Connection(port, 60)
-    for first in range(0, fields, 2000):
-        pairs = (b"%d %s" % (number, os.urandom(495).hex().encode()) for number in range(first, min(first + 2000, fields)))
-        send_all(connection, [(b"HSET", HASH.encode(), *pair.split(b" ")) for pair in pairs])
-    for first in range(0, items, 10_000):
-        numbers = [b"%d" % number for number in range(first, min(first + 10_000, items))]
-        send_all(connection, [(b"RPUSH", LIST.encode(), *numbers)])
-    connection.call("XGROUP", "CREATE", STREAM, "group", 0, "MKSTREAM")
-    for first in range(0, entries, 2000):
-        send_all(connection, [(b"XADD", STREAM.encode(), b"*", b"number", b"%d" % number) for number in range(first, min(first + 2000, entries))])
-        connection.call(*CONSUME)
-    connection.close()
+def ask_all(port, commands):
+    """The replies; many commands are on their way at once."""
+    connection, commands = Connection(port, 60), iter(commands)
+    while some := list(itertools.islice(commands, 50)):
+        connection.send(*some)
+        yield from (connection.read() for _ in some)
 
 
 def probe(port, stop, out):
@@ -57,77 +122,68 @@ def probe(port, stop, out):
             connection.call("PING")
             longest = max(longest, time.perf_counter() - begin)
             time.sleep(0.002)
-    out.put((port, longest * 1000))
+    out.put(longest * 1000)
 
 
 def write(port, stop, out):
-    """Changes fields and appends; what was acknowledged, how often, and the longest time that it took."""
-    connection, changed, appended, longest = Connection(port), {}, items, 0
+    """Changes all values in turn; how often, and the longest time that a command took."""
+    connection, count, longest = Connection(port), 0, 0
     while not stop.is_set():
-        field, value = random.randrange(fields), f"new{appended}"
-        of_list = ("RPUSH", LIST, appended), ("LPUSH", LIST, "passing"), ("LREM", LIST, 1, "passing")
-        for words in ("HSET", HASH, field, value), *of_list, ("XADD", STREAM, "*", "number", appended), CONSUME:
+        for words in (words for key, kind in kinds.items() for words in kind.change(key, count)):
             begin = time.perf_counter()
-            while True:
-                try:
-                    connection.call(*words)
-                    break
-                except ReplyError as error:
-                    if not str(error).startswith("MOVED"):
-                        raise
-                    connection.close()
-                    connection = Connection(int(str(error).rsplit(":", 1)[1]))
+            try:
+                connection.call(*words)
+            except ReplyError as error:
+                if not str(error).startswith("MOVED"):
+                    raise
+                connection = Connection(int(str(error).rsplit(":", 1)[1]))
+                connection.call(*words)
             longest = max(longest, time.perf_counter() - begin)
-        changed[field] = value
-        appended += 1
-    out.put((changed, appended, longest * 1000))
-
-
-def watch(ports, during):
-    """The longest PING of each port while that runs, and what it returns."""
-    stop, out = multiprocessing.Event(), multiprocessing.Queue()
-    probes = [multiprocessing.Process(target=probe, args=(port, stop, out)) for port in ports]
-    [process.start() for process in probes]
-    result = during()
-    stop.set()
-    longest = dict(out.get() for _ in probes)
-    [process.join() for process in probes]
-    return [longest[port] for port in ports], result
+        count += 1
+    out.put((count, longest * 1000))
 
 
 def move(source, target, slot):
+    """For how many seconds it took."""
     begin = time.monotonic()
     call(source.port, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
-    wait("the slot has moved", lambda: primary_of([target, source], slot) is target, 600)
-    return time.monotonic() - begin
+    wait("the slot has moved", lambda: primary_of([target, source], slot) is target, 900)
+    took = time.monotonic() - begin
+    wait("the source has dropped its copy", lambda: "lazyfree_pending_objects:0\r" in call(source.port, "INFO", "memory") and call(source.port, "DEBUG", "HIDDEN-KEYS") == 0, 60)
+    time.sleep(2)
+    return took
 
 
 def main():
-    nodes = start(binary, 21901, primaries=2)
-    slot = call(nodes[0].port, "CLUSTER", "KEYSLOT", HASH)
+    nodes = start(binary, 21901, primaries=2, options=["--enable-debug-command", "yes"])
+    slot = call(nodes[0].port, "CLUSTER", "KEYSLOT", "big")
     source = primary_of(nodes, slot)
     target = next(node for node in nodes[:2] if node is not source)
-    fill(source.port)
-    ports = [source.port, target.port]
-    stop, out = multiprocessing.Event(), multiprocessing.Queue()
-    writer = multiprocessing.Process(target=write, args=(source.port, stop, out))
-    writer.start()
-    before, _ = watch(ports, lambda: time.sleep(CALM))
-    during, took = watch(ports, lambda: move(source, target, slot))
-    stop.set()
-    changed, appended, longest = out.get()
-    writer.join()
-    print(f"{fields} fields, {items} items and {entries} entries moved in {took:.1f} s, {len(changed)} fields changed, {appended - items} items appended")
-    print(f"longest PING at source and target before: {before[0]:.1f} and {before[1]:.1f} ms, while they moved: {during[0]:.1f} and {during[1]:.1f} ms")
-    print(f"longest write, with the change of hands: {longest:.1f} ms")
-    here = Connection(target.port, 60)
-    sizes = here.call("HLEN", HASH), here.call("LLEN", LIST), here.call("XLEN", STREAM), here.call("XPENDING", STREAM, "group")[0]
-    expected = (fields, appended, *[entries + appended - items] * 2)
-    wrong = sum(here.call("HGET", HASH, field) != value for field, value in changed.items())
-    tail = here.call("LRANGE", LIST, items - 1000, -1)
-    if sizes != expected or wrong or tail != [str(number) for number in range(items - 1000, appended)]:
-        sys.exit(f"something is lost: {sizes} instead of {expected}, {wrong} fields are wrong")
+    for key, kind in kinds.items():
+        for _ in ask_all(source.port, kind.fill(key)):
+            pass
+    stop, pings, writes = multiprocessing.Event(), multiprocessing.Queue(), multiprocessing.Queue()
+    clients = [(write, source.port, writes), (probe, source.port, pings), (probe, target.port, pings)]
+    with Stalls() as stalls:
+        for work, port, out in clients:
+            multiprocessing.Process(target=work, args=(port, stop, out), daemon=True).start()
+        took = move(source, target, slot)
+        stop.set()
+        (count, longest_write), longest_ping = writes.get(timeout=60), max(pings.get(timeout=60) for _ in range(2))
+    print(f"{', '.join(kind.about for kind in kinds.values())}: moved in {took:.1f} s, each changed {count:,} times")
+    print(f"longest PING {longest_ping:.1f} ms, longest write {longest_write:.1f} ms, with the change of hands")
+    names = {node.process.pid: "source" if node.port % 2 == source.port % 2 else "target" for node in nodes}
+    names.update({node.process.pid: f"{names[node.process.pid]}'s replica" for node in nodes[2:]})
+    turns = stalls.turns(names)
+    for turn in turns[:3]:
+        print(f"stall of {turn.stall:.1f} ms in a turn of {turn.whole:.1f} ms: {turn.thread} of the {names[turn.process]}, after {turn.since / 1000:.1f} s")
+    print(f"longest turn, with its waits for a core: {max((turn.whole for turn in turns), default=0):.1f} ms")
+    for key, kind in kinds.items():
+        questions, expected = zip(*kind.check(key, count))
+        if wrong := sum(answer != right for answer, right in zip(ask_all(target.port, questions), expected)):
+            sys.exit(f"{key}: {wrong} of {len(expected)} answers are wrong")
     print("nothing is lost")
+    sys.exit(any(turn.stall > LIMIT_MS for turn in turns))
 
 
 if __name__ == "__main__":
