@@ -15,6 +15,8 @@ use tempfile::TempDir;
 
 #[path = "processes/moving.rs"]
 mod moving;
+#[path = "processes/shares.rs"]
+mod shares;
 
 const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch-under-test");
 

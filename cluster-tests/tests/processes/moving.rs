@@ -7,21 +7,21 @@ use nuthatch_cluster_tests::process::{Server, eventually};
 use super::{SERVER, all_and_nothing};
 
 /// The slot of `a`.
-const SLOT: u16 = 15_495;
+pub(super) const SLOT: u16 = 15_495;
 
 /// How many keys a slow move has.
 const KEYS: usize = 40;
 
-fn id(node: &Server) -> String {
+pub(super) fn id(node: &Server) -> String {
     node.command("CLUSTER MYID")
 }
 
-fn send(from: &Server, to: &Server) {
+pub(super) fn send(from: &Server, to: &Server) {
     from.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", id(to)));
 }
 
 /// Begins a move that takes more than a minute.
-fn send_slowly(from: &Server, to: &Server) {
+pub(super) fn send_slowly(from: &Server, to: &Server) {
     for key in 0..KEYS {
         eventually("it is written", || from.command(&format!("SETRANGE {{a}}{key} 99999 x")) == "100000");
     }

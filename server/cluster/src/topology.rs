@@ -66,6 +66,8 @@ pub struct Topology {
     slots: Arc<SlotTable>,
     /// Forgotten nodes, with the index that forgot them.
     tombstones: BTreeMap<NodeId, LogIndex>,
+    /// Forgotten nodes that still vote in the metadata group.
+    departing: BTreeSet<RaftId>,
     outcomes: Outcomes,
     settings: BTreeMap<String, String>,
     /// Ascending by id.
@@ -87,6 +89,7 @@ impl Topology {
             shards: Vec::new(),
             slots: Arc::new(SlotTable::default()),
             tombstones: BTreeMap::new(),
+            departing: BTreeSet::new(),
             outcomes: Outcomes::default(),
             settings: BTreeMap::new(),
             migrations: Vec::new(),
@@ -194,6 +197,17 @@ impl Topology {
     /// Whether the node was a member once and was forgotten (or left), as far as that is remembered.
     pub fn is_forgotten(&self, node: NodeId) -> bool {
         self.tombstones.contains_key(&node)
+    }
+
+    /// Forgotten nodes whose votes the metadata group still counts on: if they end now, it may be left without a majority.
+    pub fn departing(&self) -> &BTreeSet<RaftId> {
+        &self.departing
+    }
+
+    /// The same topology with these.
+    pub(crate) fn with_departing(self, departing: BTreeSet<RaftId>) -> Self {
+        let changed = if departing == self.departing { self.changed } else { self.applied };
+        Self { departing, changed, ..self }
     }
 
     /// A cluster-wide setting.

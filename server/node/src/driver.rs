@@ -8,6 +8,7 @@
 //! In standalone mode none of this runs.
 
 mod announce;
+mod departure;
 pub(crate) mod follow;
 pub(crate) mod gates;
 mod health;

@@ -19,6 +19,7 @@
 //!
 //! Neighbours: `machine` has the state, `record` the bytes, `log` the view.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nuthatch_proto::ids::LogIndex;
@@ -30,7 +31,7 @@ use super::log::Stored;
 use super::machine::role_of;
 use super::record::{self, PersistBatch, ValueKey};
 use super::{Machine, ReadId, wire};
-use crate::topology::{Outcome, Proposal, ProposalId, Topology, TopologyChange};
+use crate::topology::{Outcome, Proposal, ProposalId, RaftId, Topology, TopologyChange};
 
 /// A restart applies at most so many entries again, and a few that came with the last of them.
 const APPLIED_LAG_MAX: u64 = 64;
@@ -215,7 +216,8 @@ impl Machine {
         let Ok(proposal) = Proposal::decode(data) else { return topology.advanced(index) };
         let (next, outcome) = topology.apply_proposal(index, &proposal);
         // Otherwise the roles are put right, which only a member of the group can do.
-        if next.nodes().all(|node| node.role == role_of(node.raft_id, &self.members)) {
+        let has_roles = next.nodes().all(|node| node.role == role_of(node.raft_id, &self.members));
+        if has_roles && *next.departing() == departing(&next, &self.members) {
             self.trail.note(index, data);
         }
         if self.proposals.remove(&proposal.id) {
@@ -280,7 +282,13 @@ fn with_roles(topology: Topology, index: LogIndex, members: &ConfState) -> Topol
     let changes: Vec<_> =
         roles.into_iter().map(|(role, node)| TopologyChange::SetRole { node, role }).collect();
     let set = |topology: Topology, change: &TopologyChange| topology.apply(index, change).unwrap_or(topology);
-    changes.iter().fold(topology, set)
+    let departing = departing(&topology, members);
+    changes.iter().fold(topology, set).with_departing(departing)
+}
+
+/// The voters that are no members of the cluster any more.
+fn departing(topology: &Topology, members: &ConfState) -> BTreeSet<RaftId> {
+    members.voters.iter().map(|id| RaftId(*id)).filter(|id| topology.node_by_raft_id(*id).is_none()).collect()
 }
 
 fn to_batch(stored: &Stored) -> PersistBatch {

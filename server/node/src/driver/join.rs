@@ -314,7 +314,8 @@ impl Shared {
                 | ProposeError::OtherGroup
                 | ProposeError::Busy
                 | ProposeError::NoSuccessor
-                | ProposeError::StillVoter),
+                | ProposeError::StillVoter
+                | ProposeError::VoteNeeded),
             ) => Err(JoinError::Unknown(without_code(&error.to_string()).to_owned())),
         }
     }

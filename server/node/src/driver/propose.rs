@@ -34,7 +34,7 @@ const ATTEMPT: Duration = Duration::from_millis(1500);
 const NEXT_VOTER: Duration = Duration::from_millis(100);
 
 /// How long a node that leaves waits until the group can do without it: a few elections and changes of members.
-const DISMISSAL: Duration = Duration::from_secs(10);
+pub(super) const DISMISSAL: Duration = Duration::from_secs(10);
 
 /// How long to wait between two attempts if nothing changes.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -68,6 +68,12 @@ pub enum ProposeError {
          repeat CLUSTER RESET"
     )]
     StillVoter,
+    /// The same of a node that was forgotten.
+    #[error(
+        "CLUSTERDOWN The node is forgotten, but the others have no majority without its vote yet: keep it running, start those \
+         that are down, then repeat CLUSTER FORGET"
+    )]
+    VoteNeeded,
 }
 
 /// Why a slot was not given away. `Display` is the error for the client, its code first.

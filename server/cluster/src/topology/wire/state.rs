@@ -57,6 +57,7 @@ impl Topology {
                 .map(|(shard, slots)| shard_message(shard, slots))
                 .collect(),
             tombstones: self.tombstones.iter().map(tombstone).collect(),
+            departing: self.departing.iter().map(|voter| voter.0).collect(),
             outcomes: outcome_messages(&self.outcomes),
             settings: self.settings.iter().map(setting).collect(),
             migrations: self.migrations.iter().map(migration::message).collect(),
@@ -80,6 +81,7 @@ impl Topology {
             shards: message.shards.iter().map(shard).collect::<Result<_, _>>()?,
             slots: Arc::new(slot_table(&message.shards)?),
             tombstones: message.tombstones.iter().map(tombstone).collect::<Result<_, DecodeError>>()?,
+            departing: message.departing.into_iter().map(RaftId).collect(),
             outcomes: outcomes(message.outcomes)?,
             settings: message.settings.into_iter().map(|setting| (setting.key, setting.value)).collect(),
             migrations: message.migrations.iter().map(migration::migration).collect::<Result<_, _>>()?,

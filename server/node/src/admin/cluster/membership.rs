@@ -27,14 +27,15 @@ pub(super) async fn meet(call: &Call<'_>) -> Result<(), Refusal> {
     call.handle.meet(ip.to_string(), cluster_port).await.map_err(|error| error.to_string())
 }
 
-/// FORGET. Telling every node in turn is usual, so whom the cluster has forgotten may be forgotten again.
+/// FORGET: OK when the node may be ended. Telling every node in turn is usual, so whom the cluster has forgotten may be forgotten again.
 pub(super) async fn forget(call: &Call<'_>) -> Result<(), Refusal> {
     let node = words::node_id(call.args.at(2), "Unknown node")?;
     let view = call.handle.view();
     if node == view.me {
         return Err("ERR I tried hard but I can't forget myself...".to_owned());
     }
-    make(call, TopologyChange::Forget { node, by: view.me }).await
+    make(call, TopologyChange::Forget { node, by: view.me }).await?;
+    call.handle.await_departures().await.map_err(|error| error.to_string())
 }
 
 /// RESET.
