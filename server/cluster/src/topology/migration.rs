@@ -19,8 +19,8 @@
 use nuthatch_proto::ids::{Epoch, ShardId};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
-use super::Topology;
 use super::slots::{NOBODY, SlotRange};
+use super::{Shard, Topology};
 use crate::mutation::Mutation;
 
 /// How many migrations may be under way or not be done yet. Where there would be more, the oldest of those that are committed
@@ -165,10 +165,14 @@ impl Migration {
             let is_same = |now| now == epoch || topology.rules.broken(Mutation::StaleEpochs);
             topology.shard(shard).is_some_and(|shard| is_same(shard.epoch) && !shard.is_offline())
         };
+        let has_failed = |shard: &Shard| topology.has_failed(shard.primary.node);
         if !is_at(self.from, self.from_epoch) {
             Some(AbortReason::SourceChanged)
         } else if !is_at(self.to, self.to_epoch) {
             Some(AbortReason::TargetChanged)
+        } else if [self.from, self.to].into_iter().filter_map(|id| topology.shard(id)).any(has_failed) {
+            // A source that is gone cannot say so, and the target waits for its greeting.
+            Some(AbortReason::LinkLost)
         } else {
             (!self.are_slots_at_source(topology)).then_some(AbortReason::SlotsReassigned)
         }

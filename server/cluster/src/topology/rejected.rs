@@ -155,6 +155,9 @@ pub enum Rejected {
     /// One proposal holds more changes than it may.
     #[error("ERR Too many cluster changes in one transaction (at most {0})")]
     TooManyChanges(usize),
+    /// A migration from or to a node that is declared dead.
+    #[error("ERR Node {0} is marked as failed")]
+    NodeFailed(NodeId),
     /// A migration to the shard that has the slots.
     #[error("ERR Target node is the source itself")]
     MigrateToItself,

@@ -177,7 +177,13 @@ impl Topology {
     /// The epoch of a shard that can be served.
     fn active(&self, id: ShardId) -> Result<Epoch, Rejected> {
         let shard = self.shard(id).ok_or(Rejected::UnknownShard(id))?;
-        if shard.is_offline() { Err(Rejected::ShardOffline(id)) } else { Ok(shard.epoch) }
+        if shard.is_offline() {
+            Err(Rejected::ShardOffline(id))
+        } else if self.has_failed(shard.primary.node) {
+            Err(Rejected::NodeFailed(shard.primary.node))
+        } else {
+            Ok(shard.epoch)
+        }
     }
 }
 
@@ -185,7 +191,7 @@ impl Topology {
 mod tests {
     use super::super::super::arbitrary::{after, alone, joiner, life, node_id, restart, shard_id};
     use super::super::super::migration::Holding;
-    use super::super::super::node::Role;
+    use super::super::super::node::{NodeState, Role};
     use super::super::TopologyChange;
     use super::*;
 
@@ -331,5 +337,18 @@ mod tests {
         let committed = after(&begun, &commit(last(&begun))).expect("nothing has changed");
         let flush = TopologyChange::FlushSlots { node: node_id(2) };
         assert_eq!(after(&committed, &flush), Err(Rejected::SlotKept(seven)));
+    }
+
+    /// It was waited for for ever, in the place of others that could have moved.
+    #[test]
+    fn nothing_moves_from_or_to_a_node_that_is_declared_dead() {
+        let begun = start(&two(), &[(0, 9)], 1, 2).expect("they are its");
+        for node in [1, 2].map(node_id) {
+            let (incarnation, state) = (life(&begun, node).incarnation, NodeState::Failed);
+            let failed = after(&begun, &TopologyChange::SetState { node, incarnation, state })
+                .expect("it is that life");
+            check(&failed, MigrationState::Aborted(AbortReason::LinkLost), 1);
+            assert_eq!(start(&failed, &[(0, 9)], 1, 2), Err(Rejected::NodeFailed(node)));
+        }
     }
 }

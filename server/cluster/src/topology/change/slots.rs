@@ -128,7 +128,7 @@ impl Topology {
     }
 
     /// Whether the others have declared that node dead.
-    pub(super) fn has_failed(&self, node: NodeId) -> bool {
+    pub fn has_failed(&self, node: NodeId) -> bool {
         self.node(node).is_some_and(|node| node.state == NodeState::Failed)
     }
 

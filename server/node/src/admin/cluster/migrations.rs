@@ -87,11 +87,13 @@ pub(super) async fn migrate(call: &Call<'_>) -> Result<(), Refusal> {
     call.handle.begin_moves(changes).await.map_err(|error| error.to_string())
 }
 
-/// CANCELSLOTMIGRATIONS.
+/// CANCELSLOTMIGRATIONS: of slots that leave this shard, or one whose primary cannot be asked.
 pub(super) async fn cancel(call: &Call<'_>) -> Result<(), Refusal> {
     let view = call.handle.view();
     let mine = view.topology.shard_of(view.me).map(|shard| shard.id);
-    let leaving = |one: &&Migration| Some(one.from) == mine;
+    let is_gone =
+        |shard| view.topology.shard(shard).is_some_and(|shard| view.topology.has_failed(shard.primary.node));
+    let leaving = |one: &&Migration| Some(one.from) == mine || is_gone(one.from);
     let abort =
         |one: &Migration| TopologyChange::AbortMigration { id: one.id, reason: AbortReason::Cancelled };
     let ends = || call.handle.topology().pending().filter(leaving).map(abort).collect::<Vec<_>>();
