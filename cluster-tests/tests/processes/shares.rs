@@ -25,3 +25,38 @@ fn nodes_may_be_ended_as_soon_as_they_are_forgotten() {
     }
     last.ok("CLUSTER ADDSLOTS 0");
 }
+
+/// Whether all slots are where they should be, or nobody is going to move them.
+fn is_at_rest(node: &Server) -> bool {
+    node.command("CLUSTER CANCELSLOTMIGRATIONS") == "ERR No migrations ongoing"
+}
+
+fn is_even(node: &Server) -> bool {
+    node.info("slot_migrations") == "0" && !node.command("CLUSTER REBALANCE DRYRUN").contains("slots from")
+}
+
+/// redis-cli said that it had moved slots, and the planner had moved them back already.
+#[test]
+fn what_is_moved_by_hand_stays_until_a_rebalance_is_asked_for() {
+    let first = Server::start(SERVER, &[]);
+    let second = member_of(&first, &[]);
+    first.ok("CLUSTER REBALANCE");
+    eventually("slots are given out", || first.command("CLUSTER INFO").contains("cluster_state:ok"));
+    first.ok("CONFIG SET cluster-auto-rebalance yes");
+    let (from, to) = if first.command("SET a 1") == "OK" { (&first, &second) } else { (&second, &first) };
+    from.ok(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", id(to)));
+    eventually("it has moved", || to.command("SET a 2") == "OK");
+    let others: String =
+        from.signature().iter().find(|line| line.contains(&id(from))).cloned().unwrap_or_default();
+    let ranges =
+        others.split(' ').filter(|word| word.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit()));
+    let ranges: Vec<_> =
+        ranges.filter_map(|range| range.split_once('-')).map(|(a, b)| format!("{a} {b}")).collect();
+    from.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {} NODE {}", ranges.join(" "), id(to)));
+    eventually("they have moved", || from.info("slot_migrations") == "0");
+    assert!(is_at_rest(from) && !is_even(from));
+    from.ok("CLUSTER REBALANCE");
+    from.ok("CLUSTER CANCELSLOTMIGRATIONS");
+    from.ok("CLUSTER REBALANCE");
+    eventually("they are evened out", || is_even(from));
+}

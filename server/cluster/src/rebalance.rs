@@ -9,6 +9,8 @@
 //! Invariants: nothing moves from or to a shard that nobody serves; a shard takes part in so many migrations only; once
 //! nothing is under way and [`goal`] is empty, it stays so until members or weights change.
 
+mod order;
+
 use std::collections::BTreeMap;
 
 use nuthatch_proto::ids::{NodeId, ShardId};
@@ -20,14 +22,13 @@ use crate::topology::{
     AbortReason, Grant, Migration, MigrationId, MigrationState, NodeState, Shard, SlotRange, Topology,
 };
 
+pub use order::Order;
+
 /// The most slots that move together.
 pub const UNIT_SLOTS: usize = 64;
 
 /// The cluster's setting for moving slots whenever the ring asks for it: `yes` or `no`. A cluster without it does not.
 pub const AUTOMATIC: &str = "cluster-auto-rebalance";
-
-/// The cluster's setting that has the ring followed once: `yes` until that is done.
-pub const ONCE: &str = "cluster-rebalance-once";
 
 /// How many migrations a shard takes part in: as the source, and as the target.
 const PER_SOURCE: usize = 4;
@@ -49,8 +50,11 @@ pub enum Scope {
 impl Scope {
     /// What the cluster has agreed on.
     pub fn agreed(topology: &Topology) -> Self {
-        let is_set = |key| topology.setting(key) == Some("yes");
-        if is_set(AUTOMATIC) || is_set(ONCE) { Self::All } else { Self::Drained }
+        match Order::agreed(topology) {
+            Some(Order::Once) => Self::All,
+            None if topology.setting(AUTOMATIC) == Some("yes") => Self::All,
+            Some(Order::Halt) | None => Self::Drained,
+        }
     }
 }
 

@@ -25,6 +25,7 @@ use super::node::{Address, Joiner, NodeState, ProcessId, Role, StorageId};
 use super::shard::Grant;
 use super::slots::SlotRange;
 use super::{Rejected, Topology};
+use crate::rebalance::Order;
 use replication::Seen;
 
 /// A change of the topology.
@@ -252,7 +253,9 @@ impl Topology {
 
     /// Makes the change to a draft, which is thrown away if this fails half-way.
     pub(super) fn perform(&mut self, index: LogIndex, change: &TopologyChange) -> Result<(), Rejected> {
+        let obsolete = Order::ended_by(self, change);
         self.make(index, change)?;
+        obsolete.and_then(|key| self.settings.remove(key));
         self.review_migrations();
         Ok(())
     }

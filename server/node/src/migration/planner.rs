@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nuthatch_cluster::rebalance::{self, AUTOMATIC, ONCE, Scope, Unit};
+use nuthatch_cluster::rebalance::{self, AUTOMATIC, Order, Scope, Unit};
 use nuthatch_cluster::topology::{Migration, Topology, TopologyChange};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::slot::SLOT_COUNT;
@@ -84,7 +84,11 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) {
     let topology = &view.topology;
     let automatic = topology.setting(AUTOMATIC) == Some("yes");
     let unowned = topology.assigned() < usize::from(SLOT_COUNT);
-    if automatic && unowned && quiet.slots_since.elapsed() >= ABANDONED {
+    let is_once = Order::agreed(topology) == Some(Order::Once);
+    // Slots that were taken from a node may have keys there still; a cluster without any has none.
+    if (automatic && unowned && quiet.slots_since.elapsed() >= ABANDONED)
+        || (is_once && topology.assigned() == 0)
+    {
         return propose(shared, vec![TopologyChange::AssignByRing], "slots without an owner").await;
     }
     let scope = Scope::agreed(topology);
@@ -101,9 +105,8 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) {
         rebalance::goal(topology, scope).is_empty()
             && !topology.migrations().iter().any(Migration::is_syncing)
     };
-    if topology.setting(ONCE).is_some() && is_done() {
-        let done = TopologyChange::Config { key: ONCE.to_owned(), value: None };
-        propose(shared, vec![done], "the end of a rebalance").await;
+    if is_once && is_done() {
+        propose(shared, vec![Order::change(None)], "the end of a rebalance").await;
     }
 }
 

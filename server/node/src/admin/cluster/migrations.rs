@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use nuthatch_cluster::rebalance::{UNIT_SLOTS, Unit};
+use nuthatch_cluster::rebalance::{self, Scope, UNIT_SLOTS, Unit};
 use nuthatch_cluster::topology::migration::MAX_MIGRATIONS;
 use nuthatch_cluster::topology::{
     AbortReason, Migration, MigrationState, Rejected, SlotRange, Topology, TopologyChange,
@@ -18,7 +18,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::words::{self, is, text};
-use super::{Call, Refusal};
+use super::{Call, Refusal, shares};
 use crate::admin::SYNTAX_ERROR;
 use crate::driver::ProposeError;
 use crate::migration::planner;
@@ -84,6 +84,7 @@ pub(super) async fn migrate(call: &Call<'_>) -> Result<(), Refusal> {
         let units = units(&view.topology, &order)?;
         changes.extend(units.iter().filter_map(|unit| planner::start(&view.topology, unit)));
     }
+    shares::halt(call).await?;
     call.handle.begin_moves(changes).await.map_err(|error| error.to_string())
 }
 
@@ -97,14 +98,20 @@ pub(super) async fn cancel(call: &Call<'_>) -> Result<(), Refusal> {
     let abort =
         |one: &Migration| TopologyChange::AbortMigration { id: one.id, reason: AbortReason::Cancelled };
     let ends = || call.handle.topology().pending().filter(leaving).map(abort).collect::<Vec<_>>();
-    if ends().is_empty() {
+    Slot::all().for_each(|slot| call.handle.promise(slot, None));
+    // Between two units of a rebalance, or while others have their turn, none may leave here.
+    let is_planned = || !rebalance::goal(&view.topology, Scope::All).is_empty();
+    if ends().is_empty() && !(Scope::agreed(&view.topology) == Scope::All && is_planned()) {
         return Err("ERR No migrations ongoing".to_owned());
     }
-    Slot::all().for_each(|slot| call.handle.promise(slot, None));
+    shares::halt(call).await?;
     // Meanwhile one may be committed, which has all of it refused, or begin again under another name.
     for _ in 0..MAX_MIGRATIONS {
-        match call.handle.propose(ends()).await {
-            Ok(_) | Err(ProposeError::Rejected(_)) if ends().is_empty() => return Ok(()),
+        let aborts = ends();
+        if aborts.is_empty() {
+            return Ok(());
+        }
+        match call.handle.propose(aborts).await {
             Ok(_) | Err(ProposeError::Rejected(_)) => {}
             Err(error) => return Err(error.to_string()),
         }

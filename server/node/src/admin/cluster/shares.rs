@@ -4,7 +4,7 @@
 //! (`migration/planner`). NODE DRAIN can be repeated until it says that the node may go; it never says so while the node has
 //! the only copy of anything, and the copy of a node that was told so before does not count.
 
-use nuthatch_cluster::rebalance::{self, ONCE, Scope, Unit};
+use nuthatch_cluster::rebalance::{self, Order, Scope, Unit};
 use nuthatch_cluster::topology::{
     Grant, Migration, MigrationState, Rejected, Shard, Topology, TopologyChange,
 };
@@ -22,8 +22,7 @@ pub(super) async fn rebalance(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> R
     let view = call.handle.view();
     match (call.args.len(), call.args.get(2)) {
         (2, _) => {
-            let change = TopologyChange::Config { key: ONCE.to_owned(), value: Some("yes".to_owned()) };
-            make(call, change).await?;
+            make(call, Order::change(Some(Order::Once))).await?;
             reply.ok();
         }
         (3, Some(word)) if is(word, "dryrun") => {
@@ -32,6 +31,17 @@ pub(super) async fn rebalance(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> R
             units.iter().for_each(|unit| reply.bulk(line(&view.topology, unit).as_bytes()));
         }
         _ => return Err(SYNTAX_ERROR.to_owned()),
+    }
+    Ok(())
+}
+
+/// Keeps the planner from undoing what an administrator is about to do.
+pub(super) async fn halt(call: &Call<'_>) -> Result<(), Refusal> {
+    if Scope::agreed(&call.handle.topology()) == Scope::All {
+        make(call, Order::change(Some(Order::Halt))).await?;
+        tracing::info!(
+            "slots are moved by hand: no others move before a node joins, a weight changes, or CLUSTER REBALANCE"
+        );
     }
     Ok(())
 }

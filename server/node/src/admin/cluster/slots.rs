@@ -14,7 +14,7 @@ use nuthatch_proto::slot::Slot;
 use tokio::time::timeout;
 
 use super::words::{self, SlotAction, text};
-use super::{Call, Refusal, make};
+use super::{Call, Refusal, make, shares};
 use crate::driver::{GiveError, View};
 use crate::migration::moving::{self, owner};
 use crate::mutation::is_broken;
@@ -141,6 +141,7 @@ fn keeps_copy(topology: &Topology, slot: Slot, node: NodeId) -> bool {
 
 /// Has a slot of this node begin to go to that one, and stands by that unless it is refused.
 async fn promise(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), Refusal> {
+    shares::halt(call).await?;
     call.handle.promise(slot, Some(to));
     begin(call, slot, to).await.inspect_err(|_| call.handle.promise(slot, None))
 }
@@ -201,6 +202,7 @@ async fn give(call: &Call<'_>, slot: Slot, id: &[u8]) -> Result<(), Refusal> {
             if is_there { Ok(()) } else { Err(format!("ERR Slot {slot} did not go to node {node}")) }
         }
         Some(owner) if owner == view.me => {
+            shares::halt(call).await?;
             give_empty(call, slot, node).await.map_err(|error| error.to_string())
         }
         Some(owner) if has_come(call, slot, node).await => {
