@@ -60,3 +60,11 @@ fn what_is_moved_by_hand_stays_until_a_rebalance_is_asked_for() {
     from.ok("CLUSTER REBALANCE");
     eventually("they are evened out", || is_even(from));
 }
+
+#[test]
+fn a_node_that_is_told_to_rebalance_has_a_cluster_do_so_that_was_made_by_hand() {
+    let [first, _second] = all_and_nothing();
+    assert!(first.command("CONFIG GET cluster-auto-rebalance").contains("no"));
+    let _third = member_of(&first, &["--cluster-auto-rebalance", "yes"]);
+    eventually("slots are evened out", || is_even(&first));
+}

@@ -240,6 +240,7 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(register::announce(Arc::clone(shared)));
     runtime.spawn(register::be_witness(Arc::clone(shared)));
     runtime.spawn(register::share_policy(Arc::clone(shared)));
+    runtime.spawn(seeds::share_rebalancing(Arc::clone(shared)));
     runtime.spawn(follow::follow(Arc::clone(shared)));
     runtime.spawn(presence::look(Arc::clone(shared)));
     runtime.spawn(health::declare(Arc::clone(shared)));
@@ -547,7 +548,7 @@ mod tests {
                     node_timeout: Duration::from_secs(15),
                     require_full_coverage: true,
                     witness: false,
-                    auto_rebalance: false,
+                    auto_rebalance: Some(false),
                     backlog: 1 << 20,
                     replica_max_lag: 0,
                     migration_max_rate: None,

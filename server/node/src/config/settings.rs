@@ -72,8 +72,8 @@ pub struct ClusterSettings {
     pub join: Vec<String>,
     /// Whether the node is there for its vote alone (`witness`).
     pub witness: bool,
-    /// Whether a cluster that the node founds by `join` moves slots by itself (`cluster-auto-rebalance`).
-    pub auto_rebalance: bool,
+    /// Whether its cluster is to move slots by itself (`cluster-auto-rebalance`); none: if the node founds it by `join`.
+    pub auto_rebalance: Option<bool>,
     /// The address that others should use (`cluster-announce-ip`); empty: found out.
     pub announce_ip: String,
     /// The port for clients that others should use (`cluster-announce-port`).

@@ -306,7 +306,9 @@ impl Values {
             secret: self.optional("cluster-secret"),
             join,
             witness: self.yes("witness"),
-            auto_rebalance: self.yes("cluster-auto-rebalance"),
+            auto_rebalance: Some(self.text("cluster-auto-rebalance"))
+                .filter(|word| *word != "if-joined")
+                .map(|word| word == "yes"),
             announce_ip: self.text("cluster-announce-ip").to_owned(),
             announce_port: self.number("cluster-announce-port"),
             announce_bus_port: self.number("cluster-announce-bus-port"),

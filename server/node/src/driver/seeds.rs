@@ -19,9 +19,10 @@ use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::TopologyChange;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::rpc::ProbeResponse;
+use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{Instant, sleep};
 
-use super::shared::Shared;
+use super::shared::{Shared, View};
 use crate::rpc::peers::PeerAddress;
 
 /// How long looking nodes wait for seeds that do not answer.
@@ -29,6 +30,9 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// How long to wait before the seeds are asked again.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// For so long after a cluster has all slots, redis-cli may still be about to make replicas of the nodes without any.
+const FORMED_WITHIN: Duration = Duration::from_secs(5);
 
 /// What the answers of the seeds suggest.
 #[derive(Debug, PartialEq, Eq)]
@@ -88,7 +92,7 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
                 match shared.meet(target).await {
                     Ok(()) => {
                         tracing::info!("joined the cluster at {target}");
-                        if founds && shared.rules().auto_rebalance {
+                        if founds && shared.rules().auto_rebalance != Some(false) {
                             let task = Arc::clone(shared);
                             shared.runtime.spawn(async move { move_slots_unasked(&task).await });
                         }
@@ -102,7 +106,23 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
     shared.set_will_join(false);
 }
 
-/// Has the cluster that this node has founded with another one move slots by itself, unless somebody says otherwise.
+/// Has each cluster that this node is in move slots by itself, if the node was told so, for as long as the process lives.
+pub(crate) async fn share_rebalancing(shared: Arc<Shared>) {
+    let is_due = |view: &Arc<View>| {
+        let is_whole =
+            view.is_registered() && !view.is_alone() && view.topology.assigned() == usize::from(SLOT_COUNT);
+        is_whole && view.topology.setting(AUTOMATIC).is_none() && shared.rules().auto_rebalance == Some(true)
+    };
+    let mut views = shared.subscribe();
+    while views.wait_for(is_due).await.is_ok() {
+        sleep(FORMED_WITHIN).await;
+        if is_due(&shared.view()) {
+            move_slots_unasked(&shared).await;
+        }
+    }
+}
+
+/// Has the cluster move slots by itself, unless somebody says otherwise.
 async fn move_slots_unasked(shared: &Shared) {
     let group = shared.view().topology.group();
     loop {

@@ -227,8 +227,8 @@ pub struct Rules {
     pub require_full_coverage: bool,
     /// This node is there for its vote alone.
     pub witness: bool,
-    /// A cluster that it founds by joining another node moves slots by itself.
-    pub auto_rebalance: bool,
+    /// Whether its cluster is to move slots by itself, unless that is agreed; none: if the node founds it by joining another.
+    pub auto_rebalance: Option<bool>,
     /// How many bytes of the log of effects are kept for replicas.
     pub backlog: usize,
     /// For how many milliseconds a replica may not have heard its primary and answer reads all the same; 0: for ever.

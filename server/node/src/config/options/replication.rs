@@ -101,9 +101,9 @@ pub(super) static OPTIONS: [OptionSpec; 26] = [
     ),
     works(
         "cluster-auto-rebalance",
-        Kind::Bool,
-        "yes",
-        "Whether slots move by themselves when nodes come, go, or change their weight. A cluster that was put together by CLUSTER MEET, as by redis-cli, does so only after `CONFIG SET`.",
+        Kind::Word(&["if-joined", "yes", "no"]),
+        "if-joined",
+        "Whether slots move by themselves when nodes come or change their weight. `if-joined`: in a cluster that was formed by `join`, not in one put together by CLUSTER MEET, as by redis-cli.",
     )
     .together(),
     works(
