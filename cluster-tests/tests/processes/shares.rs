@@ -68,3 +68,26 @@ fn a_node_that_is_told_to_rebalance_has_a_cluster_do_so_that_was_made_by_hand() 
     let _third = member_of(&first, &["--cluster-auto-rebalance", "yes"]);
     eventually("slots are evened out", || is_even(&first));
 }
+
+#[test]
+fn a_node_with_keys_of_a_slot_that_has_no_owner_is_not_drained() {
+    let [other, node] = all_and_nothing();
+    other.ok(&format!("CLUSTER SETSLOT {SLOT} NODE {}", id(&node)));
+    eventually("it is written", || node.command("SET a 1") == "OK");
+    node.ok(&format!("CLUSTER DELSLOTS {SLOT}"));
+    let drain = format!("CLUSTER NODE DRAIN {}", id(&node));
+    assert!(node.command(&drain).contains(&format!("has keys of slot {SLOT}")));
+    assert!(other.command(&drain).contains("may have"));
+    node.ok(&format!("CLUSTER ADDSLOTS {SLOT}"));
+    eventually("its key is elsewhere", || other.command("GET a") == "1");
+}
+
+#[test]
+fn a_drain_that_does_not_go_on_says_why() {
+    let [full, node] = all_and_nothing();
+    full.ok(&format!("CLUSTER SETSLOT {SLOT} NODE {}", id(&node)));
+    eventually("it is written", || node.command("SET a 1") == "OK");
+    full.ok("CONFIG SET maxmemory 1");
+    let drain = format!("CLUSTER NODE DRAIN {}", id(&node));
+    eventually("it tells", || node.command(&drain).ends_with("has failed: the target is out of memory"));
+}

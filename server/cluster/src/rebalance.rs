@@ -196,7 +196,7 @@ fn growing(topology: &Topology) -> Vec<ShardId> {
 }
 
 /// Whether a shard has a primary that is there.
-fn is_served(topology: &Topology, shard: &Shard) -> bool {
+pub fn is_served(topology: &Topology, shard: &Shard) -> bool {
     let Some(node) = topology.node(shard.primary.node) else { return false };
     let lives = shard.primary == Grant { node: node.id, incarnation: node.incarnation };
     lives && !shard.is_offline() && node.state == NodeState::Active

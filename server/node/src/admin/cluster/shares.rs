@@ -11,8 +11,10 @@ use nuthatch_cluster::topology::{
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
+use nuthatch_proto::slot::Slot;
 
 use super::membership::known;
+use super::slots::DB;
 use super::words::is;
 use super::{Call, Refusal, make};
 use crate::admin::{NOT_INTEGER, SYNTAX_ERROR};
@@ -89,11 +91,47 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
         return Err("ERR No other shard could take the slots".to_owned());
     }
     make(call, TopologyChange::SetWeight { node, weight: 0 }).await?;
-    match left(&call.handle.topology(), shard.id) {
-        None => reply.ok(),
-        Some(left) => reply.simple(&left),
+    let topology = call.handle.topology();
+    match left(&topology, shard.id) {
+        Some(left) => reply.simple(&(left + &hindrance(&topology, shard.id).unwrap_or_default())),
+        None => has_no_strays(call, &topology, shard).map(|()| reply.ok())?,
     }
     Ok(())
+}
+
+/// Keys of slots without an owner stay where they were, and only that node can tell.
+fn has_no_strays(call: &Call<'_>, topology: &Topology, shard: &Shard) -> Result<(), Refusal> {
+    let mut unowned = Slot::all().filter(|slot| topology.owner(*slot).is_none());
+    let stray = match shard.primary.node == call.handle.view().me {
+        true => {
+            unowned.find(|slot| call.node.engine.count_keys_in_slot(DB, *slot) > 0).map(|slot| (slot, "has"))
+        }
+        false => unowned.next().map(|slot| (slot, "may have, as only it can tell,")),
+    };
+    stray.map_or(Ok(()), |(slot, has)| {
+        let node = shard.primary.node;
+        Err(format!("ERR Node {node} {has} keys of slot {slot}, which has no owner: redis-cli --cluster fix gives it one"))
+    })
+}
+
+/// Why no slots leave a drained shard at the moment, as the end of a sentence.
+fn hindrance(topology: &Topology, shard: ShardId) -> Option<String> {
+    let leaving = || topology.migrations().iter().rev().filter(|one| one.from == shard);
+    if leaving().any(Migration::is_syncing) {
+        return None;
+    }
+    let units = rebalance::goal(topology, Scope::Drained);
+    let sides = units.iter().filter(|unit| unit.from == shard).flat_map(|unit| [unit.from, unit.to]);
+    if let Some(away) =
+        sides.filter_map(|id| topology.shard(id)).find(|one| !rebalance::is_served(topology, one))
+    {
+        return Some(format!("; they wait for node {}, which does not serve", away.primary.node));
+    }
+    let is_wanted = |one: &&Migration| units.iter().any(|unit| (unit.from, unit.to) == (one.from, one.to));
+    match leaving().find(is_wanted)?.state {
+        MigrationState::Aborted(reason) => Some(format!("; the last move has failed: {reason}")),
+        MigrationState::Syncing | MigrationState::Committed | MigrationState::Done => None,
+    }
 }
 
 /// Lets a member of a shard go, if another stays.
