@@ -91,3 +91,15 @@ fn a_drain_that_does_not_go_on_says_why() {
     let drain = format!("CLUSTER NODE DRAIN {}", id(&node));
     eventually("it tells", || node.command(&drain).ends_with("has failed: the target is out of memory"));
 }
+
+#[test]
+fn asking_for_the_keys_of_a_slot_whose_move_has_failed_does_not_move_it() {
+    let [source, target] = all_and_nothing();
+    eventually("it is written", || source.command("SET a 1") == "OK");
+    target.ok("CONFIG SET maxmemory 1");
+    source.ok(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", id(&target)));
+    eventually("it fails", || source.command("CLUSTER GETSLOTMIGRATIONS").contains("out of memory"));
+    target.ok("CONFIG SET maxmemory 0");
+    assert!(source.command(&format!("CLUSTER GETKEYSINSLOT {SLOT} 1")).contains("was not moved"));
+    assert_eq!(source.command("GET a"), "1");
+}

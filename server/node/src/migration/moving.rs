@@ -130,6 +130,14 @@ impl Shared {
             }
             let Some(id) = of_slot(&view.topology, slot).map(|migration| migration.id) else {
                 let Some(to) = self.promises.get(slot) else { return Ok(()) };
+                // It may have ended for good long before anybody asks.
+                let last = view.topology.migrations().iter().rev().find(|one| one.has(slot));
+                if let Some(MigrationState::Aborted(reason)) = last.map(|one| one.state)
+                    && !passes(reason)
+                {
+                    self.promises.forget(slot);
+                    return Err(MoveError::Aborted(slot, reason));
+                }
                 let slots = vec![SlotRange::single(slot)];
                 let begun =
                     self.begin_moves(vec![TopologyChange::StartMigration { slots, from: view.me, to }]).await;
