@@ -18,8 +18,10 @@ use crate::driver::shared::Shared;
 /// How far a side is with a migration that is syncing.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// Nothing has been heard of the other side.
+    /// It has not begun here, or this node is neither side.
     #[default]
+    Syncing,
+    /// Nothing has been heard of the other side.
     Waiting,
     /// Keys are being copied.
     Copying,
@@ -35,6 +37,7 @@ impl Stage {
     /// Its word for administrators.
     pub fn word(self) -> &'static str {
         match self {
+            Self::Syncing => "syncing",
             Self::Waiting => "waiting",
             Self::Copying => "copying",
             Self::Following => "following",

@@ -39,6 +39,9 @@ fn orders(mut words: Args<'_>) -> Result<Vec<Order>, Refusal> {
             return Err(SYNTAX_ERROR.to_owned());
         }
         let numbers = words.skip(1).iter().take_while(|word| parse_integer(word).is_some()).count();
+        if numbers == 0 {
+            return Err(SYNTAX_ERROR.to_owned());
+        }
         if !numbers.is_multiple_of(2) {
             return Err("ERR No end slot for final slot range".to_owned());
         }
@@ -226,7 +229,13 @@ mod tests {
         check("SLOTSRANGE 9 0 NODE ONE", Err("ERR start slot number 9 is greater than end slot number 0"));
         check("SLOTSRANGE 0 16384 NODE ONE", Err("ERR Invalid or out of range slot"));
         check("SLOTSRANGE 0 9 NODE x", Err("ERR Invalid node name: x"));
-        for line in ["SLOTS 0 9 NODE ONE", "SLOTSRANGE 0 9 ONE", "SLOTSRANGE 0 9 NODE", "SLOTSRANGE 0 9"] {
+        for line in [
+            "SLOTS 0 9 NODE ONE",
+            "SLOTSRANGE NODE ONE",
+            "SLOTSRANGE 0 9 ONE",
+            "SLOTSRANGE 0 9 NODE",
+            "SLOTSRANGE 0 9",
+        ] {
             check(line, Err(SYNTAX_ERROR));
         }
     }

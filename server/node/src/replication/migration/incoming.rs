@@ -133,6 +133,7 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
             let takes = {
                 let core = &mut *core.borrow_mut();
                 let Some(incoming) = core.migrations.incoming.get_mut(&id) else { return };
+                core.shared.migrations.note(id, |progress| progress.keys = records.keys);
                 incoming.machine.take(now(), records.start, records.records.len() as u64)
             };
             if takes {

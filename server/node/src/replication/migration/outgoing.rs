@@ -157,11 +157,12 @@ impl Outgoing {
 
     /// Makes ready what was read; for how many bytes there was no room, if any.
     fn say(&mut self, Reading { mut records, sum }: Reading) -> Option<usize> {
+        let keys = self.reader.as_ref().map_or(0, Reader::keys);
         while !records.is_empty() {
             let part = records.split_to(records.len().min(PART));
             self.send(
                 part.len() as u64,
-                Frame::Records(MigrationRecords { start: self.sent, records: part }),
+                Frame::Records(MigrationRecords { start: self.sent, records: part, keys }),
             );
         }
         match sum.map(|sum| sum.map(wire::sum_out)) {
@@ -354,7 +355,8 @@ impl Core {
         let Some(reader) = &outgoing.reader else { return Next::Over };
         let (shut, rests) = (outgoing.shut.is_some(), self.migrations.pace.rests());
         let facts = Facts { shut, others_wait, rests, ..reader.facts(end) };
-        outgoing.report(&facts, reader.keys());
+        let keys = reader.keys();
+        outgoing.report(&facts, keys);
         let brakes = outgoing.machine.brakes(now(), &facts);
         outgoing.brake(brakes);
         match outgoing.machine.step(now(), &facts) {
@@ -362,9 +364,11 @@ impl Core {
             Step::Read => self.read_for(id, Job::Read, end).unwrap_or(Next::Nothing),
             Step::MakeUp => self.read_for(id, Job::MakeUp, end).unwrap_or(Next::Nothing),
             Step::Follow => self.read_for(id, Job::Follow, end).unwrap_or(Next::Again),
-            Step::Ping => {
-                Next::Frame(Frame::Records(MigrationRecords { start: outgoing.sent, records: Bytes::new() }))
-            }
+            Step::Ping => Next::Frame(Frame::Records(MigrationRecords {
+                start: outgoing.sent,
+                records: Bytes::new(),
+                keys,
+            })),
             Step::Shut => Next::Shut,
             Step::Conclude => {
                 self.shared.migrations.note(id, |progress| progress.stage = Stage::Granted);
