@@ -3,6 +3,7 @@
 //! It finds the cluster at one of its ports, starts a node, and as many replicas as the others have, beside it, and shows how the
 //! slots come. Ctrl-C sends them back before the nodes end: what a person does to a real cluster, in small.
 
+use std::future::pending;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use super::form::{FormError, connected, seen};
 use super::parts::Member;
 use super::probe::{Probe, ProbeError};
 use super::table::say;
-use super::{CLUSTER_PORT_OFFSET, DevError, FORM_WITHIN, Home, Signals};
+use super::{CLUSTER_PORT_OFFSET, DevError, FORM_WITHIN, Home, Signals, stay};
 use crate::clock;
 
 /// Between two looks at how far it is.
@@ -52,7 +53,10 @@ pub(super) fn start(arguments: &Arguments) -> Result<(), DevError> {
 }
 
 async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Result<(), DevError> {
-    let no_cluster = |_| DevError::NoCluster { port: arguments.port };
+    let no_cluster = |source| match matches!(source, ProbeError::Refused { .. }) {
+        true => FormError::Probe { port: arguments.port, source }.into(),
+        false => DevError::NoCluster { port: arguments.port },
+    };
     let mut probe = Probe::connect(arguments.port, password).await.map_err(no_cluster)?;
     let members = seen(&mut probe).await.map_err(no_cluster)?;
     let replicas = arguments.replicas.map_or_else(|| usual_replicas(&members), usize::from);
@@ -62,10 +66,11 @@ async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Resul
 
     let mut signals = Signals::new()?;
     let mut children = Children::default();
+    let start = |port| Child::start(port, &all, dir, &arguments.options);
     for &port in &new {
-        children.add(Child::start(port, &all, dir, &arguments.options)?);
+        children.add(start(port)?);
     }
-    let mut shard = tokio::select! {
+    let shard = tokio::select! {
         joined = timeout(FORM_WITHIN, join(&new, all.len(), password)) => match joined {
             Ok(joined) => joined?,
             Err(_) => return Err(DevError::TooSlow { dir: dir.to_owned() }),
@@ -73,20 +78,19 @@ async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Resul
         died = children.first_death() => return Err(died.into()),
         () = signals.first() => return children.stop().await.map_err(DevError::from),
     };
-    let ended = tokio::select! {
-        shown = shard.show_arrival() => shown,
-        died = children.first_death() => return Err(died.into()),
-        () = signals.first() => Ok(false),
-    };
-    if ended? {
-        tokio::select! {
-            died = children.first_death() => return Err(died.into()),
-            () = signals.first() => {}
+    let shown = async {
+        if let Err(error) = shard.show_arrival(&mut probe).await {
+            say(&format!("\nPort {} does not tell any more how far it is: {error}\n", arguments.port));
         }
+        pending().await
+    };
+    tokio::select! {
+        ended = stay(&mut children, start, password, &mut signals) => ended?,
+        () = shown => {}
     }
     say("Its slots go back to the others before it ends; Ctrl-C once more ends it at once.\n");
     let left = tokio::select! {
-        left = shard.leave(&mut probe) => left,
+        left = shard.leave(arguments.port, password) => left.map_err(|source| FormError::Probe { port: arguments.port, source }),
         () = signals.first() => Ok(()),
     };
     children.stop().await?;
@@ -112,7 +116,6 @@ fn free_ports(above: u16, count: usize) -> Vec<u16> {
 /// The nodes that were added: the primary first.
 struct Shard {
     port: u16,
-    probe: Probe,
     ids: Vec<String>,
 }
 
@@ -137,20 +140,23 @@ async fn join(ports: &[u16], members: usize, password: Option<&str>) -> Result<S
     // It is so by itself, unless somebody has said that slots stay.
     let asked = probe.ask(&["CLUSTER", "REBALANCE"]).await;
     asked.map_err(|source| FormError::Probe { port, source })?;
-    Ok(Shard { port, probe, ids })
+    Ok(Shard { port, ids })
 }
 
 impl Shard {
-    /// Shows how slots come, until the ring is in order.
-    async fn show_arrival(&mut self) -> Result<bool, DevError> {
+    /// Shows how slots come, until the ring is in order. `probe` is of a node that was there before: the new ones may be killed.
+    async fn show_arrival(&self, probe: &mut Probe) -> Result<(), ProbeError> {
         let (port, began) = (self.port, clock::monotonic());
-        let failed = |source| DevError::from(FormError::Probe { port, source });
         say(&format!("A node at port {port} has joined, with {} replicas.\n", self.ids.len() - 1));
         loop {
-            let planned = self.probe.ask(&["CLUSTER", "REBALANCE", "DRYRUN"]).await.map_err(failed)?;
-            let info = self.probe.ask_text(&["INFO", "cluster"]).await.map_err(failed)?;
-            let members = seen(&mut self.probe).await.map_err(failed)?;
-            let here = members.iter().find(|member| member.id == self.ids[0]).map_or(0, Member::slots);
+            let planned = probe.ask(&["CLUSTER", "REBALANCE", "DRYRUN"]).await?;
+            let info = probe.ask_text(&["INFO", "cluster"]).await?;
+            let members = seen(probe).await?;
+            let here = members
+                .iter()
+                .filter(|member| self.ids.contains(&member.id))
+                .map(Member::slots)
+                .sum::<usize>();
             let (coming, waiting) = (field(&info, "slot_migrations_slots"), slots_of(&planned));
             let seconds = began.elapsed().as_secs_f64();
             say(&format!(
@@ -158,19 +164,17 @@ impl Shard {
             ));
             if coming == 0 && waiting == 0 {
                 say("\nThe ring is in order. Ctrl-C sends the slots back and ends the node.\n");
-                return Ok(true);
+                return Ok(());
             }
             sleep(PAUSE).await;
         }
     }
 
-    /// Gives the slots back, and has the cluster forget the nodes. `other` is one that stays.
-    async fn leave(&mut self, other: &mut Probe) -> Result<(), FormError> {
-        let port = self.port;
-        let failed = |source: ProbeError| FormError::Probe { port, source };
+    /// Gives the slots back, and has the cluster forget the nodes. `port` is of one that stays.
+    async fn leave(&self, port: u16, password: Option<&str>) -> Result<(), ProbeError> {
+        let mut other = Probe::connect(port, password).await?;
         loop {
-            let left =
-                other.ask_text(&["CLUSTER", "NODE", "DRAIN", &self.ids[0], "SHARD"]).await.map_err(failed)?;
+            let left = other.ask_text(&["CLUSTER", "NODE", "DRAIN", &self.ids[0], "SHARD"]).await?;
             if left == "OK" {
                 break;
             }
@@ -179,7 +183,7 @@ impl Shard {
         }
         say("\nIt has nothing left that others need.\n");
         for id in self.ids.iter().rev() {
-            other.ask(&["CLUSTER", "FORGET", id]).await.map_err(failed)?;
+            other.ask(&["CLUSTER", "FORGET", id]).await?;
         }
         Ok(())
     }
