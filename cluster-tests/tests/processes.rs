@@ -13,6 +13,8 @@ use nuthatch_node::failpoints;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+#[path = "processes/hidden.rs"]
+mod hidden;
 #[path = "processes/moving.rs"]
 mod moving;
 #[path = "processes/shares.rs"]

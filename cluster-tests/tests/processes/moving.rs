@@ -35,7 +35,7 @@ fn await_all(node: &Server) {
 }
 
 /// A third node, which copies that one.
-fn replica_of(primary: &Server) -> Server {
+pub(super) fn replica_of(primary: &Server) -> Server {
     let replica = Server::start(SERVER, &[]);
     replica.ok(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port));
     eventually("it is taken on", || replica.command(&format!("CLUSTER REPLICATE {}", id(primary))) == "OK");

@@ -2,7 +2,7 @@
 
 use nuthatch_cluster_tests::process::{Server, eventually};
 
-use super::moving::{SLOT, id, send, send_slowly};
+use super::moving::{SLOT, id};
 use super::{SERVER, all_and_nothing};
 
 /// One more member, without slots.

@@ -201,7 +201,7 @@ pub enum TopologyChange {
         /// Why.
         reason: AbortReason,
     },
-    /// The new owner of slots is safe: the former one may drop what it kept of them.
+    /// The former owner of slots may drop what it kept of them; or the target of an aborted migration has dropped what had come.
     FinishMigration {
         /// The migration.
         id: MigrationId,

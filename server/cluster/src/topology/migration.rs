@@ -8,7 +8,8 @@
 //! While it is syncing the slots belong to the shard that they leave, and the other one holds a copy that nobody sees. The
 //! commit gives them to the other shard, in one entry of the log and only if neither shard's epoch has changed since the
 //! migration began: so a failover of either side and a commit cannot both happen, whichever comes first. From then on the
-//! former owner keeps what it had, unused, until the new one says that it is safe.
+//! former owner keeps what it had, unused, until the new one says that it is safe. After an abort the target says when it has dropped
+//! what had come.
 //!
 //! What it is not: the copying and the hand-over are [`crate::migration`]'s; how a migration changes is in
 //! `change/migration.rs`.
@@ -116,6 +117,8 @@ pub struct Migration {
     pub to_epoch: Epoch,
     /// How far it is.
     pub state: MigrationState,
+    /// Of one that was aborted: whether the target has dropped what had come.
+    pub is_dropped: bool,
 }
 
 impl Migration {
@@ -140,6 +143,15 @@ impl Migration {
     /// Whether the slots are still being copied.
     pub fn is_syncing(&self) -> bool {
         self.state == MigrationState::Syncing
+    }
+
+    /// The shard that has a copy of the slots which is of no use any more, and has not been told or has not said that it is gone.
+    pub fn keeper(&self) -> Option<ShardId> {
+        match self.state {
+            MigrationState::Committed => Some(self.from),
+            MigrationState::Aborted(_) if !self.is_dropped => Some(self.to),
+            MigrationState::Syncing | MigrationState::Done | MigrationState::Aborted(_) => None,
+        }
     }
 
     pub(super) fn overlaps(&self, ranges: &[SlotRange]) -> Option<Slot> {
@@ -224,11 +236,10 @@ impl Topology {
         self.migrations.iter().filter(|one| one.is_syncing()).chain(self.interrupted())
     }
 
-    /// Whether a shard that the slot has left still keeps its copy. Only a migration may bring the slot back then: it replaces
+    /// Whether a shard that the slot has left, or did not come to, still has its copy. Only a migration may bring the slot there then: it replaces
     /// the copy, in which are keys that were deleted since.
     pub fn is_kept(&self, slot: Slot, shard: ShardId) -> bool {
-        let keeps = |one: &Migration| one.state == MigrationState::Committed && one.from == shard;
-        self.migrations.iter().any(|one| keeps(one) && one.has(slot))
+        self.migrations.iter().any(|one| one.keeper() == Some(shard) && one.has(slot))
     }
 
     /// The same, or it was told to drop a copy and may have been too busy so far.
@@ -251,9 +262,12 @@ impl Topology {
         };
         let mut holdings: Vec<Holding> = Slot::all().map(holding).collect();
         for migration in &self.migrations {
-            let holding = match migration.state {
-                MigrationState::Syncing if migration.to == shard => Holding::Arriving,
-                MigrationState::Committed if migration.from == shard => Holding::Kept,
+            let (instead_of, holding) = match migration.state {
+                MigrationState::Syncing if migration.to == shard => (Holding::Nothing, Holding::Arriving),
+                MigrationState::Committed if migration.from == shard => (Holding::Nothing, Holding::Kept),
+                MigrationState::Aborted(_) if migration.keeper() == Some(shard) => {
+                    (Holding::Unowned, Holding::Nothing)
+                }
                 MigrationState::Syncing
                 | MigrationState::Committed
                 | MigrationState::Done
@@ -261,7 +275,7 @@ impl Topology {
             };
             for slot in migration.slots.iter().flat_map(|range| range.slots()) {
                 // It may have come back since.
-                if holdings[slot.index()] == Holding::Nothing {
+                if holdings[slot.index()] == instead_of {
                     holdings[slot.index()] = holding;
                 }
             }

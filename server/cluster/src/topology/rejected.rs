@@ -30,8 +30,8 @@ pub enum Rejected {
     /// The slot's owner is not the one the proposer went by.
     #[error("ERR Slot {0} changed hands in the meantime")]
     SlotMoved(Slot),
-    /// The slot's former owner still keeps its copy of it, which must not come back.
-    #[error("TRYAGAIN Slot {0} has moved a moment ago, and its former owner still keeps what it had")]
+    /// A shard still has an old copy of the slot, which must not come back.
+    #[error("TRYAGAIN Slot {0} was on the move a moment ago, and an old copy of it is not dropped yet")]
     SlotKept(Slot),
     /// A joining node brings a slot that has an owner.
     #[error("ERR Slot {slot} of the joining node {joiner} is already owned by node {owner}")]

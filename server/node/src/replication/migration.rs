@@ -26,6 +26,7 @@ use nuthatch_cluster::topology::{
     AbortReason, Holding, Migration, MigrationId, MigrationState, Topology, TopologyChange,
 };
 use nuthatch_engine::{Context, Debt, Rng, Stats};
+use nuthatch_proto::ids::{Epoch, ShardId};
 use nuthatch_proto::slot::Slot;
 
 use super::applier;
@@ -159,7 +160,7 @@ fn give_up(shared: &Arc<Shared>, id: MigrationId, reason: AbortReason) {
 
 impl Core {
     /// The shard that this node serves now, and the epoch.
-    fn serves(&self) -> Option<(nuthatch_proto::ids::ShardId, nuthatch_proto::ids::Epoch)> {
+    fn serves(&self) -> Option<(ShardId, Epoch)> {
         let (place, member) = self.member.as_ref()?;
         let standing = member.standing().filter(|standing| standing.serving)?;
         (!self.engine.is_passive()).then_some((place.shard, standing.epoch))
@@ -192,8 +193,19 @@ impl Core {
         }
         if !over.is_empty() {
             self.migrations.failpoints.reach(Place::TargetFinishing);
+        }
+        over.extend(self.given_up(shard).map(|one| TopologyChange::FinishMigration { id: one.id }));
+        if !over.is_empty() {
             propose(&self.shared, over);
         }
+    }
+
+    /// The migrations of which this shard has dropped what came in vain.
+    fn given_up(&self, shard: ShardId) -> impl Iterator<Item = &Migration> {
+        let swept = self.migrations.swept.iter().filter(|_| self.migrations.unswept.is_empty());
+        swept
+            .flat_map(|topology| topology.migrations())
+            .filter(move |one| one.keeper() == Some(shard) && one.to == shard)
     }
 
     /// Removes keys that this shard has no use for, once after each change of the topology.

@@ -65,6 +65,7 @@ impl Topology {
             to,
             to_epoch: target,
             state: MigrationState::Syncing,
+            is_dropped: false,
         });
         Ok(())
     }
@@ -117,7 +118,10 @@ impl Topology {
         let migration = self.migration_mut(id)?;
         match migration.state {
             MigrationState::Syncing => Err(Rejected::MigrationSyncing),
-            MigrationState::Aborted(reason) => Err(Rejected::MigrationAborted(reason)),
+            MigrationState::Aborted(_) => {
+                migration.is_dropped = true;
+                Ok(())
+            }
             MigrationState::Committed | MigrationState::Done => {
                 migration.state = MigrationState::Done;
                 Ok(())
@@ -349,6 +353,25 @@ mod tests {
                 .expect("it is that life");
             check(&failed, MigrationState::Aborted(AbortReason::LinkLost), 1);
             assert_eq!(start(&failed, &[(0, 9)], 1, 2), Err(Rejected::NodeFailed(node)));
+        }
+    }
+
+    /// What had come was served as it was, half of a list that had been deleted since.
+    #[test]
+    fn a_target_gets_a_slot_by_other_ways_only_when_it_has_dropped_what_came_in_vain() {
+        let (seven, node) = (Slot::new(7).expect("a slot"), node_id(2));
+        let begun = start(&two(), &[(7, 7)], 1, 2).expect("it is its");
+        let id = last(&begun).id;
+        let orphaned = after(&begun, &TopologyChange::Leave { node: node_id(1) }).expect("it may go");
+        let held = |topology: &Topology| topology.holdings(shard_id(2))[seven.index()];
+        let dropped = after(&orphaned, &TopologyChange::FinishMigration { id }).expect("it is aborted");
+        assert_eq!([held(&orphaned), held(&dropped)], [Holding::Nothing, Holding::Unowned]);
+        for gift in [
+            TopologyChange::AddSlots { node, ranges: ranges(&[(7, 7)]) },
+            TopologyChange::SetSlotNode { slot: seven, node, expected: None },
+        ] {
+            assert_eq!(after(&orphaned, &gift), Err(Rejected::SlotKept(seven)));
+            assert!(after(&dropped, &gift).is_ok());
         }
     }
 }

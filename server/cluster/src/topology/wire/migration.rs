@@ -64,6 +64,7 @@ pub(super) fn message(migration: &Migration) -> rpc::TopologyMigration {
         to_epoch: migration.to_epoch.0,
         state: state.into(),
         reason,
+        dropped: migration.is_dropped,
     }
 }
 
@@ -87,6 +88,7 @@ pub(super) fn migration(message: &rpc::TopologyMigration) -> Result<Migration, D
         to: super::shard_id(&message.to)?,
         to_epoch: Epoch(message.to_epoch),
         state,
+        is_dropped: message.dropped,
     })
 }
 
