@@ -26,3 +26,31 @@ fn what_came_in_vain_is_not_served_by_a_target_that_has_missed_the_end() {
     eventually("it serves the slot", || target.command("EXISTS a") == "0");
     assert_eq!(target.command("DBSIZE"), "0");
 }
+
+#[test]
+fn a_source_that_is_short_of_memory_keeps_no_copy() {
+    let [source, mut target] = all_and_nothing();
+    let _voter = replica_of(&source);
+    eventually("it is written", || source.command("SETRANGE a 29999999 x") == "30000000");
+    send(&source, &target);
+    eventually("it has gone", || source.command("EXISTS a").starts_with("MOVED"));
+    // Nobody else would say that the copy is not needed.
+    target.kill();
+    source.ok("CONFIG SET maxmemory 25mb");
+    eventually("there is room again", || source.command("SET b 1") == "OK");
+}
+
+#[test]
+fn no_more_comes_than_evicting_makes_room_for() {
+    let [source, target] = all_and_nothing();
+    for key in 0..60 {
+        eventually("it is written", || source.command(&format!("SETRANGE {{a}}{key} 999999 x")) == "1000000");
+    }
+    let limit = used(&target) + 5_000_000;
+    target.ok(&format!(
+        "CONFIG SET maxmemory-policy allkeys-lru cluster-migration-evicts yes maxmemory {limit}"
+    ));
+    source.ok("CONFIG SET cluster-migration-max-rate 10mb");
+    send(&source, &target);
+    eventually("it is refused", || source.command("CLUSTER GETSLOTMIGRATIONS").contains("out of memory"));
+}

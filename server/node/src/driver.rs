@@ -555,6 +555,7 @@ mod tests {
                     copy_max_rate: None,
                     migration_max_latency: None,
                     memory_limit: 0,
+                    migration_evicts: false,
                     writes_when_cut_off: false,
                     restart_empty: false,
                     policy: Policy::default(),

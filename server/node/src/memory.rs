@@ -7,7 +7,7 @@
 //! What becomes of a node that has come to `maxmemory` is decided by the policy: [`room`](crate::room) evicts, and commands
 //! that may need memory are refused where there is nothing to evict.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use crate::allocator::allocated;
 use crate::config::Settings;
@@ -88,8 +88,20 @@ const HEAD_ROOM: u64 = 32;
 
 /// The most that may be used with slots that come; 0: there is no such limit.
 pub(crate) fn limit_for_slots(settings: &Settings) -> u64 {
-    let makes_room = settings.eviction.is_some() && settings.replication.migration_evicts;
-    if makes_room { 0 } else { settings.maxmemory - settings.maxmemory / HEAD_ROOM }
+    settings.maxmemory - settings.maxmemory / HEAD_ROOM
+}
+
+/// Memory was over its limit when that was last looked at, and no key was left to evict.
+static EXHAUSTED: AtomicBool = AtomicBool::new(false);
+
+/// Says whether that is so.
+pub(crate) fn note_exhausted(is_exhausted: bool) {
+    EXHAUSTED.store(is_exhausted, Relaxed);
+}
+
+/// Whether eviction can make no more room.
+pub(crate) fn is_exhausted() -> bool {
+    EXHAUSTED.load(Relaxed)
 }
 
 /// Whether more is used than may be.

@@ -239,8 +239,10 @@ pub struct Rules {
     pub copy_max_rate: Option<NonZeroU64>,
     /// For how many milliseconds requests may wait before slots are copied more slowly.
     pub migration_max_latency: Option<NonZeroU64>,
-    /// How many bytes this node may use, 0 if there is no limit: beyond it no slots come.
+    /// From how many bytes on this node is short of memory, 0 if there is no limit: no slots come then, and none that went are kept.
     pub memory_limit: u64,
+    /// Slots come all the same, as long as keys can be evicted for them.
+    pub migration_evicts: bool,
     /// A primary goes on taking writes while it and its replicas do not hear each other.
     pub writes_when_cut_off: bool,
     /// A shard whose last copy is lost may go on without its data, unless the cluster has agreed on something else.

@@ -105,6 +105,7 @@ fn expire_some(thread: &Thread) -> usize {
 fn evict_some(thread: &Thread) -> bool {
     let settings = thread.node.config.settings();
     if settings.eviction.is_none() || !memory::is_over_limit(&settings) || thread.node.role.is_replica() {
+        memory::note_exhausted(false);
         return false;
     }
     let removed = between_commands(thread, |side| {
@@ -113,7 +114,9 @@ fn evict_some(thread: &Thread) -> bool {
         side.make_room(thread, clock::now(), EVICT_BUDGET);
         removed(side) > before
     });
-    removed == Some(true) && memory::is_over_limit(&settings)
+    let is_over = memory::is_over_limit(&settings);
+    memory::note_exhausted(is_over && removed == Some(false) && thread.node.engine.lazyfree().pending == 0);
+    is_over && removed == Some(true)
 }
 
 /// Samples the counters; ends idle clients and those that do not take what they are sent. Runs on the main thread.

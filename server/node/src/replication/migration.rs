@@ -32,10 +32,10 @@ use nuthatch_proto::slot::Slot;
 use super::applier;
 use super::driver::{Core, Shares, now};
 use super::pace::Pace;
-use crate::clock;
 use crate::driver::shared::{Shared, View};
 use crate::failpoints::{Failpoints, Place};
 use crate::feed::Departures;
+use crate::{clock, memory};
 use allowance::Allowance;
 use incoming::Incoming;
 use outgoing::Outgoing;
@@ -200,12 +200,14 @@ impl Core {
         }
     }
 
-    /// The migrations of which this shard has dropped what came in vain.
+    /// The migrations of which this shard has dropped what came in vain; and if it is short of memory, those of which it keeps what
+    /// went: keys that are served would be evicted or refused for that.
     fn given_up(&self, shard: ShardId) -> impl Iterator<Item = &Migration> {
+        let is_short = (1..=memory::counted()).contains(&self.shared.rules().memory_limit);
         let swept = self.migrations.swept.iter().filter(|_| self.migrations.unswept.is_empty());
         swept
             .flat_map(|topology| topology.migrations())
-            .filter(move |one| one.keeper() == Some(shard) && one.to == shard)
+            .filter(move |one| one.keeper() == Some(shard) && (one.to == shard || is_short))
     }
 
     /// Removes keys that this shard has no use for, once after each change of the topology.

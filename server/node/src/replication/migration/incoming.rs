@@ -182,21 +182,24 @@ impl Core {
         }
     }
 
+    /// How much may be used with slots that come, unless there is no limit or keys are evicted for them.
+    fn limit(&self) -> Option<u64> {
+        let rules = self.shared.rules();
+        Some(rules.memory_limit).filter(|limit| *limit > 0 && !rules.migration_evicts)
+    }
+
     /// By how much so many bytes more would leave clients too little memory.
     fn excess(&self, bytes: usize) -> u64 {
-        let limit = self.shared.rules().memory_limit;
-        if limit > 0 { (memory::counted() + bytes as u64).saturating_sub(limit) } else { 0 }
+        self.limit().map_or(0, |limit| memory::counted().saturating_add(bytes as u64).saturating_sub(limit))
     }
 
     fn lacks_room(&self, bytes: usize) -> bool {
-        self.excess(bytes) > 0
+        self.excess(bytes) > 0 || memory::is_exhausted()
     }
 
     /// Keeps clients from paying for what is about to be applied. Answers how much is used now.
     fn allow_for_growth(&mut self, id: MigrationId) -> u64 {
-        if let Some(incoming) =
-            self.migrations.incoming.get(&id).filter(|_| self.shared.rules().memory_limit > 0)
-        {
+        if let Some(incoming) = self.migrations.incoming.get(&id).filter(|_| self.limit().is_some()) {
             self.migrations.allowance.begin(id, incoming.machine.taken());
             memory::note_arriving(self.migrations.allowance.bytes());
         }
@@ -244,7 +247,7 @@ impl Core {
             }
             records = std::mem::take(&mut incoming.rest).into();
         }
-        if self.shared.rules().memory_limit > 0 && self.lacks_room(Record::reserved(&records)) {
+        if self.limit().is_some() && self.lacks_room(Record::reserved(&records)) {
             self.fail(id, AbortReason::TargetFull);
             return None;
         }
