@@ -54,3 +54,21 @@ fn no_more_comes_than_evicting_makes_room_for() {
     send(&source, &target);
     eventually("it is refused", || source.command("CLUSTER GETSLOTMIGRATIONS").contains("out of memory"));
 }
+
+#[test]
+fn a_snapshot_has_only_the_keys_that_a_node_serves() {
+    let [source, target] = all_and_nothing();
+    let saved = |node: &Server| {
+        let mut bytes = 0;
+        node.ok("SAVE");
+        node.change_file("dump.rdb", |file| bytes = file.len());
+        bytes
+    };
+    let empty = saved(&target);
+    send_slowly(&source, &target);
+    eventually("a key has come", || target.command("DEBUG HIDDEN-KEYS") != "0");
+    assert!(saved(&target) < empty + 20 && saved(&source) > empty + 1_000);
+    source.ok("CONFIG SET cluster-migration-max-rate 0");
+    eventually("it has gone", || source.command("EXISTS a").starts_with("MOVED"));
+    assert!(saved(&source) < empty + 20);
+}

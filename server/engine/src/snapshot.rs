@@ -95,9 +95,13 @@ impl Snapshot {
 }
 
 impl Engine {
-    /// Begins a snapshot of this very moment; the caller sees to it that no thread has a turn. `None` if another one is
-    /// being taken.
-    pub fn begin_snapshot(&self, sink: impl FnOnce(&Outline) -> Arc<dyn SnapshotSink>) -> Option<Outline> {
+    /// Begins a snapshot of the slots that are `wanted` at this very moment; the caller sees to it that no thread has a turn. `None` if
+    /// another one is being taken.
+    pub fn begin_snapshot(
+        &self,
+        wanted: impl Fn(Slot) -> bool,
+        sink: impl FnOnce(&Outline) -> Arc<dyn SnapshotSink>,
+    ) -> Option<Outline> {
         if self.snapshot.lock().is_some() {
             return None;
         }
@@ -109,7 +113,10 @@ impl Engine {
                 continue;
             };
             let mut size = Size { db, keys: 0, expires: 0 };
-            let used = slots.iter().map(|cell| {
+            let used = slots.iter().zip(Slot::all()).map(|(cell, slot)| {
+                if !wanted(slot) {
+                    return AtomicBool::new(false);
+                }
                 let slot = cell.lock();
                 size.keys += slot.len();
                 size.expires += slot.expiring();

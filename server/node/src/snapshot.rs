@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tempfile::{Builder, TempPath};
 
 use crate::clock;
+use crate::driver::MetadataHandle;
 use crate::node::{Node, REDIS_VERSION};
 
 /// How much is written to the file at once.
@@ -67,11 +68,16 @@ pub(crate) fn take(node: &Node, directory: &Path, at_the_moment: impl FnOnce()) 
     let mut sink = None;
     node.engine.stand_still(|| {
         at_the_moment();
-        node.engine.begin_snapshot(|outline| {
-            let begun = Arc::new(Sink(Mutex::new(begin(file, outline))));
-            sink = Some(Arc::clone(&begun));
-            begun
-        })
+        // Copies of other shards' slots may be half-made, or old.
+        let view = node.cluster.as_ref().map(MetadataHandle::view);
+        node.engine.begin_snapshot(
+            |slot| view.as_ref().is_none_or(|view| view.shows(slot)),
+            |outline| {
+                let begun = Arc::new(Sink(Mutex::new(begin(file, outline))));
+                sink = Some(Arc::clone(&begun));
+                begun
+            },
+        )
     });
     let busy = || io::Error::other("another snapshot is being taken");
     let sink = sink.ok_or_else(busy)?;

@@ -194,23 +194,26 @@ impl Gates {
         let ready = self.look(topology, standing);
         self.forget_decided(topology);
         let ceased = std::mem::replace(&mut self.serves, standing.serves()) && !standing.serves();
-        let mut has_come = false;
+        // Replicas of Redis are sent commands, and none brings or takes a slot.
+        let mut misleads = false;
         for slot in std::mem::take(&mut self.due) {
             let may_open = self.may_open(topology, standing, slot, ready);
+            let is_followed = |slot| self.feed.is_on() && self.engine.count_slot(slot, || ()).0 > 0;
             let state = &mut self.states[slot.index()];
             if !state.open && !state.held && !state.leaving && may_open {
                 self.opened = topology.owner(slot).map(|shard| (shard.id, shard.epoch));
-                has_come |= !state.used && self.feed.is_on() && self.engine.count_slot(slot, || ()).0 > 0;
+                misleads |= !state.used && is_followed(slot);
                 *state = State { open: true, used: true, ..*state };
                 let _turn = self.seat.turn();
                 self.engine.set_gate(slot, Gate::Open);
             }
             let deserted = std::mem::take(&mut state.deserted) && !state.open;
+            misleads |= deserted && topology.owner(slot).is_some() && is_followed(slot);
             if deserted || (ceased && state.open) {
                 self.engine.dismiss(slot);
             }
         }
-        if has_come {
+        if misleads {
             self.feed.dismiss();
         }
     }

@@ -130,6 +130,12 @@ impl View {
         self.part == Role::Watcher && (self.leader.is_none() || self.topology.applied() >= left)
     }
 
+    /// Whether keys of that slot that lie here are this node's to show: those of its shard, and of slots that are nobody's.
+    pub(crate) fn shows(&self, slot: Slot) -> bool {
+        let mine = self.topology.node(self.me).map(|node| node.shard);
+        self.topology.owner(slot).is_none_or(|shard| Some(shard.id) == mine)
+    }
+
     /// The leader, when it is another node.
     pub(crate) fn other_leader(&self) -> Option<&Node> {
         self.topology.node_by_raft_id(self.leader?).filter(|node| node.id != self.me)

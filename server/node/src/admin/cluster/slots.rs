@@ -31,15 +31,14 @@ const KEYS_MAX: usize = 1 << 20;
 /// COUNTKEYSINSLOT.
 pub(super) fn count_keys(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
     let slot = words::slot_of(words::integer(call.args.at(2))?).ok_or("ERR Invalid slot")?;
-    let seen = is_seen(call, &call.handle.topology(), slot);
+    let seen = is_seen(call, slot);
     reply.count(if seen { call.node.engine.count_keys_in_slot(DB, slot) } else { 0 });
     Ok(())
 }
 
-/// Whether keys that lie here are shown: those of this node's shard, and of slots that are nobody's.
-fn is_seen(call: &Call<'_>, topology: &Topology, slot: Slot) -> bool {
-    let mine = topology.shard_of(call.handle.view().me).map(|shard| shard.id);
-    topology.owner(slot).is_none_or(|shard| Some(shard.id) == mine) || is_broken(Mutation::ShowStaging)
+/// Whether keys that lie here are shown.
+fn is_seen(call: &Call<'_>, slot: Slot) -> bool {
+    call.handle.view().shows(slot) || is_broken(Mutation::ShowStaging)
 }
 
 /// GETKEYSINSLOT.
@@ -48,7 +47,7 @@ pub(super) fn get_keys(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(
     let (Some(slot), Ok(count)) = (words::slot_of(slot), usize::try_from(count)) else {
         return Err("ERR Invalid slot or number of keys".to_owned());
     };
-    let count = if is_seen(call, &call.handle.topology(), slot) { count.min(KEYS_MAX) } else { 0 };
+    let count = if is_seen(call, slot) { count.min(KEYS_MAX) } else { 0 };
     let keys = call.node.engine.keys_in_slot(DB, slot, count);
     reply.array(keys.len());
     keys.iter().for_each(|key| reply.bulk(key));
@@ -92,9 +91,7 @@ pub(super) async fn flush(call: &Call<'_>) -> Result<(), Refusal> {
 
 /// Whether this node has any key that is not another shard's.
 pub(super) fn holds_keys(call: &Call<'_>) -> bool {
-    let topology = call.handle.topology();
-    Slot::all()
-        .any(|slot| call.node.engine.count_keys_in_slot(DB, slot) > 0 && is_seen(call, &topology, slot))
+    Slot::all().any(|slot| call.node.engine.count_keys_in_slot(DB, slot) > 0 && is_seen(call, slot))
 }
 
 /// SETSLOT. Tools move a slot in several steps, each of which they take for a part of the work. Here the source moves it by

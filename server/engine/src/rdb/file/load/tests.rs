@@ -22,11 +22,14 @@ impl SnapshotSink for Sink {
 fn saved(bench: &mut Bench, meanwhile: impl FnOnce(&mut Bench)) -> Vec<u8> {
     let mut sink = None;
     let writer = |outline: &Outline| RdbWriter::new(Vec::new(), outline, &[("ctime", "1")]).expect("memory");
-    let outline = bench.engine.begin_snapshot(|outline| {
-        let begun = Arc::new(Sink(Mutex::new(writer(outline))));
-        sink = Some(Arc::clone(&begun));
-        begun
-    });
+    let outline = bench.engine.begin_snapshot(
+        |_| true,
+        |outline| {
+            let begun = Arc::new(Sink(Mutex::new(writer(outline))));
+            sink = Some(Arc::clone(&begun));
+            begun
+        },
+    );
     assert!(outline.is_some());
     let slots: Vec<Slot> = Slot::all().collect();
     slots[..8192].iter().for_each(|&slot| bench.engine.copy_slot(slot));
@@ -138,10 +141,10 @@ fn a_second_snapshot_waits_for_the_first() {
     let sink = |outline: &Outline| -> Arc<dyn SnapshotSink> {
         Arc::new(Sink(Mutex::new(RdbWriter::new(Vec::new(), outline, &[]).expect("memory"))))
     };
-    assert_eq!(bench.engine.begin_snapshot(sink).map(|outline| outline.keys()), Some(1000));
-    assert!(bench.engine.begin_snapshot(sink).is_none());
+    assert_eq!(bench.engine.begin_snapshot(|_| true, sink).map(|outline| outline.keys()), Some(1000));
+    assert!(bench.engine.begin_snapshot(|_| true, sink).is_none());
     bench.engine.end_snapshot();
-    assert!(bench.engine.begin_snapshot(sink).is_some());
+    assert!(bench.engine.begin_snapshot(|_| true, sink).is_some());
 }
 
 #[test]
