@@ -220,6 +220,10 @@ impl Pause {
         ranges.any(|range| slot.is_none_or(|slot| (range.first()..=range.last()).contains(&slot)))
     }
 
+    fn brakes(&self) -> bool {
+        self.leaving.lock().keys().any(|why| matches!(why, Leaving::Behind(_)))
+    }
+
     /// Whether a command on the keys of all slots would leave some out because they are about to change hands.
     pub(crate) fn has_it_miss_slots(&self, now: Timestamp) -> bool {
         self.is_on(now) && self.holds_slot(None)
@@ -342,6 +346,8 @@ fn touches(pause: &Pause, spec: &CommandSpec, args: Args<'_>, concern: Concern) 
     let first = keys(spec, args).ok().and_then(|mut keys| keys.next());
     match first.and_then(|index| args.get(index)) {
         Some(key) => pause.holds_for(Some(Slot::of_key(key)), concern),
+        // It may write keys that it does not declare, faster than they move.
+        None if matches!(spec.handler, Handler::Script(_)) => concern == Concern::Writes && pause.brakes(),
         // It is about all keys, these among them.
         None => matches!(spec.handler, Handler::Keyspace(_)) && pause.holds_slot(None),
     }
@@ -459,5 +465,18 @@ mod tests {
         assert!(pause.holds(now, Concern::Writes) && !pause.holds(now, Concern::Data));
         pause.let_go(Switch::CatchingUp);
         assert!(!pause.is_on(now));
+    }
+
+    /// Its writes outran every migration.
+    #[test]
+    fn a_script_that_declares_no_keys_waits_with_the_writers() {
+        let pause = Pause::default();
+        let waits = |line: &str, concern| {
+            let args: nuthatch_proto::resp::args::OwnedArgs = line.split(' ').collect();
+            touches(&pause, lookup(b"eval").expect("a command"), args.as_args(), concern)
+        };
+        pause.hold_ranges(Leaving::Behind(MigrationId(1)), vec![SlotRange::single(Slot::of_key(b"a"))]);
+        assert!(waits("EVAL x 0", Concern::Writes) && waits("EVAL x 1 a", Concern::Writes));
+        assert!(!waits("EVAL x 0", Concern::Data) && !waits("EVAL x 1 b", Concern::Writes));
     }
 }
