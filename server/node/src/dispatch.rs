@@ -586,8 +586,7 @@ impl<'a> Batch<'a> {
                 Err(_refused) => self.view = self.thread.node.cluster.as_ref().map(MetadataHandle::view),
             }
         }
-        // The gate is shut while the topology still says that the slot is ours.
-        reply.error(&nuthatch_proto::redirect::Redirect::TryAgain.to_string());
+        reply.error(&route::while_shut(self.view.as_deref(), slot).to_string());
         Flow::Done
     }
 

@@ -7,11 +7,10 @@
 use std::sync::Arc;
 
 use nuthatch_proto::command_table::{CommandSpec, DataCommand};
-use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use super::{Batch, REROUTES_MAX};
+use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow};
 use crate::clock;
 use crate::net::blocked::{Blocked, Letterbox};
@@ -52,7 +51,7 @@ impl Batch<'_> {
                 Err(_refused) => self.look_again(),
             }
         }
-        reply.error(&Redirect::TryAgain.to_string());
+        reply.error(&route::while_shut(self.view.as_deref(), slot).to_string());
         Flow::Done
     }
 }

@@ -60,6 +60,13 @@ pub(super) fn check_slot(view: &View, slot: Slot, access: Access) -> Result<(), 
     }
 }
 
+/// What is said while the slot's gate is shut and the topology does not say so yet, or any more. A replica has a primary to send to,
+/// where commands wait for that moment.
+#[cold]
+pub(super) fn while_shut(view: Option<&View>, slot: Slot) -> Redirect {
+    view.and_then(|view| check_slot(view, slot, Access::default()).err()).unwrap_or(Redirect::TryAgain)
+}
+
 /// In how many slots a command's keys are.
 enum Placement {
     /// It names none. The engine runs it, which mostly means that it says what is wrong.

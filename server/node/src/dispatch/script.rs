@@ -125,7 +125,8 @@ impl Batch<'_> {
                 Err(_refused) => self.look_again(),
             }
         }
-        reply.error(&Redirect::TryAgain.to_string());
+        let redirect = first_slot(spec, args).map(|slot| route::while_shut(self.view.as_deref(), slot));
+        reply.error(&redirect.unwrap_or(Redirect::TryAgain).to_string());
         Flow::Done
     }
 

@@ -318,7 +318,7 @@ impl Batch<'_> {
                 Err(_refused) => self.look_again(),
             }
         }
-        reply.error(&Redirect::TryAgain.to_string());
+        reply.error(&route::while_shut(self.view.as_deref(), Slot::of_key(args.at(1))).to_string());
         Flow::Done
     }
 
@@ -397,8 +397,9 @@ impl Batch<'_> {
                     match ran {
                         Ok(flow) => Ok(flow),
                         Err(refused) if self.is_leaving(refused.slot) => Ok(Flow::Defer(Deferral::Paused)),
-                        Err(_refused) => {
+                        Err(refused) => {
                             self.look_again();
+                            done = Err(route::while_shut(self.view.as_deref(), refused.slot));
                             continue;
                         }
                     }
