@@ -72,3 +72,29 @@ fn a_snapshot_has_only_the_keys_that_a_node_serves() {
     eventually("it has gone", || source.command("EXISTS a").starts_with("MOVED"));
     assert!(saved(&source) < empty + 20);
 }
+
+/// It had the topology before the records, and showed the list as it grew.
+#[test]
+fn a_replica_that_has_missed_a_move_shows_no_part_of_it() {
+    let [first, second] = all_and_nothing();
+    let replica = replica_of(&first);
+    let push: Vec<&str> =
+        ["RPUSH", "a"].into_iter().chain(std::iter::repeat_n("an element", 10_000)).collect();
+    eventually("it is served", || first.command("EXISTS a") == "0");
+    (0..20).for_each(|_| _ = first.try_command(&push).expect("it answers"));
+    eventually("the replica has all", || replica.converse(&["READONLY", "LLEN a"])[1] == ":200000");
+    replica.signal("STOP");
+    for (from, to) in [(&first, &second), (&second, &first)] {
+        eventually("it is asked for", || {
+            from.command(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", id(to))) == "OK"
+        });
+        eventually("it has moved", || to.command("LLEN a") == "200000");
+    }
+    first.command("RPUSH a last");
+    replica.signal("CONT");
+    eventually("it has caught up", || {
+        let length = replica.converse(&["READONLY", "LLEN a"]).remove(1);
+        assert!(length.starts_with("-MOVED") || length == ":200000" || length == ":200001", "{length}");
+        length == ":200001"
+    });
+}

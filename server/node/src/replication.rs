@@ -11,6 +11,7 @@
 //! Here is what the rest of the node sees of it ([`Replication`]): a few numbers to be read at any time, among them how a primary
 //! stands ([`reign`]), and the queue of what the thread is told.
 
+mod alignment;
 mod applier;
 pub(crate) mod driver;
 pub(crate) mod failover;
@@ -138,6 +139,8 @@ pub(crate) struct Replication {
     ready: AtomicU64,
     /// Until when a replica's reads are good, by the lease clock.
     readable_until: AtomicU64,
+    /// Whether its copy goes with its topology.
+    pub(crate) alignment: alignment::Alignment,
     /// How this node stands as a primary.
     pub(crate) reign: Reign,
     /// By how many milliseconds the time by which keys expire is ahead of the wall clock.
@@ -158,7 +161,7 @@ impl Replication {
     pub(crate) fn new() -> (Self, mpsc::Receiver<Event>) {
         let (events, queue) = mpsc::channel(EVENTS_MAX);
         let (stop, pause, ready, readable_until, ahead, report, serves_clients) = Default::default();
-        let (reign, agreed, latency, usage) = Default::default();
+        let (reign, agreed, latency, usage, alignment) = Default::default();
         let it = Self {
             events,
             stop,
@@ -172,6 +175,7 @@ impl Replication {
             serves_clients,
             latency,
             usage,
+            alignment,
         };
         (it, queue)
     }

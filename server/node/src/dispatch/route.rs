@@ -52,7 +52,12 @@ pub(super) fn check_slot(view: &View, slot: Slot, access: Access) -> Result<(), 
         return Ok(());
     }
     // Who reads from a copy that is none at the moment, an old one, or one of a part, is sent to the primary.
-    let readonly = access.readonly && view.replication.is_readable() && !view.has_part;
+    let is_aligned = |(me, shard)| view.replication.alignment.holds(me, shard, view.topology.applied());
+    let is_readable = || {
+        view.replication.is_readable()
+            && view.standing.grant().zip(view.topology.owner(slot)).is_some_and(is_aligned)
+    };
+    let readonly = access.readonly && !view.has_part && is_readable();
     let access = Access { readonly, ..access };
     match route(&view.topology, &view.standing, slot, access).refusal() {
         None => Ok(()),

@@ -479,6 +479,7 @@ fn report(core: &mut Core) {
         (Some(_), 0) => u64::MAX,
         (Some(heard), max_lag) => heard.saturating_add(max_lag),
     };
+    core.align();
     replication.readable_until.store(until, Ordering::Relaxed);
     let reports = core.conversations.iter().filter_map(|(grant, conversation)| {
         let (online, acked, heard) = conversation.standing()?;
@@ -536,6 +537,7 @@ impl Core {
         // What it goes on with is no copy of the next shard before that was copied.
         self.whole_at = None;
         self.shared.replication.readable_until.store(0, Ordering::Relaxed);
+        self.shared.replication.alignment.forget();
         self.shared.replication.set_ready(None);
         *self.shared.replication.report.lock() = Report::default();
     }
@@ -593,6 +595,13 @@ impl Core {
         };
         let records = records.get(at(start)..at(end)).map(|part| records.slice_ref(part)).unwrap_or_default();
         self.applier.apply(start, records);
+        self.align();
+    }
+
+    fn align(&self) {
+        if let Some((place, member)) = &self.member {
+            self.shared.replication.alignment.note(place.me, member.shard(), self.applier.is_behind());
+        }
     }
 }
 

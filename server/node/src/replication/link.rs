@@ -16,6 +16,7 @@
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use nuthatch_cluster::replication::message::{Ack, Append, Hello, Message, Sessio
 use nuthatch_cluster::topology::Grant;
 use nuthatch_engine::effect::record::Record;
 use nuthatch_engine::{BadPiece, Context, Engine, NoEffects, Rng, SlotCopy, Stats};
-use nuthatch_proto::ids::{ReplicationOffset, Timestamp};
+use nuthatch_proto::ids::{LogIndex, ReplicationOffset, Timestamp};
 use nuthatch_proto::rpc::primary_frame::Frame;
 use nuthatch_proto::rpc::replica_frame::Frame as Said;
 use nuthatch_proto::rpc::{PrimaryFrame, ReplicaFrame, ReplicationAppend, ReplicationHello, SlotPiece};
@@ -265,6 +266,7 @@ fn take_append(core: &Shares, append: ReplicationAppend) -> Result<(), Ended> {
     let header = wire::append(&append);
     let records = append.records;
     core.borrow_mut().hear_time(Timestamp(append.shard_time));
+    core.borrow().shared.replication.alignment.note_emptied(LogIndex(append.emptied));
     if header.end.0.checked_sub(header.start.0) != Some(records.len() as u64) {
         return Err(Ended::Misfit("an append that is not as long as it says"));
     }
@@ -322,6 +324,9 @@ impl Core {
         };
         if !placed {
             self.clock.forget();
+            let replication = &self.shared.replication;
+            replication.readable_until.store(0, Ordering::Relaxed);
+            self.member.iter().for_each(|(_, member)| replication.alignment.note_whole(member.shard()));
         }
         tracing::info!("copying {} slots from the primary", wanted.len());
         let mut held: Box<[bool]> = vec![true; usize::from(SLOT_COUNT)].into();

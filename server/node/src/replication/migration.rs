@@ -250,6 +250,7 @@ impl Core {
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
         let mut cx = Context::new(clock::now(), &departures, &mut stats, &mut rng);
         for slot in slots.filter(|slot| self.engine.count_slot(*slot, || ()).0 > 0) {
+            self.shared.replication.alignment.note_emptied(self.shared.view().topology.applied());
             self.engine.purge_slot(&mut cx, slot);
         }
         true

@@ -444,8 +444,8 @@ impl Core {
             self.member.as_ref().zip(self.conversations.get(&to)).and_then(|((_, member), conversation)| {
                 member.header(now(), to, conversation.session, start, end)
             });
-        let time = self.shared.replication.time();
-        let append = |header| Next::Frame(Frame::Append(wire::append_out(&header, records, time)));
+        let (time, emptied) = (self.shared.replication.time(), self.shared.replication.alignment.emptied());
+        let append = |header| Next::Frame(Frame::Append(wire::append_out(&header, records, time, emptied)));
         header.map_or(Next::Over, append)
     }
 

@@ -137,7 +137,12 @@ pub(crate) fn append(append: &rpc::ReplicationAppend) -> Append {
     }
 }
 
-pub(crate) fn append_out(append: &Append, records: Bytes, shard_time: Timestamp) -> rpc::ReplicationAppend {
+pub(crate) fn append_out(
+    append: &Append,
+    records: Bytes,
+    shard_time: Timestamp,
+    emptied: LogIndex,
+) -> rpc::ReplicationAppend {
     rpc::ReplicationAppend {
         epoch: append.epoch.0,
         session: append.session.0,
@@ -149,6 +154,7 @@ pub(crate) fn append_out(append: &Append, records: Bytes, shard_time: Timestamp)
         resigned: append.resigned,
         records,
         shard_time: shard_time.0,
+        emptied: emptied.0,
     }
 }
 
@@ -361,7 +367,7 @@ mod tests {
             heard: Some(Time(7)),
             resigned: true,
         };
-        assert_eq!(append(&append_out(&said, Bytes::new(), Timestamp(5))), said);
+        assert_eq!(append(&append_out(&said, Bytes::new(), Timestamp(5), LogIndex(6))), said);
         let at = Position { epoch: Epoch(1), offset: ReplicationOffset(2) };
         for said in [FenceAnswer::Fenced(at), FenceAnswer::Promised { ends_in_ms: 3 }] {
             assert_eq!(fence_answer(Some(fence_answer_out(said))), Some(said));
