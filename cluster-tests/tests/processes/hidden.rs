@@ -98,3 +98,16 @@ fn a_replica_that_has_missed_a_move_shows_no_part_of_it() {
         length == ":200001"
     });
 }
+
+#[test]
+fn a_node_without_replicas_keeps_a_log_only_while_slots_leave() {
+    let [source, target] = all_and_nothing();
+    send_slowly(&source, &target);
+    assert_eq!(source.info("repl_backlog_active"), "1");
+    source.ok("CLUSTER CANCELSLOTMIGRATIONS");
+    eventually("it is given up", || source.info("repl_backlog_active") == "0");
+    // What was not logged is not missed by who comes later.
+    assert_eq!(source.converse(&["CLIENT DURABILITY insync", "SET a 1"]), ["+OK", "+OK"]);
+    let replica = replica_of(&source);
+    eventually("the replica has it", || replica.converse(&["READONLY", "STRLEN a"])[1] == ":1");
+}

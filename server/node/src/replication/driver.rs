@@ -379,6 +379,7 @@ fn see(core: &Shares) {
     }
     {
         let mut core = core.borrow_mut();
+        core.migrations.owns_log &= shard.replicas.is_empty();
         if shard.primary == place.me && !shard.replicas.is_empty() {
             core.feed.keep_log(true);
         }
@@ -511,7 +512,7 @@ impl Core {
     fn rule(&self) {
         let member = self.member.as_ref();
         let rule = member.and_then(|(place, member)| {
-            let has_replicas = self.feed.is_logged();
+            let has_replicas = self.feed.is_logged() && !self.migrations.owns_log;
             member.standing().map(|standing| Rule { shard: place.shard, standing, has_replicas })
         });
         let serves_on = self.shared.rules().writes_when_cut_off;

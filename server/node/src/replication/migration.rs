@@ -65,6 +65,8 @@ pub(super) struct Migrations {
     unswept: BTreeSet<Slot>,
     /// When it was last looked whose copies are not needed any more.
     looked: Option<Time>,
+    /// The log of effects is kept for those that leave alone: no replica has ever needed it.
+    pub(super) owns_log: bool,
     allowance: Allowance,
     /// What was still to be freed when none came any more.
     leftovers: Option<Debt>,
@@ -96,6 +98,7 @@ impl Migrations {
         self.incoming.clear();
         self.kept.clear();
         self.swept = None;
+        self.owns_log = false;
     }
 }
 
@@ -140,6 +143,7 @@ pub(super) fn tick(core: &Shares) {
     let core = &mut *core.borrow_mut();
     core.sweep(&view.topology);
     core.end_allowance();
+    core.end_log(&view.topology);
     let latency = core.shared.replication.latency.lock().take();
     if let Some(latency) = latency {
         core.migrations.pace.adapt(latency, core.shared.rules().migration_max_latency);
@@ -170,6 +174,19 @@ impl Core {
     pub(super) fn backlog_wanted(&self) -> usize {
         let configured = self.shared.rules().backlog;
         if self.migrations.outgoing.is_empty() { configured } else { configured.max(BACKLOG_MIN) }
+    }
+
+    /// Gives the log up when no slots leave any more, if it was kept for that.
+    fn end_log(&mut self, topology: &Topology) {
+        let Some((shard, _)) = self.serves().filter(|_| self.migrations.owns_log) else { return };
+        if self.migrations.outgoing.is_empty()
+            && topology.migrations().iter().all(|one| one.from != shard || one.has_ended())
+        {
+            self.migrations.owns_log = false;
+            self.feed.keep_log(false);
+            self.feed.log.set_capacity(0);
+            self.set_capacity();
+        }
     }
 
     /// Lets former owners drop what they kept, where this shard has been safe for long enough.

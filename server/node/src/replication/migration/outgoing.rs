@@ -103,8 +103,9 @@ impl Outgoing {
         let target = topology.shard(migration.to).and_then(|shard| topology.node(shard.primary.node));
         let Some(target) = target else { return };
         let (address, reader) = {
-            let core = core.borrow();
+            let core = &mut *core.borrow_mut();
             // A copy of a slot has what came before; what comes after it must be heard.
+            core.migrations.owns_log |= !core.feed.is_logged();
             core.feed.keep_log(true);
             (core.shared.address_of(target), Reader::new(&core.engine, migration))
         };
