@@ -143,7 +143,7 @@ impl Table {
 
     /// Adds an entry whose key is not in the table.
     pub(crate) fn insert(&mut self, hasher: &KeyHash, hash: u64, entry: Entry) -> Place {
-        while self.segment_of(hash).1.is_full() {
+        while self.segment_of(hash).1.is_full(order(hash)) {
             if !self.split(hasher, hash) {
                 break;
             }
@@ -426,6 +426,18 @@ mod tests {
         assert!(matches!(checked.table.0, Form::One(_)));
         (19_990..20_000).for_each(|number| checked.remove(number));
         assert_eq!(checked.table.iter().count(), 0);
+    }
+
+    /// All were split within a fiftieth of the way from one size to twice that, which held a replica's thread for 100 ms.
+    #[test]
+    fn segments_are_split_one_after_the_other() {
+        let (mut checked, mut most) = (Checked::new(), 0);
+        for batch in 0..150 {
+            let before = checked.table.segments().len();
+            (batch * 1_000..(batch + 1) * 1_000).for_each(|number| checked.insert(number));
+            most = most.max(checked.table.segments().len() - before);
+        }
+        assert!(most <= 3 && checked.table.segments().len() > 50, "{most}");
     }
 
     #[test]

@@ -71,9 +71,12 @@ impl Segment {
         size_of_val(&*self.buckets)
     }
 
-    /// Whether another entry needs more buckets than there may be.
-    pub(crate) fn is_full(&self) -> bool {
-        self.len() >= capacity(LIMIT)
+    /// Whether it is to be split before it takes an entry of that order: when it needs more buckets than there may be, or, by its
+    /// leading bits, up to half as early. Segments fill alike, and must not all be split at once.
+    #[inline]
+    pub(crate) fn is_full(&self, order: u64) -> bool {
+        let leading = (order >> 56) as usize & (0xFF00 >> self.depth.min(8));
+        self.len() >= capacity(LIMIT) - capacity(LIMIT) / 2 * leading / 256
     }
 
     #[inline]
