@@ -18,6 +18,8 @@
 
 pub(crate) mod wheel;
 
+use std::time::Duration;
+
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::Mutex;
@@ -38,6 +40,8 @@ const BATCH: usize = 32;
 const COMPARE_EVERY: u64 = 1000;
 /// A wheel of fewer hints than this is not worth comparing.
 const COMPARE_FROM: usize = 2048;
+/// For how long a slot is waited for to that end; then it is left for the next time.
+const PATIENCE: Duration = Duration::from_millis(1);
 /// How soon a hint for a slot that is not served now comes again, in milliseconds.
 const RETRY_AFTER: u64 = 1000;
 
@@ -160,8 +164,9 @@ impl Wheels {
         }
         group.compared = cx.now;
         drop(group);
-        let timed: usize = slots.iter().map(|cell| cell.lock().timed()).sum();
-        if hints <= 2 * timed + COMPARE_FROM / 2 {
+        // Clients of other slots are not to wait for one that is busy, as one is that much comes to.
+        let timed: Option<usize> = slots.iter().map(|cell| Some(cell.lock_within(PATIENCE)?.timed())).sum();
+        if timed.is_none_or(|timed| hints <= 2 * timed + COMPARE_FROM / 2) {
             return;
         }
         // A deadline set from here on pushes its hint onto the empty wheel; one set before is found in its slot.
