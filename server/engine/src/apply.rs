@@ -28,6 +28,9 @@ use crate::value::Hash;
 use coming::Coming;
 use slot::{Absent, Target};
 
+/// How many records are applied to a slot that is not served before others may have its lock.
+const SHUT_RUN: usize = 256;
+
 /// Why an effect does not fit the copy it was to be applied to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Divergence {
@@ -122,7 +125,11 @@ impl Engine {
         place: Place,
         coming: &mut Coming<'_, '_>,
     ) -> Result<(), Unapplied> {
-        while let Some(record) = coming.next()?.filter(|record| self.only_place(record) == Some(place)) {
+        // Behind a shut gate nothing is seen, together or apart; and who counts keys is not to wait for all of them.
+        for _ in 0..if target.is_shut() { SHUT_RUN } else { usize::MAX } {
+            let Some(record) = coming.next()?.filter(|record| self.only_place(record) == Some(place)) else {
+                break;
+            };
             target.apply(&record.change).map_err(|why| Unapplied::Diverged { at: coming.at(), why })?;
             coming.pass();
         }

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::store::entry::Entry;
 use crate::store::locked::Guard;
-use crate::store::slot::{Hashed, Place};
+use crate::store::slot::{Gate, Hashed, Place};
 use crate::tuning::Tuning;
 use crate::value::{Collection, Hash, Kind, Limits, Object};
 
@@ -96,6 +96,10 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     pub(super) fn reserve(&mut self, key: &[u8], capacity: usize) -> Applied {
         let capacity = capacity.min(self.longest_string());
         self.string(key).map(|entry| entry.reserve(capacity))
+    }
+
+    pub(super) fn is_shut(&self) -> bool {
+        self.slot.gate == Gate::Shut
     }
 
     /// A short record can make a long string, but none that is longer than any is, here or by default.

@@ -1,6 +1,6 @@
 //! What a replica was sent, on its way into its data.
 //!
-//! Nearly all of it is applied at once, by the thread that replicates. What may take long is not: a large value, and records
+//! Nearly all of it is applied at once, by the thread that replicates. What may take long is not: a large value, thousands of its elements, and records
 //! that have to wait for a script or a long read of clients here. Another thread does that, and those that come meanwhile
 //! queue behind it. They count as held: a node that becomes the primary applies them before it serves ([`Applier::settle`]). So
 //! no write waits for the work, and the primary goes on hearing this node.
@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nuthatch_engine::effect::record::Record;
 use nuthatch_engine::{Context, Engine, NoEffects, Rng, Seat, Stats, Unapplied};
 use nuthatch_proto::ids::ReplicationOffset;
 use parking_lot::{Condvar, Mutex};
@@ -29,6 +30,9 @@ use crate::feed::Feed;
 
 /// What is longer is a large value, or has one: no more short records are sent at a time.
 pub(super) const AT_ONCE: usize = 256 * 1024;
+
+/// More records of one slot in a row are the elements of a large value, and take milliseconds however short they are.
+const RUN_AT_ONCE: usize = 1024;
 
 /// For how long the thread that replicates waits for clients.
 pub(super) const PATIENCE: Duration = Duration::from_millis(2);
@@ -99,6 +103,7 @@ impl Applier {
         let last = ReplicationOffset(start.0 + records.len() as u64);
         if behind.is_none()
             && records.len() <= AT_ONCE
+            && !has_long_runs(&records)
             && let Some(_turn) = self.seat.turn_within(PATIENCE)
         {
             let applied = self.target.apply(&records, Some(PATIENCE));
@@ -149,6 +154,20 @@ impl Applier {
         let mut waiting = self.queue.waiting.lock();
         self.queue.emptied.wait_while(&mut waiting, |waiting| waiting.end.is_some());
     }
+}
+
+/// Whether more records follow one of the same slot than the thread that replicates has the time for.
+pub(super) fn has_long_runs(mut records: &[u8]) -> bool {
+    // Hardly any is shorter.
+    if records.len() <= 8 * RUN_AT_ONCE {
+        return false;
+    }
+    let (mut last, mut count) = (None, 0);
+    while let Ok(Some((slot, length))) = Record::slot_of(records) {
+        count += usize::from(last.replace(slot) == Some(slot));
+        records = &records[length..];
+    }
+    count > RUN_AT_ONCE
 }
 
 /// Ends the process.
@@ -256,6 +275,17 @@ mod tests {
         applier.apply(ReplicationOffset(0), few);
         assert_eq!((applier.is_behind(), applier.target.feed.log.end()), (false, end));
         assert_eq!(engine.count_keys_in_slot(0, Slot::of_key(b"b")), 1);
+    }
+
+    #[test]
+    fn many_records_take_long_if_they_are_of_one_slot() {
+        let of = |keys: &[&[u8]], times| {
+            records(&keys.repeat(times).iter().map(|key| (*key, &b"1"[..])).collect::<Vec<_>>())
+        };
+        assert!(has_long_runs(&of(&[b"a"], 2 * RUN_AT_ONCE)));
+        assert!(
+            !has_long_runs(&of(&[b"a"], RUN_AT_ONCE)) && !has_long_runs(&of(&[b"a", b"b"], 2 * RUN_AT_ONCE))
+        );
     }
 
     #[tokio::test]

@@ -252,7 +252,9 @@ impl Core {
             return None;
         }
         let is_long = matches!(Record::read(&records), Ok(Some((_, length))) if length > AT_ONCE);
-        let apart = (!is_long).then(|| self.feed.log.staging.try_lock()).flatten();
+        let apart = (!is_long && !applier::has_long_runs(&records))
+            .then(|| self.feed.log.staging.try_lock())
+            .flatten();
         // A script has all others stand still. It may take long, and this thread has replicas to answer.
         let Some(turn) = apart.and_then(|apart| Some((self.seat.try_turn()?, apart))) else {
             return Some((records.clone(), self.applier.stage(records)));
