@@ -30,6 +30,8 @@ pub struct Report {
     pub failovers: [u64; 2],
     /// How often one of them was emptied meanwhile.
     pub flushes: u64,
+    /// How often records came to a target without memory for them.
+    pub overflows: u64,
     /// Writes that were acknowledged.
     pub writes: u64,
     /// Reads that were answered.
@@ -43,6 +45,7 @@ impl AddAssign for Report {
         self.failovers[0] += other.failovers[0];
         self.failovers[1] += other.failovers[1];
         self.flushes += other.flushes;
+        self.overflows += other.overflows;
         self.writes += other.writes;
         self.reads += other.reads;
     }

@@ -18,7 +18,7 @@ fn no_write_is_lost_and_every_migration_ends() {
     let total = RUNS.check_seeds(variable("NUTHATCH_SIM_SEEDS").unwrap_or(SEEDS), Options::default());
     let Report { commits, aborts, failovers, .. } = total;
     let is_one = variable("NUTHATCH_SIM_SEED").is_some();
-    let met = [commits, aborts, failovers[0], failovers[1], total.flushes];
+    let met = [commits, aborts, failovers[0], failovers[1], total.flushes, total.overflows];
     assert!(is_one || met.iter().all(|count| *count > 0), "something never happened: {total:?}");
 }
 

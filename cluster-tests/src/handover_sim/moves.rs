@@ -103,6 +103,10 @@ impl World {
             return true;
         };
         match message {
+            Message::Records(_, writes) if self.now < one.full && !writes.is_empty() => {
+                self.report.overflows += 1;
+                incoming.machine.fail(AbortReason::TargetFull);
+            }
             Message::Records(start, writes) => {
                 if incoming.machine.take(now, *start, writes.len() as u64) {
                     let there = content(&one.log);

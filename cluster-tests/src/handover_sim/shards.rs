@@ -36,6 +36,8 @@ pub(super) struct Node {
     /// Until when it does nothing, and until when nobody hears it.
     pub(super) stopped: u64,
     pub(super) cut: u64,
+    /// Until when it has no memory for slots that come.
+    pub(super) full: u64,
     /// How many processes it had.
     pub(super) life: u64,
     /// Which entry it knows.

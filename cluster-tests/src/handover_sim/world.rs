@@ -227,13 +227,13 @@ impl World {
             0 if !self.nodes[node ^ 1].dead && self.top().in_sync[node / 2] => {
                 let life = self.nodes[node].life + 1;
                 self.nodes[node] = Node { dead: true, life, heard: self.now, ..Node::default() };
-                self.part(AbortReason::LinkLost);
+                self.part();
             }
             0 => {}
             1 => self.nodes[node].stopped = until,
             2 => self.nodes[node].cut = until,
-            3 => self.part(AbortReason::LinkLost),
-            4 => self.part(AbortReason::TargetFull),
+            3 => self.part(),
+            4 => self.nodes[node].full = until,
             // An operator has thought better of it.
             5 => {
                 if let Some(moving) = self.top().moving {
@@ -248,15 +248,15 @@ impl World {
         }
     }
 
-    /// The target cannot go on, and the connection between the two sides is lost.
-    fn part(&mut self, why: AbortReason) {
+    /// The connection between the two sides is lost.
+    fn part(&mut self) {
         self.wire.clear();
         for node in &mut self.nodes {
             if let Some(outgoing) = &mut node.outgoing {
                 outgoing.machine.lose();
             }
             if let Some(incoming) = &mut node.incoming {
-                incoming.machine.fail(why);
+                incoming.machine.fail(AbortReason::LinkLost);
             }
         }
     }
