@@ -13,8 +13,8 @@
 //! A round begins when a member of the in-sync set suspects the primary, and the primary's node is silent here as well,
 //! or its process is known to be over, or the suspicion lasts: a primary that is heard here can have the member removed,
 //! and has the time to. Members answer a fence when their promises are over. Whoever has answered shortly after the
-//! first did is the new in-sync set; among them the highest position is promoted, but a drained member only if there
-//! is no other. A round that nobody answers ends: the primary has been alive for all of them.
+//! first did is the new in-sync set; among them the highest position is promoted, and of equals one that is not
+//! drained. A round that nobody answers ends: the primary has been alive for all of them.
 //!
 //! An operator can have a primary replaced that is alive: one may answer its replicas and no client. Then the fences are
 //! forced: the members give no new promise meanwhile, and those that they gave are soon over.
@@ -242,7 +242,7 @@ impl Failover {
         }
         let fenced = || round.asked.iter().filter(|asked| asked.position.is_some());
         let preferred = |&&Asked { member, position, .. }: &&Asked| {
-            (Some(member.node) == round.to, !self.shard.is_drained(member), position, member)
+            (Some(member.node) == round.to, position, !self.shard.is_drained(member), member)
         };
         let Some(best) = fenced().max_by_key(preferred) else { return };
         let change = Change::Promote {

@@ -74,14 +74,14 @@ fn an_epoch_counts_more_than_an_offset_and_the_late_are_left_behind() {
 }
 
 #[test]
-fn a_drained_member_is_promoted_only_if_no_other_answers() {
-    for (other, chosen) in [(fenced(1, 90), 3), (FenceAnswer::Promised { ends_in_ms: 500 }, 2)] {
+fn a_drained_member_is_promoted_only_if_it_has_more_than_the_others() {
+    for (other, drained, chosen) in [(91, 2, 3), (91, 3, 2), (90, 2, 2)] {
         let mut leader = Leader::new();
-        let shard = Shard { drained: vec![grant(2)], ..shard(1, 1, &[1, 2, 3], 4) };
+        let shard = Shard { drained: vec![grant(drained)], ..shard(1, 1, &[1, 2, 3], 4) };
         leader.at(0, FailoverInput::View { shard, primary_lives: true });
         leader.suspect(410, 2);
         leader.answer(420, 2, fenced(1, 91));
-        let out = leader.answer(520, 3, other);
+        let out = leader.answer(420, 3, fenced(1, other));
         assert_eq!(promoted(&out).map(|(primary, _)| primary), Some(grant(chosen)));
     }
 }
