@@ -4,6 +4,7 @@
 //! refused before. Epochs are the group's to give, so the commands about them are answered for the sake of the tools that
 //! send them, and change nothing.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::topology::{NodeState, Rejected, TopologyChange};
@@ -35,7 +36,7 @@ pub(super) async fn forget(call: &Call<'_>) -> Result<(), Refusal> {
         return Err("ERR I tried hard but I can't forget myself...".to_owned());
     }
     make(call, TopologyChange::Forget { node, by: view.me }).await?;
-    call.handle.await_departures().await.map_err(|error| error.to_string())
+    call.handle.await_departures(Arc::clone(&view.topology)).await.map_err(|error| error.to_string())
 }
 
 /// RESET.
