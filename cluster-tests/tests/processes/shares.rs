@@ -58,6 +58,9 @@ fn what_is_moved_by_hand_stays_until_a_rebalance_is_asked_for() {
     from.ok("CLUSTER REBALANCE");
     from.ok("CLUSTER CANCELSLOTMIGRATIONS");
     from.ok("CLUSTER REBALANCE");
+    // What is refused halts nothing: it has some of these slots already.
+    let refused = to.command(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 16383 NODE {}", id(to)));
+    assert!(refused.starts_with("ERR"), "{refused}");
     eventually("they are evened out", || is_even(from));
 }
 

@@ -53,7 +53,7 @@ impl Scope {
         match Order::agreed(topology) {
             Some(Order::Once) => Self::All,
             None if topology.setting(AUTOMATIC) == Some("yes") => Self::All,
-            Some(Order::Halt) | None => Self::Drained,
+            Some(Order::Halt(_)) | None => Self::Drained,
         }
     }
 }

@@ -1,7 +1,9 @@
 //! What an administrator has last said about following the ring, beside [`AUTOMATIC`](super::AUTOMATIC).
 //!
 //! Who moves slots by hand, or cancels moves, does not want the planner to undo that: it rests until there is news for the ring, which is
-//! a node that joins or another weight.
+//! a new shard or another weight.
+
+use nuthatch_proto::ids::LogIndex;
 
 use crate::topology::{Topology, TopologyChange};
 
@@ -13,37 +15,34 @@ const KEY: &str = "cluster-rebalance";
 pub enum Order {
     /// The ring is followed until it is in order.
     Once,
-    /// It is not followed.
-    Halt,
+    /// It is not followed while there are only the shards that there were at that entry. One that comes to copy another has its own
+    /// for a moment only.
+    Halt(LogIndex),
 }
 
 impl Order {
     /// The one in force.
     pub fn agreed(topology: &Topology) -> Option<Self> {
-        [Self::Once, Self::Halt].into_iter().find(|order| topology.setting(KEY) == Some(order.word()))
+        let word = topology.setting(KEY)?;
+        let Ok(index) = word.parse().map(LogIndex) else { return Some(Self::Once) };
+        topology.shards().iter().all(|shard| shard.history <= index).then_some(Self::Halt(index))
     }
 
     /// The change that gives an order, or ends it.
     pub fn change(order: Option<Self>) -> TopologyChange {
-        TopologyChange::Config { key: KEY.to_owned(), value: order.map(|order| order.word().to_owned()) }
-    }
-
-    fn word(self) -> &'static str {
-        match self {
-            Self::Once => "once",
-            Self::Halt => "halt",
-        }
+        let word = |order| match order {
+            Self::Once => "once".to_owned(),
+            Self::Halt(index) => index.0.to_string(),
+        };
+        TopologyChange::Config { key: KEY.to_owned(), value: order.map(word) }
     }
 
     /// The setting that one change of a topology has made obsolete, if any.
     pub(crate) fn ended_by(before: &Topology, change: &TopologyChange) -> Option<&'static str> {
-        let is_news = || {
-            matches!(change, TopologyChange::Join { joiner, .. } if before.node(joiner.id).is_none())
-                || matches!(change, TopologyChange::SetWeight { node, weight }
-                    if before.shard_of(*node).is_some_and(|shard| shard.weight != *weight))
-        };
+        let is_weighed = matches!(change, TopologyChange::SetWeight { node, weight }
+            if before.shard_of(*node).is_some_and(|shard| shard.weight != *weight));
         let is_replaced = matches!(change, TopologyChange::Config { key, .. } if key == super::AUTOMATIC);
-        (is_replaced || (Self::agreed(before) == Some(Self::Halt) && is_news())).then_some(KEY)
+        (is_replaced || (is_weighed && Self::agreed(before) != Some(Self::Once))).then_some(KEY)
     }
 }
 
@@ -58,25 +57,28 @@ mod tests {
     fn the_last_word_counts_until_there_is_news_for_the_ring() {
         let automatic =
             |word: &str| TopologyChange::Config { key: AUTOMATIC.to_owned(), value: Some(word.to_owned()) };
-        let join = || TopologyChange::Join { joiner: joiner(2, Vec::new()), role: Role::Watcher };
+        let join = |number| TopologyChange::Join { joiner: joiner(number, Vec::new()), role: Role::Watcher };
         let weigh = |weight| TopologyChange::SetWeight { node: node_id(1), weight };
-        let [once, halt] = [Order::Once, Order::Halt].map(|order| move || Order::change(Some(order)));
+        let once = || Order::change(Some(Order::Once));
         let mut topology = alone();
+        // None is a halt.
         for (change, scope) in [
-            (once(), Scope::All),
-            (weigh(50), Scope::All),
-            (automatic("no"), Scope::Drained),
-            (automatic("yes"), Scope::All),
-            (halt(), Scope::Drained),
-            (join(), Scope::All),
-            (halt(), Scope::Drained),
-            (join(), Scope::Drained),
-            (weigh(50), Scope::Drained),
-            (weigh(60), Scope::All),
-            (halt(), Scope::Drained),
-            (once(), Scope::All),
-            (Order::change(None), Scope::All),
+            (Some(once()), Scope::All),
+            (Some(weigh(50)), Scope::All),
+            (Some(automatic("no")), Scope::Drained),
+            (Some(automatic("yes")), Scope::All),
+            (None, Scope::Drained),
+            (Some(join(2)), Scope::All),
+            (None, Scope::Drained),
+            (Some(join(3)), Scope::All),
+            (Some(TopologyChange::Replicate { node: node_id(3), primary: node_id(1) }), Scope::Drained),
+            (Some(weigh(50)), Scope::Drained),
+            (Some(weigh(60)), Scope::All),
+            (None, Scope::Drained),
+            (Some(once()), Scope::All),
+            (Some(Order::change(None)), Scope::All),
         ] {
+            let change = change.unwrap_or_else(|| Order::change(Some(Order::Halt(topology.applied()))));
             topology = after(&topology, &change).expect("it is legal");
             assert_eq!(Scope::agreed(&topology), scope, "{change:?}");
         }

@@ -87,8 +87,8 @@ pub(super) async fn migrate(call: &Call<'_>) -> Result<(), Refusal> {
         let units = units(&view.topology, &order)?;
         changes.extend(units.iter().filter_map(|unit| planner::start(&view.topology, unit)));
     }
-    shares::halt(call).await?;
-    call.handle.begin_moves(changes).await.map_err(|error| error.to_string())
+    call.handle.begin_moves(changes).await.map_err(|error| error.to_string())?;
+    shares::halt(call).await
 }
 
 /// CANCELSLOTMIGRATIONS: of slots that leave this shard, or one whose primary cannot be asked.

@@ -37,12 +37,13 @@ pub(super) async fn rebalance(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> R
     Ok(())
 }
 
-/// Keeps the planner from undoing what an administrator is about to do.
+/// Keeps the planner from undoing what an administrator has begun.
 pub(super) async fn halt(call: &Call<'_>) -> Result<(), Refusal> {
-    if Scope::agreed(&call.handle.topology()) == Scope::All {
-        make(call, Order::change(Some(Order::Halt))).await?;
+    let topology = call.handle.topology();
+    if Scope::agreed(&topology) == Scope::All {
+        make(call, Order::change(Some(Order::Halt(topology.applied())))).await?;
         tracing::info!(
-            "slots are moved by hand: no others move before a node joins, a weight changes, or CLUSTER REBALANCE"
+            "slots are moved by hand: no others move before a shard joins, a weight changes, or CLUSTER REBALANCE"
         );
     }
     Ok(())

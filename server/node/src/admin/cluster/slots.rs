@@ -138,9 +138,9 @@ fn keeps_copy(topology: &Topology, slot: Slot, node: NodeId) -> bool {
 
 /// Has a slot of this node begin to go to that one, and stands by that unless it is refused.
 async fn promise(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), Refusal> {
-    shares::halt(call).await?;
     call.handle.promise(slot, Some(to));
-    begin(call, slot, to).await.inspect_err(|_| call.handle.promise(slot, None))
+    begin(call, slot, to).await.inspect_err(|_| call.handle.promise(slot, None))?;
+    shares::halt(call).await
 }
 
 /// Has a slot of this node go to that one: at once if it has no keys, and the other none either.
@@ -199,8 +199,8 @@ async fn give(call: &Call<'_>, slot: Slot, id: &[u8]) -> Result<(), Refusal> {
             if is_there { Ok(()) } else { Err(format!("ERR Slot {slot} did not go to node {node}")) }
         }
         Some(owner) if owner == view.me => {
-            shares::halt(call).await?;
-            give_empty(call, slot, node).await.map_err(|error| error.to_string())
+            give_empty(call, slot, node).await.map_err(|error| error.to_string())?;
+            shares::halt(call).await
         }
         Some(owner) if has_come(call, slot, node).await => {
             tracing::debug!("slot {slot} has come from {owner} to {node}");
