@@ -2,6 +2,7 @@
 //!
 //! Such options are set apart from the node's own: what is agreed with others and what is not cannot be all or nothing.
 
+use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::topology::TopologyChange;
 
 use super::words::text;
@@ -14,8 +15,12 @@ fn change(name: &str, value: &str) -> Result<TopologyChange, SetError> {
         let reason = "what the whole cluster has in common is set apart from a node's own options".to_owned();
         return Err(SetError::Refused { name: name.to_owned(), reason });
     };
-    let value = Some(Config::common_value(name, value)?);
-    Ok(TopologyChange::Config { key: key.to_owned(), value })
+    let value = Config::common_value(name, value)?;
+    if key == AUTOMATIC && !["yes", "no"].contains(&&*value) {
+        let reason = "a cluster that is formed takes 'yes' or 'no'".to_owned();
+        return Err(SetError::Refused { name: name.to_owned(), reason });
+    }
+    Ok(TopologyChange::Config { key: key.to_owned(), value: Some(value) })
 }
 
 /// CONFIG SET.
@@ -42,7 +47,12 @@ mod tests {
         };
         assert_eq!(change("Cluster-Durability", "INSYNC"), setting("cluster-durability", "insync"));
         assert_eq!(change("cluster-min-insync", "2"), setting("cluster-min-insync", "2"));
-        for (name, value) in [("cluster-durability", "sync"), ("cluster-min-insync", "0"), ("timeout", "5")] {
+        for (name, value) in [
+            ("cluster-durability", "sync"),
+            ("cluster-min-insync", "0"),
+            ("timeout", "5"),
+            (AUTOMATIC, "if-joined"),
+        ] {
             let error = change(name, value).expect_err("no such value");
             assert!(error.starts_with("ERR CONFIG SET failed (possibly related to argument"), "{error}");
         }
