@@ -200,7 +200,8 @@ impl Taken<'_> {
         let bytes = string.get(had..end)?;
         if sent == Sent::Nothing {
             self.tell(Effect::Set { key, value: bytes, deadline: None });
-            self.tell(Effect::Reserve { key, capacity });
+            // Some more is for what is appended on the way, if it has room for that here.
+            self.tell(Effect::Reserve { key, capacity: capacity.min(string.len() + string.len() / 8) });
         } else {
             self.tell(Effect::SetRange { key, offset: had, bytes });
         }

@@ -362,13 +362,15 @@ fn a_long_element_waits_for_a_buffer_with_room_while_its_value_changes() {
 #[test]
 fn a_long_string_gets_its_room_at_once() {
     let mut moved = Move::new(Swarm::new(0), super::PIECE);
-    moved.run("SETRANGE {a}k 2999999 x");
+    moved.run("SETRANGE {a}k 2999998 x");
+    moved.run("APPEND {a}k x");
     moved.passed = moved.source.log.len();
     let capacity = |node: &Node| {
         let (slots, ()) = node.engine.lock_everywhere(Slot::of_key(b"a"), || ());
         slots.iter().flat_map(|(_, slot)| slot.iter()).map(|entry| entry.capacity()).sum::<usize>()
     };
-    let wanted = capacity(&moved.source.primary);
+    let wanted = 3_000_000 + 3_000_000 / 8;
+    assert!(capacity(&moved.source.primary) > wanted);
     while !moved.walk.is_whole() {
         moved.take();
         assert!(moved.targets.iter().map(capacity).all(|has| has == 0 || has == wanted));
