@@ -99,6 +99,6 @@ lost = clients.end()
 for shard in shards:
     wait("the copies are equal", lambda: len({call(node.port, "DEBUG", "DIGEST") for node in shard}) == 1)
 print("\n".join(clients.wrong[:10]))
-writes = sum(clients.acked.values())
+writes = clients.writes
 print(f"{kills} kills, {writes} writes, {clients.reads} reads, {len(clients.wrong)} wrong; {lost} keys lost writes")
 sys.exit(bool(clients.wrong or lost))

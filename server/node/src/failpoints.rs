@@ -51,6 +51,8 @@ pub enum Place {
     SourceShut,
     /// The slots were given up: it was said what they should hold.
     SourceGranted,
+    /// The gates have been shut for too long, and an abort is about to be asked for.
+    SourceOverdue,
     /// The commit was heard of.
     SourceCommitted,
     /// The slots have a place, and the source was told so.
@@ -70,7 +72,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// All there are, each side's in the order in which a migration comes by.
+    /// Those that every migration comes by, each side's in that order.
     pub const ALL: [Self; 12] = [
         Self::SourceGreeted,
         Self::SourceCopying,
@@ -93,6 +95,7 @@ impl Place {
             Self::SourceCopying => "source-copying",
             Self::SourceShut => "source-shut",
             Self::SourceGranted => "source-granted",
+            Self::SourceOverdue => "source-overdue",
             Self::SourceCommitted => "source-committed",
             Self::TargetReady => "target-ready",
             Self::TargetTaking => "target-taking",

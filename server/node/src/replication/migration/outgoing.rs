@@ -246,6 +246,9 @@ async fn tell(core: &Shares, id: MigrationId, out: &mpsc::UnboundedSender<Migrat
             Next::Aside(job, end, room) => read_aside(core, id, job, end, room).await,
             Next::Shut => shut(core, id).await,
             Next::GiveUp(reason) => {
+                if reason == AbortReason::PauseOverrun {
+                    core.borrow().migrations.failpoints.reach(Place::SourceOverdue);
+                }
                 give_up(&core.borrow().shared, id, reason);
                 if is_broken(Mutation::OwnTimer) {
                     take_back(&core.borrow(), id);
