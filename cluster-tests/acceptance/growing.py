@@ -3,40 +3,63 @@
 
 usage: growing.py BINARY
 
-Exits with 1 if a step between N and N + 1 shards moved more than 1.15 x 16384 / (N + 1) slots, or left a shard more than 1.05 times the mean.
+Nodes come by `--join`, and go by CLUSTER NODE DRAIN, FORGET and a kill. Counted are the slots of all migrations that were committed. Exits
+with 1 if a step between N and N + 1 shards moved more than 1.15 x 16384 / (N + 1) slots or left a shard more than 1.05 times the mean, or
+if a key is missing in the end.
 """
+import os
 import sys
-from collections import Counter
 
-from copies import call, start, wait
+from copies import Node, call, start, wait
+from counters import owners, slot_of
 
-PORT = 18101
-
-
-def owners():
-    return [primary[2] for first, last, primary in sorted(call(PORT, "CLUSTER", "SLOTS")) for _ in range(first, last + 1)]
+PORT, KEYS = 18101, 5_000
 
 
-def weigh(nodes, weight):
-    for node in nodes:
-        call(PORT, "CLUSTER", "NODE", "WEIGHT", node.id, weight)
-    is_over = lambda told: "success" in told or "failed" in told
-    wait("the slots have moved", lambda: not call(PORT, "CLUSTER", "REBALANCE", "DRYRUN") and all(map(is_over, call(PORT, "CLUSTER", "GETSLOTMIGRATIONS"))), 120)
+def migrations():
+    """The number of slots of each that has succeeded, by its name."""
+    told = (dict(zip(one[::2], one[1::2])) for one in call(PORT, "CLUSTER", "GETSLOTMIGRATIONS"))
+    count = lambda ranges: sum(int(last) - int(first) + 1 for first, last in (span.split("-") for span in ranges.split()))
+    return {one["name"]: count(one["slot_ranges"]) for one in told if one["state"] == "success"}
+
+
+def is_at_rest(shards):
+    is_planned = call(PORT, "CLUSTER", "REBALANCE", "DRYRUN") or "slot_migrations:0\r" not in call(PORT, "INFO", "cluster")
+    return not is_planned and len({primary[2] for _, _, primary in call(PORT, "CLUSTER", "SLOTS")}) == shards
+
+
+def grow(nodes):
+    first = nodes[0]
+    nodes.append(Node(first.binary, os.path.dirname(first.dir), PORT + len(nodes), ["--join", f"127.0.0.1:{PORT}"]))
+
+
+def shrink(nodes):
+    wait("it may go", lambda: call(PORT, "CLUSTER", "NODE", "DRAIN", nodes[-1].id) == "OK", 120, every=0.2)
+    call(PORT, "CLUSTER", "FORGET", nodes[-1].id, timeout=20)
+    nodes.pop().kill()
+
+
+def for_each_key(nodes, *words):
+    ports, told = {node.id: node.port for node in nodes}, owners(nodes[0])
+    return [call(ports[told[slot_of(str(key))]], words[0], key, *words[1:]) for key in range(KEYS)]
 
 
 def main():
-    nodes, is_good = start(sys.argv[1], PORT, primaries=6, replicas=0), True
+    nodes, is_good = start(sys.argv[1], PORT, replicas=0), True
     call(PORT, "CONFIG", "SET", "cluster-auto-rebalance", "yes")
-    weigh(nodes[3:], 0)
-    for number, weight in (3, 100), (4, 100), (5, 100), (5, 0), (4, 0), (3, 0):
-        before = owners()
-        weigh([nodes[number]], weight)
-        after, allowed = owners(), int(1.15 * 16384 / (number + 1))
-        moved, loads = sum(old != new for old, new in zip(before, after)), Counter(after).values()
-        uneven = max(loads) * len(loads) / 16384
-        print(f"to {len(loads)} shards: {moved} slots moved, {allowed} may; the largest has {uneven:.3f} times the mean")
+    for_each_key(nodes, "SET", "there")
+    for step in [grow] * 3 + [shrink] * 3:
+        before, shards = migrations(), len(nodes)
+        step(nodes)
+        wait("the slots have moved", lambda: is_at_rest(len(nodes)), 120, every=0.2)
+        moved, allowed = sum(slots for name, slots in migrations().items() if name not in before), int(1.15 * 16384 / max(shards, len(nodes)))
+        told = owners(nodes[0])
+        uneven = max(told.count(node.id) for node in nodes) * len(nodes) / 16384
+        print(f"to {len(nodes)} shards: {moved} slots moved, {allowed} may; the largest has {uneven:.3f} times the mean")
         is_good &= moved <= allowed and uneven <= 1.05
-    sys.exit(not is_good)
+    lost = KEYS - for_each_key(nodes, "GET").count("there")
+    print(f"{lost} of {KEYS} keys are lost")
+    sys.exit(not is_good or lost > 0)
 
 
 if __name__ == "__main__":

@@ -7,12 +7,14 @@ Each shard has a replica. The clients are those of `target/release/while-moving`
 many keys (2,097,152) with values of 1 KiB. If the binary is `redis-server`, `redis-cli --cluster reshard` moves the slots. Otherwise the cluster does,
 and its sources write to their logs for how long slots waited when they changed hands.
 
-Exits with 1 if anything was lost or failed, the p99 of a move was more than twice that of before, or pauses were too long.
+Exits with 1 if anything was lost, a node answered with an error that is no redirection, the rate was not kept, the p99
+of a move was more than twice that of before, or pauses were too long.
 """
 import os
 import re
 import subprocess
 import sys
+from collections import Counter
 
 from copies import call, is_redis, start
 
@@ -40,7 +42,16 @@ def clients_are_content():
         said = "".join(print(line, end="", flush=True) or line for line in clients.stdout)
     before, *during = map(float, re.findall(r"p99 +([\d.]+)", said))
     print(f"p99 while slots move: {min(during) / before:.2f} to {max(during) / before:.2f} times that of before")
-    return clients.returncode == 0 and not re.search(r"(failed|stale|lost) [1-9]", said) and max(during) <= 2 * before
+    keeps_rate = min(map(int, re.findall(r"(\d+)/s", said))) * 0.9 >= 20_000
+    return clients.returncode == 0 and keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said) and max(during) <= 2 * before
+
+
+def only_redirect(nodes):
+    errors = Counter()
+    for node in nodes:
+        errors.update({code: int(count) for code, count in re.findall(r"errorstat_(\w+):count=(\d+)", call(node.port, "INFO", "errorstats"))})
+    print(f"errors that the nodes have answered: {dict(errors)}")
+    return errors.keys() <= {"MOVED", "ASK"}
 
 
 def pauses_are_short(said):
@@ -56,7 +67,9 @@ def main():
         call(PORT, "CONFIG", "SET", "cluster-auto-rebalance", "yes")
     subprocess.run(weigh("out"), shell=True, check=True)
     before = logs(nodes)
-    is_good = clients_are_content()
+    for node in nodes:
+        call(node.port, "CONFIG", "RESETSTAT")
+    is_good = clients_are_content() & only_redirect(nodes)
     if not is_redis(binary):
         is_good &= pauses_are_short("".join(log[len(old):] for old, log in zip(before, logs(nodes))))
     sys.exit(not is_good)

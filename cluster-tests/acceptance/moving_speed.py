@@ -5,7 +5,7 @@ usage: moving_speed.py BINARY [REDIS_SERVER [MEGABYTES]]
 
 Of each kind two nodes, one of which has all slots and values of 1 KB in them. Half of the slots go to the other: here with CLUSTER
 MIGRATESLOTS, in Redis with `redis-cli --cluster reshard`, 100 keys in each MIGRATE. Shown are the data that moved, the time, and what CPU
-the nodes (and redis-cli) took for a GiB of it.
+the nodes (and redis-cli) took for a GiB of it. Exits with 1 if keys are missing afterwards, or the move is not five times as fast as that of Redis.
 """
 import atexit
 import os
@@ -80,11 +80,13 @@ def measure(name, command, move, source, target):
         fill(source)
         # A node yields to clients that were at work within the last 1.6 s, as the one that has filled it was.
         time.sleep(2)
+        filled = keys(source)
         helpers = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         before, began = sum(map(cpu_seconds, nodes)), time.monotonic()
         move(source, target)
         took = time.monotonic() - began
         used = sum(map(cpu_seconds, nodes)) - before + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - helpers
+        assert keys(source) + keys(target) == filled and keys(target) > filled * 0.49, "keys are missing"
         moved = keys(target) * VALUE / (1 << 30)
         print(f"{name:8} {moved:.2f} GiB in {took:6.1f} s: {moved / took:.3f} GiB/s, {used / moved:5.1f} s of CPU for a GiB", flush=True)
         return moved / took
@@ -101,3 +103,4 @@ speeds = [
     measure("nuthatch", [ours, "server"], move_here, 21811, 21812),
 ]
 print(f"{speeds[1] / speeds[0]:.1f} times as fast")
+sys.exit(speeds[1] < 5 * speeds[0])

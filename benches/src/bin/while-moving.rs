@@ -5,8 +5,9 @@
 //!     --run 'redis-cli --cluster rebalance 127.0.0.1:7001 --cluster-use-empty-masters' --run '...' --rounds 5
 //! ```
 //!
-//! It works with any cluster that speaks Redis' protocol. Every write puts a new number into a key of its own, every tenth
-//! operation reads one back, and at the end all are read: an acknowledged write that is not there is counted as lost. For the time
+//! It works with any cluster that speaks Redis' protocol. Every write puts a new number into a key of its own and gets the old one
+//! (`SET` with `GET`), every tenth operation only reads one, and at the end all are read: so each acknowledged write is looked for. One that is not
+//! there counts as stale, in the end as lost. The client repeats what is refused for a moment: the servers' `INFO errorstats` tell of that. For the time
 //! before the first command, and for each command, it prints how many operations there were, what they took, and what failed.
 
 use std::process::Command;
@@ -79,14 +80,16 @@ impl Writer {
         format!("key:{}", self.first + index)
     }
 
-    async fn write(&mut self, index: usize) -> Result<(), Error> {
+    /// Whether the key had what was last written to it.
+    async fn write(&mut self, index: usize) -> Result<bool, Error> {
         self.count += 1;
         // Not by a width: that is filled letter by letter, on the cores that the servers have too.
         let number = self.count.to_string();
         let value = "0".repeat(self.shared.size.saturating_sub(number.len())) + &number;
-        let written = self.shared.client.set(&self.key(index), &value).await;
+        let written = self.shared.client.command(&["SET", &self.key(index), &value, "GET"]).await;
+        let written = written.map(|old| self.is_last(index, old.as_text()));
         match &written {
-            Ok(()) => self.numbers[index] = Some(self.count),
+            Ok(_) => self.numbers[index] = Some(self.count),
             Err(error) if error.effect() == Effect::Unknown => self.numbers[index] = None,
             Err(_) => {}
         }
@@ -96,8 +99,12 @@ impl Writer {
     /// Whether a key has what was last written to it.
     async fn is_there(&self, index: usize) -> Result<bool, Error> {
         let value = self.shared.client.get(&self.key(index)).await?;
-        let found = value.and_then(|value| std::str::from_utf8(&value).ok()?.parse::<u32>().ok());
-        Ok(self.numbers[index].is_none_or(|number| found == Some(number)))
+        Ok(self.is_last(index, value.as_deref().and_then(|value| std::str::from_utf8(value).ok())))
+    }
+
+    fn is_last(&self, index: usize, value: Option<&str>) -> bool {
+        let digits = value.and_then(|value| value.get(value.len().saturating_sub(10)..));
+        self.numbers[index].is_none_or(|number| digits.is_some_and(|digits| digits.parse() == Ok(number)))
     }
 
     async fn work(mut self, period: Duration) -> Self {
@@ -114,7 +121,7 @@ impl Writer {
                     self.count += 1;
                     self.is_there(at).await
                 }
-                _ => self.write(at).await.map(|()| true),
+                _ => self.write(at).await,
             };
             let took = u32::try_from(begun.elapsed().as_micros()).unwrap_or(u32::MAX);
             let mut phase = self.shared.phases[self.shared.phase.load(Ordering::Relaxed)].lock();
