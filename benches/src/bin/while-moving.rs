@@ -44,8 +44,11 @@ struct Arguments {
     /// How many clients share them, each with one operation under way.
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// For how many seconds the cluster is left alone at first.
-    #[arg(long, default_value_t = 10)]
+    /// For how many seconds nothing is timed at first: what servers do after they were filled would make moves look harmless.
+    #[arg(long, default_value_t = 70)]
+    settle: u64,
+    /// For how many seconds the cluster is left alone then.
+    #[arg(long, default_value_t = 20)]
     calm: u64,
 }
 
@@ -211,6 +214,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     say(&format!("{} keys of {} bytes are there", each * arguments.clients, arguments.size));
     let period = Duration::from_secs(1).mul_f64(arguments.clients as f64 / arguments.rate as f64);
     let working = writers.into_iter().map(|writer| tokio::spawn(writer.work(period))).collect();
+    tokio::time::sleep(Duration::from_secs(arguments.settle)).await;
+    shared.phases[0].lock().took.clear();
     let mut begun = Instant::now();
     tokio::time::sleep(Duration::from_secs(arguments.calm)).await;
     for (number, command) in commands.iter().enumerate() {
