@@ -19,6 +19,10 @@ const RESTS: u32 = 14;
 /// How many times more it may become while they are served late: slots may be leaving because the node has too much to do.
 const EXTRA_MAX: u32 = 2 * RESTS;
 
+/// In how many parts a multiple is counted. It falls by one each time the threads are found in time, 20 times a second or more: that
+/// they are late shows only now and then, also where one request in a hundred is.
+const PARTS: u32 = 16;
+
 /// It rests in one piece: for less than this nobody needs to wait.
 const RESTS_MIN: Duration = Duration::from_millis(2);
 
@@ -29,7 +33,7 @@ const REST_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     until: Option<Instant>,
-    /// What is added to [`RESTS`].
+    /// What is added to [`RESTS`], in [`PARTS`].
     extra: u32,
 }
 
@@ -44,7 +48,7 @@ impl Pace {
     ) {
         let now = clock::monotonic();
         let for_clients = if clients_are_served {
-            now.duration_since(began) * (RESTS + self.extra)
+            now.duration_since(began) * (RESTS + self.extra / PARTS)
         } else {
             Duration::ZERO
         };
@@ -58,7 +62,7 @@ impl Pace {
     /// Requests had to wait so long lately, and may wait for `most`, if that is limited; in milliseconds.
     pub(super) fn adapt(&mut self, latency: u64, most: Option<NonZeroU64>) {
         self.extra = match most.is_some_and(|most| latency > most.get()) {
-            true => (RESTS + 2 * self.extra).min(EXTRA_MAX),
+            true => (RESTS * PARTS + 2 * self.extra).min(EXTRA_MAX * PARTS),
             false => self.extra.saturating_sub(1),
         };
     }
@@ -115,7 +119,7 @@ mod tests {
         assert_eq!(hours_after(&[10, 10], 10), Some(14));
         assert_eq!(hours_after(&[11], 10), Some(28));
         assert_eq!(hours_after(&[11, 11, 11], 10), Some(42));
-        assert_eq!(hours_after(&[11, 0, 0], 10), Some(26));
+        assert_eq!(hours_after(&[&[11], &[0; 2 * PARTS as usize][..]].concat(), 10), Some(26));
         assert_eq!(hours_after(&[999], 0), Some(14));
     }
 }
