@@ -18,7 +18,7 @@ import time
 
 from copies import Connection, call, wait
 
-ours = sys.argv[1]
+ours = os.path.abspath(sys.argv[1])
 redis = sys.argv[2] if len(sys.argv) > 2 else "/usr/bin/redis-server"
 megabytes = int(sys.argv[3]) if len(sys.argv) > 3 else 2048
 VALUE, HALF, BATCH = 1024, 8192, 500
