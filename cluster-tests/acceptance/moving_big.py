@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Moves one slot with huge values while they are written to, and watches for how long any thread stalls.
 
-usage: moving_big.py BINARY [KIND ...]      kinds: hash list (the default), set zset stream string deadlines keys
+usage: moving_big.py BINARY [KIND ...]      kinds: hash list (the default), set zset stream string deadlines keys melting
 
 Two shards with a replica each. One client changes the values, one command after the other, and follows the slot. Others ask each
 primary for a PING every two milliseconds, on eight connections, which all of its threads serve. stalls.py watches the threads of all
@@ -100,6 +100,11 @@ KINDS = {
         lambda key: (("SET", f"{key}{n}", n, "EX", 100_000) for n in range(2 * MILLION)),
         lambda key, n: [("SET", f"{key}{field(n)}", "new")],
         lambda key, count: [(("GET", f"{key}{field(n)}"), "new") for n in range(count)]),
+    "melting": Kind(
+        "a hash of 1 GiB that loses its fields, 50 at a time",
+        lambda key: KINDS["hash"].fill(key),
+        lambda key, n: [("HDEL", key, *(min(n * 50 + more, MILLION - 1) for more in range(50)))],
+        lambda key, count: [(("HLEN", key), FIELDS - min(count * 50, MILLION))]),
 }
 binary = sys.argv[1]
 kinds = {f"{{big}}{name}": KINDS[name] for name in sys.argv[2:] or ["hash", "list"]}

@@ -15,6 +15,7 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::ffi::{c_int, c_long};
 use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
 
 use libmimalloc_sys::{
@@ -22,9 +23,13 @@ use libmimalloc_sys::{
 };
 
 unsafe extern "C" {
-    /// mimalloc's own, which the crate declares only together with all the rest of its interface.
+    // mimalloc's own, which the crate declares only together with all the rest of its interface.
     fn mi_collect(force: bool);
+    fn mi_option_set_default(option: c_int, value: c_long);
 }
+
+/// `mi_option_purge_delay`: after how many milliseconds whichever thread frees or allocates next gives all free memory back.
+const PURGE_DELAY: c_int = 15;
 
 /// mimalloc, as the global allocator.
 #[derive(Debug, Default, Clone, Copy)]
@@ -57,11 +62,15 @@ pub(crate) fn give_back() {
     unsafe { mi_collect(true) }
 }
 
-/// Gives back what has been free for a while. mimalloc does so by itself only when somebody asks it for memory, which in a node
-/// without clients nobody does.
-pub(crate) fn give_back_old() {
-    // SAFETY: as above.
-    unsafe { mi_collect(false) }
+/// From now on free memory stays with the process until somebody calls [`give_back`].
+///
+/// By itself mimalloc has that done by whoever happens to need it next. For half a gigabyte that is 25 ms in the middle of a
+/// command, and in a node without clients it is never.
+pub(crate) fn give_back_only_when_told() {
+    // Not "never": that is -1, and would keep `give_back` from working as well.
+    const HOUR: c_long = 3_600_000;
+    // SAFETY: it is declared as mimalloc's header has it, and stores a number; both its old value and this one are valid to who reads it.
+    unsafe { mi_option_set_default(PURGE_DELAY, HOUR) }
 }
 
 /// Counts bytes that were allocated, or freed if they are negative. Sizes of blocks are below `isize::MAX`.

@@ -25,7 +25,7 @@ const PIECE: usize = 512;
 /// From how many allocations on the kernel gets the memory at once; below, the allocator may keep it for the next.
 const GIVE_BACK_FROM: usize = 256;
 
-/// How often it looks whether memory has been free for a while: that of long replies is, when they have been sent.
+/// How often it gives back what other threads have freed: the memory of long replies, or of fields that were deleted.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// See the module.
@@ -39,6 +39,7 @@ pub(crate) struct Freeing {
 impl Freeing {
     /// Starts the thread.
     pub(super) fn start(engine: Arc<Engine>) -> io::Result<Self> {
+        allocator::give_back_only_when_told();
         let ended = Arc::new(AtomicBool::new(false));
         let slots_move = Arc::new(AtomicBool::new(false));
         let (seen, is_restless) = (Arc::clone(&ended), Arc::clone(&slots_move));
@@ -51,7 +52,7 @@ impl Freeing {
                 }
                 // It is woken far more often where much is deleted.
                 if looked.elapsed() >= LOOK_EVERY {
-                    allocator::give_back_old();
+                    allocator::give_back();
                     if !is_restless.load(Ordering::Relaxed) {
                         full.work();
                     }
