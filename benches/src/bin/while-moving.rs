@@ -8,7 +8,7 @@
 //! It works with any cluster that speaks Redis' protocol. Every write puts a new number into a key of its own and gets the old one
 //! (`SET` with `GET`), every tenth operation only reads one, and at the end all are read: so each acknowledged write is looked for. One that is not
 //! there counts as stale, in the end as lost. The client repeats what is refused for a moment: the servers' `INFO errorstats` tell of that. For the time
-//! before the first command, and for each command, it prints how many operations there were, what they took, and what failed.
+//! before the first command, for each command, and for all of them together, it prints how many operations there were, what they took, and what failed.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -60,6 +60,19 @@ struct Phase {
     failed: usize,
     last_error: String,
     stale: usize,
+}
+
+impl Phase {
+    /// These as one.
+    fn of_all(phases: &[Mutex<Self>]) -> Self {
+        let mut all = Self::default();
+        for phase in phases.iter().map(Mutex::lock) {
+            all.took.extend(&phase.took);
+            all.failed += phase.failed;
+            all.stale += phase.stale;
+        }
+        all
+    }
 }
 
 struct Shared {
@@ -218,6 +231,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     shared.phases[0].lock().took.clear();
     let mut begun = Instant::now();
     tokio::time::sleep(Duration::from_secs(arguments.calm)).await;
+    let first = Instant::now();
     for (number, command) in commands.iter().enumerate() {
         let calm = if number == 0 { "nothing moves" } else { &commands[number - 1] };
         shared.phase.store(number + 1, Ordering::Relaxed);
@@ -235,6 +249,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let last = commands.last().map_or("nothing moves", String::as_str);
     let writers = join(working).await?;
     report(last, &mut shared.phases[commands.len()].lock(), begun.elapsed().as_secs_f64());
+    report("all together", &mut Phase::of_all(&shared.phases[1..]), first.elapsed().as_secs_f64());
     let looking = writers.into_iter().map(|writer| tokio::spawn(writer.lost())).collect();
     let lost: usize = join(looking).await?.into_iter().sum();
     say(&format!("lost {lost}"));
