@@ -26,6 +26,9 @@ const PARTS: u32 = 16;
 /// It rests in one piece: for less than this nobody needs to wait.
 const RESTS_MIN: Duration = Duration::from_millis(2);
 
+/// Work that seems to have taken longer is counted as this: the process has stood still meanwhile, which no client gains by resting for.
+const WORK_MAX: Duration = Duration::from_millis(10);
+
 /// No single piece is rested for longer, however slow the rate: the rate may be changed.
 const REST_MAX: Duration = Duration::from_secs(10);
 
@@ -48,7 +51,7 @@ impl Pace {
     ) {
         let now = clock::monotonic();
         let for_clients = if clients_are_served {
-            now.duration_since(began) * (RESTS + self.extra / PARTS)
+            now.duration_since(began).min(WORK_MAX) * self.multiple()
         } else {
             Duration::ZERO
         };
@@ -67,6 +70,11 @@ impl Pace {
         };
     }
 
+    /// How many times as long as it has worked the thread rests for clients.
+    fn multiple(&self) -> u32 {
+        RESTS + self.extra / PARTS
+    }
+
     /// Whether it is time to rest.
     pub(super) fn rests(&self) -> bool {
         self.until.is_some_and(|until| until > clock::monotonic() + RESTS_MIN)
@@ -82,7 +90,8 @@ mod tests {
         let mut pace = Pace::default();
         assert!(!pace.rests());
         let an_hour_ago = clock::monotonic() - Duration::from_secs(3_600);
-        pace.worked(an_hour_ago, 1, None, true);
+        // As much as no stop of this thread outlasts.
+        (0..10_000).for_each(|_| pace.worked(an_hour_ago, 1, None, true));
         assert!(pace.rests());
         pace.worked(an_hour_ago, 1, None, false);
         assert!(!pace.rests());
@@ -110,16 +119,25 @@ mod tests {
 
     #[test]
     fn it_rests_longer_while_clients_are_served_late() {
-        let hours_after = |latencies: &[u64], most| {
-            let (mut pace, now, hour) = (Pace::default(), clock::monotonic(), Duration::from_secs(3_600));
+        let multiple_after = |latencies: &[u64], most| {
+            let (mut pace, now) = (Pace::default(), clock::monotonic());
             latencies.iter().for_each(|latency| pace.adapt(*latency, NonZeroU64::new(most)));
-            pace.worked(now - hour, 1, None, true);
-            pace.until.map(|until| (until - now).as_secs() / hour.as_secs())
+            pace.worked(now - WORK_MAX, 1, None, true);
+            assert!(pace.until >= Some(now + WORK_MAX * pace.multiple()));
+            pace.multiple()
         };
-        assert_eq!(hours_after(&[10, 10], 10), Some(14));
-        assert_eq!(hours_after(&[11], 10), Some(28));
-        assert_eq!(hours_after(&[11, 11, 11], 10), Some(42));
-        assert_eq!(hours_after(&[&[11], &[0; 2 * PARTS as usize][..]].concat(), 10), Some(26));
-        assert_eq!(hours_after(&[999], 0), Some(14));
+        assert_eq!(multiple_after(&[10, 10], 10), 14);
+        assert_eq!(multiple_after(&[11], 10), 28);
+        assert_eq!(multiple_after(&[11, 11, 11], 10), 42);
+        assert_eq!(multiple_after(&[&[11], &[0; 2 * PARTS as usize][..]].concat(), 10), 26);
+        assert_eq!(multiple_after(&[999], 0), 14);
+    }
+
+    /// A process that stood still for a second while it read let no slot move for 42.
+    #[test]
+    fn a_stop_of_the_process_earns_no_long_rest() {
+        let mut pace = Pace::default();
+        pace.worked(clock::monotonic() - Duration::from_secs(60), 1, None, true);
+        assert!(pace.until.is_some_and(|until| until < clock::monotonic() + Duration::from_secs(1)));
     }
 }
