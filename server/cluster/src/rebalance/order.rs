@@ -15,7 +15,7 @@ const KEY: &str = "cluster-rebalance";
 pub enum Order {
     /// The ring is followed until it is in order.
     Once,
-    /// It is not followed while there are only the shards that there were at that entry. One that comes to copy another has its own
+    /// It is not followed while only shards could take slots that there were at that entry. One that comes to copy another has its own
     /// for a moment only.
     Halt(LogIndex),
 }
@@ -25,7 +25,7 @@ impl Order {
     pub fn agreed(topology: &Topology) -> Option<Self> {
         let word = topology.setting(KEY)?;
         let Ok(index) = word.parse().map(LogIndex) else { return Some(Self::Once) };
-        topology.shards().iter().all(|shard| shard.history <= index).then_some(Self::Halt(index))
+        super::takers(topology).all(|shard| shard.founded <= index).then_some(Self::Halt(index))
     }
 
     /// The change that gives an order, or ends it.
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
     use crate::rebalance::{AUTOMATIC, Scope};
     use crate::topology::Role;
-    use crate::topology::arbitrary::{after, alone, joiner, node_id};
+    use crate::topology::arbitrary::{after, alone, joiner, node_id, restart};
 
     #[test]
     fn the_last_word_counts_until_there_is_news_for_the_ring() {
@@ -82,5 +82,22 @@ mod tests {
             topology = after(&topology, &change).expect("it is legal");
             assert_eq!(Scope::agreed(&topology), scope, "{change:?}");
         }
+    }
+
+    #[test]
+    fn neither_a_restart_nor_a_witness_is_news() {
+        let automatic = TopologyChange::Config { key: AUTOMATIC.to_owned(), value: Some("yes".to_owned()) };
+        let join = |number| TopologyChange::Join { joiner: joiner(number, Vec::new()), role: Role::Watcher };
+        let all = |topology: &Topology, changes: &[TopologyChange]| {
+            changes
+                .iter()
+                .try_fold(topology.clone(), |so, change| after(&so, change))
+                .expect("they are legal")
+        };
+        let two = all(&alone(), &[automatic, join(2)]);
+        let halted = all(&two, &[Order::change(Some(Order::Halt(two.applied())))]);
+        assert_eq!(Scope::agreed(&restart(&halted, 2)), Scope::Drained);
+        let witness = TopologyChange::SetWitness { node: node_id(3), witness: true };
+        assert_eq!(Scope::agreed(&all(&halted, &[join(3), witness])), Scope::Drained);
     }
 }

@@ -22,6 +22,7 @@ fn grant(number: u8) -> Grant {
 fn shard(epoch: u64, primary: u8, isr: &[u8], isr_version: u64) -> Shard {
     Shard {
         id: ShardId([7; 20]),
+        founded: LogIndex(1),
         history: LogIndex(1),
         slot_epoch: LogIndex(1),
         weight: 100,

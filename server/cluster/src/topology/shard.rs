@@ -54,6 +54,8 @@ pub struct Shard {
     pub replicas: Vec<NodeId>,
     /// Whether it can be served.
     pub state: ShardState,
+    /// The log index at which it was founded.
+    pub founded: LogIndex,
     /// The log index at which its data last began from nothing: when it was founded, when a shard without data or
     /// one that may began anew with its node, or when an operator had it begin anew.
     pub history: LogIndex,
@@ -77,6 +79,7 @@ impl Shard {
             isr_version: 1,
             replicas: Vec::new(),
             state: ShardState::Active,
+            founded: index,
             history: index,
             slot_epoch,
             weight: USUAL_WEIGHT,
