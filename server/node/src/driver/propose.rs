@@ -70,8 +70,8 @@ pub enum ProposeError {
     StillVoter,
     /// The same of a node that was forgotten.
     #[error(
-        "CLUSTERDOWN The node is forgotten, but the others have no majority without its vote yet: keep it running, start those \
-         that are down, then repeat CLUSTER FORGET"
+        "CLUSTERDOWN The node is forgotten, but its vote cannot be spared while others are down: keep it running, start those, \
+         or wait for 30 seconds if a majority is left without them, then repeat CLUSTER FORGET"
     )]
     VoteNeeded,
 }
