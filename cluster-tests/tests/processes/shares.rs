@@ -1,6 +1,7 @@
 //! Who gets which slots, who says so, and how nodes go.
 
 use nuthatch_cluster_tests::process::{Server, eventually};
+use nuthatch_proto::resp::Frame;
 
 use super::moving::{SLOT, id};
 use super::{SERVER, all_and_nothing};
@@ -105,4 +106,32 @@ fn asking_for_the_keys_of_a_slot_whose_move_has_failed_does_not_move_it() {
     target.ok("CONFIG SET maxmemory 0");
     assert!(source.command(&format!("CLUSTER GETKEYSINSLOT {SLOT} 1")).contains("was not moved"));
     assert_eq!(source.command("GET a"), "1");
+}
+
+/// They were two entries, and between them the planner could begin to make up for the move.
+#[test]
+fn a_move_by_hand_and_its_halt_are_agreed_on_together() {
+    let first = Server::start(SERVER, &["--enable-debug-command", "yes"]);
+    let second = member_of(&first, &["--enable-debug-command", "yes"]);
+    first.ok("CLUSTER REBALANCE");
+    eventually("slots are given out", || first.command("CLUSTER INFO").contains("cluster_state:ok"));
+    let (from, to) = if first.command("SET a 1") == "OK" { (&first, &second) } else { (&second, &first) };
+    from.ok("CONFIG SET cluster-migration-max-rate 1");
+    from.command("SETRANGE a 9000000 x");
+    let applied = || match from.try_command(&["DEBUG", "METADATA"]) {
+        Ok(Frame::Array(reply)) => match reply[..] {
+            [Frame::Integer(index), _] => index,
+            _ => panic!("{reply:?}"),
+        },
+        other => panic!("{other:?}"),
+    };
+    // Other entries may come between by chance.
+    eventually("it takes one entry", || {
+        from.ok("CONFIG SET cluster-auto-rebalance yes");
+        let before = applied();
+        from.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", id(to)));
+        let entries = applied() - before;
+        from.ok("CLUSTER CANCELSLOTMIGRATIONS");
+        entries == 1
+    });
 }

@@ -408,12 +408,18 @@ impl MetadataHandle {
     }
 
     /// Moves a slot without keys to another node's shard; afterwards that is applied on this node, its present owner.
+    /// `also` is made in the same entry.
     ///
     /// # Errors
     /// If the slot has keys, or as [`MetadataHandle::propose`].
-    pub async fn give_slot(&self, slot: Slot, to: NodeId) -> Result<(), GiveError> {
+    pub async fn give_slot(
+        &self,
+        slot: Slot,
+        to: NodeId,
+        also: Option<TopologyChange>,
+    ) -> Result<(), GiveError> {
         let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.give_slot(slot, to).await });
+        let task = self.shared.runtime.spawn(async move { shared.give_slot(slot, to, also).await });
         task.await.unwrap_or(Err(GiveError::Refused(ProposeError::Unavailable)))
     }
 

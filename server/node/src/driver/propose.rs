@@ -211,13 +211,21 @@ impl Shared {
     }
 
     /// Gives a slot of this node that has no keys to another node's shard. No key can come in meanwhile.
-    pub(crate) async fn give_slot(&self, slot: Slot, to: NodeId) -> Result<(), GiveError> {
+    pub(crate) async fn give_slot(
+        &self,
+        slot: Slot,
+        to: NodeId,
+        also: Option<TopologyChange>,
+    ) -> Result<(), GiveError> {
         let empty =
             self.ask(|answer| Event::Hold(slot, answer)).await.map_err(|_| ProposeError::Unavailable)?;
         let expected = self.view().topology.owner(slot).map(|shard| shard.id);
         let given = if empty {
             let change = TopologyChange::SetSlotNode { slot, node: to, expected };
-            self.propose(vec![change]).await.map(|_| ()).map_err(GiveError::Refused)
+            self.propose([change].into_iter().chain(also).collect())
+                .await
+                .map(|_| ())
+                .map_err(GiveError::Refused)
         } else {
             Err(GiveError::HasKeys(slot))
         };

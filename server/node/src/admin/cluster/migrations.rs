@@ -87,8 +87,7 @@ pub(super) async fn migrate(call: &Call<'_>) -> Result<(), Refusal> {
         let units = units(&view.topology, &order)?;
         changes.extend(units.iter().filter_map(|unit| planner::start(&view.topology, unit)));
     }
-    call.handle.begin_moves(changes).await.map_err(|error| error.to_string())?;
-    shares::halt(call).await
+    shares::begin_by_hand(call, changes).await
 }
 
 /// CANCELSLOTMIGRATIONS: of slots that leave this shard, or one whose primary cannot be asked.

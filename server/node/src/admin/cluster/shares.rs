@@ -37,16 +37,39 @@ pub(super) async fn rebalance(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> R
     Ok(())
 }
 
-/// Keeps the planner from undoing what an administrator has begun.
-pub(super) async fn halt(call: &Call<'_>) -> Result<(), Refusal> {
+/// Does what an administrator asks for, together with the change that keeps the planner from undoing it, if one is needed. In an
+/// entry of its own that would either come too late, or halt for what is then refused.
+pub(super) async fn by_hand<E, F: Future<Output = Result<(), E>>>(
+    call: &Call<'_>,
+    propose: impl FnOnce(Option<TopologyChange>) -> F,
+) -> Result<(), E> {
     let topology = call.handle.topology();
-    if Scope::agreed(&topology) == Scope::All {
-        make(call, Order::change(Some(Order::Halt(topology.applied())))).await?;
-        tracing::info!(
-            "slots are moved by hand: no others move before a shard joins, a weight changes, or CLUSTER REBALANCE"
-        );
+    if Scope::agreed(&topology) == Scope::Drained {
+        return propose(None).await;
     }
+    propose(Some(Order::change(Some(Order::Halt(topology.applied()))))).await?;
+    tracing::info!(
+        "slots are moved by hand: no others move before a shard joins, a weight changes, or CLUSTER REBALANCE"
+    );
     Ok(())
+}
+
+/// Begins migrations [by hand](by_hand), all or none.
+pub(super) async fn begin_by_hand(call: &Call<'_>, mut changes: Vec<TopologyChange>) -> Result<(), Refusal> {
+    let begun = by_hand(call, |halt| {
+        changes.extend(halt);
+        call.handle.begin_moves(changes)
+    });
+    begun.await.map_err(|error| error.to_string())
+}
+
+/// Keeps the planner from beginning anything more.
+pub(super) async fn halt(call: &Call<'_>) -> Result<(), Refusal> {
+    by_hand(call, |halt| async move {
+        let Some(halt) = halt else { return Ok(()) };
+        make(call, halt).await
+    })
+    .await
 }
 
 /// `1366 slots from <id> to <id>: 4095-5460`

@@ -139,8 +139,7 @@ fn keeps_copy(topology: &Topology, slot: Slot, node: NodeId) -> bool {
 /// Has a slot of this node begin to go to that one, and stands by that unless it is refused.
 async fn promise(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), Refusal> {
     call.handle.promise(slot, Some(to));
-    begin(call, slot, to).await.inspect_err(|_| call.handle.promise(slot, None))?;
-    shares::halt(call).await
+    begin(call, slot, to).await.inspect_err(|_| call.handle.promise(slot, None))
 }
 
 /// Has a slot of this node go to that one: at once if it has no keys, and the other none either.
@@ -155,8 +154,7 @@ async fn begin(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), Refusal> {
         }
     }
     let (slots, from) = (vec![SlotRange::single(slot)], call.handle.view().me);
-    let begun = call.handle.begin_moves(vec![TopologyChange::StartMigration { slots, from, to }]).await;
-    begun.map_err(|error| error.to_string())
+    shares::begin_by_hand(call, vec![TopologyChange::StartMigration { slots, from, to }]).await
 }
 
 /// Gives a slot of this node away that has no keys. Commands about it wait meanwhile.
@@ -164,7 +162,7 @@ async fn give_empty(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), GiveE
     let _gift = call.handle.replication().pause.hold_gift(slot);
     // Whoever looked before has run when this is over.
     call.node.engine.stand_still(|| {});
-    call.handle.give_slot(slot, to).await
+    shares::by_hand(call, |halt| call.handle.give_slot(slot, to, halt)).await
 }
 
 /// SETSLOT STABLE: the slot does not go after all. One that moves with others does.
@@ -199,8 +197,7 @@ async fn give(call: &Call<'_>, slot: Slot, id: &[u8]) -> Result<(), Refusal> {
             if is_there { Ok(()) } else { Err(format!("ERR Slot {slot} did not go to node {node}")) }
         }
         Some(owner) if owner == view.me => {
-            give_empty(call, slot, node).await.map_err(|error| error.to_string())?;
-            shares::halt(call).await
+            give_empty(call, slot, node).await.map_err(|error| error.to_string())
         }
         Some(owner) if has_come(call, slot, node).await => {
             tracing::debug!("slot {slot} has come from {owner} to {node}");
