@@ -126,7 +126,7 @@ def del_node():
     cli("rebalance", first, "--cluster-weight", f"{node.id}=0")
     assert slots(node) == 0, slots(node)
     cli("del-node", first, node.id)
-    nodes.pop()
+    nodes.pop().kill()
 
 
 def fix():
@@ -174,7 +174,7 @@ def planner():
     assert slots(node) > 3800, slots(node)
     wait("the node may go", lambda: call(base, "CLUSTER", "NODE", "DRAIN", node.id) == "OK", 180)
     call(base, "CLUSTER", "FORGET", node.id)
-    nodes.pop()
+    nodes.pop().kill()
 
 
 STEPS = {
