@@ -14,7 +14,7 @@ def arguments_of(redis_server, ours, *more):
     """The two servers by name, as the words that start them."""
     return {
         "redis": [redis_server, "--port", "{port}", "--save", "", "--appendonly", "no"],
-        "ours": [ours, "server", "--port", "{port}", "--dir", "{dir}", *more],
+        "ours": [os.path.abspath(ours), "server", "--port", "{port}", "--dir", "{dir}", *more],
     }
 
 
