@@ -8,7 +8,7 @@ many keys (2,097,152) with values of 1 KiB. If the binary is `redis-server`, `re
 and its sources write to their logs for how long slots waited when they changed hands.
 
 Exits with 1 if anything was lost, a node answered with an error that is no redirection, the rate was not kept, the p99
-of all operations during the moves was more than twice that of before, or pauses were too long.
+of a move was more than twice that of before, or pauses were too long.
 """
 import os
 import re
@@ -43,7 +43,7 @@ def clients_are_content():
     before, *each, during = map(float, re.findall(r"p99 +([\d.]+)", said))
     print(f"p99 while slots move: {during / before:.2f} times that of before; of single moves {min(each) / before:.2f} to {max(each) / before:.2f}")
     keeps_rate = min(map(int, re.findall(r"(\d+)/s", said))) * 0.9 >= 20_000
-    return clients.returncode == 0 and keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said) and during <= 2 * before
+    return clients.returncode == 0 and keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said) and max(each) <= 2 * before
 
 
 def only_redirect(nodes):
