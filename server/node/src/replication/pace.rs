@@ -123,7 +123,8 @@ mod tests {
             let (mut pace, now) = (Pace::default(), clock::monotonic());
             latencies.iter().for_each(|latency| pace.adapt(*latency, NonZeroU64::new(most)));
             pace.worked(now - WORK_MAX, 1, None, true);
-            assert!(pace.until >= Some(now + WORK_MAX * pace.multiple()));
+            let rest = WORK_MAX * pace.multiple();
+            assert!(pace.until.is_some_and(|until| (now..=clock::monotonic()).contains(&(until - rest))));
             pace.multiple()
         };
         assert_eq!(multiple_after(&[10, 10], 10), 14);
