@@ -15,8 +15,8 @@ const KEY: &str = "cluster-rebalance";
 pub enum Order {
     /// The ring is followed until it is in order.
     Once,
-    /// It is not followed while only shards could take slots that there were at that entry. One that comes to copy another has its own
-    /// for a moment only.
+    /// It is not followed until a shard that was founded after that entry could take slots. A node that comes to copy another has
+    /// a shard of its own for a moment only.
     Halt(LogIndex),
 }
 
