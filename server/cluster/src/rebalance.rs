@@ -14,7 +14,7 @@ mod order;
 use std::collections::BTreeMap;
 
 use nuthatch_proto::ids::{NodeId, ShardId};
-use nuthatch_proto::slot::Slot;
+use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
 use crate::ring::{self, Member};
 use crate::topology::migration::MAX_MIGRATIONS;
@@ -96,16 +96,14 @@ pub fn goal(topology: &Topology, scope: Scope) -> Vec<Unit> {
     if scope == Scope::Drained && !topology.shards().iter().any(is_drained) {
         return Vec::new();
     }
-    let slots = Slot::all().map(|slot| topology.owner(slot).map(|shard| shard.id));
-    let mut owners: Vec<Option<ShardId>> = slots.collect();
-    let mut moving = vec![false; owners.len()];
+    let mut coming: Vec<Option<&ShardId>> = vec![None; SLOT_COUNT.into()];
     for migration in topology.migrations().iter().filter(|one| one.is_syncing()) {
-        for slot in migration.slots.iter().flat_map(|range| range.slots()) {
-            (owners[slot.index()], moving[slot.index()]) = (Some(migration.to), true);
+        for range in &migration.slots {
+            coming[range.first().index()..=range.last().index()].fill(Some(&migration.to));
         }
     }
     let members = members(topology);
-    let owner = |slot: Slot| owners[slot.index()];
+    let owner = |slot: Slot| coming[slot.index()].or_else(|| Some(&topology.owner(slot)?.id)).copied();
     let plan = match scope {
         Scope::All => ring::resume(&members, &growing(topology), owner),
         Scope::Drained => {
@@ -116,9 +114,10 @@ pub fn goal(topology: &Topology, scope: Scope) -> Vec<Unit> {
     };
     let mut pairs: BTreeMap<(ShardId, ShardId), Vec<Slot>> = BTreeMap::new();
     for step in &plan.moves {
-        for slot in step.slots.slots().filter(|slot| !moving[slot.index()]) {
-            if let Some(from) = owner(slot).filter(|from| *from != step.to) {
-                pairs.entry((from, step.to)).or_default().push(slot);
+        let slots: Vec<Slot> = step.slots.slots().filter(|slot| coming[slot.index()].is_none()).collect();
+        for run in slots.chunk_by(|one, next| owner(*one) == owner(*next)) {
+            if let Some(from) = owner(run[0]).filter(|from| *from != step.to) {
+                pairs.entry((from, step.to)).or_default().extend(run);
             }
         }
     }

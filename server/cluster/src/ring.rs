@@ -68,26 +68,6 @@ impl Plan {
     pub fn moved(&self) -> usize {
         self.moves.iter().map(|step| step.slots.len()).sum()
     }
-
-    fn between(before: &Board, after: &Board) -> Self {
-        let mut moves: Vec<Move> = Vec::new();
-        for slot in Slot::all() {
-            let (from, Some(to)) = (before.original(slot), after.owner(slot)) else { continue };
-            if from == Some(to) {
-                continue;
-            }
-            match moves.last_mut() {
-                Some(step)
-                    if (step.from, step.to) == (from, to)
-                        && step.slots.last().number() + 1 == slot.number() =>
-                {
-                    step.slots = SlotRange::new(step.slots.first(), slot).unwrap_or(step.slots);
-                }
-                Some(_) | None => moves.push(Move { slots: SlotRange::single(slot), from, to }),
-            }
-        }
-        Self { moves }
-    }
 }
 
 /// The whole map as it should be: every slot owned by one of the members, balanced, with few moves. Without a member of
@@ -99,27 +79,25 @@ pub fn assign(members: &[Member], current: impl Fn(Slot) -> Option<ShardId>) -> 
 /// The same from a map that is half-way to such a one: the members named are being filled, and go on until they have their
 /// share. Others are left alone once they have most of it.
 pub fn resume(members: &[Member], growing: &[ShardId], current: impl Fn(Slot) -> Option<ShardId>) -> Plan {
-    let before = Board::new(members, growing, &current);
-    if before.has_no_shares() {
+    let mut board = Board::new(members, growing, &current);
+    if board.has_no_shares() {
         return Plan::default();
     }
-    let mut board = before.clone();
     board.release_strangers();
     board.place_orphans();
     board.feed_the_hungry();
     board.relieve_the_full();
-    Plan::between(&before, &board)
+    Plan { moves: board.moves().collect() }
 }
 
 /// Only the slots that nobody owns are given out; no owned slot moves.
 pub fn fill(members: &[Member], current: impl Fn(Slot) -> Option<ShardId>) -> Plan {
-    let before = Board::new(members, &[], &current);
-    if before.has_no_shares() {
+    let mut board = Board::new(members, &[], &current);
+    if board.has_no_shares() {
         return Plan::default();
     }
-    let mut board = before.clone();
     board.place_orphans();
-    Plan::between(&before, &board)
+    Plan { moves: board.moves().collect() }
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use nuthatch_proto::ids::ShardId;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
 use super::share::{Share, level};
-use super::{MAX_WEIGHT, Member};
+use super::{MAX_WEIGHT, Member, Move};
+use crate::topology::SlotRange;
 
 /// Points on the ring of a member of average weight.
 const POINTS: u64 = 4;
@@ -50,7 +51,6 @@ impl Run {
     }
 }
 
-#[derive(Clone)]
 pub(super) struct Board {
     members: Vec<Member>,
     shares: Vec<Share>,
@@ -58,7 +58,8 @@ pub(super) struct Board {
     growing: Vec<bool>,
     loads: Vec<usize>,
     owners: Vec<Owner>,
-    originals: Vec<Option<ShardId>>,
+    /// Who owned which slots to begin with, ascending.
+    originals: Vec<(Run, Option<ShardId>)>,
 }
 
 impl Board {
@@ -73,14 +74,15 @@ impl Board {
         members.dedup_by_key(|member| member.shard);
         let total = members.iter().map(|member| u64::from(member.weight)).sum();
         let shares = members.iter().map(|member| Share::new(member.weight, total)).collect();
-        let originals: Vec<_> = Slot::all().map(current).collect();
         let growing = members.iter().map(|member| growing.contains(&member.shard)).collect();
         let loads = vec![0; members.len()];
-        let mut board = Self { members, shares, growing, loads, owners: Vec::new(), originals };
-        board.owners = board.originals.iter().map(|owner| board.seat(*owner)).collect();
-        for owner in &board.owners {
+        let (owners, originals) = (Vec::with_capacity(SLOT_COUNT.into()), runs(Slot::all().map(current)));
+        let mut board = Self { members, shares, growing, loads, owners, originals };
+        for &(run, shard) in &board.originals {
+            let owner = board.seat(shard);
+            board.owners.resize(run.end, owner);
             if let Owner::Member(member) = owner {
-                board.loads[*member] += 1;
+                board.loads[member] += run.len();
             }
         }
         board
@@ -97,17 +99,16 @@ impl Board {
         self.shares.iter().all(|share| share.ceil == 0)
     }
 
-    /// Who owned the slot to begin with.
-    pub(super) fn original(&self, slot: Slot) -> Option<ShardId> {
-        self.originals[slot.index()]
-    }
-
-    /// The member that owns the slot now.
-    pub(super) fn owner(&self, slot: Slot) -> Option<ShardId> {
-        match self.owners[slot.index()] {
-            Owner::Member(member) => Some(self.members[member].shard),
-            Owner::Orphan | Owner::Stranger => None,
-        }
+    /// The slots that have another owner than to begin with, ascending.
+    pub(super) fn moves(&self) -> impl Iterator<Item = Move> {
+        self.originals.iter().flat_map(move |&(whole, from)| {
+            runs(&self.owners[whole.start..whole.end]).into_iter().filter_map(move |(run, owner)| {
+                let &Owner::Member(member) = owner else { return None };
+                let [first, last] = [run.start, run.end - 1].map(|slot| (whole.start + slot) as u16);
+                let (slots, to) = (SlotRange::from_numbers(first, last)?, self.members[member].shard);
+                (from != Some(to)).then_some(Move { slots, from, to })
+            })
+        })
     }
 
     /// Slots of shards that are no members, or of no weight, are to be placed.
@@ -284,14 +285,7 @@ impl Board {
     }
 
     fn runs_of(&self, owner: Owner) -> Vec<Run> {
-        let mut runs: Vec<Run> = Vec::new();
-        for (slot, _) in self.owners.iter().enumerate().filter(|(_, o)| **o == owner) {
-            match runs.last_mut() {
-                Some(run) if run.end == slot => run.end += 1,
-                Some(_) | None => runs.push(Run { start: slot, end: slot + 1 }),
-            }
-        }
-        runs
+        runs(&self.owners).into_iter().filter(|(_, its)| **its == owner).map(|(run, _)| run).collect()
     }
 
     /// All points, ascending; of several on one slot the lowest shard's counts.
@@ -316,6 +310,18 @@ impl Board {
     fn seed(&self, member: usize) -> u64 {
         self.members[member].shard.0.iter().fold(0, |seed, byte| mix(seed ^ u64::from(*byte)))
     }
+}
+
+/// Where neighbours are equal, and what they are.
+fn runs<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<(Run, T)> {
+    let mut runs: Vec<(Run, T)> = Vec::new();
+    for (place, item) in items.into_iter().enumerate() {
+        match runs.last_mut() {
+            Some((run, last)) if *last == item => run.end = place + 1,
+            Some(_) | None => runs.push((Run { start: place, end: place + 1 }, item)),
+        }
+    }
+    runs
 }
 
 /// How far apart two slots are on the ring.
