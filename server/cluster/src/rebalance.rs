@@ -30,7 +30,7 @@ pub const UNIT_SLOTS: usize = 64;
 /// The cluster's setting for moving slots whenever the ring asks for it: `yes` or `no`. A cluster without it does not.
 pub const AUTOMATIC: &str = "cluster-auto-rebalance";
 
-/// How many migrations a shard takes part in: as the source, and as the target.
+/// How many migrations a shard takes part in: as the source, which works on two at a time, and as the target.
 const PER_SOURCE: usize = 4;
 const PER_TARGET: usize = 2;
 
@@ -155,10 +155,15 @@ pub fn next(topology: &Topology, scope: Scope, now: u64, ended: impl Fn(Migratio
             }
         }
         if !begun {
-            return step;
+            break;
         }
         place += 1;
     }
+    // Each entry of the group's log is work for all nodes at the same moment: a unit that would only queue waits for a second one.
+    if matches!(&step.begin[..], [only] if loads.sources.get(&only.from) == Some(&PER_SOURCE)) {
+        step.begin.clear();
+    }
+    step
 }
 
 /// What a fault has interrupted and should begin again now, whoever had asked for it. The times are those of [`next`].
@@ -475,5 +480,19 @@ mod tests {
         assert_eq!(due(&weigh(&weigh(&topology, 2, 0), 2, 100), u64::MAX), [], "the target was drained");
         let cancel = TopologyChange::AbortMigration { id: last(&topology), reason: AbortReason::Cancelled };
         assert_eq!(due(&after(&topology, &cancel).expect("it is known"), u64::MAX), units[1..]);
+    }
+
+    #[test]
+    fn a_source_with_a_queue_gets_its_next_units_together() {
+        let mut topology = weigh(&cluster(4), 4, 0);
+        let mut together = Vec::new();
+        for _ in 0..5 {
+            let units = next(&topology, Scope::Drained, 0, |_| 0).begin;
+            together.push(units.len());
+            topology = units.iter().fold(topology, |topology, unit| begin(&topology, unit));
+            let first = topology.migrations().iter().find(|one| one.is_syncing()).expect("it goes on").id;
+            topology = end(&topology, first, false);
+        }
+        assert_eq!(together, [4, 0, 2, 0, 2]);
     }
 }
