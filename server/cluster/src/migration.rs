@@ -17,6 +17,7 @@
 //! Here are the two sides as machines ([`source`], [`target`]): time and what is so come in, what to do next comes out. What a
 //! record is, and how one is sent or applied, they do not know.
 
+pub mod keeping;
 pub mod source;
 pub mod target;
 

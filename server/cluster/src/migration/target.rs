@@ -114,21 +114,6 @@ impl Target {
     }
 }
 
-/// When the former owner may drop what it kept: its successor has been safe for long enough.
-#[derive(Debug, Default, Clone, Copy)]
-pub struct Keeping {
-    safe_since: Option<Time>,
-}
-
-impl Keeping {
-    /// Whether it may; `safe`: as many members are in sync as there should be.
-    pub fn is_over(&mut self, now: Time, safe: bool, limits: &Limits) -> bool {
-        self.safe_since = safe.then(|| self.safe_since.unwrap_or(now));
-        self.safe_since.is_some_and(|since| now.since(since) >= limits.keep_ms)
-            || limits.rules.broken(Mutation::EarlyDrop)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,14 +151,5 @@ mod tests {
             assert_eq!(target.step(Time(4), 10), Step::Wait);
         }
         assert_eq!(target().step(Time(5_000), 0), Step::GiveUp(AbortReason::LinkLost));
-    }
-
-    #[test]
-    fn the_old_copy_is_kept_until_the_new_one_has_been_safe_for_a_while() {
-        let (mut keeping, limits) = (Keeping::default(), Limits::default());
-        assert!(!keeping.is_over(Time(0), true, &limits));
-        assert!(!keeping.is_over(Time(9_000), false, &limits));
-        assert!(!keeping.is_over(Time(10_000), true, &limits));
-        assert!(keeping.is_over(Time(20_000), true, &limits));
     }
 }

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nuthatch_cluster::migration::Limits;
-use nuthatch_cluster::migration::target::Keeping;
+use nuthatch_cluster::migration::keeping::Keeping;
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::topology::{
     AbortReason, Holding, Migration, MigrationId, MigrationState, Topology, TopologyChange,
@@ -58,7 +58,7 @@ pub(super) struct Migrations {
     outgoing: BTreeMap<MigrationId, Outgoing>,
     incoming: BTreeMap<MigrationId, Incoming>,
     /// Those that were committed, and whose source keeps its copy.
-    kept: BTreeMap<MigrationId, Keeping>,
+    kept: Keeping,
     /// The last topology after which what was left over has been removed.
     swept: Option<Arc<Topology>>,
     /// Slots of which what was left over could not be removed then.
@@ -96,7 +96,7 @@ impl Migrations {
     pub(super) fn withdraw(&mut self) {
         self.outgoing.clear();
         self.incoming.clear();
-        self.kept.clear();
+        self.kept = Keeping::default();
         self.swept = None;
         self.owns_log = false;
     }
@@ -111,10 +111,6 @@ pub(super) fn see(core: &Shares, view: &View) {
         core.migrations.note_commits(topology);
         core.migrations.outgoing.retain(|id, _| is_syncing(id));
         core.migrations.incoming.retain(|id, _| is_syncing(id));
-        let is_kept = |id: &MigrationId| {
-            topology.migration(*id).is_some_and(|known| known.state == MigrationState::Committed)
-        };
-        core.migrations.kept.retain(|id, _| is_kept(id));
     }
     start(core, topology);
 }
@@ -199,21 +195,17 @@ impl Core {
         let Some(own) = view.topology.shard(shard) else { return };
         let safe = own.isr.len() >= self.policy.min_insync.min(own.replicas.len() + 1);
         let committed = |one: &&Migration| one.state == MigrationState::Committed && one.to == shard;
-        let mut over = Vec::new();
-        for migration in view.topology.migrations().iter().filter(committed) {
-            let keeping = self.migrations.kept.entry(migration.id).or_default();
-            if keeping.is_over(now(), safe, &Limits::default()) {
-                // It is looked at again, and proposed again, if nothing comes of it.
-                *keeping = Keeping::default();
-                over.push(TopologyChange::FinishMigration { id: migration.id });
-            }
-        }
+        let committed = view.topology.migrations().iter().filter(committed).map(|one| one.id);
+        let mut over = self.migrations.kept.over(now(), committed, safe, &Limits::default());
         if !over.is_empty() {
             self.migrations.failpoints.reach(Place::TargetFinishing);
         }
-        over.extend(self.given_up(shard).map(|one| TopologyChange::FinishMigration { id: one.id }));
+        over.extend(self.given_up(shard).map(|one| one.id));
         if !over.is_empty() {
-            propose(&self.shared, over);
+            propose(
+                &self.shared,
+                over.into_iter().map(|id| TopologyChange::FinishMigration { id }).collect(),
+            );
         }
     }
 
