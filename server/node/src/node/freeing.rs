@@ -46,7 +46,7 @@ impl Freeing {
         let handle = Builder::new().name("nuthatch-free".to_owned()).spawn(move || {
             let (mut full, mut looked) = (FullMemory::new(), clock::monotonic());
             while !seen.load(Ordering::Acquire) {
-                let freed = free(&engine, &seen);
+                let freed = free(&engine, &seen, &is_restless);
                 if freed >= GIVE_BACK_FROM {
                     allocator::give_back();
                 }
@@ -76,12 +76,16 @@ impl Freeing {
 }
 
 /// Frees until nothing waits or the end has come; how many allocations that were.
-fn free(engine: &Engine, ended: &AtomicBool) -> usize {
+fn free(engine: &Engine, ended: &AtomicBool, slots_move: &AtomicBool) -> usize {
     let mut freed = 0;
     while !ended.load(Ordering::Acquire) {
         match engine.reclaim(PIECE) {
             0 => break,
             piece => freed += piece,
+        }
+        // What they leave behind is in no hurry, and the kernel lets who wants this core wait for milliseconds.
+        if slots_move.load(Ordering::Relaxed) {
+            thread::yield_now();
         }
     }
     freed
