@@ -10,10 +10,11 @@
 //! not all that it should; the caller gives the copy up and takes a new one.
 //!
 //! Neighbours: [`crate::effect::record`] has the bytes, `apply/coming` reads them ahead, `apply/slot` has the work on the slot,
-//! `apply/elements` that on its collections.
+//! `apply/elements` that on its collections, `apply/long` that on elements of megabytes.
 
 mod coming;
 mod elements;
+mod long;
 mod slot;
 
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::rdb;
 use crate::store::slot::Place;
 use crate::value::Hash;
 use coming::Coming;
+use long::Loose;
 use slot::{Absent, Target};
 
 /// How many records are applied to a slot that is not served before others may have its lock.
@@ -91,12 +93,17 @@ impl Engine {
         let mut coming = Coming::new(self, records);
         while let Some(first) = coming.next()? {
             match self.only_place(&first) {
-                Some(place) => self.apply_run(Target::lock(self, cx, place), place, &mut coming)?,
-                None => {
-                    let diverged = |why| Unapplied::Diverged { at: coming.at(), why };
-                    self.apply_record(cx, &first).map_err(diverged)?;
-                    coming.pass();
+                Some(place) => {
+                    let limits = || self.hash().tuned.limits();
+                    let loose = coming.is_long().then(|| Loose::of(&first.change, &limits())).flatten();
+                    let mut target = Target::lock(self, cx, place);
+                    match first.change.key().zip(loose) {
+                        Some((key, loose)) => coming.note(target.adopt(key, loose))?,
+                        None => coming.note(target.apply(&first.change))?,
+                    }
+                    self.apply_run(target, place, &mut coming)?;
                 }
+                None => coming.note(self.apply_record(cx, &first))?,
             }
         }
         Ok(coming.at())
@@ -111,8 +118,10 @@ impl Engine {
         patience: Duration,
     ) -> Result<usize, Unapplied> {
         let mut coming = Coming::new(self, records);
-        while let Some(place) = coming.next()?.and_then(|first| self.only_place(&first)) {
-            let Some(target) = Target::lock_within(self, cx, place, patience) else { break };
+        while let Some(first) = coming.next()? {
+            let Some(place) = self.only_place(&first) else { break };
+            let Some(mut target) = Target::lock_within(self, cx, place, patience) else { break };
+            coming.note(target.apply(&first.change))?;
             self.apply_run(target, place, &mut coming)?;
         }
         Ok(coming.at())
@@ -130,8 +139,10 @@ impl Engine {
             let Some(record) = coming.next()?.filter(|record| self.only_place(record) == Some(place)) else {
                 break;
             };
-            target.apply(&record.change).map_err(|why| Unapplied::Diverged { at: coming.at(), why })?;
-            coming.pass();
+            if coming.is_long() && target.is_shut() {
+                break;
+            }
+            coming.note(target.apply(&record.change))?;
         }
         target.serve_readers();
         Ok(())

@@ -24,6 +24,7 @@
 mod arena;
 mod hash;
 mod item;
+mod lendable;
 mod limits;
 mod links;
 mod list;
@@ -42,9 +43,11 @@ pub(crate) use sorted_set::Landing;
 pub use sorted_set::{Extreme, LexBound, LexRange, ScoreBound, ScoreRange, SortedSet, Upserted};
 pub use stream::Stream;
 
+pub(crate) use lendable::{LONG, Loan};
 pub(crate) use links::PartHash;
-pub(crate) use table::ScanOrder;
+pub(crate) use list::LooseElement;
 use table::Table;
+pub(crate) use table::{LooseRecord, ScanOrder};
 
 /// The type of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +129,18 @@ impl Object {
             Self::SortedSet(set) => set.memory_bytes(),
             Self::Stream(stream) => stream.memory_bytes(),
         }
+    }
+
+    /// Bytes of one of its elements, to be read when its slot is free again. They are copied only if their buffer is short.
+    pub(crate) fn lend(&self, part: &[u8]) -> Loan {
+        let lent = match self {
+            Self::Hash(hash) => hash.table().and_then(|table| table.lend(part)),
+            Self::List(list) => list.lend(part),
+            Self::Set(set) => set.table().and_then(|table| table.lend(part)),
+            Self::SortedSet(set) => set.table().and_then(|table| table.lend(part)),
+            Self::Stream(stream) => stream.entries().lend(part),
+        };
+        lent.unwrap_or_else(|| Loan::of_copy(part))
     }
 
     /// How many allocations dropping it frees.

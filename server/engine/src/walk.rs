@@ -8,7 +8,7 @@
 //!
 //! A piece is taken under the slot's lock, for about as long as 64 KiB take, and only when all that the log has by then was passed on
 //! ([`Engine::walk_on`]): so it begins exactly where the target's part ends. When the walk is whole, [`Walk::pass`] goes on telling
-//! what happens in its slots.
+//! what happens in its slots. An element of megabytes is only borrowed under the lock (`walk/long`).
 //!
 //! What is written ahead of the walk is not passed on, and makes its way longer. That is counted ([`Walk::owed`]): whoever sends as much
 //! again, beyond his pace, comes to the end however fast a value grows.
@@ -18,6 +18,7 @@
 //! Neighbours: `walk/take` reads the slots, `audit` compares them afterwards, `staging` is about the slots at the target.
 
 mod large;
+mod long;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,12 +31,10 @@ use crate::engine::{Engine, HashFunction};
 use crate::store::table::Table;
 use crate::value::ScanOrder;
 use large::{Large, Sent, Verdict};
+use long::Borrowed;
 
 /// A piece is about so many bytes, and a value that takes more is sent in several.
 const PIECE: usize = 64 * 1024;
-
-/// An element of more bytes is long: it is copied only into a buffer that has room for it already. See [`Walk::lacks`].
-const LONG: usize = 2 * 1024 * 1024;
 
 /// The copying of slots that are about to move. See the module.
 #[derive(Debug)]
@@ -52,7 +51,7 @@ pub struct Walk {
     current: Current,
     keys: u64,
     bytes: u64,
-    lacks: usize,
+    borrowed: Option<Borrowed>,
 }
 
 /// How far a walk has come.
@@ -120,7 +119,7 @@ impl Engine {
             current: Current::default(),
             keys: 0,
             bytes: 0,
-            lacks: 0,
+            borrowed: None,
         }
     }
 }
@@ -128,7 +127,7 @@ impl Engine {
 impl Walk {
     /// Whether all is sent: from now on records are to be passed on, and nothing else.
     pub fn is_whole(&self) -> bool {
-        self.done == self.slots.len()
+        self.done == self.slots.len() && self.borrowed.is_none()
     }
 
     /// How far it has come.
@@ -139,6 +138,7 @@ impl Walk {
     /// Passes on what the source's log has next: appends to `out` what the target must be told of it. Answers how many bytes
     /// the records took; fewer than there are if the last one is not whole.
     pub fn pass(&mut self, records: &[u8], out: &mut Vec<u8>) -> Result<usize, Malformed> {
+        self.end_piece(out);
         let (mut at, before) = (0, out.len());
         while let Some((slot, taken)) = Record::slot_of(&records[at..])? {
             let bytes = &records[at..at + taken];
@@ -162,10 +162,17 @@ impl Walk {
         self.current.owed
     }
 
-    /// If the last piece was left out for its long elements: about how many bytes of spare capacity it needs. So the caller can
-    /// account for the memory before it is taken, and choose a thread that has the time.
+    /// If the last piece has long elements that are not copied yet: about how many bytes. So the caller can account for the memory before
+    /// it is taken, and have a thread that has the time [end the piece](Self::end_piece).
     pub fn lacks(&self) -> Option<usize> {
-        (self.lacks > 0).then_some(self.lacks)
+        self.borrowed.as_ref().map(Borrowed::bytes)
+    }
+
+    /// Appends what the last piece [lacks](Self::lacks), which needs neither a lock nor a turn. Whatever else appends does this first.
+    pub fn end_piece(&mut self, out: &mut Vec<u8>) {
+        if let Some(borrowed) = self.borrowed.take() {
+            borrowed.copy(&self.order, out);
+        }
     }
 
     /// A piece of so many bytes was sent for what is owed.

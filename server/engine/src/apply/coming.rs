@@ -7,9 +7,10 @@
 
 use smallvec::SmallVec;
 
-use super::Unapplied;
+use super::{Applied, Unapplied};
 use crate::effect::record::{Malformed, Record};
 use crate::engine::Engine;
+use crate::value::LONG;
 
 /// How many records are read at a time.
 const WINDOW: usize = 32;
@@ -53,12 +54,19 @@ impl<'a, 'e> Coming<'a, 'e> {
         }
     }
 
-    /// The next one has been applied.
-    pub(super) fn pass(&mut self) {
+    /// Whether the one that was just shown has more than [`LONG`] bytes.
+    pub(super) fn is_long(&self) -> bool {
+        self.window.get(self.done).is_some_and(|(_, length)| *length > LONG)
+    }
+
+    /// That one has been applied, or does not fit.
+    pub(super) fn note(&mut self, applied: Applied) -> Result<(), Unapplied> {
+        applied.map_err(|why| Unapplied::Diverged { at: self.at, why })?;
         if let Some((_, length)) = self.window.get(self.done) {
             self.at += length;
             self.done += 1;
         }
+        Ok(())
     }
 
     fn look_ahead(&mut self) {

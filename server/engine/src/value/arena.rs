@@ -13,6 +13,8 @@
 //! Evacuation moves records, so whoever keeps places must be told: [`Arena::free`] names the chunk that deserves it,
 //! [`Arena::evacuate`] copies, [`Arena::release`] gives the memory back once every place is put right.
 
+use super::lendable::{Lendable, Loan};
+
 /// Bytes per chunk.
 const CHUNK: usize = 1 << OFFSET_BITS;
 const OFFSET_BITS: u32 = 15;
@@ -55,8 +57,41 @@ pub(super) struct Record<'a> {
 
 #[derive(Debug, Default, Clone)]
 struct Chunk {
-    bytes: Vec<u8>,
+    bytes: Lendable<Vec<u8>>,
     dead: usize,
+}
+
+impl Chunk {
+    fn living(&self) -> Living<'_> {
+        Living::of(if self.dead == self.bytes.len() { &[] } else { &self.bytes })
+    }
+}
+
+/// A chunk with one record, which no arena has yet.
+#[derive(Debug)]
+pub(super) struct Single(Vec<u8>);
+
+impl Single {
+    pub(super) fn new(key: &[u8], value: &[u8]) -> Self {
+        let header = Header::of(key.len(), value.len());
+        let mut bytes = Vec::with_capacity(header.total());
+        header.write(&mut bytes);
+        bytes.extend_from_slice(key);
+        bytes.extend_from_slice(value);
+        Self(bytes)
+    }
+
+    pub(super) fn record(&self) -> Record<'_> {
+        read(&self.0)
+    }
+}
+
+/// The record that the bytes begin with.
+#[inline]
+fn read(bytes: &[u8]) -> Record<'_> {
+    let header = Header::read(bytes);
+    let (key, rest) = bytes[header.len..].split_at(header.key);
+    Record { key, value: &rest[..header.value] }
 }
 
 /// Records in chunks.
@@ -94,10 +129,12 @@ impl Arena {
     /// The record at a place.
     #[inline]
     pub(super) fn record(&self, place: Place) -> Record<'_> {
-        let bytes = &self.chunks[place.chunk()].bytes[place.offset()..];
-        let header = Header::read(bytes);
-        let (key, rest) = bytes[header.len..].split_at(header.key);
-        Record { key, value: &rest[..header.value] }
+        read(&self.chunks[place.chunk()].bytes[place.offset()..])
+    }
+
+    /// See [`Lendable::lend`].
+    pub(super) fn lend(&self, part: &[u8]) -> Option<Loan> {
+        self.chunks.iter().find_map(|chunk| chunk.bytes.lend(part))
     }
 
     /// The address of the record at a place, to be prefetched.
@@ -125,8 +162,8 @@ impl Arena {
     pub(super) fn push(&mut self, key: &[u8], value: &[u8]) -> Place {
         let header = Header::of(key.len(), value.len());
         let total = header.len + key.len() + value.len();
-        let chunk = self.chunk_with_room(total);
-        let bytes = &mut self.chunks[chunk].bytes;
+        let Some(chunk) = self.chunk_with_room(total) else { return self.adopt(Single::new(key, value)) };
+        let bytes = &mut *self.chunks[chunk].bytes;
         let place = Place::new(chunk, bytes.len());
         header.write(bytes);
         bytes.extend_from_slice(key);
@@ -134,12 +171,19 @@ impl Arena {
         place
     }
 
+    /// Takes in a record that is too large to share a chunk.
+    pub(super) fn adopt(&mut self, single: Single) -> Place {
+        Place::new(self.add_chunk(single.0), 0)
+    }
+
     /// Marks the record dead; names its chunk if more than half of it is dead now.
     pub(super) fn free(&mut self, place: Place) -> Option<ChunkId> {
         let chunk = &mut self.chunks[place.chunk()];
-        let bytes = &mut chunk.bytes[place.offset()..];
-        let total = Header::read(bytes).total();
-        bytes[0] |= 1;
+        let total = Header::read(&chunk.bytes[place.offset()..]).total();
+        // A long one may be lent, and would be copied for that bit. It is alone: the count says that it is dead.
+        if !chunk.bytes.is_long() {
+            chunk.bytes[place.offset()] |= 1;
+        }
         chunk.dead += total;
         (chunk.dead > chunk.bytes.len() / 2).then_some(ChunkId(place.chunk()))
     }
@@ -148,14 +192,14 @@ impl Arena {
     /// until [`Self::release`].
     pub(super) fn evacuate(&mut self, id: ChunkId) -> Vec<(Place, Place)> {
         if self.tail == id.0 {
-            self.tail = self.add_chunk(0);
+            self.tail = self.add_chunk(Vec::new());
         }
-        let bytes = std::mem::take(&mut self.chunks[id.0].bytes);
+        let chunk = std::mem::take(&mut self.chunks[id.0]);
         let mut moves = Vec::new();
-        for (offset, record) in Living::of(&bytes) {
+        for (offset, record) in chunk.living() {
             moves.push((Place::new(id.0, offset), self.push(record.key, record.value)));
         }
-        self.chunks[id.0].bytes = bytes;
+        self.chunks[id.0] = chunk;
         moves
     }
 
@@ -168,40 +212,39 @@ impl Arena {
 
     /// The living records, in the order they were written but for reused chunks.
     pub(super) fn records(&self) -> impl Iterator<Item = Record<'_>> + Clone {
-        self.chunks.iter().flat_map(|chunk| Living::of(&chunk.bytes)).map(|(_, record)| record)
+        self.chunks.iter().flat_map(Chunk::living).map(|(_, record)| record)
     }
 
+    /// None if so many bytes are to have one for themselves.
     #[inline]
-    fn chunk_with_room(&mut self, total: usize) -> usize {
+    fn chunk_with_room(&mut self, total: usize) -> Option<usize> {
         if let Some(tail) = self.chunks.get(self.tail)
             && tail.bytes.capacity() - tail.bytes.len() >= total
         {
-            return self.tail;
+            return Some(self.tail);
         }
-        self.make_room(total)
+        (total <= LARGE).then(|| self.make_room(total))
     }
 
     #[cold]
     fn make_room(&mut self, total: usize) -> usize {
-        if total > LARGE {
-            return self.add_chunk(total);
-        }
         let held = self.allocated;
         match self.chunks.get_mut(self.tail) {
             // The tail's buffer grows, so that a collection of a few KiB does not take a whole chunk.
             Some(tail) if tail.bytes.len() + total <= CHUNK => {
                 let before = tail.bytes.capacity();
                 let wanted = (before + before / 2).clamp(tail.bytes.len() + total, CHUNK);
-                tail.bytes.reserve_exact(wanted - tail.bytes.len());
+                let more = wanted - tail.bytes.len();
+                tail.bytes.reserve_exact(more);
                 self.allocated += tail.bytes.capacity() - before;
             }
-            _ => self.tail = self.add_chunk((held / 4).clamp(total, CHUNK)),
+            _ => self.tail = self.add_chunk(Vec::with_capacity((held / 4).clamp(total, CHUNK))),
         }
         self.tail
     }
 
-    fn add_chunk(&mut self, capacity: usize) -> usize {
-        let chunk = Chunk { bytes: Vec::with_capacity(capacity), dead: 0 };
+    fn add_chunk(&mut self, bytes: Vec<u8>) -> usize {
+        let chunk = Chunk { bytes: bytes.into(), dead: 0 };
         self.allocated += chunk.bytes.capacity();
         if let Some(number) = self.empty.pop() {
             self.chunks[number] = chunk;

@@ -12,7 +12,7 @@ use nuthatch_proto::ids::Timestamp;
 use super::item::{IntegerText, Item};
 use super::limits::Limits;
 use super::packed::Packed;
-use super::table::Table;
+use super::table::{LooseRecord, Table};
 use crate::context::Rng;
 
 /// The value of a hash key.
@@ -154,6 +154,17 @@ impl Hash {
             }
         }
         self.become_table(1, limits).set(field, value)
+    }
+
+    /// [`Self::set`] without copying, if the field is new.
+    pub(crate) fn adopt(&mut self, field: LooseRecord, limits: &Limits) {
+        if let Some(expiring) = self.expiring_mut() {
+            return expiring.fields.adopt(field, limits);
+        }
+        let table = self.become_table(1, limits);
+        if let Err(field) = table.adopt(field) {
+            table.set(field.record().key, field.record().value);
+        }
     }
 
     /// Takes a field away; whether it was there.

@@ -14,6 +14,7 @@ use chunk::Chunk;
 use row::{CHUNK, Row};
 
 use super::item::Item;
+use super::lendable::Loan;
 use super::limits::Limits;
 use crate::effect::End;
 
@@ -28,6 +29,16 @@ pub struct List(Form);
 enum Form {
     Packed(Chunk),
     Row(Box<Row>),
+}
+
+/// An element that fills a chunk, and is in no list yet.
+#[derive(Debug)]
+pub(crate) struct LooseElement(Chunk);
+
+impl LooseElement {
+    pub(crate) fn new(text: &[u8]) -> Self {
+        Self(Row::chunk_of(End::Right, Item::new(text)))
+    }
 }
 
 /// The bounds of a node: bytes, and elements if those are limited as well.
@@ -116,6 +127,19 @@ impl List {
                     self.become_row().push(end, item, cost);
                 }
             }
+        }
+    }
+
+    /// [`Self::push`] without copying.
+    pub(crate) fn adopt(&mut self, end: End, element: LooseElement) {
+        self.become_row().push_chunk(end, element.0);
+    }
+
+    /// See [`super::Object::lend`].
+    pub(super) fn lend(&self, part: &[u8]) -> Option<Loan> {
+        match &self.0 {
+            Form::Packed(_) => None,
+            Form::Row(row) => row.lend(part),
         }
     }
 

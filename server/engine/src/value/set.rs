@@ -10,7 +10,7 @@ use integers::Integers;
 use super::item::{IntegerText, Item};
 use super::limits::Limits;
 use super::packed::Packed;
-use super::table::{Slot, Table};
+use super::table::{LooseRecord, Slot, Table};
 use crate::context::Rng;
 
 /// The value of a set key.
@@ -169,6 +169,11 @@ impl Set {
                 }
             },
         }
+    }
+
+    /// [`Self::insert`] without copying, of a record without a value.
+    pub(crate) fn adopt(&mut self, member: LooseRecord, limits: &Limits) -> bool {
+        self.become_table(1, limits).adopt(member).is_ok()
     }
 
     /// Takes a member away; whether it was there.

@@ -22,7 +22,7 @@ use tree::Tree;
 
 use super::item::{IntegerText, Item};
 use super::limits::Limits;
-use super::table::{Slot, Table};
+use super::table::{LooseRecord, Slot, Table};
 use crate::context::Rng;
 
 /// The value of a sorted set key.
@@ -189,6 +189,19 @@ impl SortedSet {
                 compact.insert(member, score);
                 upserted
             }
+        }
+    }
+
+    /// Gives a member the score whose eight bytes are the record's value, the lowest first; without copying, if it is new.
+    pub(crate) fn adopt(&mut self, member: LooseRecord, limits: &Limits) {
+        let (indexed, score) = (self.become_indexed(1, limits), read_score(member.record().value));
+        match indexed.scores.adopt(member) {
+            Ok(place) => indexed.order.insert(
+                &indexed.scores,
+                Entry { score, place },
+                indexed.scores.record(place).key,
+            ),
+            Err(member) => _ = indexed.upsert(member.record().key, |_| Some(score)),
         }
     }
 

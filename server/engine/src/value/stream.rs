@@ -1,6 +1,6 @@
 //! A stream: entries in the order of their IDs, and groups of consumers that share them out.
 //!
-//! It changes in one way only, by `Stream::apply`, for a command as for a copy; and it can tell the changes that would build it
+//! It changes in one way only, by `Stream::apply` (or `adopt`), for a command as for a copy; and it can tell the changes that would build it
 //! (`Stream::changes_after`), which is how it is sent in pieces and digested. Unlike the other collections it may be empty.
 //!
 //! Invariants: no entry's ID is 0-0 or above the tally's last one. What is pending may have been deleted since.
@@ -18,7 +18,7 @@ use std::ops::Bound;
 
 pub(crate) use change::Position;
 pub use change::StreamChange;
-pub(crate) use entries::{Entries, Threshold};
+pub(crate) use entries::{Entries, LooseEntry, Threshold};
 pub use fields::Fields;
 pub(crate) use group::Group;
 pub use group::{Activity, Cursor, Delivery};
@@ -66,16 +66,22 @@ impl Stream {
         self.groups.iter().map(|(name, group)| (&**name, group))
     }
 
+    /// [`StreamChange::Add`] without copying.
+    pub(crate) fn adopt(&mut self, entry: LooseEntry) -> bool {
+        self.entries.adopt(entry).then(|| self.count_last()).is_some()
+    }
+
+    /// The last entry is new.
+    fn count_last(&mut self) {
+        (self.tally.last, self.tally.added) = (self.entries.last_id(), self.tally.added.saturating_add(1));
+    }
+
     /// Makes a change, unless it does not fit what is there; whether it did.
     pub(crate) fn apply(&mut self, change: StreamChange<'_>, limits: &Limits) -> bool {
         use StreamChange as C;
         match change {
             C::Add { id, fields } => {
-                let fits = self.entries.push(id, fields, limits);
-                if fits {
-                    (self.tally.last, self.tally.added) = (id, self.tally.added.saturating_add(1));
-                }
-                fits
+                self.entries.push(id, fields, limits).then(|| self.count_last()).is_some()
             }
             C::Delete { id } => {
                 let fits = self.entries.remove(id);

@@ -11,7 +11,9 @@ use std::hash::{BuildHasher, Hasher};
 
 use foldhash::quality::FixedState;
 
-use super::arena::{Arena, ChunkId, Place, Record};
+use super::arena::{Arena, ChunkId, Place, Record, Single};
+use super::lendable::Loan;
+use super::limits::Limits;
 use super::links::{Links, PartHash};
 use crate::context::Rng;
 
@@ -50,6 +52,26 @@ fn part_hash(function: &FixedState, key: &[u8]) -> PartHash {
     let mut hasher = function.build_hasher();
     hasher.write(key);
     PartHash::of(hasher.finish())
+}
+
+/// A large record that was copied and hashed for a table, and is in none yet.
+#[derive(Debug)]
+pub(crate) struct LooseRecord {
+    hash: PartHash,
+    single: Single,
+}
+
+impl LooseRecord {
+    pub(crate) fn new(key: &[u8], value: &[u8], limits: &Limits) -> Self {
+        Self {
+            hash: part_hash(&FixedState::with_seed(limits.hash_seed), key),
+            single: Single::new(key, value),
+        }
+    }
+
+    pub(super) fn record(&self) -> Record<'_> {
+        self.single.record()
+    }
 }
 
 /// What [`Table::upsert`] found.
@@ -177,6 +199,21 @@ impl Table {
         let place = self.arena.push(key, value);
         self.links.insert(hash, place);
         Slot::Added(place)
+    }
+
+    /// Adds a record as it is; it is given back if its key is there.
+    pub(super) fn adopt(&mut self, loose: LooseRecord) -> Result<Place, LooseRecord> {
+        if self.find_hashed(loose.hash, loose.record().key).is_some() {
+            return Err(loose);
+        }
+        let place = self.arena.adopt(loose.single);
+        self.links.insert(loose.hash, place);
+        Ok(place)
+    }
+
+    /// See [`super::Object::lend`].
+    pub(super) fn lend(&self, part: &[u8]) -> Option<Loan> {
+        self.arena.lend(part)
     }
 
     /// Gives a key this value; whether the key is new.

@@ -5,7 +5,8 @@
 use nuthatch_proto::ids::Timestamp;
 
 use super::large::{Large, Sent};
-use super::{LONG, Point, Walk, tell};
+use super::long::{Borrowed, Long};
+use super::{Point, Walk, tell};
 use crate::effect::record;
 use crate::effect::{Effect, End};
 use crate::engine::Engine;
@@ -13,15 +14,18 @@ use crate::store::entry::{Entry, ValueRef};
 use crate::store::locked::Guard;
 use crate::store::slot::{Hashed, Place};
 use crate::store::table::Table;
-use crate::value::stream::{Position, Stream};
-use crate::value::{Hash, IntegerText, Item, Kind, List, Object, ScanOrder};
+use crate::value::stream::{Position, Stream, StreamChange};
+use crate::value::{Hash, IntegerText, Item, Kind, LONG, List, Object, ScanOrder};
 
 /// How many buckets a piece looks at, of which most may be empty.
 const STEPS: usize = 1024;
 
+/// From so many bytes on the entry of a stream is borrowed: it may have as many fields, each of which is written by itself.
+const LONG_ENTRY: usize = LONG / 8;
+
 impl Engine {
-    /// Appends the next piece of a walk to `out`; how many bytes it has, none while a slow command has the slot, or `out`
-    /// [lacks](Walk::lacks) room. In a turn, as any command.
+    /// Appends the next piece of a walk to `out`; how many bytes it has with those that it still [lacks](Walk::lacks), none
+    /// while a slow command has the slot. In a turn, as any command.
     ///
     /// Under the slot's lock `at` is asked where the log ends, and `pass` has the walk [pass on](Walk::pass) the log up to there; what
     /// that fails with is the error. Neither may call the engine.
@@ -32,7 +36,7 @@ impl Engine {
         at: impl Fn() -> T,
         pass: impl FnOnce(&mut Walk, T, &mut Vec<u8>) -> Result<(), E>,
     ) -> Result<u64, E> {
-        walk.lacks = 0;
+        walk.end_piece(out);
         let Some(&slot) = walk.slots.get(walk.done) else { return Ok(0) };
         let Some((mut slots, at)) = self.try_lock_everywhere(slot, at) else { return Ok(0) };
         pass(walk, at, out)?;
@@ -50,7 +54,7 @@ impl Engine {
             }
         }
         walk.settle();
-        let bytes = (out.len() - before) as u64;
+        let bytes = (out.len() - before + walk.lacks().unwrap_or(0)) as u64;
         walk.bytes += bytes;
         Ok(bytes)
     }
@@ -102,36 +106,15 @@ impl Engine {
         if large.sent == Sent::Nothing && !is_large(entry, walk.piece) && whole(out, place, entry) {
             return Some(Sent::All);
         }
-        let before = out.len();
-        let mut taken = Taken { place, key, enough: before + walk.piece, records: out, lacks: 0 };
+        let enough = out.len() + walk.piece;
+        let mut taken =
+            Taken { place, key, enough, records: out, order: &walk.order, begin: 0, long: Vec::new() };
         let to = match entry.value() {
-            ValueRef::Object(Object::List(list)) => taken.elements(list, large.sent),
-            ValueRef::Object(Object::Stream(stream)) => Some(taken.changes(stream, &mut large.position)),
             ValueRef::String(bytes) => taken.bytes(bytes, entry.capacity(), large.sent),
-            ValueRef::Object(Object::Hash(hash)) => {
-                taken.scan(&walk.order, large.sent, Kind::Hash, |taken, cursor, is_new| {
-                    hash.scan(cursor, |field, value| taken.field(hash, field, value, is_new))
-                })
-            }
-            ValueRef::Object(Object::Set(set)) => {
-                taken.scan(&walk.order, large.sent, Kind::Set, |taken, cursor, is_new| {
-                    set.scan(cursor, |member| taken.member(member, None, is_new))
-                })
-            }
-            ValueRef::Object(Object::SortedSet(set)) => {
-                taken.scan(&walk.order, large.sent, Kind::SortedSet, |taken, cursor, is_new| {
-                    set.scan(cursor, |member, score| taken.member(member, Some(score), is_new))
-                })
-            }
+            ValueRef::Object(object) => taken.part(object, large.sent, &mut large.position),
         };
-        if taken.lacks > 0 {
-            walk.lacks = taken.lacks + out.len() - before;
-            out.truncate(before);
-            return Some(large.sent);
-        }
-        if to == Some(Sent::All) {
-            taken.end(entry.deadline());
-        }
+        let deadline = entry.deadline().filter(|_| to == Some(Sent::All));
+        walk.borrowed = taken.end(deadline);
         to
     }
 }
@@ -164,8 +147,10 @@ struct Taken<'k> {
     records: &'k mut Vec<u8>,
     /// How long they may become.
     enough: usize,
-    /// How many bytes of long elements there was no room for.
-    lacks: usize,
+    order: &'k ScanOrder,
+    /// Where the scan began, if it is one.
+    begin: u64,
+    long: Vec<Long>,
 }
 
 impl Taken<'_> {
@@ -173,23 +158,36 @@ impl Taken<'_> {
         tell(self.records, self.place.db, self.place.slot, effect);
     }
 
-    /// The same of an element of so many bytes.
-    fn element(&mut self, bytes: usize, effect: Effect<'_>) {
-        if bytes > LONG && bytes > self.records.capacity() - self.records.len() {
-            self.lacks += bytes;
-        } else {
-            self.tell(effect);
-        }
-    }
-
     fn is_full(&self) -> bool {
-        self.records.len() >= self.enough || self.lacks > 0
+        self.records.len() >= self.enough || !self.long.is_empty()
     }
 
-    /// The last piece has the key's deadline.
-    fn end(&mut self, deadline: Option<Timestamp>) {
+    /// What is still to be copied. The last piece has the key's deadline, behind its elements.
+    fn end(mut self, deadline: Option<Timestamp>) -> Option<Borrowed> {
+        if !self.long.is_empty() {
+            let (place, key) = (self.place, self.key.into());
+            return Some(Borrowed { place, key, cursor: self.begin, elements: self.long, deadline });
+        }
         if deadline.is_some() {
             self.tell(Effect::Deadline { key: self.key, deadline });
+        }
+        None
+    }
+
+    /// The next elements of a collection; what is sent then.
+    fn part(&mut self, object: &Object, sent: Sent, position: &mut Vec<Vec<u8>>) -> Option<Sent> {
+        match object {
+            Object::List(list) => self.elements(object, list, sent),
+            Object::Stream(stream) => Some(self.changes(object, stream, position)),
+            Object::Hash(hash) => self.scan(sent, Kind::Hash, |taken, cursor| {
+                hash.scan(cursor, |field, value| taken.field(object, hash, field, value))
+            }),
+            Object::Set(set) => self.scan(sent, Kind::Set, |taken, cursor| {
+                set.scan(cursor, |member| taken.member(object, member, None))
+            }),
+            Object::SortedSet(set) => self.scan(sent, Kind::SortedSet, |taken, cursor| {
+                set.scan(cursor, |member, score| taken.member(object, member, Some(score)))
+            }),
         }
     }
 
@@ -209,43 +207,48 @@ impl Taken<'_> {
     }
 
     /// The next elements of a list; what is sent then.
-    fn elements(&mut self, list: &List, sent: Sent) -> Option<Sent> {
+    fn elements(&mut self, object: &Object, list: &List, sent: Sent) -> Option<Sent> {
         let (had, mut room) = (sent.elements()?, IntegerText::new());
         for (count, element) in (had..).zip(list.iter_from(had)) {
             if self.is_full() {
                 return Some(Sent::Elements { count, of: list.len() });
             }
             let element = element.bytes(&mut room);
-            self.element(element.len(), Effect::ListPush { key: self.key, end: End::Right, element });
+            if element.len() > LONG {
+                self.long.push(Long::Element(object.lend(element)));
+            } else {
+                self.tell(Effect::ListPush { key: self.key, end: End::Right, element });
+            }
         }
         Some(Sent::All)
     }
 
     /// What builds a stream on from a position, which goes along; what is sent then.
-    fn changes(&mut self, stream: &Stream, position: &mut Vec<Vec<u8>>) -> Sent {
+    fn changes(&mut self, object: &Object, stream: &Stream, position: &mut Vec<Vec<u8>>) -> Sent {
         let before = std::mem::take(position);
         for change in stream.changes_after(Position::of_words(&before)) {
-            self.element(change.weight(), Effect::Stream { key: self.key, change });
+            if let StreamChange::Add { id, fields } = change
+                && let Some(parts) =
+                    fields.stored().filter(|[first, second]| first.len() + second.len() > LONG_ENTRY)
+            {
+                self.long.push(Long::Entry(id, parts.map(|part| object.lend(part))));
+            } else {
+                self.tell(Effect::Stream { key: self.key, change });
+            }
             if self.is_full() {
-                *position = if self.lacks > 0 { before.clone() } else { change.position().words() };
+                *position = change.position().words();
                 return Sent::Stream;
             }
         }
         Sent::All
     }
 
-    /// The next elements of a collection that `scan` shows; what is sent then. It is to tell of those that are new.
-    fn scan(
-        &mut self,
-        order: &ScanOrder,
-        sent: Sent,
-        kind: Kind,
-        scan: impl Fn(&mut Self, u64, &dyn Fn(&[u8]) -> bool) -> u64,
-    ) -> Option<Sent> {
-        let begin = sent.cursor(kind)?;
-        let (mut cursor, mut steps) = (begin, 0);
+    /// The next elements of a collection that `scan` shows; what is sent then.
+    fn scan(&mut self, sent: Sent, kind: Kind, scan: impl Fn(&mut Self, u64) -> u64) -> Option<Sent> {
+        self.begin = sent.cursor(kind)?;
+        let (mut cursor, mut steps) = (self.begin, 0);
         loop {
-            cursor = scan(self, cursor, &|element| !order.is_behind(begin, element));
+            cursor = scan(self, cursor);
             steps += 1;
             if cursor == 0 {
                 return Some(Sent::All);
@@ -256,30 +259,31 @@ impl Taken<'_> {
         }
     }
 
-    /// A member of a set, or of a sorted one.
-    fn member(&mut self, member: Item<'_>, score: Option<f64>, is_new: &dyn Fn(&[u8]) -> bool) {
+    /// A member of a set, or of a sorted one, unless it is shown again.
+    fn member(&mut self, object: &Object, member: Item<'_>, score: Option<f64>) {
         let (key, mut room) = (self.key, IntegerText::new());
         let member = member.bytes(&mut room);
-        if is_new(member) {
-            self.element(
-                member.len(),
-                match score {
-                    None => Effect::SetAdd { key, member },
-                    Some(score) => Effect::SortedSetAdd { key, member, score },
-                },
-            );
+        if member.len() > LONG {
+            self.long.push(Long::Member(object.lend(member), score));
+        } else if !self.order.is_behind(self.begin, member) {
+            self.tell(match score {
+                None => Effect::SetAdd { key, member },
+                Some(score) => Effect::SortedSetAdd { key, member, score },
+            });
         }
     }
 
-    /// A field of a hash.
-    fn field(&mut self, hash: &Hash, field: Item<'_>, value: Item<'_>, is_new: &dyn Fn(&[u8]) -> bool) {
+    /// The same for a field of a hash.
+    fn field(&mut self, object: &Object, hash: &Hash, field: Item<'_>, value: Item<'_>) {
         let (key, mut field_room, mut value_room) = (self.key, IntegerText::new(), IntegerText::new());
         let (field, value) = (field.bytes(&mut field_room), value.bytes(&mut value_room));
-        if is_new(field) {
-            self.element(field.len() + value.len(), Effect::HashSet { key, field, value });
-            let deadline = hash.deadline(field);
+        let deadline = hash.deadline(field);
+        if field.len() + value.len() > LONG {
+            self.long.push(Long::Field(object.lend(field), object.lend(value), deadline));
+        } else if !self.order.is_behind(self.begin, field) {
+            self.tell(Effect::HashSet { key, field, value });
             if deadline.is_some() {
-                self.element(field.len(), Effect::HashDeadline { key, field, deadline });
+                self.tell(Effect::HashDeadline { key, field, deadline });
             }
         }
     }

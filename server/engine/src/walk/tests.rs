@@ -7,7 +7,7 @@ use super::Walk;
 use crate::apply::tests::commands::{self, Command, DATABASES, Swarm, TAGS};
 use crate::apply::tests::{Node, Nothing, Pair};
 use crate::testing::printed;
-use crate::value::Limits;
+use crate::value::{LONG, Limits};
 use crate::{Audit, Gate, Rng, Tuning};
 
 /// A source, and the target of its slots with a replica.
@@ -18,6 +18,8 @@ struct Move {
     audit: Audit,
     /// How much of the log was passed on.
     passed: usize,
+    /// How many bytes the targets were given.
+    delivered: usize,
 }
 
 /// How many members there are in a collection that has many.
@@ -51,7 +53,7 @@ impl Move {
         }
         let mut walk = source.primary.engine.walk(slots());
         walk.piece = piece;
-        Self { source, targets, walk, audit: Audit::new(slots()).with_effort(piece), passed: 0 }
+        Self { source, targets, walk, audit: Audit::new(slots()).with_effort(piece), passed: 0, delivered: 0 }
     }
 
     fn run(&mut self, command: &str) {
@@ -61,7 +63,7 @@ impl Move {
     /// Sends the next piece; how long it is.
     fn take(&mut self) -> u64 {
         let Pair { primary, log, .. } = &self.source;
-        let mut out = Vec::with_capacity(self.walk.lacks().map_or(0, |bytes| bytes + 1024));
+        let mut out = Vec::new();
         let piece = primary.engine.walk_on(
             &mut self.walk,
             &mut out,
@@ -81,6 +83,7 @@ impl Move {
     }
 
     fn deliver(&mut self, out: &[u8]) {
+        self.delivered += out.len();
         self.source.history.push(format!("sent {} bytes: {:?}", out.len(), self.walk.current));
         for target in &mut self.targets {
             let applied = target.with(&Nothing, self.source.now, |engine, cx| engine.apply(cx, out));
@@ -342,19 +345,40 @@ fn what_a_shrunk_collection_shows_again_is_not_sent_again() {
     moved.finish();
 }
 
+/// How an element `$` with the number `%` gets into `{a}k`, and what may happen to a long one; `#` is another.
+const LONG_ONES: &[(&str, &[&str])] = &[
+    (
+        "RPUSH {a}k $",
+        &["LSET {a}k 6 x", "LSET {a}k 6 #", "LREM {a}k 0 $", "LINSERT {a}k BEFORE g #", "LPOP {a}k 7"],
+    ),
+    ("SADD {a}k $", &["SREM {a}k $", "SADD {a}k #"]),
+    ("ZADD {a}k 1 $", &["ZREM {a}k $", "ZINCRBY {a}k 1 $", "ZADD {a}k 1 #"]),
+    ("HSET {a}k $ v", &["HDEL {a}k $", "HSET {a}k $ w", "HSET {a}k $ #"]),
+    ("HSET {a}k % $", &["HDEL {a}k 6", "HSET {a}k 6 #", "HSET {a}k 6 x"]),
+    ("HSET {a}k % $, HPEXPIRE {a}k 900 FIELDS 1 %", &["HPERSIST {a}k FIELDS 1 6", "HSET {a}k g #"]),
+    ("XADD {a}k 0-* f $", &["XDEL {a}k 0-7", "XADD {a}k 0-* f #", "XTRIM {a}k MAXLEN 1"]),
+];
+
 #[test]
-fn a_long_element_waits_for_a_buffer_with_room_while_its_value_changes() {
-    for add in ["RPUSH {a}k $", "SADD {a}k $", "ZADD {a}k 1 $", "HSET {a}k $ $", "XADD {a}k * f $"] {
-        let (mut moved, long) = (Move::new(Swarm::new(0), 60), "x".repeat(super::LONG + 1));
-        for element in ["a", "b", "c", "d", "e", "f", &long, "g"] {
-            moved.run(&add.replace('$', element));
+fn a_long_element_is_copied_as_it_was_when_its_slot_is_free_again() {
+    let [long, other] = ["x", "y"].map(|letter| letter.repeat(LONG + 1));
+    for (add, changes) in LONG_ONES {
+        for change in changes.iter().chain(&["DEL {a}k", "RENAME {a}k {a}l", "COPY {a}k {a}l"]) {
+            let mut moved = Move::new(Swarm::new(0), 60);
+            for (number, element) in ["a", "b", "c", "d", "e", "f", &long, "g"].into_iter().enumerate() {
+                let add = add.replace('%', &number.to_string());
+                add.split(", ").for_each(|add| moved.run(&add.replace('$', element)));
+            }
+            moved.run("PEXPIRE {a}k 999");
+            (moved.passed, moved.source.history) = (moved.source.log.len(), Vec::new());
+            while moved.walk.lacks().is_none() {
+                assert!(!moved.walk.is_whole(), "{add}");
+                moved.take();
+                assert!(moved.delivered < 9_000, "{add}: it was copied under the lock");
+            }
+            moved.run(&change.replace('$', &long).replace('#', &other));
+            moved.finish();
         }
-        moved.passed = moved.source.log.len();
-        while moved.walk.lacks().is_none() {
-            assert!(moved.take() < 1_000 && !moved.walk.is_whole(), "{add}");
-        }
-        moved.run(&add.replace('$', "h"));
-        moved.finish();
     }
 }
 

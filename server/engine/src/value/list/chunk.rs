@@ -11,12 +11,13 @@
 mod middle;
 
 use super::super::item::Item;
+use super::super::lendable::{Lendable, Loan};
 use crate::effect::End;
 
 /// Elements packed in one allocation.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Chunk {
-    buffer: Box<[u8]>,
+    buffer: Lendable<Box<[u8]>>,
     start: u32,
     end: u32,
     items: u32,
@@ -29,7 +30,7 @@ impl Chunk {
             End::Left => capacity as u32,
             End::Right => 0,
         };
-        Self { buffer: vec![0; capacity].into_boxed_slice(), start, end: start, items: 0 }
+        Self { buffer: vec![0; capacity].into_boxed_slice().into(), start, end: start, items: 0 }
     }
 
     /// How many elements there are.
@@ -47,6 +48,11 @@ impl Chunk {
     /// The heap memory it holds.
     pub(super) fn memory_bytes(&self) -> usize {
         self.buffer.len()
+    }
+
+    /// See [`Lendable::lend`].
+    pub(super) fn lend(&self, part: &[u8]) -> Option<Loan> {
+        self.buffer.lend(part)
     }
 
     /// How many bytes an element would take.
@@ -149,7 +155,7 @@ impl Chunk {
             End::Right => 0,
         };
         buffer[start..start + used].copy_from_slice(&self.buffer[self.start as usize..self.end as usize]);
-        self.buffer = buffer;
+        self.buffer = buffer.into();
         self.start = start as u32;
         self.end = (start + used) as u32;
     }

@@ -14,6 +14,7 @@ use super::Found;
 use super::chunk::Chunk;
 use crate::effect::End;
 use crate::value::item::Item;
+use crate::value::lendable::Loan;
 
 /// How large a chunk of a row grows.
 pub(super) const CHUNK: usize = 4096;
@@ -59,6 +60,11 @@ impl Row {
         self.memory + self.chunks.capacity() * size_of::<Chunk>()
     }
 
+    /// See [`crate::value::Object::lend`].
+    pub(super) fn lend(&self, part: &[u8]) -> Option<Loan> {
+        self.chunks.iter().find_map(|chunk| chunk.lend(part))
+    }
+
     /// How many bytes the elements take.
     pub(super) fn used(&self) -> usize {
         self.chunks.iter().map(Chunk::used).sum()
@@ -91,19 +97,29 @@ impl Row {
     /// Adds an element at an end.
     #[inline]
     pub(super) fn push(&mut self, end: End, item: Item<'_>, cost: usize) {
-        self.items += 1;
         if let Some(chunk) = self.at_mut(end)
             && chunk.used() + cost <= CHUNK
         {
             let before = chunk.memory_bytes();
             chunk.push(end, item, cost, CHUNK);
             let after = chunk.memory_bytes();
-            self.memory = self.memory + after - before;
+            (self.items, self.memory) = (self.items + 1, self.memory + after - before);
             return;
         }
+        self.push_chunk(end, Self::chunk_of(end, item));
+    }
+
+    /// A chunk for that end with one element.
+    pub(super) fn chunk_of(end: End, item: Item<'_>) -> Chunk {
+        let cost = Chunk::cost(item);
         let mut chunk = Chunk::new(end, cost.max(CHUNK));
         chunk.push(end, item, cost, CHUNK);
-        self.memory += chunk.memory_bytes();
+        chunk
+    }
+
+    /// Adds a chunk that is not empty at an end.
+    pub(super) fn push_chunk(&mut self, end: End, chunk: Chunk) {
+        (self.items, self.memory) = (self.items + chunk.len(), self.memory + chunk.memory_bytes());
         match end {
             End::Left => self.chunks.push_front(chunk),
             End::Right => self.chunks.push_back(chunk),

@@ -18,7 +18,8 @@ use smallvec::SmallVec;
 
 use super::{ENTRY_MAX, Fields, StreamId};
 use crate::size_class::size_class;
-use crate::value::{Item, Limits};
+use crate::value::lendable::Lendable;
+use crate::value::{Item, Limits, Loan};
 
 /// What is to be left when a stream is trimmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +41,7 @@ pub(crate) struct Entries {
 
 #[derive(Debug, Clone)]
 struct Node {
-    bytes: Vec<u8>,
+    bytes: Lendable<Vec<u8>>,
     /// Where the names end.
     names: u32,
     /// What offsets are from.
@@ -49,6 +50,21 @@ struct Node {
     len: u32,
     /// How many entries it ever had: by this it is full, so that `MAXLEN ~` trims what Redis trims.
     added: u32,
+}
+
+/// A node of one entry, which is in no stream yet.
+#[derive(Debug)]
+pub(crate) struct LooseEntry(Node);
+
+impl LooseEntry {
+    /// None if it is too large.
+    pub(crate) fn new(id: StreamId, fields: Fields<'_>) -> Option<Self> {
+        (fields.weight() <= ENTRY_MAX).then(|| {
+            let mut node = Node::new(id, fields);
+            node.push(id, fields);
+            Self(node)
+        })
+    }
 }
 
 /// An entry, and where it lies in its node.
@@ -60,7 +76,7 @@ struct Stored<'a> {
 
 impl Node {
     fn new(base: StreamId, fields: Fields<'_>) -> Self {
-        let mut node = Self { bytes: Vec::new(), names: 0, base, last: base, len: 0, added: 0 };
+        let mut node = Self { bytes: Lendable::default(), names: 0, base, last: base, len: 0, added: 0 };
         fields.names().for_each(|name| node.pack(name));
         node.names = node.bytes.len() as u32;
         node
@@ -79,13 +95,14 @@ impl Node {
     }
 
     fn pack(&mut self, item: Item<'_>) {
-        let at = self.bytes.len();
+        let bytes = &mut *self.bytes;
+        let at = bytes.len();
         let end = at + item.packed_len();
-        if end > self.bytes.capacity() {
-            self.bytes.reserve_exact(size_class(end) - at);
+        if end > bytes.capacity() {
+            bytes.reserve_exact(size_class(end) - at);
         }
-        self.bytes.resize(end, 0);
-        item.pack(&mut self.bytes[at..]);
+        bytes.resize(end, 0);
+        item.pack(&mut bytes[at..]);
     }
 
     fn push(&mut self, id: StreamId, fields: Fields<'_>) {
@@ -95,6 +112,7 @@ impl Node {
         } else {
             self.pack_all(-1, fields.iter());
         }
+        self.bytes.note_growth();
         (self.last, self.len, self.added) = (id, self.len + 1, self.added.saturating_add(1));
     }
 
@@ -136,12 +154,14 @@ impl Node {
                 (gone.end, count) = (span.end, count + 1);
             }
         }
-        if count > 0 {
+        self.len -= count;
+        // Without entries it goes as it is: a long one may be lent, and would be copied first.
+        if count > 0 && self.len > 0 {
             self.bytes.drain(gone);
-            self.len -= count;
             self.last = if ids.contains(&self.last) { before } else { self.last };
             if self.bytes.capacity() > 4 * self.bytes.len() + 64 {
-                self.bytes.shrink_to(size_class(self.bytes.len()));
+                let capacity = size_class(self.bytes.len());
+                self.bytes.shrink_to(capacity);
             }
         }
         count as usize
@@ -241,6 +261,21 @@ impl Entries {
         }
         self.edit(self.nodes.len() - 1, |node| node.push(id, fields));
         true
+    }
+
+    /// [`Self::push`] without copying.
+    pub(super) fn adopt(&mut self, LooseEntry(node): LooseEntry) -> bool {
+        let fits = node.last > self.last_id();
+        if fits {
+            (self.len, self.memory) = (self.len + 1, self.memory + node.bytes.capacity());
+            self.nodes.push_back(node);
+        }
+        fits
+    }
+
+    /// See [`crate::value::Object::lend`].
+    pub(in crate::value) fn lend(&self, part: &[u8]) -> Option<Loan> {
+        self.nodes.iter().find_map(|node| node.bytes.lend(part))
     }
 
     /// Removes an entry; whether it was there.

@@ -39,8 +39,16 @@ impl<'a> Fields<'a> {
     }
 
     /// Packed names and packed values; or both in turn, and nothing.
-    pub(super) fn of_node(names: &'a [u8], values: &'a [u8]) -> Self {
+    pub(crate) fn of_node(names: &'a [u8], values: &'a [u8]) -> Self {
         Self(Source::Node(names, values))
+    }
+
+    /// What [`Self::of_node`] was given, if they lie in a stream.
+    pub(crate) fn stored(self) -> Option<[&'a [u8]; 2]> {
+        match self.0 {
+            Source::Node(first, second) => Some([first, second]),
+            Source::Request(_) | Source::Record(_) => None,
+        }
     }
 
     /// Appends one name or value as a record has it.

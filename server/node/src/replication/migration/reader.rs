@@ -101,17 +101,12 @@ impl Reader {
         // As much again is for what is written meanwhile.
         let room = lacked.map_or(0, |bytes| 2 * bytes);
         let mut parcel = Parcel { _exempt: Leaving::new(room), records: Vec::with_capacity(room) };
-        if let Some(bytes) = lacked.and(self.walk.lacks()) {
-            // Getting pages takes longer than filling them, and needs no slot's lock.
-            parcel.records.resize(bytes.min(room), 1);
-            std::hint::black_box(&mut parcel.records).clear();
-        }
         let sum = self.fill(job, origin, &mut parcel.records);
         Reading { records: Bytes::from_owner(parcel), sum }
     }
 
     fn fill(&mut self, job: Job, origin: Origin<'_>, out: &mut Vec<u8>) -> Result<Option<Sum>, Stop> {
-        if self.sum.is_none() {
+        if self.sum.is_none() && self.walk.lacks().is_none() {
             match (job, &mut self.cursor) {
                 (Job::Follow, None) => {}
                 (Job::Follow, Some(from)) => {
@@ -120,6 +115,11 @@ impl Reader {
                 (Job::Read, _) => _ = self.read_on(origin, out)?,
                 (Job::MakeUp, _) => self.read_on(origin, out).map(|bytes| self.walk.make_up(bytes))?,
             }
+        }
+        match self.walk.lacks() {
+            Some(bytes) if bytes > out.capacity() - out.len() => return Err(Stop::Lacks(bytes)),
+            Some(_) => self.walk.end_piece(out),
+            None => {}
         }
         if let Some((_, at)) = self.sum {
             pass(origin.log, &mut self.walk, &mut self.cursor, at, out)?;
@@ -138,9 +138,7 @@ impl Reader {
         }
         // Little is to be left for when the slot is locked.
         pass(log, walk, cursor, end, out)?;
-        let bytes =
-            engine.walk_on(walk, out, || log.end(), |walk, at, out| pass(log, walk, cursor, at, out))?;
-        walk.lacks().map_or(Ok(bytes), |bytes| Err(Stop::Lacks(bytes)))
+        engine.walk_on(walk, out, || log.end(), |walk, at, out| pass(log, walk, cursor, at, out))
     }
 }
 

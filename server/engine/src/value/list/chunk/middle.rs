@@ -38,7 +38,7 @@ impl Chunk {
             buffer[..at - start].copy_from_slice(&self.buffer[start..at]);
             buffer[at - start + cost..end - start + cost].copy_from_slice(&self.buffer[at..end]);
             (self.start, self.end) = (0, (end - start + cost) as u32);
-            self.buffer = buffer;
+            self.buffer = buffer.into();
             at - start
         };
         write_element(item, &mut self.buffer[at..at + cost]);
@@ -47,6 +47,11 @@ impl Chunk {
 
     /// Puts another element in the place of the one at an index.
     pub(in crate::value::list) fn replace(&mut self, index: usize, item: Item<'_>, limit: usize) {
+        // A long buffer may be lent, and would be copied only to be written over.
+        if self.buffer.is_long() && self.items == 1 {
+            *self = Self::default();
+            return self.insert(0, item, limit);
+        }
         let at = self.offset(index);
         let next = self.after(at);
         if next - at == Self::cost(item) {
@@ -112,7 +117,7 @@ impl Chunk {
         let end = bytes.len() as u32;
         self.end = at as u32;
         self.items = index as u32;
-        Self { buffer: bytes, start: 0, end, items }
+        Self { buffer: bytes.into(), start: 0, end, items }
     }
 
     /// Adds another chunk's elements at the end.
@@ -121,7 +126,7 @@ impl Chunk {
         if self.buffer.len() - (self.end as usize) < added {
             let mut buffer = vec![0; used + added].into_boxed_slice();
             buffer[..used].copy_from_slice(&self.buffer[self.start as usize..self.end as usize]);
-            (self.buffer, self.start, self.end) = (buffer, 0, used as u32);
+            (self.buffer, self.start, self.end) = (buffer.into(), 0, used as u32);
         }
         let end = self.end as usize;
         let bytes = &other.buffer[other.start as usize..other.end as usize];
@@ -133,7 +138,7 @@ impl Chunk {
     /// Gives room back, if more than half is free.
     pub(in crate::value::list) fn fit(&mut self) {
         if self.buffer.len() > 2 * self.used() + 64 {
-            self.buffer = self.buffer[self.start as usize..self.end as usize].into();
+            self.buffer = Box::<[u8]>::from(&self.buffer[self.start as usize..self.end as usize]).into();
             (self.start, self.end) = (0, self.buffer.len() as u32);
         }
     }
