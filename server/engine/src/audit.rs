@@ -3,10 +3,11 @@
 //! A copy that has applied the records up to some place is what the original was there. So the original can say at any moment what
 //! the digest of a slot is, and the copy looks when it has come that far. A slot that takes long to read is gone through in
 //! [`Excerpt`]s: some keys, or some elements of a large value. They are given by name, for the two keep them in different orders. How
-//! many keys the slot has and how long the value is counts each time, which shows what the copy has too much.
+//! many keys the slot has and how long the value is counts each time, which shows what the copy has too much. An excerpt with a long element
+//! is repeated, each time for the next part of that.
 //!
-//! As with SCAN, what is there all the time is seen. Not seen are names longer than [`NAME_MAX`], the middle of an element of
-//! megabytes, elements of a list that slip past as it is popped, and the rest of what has more than doubled meanwhile: an audit ends.
+//! As with SCAN, what is there all the time is seen. Not seen are names longer than [`NAME_MAX`],
+//! elements of a list that slip past as it is popped, and the rest of what has more than doubled meanwhile: an audit ends.
 //!
 //! Neighbours: `walk` makes the copy, `digest` has the digests.
 
@@ -14,12 +15,12 @@ use std::collections::VecDeque;
 
 use nuthatch_proto::slot::Slot;
 
-use crate::digest::{self, Digest, SlotDigest};
+use crate::digest::{self, Digest, SPAN, SlotDigest};
 use crate::engine::Engine;
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::locked::Guard;
 use crate::store::slot::{Hashed, Place};
-use crate::value::stream::Position;
+use crate::value::stream::{Position, StreamChange};
 use crate::value::{IntegerText, Item, Object};
 
 /// About so many bytes are read under a lock.
@@ -49,6 +50,8 @@ pub struct Excerpt {
     pub first: usize,
     /// How many bytes or elements it has from there.
     pub count: usize,
+    /// From which byte on a part of each long element is read.
+    pub offset: usize,
 }
 
 /// What a copy must find too.
@@ -68,6 +71,8 @@ pub struct Audit {
     slots: VecDeque<Slot>,
     /// What is left of the first one, if that is begun; the last is next.
     tasks: Vec<Task>,
+    /// The excerpt that comes before those, and how long its longest element was.
+    again: Option<(Excerpt, usize)>,
     effort: usize,
 }
 
@@ -87,12 +92,17 @@ struct Task {
 impl Audit {
     /// Nothing of these slots is compared yet.
     pub fn new(slots: impl IntoIterator<Item = Slot>) -> Self {
-        Self { slots: slots.into_iter().collect(), tasks: Vec::new(), effort: EFFORT }
+        Self { slots: slots.into_iter().collect(), tasks: Vec::new(), again: None, effort: EFFORT }
     }
 
     /// Whether there are no more sums.
     pub fn is_over(&self) -> bool {
         self.slots.is_empty()
+    }
+
+    /// Whether a part of the first slot is left.
+    fn is_begun(&self) -> bool {
+        !self.tasks.is_empty() || self.again.is_some()
     }
 
     fn is_small(&self, slots: &Slots<'_>) -> bool {
@@ -107,7 +117,7 @@ impl Engine {
     pub fn audit_on<T>(&self, audit: &mut Audit, at: impl Fn() -> T) -> Option<(Sum, T)> {
         let &slot = audit.slots.front()?;
         let (mut slots, at) = self.try_lock_everywhere(slot, at)?;
-        if audit.tasks.is_empty() && !audit.is_small(&slots) {
+        if !audit.is_begun() && !audit.is_small(&slots) {
             let keys = slots.iter().map(|(place, slot)| Task {
                 db: place.db,
                 left: 2 * slot.len(),
@@ -115,8 +125,14 @@ impl Engine {
             });
             audit.tasks.extend(keys);
         }
-        let excerpt = audit.tasks.pop().map(|task| self.choose(audit, task, &mut slots));
-        if audit.tasks.is_empty() {
+        let next =
+            audit.again.take().or_else(|| audit.tasks.pop().map(|task| self.choose(audit, task, &mut slots)));
+        let excerpt = next.map(|(excerpt, longest)| {
+            let offset = excerpt.offset + SPAN;
+            audit.again = (offset < longest).then(|| (Excerpt { offset, ..excerpt.clone() }, longest));
+            excerpt
+        });
+        if !audit.is_begun() {
             audit.slots.pop_front();
         }
         let found = self.digest_locked(&mut slots, excerpt.as_ref());
@@ -149,12 +165,13 @@ impl Engine {
         slot.whole(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() })
     }
 
-    /// The next excerpt of a task. What is left of it, and the large values that were found, go to the audit.
-    fn choose(&self, audit: &mut Audit, mut task: Task, slots: &mut Slots<'_>) -> Excerpt {
+    /// The next excerpt of a task, and how long its longest element is. What is left of it, and the large values that were found, go to the audit.
+    fn choose(&self, audit: &mut Audit, mut task: Task, slots: &mut Slots<'_>) -> (Excerpt, usize) {
         let (db, mut large) = (task.db, Vec::new());
         let mut choice = Choice {
             excerpt: Excerpt { db, key: task.key.clone(), ..Excerpt::default() },
             effort: audit.effort,
+            longest: 0,
         };
         let goes_on = match &task.key {
             Some(key) => {
@@ -185,7 +202,7 @@ impl Engine {
         };
         task.left = task.left.saturating_sub(seen);
         audit.tasks.extend((goes_on && task.left > 0).then_some(task).into_iter().chain(large));
-        choice.excerpt
+        (choice.excerpt, choice.longest)
     }
 }
 
@@ -194,6 +211,8 @@ struct Choice {
     excerpt: Excerpt,
     /// How many more bytes may be read.
     effort: usize,
+    /// How many bytes the longest element has.
+    longest: usize,
 }
 
 impl Choice {
@@ -202,6 +221,28 @@ impl Choice {
         let had = self.effort;
         self.effort = had.saturating_sub(bytes);
         had > 0
+    }
+
+    /// The same for an element.
+    fn element(&mut self, element: Item<'_>) -> bool {
+        let is_taken = self.spend(STEP + length(element));
+        self.longest = self.longest.max(if is_taken { length(element) } else { 0 });
+        is_taken
+    }
+
+    /// The same for a part of a stream.
+    fn change(&mut self, change: &StreamChange<'_>) -> bool {
+        let is_taken = self.spend(LOOKUP + change.weight());
+        if let (true, StreamChange::Add { fields, .. }) = (is_taken, change) {
+            self.longest = fields.iter().map(length).fold(self.longest, usize::max);
+        }
+        is_taken
+    }
+
+    /// Takes in a field of a hash.
+    fn field(&mut self, field: Item<'_>, value: Item<'_>) {
+        self.longest = self.longest.max(length(value));
+        self.name(field, length(value));
     }
 
     /// Takes in what has that name and so many bytes beside it.
@@ -236,23 +277,22 @@ impl Choice {
             ValueRef::String(bytes) => self.range(task, self.effort, bytes.len()),
             ValueRef::Object(Object::List(list)) => {
                 let next = list.iter_from(task.cursor as usize);
-                let count = next.take_while(|&element| self.spend(STEP + length(element))).count();
+                let count = next.take_while(|&element| self.element(element)).count();
                 self.range(task, count, list.len())
             }
             ValueRef::Object(Object::Stream(stream)) => {
                 let names = std::mem::take(&mut task.position);
-                let next = stream
-                    .changes_after(Position::of_words(&names))
-                    .take_while(|change| self.spend(LOOKUP + change.weight()));
+                let next =
+                    stream.changes_after(Position::of_words(&names)).take_while(|change| self.change(change));
                 if let Some((last, count)) = next.zip(1..).last() {
                     (task.position, self.excerpt.count) = (last.position().words(), count);
                 }
                 self.excerpt.names = names;
                 self.effort == 0 && task.position.iter().all(|word| word.len() <= NAME_MAX)
             }
-            ValueRef::Object(Object::Hash(hash)) => self.scan(task, |choice, cursor| {
-                hash.scan(cursor, |field, value| choice.name(field, length(value)))
-            }),
+            ValueRef::Object(Object::Hash(hash)) => {
+                self.scan(task, |choice, cursor| hash.scan(cursor, |field, value| choice.field(field, value)))
+            }
             ValueRef::Object(Object::Set(set)) => {
                 self.scan(task, |choice, cursor| set.scan(cursor, |member| choice.name(member, 0)))
             }
@@ -350,22 +390,27 @@ mod tests {
     fn an_excerpt_may_be_of_anything() {
         for (make, _) in CASES {
             let (key, names) = (Some(b"{a}k".to_vec()), vec![b"none".to_vec()]);
-            let excerpt = Excerpt { db: 0, key, names, first: usize::MAX, count: usize::MAX };
+            let excerpt =
+                Excerpt { db: 0, key, names, first: usize::MAX, count: usize::MAX, offset: usize::MAX };
             assert_ne!(made(make, 1).engine.digest_excerpt(Slot::of_key(b"a"), Some(&excerpt)).keys, 0);
         }
     }
 
     #[test]
-    fn of_a_long_element_the_length_and_the_ends_are_read() {
-        let half = "x".repeat(1_100_000);
-        for make in ["HSET a f", "RPUSH a", "XADD a 1 f"] {
+    fn a_long_element_is_compared_whole_in_small_steps() {
+        let part = "x".repeat(SPAN - 1);
+        for make in ["HSET a f", "RPUSH a short", "XADD a 1 f"] {
             let sums = |element: &str| {
                 let (mut bench, mut audit) = (Bench::new(), audit());
-                bench.run(&format!("{make} {}", element.replace('-', &half)));
+                bench.run(&format!("{make} {}", element.replace('-', &part)));
                 Vec::from_iter(std::iter::from_fn(|| bench.engine.audit_on(&mut audit, || ())))
             };
-            let alike = ["a-B-c", "A-b-c", "a-b-C", "a-bb-c"].map(|other| sums(other) == sums("a-b-c"));
-            assert_eq!(alike, [true, false, false, false], "{make}");
+            let original = sums("a-b-c-d");
+            assert_eq!(sums("a-b-c-d"), original);
+            for other in ["A-b-c-d", "a-B-c-d", "a-b-C-d", "a-b-c-D"].map(sums) {
+                let differing = original.iter().zip(other).filter(|(one, other)| *one != other).count();
+                assert_eq!(differing, 1, "{make}");
+            }
         }
     }
 }

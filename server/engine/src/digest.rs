@@ -43,19 +43,19 @@ enum Seen {
     At(Timestamp),
     /// All that is stored.
     Stored,
-    /// The same, but of a long element only its length and its [ends](END).
-    Abridged,
+    /// The same, but of each element only its length and [`SPAN`] bytes from that offset on.
+    From(usize),
 }
 
-/// So many bytes are read at either end of an element that is abridged.
-const END: usize = 1024 * 1024;
+/// So many bytes of an element are read at a time where a part of a value is compared.
+pub(crate) const SPAN: usize = 256 * 1024;
 
 impl Seen {
     /// Whether what has that deadline is gone.
     fn is_gone(self, deadline: Timestamp) -> bool {
         match self {
             Self::At(now) => deadline <= now,
-            Self::Stored | Self::Abridged => false,
+            Self::Stored | Self::From(_) => false,
         }
     }
 
@@ -64,11 +64,13 @@ impl Seen {
         let mut room = IntegerText::new();
         let bytes = item.bytes(&mut room);
         match self {
-            Self::Abridged if bytes.len() > 2 * END => {
-                let ends = Digest::pair(Digest::of(&bytes[..END]), Digest::of(&bytes[bytes.len() - END..]));
-                Digest::of_words(ends.0.into_iter(), bytes.len())
+            Self::From(offset) if bytes.len() > SPAN => {
+                let rest = bytes.get(offset..).unwrap_or_default();
+                Digest::of_words(Digest::of(&rest[..rest.len().min(SPAN)]).0.into_iter(), bytes.len())
             }
-            Self::At(_) | Self::Stored | Self::Abridged => Digest::of(bytes),
+            // It counted when the offset was 0.
+            Self::From(1..) => Digest::default(),
+            Self::At(_) | Self::Stored | Self::From(0) => Digest::of(bytes),
         }
     }
 
@@ -76,7 +78,7 @@ impl Seen {
     fn mark(self, deadline: Timestamp) -> Digest {
         match self {
             Self::At(_) => Digest::of(b"expires"),
-            Self::Stored | Self::Abridged => Digest::of(&deadline.0.to_le_bytes()),
+            Self::Stored | Self::From(_) => Digest::of(&deadline.0.to_le_bytes()),
         }
     }
 }
@@ -200,7 +202,7 @@ pub(crate) fn of_value(entry: &Entry) -> Digest {
 }
 
 /// The digest of a part of a value, with the type, the size and the deadline of all of it.
-pub(crate) fn of_part(entry: &Entry, &Excerpt { ref names, first, count, .. }: &Excerpt) -> Digest {
+pub(crate) fn of_part(entry: &Entry, &Excerpt { ref names, first, count, offset, .. }: &Excerpt) -> Digest {
     let size = Digest::of(&(size(entry) as u64).to_le_bytes());
     let mut digest = Digest::pair(Digest::of(entry.kind().name().as_bytes()), size);
     let mut append = |part: Option<Digest>| digest.append(part.unwrap_or_default());
@@ -210,18 +212,21 @@ pub(crate) fn of_part(entry: &Entry, &Excerpt { ref names, first, count, .. }: &
         ValueRef::String(bytes) => {
             append(bytes.get(first..bytes.len().min(first.saturating_add(count))).map(Digest::of))
         }
-        ValueRef::Object(Object::List(list)) => {
-            list.iter_from(first).take(count).for_each(|element| append(Some(Seen::Abridged.item(element))))
-        }
+        ValueRef::Object(Object::List(list)) => list
+            .iter_from(first)
+            .take(count)
+            .for_each(|element| append(Some(Seen::From(offset).item(element)))),
         ValueRef::Object(Object::Set(set)) => {
             names.for_each(|name| append(set.contains(name).then(|| Digest::of(name))))
         }
         ValueRef::Object(Object::SortedSet(set)) => names.for_each(|name| append(set.score(name).map(score))),
         ValueRef::Object(Object::Stream(stream)) => {
-            append(Some(changes(stream.changes_after(after).take(count), Seen::Abridged)))
+            append(Some(changes(stream.changes_after(after).take(count), Seen::From(offset))))
         }
         ValueRef::Object(Object::Hash(hash)) => names.for_each(|name| {
-            append(hash.get(name).and_then(|value| field(hash, (Item::Bytes(name), value), Seen::Abridged)));
+            append(
+                hash.get(name).and_then(|value| field(hash, (Item::Bytes(name), value), Seen::From(offset))),
+            );
         }),
     }
     digest

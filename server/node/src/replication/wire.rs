@@ -287,12 +287,13 @@ pub(crate) fn migration_answer_out(said: Said) -> rpc::MigrationAnswer {
 }
 
 pub(crate) fn sum_out(Sum { slot, excerpt, found }: Sum) -> rpc::MigrationSum {
-    let excerpt = excerpt.map(|Excerpt { db, key, names, first, count }| rpc::MigrationExcerpt {
+    let excerpt = excerpt.map(|Excerpt { db, key, names, first, count, offset }| rpc::MigrationExcerpt {
         database: db as u64,
         key: key.map(Bytes::from),
         names: names.into_iter().map(Bytes::from).collect(),
         first: first as u64,
         count: count as u64,
+        offset: offset as u64,
     });
     rpc::MigrationSum {
         slot: slot.number().into(),
@@ -304,10 +305,10 @@ pub(crate) fn sum_out(Sum { slot, excerpt, found }: Sum) -> rpc::MigrationSum {
 
 /// What is beyond all numbers is in no slot, like much else that an excerpt may name.
 pub(crate) fn excerpt(excerpt: rpc::MigrationExcerpt) -> Excerpt {
-    let [db, first, count] = [excerpt.database, excerpt.first, excerpt.count]
+    let [db, first, count, offset] = [excerpt.database, excerpt.first, excerpt.count, excerpt.offset]
         .map(|number| usize::try_from(number).unwrap_or(usize::MAX));
     let names = excerpt.names.into_iter().map(Vec::from).collect();
-    Excerpt { db, key: excerpt.key.map(Vec::from), names, first, count }
+    Excerpt { db, key: excerpt.key.map(Vec::from), names, first, count, offset }
 }
 
 /// For how many bytes of the stream a sum counts.
