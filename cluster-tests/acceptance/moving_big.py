@@ -1,13 +1,15 @@
 #!/usr/bin/env python3
 """Moves one slot with huge values while they are written to, and watches for how long any thread stalls.
 
-usage: moving_big.py BINARY [KIND ...]      kinds: hash list (the default), set zset stream string deadlines keys melting
+usage: moving_big.py BINARY [KIND ...]      kinds: hash list (the default), set zset stream string deadlines keys melting, and
+                                            long-hash long-list long-set long-zset long-stream with one element of 128 MiB
 
 Two shards with a replica each. One client changes the values, one command after the other, and follows the slot. Others ask each
-primary for a PING every two milliseconds, on eight connections, which all of its threads serve. stalls.py watches the threads of all
+primary for a PING every two milliseconds, on eight connections, which all of its threads serve, and for DBSIZE, which needs the slot's lock. stalls.py watches the threads of all
 four nodes, from before the move until the source has freed its copy. Exits with 1 if one stalled for more than 10 ms, or if anything
 that was acknowledged is not there in the end.
 """
+import functools
 import itertools
 import multiprocessing
 import os
@@ -106,6 +108,29 @@ KINDS = {
         lambda key, n: [("HDEL", key, *(min(n * 50 + more, MILLION - 1) for more in range(50)))],
         lambda key, count: [(("HLEN", key), FIELDS - min(count * 50, MILLION))]),
 }
+
+
+@functools.cache
+def long_text():
+    return os.urandom(64 * MEBIBYTE).hex()
+
+
+def with_long_element(name, add, length, is_there):
+    """A kind of which the first element is long. `add` has the words for an element; `is_there` a question about the long one, and its answer."""
+    return Kind(
+        f"a {name} with an element of 128 MiB",
+        lambda key: [add(key, "long", long_text())],
+        lambda key, n: [add(key, n, n)],
+        lambda key, count: [((length, key), count + 1), is_there(key, long_text())])
+
+
+KINDS.update({f"long-{name}": with_long_element(name, *ways) for name, *ways in [
+    ("hash", lambda key, name, text: ("HSET", key, name, text), "HLEN", lambda key, text: (("HGET", key, "long"), text)),
+    ("list", lambda key, _, text: ("RPUSH", key, text), "LLEN", lambda key, text: (("LINDEX", key, 0), text)),
+    ("set", lambda key, _, text: ("SADD", key, text), "SCARD", lambda key, text: (("SISMEMBER", key, text), 1)),
+    ("zset", lambda key, _, text: ("ZADD", key, 1, text), "ZCARD", lambda key, text: (("ZSCORE", key, text), "1")),
+    ("stream", lambda key, name, text: ("XADD", key, "0-*", name, text), "XLEN", lambda key, text: (("XRANGE", key, "0-1", "0-1"), [["0-1", ["long", text]]])),
+]})
 binary = sys.argv[1]
 kinds = {f"{{big}}{name}": KINDS[name] for name in sys.argv[2:] or ["hash", "list"]}
 
@@ -126,6 +151,7 @@ def probe(port, stop, out):
             begin = time.perf_counter()
             connection.call("PING")
             longest = max(longest, time.perf_counter() - begin)
+            connection.call("DBSIZE")
             time.sleep(0.002)
     out.put(longest * 1000)
 
