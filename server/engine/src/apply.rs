@@ -25,7 +25,7 @@ use crate::effect::record::{Change, Malformed, Record};
 use crate::engine::Engine;
 use crate::rdb;
 use crate::store::slot::Place;
-use crate::value::Hash;
+use crate::value::{Hash, LONG};
 use coming::Coming;
 use long::Loose;
 use slot::{Absent, Target};
@@ -83,6 +83,13 @@ pub enum Unapplied {
     },
 }
 
+/// Records that are ready to be applied: see [`Engine::prepare`].
+#[derive(Debug)]
+pub struct Prepared<'a> {
+    records: &'a [u8],
+    first: Option<Loose>,
+}
+
 type Applied = Result<(), Divergence>;
 
 impl Engine {
@@ -90,12 +97,30 @@ impl Engine {
     /// there are if the last one is not whole. Those of one slot that stand together are seen together: they may be a
     /// transaction's.
     pub fn apply(&self, cx: &mut Context<'_>, records: &[u8]) -> Result<usize, Unapplied> {
-        let mut coming = Coming::new(self, records);
+        self.apply_prepared(cx, Prepared { records, first: None })
+    }
+
+    /// Does what takes long of applying records that begin with an element of megabytes. It needs no turn, and so keeps nobody from a standstill.
+    pub fn prepare<'a>(&self, records: &'a [u8]) -> Prepared<'a> {
+        let first = Record::read(records).ok().flatten().filter(|(_, length)| *length > LONG);
+        Prepared { records, first: first.and_then(|(record, _)| self.loose(&record)) }
+    }
+
+    fn loose(&self, record: &Record<'_>) -> Option<Loose> {
+        Loose::of(&record.change, &self.hash().tuned.limits())
+    }
+
+    /// Does the rest of [`Self::apply`].
+    pub fn apply_prepared(
+        &self,
+        cx: &mut Context<'_>,
+        mut prepared: Prepared<'_>,
+    ) -> Result<usize, Unapplied> {
+        let mut coming = Coming::new(self, prepared.records);
         while let Some(first) = coming.next()? {
+            let loose = prepared.first.take().or_else(|| coming.is_long().then(|| self.loose(&first))?);
             match self.only_place(&first) {
                 Some(place) => {
-                    let limits = || self.hash().tuned.limits();
-                    let loose = coming.is_long().then(|| Loose::of(&first.change, &limits())).flatten();
                     let mut target = Target::lock(self, cx, place);
                     match first.change.key().zip(loose) {
                         Some((key, loose)) => coming.note(target.adopt(key, loose))?,

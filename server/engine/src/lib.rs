@@ -34,7 +34,7 @@ mod waiting;
 mod walk;
 mod watch;
 
-pub use apply::{Divergence, Unapplied};
+pub use apply::{Divergence, Prepared, Unapplied};
 pub use audit::{Audit, Excerpt, Sum};
 pub use command::{CommandError, hyperloglog_self_test};
 pub use context::{Context, Rng, Stats};

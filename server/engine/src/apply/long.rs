@@ -10,6 +10,7 @@ use crate::value::stream::{LooseEntry, Stream, StreamChange};
 use crate::value::{Hash, LONG, Limits, List, LooseElement, LooseRecord, Set, SortedSet};
 
 /// An element that is in no collection yet.
+#[derive(Debug)]
 pub(super) enum Loose {
     Field(LooseRecord),
     Member(LooseRecord),
@@ -100,7 +101,10 @@ mod tests {
                 before.split(", ").for_each(|command| assert_eq!(adopting.run(command), plain.run(command)));
                 for _twice in 0..2 {
                     let (engine, mut cx) = adopting.parts();
-                    let adopted = (engine.apply(&mut cx, &bytes).is_ok(), engine.digest_slot(slot, || ()));
+                    let adopted = (
+                        engine.apply_prepared(&mut cx, engine.prepare(&bytes)).is_ok(),
+                        engine.digest_slot(slot, || ()),
+                    );
                     let (engine, mut cx) = plain.parts();
                     let applied = engine.apply_record(&mut cx, &record).is_ok();
                     assert_eq!(adopted, (applied, engine.digest_slot(slot, || ())), "after {before}");

@@ -106,7 +106,8 @@ impl Applier {
             && !has_long_runs(&records)
             && let Some(_turn) = self.seat.turn_within(PATIENCE)
         {
-            let applied = self.target.apply(&records, Some(PATIENCE));
+            let applied =
+                self.target.apply(&records, |cx| self.target.engine.apply_within(cx, &records, PATIENCE));
             let _ = records.split_to(applied.unwrap_or_else(|why| astray(&why)));
         }
         if !records.is_empty() {
@@ -176,14 +177,13 @@ fn astray(why: &Unapplied) -> ! {
 }
 
 impl Target {
-    /// Applies records, in a turn of the caller, as far as no slot is to be waited for longer than that; how many bytes they took.
-    fn apply(&self, records: &Bytes, patience: Option<Duration>) -> Result<usize, Unapplied> {
-        let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
-        let applied = match patience {
-            Some(patience) => self.engine.apply_within(&mut cx, records, patience),
-            None => self.engine.apply(&mut cx, records),
-        }?;
+    /// Has records applied, in a turn of the caller, and appends as many to the log; how many bytes they took.
+    fn apply(
+        &self,
+        records: &Bytes,
+        apply: impl FnOnce(&mut Context<'_>) -> Result<usize, Unapplied>,
+    ) -> Result<usize, Unapplied> {
+        let applied = silently(apply)?;
         self.feed.log.extend_shared(&records.slice(..applied));
         Ok(applied)
     }
@@ -196,8 +196,9 @@ impl Target {
                 // Who does not want to know any more has seen to the slots.
                 Some(told) => _ = told.send(self.stage(&seat, &records)),
                 None => {
+                    let prepared = self.engine.prepare(&records);
                     let _turn = seat.turn();
-                    match self.apply(&records, None) {
+                    match self.apply(&records, |cx| self.engine.apply_prepared(cx, prepared)) {
                         Ok(applied) if applied == records.len() => {}
                         Ok(_) => give_up("the last of the records that came together is not whole"),
                         Err(why) => astray(&why),
@@ -208,19 +209,25 @@ impl Target {
     }
 
     /// Applies records to slots that nobody sees yet, of a node that may have replicas.
-    fn stage(&self, seat: &Seat, records: &[u8]) -> Result<usize, Unapplied> {
+    fn stage(&self, seat: &Seat, records: &Bytes) -> Result<usize, Unapplied> {
+        // Nothing long is copied in the turn: scripts, and DBSIZE of a node that has few keys yet, wait for its end.
+        let prepared = self.engine.prepare(records);
         let _apart = self.feed.log.staging.lock();
         let _turn = seat.turn();
-        stage(&self.engine, &self.feed, records)
+        let apply = |cx: &mut Context<'_>| self.engine.apply_prepared(cx, prepared);
+        if self.feed.is_logged() { self.apply(records, apply) } else { silently(apply) }
     }
+}
+
+/// Does work on the engine of which nobody is told.
+fn silently<R>(work: impl FnOnce(&mut Context<'_>) -> R) -> R {
+    work(&mut Context::new(clock::now(), &NoEffects, &mut Stats::default(), &mut Rng::new(0)))
 }
 
 /// Applies records to slots that nobody sees yet, and has the replicas do the same. The caller has a turn, and
 /// [`EffectLog::staging`](super::log::EffectLog::staging).
 pub(super) fn stage(engine: &Engine, feed: &Feed, records: &[u8]) -> Result<usize, Unapplied> {
-    let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-    let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
-    let applied = engine.apply(&mut cx, records)?;
+    let applied = silently(|cx| engine.apply(cx, records))?;
     if feed.is_logged() {
         feed.log.extend(&records[..applied]);
     }

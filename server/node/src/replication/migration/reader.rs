@@ -130,14 +130,17 @@ impl Reader {
     /// Takes the next piece or sum, unless a script or a slow command is in the way; how many bytes the piece has.
     fn read_on(&mut self, origin: Origin<'_>, out: &mut Vec<u8>) -> Result<u64, Stop> {
         let Origin { engine, seat, log, end } = origin;
-        let Some(_turn) = seat.try_turn() else { return Ok(0) };
         let (walk, cursor) = (&mut self.walk, &mut self.cursor);
-        if walk.is_whole() {
+        let is_audited = walk.is_whole();
+        if !is_audited {
+            // Little is to be left for the turn, and for when the slot is locked.
+            pass(log, walk, cursor, end, out)?;
+        }
+        let Some(_turn) = seat.try_turn() else { return Ok(0) };
+        if is_audited {
             self.sum = engine.audit_on(&mut self.audit, || log.end());
             return Ok(0);
         }
-        // Little is to be left for when the slot is locked.
-        pass(log, walk, cursor, end, out)?;
         engine.walk_on(walk, out, || log.end(), |walk, at, out| pass(log, walk, cursor, at, out))
     }
 }
