@@ -14,6 +14,19 @@ fn member_of(cluster: &Server, options: &[&str]) -> Server {
     node
 }
 
+/// The one that has the key `a`, which is set to 1, and the other. Slots that had no owner are told of a moment before they are served.
+fn owner_first<'s>(one: &'s Server, other: &'s Server) -> (&'s Server, &'s Server) {
+    let mut found = None;
+    eventually("one serves the key, and the other knows", || {
+        let is_so = |(owner, other): &(&Server, &Server)| {
+            owner.command("SET a 1") == "OK" && other.command("GET a").starts_with("MOVED")
+        };
+        found = [(one, other), (other, one)].into_iter().find(is_so);
+        found.is_some()
+    });
+    found.expect("it came true")
+}
+
 /// They were answered before their votes were given to others, and the last node could decide nothing any more.
 #[test]
 fn nodes_may_be_ended_as_soon_as_they_are_forgotten() {
@@ -44,7 +57,7 @@ fn what_is_moved_by_hand_stays_until_a_rebalance_is_asked_for() {
     first.ok("CLUSTER REBALANCE");
     eventually("slots are given out", || first.command("CLUSTER INFO").contains("cluster_state:ok"));
     first.ok("CONFIG SET cluster-auto-rebalance yes");
-    let (from, to) = if first.command("SET a 1") == "OK" { (&first, &second) } else { (&second, &first) };
+    let (from, to) = owner_first(&first, &second);
     from.ok(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", id(to)));
     eventually("it has moved", || to.command("SET a 2") == "OK");
     let others: String =
@@ -115,7 +128,7 @@ fn a_move_by_hand_and_its_halt_are_agreed_on_together() {
     let second = member_of(&first, &["--enable-debug-command", "yes"]);
     first.ok("CLUSTER REBALANCE");
     eventually("slots are given out", || first.command("CLUSTER INFO").contains("cluster_state:ok"));
-    let (from, to) = if first.command("SET a 1") == "OK" { (&first, &second) } else { (&second, &first) };
+    let (from, to) = owner_first(&first, &second);
     from.ok("CONFIG SET cluster-migration-max-rate 1");
     from.command("SETRANGE a 9000000 x");
     let applied = || match from.try_command(&["DEBUG", "METADATA"]) {
