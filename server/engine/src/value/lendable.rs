@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub(crate) const LONG: usize = 2 * 1024 * 1024;
 
 /// A buffer; see the module.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) enum Lendable<B> {
     Short(B),
     Long(Arc<B>),
@@ -55,6 +55,16 @@ impl<B: AsRef<[u8]> + Default + Send + Sync + 'static> From<B> for Lendable<B> {
         let mut lendable = Self::Short(buffer);
         lendable.note_growth();
         lendable
+    }
+}
+
+/// Only loans share: a copy of a value takes as much memory here as it will at the replicas.
+impl<B: Clone> Clone for Lendable<B> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Short(buffer) => Self::Short(buffer.clone()),
+            Self::Long(buffer) => Self::Long(Arc::new(B::clone(buffer))),
+        }
     }
 }
 
@@ -168,5 +178,13 @@ mod tests {
             let Some(Item::Bytes(bytes)) = element else { panic!("{:?} has none", object.kind()) };
             assert_eq!(object.lend(bytes).as_ptr_range(), bytes.as_ptr_range(), "{:?}", object.kind());
         }
+    }
+
+    /// COPY took no memory, so that `maxmemory` allowed a primary what no replica could hold.
+    #[test]
+    fn a_clone_has_bytes_of_its_own() {
+        let buffer = Lendable::from(vec![1; LONG + 1]);
+        let clone = buffer.clone();
+        assert!(clone.is_long() && clone.as_ptr() != buffer.as_ptr());
     }
 }
