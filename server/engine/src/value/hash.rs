@@ -156,15 +156,12 @@ impl Hash {
         self.become_table(1, limits).set(field, value)
     }
 
-    /// [`Self::set`] without copying, if the field is new.
+    /// [`Self::set`] without copying.
     pub(crate) fn adopt(&mut self, field: LooseRecord, limits: &Limits) {
         if let Some(expiring) = self.expiring_mut() {
             return expiring.fields.adopt(field, limits);
         }
-        let table = self.become_table(1, limits);
-        if let Err(field) = table.adopt(field) {
-            table.set(field.record().key, field.record().value);
-        }
+        self.become_table(1, limits).set_loose(field);
     }
 
     /// Takes a field away; whether it was there.

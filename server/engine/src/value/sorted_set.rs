@@ -201,7 +201,7 @@ impl SortedSet {
                 Entry { score, place },
                 indexed.scores.record(place).key,
             ),
-            Err(member) => _ = indexed.upsert(member.record().key, |_| Some(score)),
+            Err((_, member)) => _ = indexed.upsert(member.record().key, |_| Some(score)),
         }
     }
 

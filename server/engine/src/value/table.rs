@@ -201,10 +201,10 @@ impl Table {
         Slot::Added(place)
     }
 
-    /// Adds a record as it is; it is given back if its key is there.
-    pub(super) fn adopt(&mut self, loose: LooseRecord) -> Result<Place, LooseRecord> {
-        if self.find_hashed(loose.hash, loose.record().key).is_some() {
-            return Err(loose);
+    /// Adds a record as it is. If its key is there it is given back, with the place of that.
+    pub(super) fn adopt(&mut self, loose: LooseRecord) -> Result<Place, (Place, LooseRecord)> {
+        if let Some(place) = self.find_hashed(loose.hash, loose.record().key) {
+            return Err((place, loose));
         }
         let place = self.arena.adopt(loose.single);
         self.links.insert(loose.hash, place);
@@ -221,18 +221,39 @@ impl Table {
         match self.upsert(key, value) {
             Slot::Added(_) => true,
             Slot::Found(place) => {
-                let old = self.arena.value_mut(place);
-                if old.len() == value.len() {
-                    old.copy_from_slice(value);
-                } else {
+                if !self.overwrite(place, value) {
                     let new = self.arena.push(key, value);
-                    self.relink(place, new);
-                    if let Some(chunk) = self.arena.free(place) {
-                        self.compact(Sparse(chunk));
-                    }
+                    self.supersede(place, new);
                 }
                 false
             }
+        }
+    }
+
+    /// The same without copying.
+    pub(super) fn set_loose(&mut self, loose: LooseRecord) {
+        if let Err((old, loose)) = self.adopt(loose) {
+            let new = self.arena.adopt(loose.single);
+            self.supersede(old, new);
+        }
+    }
+
+    /// Writes over a value if it has the same length; whether it did.
+    #[inline]
+    fn overwrite(&mut self, place: Place, value: &[u8]) -> bool {
+        // Merely to ask for it would copy one that is lent.
+        let fits = self.arena.record(place).value.len() == value.len();
+        if fits {
+            self.arena.value_mut(place).copy_from_slice(value);
+        }
+        fits
+    }
+
+    /// A record of the same key takes the place of another.
+    fn supersede(&mut self, old: Place, new: Place) {
+        self.relink(old, new);
+        if let Some(chunk) = self.arena.free(old) {
+            self.compact(Sparse(chunk));
         }
     }
 
@@ -284,6 +305,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::value::LONG;
 
     fn contents(table: &Table) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let pairs: Vec<_> = table.records().map(|r| (r.key.to_vec(), r.value.to_vec())).collect();
@@ -327,5 +349,18 @@ mod tests {
         }
         assert!(table.memory_bytes() < full / 20, "{} of {full}", table.memory_bytes());
         assert!((0..100).all(|n| table.get(&key(n)) == Some(b"value")));
+    }
+
+    /// It was copied first, under the lock.
+    #[test]
+    fn a_value_that_is_lent_is_not_touched_when_a_shorter_one_takes_its_place() {
+        let mut table = Table::new(1, 0);
+        table.set(b"f", &vec![1; LONG + 1]);
+        let old = table.find(b"f").expect("it is there");
+        let loan = table.lend(table.record(old).value).expect("it is long");
+        assert!(!table.overwrite(old, b"x"));
+        assert_eq!(table.record(old).value.as_ptr(), loan.as_ptr());
+        table.set(b"f", b"x");
+        assert_eq!((contents(&table).len(), table.get(b"f"), loan.len()), (1, Some(&b"x"[..]), LONG + 1));
     }
 }
