@@ -6,7 +6,7 @@
 //! many keys the slot has and how long the value is counts each time, which shows what the copy has too much. An excerpt with a long element
 //! is repeated, each time for the next part of that.
 //!
-//! As with SCAN, what is there all the time is seen. Not seen are names longer than [`NAME_MAX`],
+//! As with SCAN, what is there all the time is seen. Not seen are names longer than [`NAME_MAX`], most of a long value in a [`WIDE`] entry,
 //! elements of a list that slip past as it is popped, and the rest of what has more than doubled meanwhile: an audit ends.
 //!
 //! Neighbours: `walk` makes the copy, `digest` has the digests.
@@ -34,6 +34,9 @@ const STEP: usize = 32;
 
 /// A longer name is not sent.
 const NAME_MAX: usize = 64 * 1024;
+
+/// An entry of a stream with more names and values is not gone through again and again for a long one among them.
+const WIDE: usize = 4096;
 
 type Slots<'e> = [(Place, Guard<'e>)];
 
@@ -233,7 +236,9 @@ impl Choice {
     /// The same for a part of a stream.
     fn change(&mut self, change: &StreamChange<'_>) -> bool {
         let is_taken = self.spend(LOOKUP + change.weight());
-        if let (true, StreamChange::Add { fields, .. }) = (is_taken, change) {
+        if let (true, StreamChange::Add { fields, .. }) = (is_taken, change)
+            && fields.iter().nth(WIDE).is_none()
+        {
             self.longest = fields.iter().map(length).fold(self.longest, usize::max);
         }
         is_taken
@@ -412,5 +417,13 @@ mod tests {
                 assert_eq!(differing, 1, "{make}");
             }
         }
+    }
+
+    /// Each part of it took a walk through all the others.
+    #[test]
+    fn a_wide_entry_is_gone_through_once() {
+        let (mut bench, mut audit) = (Bench::new(), audit());
+        bench.run(&format!("XADD a 1{} long {}", " f v".repeat(WIDE), "x".repeat(9 * SPAN)));
+        assert!(std::iter::from_fn(|| bench.engine.audit_on(&mut audit, || ())).count() < 5);
     }
 }
