@@ -4,20 +4,20 @@
 //! What is rested is a multiple of what was worked, so the pace fits any machine. Only the copying rests: what changes meanwhile
 //! is passed on as it comes, or slots that are written to would never be done.
 //!
-//! While requests wait for their threads for longer than `cluster-migration-max-latency`, the multiple is doubled, and it comes back
-//! step by step: as TCP does with its window.
+//! While requests wait for their threads for longer than `cluster-migration-max-latency`, the multiple grows by half, and it comes back
+//! step by step.
 
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use crate::clock;
 
-/// How many times as long as it worked the thread rests while clients are served. What is timed is the reading; the rest of
-/// a tenth of its time is left for sending.
-const RESTS: u32 = 14;
+/// How many times as long as it worked the thread rests while clients are served. What is timed is the reading: to send, apply and
+/// replicate it takes several times as long, on cores that clients may share (decision 17).
+const RESTS: u32 = 28;
 
 /// How many times more it may become while they are served late: slots may be leaving because the node has too much to do.
-const EXTRA_MAX: u32 = 2 * RESTS;
+const EXTRA_MAX: u32 = RESTS / 2;
 
 /// In how many parts a multiple is counted. It falls by one each time the threads are found in time, 20 times a second or more: that
 /// they are late shows only now and then, also where one request in a hundred is.
@@ -65,7 +65,7 @@ impl Pace {
     /// Requests had to wait so long lately, and may wait for `most`, if that is limited; in milliseconds.
     pub(super) fn adapt(&mut self, latency: u64, most: Option<NonZeroU64>) {
         self.extra = match most.is_some_and(|most| latency > most.get()) {
-            true => (RESTS * PARTS + 2 * self.extra).min(EXTRA_MAX * PARTS),
+            true => EXTRA_MAX * PARTS,
             false => self.extra.saturating_sub(1),
         };
     }
@@ -127,11 +127,11 @@ mod tests {
             assert!(pace.until.is_some_and(|until| (now..=clock::monotonic()).contains(&(until - rest))));
             pace.multiple()
         };
-        assert_eq!(multiple_after(&[10, 10], 10), 14);
-        assert_eq!(multiple_after(&[11], 10), 28);
+        assert_eq!(multiple_after(&[10, 10], 10), 28);
+        assert_eq!(multiple_after(&[11], 10), 42);
         assert_eq!(multiple_after(&[11, 11, 11], 10), 42);
-        assert_eq!(multiple_after(&[&[11], &[0; 2 * PARTS as usize][..]].concat(), 10), 26);
-        assert_eq!(multiple_after(&[999], 0), 14);
+        assert_eq!(multiple_after(&[&[11], &[0; 2 * PARTS as usize][..]].concat(), 10), 40);
+        assert_eq!(multiple_after(&[999], 0), 28);
     }
 
     /// A process that stood still for a second while it read let no slot move for 42.
