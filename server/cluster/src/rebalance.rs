@@ -193,10 +193,14 @@ fn members(topology: &Topology) -> Vec<Member> {
 }
 
 /// The shards that slots go to: the ring would have them stop when they have most of their share.
+///
+/// Taking slots of a drained shard does not count. Each taker would be filled to the last slot, at the cost of the others, as often as
+/// there is a new plan.
 fn growing(topology: &Topology) -> Vec<ShardId> {
     let migrations = topology.migrations();
     let under_way = migrations.iter().filter(|migration| !migration.has_ended());
-    under_way.chain(migrations.last()).map(|migration| migration.to).collect()
+    let is_no_drain = |one: &&Migration| topology.shard(one.from).is_some_and(|shard| shard.weight > 0);
+    under_way.chain(migrations.last()).filter(is_no_drain).map(|migration| migration.to).collect()
 }
 
 /// Whether a shard has a primary that is there.
@@ -271,6 +275,7 @@ mod tests {
 
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use proptest::sample::subsequence;
 
     use super::*;
     use crate::topology::arbitrary::{after, alone, joiner, node_id, shard_id};
@@ -355,8 +360,32 @@ mod tests {
         assert!(most <= mean * 1.05, "{most} slots where the mean is {mean}");
     }
 
+    /// Drains that shard, and checks that no other gives a slot.
+    #[track_caller]
+    fn check_drain(topology: &mut Topology, number: u8) {
+        let own: usize = topology.ranges_of(shard_id(number)).iter().map(|range| range.len()).sum();
+        *topology = weigh(topology, number, 0);
+        assert_eq!(follow(topology, Scope::All, 0), own, "{:?}", loads(topology));
+        check_balance(topology);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4))]
+
+        #[test]
+        fn a_shard_that_leaves_or_is_replaced_moves_its_own_slots_only(
+            numbers in subsequence(Vec::from_iter(4..=u8::MAX), 4).prop_shuffle(),
+        ) {
+            let mut topology = cluster(3);
+            for number in &numbers[1..] {
+                topology = join(&topology, *number);
+                follow(&mut topology, Scope::All, 0);
+            }
+            check_drain(&mut join(&topology, numbers[0]), 1);
+            for number in &numbers[1..] {
+                check_drain(&mut topology, *number);
+            }
+        }
 
         #[test]
         fn one_shard_more_takes_its_share_and_no_more_moves_than_must(nodes in 1..9u8) {

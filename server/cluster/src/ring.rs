@@ -4,7 +4,8 @@
 //! virtual nodes, points on the ring of 16,384 slots in number by its weight. On a blank ring a slot belongs to the next
 //! point; but no shard takes more than its share, and what it leaves goes to its neighbours on the ring. From then on
 //! owners stay as long as they can. A shard that joins takes its share from the fullest shards, off the ends of their
-//! ranges nearest to its own points, so nobody is cut into more pieces; slots of a shard that leaves go to neighbours.
+//! ranges nearest to its own points, so nobody is cut into more pieces; slots of a shard that leaves go to those that
+//! lack much, and then to neighbours.
 //!
 //! The promises, for equal weights and up to 64 shards (tested for every size):
 //! - going from N to N + 1 shards moves at most 1.15 x 16,384 / (N + 1) slots;

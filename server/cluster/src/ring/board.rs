@@ -125,10 +125,13 @@ impl Board {
     /// Every orphan gets an owner, and no owner more than its share by that, or a little more where it is next to them.
     pub(super) fn place_orphans(&mut self) {
         let blank = self.loads.iter().all(|&load| load == 0);
+        if !blank {
+            self.serve_the_hungry_first();
+        }
         self.settle_free_arcs();
         self.extend_neighbours(|share| share.ceil);
         if !blank {
-            self.extend_neighbours(|share| share.cap);
+            self.extend_neighbours(|share| share.reach);
         }
         for run in self.runs_of(Owner::Orphan) {
             let mut rest = run;
@@ -136,6 +139,15 @@ impl Board {
                 let Some(member) = self.roomiest() else { return };
                 let piece = rest.cut_off(self.room(member), true);
                 self.give(piece, member);
+            }
+        }
+    }
+
+    /// What they do not get of the orphans, they would take from those who did: a second move for the same slots' worth.
+    fn serve_the_hungry_first(&mut self) {
+        for member in 0..self.members.len() {
+            if self.is_hungry(member) {
+                self.hand_over(Owner::Orphan, member, self.shares[member].floor - self.loads[member]);
             }
         }
     }
@@ -214,7 +226,7 @@ impl Board {
         let shares: Vec<_> = donors.iter().map(|&m| (self.shares[m], self.loads[m])).collect();
         let gifts = level(&shares, wanted.saturating_sub(self.loads[hungry]));
         for (donor, gift) in donors.into_iter().zip(gifts) {
-            self.hand_over(donor, hungry, gift);
+            self.hand_over(Owner::Member(donor), hungry, gift);
         }
     }
 
@@ -224,17 +236,17 @@ impl Board {
             while self.loads[donor] > self.shares[donor].cap {
                 let Some(taker) = self.roomiest().filter(|&taker| taker != donor) else { return };
                 let surplus = self.loads[donor] - self.shares[donor].cap;
-                self.hand_over(donor, taker, surplus.min(self.room(taker)));
+                self.hand_over(Owner::Member(donor), taker, surplus.min(self.room(taker)));
             }
         }
     }
 
     /// Moves that many slots, off the ends of the donor's ranges: where they touch the taker's own, else nearest to one
     /// of its points, else the longest range whole.
-    fn hand_over(&mut self, donor: usize, taker: usize, mut count: usize) {
+    fn hand_over(&mut self, donor: Owner, taker: usize, mut count: usize) {
         let points: Vec<usize> = self.points_of(taker).collect();
         let far = |slot: usize| points.iter().map(|&point| distance(point, slot)).min().unwrap_or(0);
-        let mut runs = self.runs_of(Owner::Member(donor));
+        let mut runs = self.runs_of(donor);
         while count > 0 {
             let touches = |slot: Option<usize>| {
                 slot.and_then(|slot| self.owners.get(slot)) == Some(&Owner::Member(taker))

@@ -14,7 +14,12 @@ pub(super) struct Share {
     pub(super) ceil: usize,
     /// What a member may own: 1.05 times the share, but never less than the share rounded up.
     pub(super) cap: usize,
+    /// Up to where it takes free slots next to its own, so that they make no new range for another: between `ceil` and `cap`.
+    pub(super) reach: usize,
 }
+
+/// How many slots above its share a member takes to save a range. Among few members the whole twentieth would be hundreds.
+const SLACK: u64 = 64;
 
 impl Share {
     /// The share of a member of that weight among members that weigh `total` together.
@@ -24,7 +29,8 @@ impl Share {
         let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
         let (floor, ceil) = (slots / total.max(1), slots.div_ceil(total.max(1)));
         let cap = ceil.max(slots * 21 / (20 * total.max(1)));
-        Self { weight, floor: number(floor), ceil: number(ceil), cap: number(cap) }
+        let reach = cap.min(ceil + SLACK);
+        Self { weight, floor: number(floor), ceil: number(ceil), cap: number(cap), reach: number(reach) }
     }
 
     /// Whether a member with that load should be given more at others' cost: it has less than four fifths of its share.
@@ -80,11 +86,11 @@ mod tests {
     #[test]
     fn shares_round_and_are_capped() {
         let third = Share::new(100, 300);
-        assert_eq!((third.floor, third.ceil, third.cap), (5461, 5462, 5734));
+        assert_eq!((third.floor, third.ceil, third.reach, third.cap), (5461, 5462, 5526, 5734));
         let none = Share::new(0, 300);
-        assert_eq!((none.floor, none.ceil, none.cap), (0, 0, 0));
+        assert_eq!((none.floor, none.ceil, none.reach, none.cap), (0, 0, 0, 0));
         let tiny = Share::new(1, 1000);
-        assert_eq!((tiny.floor, tiny.ceil, tiny.cap), (16, 17, 17));
+        assert_eq!((tiny.floor, tiny.ceil, tiny.reach, tiny.cap), (16, 17, 17, 17));
         assert!(third.is_hungry(4000) && !third.is_hungry(5000));
     }
 
