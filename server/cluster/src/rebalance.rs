@@ -9,6 +9,7 @@
 //! Invariants: nothing moves from or to a shard that nobody serves; a shard takes part in so many migrations only; once
 //! nothing is under way and [`goal`] is empty, it stays so until members or weights change.
 
+mod loads;
 mod order;
 
 use std::collections::BTreeMap;
@@ -17,10 +18,10 @@ use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
 use crate::ring::{self, Member};
-use crate::topology::migration::MAX_MIGRATIONS;
 use crate::topology::{
     AbortReason, Grant, Migration, MigrationId, MigrationState, NodeState, Shard, SlotRange, Topology,
 };
+use loads::Loads;
 
 pub use order::Order;
 
@@ -29,10 +30,6 @@ pub const UNIT_SLOTS: usize = 64;
 
 /// The cluster's setting for moving slots whenever the ring asks for it: `yes` or `no`. A cluster without it does not.
 pub const AUTOMATIC: &str = "cluster-auto-rebalance";
-
-/// How many migrations a shard takes part in: as the source, which works on two at a time, and as the target.
-const PER_SOURCE: usize = 4;
-const PER_TARGET: usize = 2;
 
 /// How long to wait after a first failure, and at most, in milliseconds.
 const PATIENCE_MIN: u64 = 1_000;
@@ -160,7 +157,7 @@ pub fn next(topology: &Topology, scope: Scope, now: u64, ended: impl Fn(Migratio
         place += 1;
     }
     // Each entry of the group's log is work for all nodes at the same moment: a unit that would only queue waits for a second one.
-    if matches!(&step.begin[..], [only] if loads.sources.get(&only.from) == Some(&PER_SOURCE)) {
+    if matches!(&step.begin[..], [only] if loads.is_full(only.from)) {
         step.begin.clear();
     }
     step
@@ -237,38 +234,6 @@ fn patience(topology: &Topology, unit: &Unit, ended: impl Fn(MigrationId) -> u64
     Some(ended(last).saturating_add(wait))
 }
 
-/// How many migrations each shard takes part in.
-struct Loads {
-    sources: BTreeMap<ShardId, usize>,
-    targets: BTreeMap<ShardId, usize>,
-    /// How many more there may be. Half of all is left to administrators.
-    room: usize,
-}
-
-impl Loads {
-    fn new(topology: &Topology) -> Self {
-        let unfinished = topology.migrations().iter().filter(|one| !one.has_ended()).count();
-        let room = (MAX_MIGRATIONS / 2).saturating_sub(unfinished);
-        let mut loads = Self { sources: BTreeMap::new(), targets: BTreeMap::new(), room };
-        for migration in topology.migrations().iter().filter(|one| one.is_syncing()) {
-            *loads.sources.entry(migration.from).or_default() += 1;
-            *loads.targets.entry(migration.to).or_default() += 1;
-        }
-        loads
-    }
-
-    /// Counts one more, unless there are enough.
-    fn take(&mut self, from: ShardId, to: ShardId) -> bool {
-        let source = self.sources.entry(from).or_default();
-        let target = self.targets.entry(to).or_default();
-        if *source >= PER_SOURCE || *target >= PER_TARGET || self.room == 0 {
-            return false;
-        }
-        (*source, *target, self.room) = (*source + 1, *target + 1, self.room - 1);
-        true
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -328,7 +293,7 @@ mod tests {
             }
             let syncing = topology.migrations().iter().filter(|one| one.is_syncing());
             let busy: Vec<_> = syncing.clone().map(|one| one.to).collect();
-            assert!(busy.iter().all(|to| busy.iter().filter(|one| *one == to).count() <= PER_TARGET));
+            assert!(busy.iter().all(|to| busy.iter().filter(|one| *one == to).count() <= loads::PER_TARGET));
             let first = syncing.map(|one| (one.id, one.slot_count())).next();
             match (first, step.again) {
                 (Some((id, slots)), _) => {
