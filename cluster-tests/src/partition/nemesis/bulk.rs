@@ -37,9 +37,10 @@ const BATCH: u32 = 3 * 500;
 /// How many elements one request puts there, or reads.
 const PIECE: u64 = 1000;
 
-/// How long a reply may take, and the migration.
+/// How long a reply may take, and the migration. That yields to clients, so its time goes with the machine's speed: the limit tells one
+/// that never ends from one that is slow, and the report says how long it took.
 const REPLY_LIMIT: Duration = Duration::from_secs(10);
-const MOVE_LIMIT: Duration = Duration::from_secs(300);
+const MOVE_LIMIT: Duration = Duration::from_secs(900);
 
 /// The words of a request, and the text or number that answers it.
 type Exchange = (Vec<String>, String);
