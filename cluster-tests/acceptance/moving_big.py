@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Moves one slot with huge values while they are written to, and watches for how long any thread stalls.
 
-usage: moving_big.py BINARY [KIND ...]      kinds: hash list (the default), set zset stream string deadlines keys melting, and
+usage: moving_big.py BINARY [KIND ...]      kinds: hash list (the default), set zset stream string deadlines keys melting wide, and
                                             long-hash long-list long-set long-zset long-stream with one element of 128 MiB
 
 Two shards with a replica each. One client changes the values, one command after the other, and follows the slot. Others ask each
@@ -131,6 +131,11 @@ KINDS.update({f"long-{name}": with_long_element(name, *ways) for name, *ways in 
     ("zset", lambda key, _, text: ("ZADD", key, 1, text), "ZCARD", lambda key, text: (("ZSCORE", key, text), "1")),
     ("stream", lambda key, name, text: ("XADD", key, "0-*", name, text), "XLEN", lambda key, text: (("XRANGE", key, "0-1", "0-1"), [["0-1", ["long", text]]])),
 ]})
+KINDS["wide"] = Kind(
+    "a stream with an entry of 2,000,000 fields",
+    lambda key: [("XADD", key, "0-*", *(word for n in range(2 * MILLION) for word in (n, "x" * 20)))],
+    lambda key, n: [("XADD", key, "0-*", n, n)],
+    lambda key, count: [(("XLEN", key), count + 1)])
 binary = sys.argv[1]
 kinds = {f"{{big}}{name}": KINDS[name] for name in sys.argv[2:] or ["hash", "list"]}
 

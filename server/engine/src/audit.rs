@@ -6,7 +6,7 @@
 //! many keys the slot has and how long the value is counts each time, which shows what the copy has too much. An excerpt with a long element
 //! is repeated, each time for the next part of that.
 //!
-//! As with SCAN, what is there all the time is seen. Not seen are names longer than [`NAME_MAX`], most of a long value in a [`WIDE`] entry,
+//! As with SCAN, what is there all the time is seen. Not seen are names longer than [`NAME_MAX`],
 //! elements of a list that slip past as it is popped, and the rest of what has more than doubled meanwhile: an audit ends.
 //!
 //! Neighbours: `walk` makes the copy, `digest` has the digests.
@@ -34,9 +34,6 @@ const STEP: usize = 32;
 
 /// A longer name is not sent.
 const NAME_MAX: usize = 64 * 1024;
-
-/// An entry of a stream with more names and values is not gone through again and again for a long one among them.
-const WIDE: usize = 4096;
 
 type Slots<'e> = [(Place, Guard<'e>)];
 
@@ -235,12 +232,10 @@ impl Choice {
 
     /// The same for a part of a stream.
     fn change(&mut self, change: &StreamChange<'_>) -> bool {
-        let is_taken = self.spend(LOOKUP + change.weight());
-        if let (true, StreamChange::Add { fields, .. }) = (is_taken, change)
-            && fields.iter().nth(WIDE).is_none()
-        {
-            self.longest = fields.iter().map(length).fold(self.longest, usize::max);
-        }
+        let long = if let StreamChange::Add { fields, .. } = change { fields.long() } else { None };
+        let Some([names, values]) = long else { return self.spend(LOOKUP + change.weight()) };
+        let is_taken = self.spend(LOOKUP + names.len() + values.len());
+        self.longest = self.longest.max(if is_taken { names.len().max(values.len()) } else { 0 });
         is_taken
     }
 
@@ -317,6 +312,8 @@ mod tests {
     use super::*;
     use crate::EngineOptions;
     use crate::testing::Bench;
+    use crate::tuning::Tuning;
+    use crate::value::Limits;
 
     impl Audit {
         /// One whose excerpts have about so many bytes.
@@ -419,11 +416,22 @@ mod tests {
         }
     }
 
-    /// Each part of it took a walk through all the others.
+    /// All of it was read under one lock, on both sides.
     #[test]
-    fn a_wide_entry_is_gone_through_once() {
-        let (mut bench, mut audit) = (Bench::new(), audit());
-        bench.run(&format!("XADD a 1{} long {}", " f v".repeat(WIDE), "x".repeat(9 * SPAN)));
-        assert!(std::iter::from_fn(|| bench.engine.audit_on(&mut audit, || ())).count() < 5);
+    fn an_entry_of_many_fields_is_compared_whole_in_small_steps() {
+        let sums = |odd: usize, limits: Limits| {
+            let (mut bench, mut audit) = (Bench::new(), audit());
+            let field = |n| format!(" f {}", if n == odd { "y" } else { "x" }.repeat(SPAN / 1000));
+            bench.engine.tune(Tuning { limits, ..Tuning::default() });
+            bench.run("XADD a 1 other names");
+            bench.run(&format!("XADD a 2{}", String::from_iter((1..=4000).map(field))));
+            Vec::from_iter(std::iter::from_fn(|| bench.engine.audit_on(&mut audit, || ())))
+        };
+        let original = sums(0, Limits::default());
+        assert!((5..10).contains(&original.len()), "{} steps", original.len());
+        assert_eq!(sums(0, Limits { stream_node_bytes: 0, ..Limits::default() }), original);
+        for odd in [1, 2500, 4000] {
+            assert_ne!(sums(odd, Limits::default()), original);
+        }
     }
 }

@@ -297,7 +297,15 @@ fn changes<'a>(changes: impl Iterator<Item = StreamChange<'a>>, seen: Seen) -> D
         bytes.clear();
         if let StreamChange::Add { id, fields } = change {
             digest.append(Digest::of(&id.to_bytes()));
-            fields.iter().for_each(|item| digest.append(seen.item(item)));
+            match (seen, fields.long()) {
+                // As two elements, of which a part is found without going through the fields before it.
+                (Seen::From(_), Some(packed)) => {
+                    packed.into_iter().for_each(|bytes| digest.append(seen.item(Item::Bytes(bytes))));
+                }
+                (Seen::From(_), None) | (Seen::At(_) | Seen::Stored, _) => {
+                    fields.iter().for_each(|item| digest.append(seen.item(item)));
+                }
+            }
         } else if record::append(&mut bytes, 0, Slot::of_key(b""), &Effect::Stream { key: b"", change })
             .is_ok()
         {

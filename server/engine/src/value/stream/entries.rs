@@ -9,13 +9,14 @@
 //! Most entries of a stream have the same names, and IDs that are near: so one takes about three bytes beside its values. A node is
 //! found by bisection and read from its front, entries being passed over by their lengths. What is deleted is gone at once.
 //!
-//! Invariants: no node is empty, and IDs ascend.
+//! Invariants: no node is empty, IDs ascend, and a [long](LONG_ENTRY) entry has the names of its node.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
 
 use smallvec::SmallVec;
 
+use super::fields::LONG_ENTRY;
 use super::{ENTRY_MAX, Fields, StreamId};
 use crate::size_class::size_class;
 use crate::value::lendable::Lendable;
@@ -254,7 +255,7 @@ impl Entries {
         if id <= self.last_id() || weight > ENTRY_MAX {
             return false;
         }
-        if !self.nodes.back().is_some_and(|node| node.has_room(weight, limits)) {
+        if weight > LONG_ENTRY || !self.nodes.back().is_some_and(|node| node.has_room(weight, limits)) {
             let node = Node::new(id, fields);
             self.memory += node.bytes.capacity();
             self.nodes.push_back(node);

@@ -9,6 +9,9 @@ use crate::value::{IntegerText, Item};
 /// How many bytes the length of a name or a value takes in a record.
 const LENGTH: usize = size_of::<u32>();
 
+/// An entry of more bytes than this begins a node, whatever the limits are. So it is stored alike in all copies of its stream.
+pub(super) const LONG_ENTRY: usize = 64 * 1024;
+
 /// See the module.
 #[derive(Clone, Copy)]
 pub struct Fields<'a>(Source<'a>);
@@ -49,6 +52,11 @@ impl<'a> Fields<'a> {
             Source::Node(first, second) => Some([first, second]),
             Source::Request(_) | Source::Record(_) => None,
         }
+    }
+
+    /// The packed names and the packed values of a [long](LONG_ENTRY) entry that lies in a stream. Takes no time for any number of fields.
+    pub(crate) fn long(self) -> Option<[&'a [u8]; 2]> {
+        self.stored().filter(|[names, values]| names.len() + values.len() > LONG_ENTRY)
     }
 
     /// Appends one name or value as a record has it.
