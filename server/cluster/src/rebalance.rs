@@ -12,7 +12,7 @@
 mod loads;
 mod order;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
@@ -191,13 +191,19 @@ fn members(topology: &Topology) -> Vec<Member> {
 
 /// The shards that slots go to: the ring would have them stop when they have most of their share.
 ///
-/// Taking slots of a drained shard does not count. Each taker would be filled to the last slot, at the cost of the others, as often as
-/// there is a new plan.
+/// Taking slots of a drained shard does not count, nor does what a shard took before it gave any. It would be filled to the last slot, at
+/// the cost of the others, as often as there is a new plan.
 fn growing(topology: &Topology) -> Vec<ShardId> {
     let migrations = topology.migrations();
     let under_way = migrations.iter().filter(|migration| !migration.has_ended());
-    let is_no_drain = |one: &&Migration| topology.shard(one.from).is_some_and(|shard| shard.weight > 0);
-    under_way.chain(migrations.last()).filter(is_no_drain).map(|migration| migration.to).collect()
+    let mut growing = BTreeSet::new();
+    for &Migration { from, to, .. } in under_way.chain(migrations.last()) {
+        growing.remove(&from);
+        if topology.shard(from).is_some_and(|source| source.weight > 0) {
+            growing.insert(to);
+        }
+    }
+    growing.into_iter().collect()
 }
 
 /// Whether a shard has a primary that is there.
@@ -236,8 +242,6 @@ fn patience(topology: &Topology, unit: &Unit, ended: impl Fn(MigrationId) -> u64
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use proptest::collection::vec;
     use proptest::prelude::*;
     use proptest::sample::subsequence;
@@ -248,7 +252,12 @@ mod tests {
 
     /// So many nodes, each a shard; the slots are given out as the ring says.
     fn cluster(nodes: u8) -> Topology {
-        let joined = (2..=nodes).fold(alone(), |topology, number| join(&topology, number));
+        cluster_of(2..=nodes)
+    }
+
+    /// The same of node 1 and those.
+    fn cluster_of(numbers: impl Iterator<Item = u8>) -> Topology {
+        let joined = numbers.fold(alone(), |topology, number| join(&topology, number));
         after(&joined, &TopologyChange::AssignByRing).expect("there are shards")
     }
 
@@ -276,13 +285,28 @@ mod tests {
         after(topology, if fails { &abort } else { &commit }).expect("it is syncing")
     }
 
+    fn load(topology: &Topology, shard: ShardId) -> usize {
+        topology.ranges_of(shard).iter().map(|range| range.len()).sum()
+    }
+
     fn loads(topology: &Topology) -> Vec<usize> {
-        let load = |shard: &Shard| topology.ranges_of(shard.id).iter().map(|range| range.len()).sum();
-        topology.shards().iter().map(load).collect()
+        topology.shards().iter().map(|shard| load(topology, shard.id)).collect()
     }
 
     /// Follows the planner until there is nothing more to do; every so many-th migration fails. How many slots moved.
     fn follow(topology: &mut Topology, scope: Scope, failing: usize) -> usize {
+        follow_with(topology, scope, failing, |topology, id| {
+            after(topology, &TopologyChange::FinishMigration { id }).expect("it is committed")
+        })
+    }
+
+    /// The same; `finish` is called with each migration that is committed.
+    fn follow_with(
+        topology: &mut Topology,
+        scope: Scope,
+        failing: usize,
+        finish: impl Fn(&Topology, MigrationId) -> Topology,
+    ) -> usize {
         let (mut now, mut moved, mut ended) = (0, 0, BTreeMap::new());
         for round in 1.. {
             assert!(round < 5_000, "it comes to no end: {:?}", loads(topology));
@@ -303,8 +327,7 @@ mod tests {
                     ended.insert(id, now);
                     moved += if fails { 0 } else { slots };
                     if !fails {
-                        *topology =
-                            after(topology, &TopologyChange::FinishMigration { id }).expect("committed");
+                        *topology = finish(topology, id);
                     }
                 }
                 (None, Some(again)) => now = again,
@@ -328,7 +351,7 @@ mod tests {
     /// Drains that shard, and checks that no other gives a slot.
     #[track_caller]
     fn check_drain(topology: &mut Topology, number: u8) {
-        let own: usize = topology.ranges_of(shard_id(number)).iter().map(|range| range.len()).sum();
+        let own = load(topology, shard_id(number));
         *topology = weigh(topology, number, 0);
         assert_eq!(follow(topology, Scope::All, 0), own, "{:?}", loads(topology));
         check_balance(topology);
@@ -405,6 +428,27 @@ mod tests {
         follow(&mut topology, Scope::Drained, 0);
         assert_eq!(loads(&topology)[3..], [0, 0, 0]);
         check_balance(&topology);
+    }
+
+    /// Has those join, and checks that what moves stays with them. Migrations are left unfinished, as they are for some seconds.
+    #[track_caller]
+    fn check_join(topology: &mut Topology, numbers: &[u8]) {
+        *topology = numbers.iter().fold(topology.clone(), |topology, number| join(&topology, *number));
+        let moved = follow_with(topology, Scope::All, 0, |unfinished, _| unfinished.clone());
+        let kept: usize = numbers.iter().map(|number| load(topology, shard_id(*number))).sum();
+        assert_eq!(moved, kept, "{numbers:?}: {:?}", loads(topology));
+        check_balance(topology);
+    }
+
+    #[test]
+    fn shards_that_join_together_take_nothing_from_each_other() {
+        check_join(&mut cluster_of(100..102), &[2, 3, 4, 5, 6, 7]);
+    }
+
+    #[test]
+    fn a_shard_that_has_just_joined_is_not_refilled_when_it_gives_to_the_next() {
+        let mut topology = cluster_of(100..107);
+        (2..8).for_each(|number| check_join(&mut topology, &[number]));
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl Run {
 pub(super) struct Board {
     members: Vec<Member>,
     shares: Vec<Share>,
-    /// Whether they are to be filled until they have their whole share.
+    /// Whether they are to be filled until they have their whole share. One that had it to begin with is not, whatever it gives.
     growing: Vec<bool>,
     loads: Vec<usize>,
     owners: Vec<Owner>,
@@ -74,10 +74,9 @@ impl Board {
         members.dedup_by_key(|member| member.shard);
         let total = members.iter().map(|member| u64::from(member.weight)).sum();
         let shares = members.iter().map(|member| Share::new(member.weight, total)).collect();
-        let growing = members.iter().map(|member| growing.contains(&member.shard)).collect();
         let loads = vec![0; members.len()];
         let (owners, originals) = (Vec::with_capacity(SLOT_COUNT.into()), runs(Slot::all().map(current)));
-        let mut board = Self { members, shares, growing, loads, owners, originals };
+        let mut board = Self { members, shares, growing: Vec::new(), loads, owners, originals };
         for &(run, shard) in &board.originals {
             let owner = board.seat(shard);
             board.owners.resize(run.end, owner);
@@ -85,6 +84,9 @@ impl Board {
                 board.loads[member] += run.len();
             }
         }
+        let is_short = |m: usize| board.loads[m] < board.shares[m].floor;
+        let is_growing = |m: usize| growing.contains(&board.members[m].shard) && is_short(m);
+        board.growing = (0..board.members.len()).map(is_growing).collect();
         board
     }
 
@@ -222,7 +224,10 @@ impl Board {
         let too_full = donors.iter().filter(|&&m| surplus(m) > 0).count();
         donors.truncate(too_full.max(DONORS));
         let share = self.shares[hungry];
-        let wanted = donors.iter().map(|&m| surplus(m)).sum::<usize>().min(share.cap).max(share.floor);
+        // If the first took more than their part of the surplus, the last would take it from them again.
+        let eaters = (0..self.members.len()).filter(|&member| self.is_hungry(member)).count().max(1);
+        let part = donors.iter().map(|&m| surplus(m)).sum::<usize>() / eaters;
+        let wanted = part.min(share.cap).max(share.floor);
         let shares: Vec<_> = donors.iter().map(|&m| (self.shares[m], self.loads[m])).collect();
         let gifts = level(&shares, wanted.saturating_sub(self.loads[hungry]));
         for (donor, gift) in donors.into_iter().zip(gifts) {
