@@ -92,6 +92,8 @@ pub fn resume(members: &[Member], growing: &[ShardId], current: impl Fn(Slot) ->
 }
 
 /// Only the slots that nobody owns are given out; no owned slot moves.
+///
+/// Entries of the metadata log are applied with this: builds in which it answers differently cannot share a cluster or a log.
 pub fn fill(members: &[Member], current: impl Fn(Slot) -> Option<ShardId>) -> Plan {
     let mut board = Board::new(members, &[], &current);
     if board.has_no_shares() {
