@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Has three shards become four and three again while clients write, and tells what they notice.
 
-usage: moving_load.py BINARY [ROUNDS [KEYS]]
+usage: moving_load.py BINARY [ROUNDS [KEYS [WRITES]]]
 
-Each shard has a replica. The clients are those of `target/release/while-moving`: 20,000 writes a second, and a read for nine of them, of so
+Each shard has a replica. The clients are those of `target/release/while-moving`: so many writes a second (20,000), and a read for nine of them, of so
 many keys (2,097,152) with values of 1 KiB. If the binary is `redis-server`, `redis-cli --cluster reshard` moves the slots. Otherwise the cluster does,
 and its sources write to their logs for how long slots waited when they changed hands.
 
@@ -18,13 +18,14 @@ from collections import Counter
 
 from copies import call, is_redis, start
 
-PORT, OPERATIONS = 19101, 22_500
+PORT = 19101
 HERE = os.path.relpath(os.path.dirname(__file__))
 # No files, as for a cache; and a primary without slots stays one.
 REDIS = ["--save", "", "--cluster-allow-replica-migration", "no", "--repl-diskless-sync-delay", "0"]
 binary = sys.argv[1]
 rounds = sys.argv[2] if len(sys.argv) > 2 else "5"
 keys = sys.argv[3] if len(sys.argv) > 3 else str(2 << 20)
+writes = int(sys.argv[4]) if len(sys.argv) > 4 else 20_000
 
 
 def weigh(way):
@@ -37,12 +38,12 @@ def logs(nodes):
 
 def clients_are_content():
     """Runs them, and the moves."""
-    words = [f"{HERE}/../../target/release/while-moving", "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(OPERATIONS)]
+    words = [f"{HERE}/../../target/release/while-moving", "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(writes * 9 // 8)]
     with subprocess.Popen([*words, "--rounds", rounds, "--run", weigh("in"), "--run", weigh("out")], stdout=subprocess.PIPE, text=True) as clients:
         said = "".join(print(line, end="", flush=True) or line for line in clients.stdout)
     before, *each, during = map(float, re.findall(r"p99 +([\d.]+)", said))
     print(f"p99 while slots move: {during / before:.2f} times that of before; of single moves {min(each) / before:.2f} to {max(each) / before:.2f}")
-    keeps_rate = min(map(int, re.findall(r"(\d+)/s", said))) * 0.9 >= 20_000
+    keeps_rate = min(map(int, re.findall(r"(\d+)/s", said))) * 0.9 >= writes
     return clients.returncode == 0 and keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said) and max(each) <= 2 * before
 
 

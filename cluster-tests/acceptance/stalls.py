@@ -1,4 +1,5 @@
-"""For how long threads of the servers do not look at their sockets, as the kernel sees it. Needs root and Debian's bpftrace.
+"""For how long threads of the servers do not look at their sockets, as the kernel sees it. Needs root, Debian's bpftrace, and
+`mount -t tracefs nodev /sys/kernel/tracing` where that is not so already.
 
 A PING cannot tell: it meets only the threads that serve clients, not the one that replicates and moves slots, and it waits as well
 when the machine is busy. Here every turn of every event loop is timed (stalls.bt). A stall is what is left of a turn without the
