@@ -93,7 +93,8 @@ fn a_node_with_keys_of_a_slot_that_has_no_owner_is_not_drained() {
     eventually("it is written", || node.command("SET a 1") == "OK");
     node.ok(&format!("CLUSTER DELSLOTS {SLOT}"));
     let drain = format!("CLUSTER NODE DRAIN {}", id(&node));
-    assert!(node.command(&drain).contains(&format!("has keys of slot {SLOT}")));
+    let refusal = node.command(&drain);
+    assert!(refusal.contains(&format!("has keys of slot {SLOT}")), "{refusal}");
     assert!(other.command(&drain).contains("may have"));
     node.ok(&format!("CLUSTER ADDSLOTS {SLOT}"));
     eventually("its key is elsewhere", || other.command("GET a") == "1");

@@ -243,9 +243,16 @@ impl Core {
         // It is left over still if the slot has lost its owner since.
         due.retain(|slot| matches!(holdings[slot.index()], Holding::Nothing | Holding::Unowned));
         due.extend(changed.into_iter().filter(|slot| holdings[slot.index()] == Holding::Nothing));
-        if !self.empty(due.iter().copied()) {
+        if !self.empty(due.iter().copied().filter(|slot| self.has_leftovers(*slot, topology))) {
             self.migrations.unswept = due;
         }
+    }
+
+    /// Whether a slot has keys, and the owner that it has in that topology. While a sweep goes on a slot may come here and be written to;
+    /// its gate opens only when that is published, so the keys are counted first. A slot that has changed is the next sweep's.
+    fn has_leftovers(&self, slot: Slot, topology: &Topology) -> bool {
+        let owner = |topology: &Topology| topology.owner(slot).map(|shard| shard.id);
+        self.engine.count_slot(slot, || ()).0 > 0 && owner(&self.shared.view().topology) == owner(topology)
     }
 
     /// Removes all keys of slots that are not served here; `false` if that would have to wait: for a script, or for a large value that
