@@ -120,7 +120,8 @@ impl EffectLog {
     fn extend_with(&self, records: &[u8], keep: impl Fn(&[u8]) -> Bytes) {
         let mut ring = self.ring.lock();
         let mut at = 0;
-        while let Ok(Some((record, taken))) = Record::read(&records[at..]) {
+        // They were checked when they were applied. To read one again may take milliseconds, for which writers would wait.
+        while let Ok(Some((slot, taken))) = Record::slot_of(&records[at..]) {
             match &records[at..at + taken] {
                 long if taken >= LONG => {
                     // What clients append meanwhile is about other slots.
@@ -130,7 +131,7 @@ impl EffectLog {
                 short => ring.add(short),
             }
             at += taken;
-            self.written[record.slot.index()].store(ring.end, Ordering::Relaxed);
+            self.written[slot.index()].store(ring.end, Ordering::Relaxed);
         }
         self.note(&ring);
     }

@@ -251,7 +251,7 @@ impl Core {
             self.fail(id, AbortReason::TargetFull);
             return None;
         }
-        let is_long = matches!(Record::read(&records), Ok(Some((_, length))) if length > AT_ONCE);
+        let is_long = matches!(Record::slot_of(&records), Ok(Some((_, length))) if length > AT_ONCE);
         let apart = (!is_long && !applier::has_long_runs(&records))
             .then(|| self.feed.log.staging.try_lock())
             .flatten();
