@@ -17,6 +17,9 @@ use crate::memory::Leaving;
 /// So many bytes of the log are copied at a time without having been given room.
 const SHORT: usize = 2 * 1024 * 1024;
 
+/// No more room than this is taken for a piece before it is known to be needed.
+const GUESS_MAX: usize = 128 * 1024;
+
 /// What to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Job {
@@ -73,12 +76,14 @@ pub(super) struct Reader {
     audit: Audit,
     /// A sum that waits until the log has been passed on up to there.
     sum: Option<(Sum, ReplicationOffset)>,
+    /// How many bytes the next piece will have, by the last one: a buffer that grows is copied each time, under the slot's lock.
+    guess: usize,
 }
 
 impl Reader {
     pub(super) fn new(engine: &Engine, migration: &Migration) -> Self {
         let slots = || migration.slots.iter().flat_map(|range| range.slots());
-        Self { walk: engine.walk(slots()), cursor: None, audit: Audit::new(slots()), sum: None }
+        Self { walk: engine.walk(slots()), cursor: None, audit: Audit::new(slots()), sum: None, guess: 0 }
     }
 
     /// What is left to read, of a log that ends there.
@@ -100,8 +105,13 @@ impl Reader {
     pub(super) fn read(&mut self, job: Job, origin: Origin<'_>, lacked: Option<usize>) -> Reading {
         // As much again is for what is written meanwhile.
         let room = lacked.map_or(0, |bytes| 2 * bytes);
-        let mut parcel = Parcel { _exempt: Leaving::new(room), records: Vec::with_capacity(room) };
+        let is_piece = job != Job::Follow && !self.walk.is_whole();
+        let records = Vec::with_capacity(if is_piece { room.max(self.guess) } else { room });
+        let mut parcel = Parcel { _exempt: Leaving::new(room), records };
         let sum = self.fill(job, origin, &mut parcel.records);
+        if is_piece {
+            self.guess = (2 * parcel.records.len()).min(GUESS_MAX);
+        }
         Reading { records: Bytes::from_owner(parcel), sum }
     }
 
