@@ -21,7 +21,7 @@ use crate::value::{Hash, IntegerText, Item, Kind, LONG, List, Object, ScanOrder}
 const STEPS: usize = 1024;
 
 /// From so many bytes on the entry of a stream is borrowed: it may have as many fields, each of which is written by itself.
-const LONG_ENTRY: usize = LONG / 8;
+const BORROWED_ENTRY: usize = LONG / 8;
 
 impl Engine {
     /// Appends the next piece of a walk to `out`; how many bytes it has with those that it still [lacks](Walk::lacks), none
@@ -229,7 +229,7 @@ impl Taken<'_> {
         for change in stream.changes_after(Position::of_words(&before)) {
             if let StreamChange::Add { id, fields } = change
                 && let Some(parts) =
-                    fields.stored().filter(|[first, second]| first.len() + second.len() > LONG_ENTRY)
+                    fields.stored().filter(|[first, second]| first.len() + second.len() > BORROWED_ENTRY)
             {
                 self.long.push(Long::Entry(id, parts.map(|part| object.lend(part))));
             } else {
