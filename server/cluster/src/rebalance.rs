@@ -11,6 +11,7 @@
 
 mod loads;
 mod order;
+mod retry;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,22 +19,18 @@ use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
 use crate::ring::{self, Member};
-use crate::topology::{
-    AbortReason, Grant, Migration, MigrationId, MigrationState, NodeState, Shard, SlotRange, Topology,
-};
+use crate::topology::{Grant, Migration, MigrationId, NodeState, Shard, SlotRange, Topology};
 use loads::Loads;
+use retry::patience;
 
 pub use order::Order;
+pub use retry::resumed;
 
 /// The most slots that move together.
 pub const UNIT_SLOTS: usize = 64;
 
 /// The cluster's setting for moving slots whenever the ring asks for it: `yes` or `no`. A cluster without it does not.
 pub const AUTOMATIC: &str = "cluster-auto-rebalance";
-
-/// How long to wait after a first failure, and at most, in milliseconds.
-const PATIENCE_MIN: u64 = 1_000;
-const PATIENCE_MAX: u64 = 60_000;
 
 /// What may be moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,15 +160,6 @@ pub fn next(topology: &Topology, scope: Scope, now: u64, ended: impl Fn(Migratio
     step
 }
 
-/// What a fault has interrupted and should begin again now, whoever had asked for it. The times are those of [`next`].
-pub fn resumed(topology: &Topology, now: u64, ended: impl Fn(MigrationId) -> u64) -> Vec<Unit> {
-    let unit = |one: &Migration| Unit { slots: one.slots.clone(), from: one.from, to: one.to };
-    let is_due = |unit: &Unit| {
-        is_possible(topology, unit) && patience(topology, unit, &ended).is_none_or(|until| until <= now)
-    };
-    topology.interrupted().map(unit).filter(is_due).collect()
-}
-
 /// Whether both sides are served.
 fn is_possible(topology: &Topology, unit: &Unit) -> bool {
     [unit.from, unit.to].iter().all(|id| topology.shard(*id).is_some_and(|shard| is_served(topology, shard)))
@@ -213,33 +201,6 @@ pub fn is_served(topology: &Topology, shard: &Shard) -> bool {
     lives && !shard.is_offline() && node.state == NodeState::Active
 }
 
-/// Until when to wait because the last migrations between these shards have failed.
-fn patience(topology: &Topology, unit: &Unit, ended: impl Fn(MigrationId) -> u64) -> Option<u64> {
-    let of_pair = |one: &&Migration| (one.from, one.to) == (unit.from, unit.to) && !one.is_syncing();
-    let failure = |one: &Migration| match one.state {
-        MigrationState::Aborted(reason) => Some((one.id, reason, one.slots.first().copied())),
-        MigrationState::Syncing | MigrationState::Committed | MigrationState::Done => None,
-    };
-    let mut failures = topology.migrations().iter().rev().filter(of_pair).map_while(failure);
-    let (last, reason, slots) = failures.next()?;
-    // Many that one fault has ended count as one.
-    let again = failures.filter(|(.., others)| *others == slots).count();
-    let doubled = u32::try_from(again).unwrap_or(u32::MAX).min(6);
-    let wait = match reason {
-        // Somebody does not want it, or it would fail again.
-        AbortReason::Cancelled | AbortReason::TargetFull => PATIENCE_MAX,
-        AbortReason::SourceChanged
-        | AbortReason::TargetChanged
-        | AbortReason::SlotsReassigned
-        | AbortReason::LinkLost
-        | AbortReason::FellBehind
-        | AbortReason::PauseOverrun
-        | AbortReason::CopyDiffers
-        | AbortReason::Flushed => (PATIENCE_MIN << doubled).min(PATIENCE_MAX),
-    };
-    Some(ended(last).saturating_add(wait))
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::collection::vec;
@@ -248,10 +209,10 @@ mod tests {
 
     use super::*;
     use crate::topology::arbitrary::{after, alone, joiner, node_id, shard_id};
-    use crate::topology::{Role, TopologyChange};
+    use crate::topology::{AbortReason, Role, TopologyChange};
 
     /// So many nodes, each a shard; the slots are given out as the ring says.
-    fn cluster(nodes: u8) -> Topology {
+    pub(super) fn cluster(nodes: u8) -> Topology {
         cluster_of(2..=nodes)
     }
 
@@ -261,23 +222,23 @@ mod tests {
         after(&joined, &TopologyChange::AssignByRing).expect("there are shards")
     }
 
-    fn join(topology: &Topology, number: u8) -> Topology {
+    pub(super) fn join(topology: &Topology, number: u8) -> Topology {
         let change = TopologyChange::Join { joiner: joiner(number, Vec::new()), role: Role::Watcher };
         after(topology, &change).expect("joins")
     }
 
-    fn weigh(topology: &Topology, number: u8, weight: u32) -> Topology {
+    pub(super) fn weigh(topology: &Topology, number: u8, weight: u32) -> Topology {
         after(topology, &TopologyChange::SetWeight { node: node_id(number), weight }).expect("it is a member")
     }
 
-    fn begin(topology: &Topology, unit: &Unit) -> Topology {
+    pub(super) fn begin(topology: &Topology, unit: &Unit) -> Topology {
         let primary = |id| topology.shard(id).expect("it is there").primary.node;
         let (from, to) = (primary(unit.from), primary(unit.to));
         let change = TopologyChange::StartMigration { slots: unit.slots.clone(), from, to };
         after(topology, &change).expect("the planner knows the rules")
     }
 
-    fn end(topology: &Topology, id: MigrationId, fails: bool) -> Topology {
+    pub(super) fn end(topology: &Topology, id: MigrationId, fails: bool) -> Topology {
         let migration = topology.migration(id).expect("it is under way");
         let &Migration { from_epoch, to_epoch, .. } = migration;
         let commit = TopologyChange::CommitMigration { id, from_epoch, to_epoch };
@@ -483,41 +444,6 @@ mod tests {
         let mut drained = weigh(&fail(&topology, 4), 1, 0);
         follow(&mut drained, Scope::Drained, 0);
         assert_eq!(loads(&drained)[0], 0, "nothing waits for it");
-    }
-
-    #[test]
-    fn what_fails_is_tried_again_later_and_later() {
-        let mut topology = join(&cluster(1), 2);
-        let mut waits = Vec::new();
-        for _ in 0..9 {
-            let step = next(&topology, Scope::All, u64::MAX, |_| 0);
-            topology = begin(&topology, &step.begin[0]);
-            let id = topology.migrations().last().expect("it has begun").id;
-            topology = end(&topology, id, true);
-            let step = next(&topology, Scope::All, 0, |_| 0);
-            assert_eq!(step.begin, []);
-            waits.push(step.again.expect("it is tried again"));
-        }
-        assert_eq!(waits, [1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000, 60_000]);
-    }
-
-    #[test]
-    fn what_a_fault_has_ended_begins_again_once_unless_it_is_cancelled() {
-        let mut topology = join(&cluster(1), 2);
-        let mut units = next(&topology, Scope::All, 0, |_| 0).begin;
-        let last = |topology: &Topology| topology.migrations().last().expect("it has begun").id;
-        for unit in &units {
-            topology = begin(&topology, unit);
-            topology = end(&topology, last(&topology), true);
-        }
-        units.reverse();
-        let due = |topology: &Topology, now| resumed(topology, now, |_| 0);
-        assert_eq!(due(&topology, PATIENCE_MIN - 1), []);
-        assert_eq!(due(&topology, PATIENCE_MIN), units);
-        assert_eq!(due(&begin(&topology, &units[0]), u64::MAX), units[1..]);
-        assert_eq!(due(&weigh(&weigh(&topology, 2, 0), 2, 100), u64::MAX), [], "the target was drained");
-        let cancel = TopologyChange::AbortMigration { id: last(&topology), reason: AbortReason::Cancelled };
-        assert_eq!(due(&after(&topology, &cancel).expect("it is known"), u64::MAX), units[1..]);
     }
 
     #[test]
