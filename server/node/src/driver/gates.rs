@@ -279,6 +279,11 @@ impl Gates {
         }
     }
 
+    /// Whether what lies in a slot may have been served here: its gate has been open since it was last another shard's.
+    pub(crate) fn has_served(&self, slot: Slot) -> bool {
+        self.states[slot.index()].used
+    }
+
     /// Shuts a gate for as long as it is held; `true` if the slot has no keys.
     pub(crate) fn hold(&mut self, slot: Slot) -> bool {
         let state = &mut self.states[slot.index()];
@@ -386,14 +391,14 @@ mod tests {
         let ranges = vec![SlotRange::single(slot)];
         let nobodys = after(&topology, TopologyChange::DelSlots { node: one, ranges: ranges.clone() });
         publish(&mut gates, &nobodys);
-        assert_eq!(count(), KEYS);
+        assert_eq!((count(), gates.has_served(slot)), (KEYS, true));
         topology = after(&nobodys, TopologyChange::AddSlots { node: one, ranges });
         publish(&mut gates, &topology);
         assert_eq!(count(), KEYS);
 
         topology = after(&topology, give(two, [1; 20]));
         publish(&mut gates, &topology);
-        assert_eq!(count(), 0);
+        assert_eq!((count(), gates.has_served(slot)), (0, false));
         topology = after(&topology, give(one, [2; 20]));
         publish(&mut gates, &topology);
         assert_eq!(count(), 0, "what another node may have changed meanwhile");

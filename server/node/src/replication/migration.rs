@@ -243,16 +243,31 @@ impl Core {
         // It is left over still if the slot has lost its owner since.
         due.retain(|slot| matches!(holdings[slot.index()], Holding::Nothing | Holding::Unowned));
         due.extend(changed.into_iter().filter(|slot| holdings[slot.index()] == Holding::Nothing));
-        if !self.empty(due.iter().copied().filter(|slot| self.has_leftovers(*slot, topology))) {
+        let mut is_unsure = false;
+        let is_left_over = |slot: &Slot| {
+            let known = self.has_leftovers(*slot, topology);
+            is_unsure |= known.is_none();
+            known == Some(true)
+        };
+        if !self.empty(due.iter().copied().filter(is_left_over)) || is_unsure {
             self.migrations.unswept = due;
         }
     }
 
-    /// Whether a slot has keys, and the owner that it has in that topology. While a sweep goes on a slot may come here and be written to;
-    /// its gate opens only when that is published, so the keys are counted first. A slot that has changed is the next sweep's.
-    fn has_leftovers(&self, slot: Slot, topology: &Topology) -> bool {
+    /// Whether a slot has keys that are left over in that topology; none if that cannot be told now. While a sweep goes on a slot may come
+    /// here and be written to; its gate opens only when that is published, so the keys are counted first. A slot that has changed is the next sweep's.
+    fn has_leftovers(&self, slot: Slot, topology: &Topology) -> Option<bool> {
         let owner = |topology: &Topology| topology.owner(slot).map(|shard| shard.id);
-        self.engine.count_slot(slot, || ()).0 > 0 && owner(&self.shared.view().topology) == owner(topology)
+        if self.engine.count_slot(slot, || ()).0 == 0
+            || owner(&self.shared.view().topology) != owner(topology)
+        {
+            return Some(false);
+        }
+        match owner(topology) {
+            Some(_) => Some(true),
+            // Its last owner may have been this shard, in topologies that no sweep has seen.
+            None => self.gates.try_lock().map(|gates| !gates.has_served(slot)),
+        }
     }
 
     /// Removes all keys of slots that are not served here; `false` if that would have to wait: for a script, or for a large value that
