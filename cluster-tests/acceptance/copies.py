@@ -80,8 +80,8 @@ def is_redis(binary):
 class Node:
     """A server process in a directory of its own; of Redis, if the binary is `redis-server`."""
 
-    def __init__(self, binary, root, port, options=()):
-        self.binary, self.port, self.options = binary, port, options
+    def __init__(self, binary, root, port, options=(), failpoints=False):
+        self.binary, self.port, self.options, self.failpoints = binary, port, options, failpoints
         self.dir = os.path.join(root, str(port))
         os.makedirs(self.dir)
         self.start()
@@ -91,7 +91,8 @@ class Node:
         log = open(os.path.join(self.dir, "log"), "a")
         arguments = [self.binary, *([] if is_redis(self.binary) else ["server"]), "--port", str(self.port), "--bind", "127.0.0.1"]
         arguments += ["--cluster-enabled", "yes", "--dir", self.dir, *self.options]
-        environment = {**os.environ, "NUTHATCH_FAILPOINTS": os.path.join(self.dir, "failpoints")}
+        # A node with failpoints looks for their file at each step of a migration.
+        environment = {**os.environ, "NUTHATCH_FAILPOINTS": os.path.join(self.dir, "failpoints")} if self.failpoints else None
         self.process = subprocess.Popen(arguments, stdout=log, stderr=log, env=environment)
         wait(f"{self.port} answers", self.answers)
 
@@ -114,7 +115,7 @@ class Node:
         return time.monotonic() - begin
 
 
-def start(binary, base, primaries=3, replicas=1, options=()):
+def start(binary, base, primaries=3, replicas=1, options=(), failpoints=False):
     """A cluster on the ports from `base` on: the primaries first. Every copy is in sync."""
     root = tempfile.mkdtemp(prefix="nuthatch-copies-")
     nodes = []
@@ -122,7 +123,7 @@ def start(binary, base, primaries=3, replicas=1, options=()):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     atexit.register(lambda: [node.process.kill() for node in nodes])
     for number in range(primaries * (1 + replicas)):
-        nodes.append(Node(binary, root, base + number, options))
+        nodes.append(Node(binary, root, base + number, options, failpoints))
     for number, node in enumerate(nodes[:primaries]):
         first, last = (16384 * part // primaries for part in (number, number + 1))
         call(node.port, "CLUSTER", "ADDSLOTSRANGE", first, last - 1)

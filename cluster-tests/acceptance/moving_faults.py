@@ -27,7 +27,7 @@ orders = sys.argv[3:] or [f"{name}:{side}" for name in names for side in ("sourc
 
 SLOTS = (0, 63)
 options = ["--cluster-durability", "insync", "--enable-debug-command", "yes"]
-nodes = copies.start(binary, base, options=options)
+nodes = copies.start(binary, base, options=options, failpoints=True)
 
 
 keys = [key for key in (f"k{number}" for number in range(100_000)) if SLOTS[0] <= slot_of(key) <= SLOTS[1]][:240]
