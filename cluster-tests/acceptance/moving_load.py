@@ -3,12 +3,12 @@
 
 usage: moving_load.py BINARY [ROUNDS [KEYS [WRITES]]]
 
-Each shard has a replica. The clients are those of `target/release/while-moving`: so many writes a second (20,000), and a read for nine of them, of so
+Each shard has a replica. The clients are those of `target/release/while-moving`: at least so many writes a second (20,000), and a read for nine of them, of so
 many keys (2,097,152) with values of 1 KiB. If the binary is `redis-server`, `redis-cli --cluster reshard` moves the slots. Otherwise the cluster does,
 and its sources write to their logs for how long slots waited when they changed hands.
 
 Exits with 1 if anything was lost, a node answered with an error that is no redirection, the rate was not kept, the p99
-of a move was more than twice that of before, or pauses were too long.
+of a move was more than twice that of the 20 s before it, or pauses were too long.
 """
 import os
 import re
@@ -38,13 +38,18 @@ def logs(nodes):
 
 def clients_are_content():
     """Runs them, and the moves."""
-    words = [f"{HERE}/../../target/release/while-moving", "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(writes * 9 // 8)]
+    # A client that waits for an answer misses its turns, so a twentieth more is asked for than has to be done.
+    words = [f"{HERE}/../../target/release/while-moving", "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(writes * 7 // 6)]
     with subprocess.Popen([*words, "--rounds", rounds, "--run", weigh("in"), "--run", weigh("out")], stdout=subprocess.PIPE, text=True) as clients:
         said = "".join(print(line, end="", flush=True) or line for line in clients.stdout)
-    before, *each, during = map(float, re.findall(r"p99 +([\d.]+)", said))
-    print(f"p99 while slots move: {during / before:.2f} times that of before; of single moves {min(each) / before:.2f} to {max(each) / before:.2f}")
+    *single, _settling, before, during = map(float, re.findall(r"p99 +([\d.]+)", said))
+    calms, moves = single[::2], single[1::2]
+    each = [move / calm for calm, move in zip(calms, moves)]
+    print(f"p99 while slots move: {during / before:.2f} times that of before; of single moves", *(f"{ratio:.2f}" for ratio in each))
+    print(f"beside the time before the first move: {during / calms[0]:.2f} times, of single moves {max(moves) / calms[0]:.2f} at most")
+    print(f"p99 while nothing moves: {min(calms)} to {max(calms)} ms")
     keeps_rate = min(map(int, re.findall(r"(\d+)/s", said))) * 0.9 >= writes
-    return clients.returncode == 0 and keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said) and max(each) <= 2 * before
+    return clients.returncode == 0 and keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said) and max(each) <= 2
 
 
 def only_redirect(nodes):

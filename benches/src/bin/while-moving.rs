@@ -7,18 +7,20 @@
 //!
 //! It works with any cluster that speaks Redis' protocol. Every write puts a new number into a key of its own and gets the old one
 //! (`SET` with `GET`), every tenth operation only reads one, and at the end all are read: so each acknowledged write is looked for. One that is not
-//! there counts as stale, in the end as lost. The client repeats what is refused for a moment: the servers' `INFO errorstats` tell of that. For the time
-//! before the first command, for each command, and for all of them together, it prints how many operations there were, what they took, and what failed.
+//! there counts as stale, in the end as lost. The client repeats what is refused for a moment: the servers' `INFO errorstats` tell of that.
+//!
+//! Before each command the cluster settles, and is then timed while nothing moves: what a shared machine takes for the same work changes within
+//! minutes. For each of these phases, and for all of a kind together, it prints how many operations there were, what they took, and what failed.
 
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use nuthatch_client::{Client, Effect, Error};
 use parking_lot::Mutex;
-use tokio::time::{MissedTickBehavior, interval_at};
+use tokio::time::{MissedTickBehavior, interval_at, sleep};
 
 /// Writes at a pace while slots move.
 #[derive(Debug, Parser)]
@@ -44,10 +46,10 @@ struct Arguments {
     /// How many clients share them, each with one operation under way.
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// For how many seconds nothing is timed at first: what servers do after they were filled would make moves look harmless.
+    /// For how many seconds the cluster settles before each command: what servers do with keys that have just come would make moves look harmless.
     #[arg(long, default_value_t = 70)]
     settle: u64,
-    /// For how many seconds the cluster is left alone then.
+    /// For how many seconds the cluster is timed then, while nothing moves.
     #[arg(long, default_value_t = 20)]
     calm: u64,
 }
@@ -60,27 +62,34 @@ struct Phase {
     failed: usize,
     last_error: String,
     stale: usize,
+    lasted: Duration,
 }
 
 impl Phase {
-    /// These as one.
-    fn of_all(phases: &[Mutex<Self>]) -> Self {
-        let mut all = Self::default();
-        for phase in phases.iter().map(Mutex::lock) {
-            all.took.extend(&phase.took);
-            all.failed += phase.failed;
-            all.stale += phase.stale;
-        }
-        all
+    /// Counts another one as a part of this.
+    fn add(&mut self, other: &Self) {
+        self.took.extend(&other.took);
+        self.failed += other.failed;
+        self.stale += other.stale;
+        self.lasted += other.lasted;
     }
 }
 
 struct Shared {
     client: Client,
     size: usize,
-    phases: Vec<Mutex<Phase>>,
-    phase: AtomicUsize,
+    /// The one that is under way.
+    phase: Mutex<Phase>,
     stop: AtomicBool,
+}
+
+impl Shared {
+    /// The phase that ends when that is done, and what came of it.
+    async fn during<T>(&self, work: impl Future<Output = T>) -> (Phase, T) {
+        let begun = Instant::now();
+        let done = work.await;
+        (Phase { lasted: begun.elapsed(), ..std::mem::take(&mut *self.phase.lock()) }, done)
+    }
 }
 
 /// One client: its keys, and the last number that each certainly has; none where a write may or may not have happened.
@@ -140,7 +149,7 @@ impl Writer {
                 _ => self.write(at).await,
             };
             let took = u32::try_from(begun.elapsed().as_micros()).unwrap_or(u32::MAX);
-            let mut phase = self.shared.phases[self.shared.phase.load(Ordering::Relaxed)].lock();
+            let mut phase = self.shared.phase.lock();
             phase.took.push(took);
             match done {
                 Ok(fresh) => phase.stale += usize::from(!fresh),
@@ -174,13 +183,14 @@ fn say(text: &str) {
     println!("{text}");
 }
 
-fn report(what: &str, phase: &mut Phase, seconds: f64) {
+fn report(what: &str, phase: &mut Phase) {
     phase.took.sort_unstable();
     let count = phase.took.len();
     let at = |part: f64| {
         let place = (count as f64 * part) as usize;
         f64::from(phase.took.get(place.min(count.saturating_sub(1))).copied().unwrap_or(0)) / 1e3
     };
+    let seconds = phase.lasted.as_secs_f64();
     let rate = count as f64 / seconds;
     say(&format!(
         "{seconds:6.1} s  {rate:6.0}/s  p50 {:6.2}  p99 {:6.2}  p99.9 {:7.2}  max {:7.1} ms  failed {}  stale {}  {what} {}",
@@ -204,15 +214,44 @@ async fn join<T: Send + 'static>(
     Ok(all)
 }
 
+/// Runs a shell command; the error has what it said.
+async fn run(command: &str) -> Result<(), Box<dyn std::error::Error>> {
+    let line = command.to_owned();
+    let ended =
+        tokio::task::spawn_blocking(move || Command::new("sh").args(["-c", &line]).output()).await??;
+    if ended.status.success() {
+        return Ok(());
+    }
+    let said = [ended.stdout, ended.stderr].concat();
+    Err(format!("{command}: {}", String::from_utf8_lossy(&said)).into())
+}
+
+/// Runs the commands, and reports on each and the time before it. Answers all phases of each kind as one.
+async fn run_all(
+    shared: &Shared,
+    arguments: &Arguments,
+) -> Result<[(&'static str, Phase); 3], Box<dyn std::error::Error>> {
+    let mut all = ["all settling", "all before", "all moves"].map(|what| (what, Phase::default()));
+    for command in (0..arguments.rounds).flat_map(|_| &arguments.run) {
+        let (settling, ()) = shared.during(sleep(Duration::from_secs(arguments.settle))).await;
+        let (mut calm, ()) = shared.during(sleep(Duration::from_secs(arguments.calm))).await;
+        let (mut moving, ended) = shared.during(run(command)).await;
+        ended?;
+        // This keeps the clients waiting, which counts for the next settling.
+        report("nothing moves", &mut calm);
+        report(command, &mut moving);
+        all.iter_mut().zip([settling, calm, moving]).for_each(|((_, all), phase)| all.add(&phase));
+    }
+    Ok(all)
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments = Arguments::parse();
-    let commands: Vec<String> = (0..arguments.rounds).flat_map(|_| arguments.run.clone()).collect();
     let shared = Arc::new(Shared {
         client: Client::builder([&arguments.seed]).connect().await?,
         size: arguments.size,
-        phases: (0..=commands.len()).map(|_| Mutex::default()).collect(),
-        phase: AtomicUsize::new(0),
+        phase: Mutex::default(),
         stop: AtomicBool::new(false),
     });
     let each = arguments.keys.div_ceil(arguments.clients);
@@ -227,30 +266,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     say(&format!("{} keys of {} bytes are there", each * arguments.clients, arguments.size));
     let period = Duration::from_secs(1).mul_f64(arguments.clients as f64 / arguments.rate as f64);
     let working = writers.into_iter().map(|writer| tokio::spawn(writer.work(period))).collect();
-    tokio::time::sleep(Duration::from_secs(arguments.settle)).await;
-    shared.phases[0].lock().took.clear();
-    let mut begun = Instant::now();
-    tokio::time::sleep(Duration::from_secs(arguments.calm)).await;
-    let first = Instant::now();
-    for (number, command) in commands.iter().enumerate() {
-        let calm = if number == 0 { "nothing moves" } else { &commands[number - 1] };
-        shared.phase.store(number + 1, Ordering::Relaxed);
-        report(calm, &mut shared.phases[number].lock(), begun.elapsed().as_secs_f64());
-        begun = Instant::now();
-        let line = command.clone();
-        let ended =
-            tokio::task::spawn_blocking(move || Command::new("sh").args(["-c", &line]).output()).await??;
-        if !ended.status.success() {
-            let said = [ended.stdout, ended.stderr].concat();
-            return Err(format!("{command}: {}", String::from_utf8_lossy(&said)).into());
-        }
-    }
+    let mut all = run_all(&shared, &arguments).await?;
     shared.stop.store(true, Ordering::Relaxed);
-    let last = commands.last().map_or("nothing moves", String::as_str);
-    let writers = join(working).await?;
-    report(last, &mut shared.phases[commands.len()].lock(), begun.elapsed().as_secs_f64());
-    report("all together", &mut Phase::of_all(&shared.phases[1..]), first.elapsed().as_secs_f64());
-    let looking = writers.into_iter().map(|writer| tokio::spawn(writer.lost())).collect();
+    let (last, writers) = shared.during(join(working)).await;
+    all[0].1.add(&last);
+    all.iter_mut().for_each(|(what, phase)| report(what, phase));
+    let looking = writers?.into_iter().map(|writer| tokio::spawn(writer.lost())).collect();
     let lost: usize = join(looking).await?.into_iter().sum();
     say(&format!("lost {lost}"));
     Ok(())
