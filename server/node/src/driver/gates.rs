@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::routing::Standing;
-use nuthatch_cluster::topology::{Holding, Migration, MigrationId, SlotRange, Topology};
+use nuthatch_cluster::topology::{Holding, Migration, MigrationId, MigrationState, SlotRange, Topology};
 use nuthatch_engine::{Context, EffectSink, Engine, Gate, Removed, Rng, Seat, Stats};
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
@@ -46,6 +46,8 @@ struct State {
     deserted: bool,
     /// Shut although it is ours, because it is about to move.
     leaving: bool,
+    /// It has moved away from this primary: what lies here is old, even if the next topology that is seen shows no owner.
+    ceded: bool,
 }
 
 /// Which gates are open.
@@ -159,6 +161,7 @@ impl Gates {
         let ready = self.look(topology, standing);
         let mine = topology.node(standing.me()).map(|node| node.shard);
         let mut holdings = None;
+        self.note_ceded(topology);
         for &slot in &self.due {
             let stays = self.may_open(topology, standing, slot, ready);
             let state = &mut self.states[slot.index()];
@@ -169,7 +172,11 @@ impl Gates {
                 state.deserted = true;
                 let of_shard = || mine.map(|shard| topology.holdings(shard)).unwrap_or_default();
                 let holdings = holdings.get_or_insert_with(of_shard);
-                let holding = holdings.get(slot.index()).copied().unwrap_or(Holding::Unowned);
+                state.ceded &= !self.engine.is_passive();
+                let holding = match holdings.get(slot.index()).copied().unwrap_or(Holding::Unowned) {
+                    Holding::Unowned if state.ceded => Holding::Nothing,
+                    holding => holding,
+                };
                 if holding != Holding::Own {
                     self.replication.usage.reset([slot]);
                 }
@@ -188,6 +195,16 @@ impl Gates {
         }
     }
 
+    /// Marks the slots that were given up here, if that topology says that they have arrived.
+    fn note_ceded(&mut self, topology: &Topology) {
+        let has_arrived =
+            |one: &Migration| matches!(one.state, MigrationState::Committed | MigrationState::Done);
+        let arrived = self.leaving.iter().filter(|(id, _)| topology.migration(*id).is_some_and(has_arrived));
+        for slot in arrived.flat_map(|(_, slots)| slots).flat_map(|range| range.slots()) {
+            self.states[slot.index()].ceded = true;
+        }
+    }
+
     /// Opens the gates of slots that are this node's in that topology, and sends away the clients that wait in slots
     /// which are not, or in any if no keys are served at all now: after it was published.
     pub(crate) fn open_gained(&mut self, topology: &Arc<Topology>, standing: &Standing) {
@@ -203,7 +220,7 @@ impl Gates {
             if !state.open && !state.held && !state.leaving && may_open {
                 self.opened = topology.owner(slot).map(|shard| (shard.id, shard.epoch));
                 misleads |= !state.used && is_followed(slot);
-                *state = State { open: true, used: true, ..*state };
+                *state = State { open: true, used: true, ceded: false, ..*state };
                 let _turn = self.seat.turn();
                 self.engine.set_gate(slot, Gate::Open);
             }
@@ -466,5 +483,33 @@ mod tests {
         publish(&mut gates, &promoted);
         assert!(gates.states[slot.index()].open, "its readers are let in when it is a copy");
         assert_eq!(engine.count_keys_in_slot(0, slot), KEYS);
+    }
+
+    #[test]
+    fn a_kept_copy_is_dropped_by_who_next_sees_its_slot_without_an_owner() {
+        for sees_commit in [true, false] {
+            let options = EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 };
+            let engine = Arc::new(Engine::new(options));
+            let mut gates = Gates::new(Arc::clone(&engine), Arc::default(), Arc::new(Replication::new().0))
+                .expect("a thread");
+            publish(&mut gates, &two_nodes());
+            fill(&engine);
+            let (slot, from, to) = (Slot::of_key(b"{t}"), NodeId([1; 20]), NodeId([2; 20]));
+            let slots = vec![SlotRange::single(slot)];
+            let begun =
+                after(&two_nodes(), TopologyChange::StartMigration { slots: slots.clone(), from, to });
+            let &Migration { id, from_epoch, to_epoch, .. } =
+                begun.migrations().last().expect("it has begun");
+            publish(&mut gates, &begun);
+            assert_eq!(gates.part_with(&begun, id), Some(true));
+            let committed = after(&begun, TopologyChange::CommitMigration { id, from_epoch, to_epoch });
+            if sees_commit {
+                publish(&mut gates, &committed);
+            }
+            assert_eq!(engine.count_keys_in_slot(0, slot), KEYS);
+            let finished = after(&committed, TopologyChange::FinishMigration { id });
+            publish(&mut gates, &after(&finished, TopologyChange::DelSlots { node: to, ranges: slots }));
+            assert_eq!(engine.count_keys_in_slot(0, slot), 0, "ADDSLOTS would bring old values back");
+        }
     }
 }
