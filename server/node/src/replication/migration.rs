@@ -255,13 +255,14 @@ impl Core {
     }
 
     /// Whether a slot has keys that are left over in that topology; none if that cannot be told now. While a sweep goes on a slot may come
-    /// here and be written to; its gate opens only when that is published, so the keys are counted first. A slot that has changed is the next sweep's.
+    /// here and be written to; its gate opens only when that is published, so the keys are counted first.
     fn has_leftovers(&self, slot: Slot, topology: &Topology) -> Option<bool> {
         let owner = |topology: &Topology| topology.owner(slot).map(|shard| shard.id);
-        if self.engine.count_slot(slot, || ()).0 == 0
-            || owner(&self.shared.view().topology) != owner(topology)
-        {
+        if self.engine.count_slot(slot, || ()).0 == 0 {
             return Some(false);
+        }
+        if owner(&self.shared.view().topology) != owner(topology) {
+            return None;
         }
         match owner(topology) {
             Some(_) => Some(true),
