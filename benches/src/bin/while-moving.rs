@@ -57,7 +57,8 @@ struct Arguments {
 /// What the operations of one phase came to.
 #[derive(Debug, Default)]
 struct Phase {
-    /// Microseconds, one for each operation.
+    operations: usize,
+    /// Microseconds, one for each operation and for each turn that was missed meanwhile.
     took: Vec<u32>,
     failed: usize,
     last_error: String,
@@ -66,8 +67,18 @@ struct Phase {
 }
 
 impl Phase {
+    /// Counts an operation of a client that has a turn in each period. The turns that it missed count with what they would have waited, as
+    /// in HdrHistogram's correction for coordinated omission: else a stall of any length would be one sample.
+    fn note(&mut self, took: Duration, period: Duration) {
+        let later = |waited: &Duration| waited.checked_sub(period).filter(|rest| *rest >= period);
+        let waits = std::iter::successors(Some(took), later);
+        self.took.extend(waits.map(|waited| u32::try_from(waited.as_micros()).unwrap_or(u32::MAX)));
+        self.operations += 1;
+    }
+
     /// Counts another one as a part of this.
     fn add(&mut self, other: &Self) {
+        self.operations += other.operations;
         self.took.extend(&other.took);
         self.failed += other.failed;
         self.stale += other.stale;
@@ -148,9 +159,9 @@ impl Writer {
                 }
                 _ => self.write(at).await,
             };
-            let took = u32::try_from(begun.elapsed().as_micros()).unwrap_or(u32::MAX);
+            let took = begun.elapsed();
             let mut phase = self.shared.phase.lock();
-            phase.took.push(took);
+            phase.note(took, period);
             match done {
                 Ok(fresh) => phase.stale += usize::from(!fresh),
                 Err(error) => {
@@ -191,7 +202,7 @@ fn report(what: &str, phase: &mut Phase) {
         f64::from(phase.took.get(place.min(count.saturating_sub(1))).copied().unwrap_or(0)) / 1e3
     };
     let seconds = phase.lasted.as_secs_f64();
-    let rate = count as f64 / seconds;
+    let rate = phase.operations as f64 / seconds;
     say(&format!(
         "{seconds:6.1} s  {rate:6.0}/s  p50 {:6.2}  p99 {:6.2}  p99.9 {:7.2}  max {:7.1} ms  failed {}  stale {}  {what} {}",
         at(0.5),
