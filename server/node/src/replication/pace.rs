@@ -4,7 +4,7 @@
 //! What is rested is a multiple of what was worked, so the pace fits any machine. Only the copying rests: what changes meanwhile
 //! is passed on as it comes, or slots that are written to would never be done.
 //!
-//! While requests wait for their threads for longer than `cluster-migration-max-latency`, the multiple grows by half, and it comes back
+//! While requests wait for their threads for longer than `cluster-migration-max-latency`, the multiple is two and a half times that, and it comes back
 //! step by step.
 
 use std::num::NonZeroU64;
@@ -17,7 +17,7 @@ use crate::clock;
 const RESTS: u32 = 28;
 
 /// How many times more it may become while they are served late: slots may be leaving because the node has too much to do.
-const EXTRA_MAX: u32 = RESTS / 2;
+const EXTRA_MAX: u32 = RESTS * 3 / 2;
 
 /// In how many parts a multiple is counted. It falls by one each time the threads are found in time, 20 times a second or more: that
 /// they are late shows only now and then, also where one request in a hundred is.
@@ -128,13 +128,13 @@ mod tests {
             pace.multiple()
         };
         assert_eq!(multiple_after(&[10, 10], 10), 28);
-        assert_eq!(multiple_after(&[11], 10), 42);
-        assert_eq!(multiple_after(&[11, 11, 11], 10), 42);
-        assert_eq!(multiple_after(&[&[11], &[0; 2 * PARTS as usize][..]].concat(), 10), 40);
+        assert_eq!(multiple_after(&[11], 10), 70);
+        assert_eq!(multiple_after(&[11, 11, 11], 10), 70);
+        assert_eq!(multiple_after(&[&[11], &[0; 2 * PARTS as usize][..]].concat(), 10), 68);
         assert_eq!(multiple_after(&[999], 0), 28);
     }
 
-    /// A process that stood still for a second while it read let no slot move for 42.
+    /// A process that stood still for a second while it read let no slot move for a minute.
     #[test]
     fn a_stop_of_the_process_earns_no_long_rest() {
         let mut pace = Pace::default();

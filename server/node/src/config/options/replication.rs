@@ -85,7 +85,7 @@ pub(super) static OPTIONS: [OptionSpec; 26] = [
         "cluster-migration-max-latency",
         INT,
         "1",
-        "For how many milliseconds requests may wait for their thread before slots that leave are copied more slowly, at two thirds of the pace. 0: for any time.",
+        "For how many milliseconds requests may wait for their thread before slots that leave are copied more slowly, at two fifths of the pace. 0: for any time.",
     ),
     works(
         "cluster-migration-evicts",
