@@ -3,7 +3,10 @@
 //! Raft needs no message to arrive; it needs the newest to go soon. So a queue that is full drops its oldest message,
 //! and what cannot be delivered is dropped and reported, never kept. A receiver that hangs delays nobody else.
 //!
-//! Invariants: messages to one receiver leave in order, one call at a time; a queue holds at most [`QUEUE_MAX`]
+//! They go on one stream that stays open: a call for each costs both sides twice as much, and slots that change hands wait for a round of
+//! them. Only a snapshot has a call of its own, for the answer. A receiver that is gone without a word is found by the connection's pings.
+//!
+//! Invariants: messages to one receiver leave in order, but a snapshot may overtake; a queue holds at most [`QUEUE_MAX`]
 //! messages; each snapshot that was handed in is reported exactly once, as arrived or not (otherwise Raft would wait for
 //! it for ever); a member that is removed gets what waits for it, which tells it so; the tasks end with [`Outbox::clear`].
 //!
@@ -18,21 +21,23 @@ use nuthatch_cluster::topology::RaftId;
 use nuthatch_proto::rpc::{NodeAddress, RaftMessage, RaftMessageKind, RaftRequest};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
-use tokio::task::AbortHandle;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
 
-use super::peers::{PeerAddress, Peers};
+use super::peers::{Client, PeerAddress, Peers};
 
 /// How many messages wait for one receiver.
 const QUEUE_MAX: usize = 512;
 
-/// How many messages one call carries.
+/// How many messages one request carries.
 const BATCH_MAX: usize = 64;
 
-/// How long a call may take. Longer than an election, and the messages are worth nothing any more.
+/// How long a request may wait for its stream. Longer than an election, and the messages are worth nothing any more.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// The same for a call with a snapshot in it.
+/// How long a call with a snapshot in it may take.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(10);
 
 /// What the sender hears of its messages.
@@ -73,8 +78,8 @@ impl Outbox {
         let receiver = RaftId(message.to);
         let (queue, _) = self.queues.entry(receiver).or_insert_with(|| {
             let queue = Arc::new(Queue::default());
-            let task =
-                deliver(receiver, Arc::clone(&queue), Arc::clone(&self.peers), Arc::clone(&self.reports));
+            let (peers, reports) = (Arc::clone(&self.peers), Arc::clone(&self.reports));
+            let task = Courier { receiver, peers, reports, stream: None }.deliver(Arc::clone(&queue));
             (queue, self.runtime.spawn(task).abort_handle())
         });
         let dropped = queue.push(message);
@@ -143,30 +148,78 @@ fn is_snapshot(message: &RaftMessage) -> bool {
     message.kind() == RaftMessageKind::Snapshot
 }
 
-async fn deliver(receiver: RaftId, queue: Arc<Queue>, peers: Arc<Peers>, reports: Arc<dyn Reports>) {
-    loop {
-        let messages = queue.pop().await;
-        if messages.is_empty() {
-            return;
-        }
-        let snapshots = messages.iter().filter(|message| is_snapshot(message)).count();
-        let deadline = if snapshots > 0 { SNAPSHOT_DEADLINE } else { DEADLINE };
-        let arrived = match reports.address(receiver) {
-            None => false,
-            Some(address) => {
-                let request = RaftRequest { sender: Some(reports.sender()), messages };
-                let call =
-                    peers.call(&address, deadline, |mut client| async move { client.raft(request).await });
-                let outcome = call.await;
-                outcome
-                    .inspect_err(|error| tracing::debug!("Raft messages to {receiver} were lost: {error}"))
-                    .is_ok()
+/// What takes the messages of one queue to their receiver.
+struct Courier {
+    receiver: RaftId,
+    peers: Arc<Peers>,
+    reports: Arc<dyn Reports>,
+    stream: Option<Stream>,
+}
+
+/// An open call; it is broken off when this is dropped.
+struct Stream {
+    address: PeerAddress,
+    requests: mpsc::Sender<RaftRequest>,
+    /// The one task that waits for its end.
+    call: JoinSet<()>,
+}
+
+impl Courier {
+    async fn deliver(mut self, queue: Arc<Queue>) {
+        loop {
+            let messages = queue.pop().await;
+            if messages.is_empty() {
+                break;
             }
-        };
-        if !arrived {
-            reports.unreachable(receiver);
+            let snapshots = messages.iter().filter(|message| is_snapshot(message)).count();
+            let request = RaftRequest { sender: Some(self.reports.sender()), messages };
+            let is_sent = match self.reports.address(self.receiver) {
+                None => false,
+                Some(address) if snapshots > 0 => self.call(&address, request).await,
+                Some(address) => self.put_on_stream(address, request).await,
+            };
+            if !is_sent {
+                self.reports.unreachable(self.receiver);
+            }
+            (0..snapshots).for_each(|_| self.reports.snapshot_sent(self.receiver, is_sent));
         }
-        (0..snapshots).for_each(|_| reports.snapshot_sent(receiver, arrived));
+        if let Some(Stream { requests, mut call, .. }) = self.stream {
+            drop(requests);
+            // It ends when the last of them has arrived.
+            let _ = timeout(DEADLINE, call.join_next()).await;
+        }
+    }
+
+    /// Whether the request has arrived.
+    async fn call(&self, address: &PeerAddress, request: RaftRequest) -> bool {
+        let call = |mut client: Client| async move { client.raft(request).await };
+        let outcome = self.peers.call(address, SNAPSHOT_DEADLINE, call).await;
+        outcome
+            .inspect_err(|error| tracing::debug!("a snapshot for {} was lost: {error}", self.receiver))
+            .is_ok()
+    }
+
+    /// Whether the request is on its way. If it is lost there, the stream's end reports that.
+    async fn put_on_stream(&mut self, address: PeerAddress, request: RaftRequest) -> bool {
+        self.stream.take_if(|stream| stream.address != address || stream.call.try_join_next().is_some());
+        let Some(stream) = self.stream.take().or_else(|| self.open(address)) else { return false };
+        let is_taken = stream.requests.send_timeout(request, DEADLINE).await.is_ok();
+        self.stream = is_taken.then_some(stream);
+        is_taken
+    }
+
+    /// None if that is no address.
+    fn open(&self, address: PeerAddress) -> Option<Stream> {
+        let mut client = self.peers.client(&address).ok()?;
+        let (requests, taken) = mpsc::channel(1);
+        let (receiver, reports, mut call) = (self.receiver, Arc::clone(&self.reports), JoinSet::new());
+        call.spawn(async move {
+            if let Err(status) = client.raft_stream(ReceiverStream::new(taken)).await {
+                tracing::debug!("Raft messages to {receiver} were lost: {}", status.message());
+                reports.unreachable(receiver);
+            }
+        });
+        Some(Stream { address, requests, call })
     }
 }
 
@@ -197,7 +250,7 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Heard(Mutex<Vec<String>>, Notify);
+    struct Heard(Mutex<Vec<String>>, Notify, Option<PeerAddress>);
 
     impl Heard {
         fn note(&self, what: String) {
@@ -208,7 +261,7 @@ mod tests {
 
     impl Reports for Heard {
         fn address(&self, _: RaftId) -> Option<PeerAddress> {
-            None
+            self.2.clone()
         }
         fn sender(&self) -> NodeAddress {
             NodeAddress::default()
@@ -246,6 +299,26 @@ mod tests {
         drop(outbox);
         while Arc::strong_count(&heard) > 1 {
             tokio::task::yield_now().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_breaks_is_reported_and_the_next_message_opens_another() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = PeerAddress::new("127.0.0.1", listener.local_addr().expect("it is bound").port());
+        let heard = Arc::new(Heard(Mutex::default(), Notify::new(), Some(address)));
+        let peers = Arc::new(Peers::new(super::super::secret::Secret::default(), None));
+        let mut outbox = Outbox::new(Handle::current(), peers, Arc::clone(&heard) as Arc<dyn Reports>);
+        let hang_up = async { while listener.accept().await.is_ok() {} };
+        let send_twice = async {
+            for index in 1..=2 {
+                outbox.send(message(index));
+                heard.1.notified().await;
+            }
+        };
+        tokio::select! {
+            () = hang_up => panic!("the port is closed"),
+            () = send_twice => assert_eq!(*heard.0.lock(), ["2 unreachable"; 2]),
         }
     }
 }

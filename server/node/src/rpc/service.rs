@@ -5,7 +5,7 @@
 //! group's with `failed precondition`.
 //!
 //! Invariants: a message is at most [`MESSAGE_MAX`] long; connections are bounded in number, and so are the calls
-//! under way on each; every call but Watch and Migrate ends within [`CALL_DEADLINE`]; a Watch ends when this node has had no leader for a while, so that a
+//! under way on each; every call but the streams (Raft messages, Watch, Migrate) ends within [`CALL_DEADLINE`]; a Watch ends when this node has had no leader for a while, so that a
 //! follower does not stay with a node that is cut off itself.
 //!
 //! Neighbours: `driver` answers, `secret` stands before.
@@ -52,7 +52,7 @@ const CALLS_PER_CONNECTION: u32 = 64;
 /// is stopped for some minutes. Beyond that the connection is ended, and all that it carries.
 const ABANDONED_MAX: usize = 4096;
 
-/// How many Raft messages are read from one call.
+/// How many Raft messages are read from one request.
 const RAFT_MESSAGES_MAX: usize = 1024;
 
 /// How often a proposal is forwarded: to the leader, and once more if that has just changed.
@@ -139,17 +139,18 @@ impl Cluster for Service {
     }
 
     async fn raft(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
-        let RaftRequest { sender, messages } = request.into_inner();
-        if messages.len() > RAFT_MESSAGES_MAX {
-            return Err(Status::invalid_argument("too many messages"));
+        self.take_raft(request.into_inner())?;
+        Ok(Response::new(RaftResponse {}))
+    }
+
+    async fn raft_stream(
+        &self,
+        request: Request<Streaming<RaftRequest>>,
+    ) -> Result<Response<RaftResponse>, Status> {
+        let mut requests = request.into_inner();
+        while let Some(request) = requests.message().await? {
+            self.take_raft(request)?;
         }
-        let sender = sender.and_then(|sender| {
-            let port = u16::try_from(sender.cluster_port).ok().filter(|&port| port != 0)?;
-            (!sender.host.is_empty()).then(|| PeerAddress::new(sender.host, port))
-        });
-        self.shared
-            .receive_raft(sender, messages)
-            .map_err(|full| Status::resource_exhausted(full.to_string()))?;
         Ok(Response::new(RaftResponse {}))
     }
 
@@ -276,6 +277,20 @@ impl Cluster for Service {
 }
 
 impl Service {
+    /// Queues messages for the metadata thread.
+    fn take_raft(&self, RaftRequest { sender, messages }: RaftRequest) -> Result<(), Status> {
+        if messages.len() > RAFT_MESSAGES_MAX {
+            return Err(Status::invalid_argument("too many messages"));
+        }
+        let sender = sender.and_then(|sender| {
+            let port = u16::try_from(sender.cluster_port).ok().filter(|&port| port != 0)?;
+            (!sender.host.is_empty()).then(|| PeerAddress::new(sender.host, port))
+        });
+        self.shared
+            .receive_raft(sender, messages)
+            .map_err(|full| Status::resource_exhausted(full.to_string()))
+    }
+
     fn same_group(&self, group_id: &[u8]) -> Result<(), Status> {
         if decode_group(group_id)? == self.shared.view().topology.group() {
             return Ok(());
