@@ -60,6 +60,7 @@ fn what_is_moved_by_hand_stays_until_a_rebalance_is_asked_for() {
     let (from, to) = owner_first(&first, &second);
     from.ok(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", id(to)));
     eventually("it has moved", || to.command("SET a 2") == "OK");
+    eventually("its former owner knows", || from.command("GET a").starts_with("MOVED"));
     let others: String =
         from.signature().iter().find(|line| line.contains(&id(from))).cloned().unwrap_or_default();
     let ranges =
