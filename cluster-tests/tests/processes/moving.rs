@@ -243,6 +243,8 @@ fn no_key_is_evicted_to_send_a_long_element() {
     let used = || source.info("used_memory").parse::<u64>().expect("a number");
     eventually("the request is freed", || used() < 70_000_000);
     source.ok(&format!("CONFIG SET maxmemory-policy allkeys-lru maxmemory {}", used() + 20_000_000));
+    // On a busy machine the slowest pace would take more than the test's minute.
+    source.ok("CONFIG SET cluster-migration-max-latency 0");
     send(&source, &target);
     eventually("the slot has come", || {
         source.converse(&["SET b 1"; 100]);
