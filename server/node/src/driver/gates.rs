@@ -173,10 +173,8 @@ impl Gates {
                 let of_shard = || mine.map(|shard| topology.holdings(shard)).unwrap_or_default();
                 let holdings = holdings.get_or_insert_with(of_shard);
                 state.ceded &= !self.engine.is_passive();
-                let holding = match holdings.get(slot.index()).copied().unwrap_or(Holding::Unowned) {
-                    Holding::Unowned if state.ceded => Holding::Nothing,
-                    holding => holding,
-                };
+                let told = holdings.get(slot.index()).copied().unwrap_or(Holding::Unowned);
+                let holding = if told == Holding::Unowned && state.ceded { Holding::Nothing } else { told };
                 if holding != Holding::Own {
                     self.replication.usage.reset([slot]);
                 }
