@@ -2,7 +2,7 @@
 //!
 //! A connection belongs to an address, not to a node: who answers there is told by each message's group and Raft ids.
 //! tonic reconnects by itself; a call on a broken connection fails and the next one tries again. Every call ends within
-//! its deadline, whatever the peer does.
+//! its deadline, whatever the peer does; a stream has none, and ends when the connection's pings go unanswered.
 //!
 //! Invariants: at most [`CONNECTIONS_MAX`] connections are kept, the least recently used goes first; an answer larger
 //! than [`MESSAGE_MAX`] is an error.
