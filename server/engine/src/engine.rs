@@ -439,9 +439,10 @@ impl Engine {
         self.databases.slot(0, slot).lock().gate == Gate::Open
     }
 
-    /// A slot's data, locked, unless its gate is shut or its database was never used.
+    /// A slot's data, locked, unless its gate is shut or its database was never used. One that is shut is not waited for.
     pub(crate) fn open_slot(&self, db: usize, slot: Slot) -> Option<Guard<'_>> {
-        let guard = self.databases.existing(db)?.slots[slot.index()].lock();
+        let database = self.databases.existing(db).filter(|_| !self.databases.is_shut(slot))?;
+        let guard = database.slots[slot.index()].lock();
         (guard.gate == Gate::Open).then_some(guard)
     }
 

@@ -142,4 +142,16 @@ mod tests {
         all_are_done(true);
         assert!(!engine.serves(slot));
     }
+
+    /// DBSIZE held up a thread of the target for as long as the one that staged had no core.
+    #[test]
+    fn who_goes_through_a_database_does_not_wait_for_a_slot_that_arrives() {
+        let (bench, slot) = staged();
+        let (engine, (tell, told)) = (&bench.engine, std::sync::mpsc::channel());
+        std::thread::scope(|threads| {
+            let _staging = engine.lock_everywhere(slot, || ());
+            threads.spawn(move || tell.send(engine.slots(0).count()));
+            assert_eq!(told.recv_timeout(std::time::Duration::from_secs(60)), Ok(1));
+        });
+    }
 }

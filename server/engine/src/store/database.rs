@@ -6,6 +6,7 @@
 //! under a lock that orders "a database is born" and "a gate is set".
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
@@ -27,16 +28,19 @@ pub(crate) struct Database {
 /// All databases of an engine; each but the first is allocated when it is first used.
 pub(crate) struct Databases {
     each: Box<[OnceLock<Database>]>,
-    /// What every slot's gate is, for databases that come into being later. Held while one does, and while a gate is
-    /// set in those that exist.
-    gates: Mutex<Box<[Gate]>>,
+    /// Which gates are shut: for databases that come into being later, and for who would not wait for a slot's lock to learn it.
+    /// Set after a gate is shut and taken back before it opens.
+    shut: Box<[AtomicBool]>,
+    /// Held while a database comes into being, and while a gate is set in those that exist.
+    gates: Mutex<()>,
 }
 
 impl Databases {
     pub(crate) fn new(count: usize) -> Self {
         let databases = Self {
             each: (0..count).map(|_| OnceLock::new()).collect(),
-            gates: Mutex::new(vec![Gate::Open; usize::from(SLOT_COUNT)].into()),
+            shut: (0..SLOT_COUNT).map(|_| AtomicBool::new(false)).collect(),
+            gates: Mutex::new(()),
         };
         if count > 0 {
             databases.create(0);
@@ -85,36 +89,43 @@ impl Databases {
 
     #[cold]
     fn create(&self, db: usize) -> &Database {
-        let gates = self.gates.lock();
+        let _gates = self.gates.lock();
         self.each[db].get_or_init(|| {
             let slots: Box<[SlotCell]> = (0..SLOT_COUNT).map(|_| SlotCell::default()).collect();
-            for (cell, &gate) in slots.iter().zip(gates.iter()) {
-                cell.lock().gate = gate;
+            for slot in Slot::all().filter(|slot| self.is_shut(*slot)) {
+                slots[slot.index()].lock().gate = Gate::Shut;
             }
             Database { slots, wheels: Wheels::default() }
         })
     }
 
+    /// Whether a slot's gate is known to be shut without its lock, which a slot that arrives is hardly ever free of. If it is not, only
+    /// who holds the lock knows.
+    pub(crate) fn is_shut(&self, slot: Slot) -> bool {
+        self.shut[slot.index()].load(Ordering::Acquire)
+    }
+
     /// Shuts a slot in every database, unless a command keeps it for longer than that; whether it did.
     pub(crate) fn shut_within(&self, slot: Slot, time: Duration) -> bool {
-        let Some(mut gates) = self.gates.try_lock_for(time) else { return false };
+        let Some(_gates) = self.gates.try_lock_for(time) else { return false };
         let slots = self
             .each
             .iter()
             .filter_map(OnceLock::get)
             .map(|database| database.slots[slot.index()].lock_within(time));
         let Some(slots) = slots.collect::<Option<SmallVec<[_; 4]>>>() else { return false };
-        gates[slot.index()] = Gate::Shut;
         slots.into_iter().for_each(|mut slot| slot.gate = Gate::Shut);
+        self.shut[slot.index()].store(true, Ordering::Release);
         true
     }
 
     /// Opens or shuts a slot in every database. When this returns, no command runs on a slot that was shut.
     pub(crate) fn set_gate(&self, slot: Slot, gate: Gate) {
-        let mut gates = self.gates.lock();
-        gates[slot.index()] = gate;
+        let (_gates, shut) = (self.gates.lock(), &self.shut[slot.index()]);
+        shut.fetch_and(gate == Gate::Shut, Ordering::Release);
         for database in self.each.iter().filter_map(OnceLock::get) {
             database.slots[slot.index()].lock().gate = gate;
         }
+        shut.store(gate == Gate::Shut, Ordering::Release);
     }
 }
