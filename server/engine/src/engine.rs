@@ -27,7 +27,7 @@ use crate::context::Context;
 use crate::effect::{Effect, Running};
 use crate::propagation;
 use crate::snapshot::Snapshot;
-use crate::standstill::{Seat, Turns};
+use crate::standstill::{Reach, Seat, Turns};
 use crate::store::database::Databases;
 use crate::store::locked::{Guard, LockedSlots};
 use crate::store::occupied::Occupied;
@@ -288,7 +288,12 @@ impl Engine {
 
     /// A thread's right to run commands, in turns. A caller that nobody shares the engine with needs none.
     pub fn seat(&self) -> Seat {
-        self.turns.seat()
+        self.turns.seat(Reach::All)
+    }
+
+    /// A seat for turns in which nothing is changed but slots whose gates are shut.
+    pub fn hidden_seat(&self) -> Seat {
+        self.turns.seat(Reach::Hidden)
     }
 
     /// Does the work while no thread has a turn. The caller must have none.
@@ -306,6 +311,11 @@ impl Engine {
     /// first: the caller's turn is to end before it tries again.
     pub fn alone<R>(&self, own: &Seat, work: impl FnOnce() -> R) -> Option<R> {
         self.turns.alone(own, work)
+    }
+
+    /// The same for work that changes nothing and sees nothing behind shut gates: it does not wait for [hidden seats](Self::hidden_seat).
+    pub fn alone_to_read<R>(&self, own: &Seat, work: impl FnOnce() -> R) -> Option<R> {
+        self.turns.alone_to_read(own, work)
     }
 
     /// Locks places that are in ascending order, each once.

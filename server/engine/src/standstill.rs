@@ -8,6 +8,8 @@
 //! Who has said that nothing more is to run needs no standstill, and must not hold everybody up for one: it is enough that each
 //! turn has ended that had begun before ([`Turns::have_ended`]).
 //!
+//! Who only reads what clients see needs not wait for a thread that fills slots behind shut gates ([`Reach`]).
+//!
 //! Order: no lock of a slot is held while a turn is waited for, and nobody who has a turn waits for a standstill: it is given
 //! back first, or the standstill is had at once or not at all ([`Turns::alone`]).
 
@@ -19,7 +21,16 @@ use parking_lot::{Mutex, MutexGuard};
 /// All threads' seats.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
-    seats: Mutex<Vec<Arc<Mutex<()>>>>,
+    seats: Mutex<Vec<(Reach, Arc<Mutex<()>>)>>,
+}
+
+/// What the turns of a seat may change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// Anything.
+    All,
+    /// Nothing but slots whose gates are shut.
+    Hidden,
 }
 
 /// A thread's right to take turns.
@@ -34,28 +45,37 @@ pub struct Turn<'a> {
 
 impl Turns {
     /// One more thread that runs commands.
-    pub(crate) fn seat(&self) -> Seat {
+    pub(crate) fn seat(&self, reach: Reach) -> Seat {
         let mut seats = self.seats.lock();
         // A seat that nobody holds any more is of a thread that has ended.
-        seats.retain(|seat| Arc::strong_count(seat) > 1);
+        seats.retain(|(_, seat)| Arc::strong_count(seat) > 1);
         let seat = Arc::<Mutex<()>>::default();
-        seats.push(Arc::clone(&seat));
+        seats.push((reach, Arc::clone(&seat)));
         Seat(seat)
     }
 
     /// Waits until no thread has a turn, and does the work before one gets any. The caller has none.
     pub(crate) fn stand_still<R>(&self, work: impl FnOnce() -> R) -> R {
         let seats = self.seats.lock();
-        let _all: Vec<MutexGuard<'_, ()>> = seats.iter().map(|seat| seat.lock()).collect();
+        let _all: Vec<MutexGuard<'_, ()>> = seats.iter().map(|(_, seat)| seat.lock()).collect();
         work()
     }
 
     /// The same for a thread that has a turn, and keeps it. None if somebody else is about to have all others stand still, and may be
     /// waiting for this very turn.
     pub(crate) fn alone<R>(&self, own: &Seat, work: impl FnOnce() -> R) -> Option<R> {
+        self.alone_among(|_| true, own, work)
+    }
+
+    /// The same for work that changes nothing and sees nothing behind shut gates.
+    pub(crate) fn alone_to_read<R>(&self, own: &Seat, work: impl FnOnce() -> R) -> Option<R> {
+        self.alone_among(|reach| reach == Reach::All, own, work)
+    }
+
+    fn alone_among<R>(&self, matters: fn(Reach) -> bool, own: &Seat, work: impl FnOnce() -> R) -> Option<R> {
         let seats = self.seats.try_lock()?;
-        let others = seats.iter().filter(|seat| !Arc::ptr_eq(seat, &own.0));
-        let _others: Vec<MutexGuard<'_, ()>> = others.map(|seat| seat.lock()).collect();
+        let others = seats.iter().filter(|(reach, seat)| matters(*reach) && !Arc::ptr_eq(seat, &own.0));
+        let _others: Vec<MutexGuard<'_, ()>> = others.map(|(_, seat)| seat.lock()).collect();
         Some(work())
     }
 
@@ -64,7 +84,7 @@ impl Turns {
     pub(crate) fn have_ended(&self, within: Duration) -> bool {
         // Whoever has all others stand still keeps the list, and has not ended.
         let Some(seats) = self.seats.try_lock_for(within) else { return false };
-        seats.iter().all(|seat| seat.try_lock_for(within).is_some())
+        seats.iter().all(|(_, seat)| seat.try_lock_for(within).is_some())
     }
 }
 
@@ -100,7 +120,7 @@ mod tests {
         std::thread::scope(|threads| {
             for _ in 0..3 {
                 threads.spawn(|| {
-                    let seat = turns.seat();
+                    let seat = turns.seat(Reach::All);
                     for _ in 0..500 {
                         let turn = seat.turn();
                         running.fetch_add(1, Ordering::SeqCst);
@@ -120,7 +140,7 @@ mod tests {
         std::thread::scope(|threads| {
             for _ in 0..3 {
                 threads.spawn(|| {
-                    let seat = turns.seat();
+                    let seat = turns.seat(Reach::All);
                     let mut done = 0;
                     while done < 500 {
                         let _turn = seat.turn();
@@ -138,7 +158,7 @@ mod tests {
     #[test]
     fn a_turn_is_not_to_be_had_while_others_stand_still() {
         let turns = Turns::default();
-        let seat = turns.seat();
+        let seat = turns.seat(Reach::All);
         turns.stand_still(|| {
             assert!(seat.try_turn().is_none());
             assert!(seat.turn_within(Duration::ZERO).is_none());
@@ -149,7 +169,7 @@ mod tests {
     #[test]
     fn who_waits_for_turns_to_end_waits_for_those_that_have_begun() {
         let turns = Turns::default();
-        let (seat, other) = (turns.seat(), turns.seat());
+        let (seat, other) = (turns.seat(Reach::All), turns.seat(Reach::All));
         assert!(turns.have_ended(Duration::ZERO));
         let turn = other.turn();
         assert!(!turns.have_ended(Duration::ZERO));
@@ -162,8 +182,18 @@ mod tests {
     #[test]
     fn the_seat_of_a_thread_that_ended_goes() {
         let turns = Turns::default();
-        drop(turns.seat());
-        let _seat = turns.seat();
+        drop(turns.seat(Reach::All));
+        let _seat = turns.seat(Reach::All);
         assert_eq!(turns.seats.lock().len(), 1);
+    }
+
+    #[test]
+    fn who_reads_alone_lets_hidden_work_go_on_and_nobody_else_does() {
+        let turns = Turns::default();
+        let [own, other, hidden] = [Reach::All, Reach::All, Reach::Hidden].map(|reach| turns.seat(reach));
+        let go_on = || [&other, &hidden].map(|seat| seat.try_turn().is_some());
+        assert_eq!(turns.alone_to_read(&own, go_on), Some([false, true]));
+        assert_eq!(turns.alone(&own, go_on), Some([false, false]));
+        assert_eq!(turns.stand_still(go_on), [false, false]);
     }
 }

@@ -615,14 +615,18 @@ impl<'a> Batch<'a> {
             }
             return Flow::Done;
         }
-        let flow = engine.alone(&thread.seat, || {
+        let at_one_moment = || {
             // Slots may have been shut since it was last asked: what they hold is with their new owner.
             if thread.node.pause.has_it_miss_slots(now) {
                 return Flow::Defer(Deferral::Paused);
             }
             run(self.engine, reply);
             Flow::Done
-        });
+        };
+        let flow = match spec.flags.contains(Flags::WRITE) {
+            true => engine.alone(&thread.seat, at_one_moment),
+            false => engine.alone_to_read(&thread.seat, at_one_moment),
+        };
         // Otherwise somebody else is about to have everybody stand still, and may wait for this batch to end.
         flow.unwrap_or(Flow::Defer(Deferral::Paused))
     }

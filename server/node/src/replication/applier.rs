@@ -190,11 +190,11 @@ impl Target {
 
     /// Applies all that waits.
     fn work_off(&self, queue: &Queue) {
-        let seat = self.engine.seat();
+        let (seat, staging_seat) = (self.engine.seat(), self.engine.hidden_seat());
         while let Some(Work { records, told }) = queue.next() {
             match told {
                 // Who does not want to know any more has seen to the slots.
-                Some(told) => _ = told.send(self.stage(&seat, &records)),
+                Some(told) => _ = told.send(self.stage(&staging_seat, &records)),
                 None => {
                     let prepared = self.engine.prepare(&records);
                     let _turn = seat.turn();
@@ -210,7 +210,7 @@ impl Target {
 
     /// Applies records to slots that nobody sees yet, of a node that may have replicas.
     fn stage(&self, seat: &Seat, records: &Bytes) -> Result<usize, Unapplied> {
-        // Nothing long is copied in the turn: scripts, and DBSIZE of a node that has few keys yet, wait for its end.
+        // Nothing long is copied in the turn: scripts wait for its end.
         let prepared = self.engine.prepare(records);
         let _apart = self.feed.log.staging.lock();
         let _turn = seat.turn();

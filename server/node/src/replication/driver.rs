@@ -81,6 +81,8 @@ pub(super) struct Core {
     pub(super) feed: Arc<Feed>,
     pub(super) gates: Arc<Mutex<Gates>>,
     pub(super) seat: Seat,
+    /// For what comes to slots that nobody sees yet.
+    pub(super) staging_seat: Seat,
     pub(super) applier: Applier,
     pub(super) member: Option<(Place, Member)>,
     /// The view that the machine was last told.
@@ -153,6 +155,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
     let replication = Arc::clone(&shared.replication);
     let core = Core {
         seat: engine.seat(),
+        staging_seat: engine.hidden_seat(),
         applier: Applier::new(&engine, &feed),
         engine,
         feed: Arc::clone(&feed),

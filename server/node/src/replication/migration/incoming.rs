@@ -256,7 +256,7 @@ impl Core {
             .then(|| self.feed.log.staging.try_lock())
             .flatten();
         // A script has all others stand still. It may take long, and this thread has replicas to answer.
-        let Some(turn) = apart.and_then(|apart| Some((self.seat.try_turn()?, apart))) else {
+        let Some(turn) = apart.and_then(|apart| Some((self.staging_seat.try_turn()?, apart))) else {
             return Some((records.clone(), self.applier.stage(records)));
         };
         let applied = applier::stage(&self.engine, &self.feed, &records);
