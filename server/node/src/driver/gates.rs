@@ -23,7 +23,9 @@ use std::sync::Arc;
 
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::routing::Standing;
-use nuthatch_cluster::topology::{Holding, Migration, MigrationId, MigrationState, SlotRange, Topology};
+use nuthatch_cluster::topology::{
+    Holding, Migration, MigrationId, MigrationState, Shard, SlotRange, Topology,
+};
 use nuthatch_engine::{Context, EffectSink, Engine, Gate, Removed, Rng, Seat, Stats};
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
@@ -46,7 +48,7 @@ struct State {
     deserted: bool,
     /// Shut although it is ours, because it is about to move.
     leaving: bool,
-    /// It has moved away from this primary: what lies here is old, even if the next topology that is seen shows no owner.
+    /// It has moved away from this primary: what lies here is old, even if the next topology that is seen shows no owner, or this one again.
     ceded: bool,
 }
 
@@ -164,17 +166,20 @@ impl Gates {
         self.note_ceded(topology);
         for &slot in &self.due {
             let stays = self.may_open(topology, standing, slot, ready);
+            // Whatever came back with its keys was seen arriving, by one who has been the primary all the time.
+            let is_stale = self.has_reigned(topology, slot) && self.states[slot.index()].ceded;
             let state = &mut self.states[slot.index()];
-            if (state.open || state.used) && !stays {
+            if (state.open || state.used) && (!stays || is_stale) {
                 let _turn = self.seat.turn();
                 self.engine.set_gate(slot, Gate::Shut);
                 state.open = false;
                 state.deserted = true;
                 let of_shard = || mine.map(|shard| topology.holdings(shard)).unwrap_or_default();
                 let holdings = holdings.get_or_insert_with(of_shard);
-                state.ceded &= !self.engine.is_passive();
                 let told = holdings.get(slot.index()).copied().unwrap_or(Holding::Unowned);
-                let holding = if told == Holding::Unowned && state.ceded { Holding::Nothing } else { told };
+                state.ceded = (state.ceded || told == Holding::Kept) && !self.engine.is_passive();
+                let is_old = is_stale || (told == Holding::Unowned && state.ceded);
+                let holding = if is_old { Holding::Nothing } else { told };
                 if holding != Holding::Own {
                     self.replication.usage.reset([slot]);
                 }
@@ -191,6 +196,12 @@ impl Gates {
                 };
             }
         }
+    }
+
+    /// Whether the slot is that of the shard in which this node has opened gates as the primary, and of the same epoch.
+    fn has_reigned(&self, topology: &Topology, slot: Slot) -> bool {
+        let is_the_same = |shard: &Shard| self.opened == Some((shard.id, shard.epoch));
+        topology.owner(slot).is_some_and(is_the_same) && !self.engine.is_passive()
     }
 
     /// Marks the slots that were given up here, if that topology says that they have arrived.
@@ -483,31 +494,73 @@ mod tests {
         assert_eq!(engine.count_keys_in_slot(0, slot), KEYS);
     }
 
+    /// Gates that have served keys of the slot of `{t}`, and the topology in which it is about to move to node 2.
+    fn about_to_move() -> (Arc<Engine>, Gates, Topology) {
+        let engine = Arc::new(Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 }));
+        let mut gates = Gates::new(Arc::clone(&engine), Arc::default(), Arc::new(Replication::new().0))
+            .expect("a thread");
+        publish(&mut gates, &two_nodes());
+        fill(&engine);
+        let begun = start(&two_nodes(), 1, 2);
+        publish(&mut gates, &begun);
+        (engine, gates, begun)
+    }
+
+    fn start(topology: &Topology, from: u8, to: u8) -> Topology {
+        let (slots, from, to) =
+            (vec![SlotRange::single(Slot::of_key(b"{t}"))], NodeId([from; 20]), NodeId([to; 20]));
+        after(topology, TopologyChange::StartMigration { slots, from, to })
+    }
+
+    fn last(topology: &Topology) -> &Migration {
+        topology.migrations().last().expect("one has begun")
+    }
+
+    fn commit(begun: &Topology) -> Topology {
+        let &Migration { id, from_epoch, to_epoch, .. } = last(begun);
+        after(begun, TopologyChange::CommitMigration { id, from_epoch, to_epoch })
+    }
+
     #[test]
-    fn a_kept_copy_is_dropped_by_who_next_sees_its_slot_without_an_owner() {
-        for sees_commit in [true, false] {
-            let options = EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 };
-            let engine = Arc::new(Engine::new(options));
-            let mut gates = Gates::new(Arc::clone(&engine), Arc::default(), Arc::new(Replication::new().0))
-                .expect("a thread");
-            publish(&mut gates, &two_nodes());
-            fill(&engine);
-            let (slot, from, to) = (Slot::of_key(b"{t}"), NodeId([1; 20]), NodeId([2; 20]));
-            let slots = vec![SlotRange::single(slot)];
-            let begun =
-                after(&two_nodes(), TopologyChange::StartMigration { slots: slots.clone(), from, to });
-            let &Migration { id, from_epoch, to_epoch, .. } =
-                begun.migrations().last().expect("it has begun");
-            publish(&mut gates, &begun);
-            assert_eq!(gates.part_with(&begun, id), Some(true));
-            let committed = after(&begun, TopologyChange::CommitMigration { id, from_epoch, to_epoch });
+    fn a_kept_copy_is_dropped_by_who_next_sees_its_slot_without_an_owner_or_as_its_own() {
+        // Who has not parted with it is the successor of the one who has.
+        let sights = [(true, true), (true, false), (false, true)];
+        for ((parts, sees_commit), comes_back) in
+            sights.into_iter().flat_map(|one| [(one, false), (one, true)])
+        {
+            let (engine, mut gates, begun) = about_to_move();
+            let (slot, id, committed) = (Slot::of_key(b"{t}"), last(&begun).id, commit(&begun));
+            if parts {
+                assert_eq!(gates.part_with(&begun, id), Some(true));
+            }
             if sees_commit {
                 publish(&mut gates, &committed);
             }
             assert_eq!(engine.count_keys_in_slot(0, slot), KEYS);
+            let ranges = vec![SlotRange::single(slot)];
             let finished = after(&committed, TopologyChange::FinishMigration { id });
-            publish(&mut gates, &after(&finished, TopologyChange::DelSlots { node: to, ranges: slots }));
-            assert_eq!(engine.count_keys_in_slot(0, slot), 0, "ADDSLOTS would bring old values back");
+            let mut next =
+                after(&finished, TopologyChange::DelSlots { node: NodeId([2; 20]), ranges: ranges.clone() });
+            if comes_back {
+                next = after(&next, TopologyChange::AddSlots { node: NodeId([1; 20]), ranges });
+            }
+            publish(&mut gates, &next);
+            let found = (engine.count_keys_in_slot(0, slot), engine.serves(slot));
+            assert_eq!(found, (0, comes_back), "{parts} {sees_commit} {comes_back}");
         }
+    }
+
+    #[test]
+    fn what_moves_back_is_not_taken_for_the_kept_copy() {
+        let (engine, mut gates, begun) = about_to_move();
+        assert_eq!(gates.part_with(&begun, last(&begun).id), Some(true));
+        let committed = commit(&begun);
+        let back = start(&committed, 2, 1);
+        // What lies in the slot stands for what the migration has brought.
+        for topology in [&committed, &back, &commit(&back)] {
+            publish(&mut gates, topology);
+        }
+        let slot = Slot::of_key(b"{t}");
+        assert_eq!((engine.count_keys_in_slot(0, slot), engine.serves(slot)), (KEYS, true));
     }
 }
