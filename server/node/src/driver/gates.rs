@@ -146,6 +146,9 @@ impl Gates {
     /// changed. Whether this node has taken its part in its shard.
     fn look(&mut self, topology: &Arc<Topology>, standing: &Standing) -> bool {
         let (ready, passive) = (self.is_ready(topology, standing), self.engine.is_passive());
+        if !passive && self.seen.as_ref().is_some_and(|seen| seen.passive) {
+            self.note_inherited(topology, standing);
+        }
         let seen = self
             .seen
             .as_ref()
@@ -176,8 +179,8 @@ impl Gates {
                 state.deserted = true;
                 let of_shard = || mine.map(|shard| topology.holdings(shard)).unwrap_or_default();
                 let holdings = holdings.get_or_insert_with(of_shard);
+                state.ceded &= !self.engine.is_passive();
                 let told = holdings.get(slot.index()).copied().unwrap_or(Holding::Unowned);
-                state.ceded = (state.ceded || told == Holding::Kept) && !self.engine.is_passive();
                 let is_old = is_stale || (told == Holding::Unowned && state.ceded);
                 let holding = if is_old { Holding::Nothing } else { told };
                 if holding != Holding::Own {
@@ -211,6 +214,14 @@ impl Gates {
         let arrived = self.leaving.iter().filter(|(id, _)| topology.migration(*id).is_some_and(has_arrived));
         for slot in arrived.flat_map(|(_, slots)| slots).flat_map(|range| range.slots()) {
             self.states[slot.index()].ceded = true;
+        }
+    }
+
+    /// Marks the slots that the primary before this one gave up, and of which the shard keeps a copy.
+    fn note_inherited(&mut self, topology: &Topology, standing: &Standing) {
+        let Some(shard) = topology.shard_of(standing.me()) else { return };
+        for (state, holding) in self.states.iter_mut().zip(topology.holdings(shard.id)) {
+            state.ceded = holding == Holding::Kept;
         }
     }
 
@@ -534,7 +545,12 @@ mod tests {
                 assert_eq!(gates.part_with(&begun, id), Some(true));
             }
             if sees_commit {
+                engine.set_passive(!parts);
                 publish(&mut gates, &committed);
+                // Who takes over sees no new topology for it.
+                engine.set_passive(false);
+                let standing = Standing::new(&committed, NodeId([1; 20]), ProcessId([1; 16]), false);
+                gates.open_gained(&Arc::new(committed.clone()), &standing);
             }
             assert_eq!(engine.count_keys_in_slot(0, slot), KEYS);
             let ranges = vec![SlotRange::single(slot)];
