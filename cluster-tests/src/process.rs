@@ -299,16 +299,15 @@ impl Server {
 
     /// Sends lines on one connection, each after the reply to the one before; the first line of each reply.
     pub fn converse(&self, lines: &[&str]) -> Vec<String> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("it listens");
+        let mut conversation = self.connect();
+        lines.iter().map(|line| conversation.say(line)).collect()
+    }
+
+    /// A connection that lasts while other things happen.
+    pub fn connect(&self) -> Conversation {
+        let stream = TcpStream::connect(("127.0.0.1", self.port)).expect("it listens");
         stream.set_read_timeout(Some(ANSWER_LIMIT)).expect("the limit is not nought");
-        let mut replies = BufReader::new(stream.try_clone().expect("a descriptor is free"));
-        let mut talk = |line: &str| {
-            stream.write_all(format!("{line}\r\n").as_bytes()).expect("it reads");
-            let mut reply = String::new();
-            replies.read_line(&mut reply).expect("it answers");
-            reply.trim_end().to_owned()
-        };
-        lines.iter().map(|line| talk(line)).collect()
+        Conversation(BufReader::new(stream))
     }
 
     /// The cluster as this node sees it, comparable between nodes: for each member its id, address and slots.
@@ -320,6 +319,25 @@ impl Server {
             format!("{} {} {slots}", words[0], words[1])
         };
         nodes.lines().map(member).collect()
+    }
+}
+
+/// A connection to a server, line by line.
+#[derive(Debug)]
+pub struct Conversation(BufReader<TcpStream>);
+
+impl Conversation {
+    /// Sends a line; the next one that comes.
+    pub fn say(&mut self, line: &str) -> String {
+        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).expect("it reads");
+        self.hear()
+    }
+
+    /// The next line that comes, without its end.
+    pub fn hear(&mut self) -> String {
+        let mut reply = String::new();
+        self.0.read_line(&mut reply).expect("it answers");
+        reply.trim_end().to_owned()
     }
 }
 
