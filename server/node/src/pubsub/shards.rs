@@ -1,4 +1,4 @@
-//! Channels of shards live where their slot lives: when a slot leaves the node, its subscribers are told and go.
+//! Channels of shards live where their slot lives: when a slot leaves the shard, its subscribers are told and go, also those of replicas.
 //!
 //! The topology is published first and swept after; a subscription that was let in by the topology before looks at the
 //! newest one after it has entered its name ([`super::super::admin`]). So none stays behind, whichever comes first.
@@ -17,7 +17,8 @@ use crate::net::clients::Client;
 pub(crate) async fn follow(pubsub: &Pubsub, mut views: watch::Receiver<Arc<View>>) {
     while views.changed().await.is_ok() {
         let view = Arc::clone(&views.borrow_and_update());
-        pubsub.sweep(|slot| view.standing.owns(&view.topology, slot));
+        let mine = view.topology.node(view.me).map(|node| node.shard);
+        pubsub.sweep(|slot| view.topology.owner(slot).is_some_and(|shard| Some(shard.id) == mine));
     }
 }
 
