@@ -15,6 +15,8 @@ use tempfile::TempDir;
 
 #[path = "processes/hidden.rs"]
 mod hidden;
+#[path = "processes/moved.rs"]
+mod moved;
 #[path = "processes/moving.rs"]
 mod moving;
 #[path = "processes/shares.rs"]

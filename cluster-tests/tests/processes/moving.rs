@@ -180,17 +180,6 @@ fn of_two_copies_only_one_is_drained() {
 }
 
 #[test]
-fn a_replica_has_the_channels_of_its_shard_until_they_move() {
-    let [source, target] = all_and_nothing();
-    let replica = replica_of(&source);
-    assert_eq!(replica.command("SPUBLISH a word"), "0");
-    send(&source, &target);
-    eventually("they have gone", || {
-        replica.command("SPUBLISH a word").contains(&format!(":{}", target.port))
-    });
-}
-
-#[test]
 fn clients_have_no_more_memory_while_slots_come() {
     let [mut source, target] = all_and_nothing();
     source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", id(&target)));

@@ -428,6 +428,11 @@ impl MetadataHandle {
         self.shared.broadcast.publish(channel, message);
     }
 
+    /// The same for a channel of this node's shard, and its other nodes.
+    pub(crate) fn publish_in_shard(&self, channel: &[u8], message: &[u8]) {
+        self.shared.broadcast.publish_in_shard(channel, message);
+    }
+
     /// How many published messages did not reach another node, counted for each node.
     pub(crate) fn publications_dropped(&self) -> u64 {
         self.shared.broadcast.dropped()

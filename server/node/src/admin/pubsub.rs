@@ -150,9 +150,12 @@ pub(super) fn publish(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 pub(super) fn publish_in_shard(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (channel, message) = (call.args.at(1), call.args.at(2));
-    match served(call.node, call.session, call.args.skip(1).take(1)) {
-        Ok(()) => reply.count(call.node.pubsub.publish_in_shard(channel, message)),
-        Err(redirect) => reply.error(&redirect.to_string()),
+    if let Err(redirect) = served(call.node, call.session, call.args.skip(1).take(1)) {
+        return reply.error(&redirect.to_string());
+    }
+    reply.count(call.node.pubsub.publish_in_shard(channel, message));
+    if let Some(handle) = &call.node.cluster {
+        handle.publish_in_shard(channel, message);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Published messages on their way to the other nodes: one bounded queue and one task for each of them.
 //!
-//! PUBLISH reaches the subscribers of the whole cluster, whichever node they are connected to. It never waits for that:
+//! PUBLISH reaches the subscribers of the whole cluster, whichever node they are connected to, and SPUBLISH those of the shard. It never waits for that:
 //! the message is appended to the queue of every other member, and the members' tasks carry the queues over, in order
 //! and one call at a time. Delivery is at most once, as PUBLISH's always is: a message that finds its queue full, that
 //! is too long for a call, or whose call fails, is dropped and counted. A call that was given up may arrive all the same, when a
@@ -41,6 +41,8 @@ const DEADLINE: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(crate) struct Broadcast {
     queues: ArcSwap<Vec<Arc<Queue>>>,
+    /// Those of them that are for the members of this node's shard.
+    of_shard: ArcSwap<Vec<Arc<Queue>>>,
     dropped: AtomicU64,
     /// How many calls were made.
     calls: AtomicU64,
@@ -94,11 +96,20 @@ impl Queue {
 impl Broadcast {
     /// Has a message carried to the other members.
     pub(crate) fn publish(&self, channel: &[u8], message: &[u8]) {
-        let queues = self.queues.load();
+        self.hand_in(&self.queues.load(), channel, message, false);
+    }
+
+    /// Has a message carried to the other members of this node's shard.
+    pub(crate) fn publish_in_shard(&self, channel: &[u8], message: &[u8]) {
+        self.hand_in(&self.of_shard.load(), channel, message, true);
+    }
+
+    fn hand_in(&self, queues: &[Arc<Queue>], channel: &[u8], message: &[u8], in_shard: bool) {
         if queues.is_empty() {
             return;
         }
-        let message = PublishedMessage { channel: channel.to_vec().into(), message: message.to_vec().into() };
+        let message =
+            PublishedMessage { channel: channel.to_vec().into(), message: message.to_vec().into(), in_shard };
         let refused = queues.iter().filter(|queue| !queue.push(message.clone())).count();
         self.drop_some(refused);
     }
@@ -147,6 +158,12 @@ pub(crate) async fn carry(shared: Arc<Shared>) {
             });
         }
         shared.broadcast.queues.store(Arc::new(tasks.values().map(|(queue, _)| Arc::clone(queue)).collect()));
+        let shard = |id| view.topology.node(id).map(|node| node.shard);
+        let of_shard = tasks.iter().filter(|(id, _)| shard(**id) == shard(view.me));
+        shared
+            .broadcast
+            .of_shard
+            .store(Arc::new(of_shard.map(|(_, (queue, _))| Arc::clone(queue)).collect()));
         if views.changed().await.is_err() {
             return;
         }
@@ -182,7 +199,7 @@ mod tests {
     use super::*;
 
     fn message(len: usize) -> PublishedMessage {
-        PublishedMessage { channel: vec![b'c'; 3].into(), message: vec![b'm'; len].into() }
+        PublishedMessage { channel: vec![b'c'; 3].into(), message: vec![b'm'; len].into(), in_shard: false }
     }
 
     #[tokio::test]

@@ -216,8 +216,11 @@ impl Cluster for Service {
         if is_member && !self.shared.broadcast.is_next(from, incarnation, number) {
             return Ok(Response::new(PublishResponse {}));
         }
-        for PublishedMessage { channel, message } in messages {
-            self.shared.pubsub.publish(&channel, &message);
+        for PublishedMessage { channel, message, in_shard } in messages {
+            match in_shard {
+                true => self.shared.pubsub.publish_in_shard(&channel, &message),
+                false => self.shared.pubsub.publish(&channel, &message),
+            };
         }
         Ok(Response::new(PublishResponse {}))
     }

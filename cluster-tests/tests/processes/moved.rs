@@ -1,0 +1,63 @@
+//! What becomes of subscriptions, watches and transactions in a slot that moves.
+
+use nuthatch_cluster_tests::process::{Conversation, Server, eventually};
+
+use super::all_and_nothing;
+use super::moving::{SLOT, id, replica_of, send};
+
+/// The next push of three parts, without the lengths.
+fn pushed(subscriber: &mut Conversation) -> String {
+    assert_eq!(subscriber.hear(), "*3");
+    let mut part = || match subscriber.hear() {
+        length if length.starts_with('$') => subscriber.hear(),
+        number => number,
+    };
+    [part(), part(), part()].join(" ")
+}
+
+fn subscriber_of(node: &Server) -> Conversation {
+    let mut subscriber = node.connect();
+    assert_eq!(subscriber.say("SSUBSCRIBE a"), "*3");
+    assert_eq!([(); 5].map(|()| subscriber.hear()), ["$10", "ssubscribe", "$1", "a", ":1"]);
+    subscriber
+}
+
+#[test]
+fn all_nodes_of_a_shard_have_its_channels_until_they_move() {
+    let [source, target] = all_and_nothing();
+    let replica = replica_of(&source);
+    let mut subscribers = [&source, &replica].map(subscriber_of);
+    source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", id(&target)));
+    let elsewhere = format!(":{}", target.port);
+    eventually("another slot has gone", || replica.command("SPUBLISH b word").ends_with(&elsewhere));
+    for (publisher, word) in [(&source, "down"), (&replica, "up")] {
+        assert_eq!(publisher.command(&format!("SPUBLISH a {word}")), "1");
+        subscribers.iter_mut().for_each(|one| assert_eq!(pushed(one), format!("smessage a {word}")));
+    }
+    send(&source, &target);
+    subscribers.iter_mut().for_each(|one| assert_eq!(pushed(one), "sunsubscribe a :0"));
+    assert!(replica.command("SPUBLISH a word").ends_with(&elsewhere));
+}
+
+#[test]
+fn transactions_and_scripts_are_sent_after_their_slot() {
+    let [source, target] = all_and_nothing();
+    eventually("it is written", || source.command("SET a 1") == "OK");
+    let script = "EVAL return(redis.call('incr',KEYS[1])) 1 a";
+    let begin = |lines: &[&str]| {
+        let mut client = source.connect();
+        lines.iter().for_each(|line| assert!(client.say(line).starts_with('+'), "{line}"));
+        client
+    };
+    let mut watches = begin(&["WATCH a", "MULTI", "INCR b"]);
+    let mut queues = [begin(&["MULTI", "INCR a"]), begin(&["MULTI", script])];
+    send(&source, &target);
+    let moved = format!("MOVED {SLOT} 127.0.0.1:{}", target.port);
+    eventually("the slot has gone", || source.command("GET a") == moved);
+
+    assert_eq!(watches.say("EXEC"), "*-1");
+    queues.iter_mut().for_each(|client| assert_eq!(client.say("EXEC"), format!("-{moved}")));
+    assert_eq!(source.command(script), moved);
+    eventually("the slot has come", || target.command("GET a") == "1");
+    assert_eq!(target.command(script), "2");
+}
