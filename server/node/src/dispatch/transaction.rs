@@ -19,7 +19,7 @@ use std::mem;
 use nuthatch_cluster::routing::Access;
 use nuthatch_engine::{Engine, HeldBack, Places, Refused, Transaction, Watching};
 use nuthatch_proto::command_table::{
-    CommandSpec, Flags, Group, Handler, NodeCommand, TransactionCommand, keys,
+    CommandSpec, DataCommand, Flags, Group, Handler, NodeCommand, TransactionCommand, keys,
 };
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -149,6 +149,9 @@ impl Queue {
                     queued.args.as_args(),
                     queued.slot.unwrap_or(NO_SLOT),
                 );
+            } else if let (Handler::Script(_), Some(slot)) = (queued.spec.handler, queued.slot) {
+                // It locks its keys itself, but could not wait in its midst for a slot that was shut just now.
+                engine.add_places(&mut places, db, DataCommand::Get, queued.args.as_args().skip(2), slot);
             }
         }
         places
@@ -624,5 +627,25 @@ impl Batch<'_> {
         self.silence_part(begin, reply);
         self.show(spec, args, sender);
         flow
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nuthatch_engine::{Context, EngineOptions, Gate, NoEffects, Rng, Stats};
+    use nuthatch_proto::command_table::lookup;
+
+    use super::*;
+
+    #[test]
+    fn nothing_begins_if_the_slot_of_a_script_is_shut() {
+        let engine = Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 });
+        let (slot, mut queue) = (Slot::of_key(b"k"), Queue::default());
+        let args = OwnedArgs::from_iter([&b"EVAL"[..], b"return 1", b"1", b"k"]);
+        queue.push(lookup(b"EVAL").expect("a command"), Some(slot), args.as_args());
+        engine.set_gate(slot, Gate::Shut);
+        let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
+        let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+        assert_eq!(engine.begin(&mut cx, &queue.places(&engine, 0), None).err(), Some(Refused { slot }));
     }
 }
