@@ -43,7 +43,7 @@ fn all_nodes_of_a_shard_have_its_channels_until_they_move() {
 fn transactions_and_scripts_are_sent_after_their_slot() {
     let [source, target] = all_and_nothing();
     eventually("it is written", || source.command("SET a 1") == "OK");
-    let script = "EVAL return(redis.call('incr',KEYS[1])) 1 a";
+    let script = "EVAL return(redis.call([[incr]],KEYS[1])) 1 a";
     let begin = |lines: &[&str]| {
         let mut client = source.connect();
         lines.iter().for_each(|line| assert!(client.say(line).starts_with('+'), "{line}"));
