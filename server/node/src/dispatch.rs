@@ -17,6 +17,7 @@ mod block;
 mod guard;
 mod hindrance;
 pub(crate) mod ledger;
+mod nested;
 pub(crate) mod refuse;
 mod route;
 mod script;

@@ -26,7 +26,8 @@ use nuthatch_proto::slot::Slot;
 
 use super::asked::NO_SLOT;
 use super::guard::{OUT_OF_MEMORY, TOO_FEW_REPLICAS};
-use super::transaction::{Nested, first_slot};
+use super::nested::Nested;
+use super::transaction::first_slot;
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow, NOT_INTEGER, pubsub};
 use crate::clock;

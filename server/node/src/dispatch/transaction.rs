@@ -14,149 +14,32 @@
 //! [`Engine::begin`]: nuthatch_engine::Engine::begin
 //! [`Engine::stand_still`]: nuthatch_engine::Engine::stand_still
 
+mod queue;
+
 use std::mem;
 
 use nuthatch_cluster::routing::Access;
-use nuthatch_engine::{Engine, HeldBack, Places, Refused, Transaction, Watching};
-use nuthatch_proto::command_table::{
-    CommandSpec, DataCommand, Flags, Group, Handler, NodeCommand, TransactionCommand, keys,
-};
+use nuthatch_engine::{HeldBack, Refused, Transaction, Watching};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand, keys};
 use nuthatch_proto::redirect::Redirect;
-use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::asked::NO_SLOT;
 use super::ledger::Deed;
+use super::nested::Nested;
 use super::{Batch, REROUTES_MAX, route};
-use crate::admin::{self, Call, Deferral, Flow, flush, pubsub};
+use crate::admin::{Deferral, Flow, pubsub};
 use crate::clock;
 use crate::driver::MetadataHandle;
 use crate::monitors::Sender;
 use crate::net::session::Replies;
 use crate::telemetry::counters;
+pub(crate) use queue::Queue;
+use queue::Queued;
 
 const EXEC_ABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
-const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
-
-/// The commands of a connection that wait for EXEC.
-#[derive(Debug, Default)]
-pub(crate) struct Queue {
-    commands: Vec<Queued>,
-    /// How many bytes they hold.
-    bytes: usize,
-    /// One of them was refused: EXEC runs none.
-    spoilt: bool,
-    /// Those before it had keys in several slots, which a cluster objects to first.
-    scattered: bool,
-}
-
-/// A command that waits for EXEC.
-#[derive(Debug)]
-struct Queued {
-    spec: &'static CommandSpec,
-    /// The slot of its first key, or of its first channel of a shard, if it has any.
-    slot: Option<Slot>,
-    args: OwnedArgs,
-}
-
-/// A command that runs among others.
-pub(super) struct Nested<'a> {
-    pub(super) spec: &'static CommandSpec,
-    pub(super) args: Args<'a>,
-    /// The slot of its first key.
-    pub(super) slot: Slot,
-    pub(super) sender: Sender,
-}
-
-impl Queue {
-    /// How many commands there are.
-    pub(crate) fn len(&self) -> usize {
-        self.commands.len()
-    }
-
-    /// The commands' rows.
-    pub(crate) fn specs(&self) -> impl Iterator<Item = &'static CommandSpec> + Clone {
-        self.commands.iter().map(|queued| queued.spec)
-    }
-
-    /// The commands' rows, each with its arguments.
-    pub(crate) fn requests(&self) -> impl Iterator<Item = (&'static CommandSpec, Args<'_>)> {
-        self.commands.iter().map(|queued| (queued.spec, queued.args.as_args()))
-    }
-
-    /// All that any of them does.
-    pub(super) fn flags(&self) -> Flags {
-        self.specs().fold(Flags::empty(), |flags, spec| flags.union(spec.flags))
-    }
-
-    /// How many bytes they hold.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// EXEC is to run none of them.
-    pub(crate) fn spoil(&mut self) {
-        self.spoilt = true;
-        self.scattered |= self.slot().is_err();
-        self.commands.clear();
-    }
-
-    fn push(&mut self, spec: &'static CommandSpec, slot: Option<Slot>, args: Args<'_>) {
-        self.bytes += size_of::<Queued>() + args.iter().map(|arg| arg.len() + 8).sum::<usize>();
-        self.commands.push(Queued { spec, slot, args: args.iter().collect() });
-    }
-
-    /// Whether all of them can run under the locks of their keys' slots: no other one looks at the data.
-    fn fits_under_locks(&self) -> bool {
-        self.commands.iter().all(|queued| {
-            matches!(
-                queued.spec.handler,
-                Handler::Data(_)
-                    | Handler::Node(
-                        NodeCommand::Ping | NodeCommand::Echo | NodeCommand::Publish | NodeCommand::SPublish
-                    )
-            )
-        })
-    }
-
-    /// Whether there are commands, and none about anything else: they become one change of the cluster.
-    fn is_about_the_cluster(&self) -> bool {
-        !self.commands.is_empty() && self.specs().all(|spec| spec.group == Group::Cluster)
-    }
-
-    /// The slot of all their keys, and what is asked of it. `None` if they have no keys.
-    fn slot(&self) -> Result<Option<(Slot, Flags)>, Redirect> {
-        let mut found = None;
-        for (own, spec) in self.commands.iter().filter_map(|queued| Some((queued.slot?, queued.spec))) {
-            let (slot, flags) = found.get_or_insert((own, Flags::empty()));
-            if *slot != own {
-                return Err(Redirect::CrossSlot);
-            }
-            *flags = flags.union(spec.flags);
-        }
-        Ok(found)
-    }
-
-    fn places(&self, engine: &Engine, db: usize) -> Places {
-        let mut places = Places::default();
-        for queued in &self.commands {
-            if let Handler::Data(command) = queued.spec.handler {
-                engine.add_places(
-                    &mut places,
-                    db,
-                    command,
-                    queued.args.as_args(),
-                    queued.slot.unwrap_or(NO_SLOT),
-                );
-            } else if let (Handler::Script(_), Some(slot)) = (queued.spec.handler, queued.slot) {
-                // It locks its keys itself, but could not wait in its midst for a slot that was shut just now.
-                engine.add_places(&mut places, db, DataCommand::Get, queued.args.as_args().skip(2), slot);
-            }
-        }
-        places
-    }
-}
+pub(super) const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 
 /// Whether the command waits for EXEC if a transaction has begun.
 pub(super) fn waits(spec: &CommandSpec) -> bool {
@@ -205,7 +88,7 @@ impl Batch<'_> {
         if !queue.spoilt && !hopeless {
             queue.push(spec, slot, args);
         }
-        if queue.bytes as u64 > limit {
+        if queue.bytes() as u64 > limit {
             tracing::warn!("Client id={} closed: its transaction is too long", self.session.client.id);
             return Flow::Close;
         }
@@ -435,7 +318,7 @@ impl Batch<'_> {
     }
 
     /// Takes back what was written since then, if the client does not want it.
-    fn silence_part(&self, begin: Mark, reply: &mut ReplyWriter<'_>) {
+    pub(super) fn silence_part(&self, begin: Mark, reply: &mut ReplyWriter<'_>) {
         if matches!(self.session.replies, Replies::Off | Replies::SkipOne) {
             reply.rewind(begin);
         }
@@ -538,114 +421,5 @@ impl Batch<'_> {
         }
         let nested = Nested { spec, args, slot: queued.slot.unwrap_or(NO_SLOT), sender: Sender::Client };
         self.run_nested(nested, transaction, held, reply)
-    }
-
-    /// Runs one command of several that run together, and counts it.
-    pub(super) fn run_nested(
-        &mut self,
-        Nested { spec, args, slot, sender }: Nested<'_>,
-        transaction: Option<&mut Transaction<'_>>,
-        held: Option<&HeldBack>,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Flow {
-        let (begin, started) = (reply.mark(), clock::since_epoch());
-        let effects = self.thread.counters.effects();
-        let node = &*self.thread.node;
-        let db = self.session.db;
-        let keep_expired = self.keeps_expired(spec);
-        let mut flow = Flow::Done;
-        match spec.handler {
-            Handler::Data(command) => {
-                let mut cx = self.engine.context(self.thread, self.now);
-                cx.hold_back(held);
-                cx.keep_expired = keep_expired;
-                cx.for_script = sender == Sender::Script;
-                match transaction {
-                    Some(transaction) => transaction.run(&mut cx, db, command, args, reply),
-                    None => {
-                        if node.engine.execute(&mut cx, db, command, args, slot, reply).is_err() {
-                            reply.error(&Redirect::TryAgain.to_string());
-                        }
-                    }
-                }
-            }
-            Handler::Keyspace(_) if self.lacks_its_shard() => reply.error(super::CUT_OFF),
-            // Nothing waits here. What stays would be there again when the slots are served, here or elsewhere.
-            Handler::Keyspace(_) if node.pause.has_it_miss_slots(self.now) => {
-                reply.error(&Redirect::TryAgain.to_string());
-            }
-            Handler::Keyspace(command) => {
-                let mut cx = self.engine.context(self.thread, self.now);
-                cx.hold_back(held);
-                cx.keep_expired = keep_expired;
-                node.engine.execute_keyspace(&mut cx, db, command, args, reply);
-                if !reply.since(begin).starts_with(b"-") {
-                    flush::note(command, node);
-                }
-            }
-            Handler::Node(command) => {
-                flow = admin::run(command, Call { node, session: self.session, now: self.now, args }, reply);
-                self.pass_on(command, args);
-            }
-            // UNWATCH: EXEC has ended the watch already.
-            Handler::Transaction(_) => reply.ok(),
-            // Scripts run no scripts, and those of a transaction have been run elsewhere.
-            Handler::Script(_) | Handler::Container => {}
-        }
-        if flow == Flow::Defer(Deferral::DebugSleep) {
-            // All stand still for this transaction: a sleep within it is one of the whole server, as in Redis.
-            admin::debug::sleep_here(args, reply);
-            flow = Flow::Done;
-        }
-        if flow == Flow::Defer(Deferral::Wait) {
-            // In a transaction WAIT says how many replicas there are now.
-            reply.count(admin::wait::ready(node, &self.session.client));
-            flow = Flow::Done;
-        }
-        if flow == Flow::Defer(Deferral::WaitAof) {
-            admin::wait::none_in_file(reply);
-            flow = Flow::Done;
-        }
-        if let Flow::Defer(_) | Flow::Block = flow {
-            // It would have to wait, and nothing waits while the others do.
-            reply.rewind(begin);
-            reply.error(NOT_ALLOWED);
-            flow = Flow::Done;
-        }
-        let elapsed = clock::since_epoch().saturating_sub(started).as_nanos();
-        let elapsed = u64::try_from(elapsed).unwrap_or(u64::MAX);
-        self.count(spec, reply.since(begin));
-        match sender {
-            Sender::Client => {
-                self.took(spec, args, elapsed);
-                self.count_traffic(spec, args, reply.since(begin));
-                self.session.last_command = counters::place(spec.handler);
-            }
-            Sender::Script => self.took_in_script(spec, args, elapsed),
-        }
-        self.enter_within(spec, args, reply.since(begin), self.thread.counters.effects() != effects);
-        self.silence_part(begin, reply);
-        self.show(spec, args, sender);
-        flow
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use nuthatch_engine::{Context, EngineOptions, Gate, NoEffects, Rng, Stats};
-    use nuthatch_proto::command_table::lookup;
-
-    use super::*;
-
-    #[test]
-    fn nothing_begins_if_the_slot_of_a_script_is_shut() {
-        let engine = Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 });
-        let (slot, mut queue) = (Slot::of_key(b"k"), Queue::default());
-        let args = OwnedArgs::from_iter([&b"EVAL"[..], b"return 1", b"1", b"k"]);
-        queue.push(lookup(b"EVAL").expect("a command"), Some(slot), args.as_args());
-        engine.set_gate(slot, Gate::Shut);
-        let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
-        assert_eq!(engine.begin(&mut cx, &queue.places(&engine, 0), None).err(), Some(Refused { slot }));
     }
 }

@@ -1,0 +1,116 @@
+//! A command within a transaction or a script: it runs, is counted and is shown to monitors like any other.
+//!
+//! Invariant: it never waits, for others stand still or wait for its locks. `transaction` and `script` see to those.
+
+use nuthatch_engine::{HeldBack, Transaction};
+use nuthatch_proto::command_table::{CommandSpec, Handler};
+use nuthatch_proto::redirect::Redirect;
+use nuthatch_proto::resp::{Args, ReplyWriter};
+use nuthatch_proto::slot::Slot;
+
+use super::Batch;
+use super::transaction::NOT_ALLOWED;
+use crate::admin::{self, Call, Deferral, Flow, flush};
+use crate::clock;
+use crate::monitors::Sender;
+use crate::telemetry::counters;
+
+/// A command that runs among others.
+pub(super) struct Nested<'a> {
+    pub(super) spec: &'static CommandSpec,
+    pub(super) args: Args<'a>,
+    /// The slot of its first key.
+    pub(super) slot: Slot,
+    pub(super) sender: Sender,
+}
+
+impl Batch<'_> {
+    /// Runs one command of several that run together, and counts it.
+    pub(super) fn run_nested(
+        &mut self,
+        Nested { spec, args, slot, sender }: Nested<'_>,
+        transaction: Option<&mut Transaction<'_>>,
+        held: Option<&HeldBack>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Flow {
+        let (begin, started) = (reply.mark(), clock::since_epoch());
+        let effects = self.thread.counters.effects();
+        let node = &*self.thread.node;
+        let db = self.session.db;
+        let keep_expired = self.keeps_expired(spec);
+        let mut flow = Flow::Done;
+        match spec.handler {
+            Handler::Data(command) => {
+                let mut cx = self.engine.context(self.thread, self.now);
+                cx.hold_back(held);
+                cx.keep_expired = keep_expired;
+                cx.for_script = sender == Sender::Script;
+                match transaction {
+                    Some(transaction) => transaction.run(&mut cx, db, command, args, reply),
+                    None => {
+                        if node.engine.execute(&mut cx, db, command, args, slot, reply).is_err() {
+                            reply.error(&Redirect::TryAgain.to_string());
+                        }
+                    }
+                }
+            }
+            Handler::Keyspace(_) if self.lacks_its_shard() => reply.error(super::CUT_OFF),
+            // Nothing waits here. What stays would be there again when the slots are served, here or elsewhere.
+            Handler::Keyspace(_) if node.pause.has_it_miss_slots(self.now) => {
+                reply.error(&Redirect::TryAgain.to_string());
+            }
+            Handler::Keyspace(command) => {
+                let mut cx = self.engine.context(self.thread, self.now);
+                cx.hold_back(held);
+                cx.keep_expired = keep_expired;
+                node.engine.execute_keyspace(&mut cx, db, command, args, reply);
+                if !reply.since(begin).starts_with(b"-") {
+                    flush::note(command, node);
+                }
+            }
+            Handler::Node(command) => {
+                flow = admin::run(command, Call { node, session: self.session, now: self.now, args }, reply);
+                self.pass_on(command, args);
+            }
+            // UNWATCH: EXEC has ended the watch already.
+            Handler::Transaction(_) => reply.ok(),
+            // Scripts run no scripts, and those of a transaction have been run elsewhere.
+            Handler::Script(_) | Handler::Container => {}
+        }
+        if flow == Flow::Defer(Deferral::DebugSleep) {
+            // All stand still for this transaction: a sleep within it is one of the whole server, as in Redis.
+            admin::debug::sleep_here(args, reply);
+            flow = Flow::Done;
+        }
+        if flow == Flow::Defer(Deferral::Wait) {
+            // In a transaction WAIT says how many replicas there are now.
+            reply.count(admin::wait::ready(node, &self.session.client));
+            flow = Flow::Done;
+        }
+        if flow == Flow::Defer(Deferral::WaitAof) {
+            admin::wait::none_in_file(reply);
+            flow = Flow::Done;
+        }
+        if let Flow::Defer(_) | Flow::Block = flow {
+            // It would have to wait, and nothing waits while the others do.
+            reply.rewind(begin);
+            reply.error(NOT_ALLOWED);
+            flow = Flow::Done;
+        }
+        let elapsed = clock::since_epoch().saturating_sub(started).as_nanos();
+        let elapsed = u64::try_from(elapsed).unwrap_or(u64::MAX);
+        self.count(spec, reply.since(begin));
+        match sender {
+            Sender::Client => {
+                self.took(spec, args, elapsed);
+                self.count_traffic(spec, args, reply.since(begin));
+                self.session.last_command = counters::place(spec.handler);
+            }
+            Sender::Script => self.took_in_script(spec, args, elapsed),
+        }
+        self.enter_within(spec, args, reply.since(begin), self.thread.counters.effects() != effects);
+        self.silence_part(begin, reply);
+        self.show(spec, args, sender);
+        flow
+    }
+}
