@@ -46,7 +46,7 @@ struct State {
     deserted: bool,
     /// Shut although it is ours, because it is about to move.
     leaving: bool,
-    /// It has moved away from this primary: what lies here is old, even if the next topology that is seen shows no owner, or this one again.
+    /// It has moved away from this shard: what lies here is old, even if the next topology that is seen shows no owner, or this one again.
     ceded: bool,
 }
 
@@ -164,7 +164,7 @@ impl Gates {
         let ready = self.look(topology, standing);
         let mine = topology.node(standing.me()).map(|node| node.shard);
         let mut holdings = None;
-        self.note_ceded(topology);
+        self.note_ceded(topology, mine);
         for &slot in &self.due {
             let stays = self.may_open(topology, standing, slot, ready);
             // Whatever came back with its keys was seen arriving, by one who has been the primary all the time.
@@ -177,8 +177,15 @@ impl Gates {
                 state.deserted = true;
                 let of_shard = || mine.map(|shard| topology.holdings(shard)).unwrap_or_default();
                 let holdings = holdings.get_or_insert_with(of_shard);
-                state.ceded &= !self.engine.is_passive();
                 let told = holdings.get(slot.index()).copied().unwrap_or(Holding::Unowned);
+                if self.engine.is_passive() {
+                    // It may take over when the slot has no owner any more.
+                    state.ceded = match told {
+                        Holding::Kept | Holding::Nothing => true,
+                        Holding::Unowned => state.ceded,
+                        Holding::Own | Holding::Arriving => false,
+                    };
+                }
                 let is_old = is_stale || (told == Holding::Unowned && state.ceded);
                 let holding = if is_old { Holding::Nothing } else { told };
                 if holding != Holding::Own {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::routing::Standing;
 use nuthatch_cluster::topology::{Holding, Migration, MigrationId, MigrationState, Shard, Topology};
+use nuthatch_proto::ids::ShardId;
 use nuthatch_proto::slot::Slot;
 
 use super::{Gates, State};
@@ -20,13 +21,17 @@ impl Gates {
         topology.owner(slot).is_some_and(is_the_same) && !self.engine.is_passive()
     }
 
-    /// Marks the slots that were given up here, if that topology says that they have arrived.
-    pub(super) fn note_ceded(&mut self, topology: &Topology) {
-        let has_arrived =
-            |one: &Migration| matches!(one.state, MigrationState::Committed | MigrationState::Done);
-        let arrived = self.leaving.iter().filter(|(id, _)| topology.migration(*id).is_some_and(has_arrived));
-        for slot in arrived.flat_map(|(_, slots)| slots).flat_map(|range| range.slots()) {
-            self.states[slot.index()].ceded = true;
+    /// Marks the slots that were given up here, if that topology says that they have arrived. `mine`: this node's shard.
+    pub(super) fn note_ceded(&mut self, topology: &Topology, mine: Option<ShardId>) {
+        for (id, slots) in &self.leaving {
+            let has_arrived = |slot: &Slot| match topology.migration(*id) {
+                Some(one) => matches!(one.state, MigrationState::Committed | MigrationState::Done),
+                // It ended so long ago that it is forgotten. An abort would have left the slot here.
+                None => topology.owner(*slot).map(|shard| shard.id) != mine,
+            };
+            for slot in slots.iter().flat_map(|range| range.slots()).filter(has_arrived) {
+                self.states[slot.index()].ceded = true;
+            }
         }
     }
 
@@ -34,7 +39,7 @@ impl Gates {
     pub(super) fn note_inherited(&mut self, topology: &Topology, standing: &Standing) {
         let Some(shard) = topology.shard_of(standing.me()) else { return };
         for (state, holding) in self.states.iter_mut().zip(topology.holdings(shard.id)) {
-            state.ceded = holding == Holding::Kept;
+            state.ceded = holding == Holding::Kept || (holding == Holding::Unowned && state.ceded);
         }
     }
 
@@ -85,6 +90,7 @@ impl Gates {
 
 #[cfg(test)]
 mod tests {
+    use nuthatch_cluster::topology::migration::MAX_ENDED;
     use nuthatch_cluster::topology::{AbortReason, ProcessId, SlotRange, TopologyChange};
     use nuthatch_engine::{Engine, EngineOptions};
     use nuthatch_proto::ids::NodeId;
@@ -200,5 +206,53 @@ mod tests {
         }
         let slot = Slot::of_key(b"{t}");
         assert_eq!((engine.count_keys_in_slot(0, slot), engine.serves(slot)), (KEYS, true));
+    }
+
+    /// The topology in which the slot that has moved has no owner any more.
+    fn abandon(committed: &Topology) -> Topology {
+        let finished = after(committed, TopologyChange::FinishMigration { id: last(committed).id });
+        let ranges = vec![SlotRange::single(Slot::of_key(b"{t}"))];
+        after(&finished, TopologyChange::DelSlots { node: NodeId([2; 20]), ranges })
+    }
+
+    #[test]
+    fn so_it_is_by_who_takes_over_when_the_slot_has_no_owner_any_more() {
+        let (engine, mut gates, begun) = about_to_move();
+        let committed = commit(&begun);
+        engine.set_passive(true);
+        publish(&mut gates, &committed);
+        publish(&mut gates, &abandon(&committed));
+        assert_eq!(engine.count_keys_in_slot(0, Slot::of_key(b"{t}")), KEYS, "a copy changes as it is told");
+        engine.set_passive(false);
+        publish(&mut gates, &abandon(&committed));
+        assert_eq!(engine.count_keys_in_slot(0, Slot::of_key(b"{t}")), 0);
+    }
+
+    #[test]
+    fn the_owner_tells_what_became_of_a_migration_that_is_forgotten() {
+        let abort = |begun: &Topology| {
+            after(
+                begun,
+                TopologyChange::AbortMigration { id: last(begun).id, reason: AbortReason::Cancelled },
+            )
+        };
+        for (has_moved, keys) in [(true, 0), (false, KEYS)] {
+            let (engine, mut gates, begun) = about_to_move();
+            let id = last(&begun).id;
+            assert_eq!(gates.part_with(&begun, id), Some(true));
+            let mut topology = if has_moved { abandon(&commit(&begun)) } else { abort(&begun) };
+            let finish = |topology: &Topology| {
+                after(topology, TopologyChange::FinishMigration { id: last(topology).id })
+            };
+            for number in 0..=MAX_ENDED as u16 {
+                let slots = vec![SlotRange::from_numbers(number, number).expect("a slot")];
+                let (from, to) = (NodeId([1; 20]), NodeId([2; 20]));
+                topology =
+                    finish(&commit(&after(&topology, TopologyChange::StartMigration { slots, from, to })));
+            }
+            assert_eq!(topology.migration(id), None);
+            publish(&mut gates, &topology);
+            assert_eq!(engine.count_keys_in_slot(0, Slot::of_key(b"{t}")), keys);
+        }
     }
 }
