@@ -6,7 +6,7 @@
 //! is too long for a call, or whose call fails, is dropped and counted. A call that was given up may arrive all the same, when a
 //! link is whole again; behind a later one it is passed over, so that nobody hears messages in the wrong order ([`Broadcast::is_next`]).
 //!
-//! Invariants: a queue holds at most [`QUEUE_MAX`] messages and [`BYTES_MAX`] bytes; the queues are those of the members
+//! Invariants: a queue holds at most [`QUEUE_MAX`] bytes; the queues are those of the members
 //! of the newest topology but this node.
 //!
 //! Neighbours: `admin/pubsub` hands messages in, `service` receives those of others, `pubsub` delivers them.
@@ -25,14 +25,14 @@ use tokio::task::AbortHandle;
 
 use crate::driver::shared::Shared;
 
-/// How many messages wait for one member.
-const QUEUE_MAX: usize = 16 * 1024;
+/// How many bytes of messages wait for one member: as many as Redis lets wait for a subscriber.
+const QUEUE_MAX: usize = 32 * 1024 * 1024;
 
-/// How many bytes of messages wait for one member: less than one call may carry.
-const BYTES_MAX: usize = 8 * 1024 * 1024;
+/// How many of them go in one call: less than it may carry.
+const CALL_MAX: usize = 8 * 1024 * 1024;
 
 /// What a message costs beside its bytes.
-const OVERHEAD: usize = 32;
+const OVERHEAD: usize = 128;
 
 /// How long a call may take.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -66,12 +66,28 @@ fn cost(message: &PublishedMessage) -> usize {
     message.channel.len() + message.message.len() + OVERHEAD
 }
 
+impl Waiting {
+    /// The oldest messages, as many as one call carries.
+    fn take(&mut self) -> Vec<PublishedMessage> {
+        if self.bytes <= CALL_MAX {
+            return std::mem::take(self).messages.into();
+        }
+        let mut bytes = 0;
+        let fits = |message: &&PublishedMessage| {
+            bytes += cost(message);
+            bytes <= CALL_MAX
+        };
+        let count = self.messages.iter().take_while(fits).count();
+        self.messages.drain(..count).inspect(|message| self.bytes -= cost(message)).collect()
+    }
+}
+
 impl Queue {
     /// Appends a message; `false` if there is no room for it.
     fn push(&self, message: PublishedMessage) -> bool {
         let mut waiting = self.waiting.lock();
         let bytes = waiting.bytes.saturating_add(cost(&message));
-        if waiting.messages.len() >= QUEUE_MAX || bytes > BYTES_MAX {
+        if cost(&message) > CALL_MAX || bytes > QUEUE_MAX {
             return false;
         }
         waiting.bytes = bytes;
@@ -80,13 +96,13 @@ impl Queue {
         true
     }
 
-    /// All that waits, as soon as something does.
+    /// What goes in the next call, as soon as something waits.
     async fn pop(&self) -> Vec<PublishedMessage> {
         loop {
             let filled = self.filled.notified();
-            let waiting = std::mem::take(&mut *self.waiting.lock());
-            if !waiting.messages.is_empty() {
-                return waiting.messages.into();
+            let messages = self.waiting.lock().take();
+            if !messages.is_empty() {
+                return messages;
             }
             filled.await;
         }
@@ -211,15 +227,16 @@ mod tests {
         assert_eq!(queue.waiting.lock().bytes, 0);
     }
 
-    #[test]
-    fn a_full_queue_takes_nothing_more() {
-        let queue = Queue::default();
-        assert!((0..QUEUE_MAX).all(|_| queue.push(message(0))));
+    #[tokio::test]
+    async fn a_burst_leaves_in_several_calls_and_a_full_queue_takes_nothing_more() {
+        let (queue, half) = (Queue::default(), || message(CALL_MAX / 2 - cost(&message(0))));
+        assert!(!queue.push(message(CALL_MAX)));
+        assert!((0..8).all(|_| queue.push(half())));
         assert!(!queue.push(message(0)));
-        let queue = Queue::default();
-        assert!(!queue.push(message(BYTES_MAX)));
-        assert!(queue.push(message(BYTES_MAX / 2)));
-        assert!(!queue.push(message(BYTES_MAX / 2)));
+        for _ in 0..4 {
+            assert_eq!(queue.pop().await.len(), 2);
+        }
+        assert!((0..200_000).all(|_| queue.push(message(1))));
     }
 
     #[test]
@@ -237,7 +254,7 @@ mod tests {
         broadcast.publish(b"a", b"alone");
         assert_eq!(broadcast.dropped(), 0);
         broadcast.queues.store(Arc::new(vec![Arc::default(), Arc::default()]));
-        broadcast.publish(b"a", &vec![0; BYTES_MAX]);
+        broadcast.publish(b"a", &vec![0; CALL_MAX]);
         broadcast.publish(b"a", b"small");
         assert_eq!(broadcast.dropped(), 2);
     }
