@@ -67,14 +67,15 @@ impl Standing {
         self.serves
     }
 
+    /// The same for what is served also while some slots have no owner.
+    #[must_use]
+    pub fn whatever_is_covered(self) -> Self {
+        Self { serves: self.grant.is_some(), ..self }
+    }
+
     /// What CLUSTER INFO calls `cluster_state:ok`.
     pub fn is_ok(&self, contact: MetadataContact) -> bool {
         self.serves && contact == MetadataContact::Valid
-    }
-
-    /// Whether this node, in this life, is the primary of the slot's shard. The engine's gates follow this.
-    pub fn owns(&self, topology: &Topology, slot: Slot) -> bool {
-        self.grant.is_some_and(|grant| topology.owner(slot).is_some_and(|shard| shard.is_served_by(grant)))
     }
 }
 
@@ -190,7 +191,6 @@ mod tests {
             let route = route(topology, &standing, slot, Access::default());
             assert_eq!(Served::new(topology, &standing).has(slot), route == Route::Serve);
             assert_eq!(route.refusal().map_or("here".into(), |redirect| redirect.to_string()), answer);
-            assert_eq!(standing.owns(topology, slot), topology.owner(slot).is_some() && answer == "here");
         }
     }
 

@@ -59,12 +59,10 @@ pub(crate) fn served(node: &Node, session: &Session, channels: Args<'_>) -> Resu
     }
     let view = MetadataHandle::view(handle);
     let when_down = node.config.settings().cluster.shard_channels_when_down;
-    if when_down && view.standing.owns(&view.topology, slot) {
-        return Ok(());
-    }
+    let standing = if when_down { view.standing.whatever_is_covered() } else { view.standing };
     // As in Redis, a replica has the channels of its shard without READONLY.
     let access = Access { write: false, readonly: true, asking: session.asking };
-    route(&view.topology, &view.standing, slot, access).refusal().map_or(Ok(()), Err)
+    route(&view.topology, &standing, slot, access).refusal().map_or(Ok(()), Err)
 }
 
 /// Confirms a change. A client that wants no replies (`CLIENT REPLY OFF`) is told all the same, as of a message.
