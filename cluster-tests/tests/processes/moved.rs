@@ -61,3 +61,35 @@ fn transactions_and_scripts_are_sent_after_their_slot() {
     eventually("the slot has come", || target.command("GET a") == "1");
     assert_eq!(target.command(script), "2");
 }
+
+/// DBSIZE got TRYAGAIN in the midst of a transaction if the slot of other keys was about to be shut.
+#[test]
+fn a_transaction_about_all_keys_runs_before_a_handover_or_after_it() {
+    let [source, target] = all_and_nothing();
+    let mut client = source.connect();
+    for slot in 0..32 {
+        source.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", id(&target)));
+        eventually("the slot has gone", || {
+            // For most of the time one is running, and the gaps let the slot be read.
+            for _ in 0..10 {
+                let said = ["MULTI", "DEBUG SLEEP 0.005", "DBSIZE", "EXEC"].map(|line| client.say(line));
+                assert_eq!([&said[3], &client.hear(), &client.hear()], ["*2", "+OK", ":0"]);
+            }
+            source.command("CLUSTER GETSLOTMIGRATIONS").matches("success").count() > slot
+        });
+    }
+}
+
+#[test]
+fn channels_of_shards_are_served_while_a_slot_has_no_owner() {
+    let [primary, other] = all_and_nothing();
+    let replica = replica_of(&primary);
+    primary.ok("CLUSTER DELSLOTS 0");
+    for node in [&replica, &other] {
+        eventually("keys are not served", || node.command("GET a").starts_with("CLUSTERDOWN"));
+    }
+    let mut subscriber = subscriber_of(&replica);
+    assert_eq!(replica.command("SPUBLISH a word"), "1");
+    assert_eq!(pushed(&mut subscriber), "smessage a word");
+    assert_eq!(other.command("SPUBLISH a word"), format!("MOVED {SLOT} 127.0.0.1:{}", primary.port));
+}

@@ -55,8 +55,8 @@ impl Batch<'_> {
                 }
             }
             Handler::Keyspace(_) if self.lacks_its_shard() => reply.error(super::CUT_OFF),
-            // Nothing waits here. What stays would be there again when the slots are served, here or elsewhere.
-            Handler::Keyspace(_) if node.pause.has_it_miss_slots(self.now) => {
+            // Nothing waits here. What stays would be there again when the slots are served, here or elsewhere. EXEC has waited before it began.
+            Handler::Keyspace(_) if sender == Sender::Script && node.pause.has_it_miss_slots(self.now) => {
                 reply.error(&Redirect::TryAgain.to_string());
             }
             Handler::Keyspace(command) => {

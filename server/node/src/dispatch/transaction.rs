@@ -359,6 +359,10 @@ impl Batch<'_> {
         let thread = self.thread;
         let node = &*thread.node;
         let ran = node.engine.alone(&thread.seat, || {
+            // Slots that are not shut now stay open until all has run.
+            if queue.is_about_all_slots() && node.pause.has_it_miss_slots(self.now) {
+                return Ok(Flow::Defer(Deferral::Paused));
+            }
             let places = queue.places(&node.engine, self.session.db);
             let mut cx = self.engine.context(self.thread, self.now);
             let may_run = node.engine.begin(&mut cx, &places, watching)?.is_some();

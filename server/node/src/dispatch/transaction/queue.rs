@@ -83,6 +83,11 @@ impl Queue {
         })
     }
 
+    /// Whether one of them goes through the keys of all slots.
+    pub(super) fn is_about_all_slots(&self) -> bool {
+        self.specs().any(|spec| matches!(spec.handler, Handler::Keyspace(_)))
+    }
+
     /// Whether there are commands, and none about anything else: they become one change of the cluster.
     pub(super) fn is_about_the_cluster(&self) -> bool {
         !self.commands.is_empty() && self.specs().all(|spec| spec.group == Group::Cluster)
