@@ -3,19 +3,23 @@
 
 usage: moving_load.py BINARY [ROUNDS [KEYS [WRITES]]]
 
-Each shard has a replica. The clients are those of `target/release/while-moving`: at least so many writes a second (20,000), and a read for nine of them, of so
+Each shard has a replica, and the fourth is of new processes each time (`scaling.py`): their start and their end count as parts of the moves.
+The clients are those of `target/release/while-moving`: at least so many writes a second (20,000), and a read for nine of them, of so
 many keys (2,097,152) with values of 1 KiB. If the binary is `redis-server`, `redis-cli --cluster reshard` moves the slots. Otherwise the cluster does,
 and its sources write to their logs for how long slots waited when they changed hands.
 
 Exits with 1 if anything was lost, a node answered with an error that is no redirection, the rate was not kept, the p99
 of a move was more than twice that of the 20 s before it, or pauses were too long.
 """
+import atexit
 import os
 import re
+import shutil
 import subprocess
 import sys
 from collections import Counter
 
+import scaling
 from copies import call, is_redis, start
 
 PORT = 19101
@@ -28,34 +32,75 @@ keys = sys.argv[3] if len(sys.argv) > 3 else str(2 << 20)
 writes = int(sys.argv[4]) if len(sys.argv) > 4 else 20_000
 
 
-def weigh(way):
-    return f"{sys.executable} {HERE}/weigh.py {PORT} {way}{' reshard' if is_redis(binary) else ''}"
+def errors_of(node):
+    return Counter({code: int(count) for code, count in re.findall(r"errorstat_(\w+):count=(\d+)", call(node.port, "INFO", "errorstats"))})
 
 
-def logs(nodes):
-    return [open(os.path.join(node.dir, "log")).read() for node in nodes]
+def log_of(node):
+    with open(os.path.join(node.dir, "log")) as log:
+        return log.read()
 
 
-def clients_are_content():
-    """Runs them, and the moves."""
+class Cluster:
+    """Three shards, at times a fourth, and what those that have left had answered and logged."""
+
+    def __init__(self):
+        self.nodes = start(binary, PORT, options=REDIS if is_redis(binary) else [])
+        self.errors, self.logs = Counter(), ""
+        if not is_redis(binary):
+            call(PORT, "CONFIG", "SET", "cluster-auto-rebalance", "yes")
+        for node in self.nodes:
+            call(node.port, "CONFIG", "RESETSTAT")
+
+    def grow(self):
+        self.nodes += scaling.add_shard(self.nodes)
+
+    def shrink(self):
+        scaling.drain(self.nodes[0], self.nodes[-2])
+        for node in [self.nodes.pop(), self.nodes.pop()]:
+            self.hear(node)
+            scaling.remove(self.nodes[0], node)
+            shutil.rmtree(node.dir)
+
+    def hear(self, node):
+        self.errors += errors_of(node)
+        self.logs += log_of(node)
+
+
+def run_clients(cluster):
+    """What they say, if they come to an end. Their commands only wait at a pipe until the move is made here."""
+    steps = {}
+    for step in cluster.grow, cluster.shrink:
+        pipe = os.path.join(os.path.dirname(cluster.nodes[0].dir), step.__name__)
+        os.mkfifo(pipe)
+        steps[f"cat {pipe}"] = step, pipe
     # A client that waits for an answer misses its turns, so a twentieth more is asked for than has to be done.
-    words = [f"{HERE}/../../target/release/while-moving", "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(writes * 7 // 6)]
-    with subprocess.Popen([*words, "--rounds", rounds, "--run", weigh("in"), "--run", weigh("out")], stdout=subprocess.PIPE, text=True) as clients:
-        said = "".join(print(line, end="", flush=True) or line for line in clients.stdout)
+    words = [f"{HERE}/../../target/release/while-moving", "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(writes * 7 // 6), "--rounds", rounds]
+    clients = subprocess.Popen([*words, *(f"--run={command}" for command in steps)], stdout=subprocess.PIPE, text=True)
+    atexit.register(clients.kill)
+    said = ""
+    for line in clients.stdout:
+        if line.startswith("running "):
+            step, pipe = steps[line.removeprefix("running ").strip()]
+            with open(pipe, "w"):
+                step()
+        else:
+            said += print(line, end="", flush=True) or line
+    return said if clients.wait() == 0 else sys.exit("the clients have failed")
+
+
+def clients_are_content(said):
     *single, _settling, before, during = map(float, re.findall(r"p99 +([\d.]+)", said))
     calms, moves = single[::2], single[1::2]
     each = [move / calm for calm, move in zip(calms, moves)]
-    print(f"p99 while slots move: {during / before:.2f} times that of before; of single moves", *(f"{ratio:.2f}" for ratio in each))
+    print(f"p99 while slots move: {during / before:.2f} times that of before; of single moves", *(f"{ratio:.3f}" for ratio in each))
     print(f"beside the time before the first move: {during / calms[0]:.2f} times, of single moves {max(moves) / calms[0]:.2f} at most")
     print(f"p99 while nothing moves: {min(calms)} to {max(calms)} ms")
     keeps_rate = min(map(int, re.findall(r"(\d+)/s", said))) * 0.9 >= writes
-    return clients.returncode == 0 and keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said) and max(each) <= 2
+    return keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said) and max(each) <= 2
 
 
-def only_redirect(nodes):
-    errors = Counter()
-    for node in nodes:
-        errors.update({code: int(count) for code, count in re.findall(r"errorstat_(\w+):count=(\d+)", call(node.port, "INFO", "errorstats"))})
+def only_redirect(errors):
     print(f"errors that the nodes have answered: {dict(errors)}")
     return errors.keys() <= {"MOVED", "ASK"}
 
@@ -68,16 +113,13 @@ def pauses_are_short(said):
 
 
 def main():
-    nodes = start(binary, PORT, primaries=4, options=REDIS if is_redis(binary) else [])
+    cluster = Cluster()
+    said = run_clients(cluster)
+    for node in cluster.nodes:
+        cluster.hear(node)
+    is_good = clients_are_content(said) & only_redirect(cluster.errors)
     if not is_redis(binary):
-        call(PORT, "CONFIG", "SET", "cluster-auto-rebalance", "yes")
-    subprocess.run(weigh("out"), shell=True, check=True)
-    before = logs(nodes)
-    for node in nodes:
-        call(node.port, "CONFIG", "RESETSTAT")
-    is_good = clients_are_content() & only_redirect(nodes)
-    if not is_redis(binary):
-        is_good &= pauses_are_short("".join(log[len(old):] for old, log in zip(before, logs(nodes))))
+        is_good &= pauses_are_short(cluster.logs)
     sys.exit(not is_good)
 
 

@@ -204,7 +204,7 @@ fn report(what: &str, phase: &mut Phase) {
     let seconds = phase.lasted.as_secs_f64();
     let rate = phase.operations as f64 / seconds;
     say(&format!(
-        "{seconds:6.1} s  {rate:6.0}/s  p50 {:6.2}  p99 {:6.2}  p99.9 {:7.2}  max {:7.1} ms  failed {}  stale {}  {what} {}",
+        "{seconds:6.1} s  {rate:6.0}/s  p50 {:7.3}  p99 {:7.3}  p99.9 {:7.2}  max {:7.1} ms  failed {}  stale {}  {what} {}",
         at(0.5),
         at(0.99),
         at(0.999),
@@ -246,6 +246,7 @@ async fn run_all(
     for command in (0..arguments.rounds).flat_map(|_| &arguments.run) {
         let (settling, ()) = shared.during(sleep(Duration::from_secs(arguments.settle))).await;
         let (mut calm, ()) = shared.during(sleep(Duration::from_secs(arguments.calm))).await;
+        say(&format!("running {command}"));
         let (mut moving, ended) = shared.during(run(command)).await;
         ended?;
         // This keeps the clients waiting, which counts for the next settling.
