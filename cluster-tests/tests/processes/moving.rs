@@ -62,7 +62,20 @@ fn a_slow_script_at_the_target_costs_it_nothing() {
 fn a_node_that_slots_are_on_their_way_to_is_not_drained() {
     let [source, target] = all_and_nothing();
     send_slowly(&source, &target);
-    assert_eq!(source.command(&format!("CLUSTER NODE DRAIN {}", id(&target))), "DRAINING 1 slots are left");
+    let drain = format!("CLUSTER NODE DRAIN {}", id(&target));
+    let applied = || {
+        source
+            .command("CLUSTER INFO")
+            .lines()
+            .find(|line| line.contains("metadata_applied"))
+            .map(str::to_owned)
+    };
+    assert_eq!(source.command(&drain), "DRAINING 1 slots are left");
+    eventually("to ask again is no work for the metadata group", || {
+        let before = applied().expect("it is told");
+        assert_eq!(source.command(&drain), "DRAINING 1 slots are left");
+        applied() == Some(before)
+    });
 }
 
 #[test]

@@ -114,7 +114,10 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
     if !rebalance::takers(&view.topology).any(takes) {
         return Err("ERR No other shard could take the slots".to_owned());
     }
-    make(call, TopologyChange::SetWeight { node, weight: 0 }).await?;
+    // It is asked again and again, and each entry of the group's log is in the way of a handover. Only OK needs the newest topology.
+    if shard.weight > 0 || left(&view.topology, shard.id).is_none() {
+        make(call, TopologyChange::SetWeight { node, weight: 0 }).await?;
+    }
     let topology = call.handle.topology();
     match left(&topology, shard.id) {
         Some(left) => reply.simple(&(left + &hindrance(&topology, shard.id).unwrap_or_default())),
