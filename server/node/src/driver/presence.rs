@@ -4,6 +4,9 @@
 //! machine, which would choose the next voter among members that answer (those outside the Raft group say nothing by
 //! themselves), and goes by it when it declares nodes dead (`health`). It decides nothing itself.
 //!
+//! So only the leader asks everybody in each turn. Were all to do that, the questions would grow with the square of the members, and be most
+//! of what a cluster at rest does. The others go round in [`TURNS_PER_ROUND`] turns, and keep asking those who are in doubt.
+//!
 //! Invariants: a bounded number of probes is under way; large clusters are gone through in turns; the notes are about
 //! members only.
 
@@ -17,18 +20,21 @@ use nuthatch_proto::ids::{NodeId, ReplicationOffset, Timestamp};
 use nuthatch_proto::rpc::ProbeResponse;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use super::MetadataHandle;
 use super::shared::{Event, Shared};
 use crate::clock;
 use crate::rpc::peers::PeerAddress;
 
-/// How long to wait between two turns.
+/// Over how long the questions of a turn are spread: asked at once, they take from clients the cores of a machine with several nodes.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// How many nodes are asked in one turn.
-const ASKED_AT_ONCE: usize = 8;
+/// How many nodes are asked in one turn at most.
+const ASKED_MAX: usize = 8;
+
+/// In how many turns a node that does not lead asks all others, unless that is too many for each.
+const TURNS_PER_ROUND: usize = 4;
 
 /// Unanswered probes in a row after which a node is shown as disconnected.
 const FAILURES_MIN: u32 = 2;
@@ -93,6 +99,21 @@ impl Presence {
         }
     }
 
+    /// Whether it was never asked, or has not answered since it was.
+    fn is_in_doubt(&self, node: NodeId) -> bool {
+        self.0.lock().get(&node).is_none_or(|note| note.asked != Timestamp(0))
+    }
+
+    /// Which of the `others` to ask in a turn that begins with the one at place `next`; that goes on to where the next turn begins.
+    fn choose(&self, others: &[NodeId], next: &mut usize, leads: bool) -> Vec<NodeId> {
+        let due = if leads { others.len() } else { others.len().div_ceil(TURNS_PER_ROUND) }.min(ASKED_MAX);
+        let (earlier, later) = others.split_at(next.checked_rem(others.len()).unwrap_or(0));
+        *next = earlier.len() + due;
+        let in_order = later.iter().chain(earlier).copied().enumerate();
+        let chosen = in_order.filter(|(place, node)| *place < due || self.is_in_doubt(*node));
+        chosen.map(|(_, node)| node).take(ASKED_MAX).collect()
+    }
+
     fn retain(&self, mut is_member: impl FnMut(NodeId) -> bool) {
         self.0.lock().retain(|node, _| is_member(*node));
     }
@@ -128,20 +149,18 @@ impl Presence {
 
 /// Looks for as long as the process lives, while there are others.
 pub(crate) async fn look(shared: Arc<Shared>) {
-    let mut views = shared.subscribe();
-    for turn in 0_usize.. {
-        let Ok(view) = views.wait_for(|view| !view.is_alone()).await.map(|view| Arc::clone(&view)) else {
-            return;
-        };
+    let (mut views, mut next) = (shared.subscribe(), 0);
+    while let Ok(view) = views.wait_for(|view| !view.is_alone()).await.map(|view| Arc::clone(&view)) {
         shared.presence.retain(|id| view.topology.node(id).is_some());
-        let others: Vec<_> = view.topology.nodes().filter(|node| node.id != view.me).collect();
-        let mut asked = JoinSet::new();
-        for place in 0..others.len().min(ASKED_AT_ONCE) {
-            let node = others[(turn * ASKED_AT_ONCE + place) % others.len()].clone();
-            asked.spawn(ask(Arc::clone(&shared), node));
+        let others: Vec<_> = view.topology.nodes().map(|node| node.id).filter(|id| *id != view.me).collect();
+        let chosen = shared.presence.choose(&others, &mut next, view.leads);
+        let (mut asked, began) = (JoinSet::new(), Instant::now());
+        for (place, node) in (0..).zip(chosen.iter().filter_map(|id| view.topology.node(*id))) {
+            sleep_until(began + INTERVAL * place / chosen.len() as u32).await;
+            asked.spawn(ask(Arc::clone(&shared), node.clone()));
         }
         asked.join_all().await;
-        sleep(INTERVAL).await;
+        sleep_until(began + INTERVAL).await;
     }
 }
 
@@ -230,5 +249,45 @@ mod tests {
         assert!(suspected(3000, 1600));
         presence.answer(id, Timestamp(3500), THERE);
         assert!(!suspected(60_000, 1600));
+    }
+
+    /// So many members, who have all answered.
+    fn answering(count: u8) -> (Presence, Vec<NodeId>) {
+        let (presence, others) = (Presence::default(), (0..count).map(|id| NodeId([id; 20])));
+        for id in others.clone() {
+            presence.ask(id, Timestamp(1000));
+            presence.answer(id, Timestamp(1005), THERE);
+        }
+        (presence, others.collect())
+    }
+
+    fn turns<const COUNT: usize>(presence: &Presence, others: &[NodeId], leads: bool) -> [Vec<u8>; COUNT] {
+        let mut next = 0;
+        [(); COUNT].map(|()| presence.choose(others, &mut next, leads).iter().map(|id| id.0[0]).collect())
+    }
+
+    #[test]
+    fn the_leader_asks_all_in_each_turn_and_the_others_go_round() {
+        let (presence, others) = answering(7);
+        assert_eq!(turns(&presence, &others, true), [[0, 1, 2, 3, 4, 5, 6]; 2]);
+        assert_eq!(turns(&presence, &others, false), [[0, 1], [2, 3], [4, 5], [6, 0], [1, 2]]);
+        assert_eq!(turns(&presence, &[], false), [[0; 0]; 2]);
+    }
+
+    #[test]
+    fn who_is_new_or_silent_is_asked_in_each_turn() {
+        let (presence, mut others) = answering(3);
+        others.push(NodeId([3; 20]));
+        presence.ask(others[1], Timestamp(2000));
+        presence.answer(others[1], Timestamp(3000), None);
+        assert_eq!(turns(&presence, &others, false), [vec![0, 1, 3], vec![1, 3], vec![2, 3, 1]]);
+    }
+
+    #[test]
+    fn however_many_are_in_doubt_each_has_its_turn() {
+        let (_, others) = answering(20);
+        let turns: [_; TURNS_PER_ROUND] = turns(&Presence::default(), &others, false);
+        assert!(turns.iter().all(|turn| turn.len() == ASKED_MAX));
+        assert_eq!(turns.concat().into_iter().collect::<BTreeSet<_>>().len(), others.len());
     }
 }
