@@ -242,6 +242,7 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(register::share_policy(Arc::clone(shared)));
     runtime.spawn(seeds::share_rebalancing(Arc::clone(shared)));
     runtime.spawn(follow::follow(Arc::clone(shared)));
+    runtime.spawn(follow::follow_leader(Arc::clone(shared)));
     runtime.spawn(presence::look(Arc::clone(shared)));
     runtime.spawn(health::declare(Arc::clone(shared)));
     runtime.spawn(broadcast::carry(Arc::clone(shared)));

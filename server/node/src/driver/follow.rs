@@ -10,6 +10,9 @@
 //!
 //! Between topologies a source says now and then that it is there. Of one that stops without a word, its process or its machine, the
 //! follower would otherwise hear nothing new until the connection is given up, and it may have just been given slots.
+//!
+//! A source also says who leads. While slots of a follower's shard change hands it follows the leader besides ([`follow_leader`]): their
+//! clients wait for the group's word, which any other voter has later, and only when its own disk is done.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,13 +21,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_cluster::metadata::Trail;
-use nuthatch_cluster::topology::{GroupId, Role, Topology};
+use nuthatch_cluster::topology::{GroupId, RaftId, Role, Topology};
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::rpc::{WatchRequest, WatchResponse};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
-use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 use tonic::{Status, Streaming};
 
 use super::shared::{Event, Shared, View};
@@ -47,12 +50,12 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// The topologies applied here that are newer than `after`, until this node has had no leader for a while.
 pub(crate) fn lead(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     after: u64,
     takes_proposals: bool,
 ) -> ReceiverStream<Result<WatchResponse, Status>> {
     let (sender, stream) = mpsc::channel(1);
-    let mut views = shared.subscribe();
+    let (mut views, current) = (shared.subscribe(), Arc::clone(shared));
     shared.runtime.spawn(async move {
         let mut sent = after;
         loop {
@@ -63,7 +66,8 @@ pub(crate) fn lead(
                     () = sender.closed() => return,
                     () = sleep(BEAT) => {
                         // Where there is no room, what is under way says as much.
-                        let _ = sender.try_send(Ok(WatchResponse { index: sent, ..Default::default() }));
+                        let leader = leader_out(&current.view());
+                        let _ = sender.try_send(Ok(WatchResponse { index: sent, leader, ..Default::default() }));
                     }
                 }
             };
@@ -88,7 +92,11 @@ fn news(view: &View, has: Option<LogIndex>) -> WatchResponse {
         Some(proposals) => (Bytes::new(), proposals.map(Bytes::copy_from_slice).collect()),
         None => (view.topology.encode().into(), Vec::new()),
     };
-    WatchResponse { index: index.0, topology, proposals }
+    WatchResponse { index: index.0, topology, proposals, leader: leader_out(view) }
+}
+
+fn leader_out(view: &View) -> u64 {
+    view.leader.map_or(0, |leader| leader.0)
 }
 
 /// The topology that is told of so, after the `last` one.
@@ -120,6 +128,10 @@ async fn next_view(views: &mut watch::Receiver<Arc<View>>, after: u64) -> Option
 /// Follows the group for as long as the process lives, whenever this node does not apply the log itself.
 pub(crate) async fn follow(shared: Arc<Shared>) {
     let mut views = shared.subscribe();
+    let note_leader = |response: Result<WatchResponse, Status>| {
+        response
+            .inspect(|said| *shared.said_to_lead.lock() = (said.leader != 0).then_some(RaftId(said.leader)))
+    };
     for turn in 0_usize.. {
         if !must_follow(&mut views).await {
             return;
@@ -132,14 +144,45 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
         let begun = begin(&shared, &view, &source).await;
         shared.follows.store(begun.is_ok(), Ordering::Relaxed);
         let ended = match begun {
-            Ok(stream) => take_all(&shared, view.topology.group(), stream).await,
+            Ok(stream) => take_all(&shared, view.topology.group(), stream.map(note_leader)).await,
             Err(status) => Err(status),
         };
+        *shared.said_to_lead.lock() = None;
         if let Err(status) = ended {
             tracing::debug!("following {source} ended: {}", status.message());
         }
         sleep(PAUSE).await;
     }
+}
+
+/// Follows the leader too, whenever this node is outside the Raft group and slots come to it or leave it. What [`follow`] does is
+/// enough without it, so whatever fails here is merely tried again.
+pub(crate) async fn follow_leader(shared: Arc<Shared>) {
+    let mut views = shared.subscribe();
+    while let Ok(view) = views.wait_for(|view| awaits_handover(view)).await.map(|view| Arc::clone(&view)) {
+        if let Some(leader) = shared.presumed_leader(&view) {
+            let following = async {
+                let stream = begin(&shared, &view, &shared.address_of(leader)).await?;
+                take_all(&shared, view.topology.group(), stream).await
+            };
+            let is_of_use = |view: &View| {
+                awaits_handover(view) && shared.presumed_leader(view).is_some_and(|now| now.id == leader.id)
+            };
+            tokio::select! {
+                _ = following => {}
+                _ = views.wait_for(|view| !is_of_use(view)) => {}
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Whether this node is outside the Raft group, and the primary of a shard that slots come to or leave.
+fn awaits_handover(view: &View) -> bool {
+    let shard = view.topology.shard_of(view.me).filter(|shard| shard.primary.node == view.me);
+    let mut under_way = view.topology.migrations().iter().filter(|one| !one.has_ended());
+    view.is_watcher()
+        && shard.is_some_and(|shard| under_way.any(|one| [one.from, one.to].contains(&shard.id)))
 }
 
 /// Waits until this node must follow another; `false` when the node stops.
@@ -186,7 +229,7 @@ async fn begin(
 async fn take_all(
     shared: &Shared,
     group: GroupId,
-    mut stream: Streaming<WatchResponse>,
+    mut stream: impl Stream<Item = Result<WatchResponse, Status>> + Unpin,
 ) -> Result<(), Status> {
     let (mut views, mut last) = (shared.subscribe(), None);
     loop {

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::topology::{GroupId, Outcome, Proposal, ProposalId, Rejected, Role, TopologyChange};
+use nuthatch_cluster::topology::{
+    GroupId, Node, Outcome, Proposal, ProposalId, Rejected, Role, TopologyChange,
+};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::rpc::{ProposeRequest, propose_response};
 use nuthatch_proto::slot::Slot;
@@ -307,10 +309,12 @@ impl Shared {
         }
     }
 
-    /// Hands the proposal to one voter after the other, as this node knows of no leader, until one has the outcome. Those
+    /// Hands the proposal to one voter after the other, as this node hears no leader, until one has the outcome. Those
     /// asked first may be gone, or wait for a leader that is, so nobody's answer is waited for before the next is asked.
     async fn ask_voters(&self, view: &View, request: &ProposeRequest) -> Result<Outcome, Unanswered> {
-        let voters = view.topology.nodes_in_role(Role::Voter).filter(|node| node.id != view.me);
+        let first = self.presumed_leader(view);
+        let is_further = |node: &&Node| node.id != view.me && first.is_none_or(|first| first.id != node.id);
+        let voters = first.into_iter().chain(view.topology.nodes_in_role(Role::Voter).filter(is_further));
         let voters: Vec<PeerAddress> = voters.map(|node| self.address_of(node)).collect();
         let mut asked = JoinSet::new();
         for voter in voters.iter().cycle() {

@@ -286,6 +286,8 @@ pub(crate) struct Shared {
     pub(crate) emptied: Mutex<BTreeSet<MigrationId>>,
     /// For a node outside the Raft group: a stream of topologies stands, or will in a moment.
     pub(crate) follows: AtomicBool,
+    /// Who leads the group by what that stream said last.
+    pub(crate) said_to_lead: Mutex<Option<RaftId>>,
     events: SyncSender<Event>,
     raft_bytes: AtomicUsize,
     will_join: AtomicBool,
@@ -325,6 +327,7 @@ impl Shared {
             promises: Promises::default(),
             emptied: Mutex::default(),
             follows: AtomicBool::new(false),
+            said_to_lead: Mutex::default(),
             events,
             raft_bytes: AtomicUsize::new(0),
             will_join: AtomicBool::new(false),
@@ -347,6 +350,12 @@ impl Shared {
         let leader = view.leaderless_since.is_none_or(|since| since.elapsed() < LEADERLESS_PATIENCE);
         let hears = if view.is_watcher() { self.follows.load(Ordering::Relaxed) } else { leader };
         if hears { MetadataContact::Valid } else { MetadataContact::Lost }
+    }
+
+    /// The voter that is said to lead, for a node outside the Raft group. That is hearsay: whom to try first, never the only one.
+    pub(crate) fn presumed_leader<'a>(&self, view: &'a View) -> Option<&'a Node> {
+        let said = self.said_to_lead.lock().filter(|_| view.is_watcher())?;
+        view.topology.node_by_raft_id(said).filter(|node| node.role == Role::Voter)
     }
 
     /// The rules as they are now.

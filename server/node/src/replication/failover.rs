@@ -20,11 +20,13 @@ use nuthatch_cluster::replication::{Failover, FailoverInput, FailoverOutput, Out
 use nuthatch_cluster::topology::{Node, Role as NodeRole};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::rpc::{BeatRequest, FenceRequest, SuspectRequest};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::driver::{Shares, now, outcome_of};
 use super::{Event, wire};
 use crate::driver::shared::{Shared, View};
+use crate::rpc::peers::PeerAddress;
 
 /// How often a member says that it is there.
 const BEAT: Duration = Duration::from_millis(100);
@@ -167,7 +169,10 @@ pub(super) async fn suspect(shared: Arc<Shared>, shard: ShardId, suspect: Suspec
 }
 
 /// Tells the leader that this node is there, as long as it is the primary of a shard that has replicas.
+///
+/// A node outside the Raft group tells the one that is said to lead, as long as each beat is answered before the next; otherwise all who may.
 pub(crate) async fn beat(shared: Arc<Shared>) {
+    let mut calls = JoinSet::new();
     loop {
         sleep(BEAT).await;
         let view = shared.view();
@@ -182,17 +187,24 @@ pub(crate) async fn beat(shared: Arc<Shared>) {
             group_id: view.topology.group().0.to_vec().into(),
             node: view.me.0.to_vec().into(),
         };
-        for node in who_may_lead(&view) {
-            let (shared, request, address) = (Arc::clone(&shared), request.clone(), shared.address_of(node));
-            shared.runtime.clone().spawn(async move {
-                let call = shared
-                    .peers
-                    .call(&address, BEAT_WITHIN, |mut client| async move { client.beat(request).await });
-                match call.await {
-                    Ok(_) => shared.replication.tell(Event::Answered).await,
-                    Err(error) => tracing::debug!("this node was not heard: {error}"),
-                }
-            });
+        let heard_by: Vec<NodeId> =
+            std::iter::from_fn(|| calls.try_join_next()).flatten().flatten().collect();
+        let presumed = shared.presumed_leader(&view).filter(|node| heard_by.contains(&node.id));
+        for node in presumed.map_or_else(|| who_may_lead(&view), |leader| vec![leader]) {
+            calls.spawn(beat_once(Arc::clone(&shared), node.id, shared.address_of(node), request.clone()));
         }
     }
+}
+
+/// That node again, if it has answered.
+async fn beat_once(
+    shared: Arc<Shared>,
+    node: NodeId,
+    at: PeerAddress,
+    request: BeatRequest,
+) -> Option<NodeId> {
+    let call = shared.peers.call(&at, BEAT_WITHIN, |mut client| async move { client.beat(request).await });
+    call.await.inspect_err(|error| tracing::debug!("this node was not heard: {error}")).ok()?;
+    shared.replication.tell(Event::Answered).await;
+    Some(node)
 }
