@@ -11,7 +11,7 @@ use crate::replication::timing::Time;
 use crate::topology::MigrationId;
 
 /// For how many milliseconds at most one waits for others.
-const GATHER_MS: u64 = 4_000;
+const GATHER_MS: u64 = 9_000;
 
 /// See the module.
 #[derive(Debug, Default, Clone)]
@@ -77,6 +77,6 @@ mod tests {
             committed.retain(|id| !over.contains(id));
             finished.extend((!over.is_empty()).then_some((second, over)));
         }
-        assert_eq!(finished, [(14, vec![0, 1, 2, 3, 4]), (19, vec![5, 6, 7, 8, 9]), (21, vec![10, 11])]);
+        assert_eq!(finished, [(19, Vec::from_iter(0..10)), (21, vec![10, 11])]);
     }
 }
