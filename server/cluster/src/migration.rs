@@ -23,6 +23,9 @@ pub mod target;
 
 use crate::mutation::{Mutation, Rules};
 
+/// How many migrations a source works on at a time; its others wait.
+pub const AT_ONCE: usize = 2;
+
 /// How much and how long, in bytes and milliseconds, and by which rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {

@@ -136,26 +136,20 @@ pub fn next(topology: &Topology, scope: Scope, now: u64, ended: impl Fn(Migratio
             waiting.push((unit.from, unit.to, slots));
         }
     }
-    // One unit of each pair in turn, so that all shards have something to do.
-    let mut place = 0;
-    loop {
-        let mut begun = false;
-        for (from, to, slots) in &waiting {
-            let Some(piece) = slots.chunks(UNIT_SLOTS).nth(place) else { continue };
-            if loads.take(*from, *to) {
-                let slots = SlotRange::collapse(piece.iter().copied());
-                step.begin.push(Unit { slots, from: *from, to: *to });
-                begun = true;
-            }
-        }
-        if !begun {
-            break;
-        }
-        place += 1;
+    // Each entry of the group's log is work for all nodes at the same moment: units begin together, when a source is about to run out.
+    if waiting.iter().all(|(from, to, _)| loads.has_queue(*from) || loads.of(*from, *to).is_none()) {
+        return step;
     }
-    // Each entry of the group's log is work for all nodes at the same moment: a unit that would only queue waits for a second one.
-    if matches!(&step.begin[..], [only] if loads.is_full(only.from)) {
-        step.begin.clear();
+    // The pair with the least to do first, so that all shards have something.
+    while let Some((_, (from, to, slots))) = waiting
+        .iter_mut()
+        .filter(|(.., slots)| !slots.is_empty())
+        .filter_map(|pair| Some((loads.of(pair.0, pair.1)?, pair)))
+        .min_by_key(|(load, _)| *load)
+    {
+        loads.take(*from, *to);
+        let piece = slots.drain(..slots.len().min(UNIT_SLOTS));
+        step.begin.push(Unit { slots: SlotRange::collapse(piece), from: *from, to: *to });
     }
     step
 }
@@ -277,8 +271,10 @@ mod tests {
                 *topology = begin(topology, unit);
             }
             let syncing = topology.migrations().iter().filter(|one| one.is_syncing());
-            let busy: Vec<_> = syncing.clone().map(|one| one.to).collect();
-            assert!(busy.iter().all(|to| busy.iter().filter(|one| *one == to).count() <= loads::PER_TARGET));
+            for one in syncing.clone() {
+                assert!(syncing.clone().all(|other| other.to != one.to || other.from == one.from));
+                assert!(syncing.clone().filter(|other| other.from == one.from).count() <= loads::PER_SOURCE);
+            }
             let first = syncing.map(|one| (one.id, one.slot_count())).next();
             match (first, step.again) {
                 (Some((id, slots)), _) => {
@@ -447,16 +443,35 @@ mod tests {
     }
 
     #[test]
-    fn a_source_with_a_queue_gets_its_next_units_together() {
-        let mut topology = weigh(&cluster(4), 4, 0);
-        let mut together = Vec::new();
-        for _ in 0..5 {
-            let units = next(&topology, Scope::Drained, 0, |_| 0).begin;
-            together.push(units.len());
-            topology = units.iter().fold(topology, |topology, unit| begin(&topology, unit));
-            let first = topology.migrations().iter().find(|one| one.is_syncing()).expect("it goes on").id;
-            topology = end(&topology, first, false);
+    fn a_source_gets_its_next_units_together_before_it_runs_out() {
+        for mut topology in [weigh(&cluster(4), 4, 0), join(&cluster(3), 4)] {
+            let mut together = Vec::new();
+            for _ in 0..9 {
+                let units = next(&topology, Scope::All, 0, |_| 0).begin;
+                together.push(units.len());
+                topology = units.iter().fold(topology, |topology, unit| begin(&topology, unit));
+                let first = topology.migrations().iter().find(|one| one.is_syncing()).expect("it goes on").id;
+                topology = end(&topology, first, false);
+            }
+            assert_eq!(together, [6, 0, 0, 0, 4, 0, 0, 0, 4]);
         }
-        assert_eq!(together, [4, 0, 2, 0, 2]);
+    }
+
+    #[test]
+    fn all_sources_give_at_once_where_there_are_targets_enough() {
+        let topology = (4..=6).fold(cluster(3), |topology, number| join(&topology, number));
+        let units = next(&topology, Scope::All, 0, |_| 0).begin;
+        let sides: BTreeSet<_> = units.iter().flat_map(|unit| [unit.from, unit.to]).collect();
+        assert_eq!(sides.len(), 6, "{units:?}");
+    }
+
+    #[test]
+    fn a_target_does_not_wait_for_a_source_that_is_gone() {
+        let topology = join(&cluster(3), 4);
+        let first = &next(&topology, Scope::All, 0, |_| 0).begin[0];
+        let begun = begin(&topology, first);
+        let Grant { node, incarnation } = begun.shard(first.from).expect("it is there").primary;
+        let gone = after(&begun, &TopologyChange::SetState { node, incarnation, state: NodeState::Failed });
+        assert_ne!(next(&gone.expect("it is a member"), Scope::All, 0, |_| 0).begin, []);
     }
 }

@@ -19,8 +19,8 @@ mod reader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use nuthatch_cluster::migration::Limits;
 use nuthatch_cluster::migration::keeping::Keeping;
+use nuthatch_cluster::migration::{AT_ONCE, Limits};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::topology::{
     AbortReason, Holding, Migration, MigrationId, MigrationState, Topology, TopologyChange,
@@ -39,9 +39,6 @@ use crate::{clock, memory};
 use allowance::Allowance;
 use incoming::Incoming;
 use outgoing::Outgoing;
-
-/// How many migrations of this shard are under way at a time; the others wait.
-const OUTGOING_MAX: usize = 2;
 
 /// How often it is looked which copies are not needed any more, in milliseconds: the group decides on all of them at once.
 const FINISH_EVERY_MS: u64 = 1_000;
@@ -121,7 +118,7 @@ fn start(core: &Shares, topology: &Topology) {
     for migration in topology.migrations().iter().filter(|one| one.is_syncing() && one.from == shard) {
         let begins = {
             let migrations = &core.borrow().migrations;
-            migrations.outgoing.len() < OUTGOING_MAX && !migrations.outgoing.contains_key(&migration.id)
+            migrations.outgoing.len() < AT_ONCE && !migrations.outgoing.contains_key(&migration.id)
         };
         if begins && migration.from_epoch == epoch {
             Outgoing::begin(core, topology, migration);
