@@ -272,7 +272,8 @@ mod tests {
             }
             let syncing = topology.migrations().iter().filter(|one| one.is_syncing());
             for one in syncing.clone() {
-                assert!(syncing.clone().all(|other| other.to != one.to || other.from == one.from));
+                let mut givers = syncing.clone().filter(|other| other.to == one.to);
+                assert!(failing > 0 || givers.all(|other| other.from == one.from));
                 assert!(syncing.clone().filter(|other| other.from == one.from).count() <= loads::PER_SOURCE);
             }
             let first = syncing.map(|one| (one.id, one.slot_count())).next();
@@ -465,13 +466,33 @@ mod tests {
         assert_eq!(sides.len(), 6, "{units:?}");
     }
 
-    #[test]
-    fn a_target_does_not_wait_for_a_source_that_is_gone() {
+    /// A cluster that a shard has joined, whose first unit has failed while more wait; and where that came from.
+    fn after_a_failure() -> (Topology, ShardId) {
         let topology = join(&cluster(3), 4);
-        let first = &next(&topology, Scope::All, 0, |_| 0).begin[0];
-        let begun = begin(&topology, first);
-        let Grant { node, incarnation } = begun.shard(first.from).expect("it is there").primary;
-        let gone = after(&begun, &TopologyChange::SetState { node, incarnation, state: NodeState::Failed });
-        assert_ne!(next(&gone.expect("it is a member"), Scope::All, 0, |_| 0).begin, []);
+        let units = next(&topology, Scope::All, 0, |_| 0).begin;
+        let begun = units.iter().fold(topology, |topology, unit| begin(&topology, unit));
+        (end(&begun, begun.migrations()[0].id, true), units[0].from)
+    }
+
+    #[test]
+    fn a_target_does_not_wait_for_a_source_that_fails() {
+        let (topology, failing) = after_a_failure();
+        let units = next(&topology, Scope::All, u64::MAX, |_| 0).begin;
+        assert!(!units.is_empty() && units.iter().all(|unit| unit.from != failing), "{units:?}");
+    }
+
+    #[test]
+    fn what_fails_gets_no_queue_until_it_has_succeeded() {
+        let mut topology = join(&cluster(1), 2);
+        let mut together = Vec::new();
+        for fails in [true, true, false, false] {
+            let units = next(&topology, Scope::All, u64::MAX, |_| 0).begin;
+            together.push(units.len());
+            for unit in &units {
+                topology = begin(&topology, unit);
+                topology = end(&topology, topology.migrations().last().expect("it has begun").id, fails);
+            }
+        }
+        assert_eq!(together, [6, 2, 2, 6]);
     }
 }

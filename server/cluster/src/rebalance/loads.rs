@@ -1,16 +1,16 @@
 //! How many more migrations the planner may begin, for each shard and in all. Which they are is not decided here.
 //!
 //! A target takes from one source at a time. It is the source that sets the pace and works on [`AT_ONCE`] units, so that both hold for the
-//! target as well, however many units wait there.
+//! target as well, however many units wait there. A source whose last one has failed is not waited for, and gets no queue for that target: each
+//! unit of it might fail in turn. What a fault has interrupted begins again beside all this ([`resumed`](super::resumed)).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nuthatch_proto::ids::ShardId;
 
-use super::is_served;
 use crate::migration::AT_ONCE;
 use crate::topology::migration::MAX_MIGRATIONS;
-use crate::topology::{Migration, Topology};
+use crate::topology::{Migration, MigrationState, Topology};
 
 /// How many migrations a shard is the source of, those that wait included.
 pub(super) const PER_SOURCE: usize = 6;
@@ -20,6 +20,8 @@ pub(super) struct Loads {
     sources: BTreeMap<ShardId, usize>,
     /// With their sources.
     targets: BTreeMap<ShardId, Vec<ShardId>>,
+    /// Sources and targets between which the last one that is decided has failed.
+    failing: BTreeSet<(ShardId, ShardId)>,
     /// How many more there may be. Half of all is left to administrators.
     room: usize,
 }
@@ -28,12 +30,14 @@ impl Loads {
     pub(super) fn new(topology: &Topology) -> Self {
         let unfinished = topology.migrations().iter().filter(|one| !one.has_ended()).count();
         let room = (MAX_MIGRATIONS / 2).saturating_sub(unfinished);
-        let mut loads = Self { sources: BTreeMap::new(), targets: BTreeMap::new(), room };
-        // A source that is gone keeps nobody busy.
-        let is_sent =
-            |one: &&Migration| topology.shard(one.from).is_some_and(|from| is_served(topology, from));
-        for migration in topology.migrations().iter().filter(|one| one.is_syncing()).filter(is_sent) {
-            loads.count(migration.from, migration.to);
+        let mut loads =
+            Self { sources: BTreeMap::new(), targets: BTreeMap::new(), failing: BTreeSet::new(), room };
+        for &Migration { from, to, state, .. } in topology.migrations() {
+            match state {
+                MigrationState::Syncing => loads.count(from, to),
+                MigrationState::Aborted(_) => _ = loads.failing.insert((from, to)),
+                MigrationState::Committed | MigrationState::Done => _ = loads.failing.remove(&(from, to)),
+            }
         }
         loads
     }
@@ -47,8 +51,11 @@ impl Loads {
     pub(super) fn of(&self, from: ShardId, to: ShardId) -> Option<(usize, usize)> {
         let source = self.sources.get(&from).copied().unwrap_or(0);
         let givers = self.targets.get(&to).map_or(&[][..], Vec::as_slice);
-        let has_room = self.room > 0 && source < PER_SOURCE && givers.iter().all(|giver| *giver == from);
-        has_room.then_some((source, givers.len()))
+        let is_free = match self.failing.contains(&(from, to)) {
+            true => givers.len() < AT_ONCE,
+            false => givers.iter().all(|giver| *giver == from || self.failing.contains(&(*giver, to))),
+        };
+        (is_free && source < PER_SOURCE && self.room > 0).then_some((source, givers.len()))
     }
 
     /// Counts one more, for which [`Loads::of`] has found room.
