@@ -19,7 +19,7 @@ use nuthatch_cluster::views::{Link, PeerView};
 use nuthatch_proto::ids::{NodeId, ReplicationOffset, Timestamp};
 use nuthatch_proto::rpc::ProbeResponse;
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::MetadataHandle;
@@ -65,11 +65,12 @@ impl Note {
         Self { asked: Timestamp(0), answered: now, since: now, failures: 0, offset: ReplicationOffset(0) }
     }
 
-    /// Whether it owes an answer that should have come by now, and was not heard for so many milliseconds. One that was
-    /// asked a moment ago owes none, however long it was not asked.
+    /// Whether it owes an answer that should have come by now, and was silent for so many milliseconds. The turns in which it was not
+    /// asked do not count.
     fn is_suspected(&self, now: Timestamp, patience: u64) -> bool {
         let overdue = self.asked != Timestamp(0) && now.0.saturating_sub(self.asked.0) > OVERDUE;
-        overdue && now.0.saturating_sub(self.answered.0) > patience
+        let silent_since = self.answered.0.max(self.asked.0.saturating_sub(INTERVAL.as_millis() as u64));
+        overdue && now.0.saturating_sub(silent_since) > patience
     }
 
     /// One unanswered probe is no news: tools leave out nodes that are shown as disconnected.
@@ -150,16 +151,18 @@ impl Presence {
 /// Looks for as long as the process lives, while there are others.
 pub(crate) async fn look(shared: Arc<Shared>) {
     let (mut views, mut next) = (shared.subscribe(), 0);
+    // Nobody's turn waits for one that is silent, and that one has one question open at a time.
+    let mut open: HashMap<NodeId, JoinHandle<bool>> = HashMap::new();
     while let Ok(view) = views.wait_for(|view| !view.is_alone()).await.map(|view| Arc::clone(&view)) {
         shared.presence.retain(|id| view.topology.node(id).is_some());
         let others: Vec<_> = view.topology.nodes().map(|node| node.id).filter(|id| *id != view.me).collect();
         let chosen = shared.presence.choose(&others, &mut next, view.leads);
-        let (mut asked, began) = (JoinSet::new(), Instant::now());
+        let began = Instant::now();
         for (place, node) in (0..).zip(chosen.iter().filter_map(|id| view.topology.node(*id))) {
             sleep_until(began + INTERVAL * place / chosen.len() as u32).await;
-            asked.spawn(ask(Arc::clone(&shared), node.clone()));
+            open.retain(|_, question| !question.is_finished());
+            open.entry(node.id).or_insert_with(|| tokio::spawn(ask(Arc::clone(&shared), node.clone())));
         }
-        asked.join_all().await;
         sleep_until(began + INTERVAL).await;
     }
 }
@@ -244,11 +247,19 @@ mod tests {
         assert!(!suspected(60_000, 1500), "it owes nothing: nobody has asked");
         presence.ask(id, Timestamp(2000));
         assert!(!suspected(2400, 300), "it was asked a moment ago");
-        assert!(suspected(2600, 300) && !suspected(2600, 1600) && suspected(2606, 1600));
+        assert!(suspected(2600, 300) && !suspected(2600, 1100) && suspected(2601, 1100));
         presence.answer(id, Timestamp(3000), None);
-        assert!(suspected(3000, 1600));
+        assert!(suspected(3101, 1600));
         presence.answer(id, Timestamp(3500), THERE);
         assert!(!suspected(60_000, 1600));
+    }
+
+    #[test]
+    fn the_time_in_which_nobody_asked_is_no_silence() {
+        let (presence, others) = answering(1);
+        presence.ask(others[0], Timestamp(60_000));
+        let suspected = |now: u64| presence.0.lock()[&others[0]].is_suspected(Timestamp(now), 5000);
+        assert!(!suspected(64_000) && suspected(65_000));
     }
 
     /// So many members, who have all answered.
