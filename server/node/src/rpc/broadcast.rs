@@ -31,6 +31,9 @@ const QUEUE_MAX: usize = 32 * 1024 * 1024;
 /// How many of them go in one call: less than it may carry.
 const CALL_MAX: usize = 8 * 1024 * 1024;
 
+/// How many messages go in one call: the thread that delivers them has the metadata group's to pass on too.
+const MESSAGES_MAX: usize = 16_384;
+
 /// What a message costs beside its bytes.
 const OVERHEAD: usize = 128;
 
@@ -69,7 +72,7 @@ fn cost(message: &PublishedMessage) -> usize {
 impl Waiting {
     /// The oldest messages, as many as one call carries.
     fn take(&mut self) -> Vec<PublishedMessage> {
-        if self.bytes <= CALL_MAX {
+        if self.bytes <= CALL_MAX && self.messages.len() <= MESSAGES_MAX {
             return std::mem::take(self).messages.into();
         }
         let mut bytes = 0;
@@ -77,7 +80,7 @@ impl Waiting {
             bytes += cost(message);
             bytes <= CALL_MAX
         };
-        let count = self.messages.iter().take_while(fits).count();
+        let count = self.messages.iter().take(MESSAGES_MAX).take_while(fits).count();
         self.messages.drain(..count).inspect(|message| self.bytes -= cost(message)).collect()
     }
 }
@@ -237,6 +240,7 @@ mod tests {
             assert_eq!(queue.pop().await.len(), 2);
         }
         assert!((0..200_000).all(|_| queue.push(message(1))));
+        assert_eq!(queue.pop().await.len(), MESSAGES_MAX);
     }
 
     #[test]
