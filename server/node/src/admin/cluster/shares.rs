@@ -4,6 +4,8 @@
 //! (`migration/planner`). NODE DRAIN can be repeated until it says that the node may go; it never says so while the node has
 //! the only copy of anything, and the copy of a node that was told so before does not count.
 
+use std::sync::Arc;
+
 use nuthatch_cluster::rebalance::{self, Order, Scope, Unit};
 use nuthatch_cluster::topology::{
     Grant, Migration, MigrationState, Rejected, Shard, Topology, TopologyChange,
@@ -115,10 +117,11 @@ async fn drain(call: &Call<'_>, reply: &mut ReplyWriter<'_>, whole: bool) -> Res
         return Err("ERR No other shard could take the slots".to_owned());
     }
     // It is asked again and again, and each entry of the group's log is in the way of a handover. Only OK needs the newest topology.
-    if shard.weight > 0 || left(&view.topology, shard.id).is_none() {
+    let mut topology = Arc::clone(&view.topology);
+    if shard.weight > 0 || left(&topology, shard.id).is_none() {
         make(call, TopologyChange::SetWeight { node, weight: 0 }).await?;
+        topology = call.handle.topology();
     }
-    let topology = call.handle.topology();
     match left(&topology, shard.id) {
         Some(left) => reply.simple(&(left + &hindrance(&topology, shard.id).unwrap_or_default())),
         None => has_no_strays(call, &topology, shard).map(|()| reply.ok())?,
