@@ -25,6 +25,12 @@ const PIECE: usize = 512;
 /// From how many allocations on the kernel gets the memory at once; below, the allocator may keep it for the next.
 const GIVE_BACK_FROM: usize = 256;
 
+/// How long it rests after a piece while slots move: a primary and its replicas free the same at the same moment, on cores that may be shared.
+const REST: Duration = Duration::from_micros(700);
+
+/// After how many allocations in a row it rests no more: much is waiting, and more may be coming than it would keep up with.
+const RESTING_MAX: usize = 128 * PIECE;
+
 /// How often it gives back what other threads have freed: the memory of long replies, or of fields that were deleted.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -85,7 +91,10 @@ fn free(engine: &Engine, ended: &AtomicBool, slots_move: &AtomicBool) -> usize {
         }
         // What they leave behind is in no hurry, and the kernel lets who wants this core wait for milliseconds.
         if slots_move.load(Ordering::Relaxed) {
-            thread::yield_now();
+            match freed < RESTING_MAX {
+                true => thread::sleep(REST),
+                false => thread::yield_now(),
+            }
         }
     }
     freed
