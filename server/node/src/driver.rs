@@ -798,4 +798,41 @@ mod tests {
         check_bound(&["0.0.0.0"], None);
         check_bound(&["127.0.0.1", "0.0.0.0"], None);
     }
+
+    /// Who that node is told leads, once that is not the `former` one.
+    async fn told_leader(member: &Member, former: Option<NodeId>) -> NodeId {
+        let handle = member.handle();
+        let told = async {
+            loop {
+                let told = handle.shared.presumed_leader(&handle.view()).map(|node| node.id);
+                match told.filter(|_| told != former) {
+                    Some(leader) => return leader,
+                    None => tokio::time::sleep(Duration::from_millis(10)).await,
+                }
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), told).await.expect("it is told who leads")
+    }
+
+    #[tokio::test]
+    async fn a_node_outside_the_group_is_told_who_leads_and_outlives_that_one() {
+        let mut nodes = Member::several::<4>();
+        for node in &nodes[1..] {
+            node.meet(&nodes[0]).await.expect("it is alone");
+        }
+        let voters =
+            |view: &View| view.topology.nodes_in_role(nuthatch_cluster::topology::Role::Voter).count();
+        for node in &nodes {
+            node.until("three voters of four", |view| (voters(view), view.topology.nodes().len()) == (3, 4))
+                .await;
+        }
+        let ids = nodes.each_ref().map(|node| node.handle().view().me);
+        let watcher = nodes.iter().position(|node| node.handle().view().is_watcher()).expect("one is left");
+        let first = told_leader(&nodes[watcher], None).await;
+        let leader = ids.iter().position(|id| *id == first).expect("a member");
+        assert!(nodes[leader].handle().view().leads);
+        nodes[leader].stop();
+        nodes[watcher].add_slots(0, 0).await.expect("the others elect another");
+        assert_ne!(told_leader(&nodes[watcher], Some(first)).await, ids[watcher]);
+    }
 }
