@@ -11,6 +11,7 @@ mod announce;
 mod departure;
 pub(crate) mod follow;
 pub(crate) mod gates;
+mod handle;
 mod health;
 mod identity;
 pub(crate) mod join;
@@ -27,22 +28,18 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
 use nuthatch_cluster::metadata::Machine;
-use nuthatch_cluster::routing::{MetadataContact, Served, Standing};
-use nuthatch_cluster::topology::{Grant, ProcessId, Shard, Topology, TopologyChange};
-use nuthatch_cluster::views::{Link, LocalView};
+use nuthatch_cluster::routing::{Served, Standing};
+use nuthatch_cluster::topology::{ProcessId, Topology};
 use nuthatch_engine::Engine;
-use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::watch;
 
 pub use announce::{Announce, InvalidAnnounce};
+pub use handle::MetadataHandle;
 pub use join::MeetError;
 pub use metadata::Fatal;
 pub use propose::{GiveError, ProposeError};
@@ -51,12 +48,9 @@ pub use shared::{Rules, View};
 use crate::clock;
 use crate::feed::Feed;
 use crate::import;
-use crate::migration::moving::MoveError;
-use crate::migration::planner;
-use crate::migration::progress::{self, Migrations};
+use crate::migration::{planner, progress};
 use crate::pubsub::Pubsub;
 use crate::raft_log::{NodeIdentity, RaftLog, RaftLogError, Stored};
-use crate::replication::switch::{self, SwitchError};
 use crate::replication::{self, Replication};
 use crate::rpc::broadcast;
 use crate::rpc::outbox::Outbox;
@@ -123,12 +117,6 @@ pub struct Control {
     thread: JoinHandle<()>,
     copies: JoinHandle<()>,
     runtime: Runtime,
-}
-
-/// What the node sees of the control plane; cheap to clone.
-#[derive(Clone)]
-pub struct MetadataHandle {
-    shared: Arc<Shared>,
 }
 
 /// Starts the control plane. When this returns, a node that is a member of a group already has its old topology, and a
@@ -299,217 +287,14 @@ impl Control {
     }
 }
 
-impl MetadataHandle {
-    /// The newest view. Take it once for what belongs together.
-    #[must_use]
-    pub fn view(&self) -> Arc<View> {
-        self.shared.view()
-    }
-
-    /// The newest topology.
-    #[must_use]
-    pub fn topology(&self) -> Arc<Topology> {
-        Arc::clone(&self.shared.view().topology)
-    }
-
-    /// What this node observes of the cluster itself, for the CLUSTER commands; `view` is the one they answer from.
-    #[must_use]
-    pub fn observed(&self, view: &View) -> LocalView {
-        let shared = &self.shared;
-        let others = view.topology.nodes().filter(|node| node.id != view.me);
-        let mut peers = shared.presence.peers(others, clock::now(), shared.rules().node_timeout);
-        for (node, created) in shared.callers.named() {
-            if let Some(peer) = peers.get_mut(&node) {
-                let buffers =
-                    Link { outgoing: false, created, send_buffer_allocated: 0, send_buffer_used: 0 };
-                peer.links.push(buffers);
-            }
-        }
-        LocalView {
-            leader: view.leader.and_then(|leader| view.topology.node_by_raft_id(leader)).map(|node| node.id),
-            peers,
-            messages_sent: shared.counts.sent.load(Ordering::Relaxed),
-            messages_received: shared.counts.received.load(Ordering::Relaxed),
-            replication_offset: shared.replication.offset(),
-            ..LocalView::new(view.standing, shared.contact(view))
-        }
-    }
-
-    /// How replication stands.
-    pub(crate) fn replication(&self) -> &Replication {
-        &self.shared.replication
-    }
-
-    /// Whether a slot of this node is about to go to another one.
-    pub(crate) fn is_leaving(&self, slot: Slot) -> bool {
-        self.shared.is_leaving(slot)
-    }
-
-    /// A slot of this node is to go to that one, or stays: what [`MetadataHandle::await_move`] goes by.
-    pub(crate) fn promise(&self, slot: Slot, to: Option<NodeId>) {
-        match to {
-            Some(to) => self.shared.promises.make(slot, to),
-            None => self.shared.promises.forget(slot),
-        }
-    }
-
-    /// Has slots begin to move; afterwards that is applied on this node.
-    ///
-    /// # Errors
-    /// As [`MetadataHandle::propose`].
-    pub(crate) async fn begin_moves(&self, changes: Vec<TopologyChange>) -> Result<(), ProposeError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.begin_moves(changes).await });
-        task.await.unwrap_or(Err(ProposeError::Unavailable))
-    }
-
-    /// The keys of this node were removed: slots that are about to come or to go stay where they are. Nobody waits for that.
-    pub(crate) fn give_up_moves(&self) {
-        self.shared.give_up_moves();
-    }
-
-    /// Waits until a slot that is about to go to another node is gone, or stays.
-    ///
-    /// # Errors
-    /// If it was to go, and does not.
-    pub(crate) async fn await_move(&self, slot: Slot) -> Result<(), MoveError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.await_move(slot).await });
-        task.await.unwrap_or(Err(MoveError::Refused(ProposeError::Unavailable)))
-    }
-
-    /// Makes that replica the primary of its shard; afterwards that is applied on this node.
-    ///
-    /// # Errors
-    /// If the present primary does not agree, or it was not decided in time.
-    pub(crate) async fn promote(&self, shard: &Shard, replica: Grant) -> Result<(), SwitchError> {
-        let (shared, shard) = (Arc::clone(&self.shared), shard.clone());
-        let task = self.shared.runtime.spawn(async move { switch::promote(&shared, &shard, replica).await });
-        task.await.unwrap_or(Err(SwitchError::TooSlow))
-    }
-
-    /// How far migrations are.
-    pub fn migrations(&self) -> &Migrations {
-        &self.shared.migrations
-    }
-
-    /// Has others reach this node elsewhere from now on.
-    pub(crate) fn set_announce(&self, announce: Announce) {
-        self.shared.announce.change(announce);
-    }
-
-    /// Has this node go by other rules from now on.
-    pub(crate) fn set_rules(&self, rules: Rules) {
-        self.shared.set_rules(rules);
-    }
-
-    /// Whether this node hears the metadata group.
-    pub(crate) fn contact(&self, view: &View) -> MetadataContact {
-        self.shared.contact(view)
-    }
-
-    /// Moves a slot without keys to another node's shard; afterwards that is applied on this node, its present owner.
-    /// `also` is made in the same entry.
-    ///
-    /// # Errors
-    /// If the slot has keys, or as [`MetadataHandle::propose`].
-    pub async fn give_slot(
-        &self,
-        slot: Slot,
-        to: NodeId,
-        also: Option<TopologyChange>,
-    ) -> Result<(), GiveError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.give_slot(slot, to, also).await });
-        task.await.unwrap_or(Err(GiveError::Refused(ProposeError::Unavailable)))
-    }
-
-    /// Has a message that was published here carried to the subscribers of the other nodes, as far as that is possible.
-    pub(crate) fn publish(&self, channel: &[u8], message: &[u8]) {
-        self.shared.broadcast.publish(channel, message);
-    }
-
-    /// The same for a channel of this node's shard, and its other nodes.
-    pub(crate) fn publish_in_shard(&self, channel: &[u8], message: &[u8]) {
-        self.shared.broadcast.publish_in_shard(channel, message);
-    }
-
-    /// How many published messages did not reach another node, counted for each node.
-    pub(crate) fn publications_dropped(&self) -> u64 {
-        self.shared.broadcast.dropped()
-    }
-
-    /// The views as they come.
-    #[must_use]
-    pub fn subscribe(&self) -> watch::Receiver<Arc<View>> {
-        self.shared.subscribe()
-    }
-
-    /// Makes these changes, all or none; afterwards they are applied on this node.
-    ///
-    /// # Errors
-    /// If the topology's rules refuse them, or nothing was heard in time. The text is the client's error.
-    pub async fn propose(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.propose(changes).await });
-        task.await.unwrap_or(Err(ProposeError::Unavailable))
-    }
-
-    /// The same, however long it takes: whoever hears of an error knows that nothing is changed later.
-    pub(crate) async fn insist(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.insist(changes).await });
-        task.await.unwrap_or(Err(ProposeError::Unavailable))
-    }
-
-    /// Makes this node and the one at that address members of one cluster; afterwards that is applied on this node.
-    ///
-    /// # Errors
-    /// If it is not there, may not, or did not answer in time. The text is the client's error.
-    pub async fn meet(&self, host: String, cluster_port: u16) -> Result<(), MeetError> {
-        let target = PeerAddress::new(host, cluster_port);
-        let name = target.to_string();
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.meet(&target).await });
-        task.await.unwrap_or_else(|_| Err(MeetError::Unknown(name, "the node is stopping".to_owned())))
-    }
-
-    /// Makes this replica the primary of its shard; afterwards that is applied on this node. With `force` whether its primary
-    /// agrees or not.
-    ///
-    /// # Errors
-    /// If it may not, or it was not decided in time. The text is the client's error.
-    pub(crate) async fn take_over(&self, force: bool) -> Result<(), SwitchError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { switch::take_over(&shared, force).await });
-        task.await.unwrap_or(Err(SwitchError::TooSlow))
-    }
-
-    /// Lets others take over what this node does, because it is about to end.
-    pub(crate) async fn leave(&self) {
-        let shared = Arc::clone(&self.shared);
-        // It is given up when the node ends.
-        let _ = self.shared.runtime.spawn(async move { switch::leave(&shared).await }).await;
-    }
-
-    /// Leaves the cluster and begins anew, alone and without slots; if `hard`, under a new id.
-    ///
-    /// # Errors
-    /// If the cluster does not let it go, or nothing was heard in time. The text is the client's error.
-    pub async fn reset(&self, hard: bool) -> Result<(), ProposeError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.reset(hard).await });
-        task.await.unwrap_or(Err(ProposeError::Unavailable))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use nuthatch_cluster::replication::durability::Policy;
-    use nuthatch_cluster::topology::SlotRange;
+    use nuthatch_cluster::topology::{Role, SlotRange, TopologyChange};
     use nuthatch_engine::EngineOptions;
+    use nuthatch_proto::ids::{LogIndex, NodeId};
     use tempfile::TempDir;
 
     use super::*;
@@ -636,9 +421,7 @@ mod tests {
         nodes[0].meet(&nodes[2]).await.expect("a member invites");
         nodes[2].meet(&nodes[1]).await.expect("they are in one group");
         for node in &nodes {
-            let three = |view: &Arc<View>| {
-                view.topology.nodes_in_role(nuthatch_cluster::topology::Role::Voter).count() == 3
-            };
+            let three = |view: &Arc<View>| view.topology.nodes_in_role(Role::Voter).count() == 3;
             let view = node.until("three voters", three).await;
             assert_eq!(view.topology.assigned(), 300);
         }
@@ -820,8 +603,7 @@ mod tests {
         for node in &nodes[1..] {
             node.meet(&nodes[0]).await.expect("it is alone");
         }
-        let voters =
-            |view: &View| view.topology.nodes_in_role(nuthatch_cluster::topology::Role::Voter).count();
+        let voters = |view: &View| view.topology.nodes_in_role(Role::Voter).count();
         for node in &nodes {
             node.until("three voters of four", |view| (voters(view), view.topology.nodes().len()) == (3, 4))
                 .await;
