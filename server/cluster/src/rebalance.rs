@@ -202,8 +202,9 @@ mod tests {
     use proptest::sample::subsequence;
 
     use super::*;
+    use crate::migration::AT_ONCE;
     use crate::topology::arbitrary::{after, alone, joiner, node_id, shard_id};
-    use crate::topology::{AbortReason, Role, TopologyChange};
+    use crate::topology::{AbortReason, MigrationState, Role, TopologyChange};
 
     /// So many nodes, each a shard; the slots are given out as the ring says.
     pub(super) fn cluster(nodes: u8) -> Topology {
@@ -248,6 +249,24 @@ mod tests {
         topology.shards().iter().map(|shard| load(topology, shard.id)).collect()
     }
 
+    /// Checks that a unit which is about to begin overloads neither side.
+    #[track_caller]
+    fn check_room(topology: &Topology, unit: &Unit) {
+        let syncing = || topology.migrations().iter().filter(|one| one.is_syncing());
+        let has_failed = |from| {
+            let mut decided = topology.migrations().iter().filter(|one| !one.is_syncing());
+            let last = decided.rfind(|one| (one.from, one.to) == (from, unit.to));
+            last.is_some_and(|one| matches!(one.state, MigrationState::Aborted(_)))
+        };
+        assert!(unit.len() <= UNIT_SLOTS);
+        assert!(syncing().filter(|one| one.from == unit.from).count() < loads::PER_SOURCE);
+        let givers: Vec<_> = syncing().filter(|one| one.to == unit.to).map(|one| one.from).collect();
+        match has_failed(unit.from) {
+            true => assert!(givers.len() < AT_ONCE, "{givers:?}"),
+            false => assert!(givers.iter().all(|from| *from == unit.from || has_failed(*from)), "{givers:?}"),
+        }
+    }
+
     /// Follows the planner until there is nothing more to do; every so many-th migration fails. How many slots moved.
     fn follow(topology: &mut Topology, scope: Scope, failing: usize) -> usize {
         follow_with(topology, scope, failing, |topology, id| {
@@ -267,15 +286,10 @@ mod tests {
             assert!(round < 5_000, "it comes to no end: {:?}", loads(topology));
             let step = next(topology, scope, now, |id| ended.get(&id).copied().unwrap_or(0));
             for unit in &step.begin {
-                assert!(unit.len() <= UNIT_SLOTS);
+                check_room(topology, unit);
                 *topology = begin(topology, unit);
             }
             let syncing = topology.migrations().iter().filter(|one| one.is_syncing());
-            for one in syncing.clone() {
-                let mut givers = syncing.clone().filter(|other| other.to == one.to);
-                assert!(failing > 0 || givers.all(|other| other.from == one.from));
-                assert!(syncing.clone().filter(|other| other.from == one.from).count() <= loads::PER_SOURCE);
-            }
             let first = syncing.map(|one| (one.id, one.slot_count())).next();
             match (first, step.again) {
                 (Some((id, slots)), _) => {
