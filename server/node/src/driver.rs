@@ -582,13 +582,16 @@ mod tests {
         check_bound(&["127.0.0.1", "0.0.0.0"], None);
     }
 
-    /// Who that node is told leads, once that is not the `former` one.
-    async fn told_leader(member: &Member, former: Option<NodeId>) -> NodeId {
-        let handle = member.handle();
+    /// Waits until the `watcher` is told of a leader that runs and leads; which of the nodes that is. No view announces it.
+    async fn told_leader(nodes: &[Member], watcher: &MetadataHandle) -> usize {
+        let is_told = |node: &Member| {
+            let told = watcher.shared.presumed_leader(&watcher.view()).map(|leader| leader.id);
+            let view = node.control.as_ref().map(|control| control.handle().view());
+            view.is_some_and(|view| view.leads && Some(view.me) == told)
+        };
         let told = async {
             loop {
-                let told = handle.shared.presumed_leader(&handle.view()).map(|node| node.id);
-                match told.filter(|_| told != former) {
+                match nodes.iter().position(is_told) {
                     Some(leader) => return leader,
                     None => tokio::time::sleep(Duration::from_millis(10)).await,
                 }
@@ -608,13 +611,11 @@ mod tests {
             node.until("three voters of four", |view| (voters(view), view.topology.nodes().len()) == (3, 4))
                 .await;
         }
-        let ids = nodes.each_ref().map(|node| node.handle().view().me);
         let watcher = nodes.iter().position(|node| node.handle().view().is_watcher()).expect("one is left");
-        let first = told_leader(&nodes[watcher], None).await;
-        let leader = ids.iter().position(|id| *id == first).expect("a member");
-        assert!(nodes[leader].handle().view().leads);
+        let handle = nodes[watcher].handle();
+        let leader = told_leader(&nodes, &handle).await;
         nodes[leader].stop();
         nodes[watcher].add_slots(0, 0).await.expect("the others elect another");
-        assert_ne!(told_leader(&nodes[watcher], Some(first)).await, ids[watcher]);
+        told_leader(&nodes, &handle).await;
     }
 }
