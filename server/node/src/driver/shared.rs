@@ -352,7 +352,7 @@ impl Shared {
         if hears { MetadataContact::Valid } else { MetadataContact::Lost }
     }
 
-    /// The voter that is said to lead, for a node outside the Raft group. That is hearsay: whom to try first, never the only one.
+    /// The voter that is said to lead, for a node outside the Raft group. That is hearsay: if it does not answer, the other voters are to be tried.
     pub(crate) fn presumed_leader<'a>(&self, view: &'a View) -> Option<&'a Node> {
         let said = self.said_to_lead.lock().filter(|_| view.is_watcher())?;
         view.topology.node_by_raft_id(said).filter(|node| node.role == Role::Voter)
