@@ -8,6 +8,7 @@
 
 pub mod bans;
 pub mod edges;
+pub mod layers;
 pub mod length;
 pub mod source;
 pub mod text;

@@ -2,7 +2,7 @@
 //!
 //! Each test prints every place that breaks its rule, and what to do instead.
 
-use nuthatch_cluster_tests::tidy::{Finding, bans, edges, length, source, text};
+use nuthatch_cluster_tests::tidy::{Finding, bans, edges, layers, length, source, text};
 
 #[track_caller]
 fn assert_tidy(findings: &[Finding]) {
@@ -21,6 +21,11 @@ fn crates_depend_inward() {
     let edges = edges::load().expect("cargo describes the workspace");
     assert!(edges.iter().any(|edge| edge.to == "nuthatch-proto"), "the workspace's edges were not found");
     assert_tidy(&edges::check(&edges));
+}
+
+#[test]
+fn node_modules_import_downward() {
+    assert_tidy(&layers::check(&sources()));
 }
 
 #[test]

@@ -15,3 +15,6 @@ pub mod resp;
 #[cfg(feature = "rpc")]
 pub mod rpc;
 pub mod slot;
+
+/// The version of Redis whose commands and error texts these are.
+pub const REDIS_VERSION: &str = "7.2.4";

@@ -54,13 +54,13 @@ const UNSAFE_FILES: [&str; 6] = [
     // Hints to the processor.
     "server/engine/src/store/prefetch.rs",
     // The allocator's interface is unsafe.
-    "server/node/src/allocator.rs",
+    "server/node/src/sys/allocator.rs",
     // The kernel is asked to copy memory into huge pages.
-    "server/node/src/node/full_memory.rs",
+    "server/node/src/sys/full_memory.rs",
     // And told which of the program's pages are not needed.
-    "server/node/src/node/start_pages.rs",
+    "server/node/src/sys/start_pages.rs",
     // What runs before `main`.
-    "server/node/src/before_main.rs",
+    "server/node/src/sys/before_main.rs",
 ];
 
 /// All bans over all sources.

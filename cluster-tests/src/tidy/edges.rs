@@ -30,7 +30,7 @@ struct Room {
     why: &'static str,
 }
 
-const ROOMS: [Room; 7] = [
+const ROOMS: &[Room] = &[
     Room {
         name: "nuthatch-proto",
         ours: &[],
@@ -71,10 +71,29 @@ const ROOMS: [Room; 7] = [
         why: "the cluster crate is deterministic: no engine, runtime, disk, clock or entropy",
     },
     Room {
-        name: "nuthatch-node",
+        name: "nuthatch-config",
         ours: &["nuthatch-proto", "nuthatch-engine", "nuthatch-cluster"],
         others: None,
-        why: "the node serves clients and does not use one",
+        why: "the configuration needs no running node",
+    },
+    Room {
+        name: "nuthatch-lua",
+        ours: &["nuthatch-proto"],
+        others: None,
+        why: "scripts reach keys only through their host",
+    },
+    Room {
+        name: "nuthatch-node",
+        ours: &[
+            "nuthatch-proto",
+            "nuthatch-engine",
+            "nuthatch-cluster",
+            "nuthatch-config",
+            "nuthatch-lua",
+            "nuthatch-client",
+        ],
+        others: None,
+        why: "the node uses neither the tests nor the benches",
     },
     Room {
         name: "nuthatch-client",
@@ -183,7 +202,7 @@ mod tests {
         refused(edge("cluster", "redb"));
         refused(edge("cluster", "rand"));
         refused(edge("client", "nuthatch-engine"));
-        refused(edge("node", "nuthatch-client"));
+        refused(edge("lua", "nuthatch-engine"));
         refused(edge("node", "nuthatch-cluster-tests"));
         refused(edge("unheard-of", "nuthatch-proto"));
     }

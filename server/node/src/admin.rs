@@ -9,15 +9,15 @@ mod config;
 mod connection;
 pub(crate) mod debug;
 pub(crate) mod flush;
+mod import;
 mod info;
 mod kill;
 mod latency;
 mod memory;
-mod migrate;
 pub(crate) mod pause;
 mod persistence;
 pub(crate) mod pubsub;
-pub(crate) mod redact;
+pub(crate) mod refuse;
 mod replication;
 mod script;
 mod server;
@@ -25,21 +25,19 @@ mod slowlog;
 mod tracking;
 pub(crate) mod wait;
 
-use cluster::{Change, Query};
+use std::sync::Arc;
+
 use nuthatch_proto::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use crate::dispatch::Deferred;
-use crate::dispatch::ledger::Held;
-use crate::ending::Wish;
-use crate::import;
-use crate::net::io_thread::Thread;
-use crate::net::session::Session;
-use crate::node::Node;
-use crate::pubsub::Kind;
-use crate::script::thread as scripts;
+use self::cluster::{Change, Query};
+use crate::clients::pubsub::Kind;
+use crate::cluster::shard::waiting::Waiting;
+use crate::ops::shutdown::Wish;
+use crate::state::Node;
+use crate::state::session::Session;
 
 /// Redis's error for options that make no sense.
 pub(crate) const SYNTAX_ERROR: &str = "ERR syntax error";
@@ -316,44 +314,39 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
 
 /// Runs a command that was deferred.
 pub(crate) async fn wait(
-    thread: &Thread,
+    node: &Arc<Node>,
+    waiting: &Waiting,
     session: &mut Session,
-    deferred: &Deferred,
+    command: Deferral,
+    args: Args<'_>,
     replies: &mut Vec<u8>,
-    held: &mut Option<Held>,
 ) -> Flow {
-    let node = &*thread.node;
-    if deferred.command == Deferral::Script {
-        return scripts::wait(thread, session, deferred.args.as_args(), replies, held).await;
-    }
-    if deferred.command == Deferral::ClusterExec {
+    if command == Deferral::ClusterExec {
         cluster::exec(node, session, replies).await;
         return Flow::Done;
     }
     let mut reply = ReplyWriter::new(replies, session.protocol());
-    let args = deferred.args.as_args();
-    match deferred.command {
-        Deferral::Paused => pause::wait(node, session, args).await,
+    match command {
+        Deferral::Paused => pause::wait(&node.pause, &node.scripts, session, args).await,
         Deferral::Follow => {}
         Deferral::Promotion => {
             node.role.settled().await;
             reply.ok();
         }
         Deferral::Import => import::import(node, args, &mut reply).await,
-        Deferral::Save => persistence::saved(&thread.node, &mut reply).await,
+        Deferral::Save => persistence::saved(node, &mut reply).await,
         Deferral::Reload { save, flush } => {
-            persistence::reloaded(&thread.node, save, flush, &mut reply).await;
+            persistence::reloaded(node, save, flush, &mut reply).await;
         }
-        Deferral::ShutDown(wish) => return persistence::shut_down(&thread.node, wish, &mut reply).await,
-        Deferral::DebugSleep => debug::sleep(node, args, &mut reply).await,
-        // Seen to above.
-        Deferral::Script | Deferral::ClusterExec => {}
+        Deferral::ShutDown(wish) => return persistence::shut_down(node, wish, &mut reply).await,
+        Deferral::DebugSleep => debug::sleep(&node.engine, args, &mut reply).await,
+        // Handled above or by `dispatch/deferred`.
+        Deferral::Script | Deferral::Migrate | Deferral::ClusterExec => {}
         Deferral::Flush => {
-            flush::wait(node).await;
+            flush::wait(&node.engine, &node.freeing).await;
             reply.ok();
         }
-        Deferral::Migrate => migrate::migrate(thread, session, args, &mut reply).await,
-        Deferral::Wait => return wait::wait(thread, &session.client, args, &mut reply).await,
+        Deferral::Wait => return wait::wait(node, waiting, &session.client, args, &mut reply).await,
         Deferral::WaitAof => return wait::wait_aof(node, &session.client, args, &mut reply).await,
         Deferral::Cluster(change) => match &node.cluster {
             Some(handle) => {

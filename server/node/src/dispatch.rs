@@ -1,4 +1,4 @@
-//! The data path on one screen: bytes to requests, requests to replies.
+//! The data path: bytes to requests, requests to replies.
 //!
 //! A batch is what one read brought. It runs window by window: up to [`WINDOW`] requests are decoded and looked up,
 //! their keys hashed and the memory they will touch asked for ([`nuthatch_engine::Engine::prefetch`]), then they run in
@@ -14,13 +14,20 @@ pub(crate) mod account;
 pub(crate) mod applied;
 mod asked;
 mod block;
+pub(crate) mod deferred;
+mod eviction;
+pub(crate) mod expiry;
+pub(crate) mod gather;
 mod guard;
 mod hindrance;
+pub(crate) mod intake;
 pub(crate) mod ledger;
+mod migrate;
 mod nested;
-pub(crate) mod refuse;
 mod route;
 mod script;
+pub(crate) mod script_thread;
+pub(crate) mod thread;
 pub(crate) mod transaction;
 mod window;
 
@@ -28,7 +35,6 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::Engine;
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Handler, KeyspaceCommand, NodeCommand, TransactionCommand,
@@ -38,21 +44,20 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use account::Span;
-use hindrance::is_limited;
-pub(crate) use window::Window;
-use window::{Filled, Request};
-
-use crate::admin::{self, Call, Deferral, Flow, flush, pause};
-use crate::clock;
-use crate::driver::{MetadataHandle, View};
-use crate::monitors::{Occasion, Sender};
-use crate::net::clients::{NO_COMMAND, Progress};
-use crate::net::connection::{EngineSide, REPLIES_MAX};
-use crate::net::io_thread::Thread;
-use crate::net::pushes;
-use crate::net::session::{Replies, Session};
-use crate::replication::reign::Reign;
+use self::account::Span;
+use self::deferred::Deferred;
+use self::hindrance::is_limited;
+use self::thread::{EngineSide, REPLIES_MAX, Thread};
+pub(crate) use self::window::Window;
+use self::window::{Filled, Request};
+use crate::admin::{self, Call, Deferral, Flow, flush, pause, refuse};
+use crate::clients::monitors::{Occasion, Sender};
+use crate::clients::{NO_COMMAND, Progress, pushes};
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::shared::View;
+use crate::cluster::shard::reign::Reign;
+use crate::state::session::{Replies, Session};
+use crate::sys::clock;
 use crate::telemetry::counters;
 
 /// What a primary that is cut off answers to writes.
@@ -86,19 +91,6 @@ impl Turn {
             Self::Done { .. } | Self::Close => false,
         }
     }
-}
-
-/// A command that has to wait for something.
-#[derive(Debug)]
-pub(crate) struct Deferred {
-    /// The command.
-    pub(crate) command: Deferral,
-    /// Its arguments.
-    pub(crate) args: OwnedArgs,
-    /// When it began.
-    pub(crate) began: Duration,
-    /// What its reply rests on, if it does on anything: it may be over when the command runs.
-    pub(crate) stake: Option<Stake>,
 }
 
 /// One run over the requests that one connection sent.
@@ -150,7 +142,7 @@ impl<'a> Batch<'a> {
         let started = clock::since_epoch();
         let now = clock::timestamp(started);
         #[cfg(debug_assertions)]
-        crate::failpoints::be_late();
+        crate::sys::failpoints::be_late();
         let turn = thread.seat.try_turn().or_else(|| script::wait_for_turn(thread, &engine.settings));
         let busy = turn.is_none();
         let view = thread.node.cluster.as_ref().map(MetadataHandle::view);
@@ -659,7 +651,7 @@ impl<'a> Batch<'a> {
         if replies.get(begin) == Some(&b'-') {
             return Flow::Done;
         }
-        flush::note(command, &self.thread.node);
+        flush::note(command, self.thread.node.cluster.as_ref());
         if !flush::waits(command, args, &self.engine.settings, &self.thread.node.engine) {
             return Flow::Done;
         }

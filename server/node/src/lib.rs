@@ -1,41 +1,83 @@
 //! The shell of Nuthatch: sockets, disk, time and tasks around the engine and the cluster crates.
 //!
-//! The engine knows no socket and the cluster crate no clock; both get them from here. [`node`] builds the parts and
-//! stops them in order, `net` carries bytes, `dispatch` is the data path, `admin` answers what concerns the server
-//! rather than its data, [`driver`] performs what the machines of the cluster crate decide, and [`rpc`] connects the
-//! nodes. A decision that can be tested without a socket belongs further in.
+//! The private modules are layers, and each imports only those below it. From the top: `cli`, `server`, `redis_link`, `net`,
+//! `dispatch`, `admin`, `ops`, `state`, `cluster`, `storage`, `effects`, `clients`, `transport`, `telemetry`, `sys`.
+//! docs/ARCHITECTURE.md describes them and the tidy test enforces the order.
+//!
+//! The public modules only re-export, so that the API does not change when code moves between layers.
 
 mod admin;
-mod allocator;
-mod before_main;
-mod clock;
-pub mod command_line;
-pub mod config;
-mod dev;
+mod cli;
+mod clients;
+mod cluster;
 mod dispatch;
-pub mod driver;
-mod ending;
-pub mod failpoints;
-mod feed;
-mod import;
-mod memory;
-pub mod migration;
-mod monitors;
-mod mutation;
+mod effects;
 mod net;
-pub mod node;
-mod panics;
-mod persistence;
-mod pubsub;
-pub mod raft_log;
-mod replica_link;
-mod replication;
-mod role;
-mod room;
-pub mod rpc;
-mod script;
-mod snapshot;
+mod ops;
+mod redis_link;
+mod server;
+mod state;
+mod storage;
+mod sys;
 mod telemetry;
+mod transport;
 
-pub use allocator::Allocator;
-pub use command_line::run;
+pub use crate::cli::run;
+pub use crate::sys::allocator::Allocator;
+
+/// The `nuthatch` command line.
+pub mod command_line {
+    pub use crate::cli::run;
+}
+
+/// The configuration of a node.
+pub mod config {
+    pub use nuthatch_config::{
+        ClusterSettings, Config, ConfigError, LatencySettings, LogLevel, OutputLimit, Permission,
+        ReplicationSettings, Request, Settings, SlowlogSettings, reference,
+    };
+}
+
+/// The control plane of a cluster node.
+pub mod driver {
+    pub use crate::cluster::control::{
+        CLUSTER_PORT_OFFSET, Control, ControlError, ControlOptions, MetadataHandle, start,
+    };
+    pub use crate::cluster::metadata::announce::{Announce, InvalidAnnounce};
+    pub use crate::cluster::metadata::driver::Fatal;
+    pub use crate::cluster::metadata::join::MeetError;
+    pub use crate::cluster::metadata::propose::{GiveError, ProposeError};
+    pub use crate::cluster::metadata::shared::{Rules, View};
+}
+
+/// Places at which a test can stop or kill the process.
+pub mod failpoints {
+    pub use crate::sys::failpoints::{CLOCK_RATE, LATE_TURNS, Place, VARIABLE};
+}
+
+/// Slot migrations.
+pub mod migration {
+    /// The progress of this node's side of a migration.
+    pub mod progress {
+        pub use crate::cluster::metadata::migration::progress::{Migrations, Progress, Stage};
+    }
+}
+
+/// Starting and stopping a node.
+pub mod node {
+    pub use crate::server::{Prepared, StartError};
+    pub use crate::state::Node;
+}
+
+/// The metadata file.
+pub mod raft_log {
+    pub use crate::cluster::metadata::raft_log::{FILE_NAME, NodeIdentity, RaftLog, RaftLogError, Stored};
+}
+
+/// Connections between nodes.
+pub mod rpc {
+    /// The cluster secret.
+    pub mod secret {
+        pub use crate::transport::secret::{InvalidSecret, Secret};
+    }
+}

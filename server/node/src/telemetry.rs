@@ -7,6 +7,7 @@ pub(crate) mod counters;
 pub(crate) mod events;
 pub(crate) mod histogram;
 pub(crate) mod log;
+pub(crate) mod redact;
 pub(crate) mod slot_usage;
 pub(crate) mod slowlog;
 

@@ -1,6 +1,6 @@
 //! CLIENT: what a connection calls itself, and the list of all.
 //!
-//! A connection's session is its own; what others may see of it stands in the registry (`net/clients`), as atomics and short
+//! A connection's session is its own; what others may see of it stands in the registry (`clients`), as atomics and short
 //! texts. The list is therefore a moment's view of each client, not one moment of all. Names and library names are checked so
 //! that no client can break a line of the list. Ending clients is in `kill`.
 
@@ -12,9 +12,9 @@ use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use super::{Call, NO_CLUSTER, NOT_INTEGER, SYNTAX_ERROR, text, wrong_subcommand};
-use crate::net::clients::{Client, Held, NO_COMMAND, TransactionState};
-use crate::net::pushes::Class;
-use crate::net::session::Replies;
+use crate::clients::pushes::Class;
+use crate::clients::{Client, Held, NO_COMMAND, TransactionState};
+use crate::state::session::Replies;
 use crate::telemetry::counters;
 
 /// The name, if it is one: printable and without spaces, because CLIENT LIST separates by them.
@@ -134,7 +134,7 @@ pub(super) fn info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
 fn report_own(call: &Call<'_>) {
     let spec = call.args.get(0).and_then(nuthatch_proto::command_table::lookup);
     let spec = spec.and_then(|spec| call.args.get(1).and_then(|name| spec.subcommand(name)));
-    call.session.client.report(crate::net::clients::Progress {
+    call.session.client.report(crate::clients::Progress {
         now: call.now,
         db: call.session.db,
         last_command: spec.map_or(NO_COMMAND, |spec| counters::place(spec.handler)),

@@ -10,7 +10,7 @@
 mod membership;
 mod metadata;
 mod migrations;
-pub(super) mod settings;
+pub(crate) mod settings;
 mod shares;
 mod slot_stats;
 mod slots;
@@ -22,10 +22,9 @@ use nuthatch_cluster::views;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use crate::driver::MetadataHandle;
-use crate::node::Node;
-
-pub(super) use together::exec;
+pub(super) use self::together::exec;
+use crate::cluster::control::MetadataHandle;
+use crate::state::Node;
 
 /// What a CLUSTER command is run with.
 #[derive(Clone, Copy)]

@@ -5,13 +5,16 @@
 //! is set there, apart from the node's own options, and shown as it stands there.
 
 use nuthatch_cluster::rebalance::AUTOMATIC;
+use nuthatch_config::{Config, SetError, Settings};
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::cluster::Change;
 use super::{Call, Deferral, Flow, SYNTAX_ERROR, text};
-use crate::config::{Config, SetError, Settings};
-use crate::driver::{InvalidAnnounce, MetadataHandle};
-use crate::node::{Node, cluster_announce, cluster_rules, limits};
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::control::settings::{cluster_announce, cluster_rules};
+use crate::cluster::metadata::announce::InvalidAnnounce;
+use crate::state::Node;
+use crate::sys::limits;
 use crate::telemetry::log;
 
 pub(super) fn get(call: Call<'_>, reply: &mut ReplyWriter<'_>) {

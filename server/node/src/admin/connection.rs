@@ -3,13 +3,15 @@
 //! These change the session and nothing else, so they run at once and on the connection's own task. There is one user,
 //! `default`, with one password or none; passwords are compared in a time that does not tell where they differ.
 
+use nuthatch_config::Config;
+use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::command_table::NodeCommand;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use super::client::valid_name;
 use super::{Call, NOT_INTEGER, SYNTAX_ERROR, text};
-use crate::node::{Node, REDIS_VERSION};
+use crate::state::Node;
 
 /// The user that everybody is.
 const DEFAULT_USER: &[u8] = b"default";
@@ -33,8 +35,8 @@ fn same(given: &[u8], wanted: &[u8]) -> bool {
     difference == 0
 }
 
-fn is_password_of(node: &Node, user: &[u8], password: &[u8]) -> bool {
-    let settings = node.config.settings();
+fn is_password_of(config: &Config, user: &[u8], password: &[u8]) -> bool {
+    let settings = config.settings();
     user == DEFAULT_USER
         && settings.requirepass.as_ref().is_none_or(|wanted| same(password, wanted.as_bytes()))
 }
@@ -51,7 +53,7 @@ pub(super) fn auth(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
              Are you sure your configuration is correct?",
         );
     }
-    if is_password_of(call.node, user, password) {
+    if is_password_of(&call.node.config, user, password) {
         call.session.set_authenticated(true);
         reply.ok();
     } else {
@@ -89,7 +91,7 @@ pub(super) fn hello(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         }
     }
     if let Some((user, password)) = credentials {
-        if !is_password_of(call.node, user, password) {
+        if !is_password_of(&call.node.config, user, password) {
             return reply.error(WRONG_PASSWORD);
         }
         call.session.set_authenticated(true);
@@ -171,7 +173,7 @@ pub(super) fn cluster_mode(command: NodeCommand, call: Call<'_>, reply: &mut Rep
 
 #[cfg(test)]
 mod tests {
-    use super::same;
+    use crate::admin::connection::same;
 
     #[test]
     fn passwords_are_the_same_only_if_they_are() {

@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering;
 use std::thread::{self, Builder};
 use std::time::Duration;
 
+use nuthatch_config::parse_memory;
+use nuthatch_engine::Engine;
 use nuthatch_engine::{Context, NoEffects, Rng, Stats};
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::glob::{Case, matches};
@@ -21,8 +23,6 @@ use tokio::sync::oneshot;
 
 use super::cluster::Change;
 use super::{Call, Deferral, Flow, text, wrong_subcommand};
-use crate::config::parse_memory;
-use crate::node::Node;
 
 /// Beyond this a sleep is a mistake.
 const SLEEP_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -146,8 +146,8 @@ fn length_of(args: Args<'_>) -> Duration {
 
 /// DEBUG SLEEP: everybody waits. What sleeps is a thread of its own, so that those who serve clients wait for their turn, and
 /// none holds one.
-pub(super) async fn sleep(node: &Node, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
-    let (engine, length) = (Arc::clone(&node.engine), length_of(args));
+pub(super) async fn sleep(engine: &Arc<Engine>, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
+    let (engine, length) = (Arc::clone(engine), length_of(args));
     let (ended, end) = oneshot::channel::<()>();
     let sleeper = Builder::new().name("sleep".to_owned()).spawn(move || {
         engine.stand_still(|| thread::sleep(length));

@@ -1,7 +1,7 @@
 //! FLUSHALL and FLUSHDB that are answered when the memory is free again.
 //!
 //! The keys are gone before anything here happens: the engine has put them aside, and a thread of its own
-//! ([`freeing`](crate::node::freeing)) frees them, so that nobody's commands wait behind a million of them. Redis frees
+//! ([`freeing`](crate::sys::freeing)) frees them, so that nobody's commands wait behind a million of them. Redis frees
 //! them at once where it is told SYNC, and stands still meanwhile. Here only the client that asked waits.
 //!
 //! Within a transaction nothing waits: there the answer comes at once, and the memory a little later.
@@ -11,14 +11,15 @@
 use std::time::Duration;
 
 use nuthatch_cluster::mutation::Mutation;
+use nuthatch_config::Settings;
 use nuthatch_engine::Engine;
 use nuthatch_proto::command_table::KeyspaceCommand;
 use nuthatch_proto::resp::Args;
 use tokio::time::sleep;
 
-use crate::config::Settings;
-use crate::mutation::is_broken;
-use crate::node::Node;
+use crate::cluster::control::MetadataHandle;
+use crate::sys::freeing::Freeing;
+use crate::sys::mutation::is_broken;
 
 /// How often to look.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -33,21 +34,21 @@ pub(crate) fn waits(command: KeyspaceCommand, args: Args<'_>, settings: &Setting
 }
 
 /// A command on whole databases has run. If it removed their keys, slots that move do so no more.
-pub(crate) fn note(command: KeyspaceCommand, node: &Node) {
+pub(crate) fn note(command: KeyspaceCommand, cluster: Option<&MetadataHandle>) {
     use KeyspaceCommand as C;
     if matches!(command, C::FlushAll | C::FlushDb)
         && !is_broken(Mutation::FlushIgnored)
-        && let Some(cluster) = &node.cluster
+        && let Some(cluster) = cluster
     {
         cluster.give_up_moves();
     }
 }
 
 /// Waits until what waits now is free.
-pub(super) async fn wait(node: &Node) {
-    let debt = node.engine.debt();
-    node.freeing.wake();
-    while !node.engine.is_paid(debt) {
+pub(super) async fn wait(engine: &Engine, freeing: &Freeing) {
+    let debt = engine.debt();
+    freeing.wake();
+    while !engine.is_paid(debt) {
         sleep(PAUSE).await;
     }
 }

@@ -11,7 +11,7 @@ mod commands;
 mod memory;
 mod replication;
 mod state;
-pub(super) mod system;
+pub(crate) mod system;
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
 

@@ -10,7 +10,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::client::Type;
 use super::{Call, Flow, SYNTAX_ERROR, text};
-use crate::net::clients::Client;
+use crate::clients::Client;
 
 /// Which clients are meant: all that pass every filter.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -105,7 +105,7 @@ mod tests {
     use nuthatch_proto::resp::args::OwnedArgs;
 
     use super::*;
-    use crate::net::pushes::Class;
+    use crate::clients::pushes::Class;
 
     #[track_caller]
     fn check(options: &str, expected: Result<Filters, &str>) {

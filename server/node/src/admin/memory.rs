@@ -7,7 +7,7 @@ use nuthatch_proto::resp::ReplyWriter;
 
 use super::Call;
 use super::info::system;
-use crate::memory;
+use crate::sys::memory;
 
 /// What memory is used for, in bytes, as far as it is not data.
 pub(super) struct Overhead {

@@ -14,9 +14,10 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::task::{spawn_blocking, spawn_local};
 
 use super::{Call, Deferral, Flow, SYNTAX_ERROR};
-use crate::ending::{self, Wish};
-use crate::node::Node;
-use crate::persistence::{self, Purpose};
+use crate::ops::save::{self, Purpose};
+use crate::ops::shutdown::{self, Wish};
+use crate::state::Node;
+use crate::storage::persistence;
 
 const BUSY: &str = "ERR Background save already in progress";
 
@@ -31,7 +32,7 @@ pub(super) fn save(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
 /// Writes the file; the right to do so is claimed.
 pub(super) async fn saved(node: &Arc<Node>, reply: &mut ReplyWriter<'_>) {
     let saver = Arc::clone(node);
-    match spawn_blocking(move || persistence::save(&saver, Purpose::Command)).await {
+    match spawn_blocking(move || save::save(&saver, Purpose::Command)).await {
         Ok(true) => reply.ok(),
         Ok(false) | Err(_) => reply.error("ERR"),
     }
@@ -87,10 +88,11 @@ fn parse_reload(args: Args<'_>) -> Option<(bool, bool)> {
 pub(super) async fn reloaded(node: &Arc<Node>, save: bool, flush: bool, reply: &mut ReplyWriter<'_>) {
     let node = Arc::clone(node);
     let work = move || {
-        if save && !persistence::save(&node, Purpose::Command) {
+        if save && !save::save(&node, Purpose::Command) {
             return Err("ERR");
         }
-        persistence::reload(&node, flush).map_err(|error| {
+        let settings = Arc::clone(&node.config.settings());
+        persistence::reload(&node.engine, settings.dir.join(&settings.dbfilename), flush).map_err(|error| {
             tracing::warn!("{error}");
             "ERR Error trying to load the RDB dump, check server logs."
         })
@@ -105,7 +107,7 @@ pub(super) async fn reloaded(node: &Arc<Node>, save: bool, flush: bool, reply: &
 /// Ends the node, or says that it goes on.
 pub(super) async fn shut_down(node: &Arc<Node>, wish: Wish, reply: &mut ReplyWriter<'_>) -> Flow {
     // The client may be gone before that is done.
-    if spawn_local(ending::end(Arc::clone(node), wish)).await.unwrap_or(false) {
+    if spawn_local(shutdown::end(Arc::clone(node), wish)).await.unwrap_or(false) {
         return Flow::Close;
     }
     reply.error("ERR Errors trying to SHUTDOWN. Check logs.");

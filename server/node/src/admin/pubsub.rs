@@ -8,16 +8,16 @@
 //! `cluster-allow-pubsubshard-when-down` forbids it.
 
 use nuthatch_cluster::routing::{Access, route};
+use nuthatch_config::Config;
 use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::Call;
-use crate::driver::MetadataHandle;
-use crate::net::session::{Replies, Session};
-use crate::node::Node;
-use crate::pubsub::{Kind, confirm};
+use crate::clients::pubsub::{Kind, confirm};
+use crate::cluster::control::MetadataHandle;
+use crate::state::session::{Replies, Session};
 
 /// Whether a RESP2 client that is subscribed to something may say this.
 pub(crate) fn allowed_when_subscribed(command: NodeCommand) -> bool {
@@ -51,14 +51,19 @@ pub(crate) fn shard_channels<'a>(spec: &CommandSpec, args: Args<'a>) -> Option<A
 }
 
 /// Whether channels of a shard belong here.
-pub(crate) fn served(node: &Node, session: &Session, channels: Args<'_>) -> Result<(), Redirect> {
-    let (Some(handle), Some(first)) = (&node.cluster, channels.get(0)) else { return Ok(()) };
+pub(crate) fn served(
+    cluster: Option<&MetadataHandle>,
+    config: &Config,
+    session: &Session,
+    channels: Args<'_>,
+) -> Result<(), Redirect> {
+    let (Some(handle), Some(first)) = (cluster, channels.get(0)) else { return Ok(()) };
     let slot = Slot::of_key(first);
     if channels.iter().any(|channel| Slot::of_key(channel) != slot) {
         return Err(Redirect::CrossSlot);
     }
     let view = MetadataHandle::view(handle);
-    let when_down = node.config.settings().cluster.shard_channels_when_down;
+    let when_down = config.settings().cluster.shard_channels_when_down;
     let standing = if when_down { view.standing.whatever_is_covered() } else { view.standing };
     // As in Redis, a replica has the channels of its shard without READONLY.
     let access = Access { write: false, readonly: true, asking: session.asking };
@@ -82,7 +87,7 @@ pub(super) fn subscribe(kind: Kind, call: Call<'_>, reply: &mut ReplyWriter<'_>)
         return reply.error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client");
     }
     if kind == Kind::ShardChannel
-        && let Err(redirect) = served(call.node, call.session, names)
+        && let Err(redirect) = served(call.node.cluster.as_ref(), &call.node.config, call.session, names)
     {
         return reply.error(&redirect.to_string());
     }
@@ -93,7 +98,7 @@ pub(super) fn subscribe(kind: Kind, call: Call<'_>, reply: &mut ReplyWriter<'_>)
     }
     // The slot may have left between the first look and the entry; then the sweep may have come before the entry.
     if kind == Kind::ShardChannel
-        && let Err(redirect) = served(call.node, call.session, names)
+        && let Err(redirect) = served(call.node.cluster.as_ref(), &call.node.config, call.session, names)
     {
         for name in names.iter() {
             pubsub.unsubscribe(client, kind, name);
@@ -107,7 +112,7 @@ pub(super) fn unsubscribe(kind: Kind, call: Call<'_>, reply: &mut ReplyWriter<'_
     let names = call.args.skip(1);
     let (pubsub, client) = (&call.node.pubsub, &call.session.client);
     if kind == Kind::ShardChannel
-        && let Err(redirect) = served(call.node, call.session, names)
+        && let Err(redirect) = served(call.node.cluster.as_ref(), &call.node.config, call.session, names)
     {
         return reply.error(&redirect.to_string());
     }
@@ -148,7 +153,9 @@ pub(super) fn publish(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 pub(super) fn publish_in_shard(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (channel, message) = (call.args.at(1), call.args.at(2));
-    if let Err(redirect) = served(call.node, call.session, call.args.skip(1).take(1)) {
+    if let Err(redirect) =
+        served(call.node.cluster.as_ref(), &call.node.config, call.session, call.args.skip(1).take(1))
+    {
         return reply.error(&redirect.to_string());
     }
     reply.count(call.node.pubsub.publish_in_shard(channel, message));

@@ -2,7 +2,7 @@
 //!
 //! A client becomes a replica in its connection (`net/connection/follow`); here is checked whether it may. There is no
 //! backlog, so PSYNC always begins with everything. What this node follows itself is the link's business
-//! (`replica_link`); replicas of a replica get what comes from there as everything else that changes.
+//! (`redis_link`); replicas of a replica get what comes from there as everything else that changes.
 
 use std::sync::Arc;
 
@@ -10,12 +10,11 @@ use nuthatch_cluster::replication::Role;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 
-use crate::driver::MetadataHandle;
-use crate::feed::Follower;
-use crate::replica_link;
-use crate::role::{Phase, Primary};
-
 use super::{Call, Deferral, Flow, NOT_INTEGER, SYNTAX_ERROR, text};
+use crate::cluster::control::MetadataHandle;
+use crate::effects::feed::Follower;
+use crate::ops::import;
+use crate::state::role::{Phase, Primary};
 
 pub(super) fn sync(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     // Who follows already gets no second answer, as in Redis.
@@ -178,7 +177,7 @@ fn follow(call: &Call<'_>, host: &[u8], port: &[u8], reply: &mut ReplyWriter<'_>
         return reply.error("ERR Invalid master port");
     };
     let host = text(host);
-    if !replica_link::begin(call.node, Primary { host: host.clone(), port }) {
+    if !import::follow(call.node, Primary { host: host.clone(), port }) {
         return reply.simple("OK Already connected to specified master");
     }
     call.node.config.note("replicaof", &format!("{host} {port}"));

@@ -2,10 +2,10 @@
 //!
 //! LOAD is not here but where scripts are compiled (`dispatch/script`): what does not compile is not kept.
 
+use nuthatch_lua::{Digest, Kill};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::Call;
-use crate::script::{Digest, Kill};
 
 pub(super) fn exists(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
     let digests = call.args.skip(2);

@@ -3,13 +3,13 @@
 //! What is asked of the server as a whole and touches no data. Nothing here waits; a shutdown is only announced here, and
 //! carried out by `ending` and `node`.
 
+use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::{Call, Deferral, Flow, NOT_INTEGER, SYNTAX_ERROR};
-use crate::clock;
-use crate::ending::{self, Abort, Wish};
-use crate::node::REDIS_VERSION;
+use crate::ops::shutdown::{self, Abort, Wish};
+use crate::sys::clock;
 
 pub(super) fn monitor(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
     let client = &call.session.client;
@@ -67,7 +67,7 @@ pub(super) fn shutdown(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let wish = match parse_shutdown(call.args) {
         Some(Some(wish)) => wish,
         Some(None) => {
-            match ending::abort(call.node) {
+            match shutdown::abort(call.node) {
                 Abort::Done => reply.ok(),
                 Abort::NotEnding => reply.error("ERR No shutdown in progress."),
                 Abort::TooLate => reply.error("ERR The shutdown cannot be aborted any more."),
@@ -80,7 +80,7 @@ pub(super) fn shutdown(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         }
     };
     tracing::warn!("User requested shutdown...");
-    if ending::takes_time(call.node, wish) {
+    if shutdown::takes_time(call.node, wish) {
         return Flow::Defer(Deferral::ShutDown(wish));
     }
     call.node.stop();

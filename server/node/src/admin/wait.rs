@@ -19,11 +19,12 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::time::{Instant, sleep};
 
 use super::{Call, Deferral, Flow};
-use crate::clock;
-use crate::net::blocked::{DEMOTED, UNBLOCKED};
-use crate::net::clients::Client;
-use crate::net::io_thread::Thread;
-use crate::node::Node;
+use crate::clients::Client;
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::shard::waiting::Waiting;
+use crate::state::Node;
+use crate::state::blocked::{DEMOTED, UNBLOCKED};
+use crate::sys::clock;
 
 /// How often it is looked who has said so.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -94,28 +95,28 @@ impl Point {
     fn reached(self, node: &Node) -> usize {
         match node.in_cluster() {
             // A replica of Redis that follows a node of a cluster cannot take over, and says nothing of those that can.
-            true => self.copies(node).unwrap_or(0),
+            true => self.copies(node.cluster.as_ref()).unwrap_or(0),
             false => node.feed.acknowledged(self.stream),
         }
     }
 
-    fn copies(self, node: &Node) -> Option<usize> {
-        let replication = node.cluster.as_ref()?.replication();
+    fn copies(self, cluster: Option<&MetadataHandle>) -> Option<usize> {
+        let replication = cluster?.replication();
         let commit = replication.reign.commit(self.stake?.reign)?;
         (commit >= self.log).then(|| replication.replicas_at(self.log))
     }
 
     /// Whether waiting changes nothing: what the client wrote is of another reign, whose log nobody compares with this one's.
-    fn is_past(node: &Node, client: &Client) -> bool {
-        let stake = node.cluster.as_ref().and_then(|cluster| cluster.replication().reign.stake(true));
+    fn is_past(cluster: Option<&MetadataHandle>, client: &Client) -> bool {
+        let stake = cluster.and_then(|cluster| cluster.replication().reign.stake(true));
         stake.is_some_and(|stake| !client.has_written_only_in(stake.reign))
     }
 
     /// Waits until the in-sync set has everything, or will not.
-    async fn confirmed(self, thread: &Thread, client: &Client) {
-        let (Some(stake), Some(cluster)) = (self.stake, &thread.node.cluster) else { return pending().await };
+    async fn confirmed(self, cluster: Option<&MetadataHandle>, waiting: &Waiting, client: &Client) {
+        let (Some(stake), Some(cluster)) = (self.stake, cluster) else { return pending().await };
         let reign = &cluster.replication().reign;
-        poll_fn(|cx| thread.waiting.poll(reign, client.id, &stake, cx.waker()).map(drop)).await;
+        poll_fn(|cx| waiting.poll(reign, client.id, &stake, cx.waker()).map(drop)).await;
     }
 }
 
@@ -189,12 +190,12 @@ async fn wait_until(
 }
 
 pub(super) async fn wait(
-    thread: &Thread,
+    node: &Node,
+    waiting: &Waiting,
     client: &Client,
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    let node = &*thread.node;
     let (replicas, timeout) = match parse(args, clock::now()) {
         Ok(asked) => asked,
         Err(error) => {
@@ -207,8 +208,8 @@ pub(super) async fn wait(
     if node.feed.is_on() {
         node.feed.say(0, &[b"REPLCONF", b"GETACK", b"*"]);
     }
-    let news = point.confirmed(thread, client);
-    let is_so = || point.reached(node) >= wanted || Point::is_past(node, client);
+    let news = point.confirmed(node.cluster.as_ref(), waiting, client);
+    let is_so = || point.reached(node) >= wanted || Point::is_past(node.cluster.as_ref(), client);
     if let Err(ended) = wait_until(node, client, timeout, news, is_so).await {
         return ended.tell(reply);
     }

@@ -5,19 +5,20 @@
 //! one is found however the requests were sent. What took long is noted by name ([`note`]); the rest is counted. A command
 //! that waited for an element is told of when it has one, without its wait; one that was deferred, when it is answered.
 
+use nuthatch_config::Settings;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand, lookup};
 use nuthatch_proto::resp::Args;
 
+use super::deferred::Deferred;
+use super::thread::Thread;
 use super::transaction::first_slot;
 use super::window::Request;
-use super::{Batch, Deferred, Window, refuse};
-use crate::admin::Deferral;
-use crate::admin::redact::is_secret;
-use crate::clock;
-use crate::config::Settings;
-use crate::net::clients::Client;
-use crate::net::io_thread::Thread;
+use super::{Batch, Window};
+use crate::admin::{Deferral, refuse};
+use crate::clients::Client;
+use crate::sys::clock;
 use crate::telemetry::events::{Event, Sample};
+use crate::telemetry::redact::is_secret;
 use crate::telemetry::slot_usage::Cost;
 use crate::telemetry::slowlog::{SlowCommand, abridged};
 

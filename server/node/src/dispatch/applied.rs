@@ -16,13 +16,12 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, ProtocolError, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
+use super::thread::{EngineSide, Thread};
 use super::window::{Filled, Request, Window};
-use super::{Batch, prefetch, refuse, transaction};
-use crate::admin::{Deferral, Flow, text};
-use crate::clock;
-use crate::net::connection::EngineSide;
-use crate::net::io_thread::Thread;
-use crate::net::session::Session;
+use super::{Batch, prefetch, transaction};
+use crate::admin::{Deferral, Flow, refuse, text};
+use crate::state::session::Session;
+use crate::sys::clock;
 
 /// How much of an error of ours is kept.
 const REASON_MAX: usize = 300;

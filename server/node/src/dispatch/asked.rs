@@ -8,9 +8,7 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
 use super::account::is_quick;
-
-/// The slot of a command without keys: it is not looked at.
-pub(super) const NO_SLOT: Slot = Slot::new(0).expect("0 is a slot");
+use crate::state::queue::NO_SLOT;
 
 /// A command that was asked for.
 #[derive(Debug, Clone, Copy)]

@@ -12,8 +12,8 @@ use nuthatch_proto::slot::Slot;
 
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow};
-use crate::clock;
-use crate::net::blocked::{Blocked, Letterbox};
+use crate::state::blocked::{Blocked, Letterbox};
+use crate::sys::clock;
 
 impl Batch<'_> {
     /// Runs a command that may have to wait.

@@ -8,9 +8,8 @@
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::Batch;
-use crate::memory;
-use crate::room;
+use super::{Batch, eviction};
+use crate::sys::memory;
 
 /// No memory is left.
 pub(super) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
@@ -54,7 +53,7 @@ impl Batch<'_> {
         if evicts && (stands_still || node.role.is_replica() || node.engine.is_passive()) {
             return true;
         }
-        self.engine.make_room(self.thread, self.now, room::share(args))
+        self.engine.make_room(self.thread, self.now, eviction::share(args))
     }
 
     /// What speaks against the command.

@@ -10,9 +10,10 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use super::{Batch, CUT_OFF, script, transaction};
 use crate::admin::client::command_name;
 use crate::admin::{Deferral, Flow, pubsub};
-use crate::driver::View;
-use crate::node::Node;
-use crate::role::READ_ONLY;
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::shared::View;
+use crate::state::Node;
+use crate::state::role::READ_ONLY;
 use crate::telemetry::counters;
 
 impl Batch<'_> {
@@ -109,7 +110,7 @@ impl Batch<'_> {
         let refusal = match node.engine.is_passive() {
             // A copy of a node of a cluster. What names keys is sent to where they are instead.
             true => self.runs_any(spec, is_about_all_keys).then_some(READ_ONLY),
-            false if self.is_write(spec) && is_cut_off(node, self.insync) => Some(CUT_OFF),
+            false if self.is_write(spec) && is_cut_off(node.cluster.as_ref(), self.insync) => Some(CUT_OFF),
             false => {
                 let queued = self.session.queue.iter().flat_map(|queue| queue.specs());
                 let has_part = has_part(self.view.as_deref());
@@ -162,7 +163,7 @@ impl Batch<'_> {
 /// has no more than a part of an import.
 #[inline]
 pub(super) fn is_limited(node: &Node, view: Option<&View>, insync: bool) -> bool {
-    has_anothers_data(node, view) || is_cut_off(node, insync)
+    has_anothers_data(node, view) || is_cut_off(node.cluster.as_ref(), insync)
 }
 
 #[inline]
@@ -176,8 +177,8 @@ fn has_part(view: Option<&View>) -> bool {
 }
 
 #[inline]
-fn is_cut_off(node: &Node, insync: bool) -> bool {
-    node.cluster.as_ref().is_some_and(|cluster| cluster.replication().reign.is_shut(insync))
+fn is_cut_off(cluster: Option<&MetadataHandle>, insync: bool) -> bool {
+    cluster.is_some_and(|cluster| cluster.replication().reign.is_shut(insync))
 }
 
 /// Whether a command changes keys without naming any.

@@ -15,11 +15,8 @@ use nuthatch_proto::resp::Args;
 
 use super::window::Request;
 use super::{Batch, CUT_OFF};
-use crate::node::Node;
-
-/// What a client is told whose write may be kept or lost.
-pub(crate) const UNCERTAIN: &str =
-    "UNCERTAIN The replicas in sync have not confirmed the write: it may be kept or lost";
+use crate::cluster::shard::reign::UNCERTAIN;
+use crate::effects::feed::Feed;
 
 /// What a command did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,8 +160,8 @@ impl Ledger {
 
 impl Held {
     /// One reply of a command that ran apart from any batch.
-    pub(crate) fn alone(node: &Node, stake: Stake, deed: Deed, reply: &[u8]) -> Self {
-        let (wrote, offset) = (deed == Deed::Wrote, node.feed.log.end());
+    pub(crate) fn alone(feed: &Feed, stake: Stake, deed: Deed, reply: &[u8]) -> Self {
+        let (wrote, offset) = (deed == Deed::Wrote, feed.log.end());
         let part = Part { begin: 0, end: reply.len(), deed };
         Self { stake: Stake { wrote, offset, ..stake }, parts: [part].into() }
     }

@@ -11,8 +11,8 @@ use nuthatch_proto::slot::Slot;
 use super::Batch;
 use super::transaction::NOT_ALLOWED;
 use crate::admin::{self, Call, Deferral, Flow, flush};
-use crate::clock;
-use crate::monitors::Sender;
+use crate::clients::monitors::Sender;
+use crate::sys::clock;
 use crate::telemetry::counters;
 
 /// A command that runs among others.
@@ -65,7 +65,7 @@ impl Batch<'_> {
                 cx.keep_expired = keep_expired;
                 node.engine.execute_keyspace(&mut cx, db, command, args, reply);
                 if !reply.since(begin).starts_with(b"-") {
-                    flush::note(command, node);
+                    flush::note(command, node.cluster.as_ref());
                 }
             }
             Handler::Node(command) => {

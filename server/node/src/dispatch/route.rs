@@ -9,8 +9,8 @@ use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
-use crate::driver::View;
-use crate::net::session::Session;
+use crate::cluster::metadata::shared::View;
+use crate::state::session::Session;
 
 /// What the command asks of its slot.
 #[inline]

@@ -15,7 +15,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nuthatch_cluster::routing::Access;
+use nuthatch_config::Settings;
 use nuthatch_engine::{HeldBack, Places, Refused, Turn};
+use nuthatch_lua::{Digest, Host, Invocation, Rejected, Script, ScriptFlags, Source, Vm};
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Handler, ScriptCommand, TransactionCommand, lookup,
 };
@@ -24,17 +26,15 @@ use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use super::asked::NO_SLOT;
 use super::guard::{OUT_OF_MEMORY, TOO_FEW_REPLICAS};
 use super::nested::Nested;
+use super::thread::Thread;
 use super::transaction::first_slot;
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow, NOT_INTEGER, pubsub};
-use crate::clock;
-use crate::config::Settings;
-use crate::monitors::Sender;
-use crate::net::io_thread::Thread;
-use crate::script::{Digest, Host, Invocation, Rejected, Script, ScriptFlags, Source, Vm};
+use crate::clients::monitors::Sender;
+use crate::state::queue::NO_SLOT;
+use crate::sys::clock;
 
 /// How often a thread that waits for its turn looks whether a script is in the way.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -357,7 +357,13 @@ impl Commands<'_, '_, '_> {
             return Err(error);
         }
         if let Some(channels) = pubsub::shard_channels(spec, args)
-            && pubsub::served(&self.batch.thread.node, self.batch.session, channels).is_err()
+            && pubsub::served(
+                self.batch.thread.node.cluster.as_ref(),
+                &self.batch.thread.node.config,
+                self.batch.session,
+                channels,
+            )
+            .is_err()
         {
             return Err(NOT_LOCAL);
         }

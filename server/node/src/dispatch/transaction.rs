@@ -14,8 +14,6 @@
 //! [`Engine::begin`]: nuthatch_engine::Engine::begin
 //! [`Engine::stand_still`]: nuthatch_engine::Engine::stand_still
 
-mod queue;
-
 use std::mem;
 
 use nuthatch_cluster::routing::Access;
@@ -25,18 +23,16 @@ use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use super::asked::NO_SLOT;
 use super::ledger::Deed;
 use super::nested::Nested;
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow, pubsub};
-use crate::clock;
-use crate::driver::MetadataHandle;
-use crate::monitors::Sender;
-use crate::net::session::Replies;
+use crate::clients::monitors::Sender;
+use crate::cluster::control::MetadataHandle;
+use crate::state::queue::{NO_SLOT, Queue, Queued};
+use crate::state::session::Replies;
+use crate::sys::clock;
 use crate::telemetry::counters;
-pub(crate) use queue::Queue;
-use queue::Queued;
 
 const EXEC_ABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
 pub(super) const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
@@ -100,7 +96,12 @@ impl Batch<'_> {
     /// The slot of a command's keys or channels of a shard, if it has any and they are served here.
     pub(super) fn slot_here(&mut self, spec: &CommandSpec, args: Args<'_>) -> Result<Option<Slot>, Redirect> {
         if let Some(channels) = pubsub::shard_channels(spec, args) {
-            pubsub::served(&self.thread.node, self.session, channels)?;
+            pubsub::served(
+                self.thread.node.cluster.as_ref(),
+                &self.thread.node.config,
+                self.session,
+                channels,
+            )?;
             return Ok(channels.get(0).map(Slot::of_key));
         }
         let slot = first_slot(spec, args);

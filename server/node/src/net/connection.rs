@@ -23,123 +23,28 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
-use nuthatch_engine::{Chart, Context, Rng, Stats};
-use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Decoder;
 use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 
-use super::clients::Client;
-use super::gather::LastRound;
-use super::intake::Intake;
-use super::io_thread::Thread;
 use super::output::Output;
-use super::session::Session;
-use crate::admin::{self, Deferral, Flow};
-use crate::clock;
-use crate::config::Settings;
-use crate::dispatch::account;
-use crate::dispatch::ledger::{Deed, Held, Ledger};
-use crate::dispatch::{Batch, Deferred, Turn, Window};
-use crate::node::Node;
-
-/// How many bytes are read at once.
-const READ_LEN: usize = 64 * 1024;
+use crate::admin::{Deferral, Flow};
+use crate::clients::Client;
+use crate::dispatch::deferred::Deferred;
+use crate::dispatch::gather::LastRound;
+use crate::dispatch::ledger::{Deed, Held};
+use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Scratch, Thread};
+use crate::dispatch::{Batch, Turn, account};
+use crate::state::session::Session;
+use crate::sys::clock;
 
 /// How much room is made at once for an incomplete request.
 const READ_MORE_MAX: usize = 1024 * 1024;
 
-/// Replies beyond this are written before more requests of the batch run.
-pub(crate) const REPLIES_MAX: usize = 256 * 1024;
-
 /// Replies up to this length are sent before anybody asks whether the client may hold so much.
 const LIMIT_CHECKED: usize = 16 * 1024;
-
-/// What a thread lends the engine with every batch.
-pub(crate) struct EngineSide {
-    pub(crate) stats: Stats,
-    pub(crate) rng: Rng,
-    /// Whether keys are used without a trace by the client of this batch.
-    pub(crate) no_touch: bool,
-    /// Whether keys are there until they are deleted: the commands are those of the server that is followed.
-    pub(crate) sees_expired: bool,
-    /// The settings of the last batch.
-    pub(crate) settings: Arc<Settings>,
-    /// By how many milliseconds the time by which keys expire is ahead of the wall clock.
-    ahead: i64,
-    /// What the replies of the last batch rest on.
-    pub(crate) ledger: Ledger,
-    /// Where the thread looks for keys to evict.
-    pub(crate) chart: Chart,
-}
-
-impl EngineSide {
-    fn new(seed: u64, node: &Node) -> Self {
-        let settings = Arc::clone(&node.config.settings());
-        let (stats, ledger, chart) = Default::default();
-        Self {
-            stats,
-            rng: Rng::new(seed),
-            no_touch: false,
-            sees_expired: false,
-            settings,
-            ahead: 0,
-            ledger,
-            chart,
-        }
-    }
-
-    /// Takes over the settings and the shard's time as they are now.
-    #[inline]
-    pub(crate) fn refresh(&mut self, node: &Node) {
-        let settings = node.config.settings();
-        if !Arc::ptr_eq(&self.settings, &settings) {
-            self.settings = Arc::clone(&settings);
-        }
-        self.ahead = node.cluster.as_ref().map_or(0, |cluster| cluster.replication().ahead());
-    }
-}
-
-impl EngineSide {
-    /// The surroundings of commands that run now, by the wall clock.
-    #[inline]
-    pub(crate) fn context<'a>(&'a mut self, thread: &'a Thread, now: Timestamp) -> Context<'a> {
-        let (no_touch, sees_expired) = (self.no_touch, self.sees_expired);
-        let now = Timestamp(now.0.saturating_add_signed(self.ahead));
-        let mut cx = Context::new(now, &thread.tap, &mut self.stats, &mut self.rng)
-            .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
-        cx.no_touch = no_touch;
-        cx.sees_expired = sees_expired;
-        cx
-    }
-}
-
-/// A thread's buffers, shared by its connections.
-pub(crate) struct Scratch {
-    /// What was just read.
-    input: Vec<u8>,
-    /// The replies of the batch.
-    replies: Vec<u8>,
-    /// The requests being run.
-    window: Window,
-    /// Requests that were read and run in a moment.
-    intake: Intake,
-    pub(crate) engine: EngineSide,
-}
-
-impl Scratch {
-    pub(crate) fn new(seed: u64, node: &Node) -> Self {
-        Self {
-            engine: EngineSide::new(seed, node),
-            input: vec![0; READ_LEN],
-            replies: Vec::with_capacity(READ_LEN),
-            window: Window::default(),
-            intake: Intake::default(),
-        }
-    }
-}
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -454,7 +359,7 @@ impl<'a> Connection<'a> {
         let (mut replies, mut held) = (Vec::new(), None);
         client.begin_wait(deferred.args.as_args().bytes());
         let flow = {
-            let mut wait = pin!(admin::wait(thread, session, &deferred, &mut replies, &mut held));
+            let mut wait = pin!(deferred.run(thread, session, &mut replies, &mut held));
             loop {
                 let waited = poll_fn(|cx| {
                     if client.is_killed() {
@@ -484,8 +389,8 @@ impl<'a> Connection<'a> {
         }
         account::deferral_ended(thread, &client, &deferred, &replies);
         session.silence(&mut replies, 0);
-        let held =
-            held.or_else(|| stake.map(|stake| Held::alone(&self.thread.node, stake, Deed::Wrote, &replies)));
+        let held = held
+            .or_else(|| stake.map(|stake| Held::alone(&self.thread.node.feed, stake, Deed::Wrote, &replies)));
         self.hold_apart(held, &mut replies).await?;
         self.send_apart(&mut replies).await?;
         match flow {

@@ -6,7 +6,6 @@
 //!
 //! The thread ends when its queue is closed: its runtime is dropped, and with it every connection.
 
-use std::cell::{OnceCell, RefCell};
 use std::io;
 use std::net::TcpStream;
 use std::rc::Rc;
@@ -15,40 +14,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::thread::{self, JoinHandle};
 
-use nuthatch_engine::Seat;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::spawn_local;
 
-use super::connection::{self, Scratch};
-use super::gather::Gather;
-use super::held::{self, Waiting};
-use crate::clock;
-use crate::feed::tap::Tap;
-use crate::node::{Node, upkeep};
-use crate::script::Vm;
-use crate::script::thread::Job;
-use crate::telemetry::counters::ThreadCounters;
-
-/// What the tasks of one thread share.
-pub(crate) struct Thread {
-    pub(crate) node: Arc<Node>,
-    pub(crate) counters: Arc<ThreadCounters>,
-    /// Where its effects go.
-    pub(crate) tap: Tap,
-    /// Its turns to run commands.
-    pub(crate) seat: Seat,
-    /// Borrowed between two awaits, never across one.
-    pub(crate) scratch: RefCell<Scratch>,
-    /// Whether it rests before it sleeps.
-    pub(crate) gather: Arc<Gather>,
-    /// Its connections that hold replies back.
-    pub(crate) waiting: Waiting,
-    /// Its interpreter of scripts, from the first of them on.
-    pub(crate) vm: OnceCell<Vm>,
-    /// Where scripts are handed over; nothing on the thread that runs them.
-    pub(crate) scripts: Option<Sender<Job>>,
-}
+use super::connection;
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::shard::waiting::Waiting;
+use crate::dispatch::expiry;
+use crate::dispatch::gather::Gather;
+use crate::dispatch::script_thread::Job;
+use crate::dispatch::thread::Thread;
+use crate::state::Node;
+use crate::sys::clock;
 
 /// The listener's end of an IO thread.
 pub(crate) struct IoThread {
@@ -69,14 +47,10 @@ impl IoThread {
         let count = Arc::clone(&connections);
         let seed = clock::seed()?;
         let thread = thread::Builder::new().name(format!("io-{index}")).spawn(move || {
-            let counters = node.telemetry.thread();
-            let scratch = RefCell::new(Scratch::new(seed, &node));
-            let seat = node.engine.seat();
-            let tap = Tap::new(Arc::clone(&counters), Arc::clone(&node.feed));
-            let (vm, scripts, waiting) = (OnceCell::new(), Some(scripts), Waiting::new(&node));
-            let gather = Arc::new(Gather::default());
-            let runtime = runtime(Arc::clone(&gather));
-            let thread = Rc::new(Thread { node, counters, tap, seat, scratch, gather, waiting, vm, scripts });
+            let waiting =
+                Waiting::new(node.cluster.as_ref().map(MetadataHandle::replication), Arc::clone(&node.feed));
+            let thread = Rc::new(Thread { waiting, scripts: Some(scripts), ..Thread::new(node, seed) });
+            let runtime = runtime(Arc::clone(&thread.gather));
             match runtime {
                 Ok(runtime) => {
                     thread.node.telemetry.watch(runtime.metrics());
@@ -113,9 +87,13 @@ fn runtime(gather: Arc<Gather>) -> io::Result<LocalRuntime> {
 }
 
 async fn serve(mut incoming: UnboundedReceiver<TcpStream>, thread: Rc<Thread>, count: Arc<AtomicUsize>) {
-    spawn_local(upkeep::expire(Rc::clone(&thread)));
-    spawn_local(held::attend(Rc::clone(&thread)));
-    spawn_local(held::hasten(Rc::clone(&thread)));
+    spawn_local(expiry::expire(Rc::clone(&thread)));
+    if let Some(cluster) = &thread.node.cluster {
+        let (own, handle) = (Rc::clone(&thread), cluster.clone());
+        spawn_local(async move { own.waiting.attend(&handle.replication().reign).await });
+        let (own, handle) = (Rc::clone(&thread), cluster.clone());
+        spawn_local(async move { own.waiting.hasten(&handle.replication().reign).await });
+    }
     while let Some(stream) = incoming.recv().await {
         let (thread, count) = (Rc::clone(&thread), Arc::clone(&count));
         spawn_local(async move {

@@ -5,16 +5,17 @@
 //! When the system has no descriptors left, accepting pauses instead of spinning.
 
 use std::io::{self, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use nuthatch_config::Config;
+use nuthatch_config::Settings;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
 
 use super::io_thread::IoThread;
-use crate::clock;
-use crate::config::Settings;
-use crate::node::Node;
+use crate::sys::clock;
+use crate::telemetry::Telemetry;
 
 /// How long to wait when the system has no descriptor left for another connection.
 const BACK_OFF: Duration = Duration::from_millis(100);
@@ -38,92 +39,20 @@ connections from the outside.\r\n";
 const UNPROTECTED: &str = "-DENIED This node's configuration has an option that would protect a Redis, and does not protect it. So \
 connections are only accepted from the loopback interface. The log names the option and says what to do instead.\r\n";
 
-/// The addresses that a word of `bind` stands for.
-fn addresses(word: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    match word {
-        "*" => Ok(vec![SocketAddr::from(([0, 0, 0, 0], port))]),
-        "::*" => Ok(vec![SocketAddr::from(([0u16; 8], port))]),
-        host => Ok((host, port).to_socket_addrs()?.collect()),
-    }
-}
-
-/// How often another free port is tried.
-const TRIES: usize = 20;
-
-/// Listens on that port at every address of `bind`; an error names the one that did not work. Port 0 is one that is free at all
-/// of them.
-pub(crate) fn listen(
-    settings: &Settings,
-    port: u16,
-) -> Result<Vec<std::net::TcpListener>, (String, io::Error)> {
-    let mut tried = 1;
-    loop {
-        match listen_once(settings, port) {
-            // The port that the system gave at one address is somebody's at another.
-            Err((_, error)) if port == 0 && tried < TRIES && error.kind() == io::ErrorKind::AddrInUse => {
-                tried += 1
-            }
-            ended => return ended,
-        }
-    }
-}
-
-fn listen_once(
-    settings: &Settings,
-    mut port: u16,
-) -> Result<Vec<std::net::TcpListener>, (String, io::Error)> {
-    let mut listeners = Vec::new();
-    for word in &settings.bind {
-        let (host, optional) = word.strip_prefix('-').map_or((word.as_str(), false), |host| (host, true));
-        match bind_all(host, &mut port, settings.tcp_backlog) {
-            Ok(bound) => listeners.extend(bound),
-            Err(error) if optional && is_absent(&error) => {}
-            Err(error) => return Err((format!("{host}:{port}"), error)),
-        }
-    }
-    Ok(listeners)
-}
-
-/// Listens at the addresses that a word stands for. The first of all chooses the port, if it is to be chosen.
-fn bind_all(host: &str, port: &mut u16, backlog: u32) -> io::Result<Vec<std::net::TcpListener>> {
-    let mut listeners = Vec::new();
-    for mut address in addresses(host, *port)? {
-        address.set_port(*port);
-        let listener = bind(address, backlog)?;
-        *port = listener.local_addr()?.port();
-        listeners.push(listener);
-    }
-    Ok(listeners)
-}
-
-/// Whether the machine does not have such an address, or such a family of addresses.
-fn is_absent(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::AddrNotAvailable | io::ErrorKind::Unsupported)
-        || matches!(error.raw_os_error(), Some(libc::EAFNOSUPPORT | libc::EPROTONOSUPPORT))
-}
-
-fn bind(address: SocketAddr, backlog: u32) -> io::Result<std::net::TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    if address.is_ipv6() {
-        // The IPv4 addresses have a listener of their own.
-        socket.set_only_v6(true)?;
-    }
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
-    Ok(socket.into())
-}
-
 /// Accepts until the socket is shut or the task dropped.
-pub(crate) async fn accept(listener: TcpListener, node: &Node, threads: &[IoThread]) {
+pub(crate) async fn accept(
+    listener: TcpListener,
+    config: &Config,
+    telemetry: &Telemetry,
+    threads: &[IoThread],
+) {
     let mut said: Option<Instant> = None;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 // A connection that is gone already needs no telling.
                 if let Ok(stream) = stream.into_std() {
-                    admit(stream, peer, node, threads);
+                    admit(stream, peer, config, telemetry, threads);
                 }
             }
             // It was shut: the node listens elsewhere.
@@ -140,8 +69,14 @@ pub(crate) async fn accept(listener: TcpListener, node: &Node, threads: &[IoThre
     }
 }
 
-fn admit(mut stream: TcpStream, peer: SocketAddr, node: &Node, threads: &[IoThread]) {
-    let settings = node.config.settings();
+fn admit(
+    mut stream: TcpStream,
+    peer: SocketAddr,
+    config: &Config,
+    telemetry: &Telemetry,
+    threads: &[IoThread],
+) {
+    let settings = config.settings();
     let refusal = if let Some(refusal) = denial(&settings, peer.ip()) {
         Some(refusal)
     } else if threads.iter().map(IoThread::load).sum::<usize>() >= settings.maxclients {
@@ -150,12 +85,12 @@ fn admit(mut stream: TcpStream, peer: SocketAddr, node: &Node, threads: &[IoThre
         None
     };
     if let Some(refusal) = refusal {
-        node.telemetry.connection_rejected();
+        telemetry.connection_rejected();
         // As much as the socket takes at once; the client is not waited for.
         let _ = stream.write(refusal.as_bytes());
         return;
     }
-    node.telemetry.connection_received();
+    telemetry.connection_received();
     if prepare(&stream, settings.tcp_keepalive).is_ok()
         && let Some(thread) = threads.iter().min_by_key(|thread| thread.load())
     {
@@ -187,8 +122,10 @@ fn prepare(stream: &TcpStream, keepalive: u32) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use nuthatch_config::{Config, Request};
+
     use super::*;
-    use crate::config::{Config, Request};
+    use crate::transport::bind::listen;
 
     fn settings(arguments: &[&str]) -> Settings {
         let arguments: Vec<_> = arguments.iter().map(|&a| a.to_owned()).collect();

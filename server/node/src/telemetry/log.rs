@@ -9,6 +9,7 @@ use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
 
+use nuthatch_config::LogLevel;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
@@ -19,8 +20,7 @@ use tracing_subscriber::registry::{LookupSpan, Registry};
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::clock;
-use crate::config::LogLevel;
+use crate::sys::clock;
 
 static LEVEL: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::words::{self, text};
 use super::{Call, Refusal, make, slots};
-use crate::driver::View;
+use crate::cluster::metadata::shared::View;
 
 /// How often it is looked whether a node that was forgotten has begun anew,
 const LOOKS: u32 = 100;

@@ -20,9 +20,9 @@ use nuthatch_proto::slot::Slot;
 use super::words::{self, is, text};
 use super::{Call, Refusal, shares};
 use crate::admin::SYNTAX_ERROR;
-use crate::driver::ProposeError;
-use crate::migration::planner;
-use crate::migration::progress::Progress;
+use crate::cluster::metadata::migration::planner;
+use crate::cluster::metadata::migration::progress::Progress;
+use crate::cluster::metadata::propose::ProposeError;
 
 /// Slots that should go to a node, as a client named them.
 #[derive(Debug, PartialEq, Eq)]

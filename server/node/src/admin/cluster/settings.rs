@@ -4,10 +4,10 @@
 
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::topology::TopologyChange;
+use nuthatch_config::{Config, SetError};
 
 use super::words::text;
 use super::{Call, Refusal};
-use crate::config::{Config, SetError};
 
 /// The change that a pair of words asks for.
 fn change(name: &str, value: &str) -> Result<TopologyChange, SetError> {

@@ -15,9 +15,10 @@ use tokio::time::timeout;
 
 use super::words::{self, SlotAction, text};
 use super::{Call, Refusal, make, shares};
-use crate::driver::{GiveError, View};
-use crate::migration::moving::{self, owner};
-use crate::mutation::is_broken;
+use crate::cluster::metadata::migration::moving::{self, owner};
+use crate::cluster::metadata::propose::GiveError;
+use crate::cluster::metadata::shared::View;
+use crate::sys::mutation::is_broken;
 
 /// Keys in cluster mode are all in the first database.
 pub(super) const DB: usize = 0;

@@ -12,10 +12,10 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use super::words::{self, SlotAction};
 use super::{Change, Refusal};
 use crate::admin::{self, Deferral, Flow};
-use crate::clock;
-use crate::driver::View;
-use crate::net::session::Session;
-use crate::node::Node;
+use crate::cluster::metadata::shared::View;
+use crate::state::Node;
+use crate::state::session::Session;
+use crate::sys::clock;
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 

@@ -12,7 +12,7 @@ use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;
 
 use super::Refusal;
-use crate::driver::CLUSTER_PORT_OFFSET;
+use crate::cluster::control::CLUSTER_PORT_OFFSET;
 
 const NO_INTEGER: &str = "ERR value is not an integer or out of range";
 const NO_SLOT: &str = "ERR Invalid or out of range slot";

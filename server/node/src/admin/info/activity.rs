@@ -3,11 +3,10 @@
 //! Sums of what the threads counted for themselves, read when asked for; momentary rates come from samples. Fields of
 //! features that are not here are shown as nought, because exporters read them without asking.
 
-use super::Page;
-use super::system;
+use super::{Page, system};
 use crate::admin::Call;
-use crate::driver::MetadataHandle;
-use crate::pubsub::Kind;
+use crate::clients::pubsub::Kind;
+use crate::cluster::control::MetadataHandle;
 
 pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
     let (telemetry, pubsub) = (&call.node.telemetry, &call.node.pubsub);

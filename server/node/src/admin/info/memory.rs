@@ -3,12 +3,12 @@
 //! Used memory is what is allocated; what the process occupies beside that is its code and what the allocator keeps for
 //! later, which is shown as fragmentation. The allocator is not asked how much of it is which.
 
-use super::Page;
-use super::system;
+use nuthatch_lua::Scripts;
+
+use super::{Page, system};
 use crate::admin::Call;
 use crate::admin::memory::Overhead;
-use crate::memory;
-use crate::script::Scripts;
+use crate::sys::memory;
 
 pub(super) fn memory(page: &mut Page, call: &Call<'_>) {
     let settings = call.node.config.settings();

@@ -11,10 +11,10 @@ use nuthatch_proto::ids::Timestamp;
 
 use super::Page;
 use crate::admin::Call;
-use crate::clock;
-use crate::driver::MetadataHandle;
-use crate::feed::Follower;
-use crate::role::{Phase, Primary};
+use crate::cluster::control::MetadataHandle;
+use crate::effects::feed::Follower;
+use crate::state::role::{Phase, Primary};
+use crate::sys::clock;
 
 pub(super) fn replication(page: &mut Page, call: &Call<'_>) {
     let (feed, role) = (&call.node.feed, &call.node.role);

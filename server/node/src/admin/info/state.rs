@@ -4,13 +4,12 @@
 //! thing does not exist here is shown with the value of a server that does not use it.
 
 use nuthatch_cluster::topology::Topology;
+use nuthatch_proto::REDIS_VERSION;
 
-use super::Page;
-use super::system;
+use super::{Page, system};
 use crate::admin::Call;
-use crate::clock;
-use crate::migration::progress::Migrations;
-use crate::node::REDIS_VERSION;
+use crate::cluster::metadata::migration::progress::Migrations;
+use crate::sys::clock;
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 

@@ -24,12 +24,12 @@ use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::{Connection, End, Input};
-use crate::clock;
+use crate::clients::Client;
 use crate::dispatch::ledger::{Deed, Held};
+use crate::dispatch::thread::Thread;
 use crate::dispatch::{Turn, account};
-use crate::net::blocked::{Blocked, DEMOTED, UNBLOCKED};
-use crate::net::clients::Client;
-use crate::net::io_thread::Thread;
+use crate::state::blocked::{Blocked, DEMOTED, UNBLOCKED};
+use crate::sys::clock;
 
 impl Connection<'_> {
     /// Waits for what the command asks for, and sends its reply.
@@ -75,7 +75,7 @@ impl Connection<'_> {
         if let Some(deed) = deed {
             // There may have been no replicas when the wait began.
             let stake = stake.or(before).or_else(|| self.stake());
-            let held = stake.map(|stake| Held::alone(&self.thread.node, stake, deed, &replies));
+            let held = stake.map(|stake| Held::alone(&self.thread.node.feed, stake, deed, &replies));
             self.hold_apart(held, &mut replies).await?;
         }
         self.send_apart(&mut replies).await?;

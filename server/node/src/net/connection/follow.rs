@@ -18,10 +18,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{Connection, End, drain};
-use crate::clock;
 use crate::dispatch::Turn;
-use crate::feed::Follower;
-use crate::snapshot::{self, Taken};
+use crate::effects::feed::Follower;
+use crate::storage::snapshot::Taken;
+use crate::sys::clock;
 
 /// How much of the file is sent at once.
 const PIECE: usize = 1 << 20;
@@ -53,8 +53,11 @@ impl Connection<'_> {
                 let _ = told.send(offset);
             };
             match introduction.without_keys {
-                true => snapshot::take_without_keys(&taker, &directory, join),
-                false => snapshot::take(&taker, &directory, join),
+                true => taker.snapshots.take_without_keys(&directory, join),
+                false => taker.snapshots.take(&directory, || {
+                    join();
+                    taker.visible_slots()
+                }),
             }
         });
         if partial && let Ok(offset) = self.wait_for(&mut begun).await? {

@@ -9,9 +9,9 @@ use std::task::Poll;
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
 
 use super::{Connection, End};
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::shard::reign::Reign;
 use crate::dispatch::ledger::Held;
-use crate::driver::MetadataHandle;
-use crate::replication::reign::Reign;
 
 impl Connection<'_> {
     fn reign(&self) -> Option<&Reign> {
@@ -89,47 +89,43 @@ impl Connection<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
+
     use std::io::{BufRead, BufReader, Write};
-    use std::iter;
+
     use std::net::{TcpListener, TcpStream};
     use std::path::Path;
     use std::sync::Arc;
     use std::time::Duration;
 
+    use nuthatch_config::{Config, Request};
+    use nuthatch_engine::{Engine, EngineOptions};
     use tempfile::TempDir;
     use tokio::runtime::Builder;
 
     use super::*;
-    use crate::config::{Config, Request};
+    use crate::cluster::control::settings::control_options;
+    use crate::cluster::control::{self, Control};
+    use crate::cluster::shard::reign::UNCERTAIN;
     use crate::dispatch::Turn;
-    use crate::dispatch::ledger::UNCERTAIN;
-    use crate::feed::tap::Tap;
-    use crate::net::connection::Scratch;
-    use crate::net::io_thread::Thread;
-    use crate::node::{Node, Prepared};
+    use crate::dispatch::thread::Thread;
 
-    /// A node of a cluster, alone, at ports that were free a moment ago.
-    fn prepare(directory: &Path) -> Option<Prepared> {
-        let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-        let [port, cluster_port] = free.map(|socket| socket.local_addr().expect("bound").port().to_string());
+    use crate::state::Node;
+
+    /// A cluster node, alone, that accepts no clients by itself.
+    fn start(directory: &Path) -> (Arc<Node>, Control) {
+        let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = socket.local_addr().expect("bound").port().to_string();
         let directory = directory.to_str().expect("a name in UTF-8");
-        let fixed = ["--bind", "127.0.0.1", "--loglevel", "nothing", "--cluster-enabled", "yes"];
-        let own = ["--port", &port, "--cluster-port", &cluster_port, "--dir", directory];
-        let arguments: Vec<_> = fixed.iter().chain(&own).map(|&word| word.to_owned()).collect();
-        match Config::from_arguments(&arguments) {
-            Ok(Request::Run(config)) => Prepared::new(*config).ok(),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    /// What a thread with connections has.
-    fn thread(node: Arc<Node>) -> Thread {
-        let counters = node.telemetry.thread();
-        let scratch = RefCell::new(Scratch::new(1, &node));
-        let (seat, tap) = (node.engine.seat(), Tap::new(Arc::clone(&counters), Arc::clone(&node.feed)));
-        let (gather, waiting, vm) = Default::default();
-        Thread { node, counters, tap, seat, scratch, gather, waiting, vm, scripts: None }
+        let arguments = ["--cluster-enabled", "yes", "--cluster-port", &port, "--dir", directory];
+        let Ok(Request::Run(config)) = Config::from_arguments(&arguments.map(str::to_owned)) else {
+            panic!("the options are valid")
+        };
+        let engine = Arc::new(Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 }));
+        let (pubsub, feed) = Default::default();
+        let options = control_options(&config.settings(), vec![socket], &engine, &pubsub, &feed);
+        let control = options.and_then(control::start).expect("the control plane starts");
+        let node = Node::new(*config, engine, pubsub, feed, Some(control.handle()), Default::default(), 0);
+        (Arc::new(node.expect("a node")), control)
     }
 
     /// A connection that goes on when the test says so, and its client.
@@ -230,10 +226,9 @@ mod tests {
     #[test]
     fn what_is_answered_late_rests_on_the_reign_in_which_it_came() {
         let directory = TempDir::with_prefix("nuthatch-hold-").expect("the temporary directory is writable");
-        let prepared = iter::repeat_with(|| prepare(directory.path())).take(10).flatten().next();
-        let prepared = prepared.expect("two free ports");
+        let (node, control) = start(directory.path());
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(check_what_comes_late(&thread(prepared.node())));
-        prepared.stop();
+        runtime.block_on(check_what_comes_late(&Thread::new(node, 1)));
+        control.stop();
     }
 }

@@ -1,0 +1,227 @@
+//! `nuthatch dev add-node`: one shard more for the local cluster that runs in another terminal.
+//!
+//! It finds the cluster at one of its ports, starts a node, and as many replicas as the others have, beside it, and shows how the
+//! slots come. Ctrl-C sends them back before the nodes end: what a person does to a real cluster, in small.
+
+use std::future::pending;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Parser;
+use nuthatch_proto::resp::Frame;
+use tokio::time::{sleep, timeout};
+
+use super::children::{Child, Children};
+use super::form::{FormError, connected, seen};
+use super::parts::Member;
+use super::probe::{Probe, ProbeError};
+use super::table::say;
+use super::{CLUSTER_PORT_OFFSET, DevError, FORM_WITHIN, Home, Signals, stay};
+use crate::sys::clock;
+
+/// Between two looks at how far it is.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Adds a shard to a running local cluster, and takes it away again at Ctrl-C.
+#[derive(Debug, Parser)]
+#[command(name = "nuthatch dev add-node", disable_version_flag = true)]
+pub(super) struct Arguments {
+    /// The port for clients of any node of the running cluster.
+    #[arg(long, default_value_t = 7001)]
+    port: u16,
+    /// How many replicas the new primary gets. Without it as many as the others have.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(0..=10))]
+    replicas: Option<u16>,
+    /// Where the nodes keep their files. Without it they are temporary.
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// Further options for the nodes, as they were given to `nuthatch dev`.
+    #[arg(last = true)]
+    options: Vec<String>,
+}
+
+/// Runs until Ctrl-C.
+pub(super) fn start(arguments: &Arguments) -> Result<(), DevError> {
+    let mut home = Home::new(arguments.dir.as_deref(), arguments.port)?;
+    let password = super::password(&[arguments.port], &home.path, &arguments.options)?;
+    // One thread: children are told to end when the thread that started them does.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let ended = runtime.block_on(run(arguments, &home.path, password.as_deref()));
+    home.keep_named_logs(&ended);
+    ended
+}
+
+async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Result<(), DevError> {
+    let no_cluster = |source| match matches!(source, ProbeError::Refused { .. }) {
+        true => FormError::Probe { port: arguments.port, source }.into(),
+        false => DevError::NoCluster { port: arguments.port },
+    };
+    let mut probe = Probe::connect(arguments.port, password).await.map_err(no_cluster)?;
+    let members = seen(&mut probe).await.map_err(no_cluster)?;
+    let replicas = arguments.replicas.map_or_else(|| usual_replicas(&members), usize::from);
+    let old: Vec<u16> = members.iter().map(|member| member.port).collect();
+    let new = free_ports(old.iter().max().copied().unwrap_or(arguments.port), 1 + replicas);
+    let all: Vec<u16> = new.iter().chain(&old).copied().collect();
+
+    let mut signals = Signals::new()?;
+    let mut children = Children::default();
+    let start = |port| Child::start(port, &all, dir, &arguments.options);
+    for &port in &new {
+        children.add(start(port)?);
+    }
+    let shard = tokio::select! {
+        joined = timeout(FORM_WITHIN, join(&new, all.len(), password)) => match joined {
+            Ok(joined) => joined?,
+            Err(_) => return Err(DevError::TooSlow { dir: dir.to_owned() }),
+        },
+        died = children.first_death() => return Err(died.into()),
+        () = signals.first() => return children.stop().await.map_err(DevError::from),
+    };
+    let shown = async {
+        if let Err(error) = shard.show_arrival(&mut probe).await {
+            say(&format!("\nPort {} does not tell any more how far it is: {error}\n", arguments.port));
+        }
+        pending().await
+    };
+    tokio::select! {
+        ended = stay(&mut children, start, password, &mut signals) => ended?,
+        () = shown => {}
+    }
+    say("Its slots go back to the others before it ends; Ctrl-C once more ends it at once.\n");
+    let left = tokio::select! {
+        left = shard.leave(arguments.port, password) => left.map_err(|source| FormError::Probe { port: arguments.port, source }),
+        () = signals.first() => Ok(()),
+    };
+    children.stop().await?;
+    left.map_err(DevError::from)
+}
+
+/// As many as most primaries have.
+fn usual_replicas(members: &[Member]) -> usize {
+    let copies = members.iter().filter(|member| member.primary.is_some()).count();
+    let primaries = members.len() - copies;
+    copies / primaries.max(1)
+}
+
+/// So many ports above that one which nobody listens on.
+fn free_ports(above: u16, count: usize) -> Vec<u16> {
+    let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+    let both = |port: &u16| {
+        port.checked_add(CLUSTER_PORT_OFFSET).is_some_and(|other| is_free(*port) && is_free(other))
+    };
+    (above.saturating_add(1)..u16::MAX).filter(both).take(count).collect()
+}
+
+/// The nodes that were added: the primary first.
+struct Shard {
+    port: u16,
+    ids: Vec<String>,
+}
+
+/// Waits until all nodes are members, and has the first be copied by the others.
+async fn join(ports: &[u16], members: usize, password: Option<&str>) -> Result<Shard, FormError> {
+    let mut probes = Vec::new();
+    for &port in ports {
+        let failed = |source| FormError::Probe { port, source };
+        let mut probe = connected(port, password).await.map_err(failed)?;
+        while seen(&mut probe).await.map_err(failed)?.len() < members {
+            sleep(PAUSE).await;
+        }
+        let id = probe.ask_text(&["CLUSTER", "MYID"]).await.map_err(failed)?;
+        probes.push((port, probe, id));
+    }
+    let ids: Vec<String> = probes.iter().map(|(_, _, id)| id.clone()).collect();
+    for (port, probe, _) in &mut probes[1..] {
+        let copied = probe.ask(&["CLUSTER", "REPLICATE", &ids[0]]).await;
+        copied.map_err(|source| FormError::Probe { port: *port, source })?;
+    }
+    let (port, mut probe, _) = probes.swap_remove(0);
+    // It is so by itself, unless somebody has said that slots stay.
+    let asked = probe.ask(&["CLUSTER", "REBALANCE"]).await;
+    asked.map_err(|source| FormError::Probe { port, source })?;
+    Ok(Shard { port, ids })
+}
+
+impl Shard {
+    /// Shows how slots come, until the ring is in order. `probe` is of a node that was there before: the new ones may be killed.
+    async fn show_arrival(&self, probe: &mut Probe) -> Result<(), ProbeError> {
+        let (port, began) = (self.port, clock::monotonic());
+        say(&format!("A node at port {port} has joined, with {} replicas.\n", self.ids.len() - 1));
+        loop {
+            let planned = probe.ask(&["CLUSTER", "REBALANCE", "DRYRUN"]).await?;
+            let info = probe.ask_text(&["INFO", "cluster"]).await?;
+            let members = seen(probe).await?;
+            let here = members
+                .iter()
+                .filter(|member| self.ids.contains(&member.id))
+                .map(Member::slots)
+                .sum::<usize>();
+            let (coming, waiting) = (field(&info, "slot_migrations_slots"), slots_of(&planned));
+            let seconds = began.elapsed().as_secs_f64();
+            say(&format!(
+                "\r{here} slots are here, {coming} on their way, {waiting} to follow ({seconds:.1} s) "
+            ));
+            if coming == 0 && waiting == 0 {
+                say("\nThe ring is in order. Ctrl-C sends the slots back and ends the node.\n");
+                return Ok(());
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Gives the slots back, and has the cluster forget the nodes. `port` is of one that stays.
+    async fn leave(&self, port: u16, password: Option<&str>) -> Result<(), ProbeError> {
+        let mut other = Probe::connect(port, password).await?;
+        loop {
+            let left = other.ask_text(&["CLUSTER", "NODE", "DRAIN", &self.ids[0], "SHARD"]).await?;
+            if left == "OK" {
+                break;
+            }
+            say(&format!("\r{left} "));
+            sleep(PAUSE).await;
+        }
+        say("\nIt has nothing left that others need.\n");
+        for id in self.ids.iter().rev() {
+            other.ask(&["CLUSTER", "FORGET", id]).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A number of INFO.
+fn field(info: &str, name: &str) -> usize {
+    let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    line.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
+}
+
+/// How many slots the lines of a dry run name: `N slots from ...`.
+fn slots_of(planned: &Frame) -> usize {
+    let count = |line: &Frame| line.as_text()?.split(' ').next()?.parse::<usize>().ok();
+    planned.as_elements().unwrap_or_default().iter().filter_map(count).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_shard_is_like_the_others() {
+        let member = |primary: Option<&str>| Member {
+            id: String::new(),
+            port: 7001,
+            primary: primary.map(str::to_owned),
+            ranges: Vec::new(),
+        };
+        assert_eq!(usual_replicas(&[member(None), member(None), member(Some("a")), member(Some("b"))]), 1);
+        assert_eq!(usual_replicas(&[member(None), member(None), member(Some("a"))]), 0);
+        let free = free_ports(20_000, 3);
+        assert!(free.len() == 3 && free.is_sorted_by(|a, b| a < b) && free[0] > 20_000);
+    }
+
+    #[test]
+    fn what_is_left_is_read_from_the_replies() {
+        let info = "# Cluster\r\ncluster_enabled:1\r\nslot_migrations:2\r\nslot_migrations_slots:128\r\n";
+        assert_eq!((field(info, "slot_migrations_slots"), field(info, "other")), (128, 0));
+    }
+}

@@ -1,0 +1,49 @@
+//! Waiting until a node that was forgotten may be ended.
+//!
+//! It is out of the cluster at once, and out of the metadata group some steps later (`nuthatch_cluster::metadata`'s `membership`), for
+//! which its vote may be needed. Whoever ends nodes as fast as they are forgotten would leave the group without a majority.
+//!
+//! Not waited for: a node that does not answer, or was forgotten before this process began. The first is of no use to the group as it is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::topology::Topology;
+use tokio::time::{Instant, sleep};
+
+use super::MetadataHandle;
+use crate::cluster::metadata::propose::{DISMISSAL, ProposeError};
+use crate::cluster::metadata::shared::Shared;
+use crate::transport::outbox::Reports;
+
+/// Between two looks.
+const PAUSE: Duration = Duration::from_millis(20);
+
+impl MetadataHandle {
+    /// Waits until no forgotten node that runs is a voter. `before` is a topology that still had the one that is meant.
+    pub(crate) async fn await_departures(&self, before: Arc<Topology>) -> Result<(), ProposeError> {
+        let (shared, begun) = (Arc::clone(&self.shared), Instant::now());
+        let waiting = async move {
+            while is_any_needed(&shared, &before).await {
+                if begun.elapsed() >= DISMISSAL {
+                    return Err(ProposeError::VoteNeeded);
+                }
+                sleep(PAUSE).await;
+            }
+            Ok(())
+        };
+        self.shared.runtime.spawn(waiting).await.unwrap_or(Err(ProposeError::Unavailable))
+    }
+}
+
+async fn is_any_needed(shared: &Shared, before: &Topology) -> bool {
+    let topology = Arc::clone(&shared.view().topology);
+    for &voter in topology.departing() {
+        let known = before.node_by_raft_id(voter).map(|node| shared.address_of(node));
+        let Some(address) = known.or_else(|| shared.address(voter)) else { continue };
+        if shared.probe(&address).await.is_ok_and(|answer| answer.group_id[..] == topology.group().0) {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,260 @@
+//! What the rest of the node sees of the control plane: the newest view to read, and changes to ask for.
+//!
+//! Nothing is decided here. What takes time is done on the control plane's runtime, so that it is carried to its end whatever becomes of
+//! the client that asked.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use nuthatch_cluster::routing::MetadataContact;
+use nuthatch_cluster::topology::{Grant, Shard, Topology, TopologyChange};
+use nuthatch_cluster::views::{Link, LocalView};
+use nuthatch_proto::ids::{LogIndex, NodeId};
+use nuthatch_proto::slot::Slot;
+use tokio::sync::watch;
+
+use crate::cluster::metadata::announce::Announce;
+use crate::cluster::metadata::join::MeetError;
+use crate::cluster::metadata::migration::moving::MoveError;
+use crate::cluster::metadata::migration::progress::Migrations;
+use crate::cluster::metadata::presence::ask;
+use crate::cluster::metadata::propose::{GiveError, ProposeError};
+use crate::cluster::metadata::shared::{Rules, Shared, View};
+use crate::cluster::replication::switch::{self, SwitchError};
+use crate::cluster::shard::Replication;
+use crate::sys::clock;
+use crate::transport::peers::PeerAddress;
+
+/// What the node sees of the control plane; cheap to clone.
+#[derive(Clone)]
+pub struct MetadataHandle {
+    pub(super) shared: Arc<Shared>,
+}
+
+impl MetadataHandle {
+    /// The newest view. Take it once for what belongs together.
+    #[must_use]
+    pub fn view(&self) -> Arc<View> {
+        self.shared.view()
+    }
+
+    /// The newest topology.
+    #[must_use]
+    pub fn topology(&self) -> Arc<Topology> {
+        Arc::clone(&self.shared.view().topology)
+    }
+
+    /// What this node observes of the cluster itself, for the CLUSTER commands; `view` is the one they answer from.
+    #[must_use]
+    pub fn observed(&self, view: &View) -> LocalView {
+        let shared = &self.shared;
+        let others = view.topology.nodes().filter(|node| node.id != view.me);
+        let mut peers = shared.presence.peers(others, clock::now(), shared.rules().node_timeout);
+        for (node, created) in shared.callers.named() {
+            if let Some(peer) = peers.get_mut(&node) {
+                let buffers =
+                    Link { outgoing: false, created, send_buffer_allocated: 0, send_buffer_used: 0 };
+                peer.links.push(buffers);
+            }
+        }
+        LocalView {
+            leader: view.leader.and_then(|leader| view.topology.node_by_raft_id(leader)).map(|node| node.id),
+            peers,
+            messages_sent: shared.counts.sent.load(Ordering::Relaxed),
+            messages_received: shared.counts.received.load(Ordering::Relaxed),
+            replication_offset: shared.replication.offset(),
+            ..LocalView::new(view.standing, shared.contact(view))
+        }
+    }
+
+    /// How replication stands.
+    pub(crate) fn replication(&self) -> &Replication {
+        &self.shared.replication
+    }
+
+    /// Whether a slot of this node is about to go to another one.
+    pub(crate) fn is_leaving(&self, slot: Slot) -> bool {
+        self.shared.is_leaving(slot)
+    }
+
+    /// A slot of this node is to go to that one, or stays: what [`MetadataHandle::await_move`] goes by.
+    pub(crate) fn promise(&self, slot: Slot, to: Option<NodeId>) {
+        match to {
+            Some(to) => self.shared.promises.make(slot, to),
+            None => self.shared.promises.forget(slot),
+        }
+    }
+
+    /// Has slots begin to move; afterwards that is applied on this node.
+    ///
+    /// # Errors
+    /// As [`MetadataHandle::propose`].
+    pub(crate) async fn begin_moves(&self, changes: Vec<TopologyChange>) -> Result<(), ProposeError> {
+        let shared = Arc::clone(&self.shared);
+        let task = self.shared.runtime.spawn(async move { shared.begin_moves(changes).await });
+        task.await.unwrap_or(Err(ProposeError::Unavailable))
+    }
+
+    /// The keys of this node were removed: slots that are about to come or to go stay where they are. Nobody waits for that.
+    pub(crate) fn give_up_moves(&self) {
+        self.shared.give_up_moves();
+    }
+
+    /// Waits until a slot that is about to go to another node is gone, or stays.
+    ///
+    /// # Errors
+    /// If it was to go, and does not.
+    pub(crate) async fn await_move(&self, slot: Slot) -> Result<(), MoveError> {
+        let shared = Arc::clone(&self.shared);
+        let task = self.shared.runtime.spawn(async move { shared.await_move(slot).await });
+        task.await.unwrap_or(Err(MoveError::Refused(ProposeError::Unavailable)))
+    }
+
+    /// Makes that replica the primary of its shard; afterwards that is applied on this node.
+    ///
+    /// # Errors
+    /// If the present primary does not agree, or it was not decided in time.
+    pub(crate) async fn promote(&self, shard: &Shard, replica: Grant) -> Result<(), SwitchError> {
+        let (shared, shard) = (Arc::clone(&self.shared), shard.clone());
+        let task = self.shared.runtime.spawn(async move { switch::promote(&shared, &shard, replica).await });
+        task.await.unwrap_or(Err(SwitchError::TooSlow))
+    }
+
+    /// How far migrations are.
+    pub fn migrations(&self) -> &Migrations {
+        &self.shared.migrations
+    }
+
+    /// Has others reach this node elsewhere from now on.
+    pub(crate) fn set_announce(&self, announce: Announce) {
+        self.shared.announce.change(announce);
+    }
+
+    /// Has this node go by other rules from now on.
+    pub(crate) fn set_rules(&self, rules: Rules) {
+        self.shared.set_rules(rules);
+    }
+
+    /// Whether this node hears the metadata group.
+    pub(crate) fn contact(&self, view: &View) -> MetadataContact {
+        self.shared.contact(view)
+    }
+
+    /// Moves a slot without keys to another node's shard; afterwards that is applied on this node, its present owner.
+    /// `also` is made in the same entry.
+    ///
+    /// # Errors
+    /// If the slot has keys, or as [`MetadataHandle::propose`].
+    pub async fn give_slot(
+        &self,
+        slot: Slot,
+        to: NodeId,
+        also: Option<TopologyChange>,
+    ) -> Result<(), GiveError> {
+        let shared = Arc::clone(&self.shared);
+        let task = self.shared.runtime.spawn(async move { shared.give_slot(slot, to, also).await });
+        task.await.unwrap_or(Err(GiveError::Refused(ProposeError::Unavailable)))
+    }
+
+    /// Has a message that was published here carried to the subscribers of the other nodes, as far as that is possible.
+    pub(crate) fn publish(&self, channel: &[u8], message: &[u8]) {
+        self.shared.broadcast.publish(channel, message);
+    }
+
+    /// The same for a channel of this node's shard, and its other nodes.
+    pub(crate) fn publish_in_shard(&self, channel: &[u8], message: &[u8]) {
+        self.shared.broadcast.publish_in_shard(channel, message);
+    }
+
+    /// How many published messages did not reach another node, counted for each node.
+    pub(crate) fn publications_dropped(&self) -> u64 {
+        self.shared.broadcast.dropped()
+    }
+
+    /// The views as they come.
+    #[must_use]
+    pub fn subscribe(&self) -> watch::Receiver<Arc<View>> {
+        self.shared.subscribe()
+    }
+
+    /// Makes these changes, all or none; afterwards they are applied on this node.
+    ///
+    /// # Errors
+    /// If the topology's rules refuse them, or nothing was heard in time. The text is the client's error.
+    pub async fn propose(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
+        let shared = Arc::clone(&self.shared);
+        let task = self.shared.runtime.spawn(async move { shared.propose(changes).await });
+        task.await.unwrap_or(Err(ProposeError::Unavailable))
+    }
+
+    /// The same, however long it takes: whoever hears of an error knows that nothing is changed later.
+    pub(crate) async fn insist(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
+        let shared = Arc::clone(&self.shared);
+        let task = self.shared.runtime.spawn(async move { shared.insist(changes).await });
+        task.await.unwrap_or(Err(ProposeError::Unavailable))
+    }
+
+    /// Makes this node and the one at that address members of one cluster; afterwards that is applied on this node.
+    ///
+    /// # Errors
+    /// If it is not there, may not, or did not answer in time. The text is the client's error.
+    pub async fn meet(&self, host: String, cluster_port: u16) -> Result<(), MeetError> {
+        let target = PeerAddress::new(host, cluster_port);
+        let name = target.to_string();
+        let shared = Arc::clone(&self.shared);
+        let task = self.shared.runtime.spawn(async move { shared.meet(&target).await });
+        task.await.unwrap_or_else(|_| Err(MeetError::Unknown(name, "the node is stopping".to_owned())))
+    }
+
+    /// Makes this replica the primary of its shard; afterwards that is applied on this node. With `force` whether its primary
+    /// agrees or not.
+    ///
+    /// # Errors
+    /// If it may not, or it was not decided in time. The text is the client's error.
+    pub(crate) async fn take_over(&self, force: bool) -> Result<(), SwitchError> {
+        let shared = Arc::clone(&self.shared);
+        let task = self.shared.runtime.spawn(async move { switch::take_over(&shared, force).await });
+        task.await.unwrap_or(Err(SwitchError::TooSlow))
+    }
+
+    /// Lets others take over what this node does, because it is about to end.
+    pub(crate) async fn leave(&self) {
+        let shared = Arc::clone(&self.shared);
+        // It is given up when the node ends.
+        let _ = self.shared.runtime.spawn(async move { switch::leave(&shared).await }).await;
+    }
+
+    /// Leaves the cluster and begins anew, alone and without slots; if `hard`, under a new id.
+    ///
+    /// # Errors
+    /// If the cluster does not let it go, or nothing was heard in time. The text is the client's error.
+    pub async fn reset(&self, hard: bool) -> Result<(), ProposeError> {
+        let shared = Arc::clone(&self.shared);
+        let task = self.shared.runtime.spawn(async move { shared.reset(hard).await });
+        task.await.unwrap_or(Err(ProposeError::Unavailable))
+    }
+
+    /// Whether that member answers now.
+    pub(crate) async fn answers(&self, node: NodeId) -> bool {
+        let Some(node) = self.topology().node(node).cloned() else { return false };
+        self.shared.runtime.spawn(ask(Arc::clone(&self.shared), node)).await.unwrap_or(false)
+    }
+
+    /// Whether a member takes clients at that address, whichever of its names the host is.
+    pub(crate) async fn is_member_at(&self, host: &str, port: u16) -> bool {
+        let (shared, topology, host) = (Arc::clone(&self.shared), self.topology(), host.to_owned());
+        let found = async move {
+            let alike = || topology.nodes().map(|node| &node.address).filter(|known| known.port == port);
+            let cluster_ports: BTreeSet<u16> = alike().map(|known| known.bus_port).collect();
+            for port in cluster_ports {
+                let answer = shared.probe(&PeerAddress::new(host.clone(), port)).await;
+                if answer.is_ok_and(|answer| answer.group_id[..] == topology.group().0) {
+                    return true;
+                }
+            }
+            alike().any(|known| known.host == host)
+        };
+        self.shared.runtime.spawn(found).await.unwrap_or(false)
+    }
+}

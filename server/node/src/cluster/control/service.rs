@@ -1,0 +1,345 @@
+//! What this node answers to the other nodes: tonic in, on the cluster port.
+//!
+//! Each call becomes a question to the drivers ([`Shared`]); nothing is decided here. What arrives is checked for its
+//! form only: an id of the wrong length or bytes that are no topology end the call with `invalid argument`, another
+//! group's with `failed precondition`.
+//!
+//! Invariants: a message is at most [`MESSAGE_MAX`] long; connections are bounded in number, and so are the calls
+//! under way on each; every call but the streams (Raft messages, Watch, Migrate) ends within [`CALL_DEADLINE`]; a Watch ends when this node has had no leader for a while, so that a
+//! follower does not stay with a node that is cut off itself.
+//!
+//! Neighbours: `metadata` answers, `secret` stands before.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nuthatch_cluster::topology::{GroupId, Outcome, Proposal, TopologyChange};
+use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::rpc::cluster_server::{Cluster, ClusterServer};
+use nuthatch_proto::rpc::{
+    BeatRequest, BeatResponse, FenceRequest, FenceResponse, HandOverRequest, HandOverResponse, InviteRequest,
+    InviteResponse, JoinRequest, JoinResponse, MigrationFrame, ProbeRequest, ProbeResponse, ProposeRequest,
+    ProposeResponse, PublishRequest, PublishResponse, PublishedMessage, RaftRequest, RaftResponse, Rejection,
+    SuspectRequest, SuspectResponse, WatchRequest, WatchResponse, invite_response, join_response,
+    propose_response,
+};
+use tokio::net::TcpListener;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Server;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{migrate, replicate};
+use crate::cluster::metadata::follow;
+use crate::cluster::metadata::join::JoinError;
+use crate::cluster::metadata::propose::Unanswered;
+use crate::cluster::metadata::shared::Shared;
+use crate::cluster::replication::wire;
+use crate::cluster::shard;
+use crate::transport::callers::Caller;
+use crate::transport::incoming::{self, Connections, Sorted};
+use crate::transport::peers::{MESSAGE_MAX, PeerAddress};
+use crate::transport::secret::{Demand, Secret};
+
+/// How long a call may take that this node answers.
+const CALL_DEADLINE: Duration = Duration::from_secs(10);
+
+/// How many calls of one connection are under way at once; further ones wait.
+const CALLS_PER_CONNECTION: u32 = 64;
+
+/// How many calls may have been given up by the other side before this node came to look at them: as many as come while it
+/// is stopped for some minutes. Beyond that the connection is ended, and all that it carries.
+const ABANDONED_MAX: usize = 4096;
+
+/// How many Raft messages are read from one request.
+const RAFT_MESSAGES_MAX: usize = 1024;
+
+/// How often a proposal is forwarded: to the leader, and once more if that has just changed.
+const HOPS_MAX: u32 = 2;
+
+/// The cluster port.
+pub(crate) struct ClusterPort {
+    /// Bound, at each address.
+    pub(crate) sockets: Vec<std::net::TcpListener>,
+    /// What callers must know.
+    pub(crate) secret: Secret,
+}
+
+impl ClusterPort {
+    /// Opens the port, and answers calls for as long as the node's runtime for them lives. What comes back is the part of it that
+    /// takes data, for the thread that copies.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    pub(crate) fn open(self, shared: &Arc<Shared>) -> io::Result<DataPort> {
+        let _within = shared.runtime.enter();
+        let listener = |socket: std::net::TcpListener| {
+            socket.set_nonblocking(true)?;
+            TcpListener::from_std(socket)
+        };
+        let listeners = self.sockets.into_iter().map(listener).collect::<io::Result<Vec<_>>>()?;
+        let Sorted { calls, data, copies } = incoming::accept(listeners, &shared.callers);
+        let demand = Demand::new(self.secret);
+        tokio::spawn(serve(calls, demand.clone(), Arc::clone(shared)));
+        Ok(DataPort { data, copies, demand })
+    }
+}
+
+/// The connections to the cluster port that bring data or ask for it.
+#[derive(Debug)]
+pub(crate) struct DataPort {
+    data: Connections,
+    copies: Connections,
+    demand: Demand,
+}
+
+impl DataPort {
+    /// Serves them until it is dropped.
+    pub(crate) async fn serve(self, shared: Arc<Shared>) {
+        let replicas = replicate::serve(self.copies, self.demand.clone(), Arc::clone(&shared));
+        tokio::join!(replicas, serve(self.data, self.demand, shared));
+    }
+}
+
+async fn serve(connections: Connections, demand: Demand, shared: Arc<Shared>) {
+    let service = ClusterServer::new(Service { shared })
+        .max_decoding_message_size(MESSAGE_MAX)
+        .max_encoding_message_size(MESSAGE_MAX);
+    let server = Server::builder()
+        .http2_keepalive_interval(Some(Duration::from_secs(5)))
+        .http2_keepalive_timeout(Some(Duration::from_secs(5)))
+        .max_concurrent_streams(CALLS_PER_CONNECTION)
+        .http2_max_pending_accept_reset_streams(Some(ABANDONED_MAX))
+        .add_service(InterceptedService::new(service, demand));
+    if let Err(error) = server.serve_with_incoming(connections.served()).await {
+        tracing::error!("the cluster port is served no more: {error}");
+    }
+}
+
+struct Service {
+    shared: Arc<Shared>,
+}
+
+#[tonic::async_trait]
+impl Cluster for Service {
+    async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeResponse>, Status> {
+        let caller = request.extensions().get::<Arc<Caller>>();
+        if let (Some(caller), Ok(node)) = (caller, request.get_ref().node_id[..].try_into()) {
+            caller.introduce(NodeId(node));
+        }
+        let view = self.shared.view();
+        Ok(Response::new(ProbeResponse {
+            node_id: view.me.0.to_vec().into(),
+            group_id: view.topology.group().0.to_vec().into(),
+            known_nodes: u32::try_from(view.topology.nodes().len()).unwrap_or(u32::MAX),
+            will_join: self.shared.will_join(),
+            replication_offset: self.shared.replication.offset().0,
+        }))
+    }
+
+    async fn raft(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
+        self.take_raft(request.into_inner())?;
+        Ok(Response::new(RaftResponse {}))
+    }
+
+    async fn raft_stream(
+        &self,
+        request: Request<Streaming<RaftRequest>>,
+    ) -> Result<Response<RaftResponse>, Status> {
+        let mut requests = request.into_inner();
+        while let Some(request) = requests.message().await? {
+            self.take_raft(request)?;
+        }
+        Ok(Response::new(RaftResponse {}))
+    }
+
+    async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
+        let request = request.into_inner();
+        self.same_group(&request.group_id)?;
+        let proposal = decode_proposal(&request.proposal)?;
+        if request.hops > HOPS_MAX {
+            return Err(Status::unavailable("the leader is not known here"));
+        }
+        let decided = async {
+            let outcome = self.shared.submit(&proposal, request.hops).await?;
+            let topology = self.topology_with(&outcome, request.after).await;
+            Ok::<_, Unanswered>((outcome, topology))
+        };
+        let (outcome, topology) = match tokio::time::timeout(CALL_DEADLINE, decided).await {
+            Ok(Ok((outcome, topology))) => (outcome_out(outcome), topology),
+            Ok(Err(unanswered)) => (unavailable(&unanswered), Bytes::new()),
+            Err(_elapsed) => (unavailable(&Unanswered::Deadline), Bytes::new()),
+        };
+        Ok(Response::new(ProposeResponse { outcome: Some(outcome), topology }))
+    }
+
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        let met_at = request.extensions().get::<Arc<Caller>>().and_then(|caller| caller.local);
+        let proposal = decode_proposal(&request.into_inner().proposal)?;
+        let [TopologyChange::Join { joiner, .. }] = &proposal.changes[..] else {
+            return Err(Status::invalid_argument("not the proposal of one Join"));
+        };
+        let outcome = match self.shared.admit(joiner, met_at.map(|address| address.ip())).await {
+            Ok(topology) => join_response::Outcome::Topology(topology.encode().into()),
+            Err(JoinError::Refused(text)) => join_response::Outcome::Refused(text),
+            Err(JoinError::Busy) => join_response::Outcome::Busy("about to join another group".to_owned()),
+            Err(JoinError::Unknown(reason)) => join_response::Outcome::Unavailable(reason),
+        };
+        Ok(Response::new(JoinResponse { outcome: Some(outcome) }))
+    }
+
+    async fn invite(&self, request: Request<InviteRequest>) -> Result<Response<InviteResponse>, Status> {
+        let InviteRequest { group_id, address } = request.into_inner();
+        let group = decode_group(&group_id)?;
+        let port =
+            address.as_ref().and_then(|a| u16::try_from(a.cluster_port).ok()).filter(|&port| port != 0);
+        let (Some(address), Some(port)) = (address, port) else {
+            return Err(Status::invalid_argument("an invitation without an address"));
+        };
+        let outcome = match self.shared.accept_invitation(group, PeerAddress::new(address.host, port)).await {
+            Ok(index) => invite_response::Outcome::Joined(index.0),
+            Err(JoinError::Refused(text)) => invite_response::Outcome::Refused(text),
+            Err(JoinError::Busy) => {
+                invite_response::Outcome::Unavailable("both are about to join".to_owned())
+            }
+            Err(JoinError::Unknown(reason)) => invite_response::Outcome::Unavailable(reason),
+        };
+        Ok(Response::new(InviteResponse { outcome: Some(outcome) }))
+    }
+
+    async fn publish(&self, request: Request<PublishRequest>) -> Result<Response<PublishResponse>, Status> {
+        let PublishRequest { group_id, messages, node_id, incarnation, number } = request.into_inner();
+        self.same_group(&group_id)?;
+        let from = wire::node(&node_id).map_err(unsound)?;
+        let is_member = self.shared.view().topology.node(from).is_some();
+        if is_member && !self.shared.broadcast.is_next(from, incarnation, number) {
+            return Ok(Response::new(PublishResponse {}));
+        }
+        for PublishedMessage { channel, message, in_shard } in messages {
+            match in_shard {
+                true => self.shared.pubsub.publish_in_shard(&channel, &message),
+                false => self.shared.pubsub.publish(&channel, &message),
+            };
+        }
+        Ok(Response::new(PublishResponse {}))
+    }
+
+    type MigrateStream = migrate::Answers;
+
+    async fn migrate(
+        &self,
+        request: Request<Streaming<MigrationFrame>>,
+    ) -> Result<Response<Self::MigrateStream>, Status> {
+        Ok(Response::new(migrate::answer(&self.shared, request.into_inner()).await?))
+    }
+
+    async fn beat(&self, request: Request<BeatRequest>) -> Result<Response<BeatResponse>, Status> {
+        let BeatRequest { group_id, node } = request.into_inner();
+        self.same_group(&group_id)?;
+        let node = wire::node(&node).map_err(unsound)?;
+        self.shared.replication.tell(shard::Event::Heard(node)).await;
+        Ok(Response::new(BeatResponse {}))
+    }
+
+    async fn suspect(&self, request: Request<SuspectRequest>) -> Result<Response<SuspectResponse>, Status> {
+        let request = request.into_inner();
+        self.same_group(&request.group_id)?;
+        let after = request.after;
+        let (shard, suspect) = wire::suspect(request).map_err(unsound)?;
+        self.shared.replication.tell(shard::Event::Suspected(shard, suspect)).await;
+        Ok(Response::new(SuspectResponse { topology: self.newer_topology(after) }))
+    }
+
+    async fn fence(&self, request: Request<FenceRequest>) -> Result<Response<FenceResponse>, Status> {
+        let request = request.into_inner();
+        self.same_group(&request.group_id)?;
+        let (shard, fence) = wire::fence(request).map_err(unsound)?;
+        let answer = self.shared.replication.fence(shard, fence).await;
+        Ok(Response::new(FenceResponse { answer: answer.map(wire::fence_answer_out) }))
+    }
+
+    async fn hand_over(
+        &self,
+        request: Request<HandOverRequest>,
+    ) -> Result<Response<HandOverResponse>, Status> {
+        let HandOverRequest { group_id, shard, node, force } = request.into_inner();
+        self.same_group(&group_id)?;
+        let (shard, node) = (wire::shard(&shard).map_err(unsound)?, wire::node(&node).map_err(unsound)?);
+        let begun = self.shared.replication.hand_over(shard, node, force).await;
+        Ok(Response::new(HandOverResponse { begun }))
+    }
+
+    type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
+
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let WatchRequest { group_id, after, takes_proposals } = request.into_inner();
+        self.same_group(&group_id)?;
+        Ok(Response::new(follow::lead(&self.shared, after, takes_proposals)))
+    }
+}
+
+impl Service {
+    /// Queues messages for the metadata thread.
+    fn take_raft(&self, RaftRequest { sender, messages }: RaftRequest) -> Result<(), Status> {
+        if messages.len() > RAFT_MESSAGES_MAX {
+            return Err(Status::invalid_argument("too many messages"));
+        }
+        let sender = sender.and_then(|sender| {
+            let port = u16::try_from(sender.cluster_port).ok().filter(|&port| port != 0)?;
+            (!sender.host.is_empty()).then(|| PeerAddress::new(sender.host, port))
+        });
+        self.shared
+            .receive_raft(sender, messages)
+            .map_err(|full| Status::resource_exhausted(full.to_string()))
+    }
+
+    fn same_group(&self, group_id: &[u8]) -> Result<(), Status> {
+        if decode_group(group_id)? == self.shared.view().topology.group() {
+            return Ok(());
+        }
+        Err(Status::failed_precondition("this node belongs to another metadata group"))
+    }
+
+    /// A topology in which that is decided, for a caller that has one of `after` and asks for a newer one.
+    async fn topology_with(&self, outcome: &Outcome, after: u64) -> Bytes {
+        if after == 0 {
+            return Bytes::new();
+        }
+        self.shared.await_applied(outcome.index()).await;
+        self.newer_topology(after)
+    }
+
+    /// The topology applied here, for a caller that may follow a node that is gone; nothing if it has it already.
+    fn newer_topology(&self, after: u64) -> Bytes {
+        let view = self.shared.view();
+        let newer = Some(&view.topology).filter(|topology| topology.applied().0 > after);
+        newer.map(|topology| topology.encode().into()).unwrap_or_default()
+    }
+}
+
+fn outcome_out(outcome: Outcome) -> propose_response::Outcome {
+    match outcome {
+        Outcome::Applied(index) => propose_response::Outcome::Applied(index.0),
+        Outcome::Rejected { index, error } => {
+            propose_response::Outcome::Rejected(Rejection { index: index.0, error })
+        }
+    }
+}
+
+fn unavailable(reason: &Unanswered) -> propose_response::Outcome {
+    propose_response::Outcome::Unavailable(reason.to_string())
+}
+
+fn unsound(error: wire::Unsound) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+fn decode_group(bytes: &[u8]) -> Result<GroupId, Status> {
+    bytes.try_into().map(GroupId).map_err(|_| Status::invalid_argument("a group id has 16 bytes"))
+}
+
+fn decode_proposal(bytes: &[u8]) -> Result<Proposal, Status> {
+    Proposal::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))
+}

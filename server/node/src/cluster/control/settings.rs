@@ -1,0 +1,75 @@
+//! The part of the configuration that the control plane uses.
+//!
+//! It is derived at startup and again after each CONFIG SET.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::mutation::Mutation;
+use nuthatch_config::Settings;
+use nuthatch_engine::Engine;
+
+use super::{ControlError, ControlOptions};
+use crate::clients::pubsub::Pubsub;
+use crate::cluster::metadata::announce::Announce;
+use crate::cluster::metadata::shared::Rules;
+use crate::effects::feed::Feed;
+use crate::sys::memory;
+use crate::sys::mutation::is_broken;
+use crate::transport::secret::Secret;
+
+/// Where others are told to reach this node.
+pub(crate) fn cluster_announce(settings: &Settings) -> Announce {
+    let cluster = &settings.cluster;
+    let announced = |port: u16, else_port: u16| if port == 0 { else_port } else { port };
+    Announce {
+        host: Some(cluster.announce_ip.clone()).filter(|ip| !ip.is_empty()),
+        port: announced(cluster.announce_port, settings.port),
+        bus_port: announced(cluster.announce_bus_port, cluster.port),
+        hostname: cluster.announce_hostname.clone(),
+    }
+}
+
+/// What of the configuration the control plane takes over whenever it changes.
+pub(crate) fn cluster_rules(settings: &Settings) -> Rules {
+    Rules {
+        node_timeout: Duration::from_millis(settings.cluster.node_timeout),
+        require_full_coverage: settings.cluster.require_full_coverage,
+        witness: settings.cluster.witness,
+        auto_rebalance: settings.cluster.auto_rebalance,
+        backlog: usize::try_from(settings.replication.backlog).unwrap_or(usize::MAX),
+        replica_max_lag: settings.replication.replica_max_lag,
+        migration_max_latency: settings.replication.migration_max_latency,
+        copy_max_rate: settings.replication.copy_max_rate,
+        migration_max_rate: settings.replication.migration_max_rate,
+        memory_limit: memory::limit_for_slots(settings),
+        migration_evicts: settings.eviction.is_some() && settings.replication.migration_evicts,
+        writes_when_cut_off: settings.replication.writes_when_cut_off || is_broken(Mutation::CutOffWrites),
+        restart_empty: settings.replication.restart_empty,
+        policy: settings.replication.policy,
+    }
+}
+
+/// What the control plane starts with. `sockets` are those of the cluster port.
+pub(crate) fn control_options(
+    settings: &Settings,
+    sockets: Vec<TcpListener>,
+    engine: &Arc<Engine>,
+    pubsub: &Arc<Pubsub>,
+    feed: &Arc<Feed>,
+) -> Result<ControlOptions, ControlError> {
+    let cluster = &settings.cluster;
+    Ok(ControlOptions {
+        directory: settings.dir.clone(),
+        sockets,
+        announce: cluster_announce(settings),
+        source: cluster.source,
+        secret: Secret::new(cluster.secret.as_deref().unwrap_or_default())?,
+        join: cluster.join.clone(),
+        rules: cluster_rules(settings),
+        engine: Arc::clone(engine),
+        pubsub: Arc::clone(pubsub),
+        feed: Arc::clone(feed),
+    })
+}

@@ -1,0 +1,23 @@
+//! This node's part in the Raft metadata group, and the topology that results.
+//!
+//! The [`driver`] thread owns the Raft machine and the [`raft_log`], and publishes each topology through [`shared`]. The other
+//! modules are tasks that join a cluster, forward proposals, probe members and plan migrations.
+
+pub(crate) mod announce;
+pub(crate) mod broadcast;
+pub(crate) mod driver;
+pub(crate) mod follow;
+pub(crate) mod gates;
+pub(crate) mod health;
+pub(crate) mod identity;
+pub(crate) mod import_marks;
+pub(crate) mod join;
+pub(crate) mod migration;
+mod numbers;
+pub(crate) mod presence;
+pub(crate) mod propose;
+pub(crate) mod raft_log;
+mod reclaim;
+pub(crate) mod register;
+pub(crate) mod seeds;
+pub(crate) mod shared;

@@ -1,0 +1,265 @@
+//! Published messages on their way to the other nodes: one bounded queue and one task for each of them.
+//!
+//! PUBLISH reaches the subscribers of the whole cluster, whichever node they are connected to, and SPUBLISH those of the shard. It never waits for that:
+//! the message is appended to the queue of every other member, and the members' tasks carry the queues over, in order
+//! and one call at a time. Delivery is at most once, as PUBLISH's always is: a message that finds its queue full, that
+//! is too long for a call, or whose call fails, is dropped and counted. A call that was given up may arrive all the same, when a
+//! link is whole again; behind a later one it is passed over, so that nobody hears messages in the wrong order ([`Broadcast::is_next`]).
+//!
+//! Invariants: a queue holds at most [`QUEUE_MAX`] bytes; the queues are those of the members
+//! of the newest topology but this node.
+//!
+//! Neighbours: `admin/pubsub` hands messages in, `service` receives those of others, `pubsub` delivers them.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::rpc::{PublishRequest, PublishedMessage};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+
+use super::shared::Shared;
+
+/// How many bytes of messages wait for one member: as many as Redis lets wait for a subscriber.
+const QUEUE_MAX: usize = 32 * 1024 * 1024;
+
+/// How many of them go in one call: less than it may carry.
+const CALL_MAX: usize = 8 * 1024 * 1024;
+
+/// How many messages go in one call: the thread that delivers them has the metadata group's to pass on too.
+const MESSAGES_MAX: usize = 16_384;
+
+/// What a message costs beside its bytes.
+const OVERHEAD: usize = 128;
+
+/// How long a call may take.
+const DEADLINE: Duration = Duration::from_secs(2);
+
+/// The queues of one node.
+#[derive(Debug, Default)]
+pub(crate) struct Broadcast {
+    queues: ArcSwap<Vec<Arc<Queue>>>,
+    /// Those of them that are for the members of this node's shard.
+    of_shard: ArcSwap<Vec<Arc<Queue>>>,
+    dropped: AtomicU64,
+    /// How many calls were made.
+    calls: AtomicU64,
+    /// By who made it, the newest call that came: of which life, and its number.
+    arrived: Mutex<HashMap<NodeId, (u64, u64)>>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    waiting: Mutex<Waiting>,
+    filled: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    messages: VecDeque<PublishedMessage>,
+    bytes: usize,
+}
+
+fn cost(message: &PublishedMessage) -> usize {
+    message.channel.len() + message.message.len() + OVERHEAD
+}
+
+impl Waiting {
+    /// The oldest messages, as many as one call carries.
+    fn take(&mut self) -> Vec<PublishedMessage> {
+        if self.bytes <= CALL_MAX && self.messages.len() <= MESSAGES_MAX {
+            return std::mem::take(self).messages.into();
+        }
+        let mut bytes = 0;
+        let fits = |message: &&PublishedMessage| {
+            bytes += cost(message);
+            bytes <= CALL_MAX
+        };
+        let count = self.messages.iter().take(MESSAGES_MAX).take_while(fits).count();
+        self.messages.drain(..count).inspect(|message| self.bytes -= cost(message)).collect()
+    }
+}
+
+impl Queue {
+    /// Appends a message; `false` if there is no room for it.
+    fn push(&self, message: PublishedMessage) -> bool {
+        let mut waiting = self.waiting.lock();
+        let bytes = waiting.bytes.saturating_add(cost(&message));
+        if cost(&message) > CALL_MAX || bytes > QUEUE_MAX {
+            return false;
+        }
+        waiting.bytes = bytes;
+        waiting.messages.push_back(message);
+        self.filled.notify_one();
+        true
+    }
+
+    /// What goes in the next call, as soon as something waits.
+    async fn pop(&self) -> Vec<PublishedMessage> {
+        loop {
+            let filled = self.filled.notified();
+            let messages = self.waiting.lock().take();
+            if !messages.is_empty() {
+                return messages;
+            }
+            filled.await;
+        }
+    }
+}
+
+impl Broadcast {
+    /// Has a message carried to the other members.
+    pub(crate) fn publish(&self, channel: &[u8], message: &[u8]) {
+        self.hand_in(&self.queues.load(), channel, message, false);
+    }
+
+    /// Has a message carried to the other members of this node's shard.
+    pub(crate) fn publish_in_shard(&self, channel: &[u8], message: &[u8]) {
+        self.hand_in(&self.of_shard.load(), channel, message, true);
+    }
+
+    fn hand_in(&self, queues: &[Arc<Queue>], channel: &[u8], message: &[u8], in_shard: bool) {
+        if queues.is_empty() {
+            return;
+        }
+        let message =
+            PublishedMessage { channel: channel.to_vec().into(), message: message.to_vec().into(), in_shard };
+        let refused = queues.iter().filter(|queue| !queue.push(message.clone())).count();
+        self.drop_some(refused);
+    }
+
+    /// Whether a call of that life of a node comes behind no later one. The caller delivers its messages before it lets another call run.
+    pub(crate) fn is_next(&self, from: NodeId, incarnation: u64, number: u64) -> bool {
+        let mut arrived = self.arrived.lock();
+        let newest = arrived.entry(from).or_default();
+        // Whoever is not counted yet may be a new process with each call.
+        let is_next = incarnation == 0 || newest.0 != incarnation || newest.1 < number;
+        if is_next {
+            *newest = (incarnation, number);
+        }
+        is_next
+    }
+
+    fn drop_some(&self, count: usize) {
+        self.dropped.fetch_add(count as u64, Ordering::Relaxed);
+    }
+
+    /// How many messages did not reach a member, counted for each member.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
+}
+
+/// Keeps a queue and a task for every other member, for as long as the node runs.
+pub(crate) async fn carry(shared: Arc<Shared>) {
+    let mut views = shared.subscribe();
+    let mut tasks: HashMap<NodeId, (Arc<Queue>, AbortHandle)> = HashMap::new();
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        let is_other = |id: NodeId| id != view.me && view.topology.node(id).is_some();
+        tasks.retain(|&id, (_, task)| {
+            let stays = is_other(id);
+            if !stays {
+                task.abort();
+            }
+            stays
+        });
+        for node in view.topology.nodes().filter(|node| node.id != view.me) {
+            tasks.entry(node.id).or_insert_with(|| {
+                let queue = Arc::new(Queue::default());
+                let task = tokio::spawn(deliver(Arc::clone(&shared), node.id, Arc::clone(&queue)));
+                (queue, task.abort_handle())
+            });
+        }
+        shared.broadcast.queues.store(Arc::new(tasks.values().map(|(queue, _)| Arc::clone(queue)).collect()));
+        let shard = |id| view.topology.node(id).map(|node| node.shard);
+        let of_shard = tasks.iter().filter(|(id, _)| shard(**id) == shard(view.me));
+        shared
+            .broadcast
+            .of_shard
+            .store(Arc::new(of_shard.map(|(_, (queue, _))| Arc::clone(queue)).collect()));
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn deliver(shared: Arc<Shared>, receiver: NodeId, queue: Arc<Queue>) {
+    loop {
+        let messages = queue.pop().await;
+        let count = messages.len();
+        let view = shared.view();
+        let Some(node) = view.topology.node(receiver) else { return };
+        let group_id = view.topology.group().0.to_vec().into();
+        let request = PublishRequest {
+            group_id,
+            messages,
+            node_id: view.me.0.to_vec().into(),
+            incarnation: view.standing.grant().map_or(0, |grant| grant.incarnation.0),
+            number: shared.broadcast.calls.fetch_add(1, Ordering::Relaxed) + 1,
+        };
+        let address = shared.address_of(node);
+        let call =
+            shared.peers.call(&address, DEADLINE, |mut client| async move { client.publish(request).await });
+        if let Err(error) = call.await {
+            tracing::debug!("{count} published messages to {receiver} were lost: {error}");
+            shared.broadcast.drop_some(count);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(len: usize) -> PublishedMessage {
+        PublishedMessage { channel: vec![b'c'; 3].into(), message: vec![b'm'; len].into(), in_shard: false }
+    }
+
+    #[tokio::test]
+    async fn messages_leave_in_order_and_make_room() {
+        let queue = Queue::default();
+        assert!((0..10).all(|len| queue.push(message(len))));
+        let lens: Vec<_> = queue.pop().await.iter().map(|message| message.message.len()).collect();
+        assert_eq!(lens, (0..10).collect::<Vec<_>>());
+        assert_eq!(queue.waiting.lock().bytes, 0);
+    }
+
+    #[tokio::test]
+    async fn a_burst_leaves_in_several_calls_and_a_full_queue_takes_nothing_more() {
+        let (queue, half) = (Queue::default(), || message(CALL_MAX / 2 - cost(&message(0))));
+        assert!(!queue.push(message(CALL_MAX)));
+        assert!((0..8).all(|_| queue.push(half())));
+        assert!(!queue.push(message(0)));
+        for _ in 0..4 {
+            assert_eq!(queue.pop().await.len(), 2);
+        }
+        assert!((0..200_000).all(|_| queue.push(message(1))));
+        assert_eq!(queue.pop().await.len(), MESSAGES_MAX);
+    }
+
+    #[test]
+    fn a_call_that_was_overtaken_is_passed_over() {
+        let (broadcast, [one, other]) = (Broadcast::default(), [1, 2].map(|id| NodeId([id; 20])));
+        let calls =
+            [(one, 1, 1), (one, 1, 3), (one, 1, 2), (other, 1, 1), (one, 2, 1), (one, 0, 1), (one, 0, 1)];
+        let taken = calls.map(|(from, incarnation, number)| broadcast.is_next(from, incarnation, number));
+        assert_eq!(taken, [true, true, false, true, true, true, true]);
+    }
+
+    #[test]
+    fn what_is_refused_is_counted_for_each_member() {
+        let broadcast = Broadcast::default();
+        broadcast.publish(b"a", b"alone");
+        assert_eq!(broadcast.dropped(), 0);
+        broadcast.queues.store(Arc::new(vec![Arc::default(), Arc::default()]));
+        broadcast.publish(b"a", &vec![0; CALL_MAX]);
+        broadcast.publish(b"a", b"small");
+        assert_eq!(broadcast.dropped(), 2);
+    }
+}

@@ -1,0 +1,254 @@
+//! The stream of topologies: from a member that applies the log to one that does not.
+//!
+//! Few members are voters; the others learn of a change here, from any of them. The first topology is sent whole and names its
+//! index, so a stream can be resumed anywhere. Later ones are sent as the proposals that lead to them ([`Trail`]); a slow reader gets the
+//! newest instead of all.
+//!
+//! A member that follows a node which is itself cut off would not notice. So a stream ends when its source has had no
+//! leader for [`LEADERLESS_MAX`], and the follower turns to the next voter. A voter that hears no leader follows as
+//! well: it may have been removed from the group while it was away, and learns that here.
+//!
+//! Between topologies a source says now and then that it is there. Of one that stops without a word, its process or its machine, the
+//! follower would otherwise hear nothing new until the connection is given up, and it may have just been given slots.
+//!
+//! A source also says who leads. While slots of a follower's shard change hands it follows the leader besides ([`follow_leader`]): their
+//! clients wait for the group's word, which any other voter has later, and only when its own disk is done.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nuthatch_cluster::metadata::Trail;
+use nuthatch_cluster::topology::{GroupId, RaftId, Role, Topology};
+use nuthatch_proto::ids::LogIndex;
+use nuthatch_proto::rpc::{WatchRequest, WatchResponse};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
+use tonic::{Status, Streaming};
+
+use super::shared::{Event, Shared, View};
+use crate::transport::peers::PeerAddress;
+
+/// How long a node without a leader goes on to be a source, and a voter waits before it follows.
+const LEADERLESS_MAX: Duration = Duration::from_secs(3);
+
+/// How long a source may take to answer the request; the topologies come when they come.
+const BEGIN_DEADLINE: Duration = Duration::from_secs(2);
+
+/// How often a source says that it is there.
+const BEAT: Duration = Duration::from_millis(250);
+
+/// How long a source may be silent.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// How long to wait before the next source is asked.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The topologies applied here that are newer than `after`, until this node has had no leader for a while.
+pub(crate) fn lead(
+    shared: &Arc<Shared>,
+    after: u64,
+    takes_proposals: bool,
+) -> ReceiverStream<Result<WatchResponse, Status>> {
+    let (sender, stream) = mpsc::channel(1);
+    let (mut views, current) = (shared.subscribe(), Arc::clone(shared));
+    shared.runtime.spawn(async move {
+        let mut sent = after;
+        loop {
+            let mut next = pin!(next_view(&mut views, sent));
+            let view = loop {
+                tokio::select! {
+                    view = &mut next => break view,
+                    () = sender.closed() => return,
+                    () = sleep(BEAT) => {
+                        // Where there is no room, what is under way says as much.
+                        let leader = leader_out(&current.view());
+                        let _ = sender.try_send(Ok(WatchResponse { index: sent, leader, ..Default::default() }));
+                    }
+                }
+            };
+            let Some(view) = view else {
+                let _ = sender.send(Err(Status::unavailable("this node hears no leader"))).await;
+                return;
+            };
+            let response = news(&view, (takes_proposals && sent != after).then_some(LogIndex(sent)));
+            sent = response.index;
+            if sender.send(Ok(response)).await.is_err() {
+                return;
+            }
+        }
+    });
+    ReceiverStream::new(stream)
+}
+
+/// What tells of that view's topology, to who may have an earlier one to go on from.
+fn news(view: &View, has: Option<LogIndex>) -> WatchResponse {
+    let index = view.topology.applied();
+    let (topology, proposals) = match has.and_then(|has| view.trail.between(has, index)) {
+        Some(proposals) => (Bytes::new(), proposals.map(Bytes::copy_from_slice).collect()),
+        None => (view.topology.encode().into(), Vec::new()),
+    };
+    WatchResponse { index: index.0, topology, proposals, leader: leader_out(view) }
+}
+
+fn leader_out(view: &View) -> u64 {
+    view.leader.map_or(0, |leader| leader.0)
+}
+
+/// The topology that is told of so, after the `last` one.
+fn read_news(response: &WatchResponse, last: Option<Topology>) -> Result<Topology, Status> {
+    if response.proposals.is_empty() {
+        return Topology::decode(&response.topology).map_err(|error| Status::data_loss(error.to_string()));
+    }
+    let follow = |last| response.proposals.iter().try_fold(last, |so_far, next| Trail::follow(&so_far, next));
+    let topology = last.and_then(follow).filter(|topology| topology.applied().0 == response.index);
+    topology.ok_or_else(|| Status::data_loss("its proposals do not go on from what it has sent"))
+}
+
+/// The first view whose topology is newer than that index; `None` if there is no leader for a while.
+async fn next_view(views: &mut watch::Receiver<Arc<View>>, after: u64) -> Option<Arc<View>> {
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        if view.topology.applied().0 > after {
+            return Some(view);
+        }
+        if view.leader.is_some() {
+            views.changed().await.ok()?;
+        } else {
+            let changed = |view: &Arc<View>| view.leader.is_some() || view.topology.applied().0 > after;
+            timeout(LEADERLESS_MAX, views.wait_for(changed)).await.ok()?.ok()?;
+        }
+    }
+}
+
+/// Follows the group for as long as the process lives, whenever this node does not apply the log itself.
+pub(crate) async fn follow(shared: Arc<Shared>) {
+    let mut views = shared.subscribe();
+    let note_leader = |response: Result<WatchResponse, Status>| {
+        response
+            .inspect(|said| *shared.said_to_lead.lock() = (said.leader != 0).then_some(RaftId(said.leader)))
+    };
+    for turn in 0_usize.. {
+        if !must_follow(&mut views).await {
+            return;
+        }
+        let view = Arc::clone(&views.borrow());
+        let Some(source) = source(&shared, &view, turn) else {
+            let _ = timeout(LEADERLESS_MAX, views.changed()).await;
+            continue;
+        };
+        let begun = begin(&shared, &view, &source).await;
+        shared.follows.store(begun.is_ok(), Ordering::Relaxed);
+        let ended = match begun {
+            Ok(stream) => take_all(&shared, view.topology.group(), stream.map(note_leader)).await,
+            Err(status) => Err(status),
+        };
+        *shared.said_to_lead.lock() = None;
+        if let Err(status) = ended {
+            tracing::debug!("following {source} ended: {}", status.message());
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Follows the leader too, whenever this node is outside the Raft group and slots come to it or leave it. What [`follow`] does is
+/// enough without it, so whatever fails here is merely tried again.
+pub(crate) async fn follow_leader(shared: Arc<Shared>) {
+    let mut views = shared.subscribe();
+    while let Ok(view) = views.wait_for(|view| awaits_handover(view)).await.map(|view| Arc::clone(&view)) {
+        if let Some(leader) = shared.presumed_leader(&view) {
+            let following = async {
+                let stream = begin(&shared, &view, &shared.address_of(leader)).await?;
+                take_all(&shared, view.topology.group(), stream).await
+            };
+            let is_of_use = |view: &View| {
+                awaits_handover(view) && shared.presumed_leader(view).is_some_and(|now| now.id == leader.id)
+            };
+            tokio::select! {
+                _ = following => {}
+                _ = views.wait_for(|view| !is_of_use(view)) => {}
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Whether this node is outside the Raft group, and the primary of a shard that slots come to or leave.
+fn awaits_handover(view: &View) -> bool {
+    let shard = view.topology.shard_of(view.me).filter(|shard| shard.primary.node == view.me);
+    let mut under_way = view.topology.migrations().iter().filter(|one| !one.has_ended());
+    view.is_watcher()
+        && shard.is_some_and(|shard| under_way.any(|one| [one.from, one.to].contains(&shard.id)))
+}
+
+/// Waits until this node must follow another; `false` when the node stops.
+async fn must_follow(views: &mut watch::Receiver<Arc<View>>) -> bool {
+    loop {
+        if views.wait_for(|view| !view.is_alone() && !view.applies_log()).await.is_err() {
+            return false;
+        }
+        let view = Arc::clone(&views.borrow());
+        if view.is_watcher() {
+            return true;
+        }
+        // A voter: a leader may well be elected soon.
+        match timeout(LEADERLESS_MAX, views.wait_for(|view| view.is_alone() || view.applies_log())).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(_)) => return false,
+            Err(_elapsed) => return true,
+        }
+    }
+}
+
+/// Whom to follow at this turn: the voters, one after the other; each follower begins with another.
+fn source(shared: &Shared, view: &View, turn: usize) -> Option<PeerAddress> {
+    let voters = view.topology.nodes_in_role(Role::Voter).filter(|node| node.id != view.me);
+    let count = voters.clone().count();
+    let offset = usize::from(view.me.0[0]);
+    let chosen = voters.clone().nth((turn + offset).checked_rem(count)?)?;
+    Some(shared.address_of(chosen))
+}
+
+async fn begin(
+    shared: &Shared,
+    view: &View,
+    source: &PeerAddress,
+) -> Result<Streaming<WatchResponse>, Status> {
+    let group_id = view.topology.group().0.to_vec().into();
+    let request = WatchRequest { group_id, after: view.topology.applied().0, takes_proposals: true };
+    let mut client = shared.peers.client(source).map_err(|error| Status::unavailable(error.to_string()))?;
+    let begun = timeout(BEGIN_DEADLINE, client.watch(request)).await;
+    Ok(begun.map_err(|_| Status::deadline_exceeded("no answer in time"))??.into_inner())
+}
+
+/// Hands the topologies to the metadata thread until the stream ends or this node need not follow any more.
+async fn take_all(
+    shared: &Shared,
+    group: GroupId,
+    mut stream: impl Stream<Item = Result<WatchResponse, Status>> + Unpin,
+) -> Result<(), Status> {
+    let (mut views, mut last) = (shared.subscribe(), None);
+    loop {
+        let response = tokio::select! {
+            response = timeout(SILENCE_MAX, stream.next()) => {
+                response.map_err(|_| Status::deadline_exceeded("it says nothing more"))?
+            }
+            ended = views.wait_for(|view| view.applies_log() || view.topology.group() != group) => {
+                return ended.map(|_| ()).map_err(|_| Status::cancelled("the node is stopping"));
+            }
+        };
+        let Some(response) = response.transpose()? else { return Ok(()) };
+        if response.topology.is_empty() && response.proposals.is_empty() {
+            continue;
+        }
+        let topology = read_news(&response, last.take())?;
+        last = Some(topology.clone());
+        if shared.tell(Event::Followed(Box::new(topology))).is_err() {
+            return Err(Status::resource_exhausted("the metadata thread is busy"));
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Has slots move as the planner says (`nuthatch_cluster::rebalance`), while this node leads the metadata group.
+//!
+//! Who moves slots by itself must not do so while administrators are at work: a node that has just come may be about to copy
+//! another one, and slots that nobody owns may be about to be given out. So nothing is begun before the members and the shares
+//! have been as they are for [`QUIET`].
+//!
+//! Invariant: it knows nothing that the next leader would miss; what it proposes is checked when it is applied.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use nuthatch_cluster::rebalance::{self, AUTOMATIC, Order, Scope, Unit};
+use nuthatch_cluster::topology::{Migration, Topology, TopologyChange};
+use nuthatch_proto::ids::{NodeId, ShardId};
+use nuthatch_proto::slot::SLOT_COUNT;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::metadata::shared::{Shared, View};
+use crate::sys::clock;
+
+/// How long members must have been as they are.
+const QUIET: Duration = Duration::from_secs(2);
+
+/// How long slots must have had no owner before they are given out.
+const ABANDONED: Duration = Duration::from_secs(5);
+
+/// How often to look while nothing happens.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// How long after news to look: planning takes a millisecond of the thread that has to pass that news on, and every slot that changes
+/// hands is news.
+const SPACING: Duration = Duration::from_millis(50);
+
+/// Since when the cluster has been as it is.
+struct Quiet {
+    members: Vec<(ShardId, NodeId)>,
+    assigned: usize,
+    members_since: Instant,
+    slots_since: Instant,
+}
+
+impl Quiet {
+    fn new() -> Self {
+        let now = clock::monotonic();
+        Self { members: Vec::new(), assigned: 0, members_since: now, slots_since: now }
+    }
+
+    fn look(&mut self, topology: &Topology) {
+        let now = clock::monotonic();
+        let members = topology.shards().iter().flat_map(|shard| shard.members().map(|node| (shard.id, node)));
+        if !members.clone().eq(self.members.iter().copied()) {
+            self.members = members.collect();
+            (self.members_since, self.slots_since) = (now, now);
+        }
+        if topology.assigned() != self.assigned {
+            (self.assigned, self.slots_since) = (topology.assigned(), now);
+        }
+    }
+}
+
+/// Plans for as long as the process lives.
+pub(crate) async fn plan(shared: Arc<Shared>) {
+    let mut views = shared.subscribe();
+    let mut quiet = Quiet::new();
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        if view.leads && !view.joining {
+            quiet.look(&view.topology);
+            if quiet.members_since.elapsed() >= QUIET {
+                go_on(&shared, &view, &quiet).await;
+            }
+        } else {
+            quiet = Quiet::new();
+        }
+        // An error means that the node is ending.
+        if timeout(PAUSE, views.changed()).await.is_ok_and(|changed| changed.is_err()) {
+            return;
+        }
+        sleep(SPACING).await;
+    }
+}
+
+async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) {
+    let topology = &view.topology;
+    let automatic = topology.setting(AUTOMATIC) == Some("yes");
+    let unowned = topology.assigned() < usize::from(SLOT_COUNT);
+    let is_once = Order::agreed(topology) == Some(Order::Once);
+    // Slots that were taken from a node may have keys there still; a cluster without any has none.
+    if (automatic && unowned && quiet.slots_since.elapsed() >= ABANDONED)
+        || (is_once && topology.assigned() == 0)
+    {
+        return propose(shared, vec![TopologyChange::AssignByRing], "slots without an owner").await;
+    }
+    let scope = Scope::agreed(topology);
+    let ended = |id| shared.migrations.get(id).changed.0;
+    let mut units = rebalance::resumed(topology, clock::now().0, ended);
+    if units.is_empty() {
+        units = rebalance::next(topology, scope, clock::now().0, ended).begin;
+    }
+    if !units.is_empty() {
+        let changes = units.iter().filter_map(|unit| start(topology, unit)).collect();
+        return propose(shared, changes, "slots that should move").await;
+    }
+    let is_done = || {
+        rebalance::goal(topology, scope).is_empty()
+            && !topology.migrations().iter().any(Migration::is_syncing)
+    };
+    if is_once && is_done() {
+        propose(shared, vec![Order::change(None)], "the end of a rebalance").await;
+    }
+}
+
+/// The change that begins a unit.
+pub(crate) fn start(topology: &Topology, unit: &Unit) -> Option<TopologyChange> {
+    let primary = |id| topology.shard(id).map(|shard| shard.primary.node);
+    let (from, to) = (primary(unit.from)?, primary(unit.to)?);
+    Some(TopologyChange::StartMigration { slots: unit.slots.clone(), from, to })
+}
+
+async fn propose(shared: &Shared, changes: Vec<TopologyChange>, what: &str) {
+    if let Err(error) = shared.propose(changes).await {
+        // It is planned anew, from what is so then.
+        tracing::debug!("{what}: {error}");
+    }
+}

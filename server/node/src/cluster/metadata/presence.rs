@@ -1,0 +1,279 @@
+//! Who is there: each node asks the others in turn whether they answer.
+//!
+//! What it finds is this node's own observation: it is shown in CLUSTER NODES, and the leader tells it to the metadata
+//! machine, which would choose the next voter among members that answer (those outside the Raft group say nothing by
+//! themselves), and goes by it when it declares nodes dead (`health`). It decides nothing itself.
+//!
+//! So only the leader asks everybody in each turn. Were all to do that, the questions would grow with the square of the members, and be most
+//! of what a cluster at rest does. The others go round in [`TURNS_PER_ROUND`] turns, and keep asking those who are in doubt.
+//!
+//! Invariants: a bounded number of probes is under way; large clusters are gone through in turns; the notes are about
+//! members only.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::topology::Node;
+use nuthatch_cluster::views::{Link, PeerView};
+use nuthatch_proto::ids::{NodeId, ReplicationOffset, Timestamp};
+use nuthatch_proto::rpc::ProbeResponse;
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
+
+use super::shared::{Event, Shared};
+use crate::sys::clock;
+
+/// Over how long the questions of a turn are spread: asked at once, they take from clients the cores of a machine with several nodes.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// How many nodes are asked in one turn at most.
+const ASKED_MAX: usize = 8;
+
+/// In how many turns a node that does not lead asks all others, unless that is too many for each.
+const TURNS_PER_ROUND: usize = 4;
+
+/// Unanswered probes in a row after which a node is shown as disconnected.
+const FAILURES_MIN: u32 = 2;
+
+/// After how many milliseconds a probe should have been answered.
+const OVERDUE: u64 = 500;
+
+/// What is noted of the other members.
+#[derive(Debug, Default)]
+pub(crate) struct Presence(Mutex<HashMap<NodeId, Note>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Note {
+    /// When it was last asked without an answer yet; 0 if it has answered.
+    asked: Timestamp,
+    /// When it last answered, or when the notes on it begin.
+    answered: Timestamp,
+    /// When it first answered after a silence, or when the notes on it begin.
+    since: Timestamp,
+    /// How many times in a row it has not answered.
+    failures: u32,
+    /// Where the log of its shard ended when it last answered.
+    offset: ReplicationOffset,
+}
+
+impl Note {
+    fn new(now: Timestamp) -> Self {
+        Self { asked: Timestamp(0), answered: now, since: now, failures: 0, offset: ReplicationOffset(0) }
+    }
+
+    /// Whether it owes an answer that should have come by now, and was silent for so many milliseconds. The turns in which it was not
+    /// asked do not count.
+    fn is_suspected(&self, now: Timestamp, patience: u64) -> bool {
+        let overdue = self.asked != Timestamp(0) && now.0.saturating_sub(self.asked.0) > OVERDUE;
+        let silent_since = self.answered.0.max(self.asked.0.saturating_sub(INTERVAL.as_millis() as u64));
+        overdue && now.0.saturating_sub(silent_since) > patience
+    }
+
+    /// One unanswered probe is no news: tools leave out nodes that are shown as disconnected.
+    fn is_connected(&self) -> bool {
+        self.failures < FAILURES_MIN
+    }
+}
+
+impl Presence {
+    fn ask(&self, node: NodeId, now: Timestamp) {
+        let mut notes = self.0.lock();
+        let note = notes.entry(node).or_insert(Note::new(now));
+        if note.asked == Timestamp(0) {
+            note.asked = now;
+        }
+    }
+
+    /// Notes the answer to a question, if there was one: where the node's log ends.
+    fn answer(&self, node: NodeId, now: Timestamp, answer: Option<ReplicationOffset>) {
+        let mut notes = self.0.lock();
+        let Some(note) = notes.get_mut(&node) else { return };
+        if let Some(offset) = answer {
+            let since = if note.is_connected() { note.since } else { now };
+            *note = Note { since, offset, ..Note::new(now) };
+        } else {
+            note.failures = note.failures.saturating_add(1);
+        }
+    }
+
+    /// Whether it was never asked, or has not answered since it was.
+    fn is_in_doubt(&self, node: NodeId) -> bool {
+        self.0.lock().get(&node).is_none_or(|note| note.asked != Timestamp(0))
+    }
+
+    /// Which of the `others` to ask in a turn that begins with the one at place `next`; that goes on to where the next turn begins.
+    fn choose(&self, others: &[NodeId], next: &mut usize, leads: bool) -> Vec<NodeId> {
+        let due = if leads { others.len() } else { others.len().div_ceil(TURNS_PER_ROUND) }.min(ASKED_MAX);
+        let (earlier, later) = others.split_at(next.checked_rem(others.len()).unwrap_or(0));
+        *next = earlier.len() + due;
+        let in_order = later.iter().chain(earlier).copied().enumerate();
+        let chosen = in_order.filter(|(place, node)| *place < due || self.is_in_doubt(*node));
+        chosen.map(|(_, node)| node).take(ASKED_MAX).collect()
+    }
+
+    fn retain(&self, mut is_member: impl FnMut(NodeId) -> bool) {
+        self.0.lock().retain(|node, _| is_member(*node));
+    }
+
+    /// What this node has seen of those members; who owes an answer and has been silent for longer than `patience` is
+    /// suspected. Who has not been asked yet is taken to be there.
+    pub(crate) fn peers<'a>(
+        &self,
+        members: impl Iterator<Item = &'a Node>,
+        now: Timestamp,
+        patience: Duration,
+    ) -> BTreeMap<NodeId, PeerView> {
+        let notes = self.0.lock();
+        let patience = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
+        let seen = |node: &Node| {
+            let note = notes.get(&node.id).copied().unwrap_or(Note::new(now));
+            let connected = note.is_connected();
+            let link =
+                Link { outgoing: true, created: note.since, send_buffer_allocated: 0, send_buffer_used: 0 };
+            let peer = PeerView {
+                connected,
+                suspected: note.is_suspected(now, patience),
+                ping_sent: note.asked,
+                pong_received: note.answered,
+                replication_offset: note.offset,
+                links: connected.then_some(link).into_iter().collect(),
+            };
+            (node.id, peer)
+        };
+        members.map(seen).collect()
+    }
+}
+
+/// Looks for as long as the process lives, while there are others.
+pub(crate) async fn look(shared: Arc<Shared>) {
+    let (mut views, mut next) = (shared.subscribe(), 0);
+    // Nobody's turn waits for one that is silent, and that one has one question open at a time.
+    let mut open: HashMap<NodeId, JoinHandle<bool>> = HashMap::new();
+    while let Ok(view) = views.wait_for(|view| !view.is_alone()).await.map(|view| Arc::clone(&view)) {
+        shared.presence.retain(|id| view.topology.node(id).is_some());
+        let others: Vec<_> = view.topology.nodes().map(|node| node.id).filter(|id| *id != view.me).collect();
+        let chosen = shared.presence.choose(&others, &mut next, view.leads);
+        let began = Instant::now();
+        for (place, node) in (0..).zip(chosen.iter().filter_map(|id| view.topology.node(*id))) {
+            sleep_until(began + INTERVAL * place / chosen.len() as u32).await;
+            open.retain(|_, question| !question.is_finished());
+            open.entry(node.id).or_insert_with(|| tokio::spawn(ask(Arc::clone(&shared), node.clone())));
+        }
+        sleep_until(began + INTERVAL).await;
+    }
+}
+
+/// Whether it answers.
+pub(crate) async fn ask(shared: Arc<Shared>, node: Node) -> bool {
+    let group = shared.view().topology.group();
+    shared.presence.ask(node.id, clock::now());
+    let answer = shared.probe(&shared.address_of(&node)).await;
+    let meant = |answer: &ProbeResponse| answer.node_id[..] == node.id.0 && answer.group_id[..] == group.0;
+    let offset = answer.ok().filter(meant).map(|answer| ReplicationOffset(answer.replication_offset));
+    shared.presence.answer(node.id, clock::now(), offset);
+    if offset.is_some() && shared.view().leads {
+        // A full queue drops the news; the next turn brings it again.
+        let _ = shared.tell(Event::HeardFrom(node.raft_id));
+    }
+    offset.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const THERE: Option<ReplicationOffset> = Some(ReplicationOffset(7));
+
+    #[test]
+    fn a_node_is_disconnected_after_two_failures_and_back_at_once() {
+        let presence = Presence::default();
+        let id = NodeId([1; 20]);
+        let seen = || {
+            let note = presence.0.lock()[&id];
+            (note.is_connected(), note.answered.0, note.asked.0, note.since.0)
+        };
+        presence.ask(id, Timestamp(1000));
+        presence.answer(id, Timestamp(1005), THERE);
+        assert_eq!(seen(), (true, 1005, 0, 1000));
+        presence.ask(id, Timestamp(2000));
+        presence.answer(id, Timestamp(3000), None);
+        assert_eq!(seen(), (true, 1005, 2000, 1000), "once is no news");
+        presence.ask(id, Timestamp(4000));
+        presence.answer(id, Timestamp(5000), None);
+        assert_eq!(seen(), (false, 1005, 2000, 1000), "asked since the first silence");
+        presence.answer(id, Timestamp(6000), THERE);
+        assert_eq!(seen(), (true, 6000, 0, 6000));
+        presence.retain(|_| false);
+        assert!(presence.0.lock().is_empty());
+    }
+
+    #[test]
+    fn who_owes_an_answer_for_too_long_is_suspected() {
+        let presence = Presence::default();
+        let id = NodeId([1; 20]);
+        let suspected =
+            |now: u64, patience: u64| presence.0.lock()[&id].is_suspected(Timestamp(now), patience);
+        presence.ask(id, Timestamp(1000));
+        presence.answer(id, Timestamp(1005), THERE);
+        assert!(!suspected(60_000, 1500), "it owes nothing: nobody has asked");
+        presence.ask(id, Timestamp(2000));
+        assert!(!suspected(2400, 300), "it was asked a moment ago");
+        assert!(suspected(2600, 300) && !suspected(2600, 1100) && suspected(2601, 1100));
+        presence.answer(id, Timestamp(3000), None);
+        assert!(suspected(3101, 1600));
+        presence.answer(id, Timestamp(3500), THERE);
+        assert!(!suspected(60_000, 1600));
+    }
+
+    #[test]
+    fn the_time_in_which_nobody_asked_is_no_silence() {
+        let (presence, others) = answering(1);
+        presence.ask(others[0], Timestamp(60_000));
+        let suspected = |now: u64| presence.0.lock()[&others[0]].is_suspected(Timestamp(now), 5000);
+        assert!(!suspected(64_000) && suspected(65_000));
+    }
+
+    /// So many members, who have all answered.
+    fn answering(count: u8) -> (Presence, Vec<NodeId>) {
+        let (presence, others) = (Presence::default(), (0..count).map(|id| NodeId([id; 20])));
+        for id in others.clone() {
+            presence.ask(id, Timestamp(1000));
+            presence.answer(id, Timestamp(1005), THERE);
+        }
+        (presence, others.collect())
+    }
+
+    fn turns<const COUNT: usize>(presence: &Presence, others: &[NodeId], leads: bool) -> [Vec<u8>; COUNT] {
+        let mut next = 0;
+        [(); COUNT].map(|()| presence.choose(others, &mut next, leads).iter().map(|id| id.0[0]).collect())
+    }
+
+    #[test]
+    fn the_leader_asks_all_in_each_turn_and_the_others_go_round() {
+        let (presence, others) = answering(7);
+        assert_eq!(turns(&presence, &others, true), [[0, 1, 2, 3, 4, 5, 6]; 2]);
+        assert_eq!(turns(&presence, &others, false), [[0, 1], [2, 3], [4, 5], [6, 0], [1, 2]]);
+        assert_eq!(turns(&presence, &[], false), [[0; 0]; 2]);
+    }
+
+    #[test]
+    fn who_is_new_or_silent_is_asked_in_each_turn() {
+        let (presence, mut others) = answering(3);
+        others.push(NodeId([3; 20]));
+        presence.ask(others[1], Timestamp(2000));
+        presence.answer(others[1], Timestamp(3000), None);
+        assert_eq!(turns(&presence, &others, false), [vec![0, 1, 3], vec![1, 3], vec![2, 3, 1]]);
+    }
+
+    #[test]
+    fn however_many_are_in_doubt_each_has_its_turn() {
+        let (_, others) = answering(20);
+        let turns: [_; TURNS_PER_ROUND] = turns(&Presence::default(), &others, false);
+        assert!(turns.iter().all(|turn| turn.len() == ASKED_MAX));
+        assert_eq!(turns.concat().into_iter().collect::<BTreeSet<_>>().len(), others.len());
+    }
+}

@@ -1,0 +1,154 @@
+//! Telling the group of this run of the process, and where it is reached, until the group knows.
+//!
+//! A node may serve nothing before its process is registered: the registration is what tells the group that it came
+//! back empty. It is repeated until it is applied, however long the group has no leader. A node that the group has
+//! forgotten meanwhile learns it here, and begins anew, alone.
+
+use std::net::{IpAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::topology::{Address, GroupId, RESTART_EMPTY, Rejected, TopologyChange};
+use tokio::time::sleep;
+
+use super::propose::ProposeError;
+use super::shared::{Event, Shared, View};
+
+/// How long to wait after a registration that was not answered.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// How long to wait after the group has refused to have this node as a witness.
+const WITNESS_PAUSE: Duration = Duration::from_secs(5);
+
+/// Registers whenever the group does not know this process, for as long as the process lives.
+pub(crate) async fn register(shared: Arc<Shared>) {
+    let mut views = shared.subscribe();
+    loop {
+        let unknown = |view: &Arc<View>| !view.joining && !view.is_registered();
+        let Ok(view) = views.wait_for(unknown).await.map(|view| Arc::clone(&view)) else { return };
+        let group = view.topology.group();
+        let Some(address) = address(&shared, &view) else {
+            begin_anew(&shared, group).await;
+            continue;
+        };
+        let (node, storage, process) = (view.me, view.storage, view.process);
+        let register = TopologyChange::Register { node, storage, process, address };
+        let changes = word_beforehand(&shared, &view).into_iter().chain([register]).collect();
+        match shared.propose(changes).await {
+            Ok(_) | Err(ProposeError::OtherGroup) => {}
+            Err(ProposeError::Rejected(text)) if text == Rejected::UnknownNode(node).to_string() => {
+                begin_anew(&shared, group).await;
+            }
+            Err(error) => {
+                tracing::warn!("this node is not registered with its cluster yet: {error}");
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+/// What this node was started with, if the cluster was never told: whether shards may begin from nothing is decided by this entry.
+fn word_beforehand(shared: &Shared, view: &View) -> Option<TopologyChange> {
+    let is_news = shared.rules().restart_empty && view.topology.setting(RESTART_EMPTY).is_none();
+    is_news.then(|| TopologyChange::Config { key: RESTART_EMPTY.to_owned(), value: Some("yes".to_owned()) })
+}
+
+/// Tells the group where this node is reached whenever the configuration says something else, for as long as the process lives.
+pub(crate) async fn announce(shared: Arc<Shared>) {
+    loop {
+        shared.announce.changed().await;
+        while !is_announced(&shared).await {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Whether the group knows this node's address by now. One that does not know the node yet is told by [`register`].
+async fn is_announced(shared: &Shared) -> bool {
+    let view = shared.view();
+    if view.joining || !view.is_registered() {
+        return false;
+    }
+    let Some(address) = address(shared, &view) else { return false };
+    if view.topology.node(view.me).is_some_and(|node| node.address == address) {
+        return true;
+    }
+    let (node, storage, process) = (view.me, view.storage, view.process);
+    shared.propose(vec![TopologyChange::Register { node, storage, process, address }]).await.is_ok()
+}
+
+/// Tells a cluster that has not agreed on a durability which one this node was started with, for as long as the process lives.
+pub(crate) async fn share_policy(shared: Arc<Shared>) {
+    let mut views = shared.subscribe();
+    let news = |view: &View| shared.rules().policy.unagreed(&view.topology);
+    // One that has only joined does not decide for those that serve.
+    let has_data =
+        |view: &View| view.topology.shard_of(view.me).is_some_and(|own| view.topology.has_slots(own.id));
+    let is_due = |view: &Arc<View>| {
+        view.is_registered() && !view.is_alone() && !news(view).is_empty() && has_data(view)
+    };
+    while let Ok(changes) = views.wait_for(is_due).await.map(|view| news(&view)) {
+        if shared.propose(changes).await.is_err() {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Tells the group whether this node is a witness, for as long as the process lives.
+pub(crate) async fn be_witness(shared: Arc<Shared>) {
+    loop {
+        sleep(PAUSE).await;
+        let (view, witness) = (shared.view(), shared.rules().witness);
+        let known = view.topology.node(view.me).filter(|_| view.is_registered() && !view.joining);
+        if known.is_none_or(|node| node.witness == witness) {
+            continue;
+        }
+        let change = TopologyChange::SetWitness { node: view.me, witness };
+        if let Err(error) = shared.propose(vec![change]).await {
+            tracing::warn!("option 'witness' has no effect yet: {error}");
+            sleep(WITNESS_PAUSE).await;
+        }
+    }
+}
+
+/// The address to register with: configured, or the one the group knows if this machine still has it, or the one towards
+/// the leader. `None`: the group does not know the node at all.
+fn address(shared: &Shared, view: &View) -> Option<Address> {
+    let known = &view.topology.node(view.me)?.address.host;
+    let leader = || view.other_leader().and_then(|leader| leader.address.host.parse().ok());
+    let found = || if is_local(known) { known.clone() } else { shared.own_address(leader()).host };
+    Some(shared.announce.address(found))
+}
+
+/// Begins anew when the group can do without the node, unless it has left that group by now (a reset does the same).
+async fn begin_anew(shared: &Shared, group: GroupId) {
+    let left = shared.view().topology.applied();
+    if let Err(error) = shared.await_dismissal(group, left).await {
+        tracing::warn!("the cluster has forgotten this node, but not replaced it yet: {error}");
+        return;
+    }
+    let _turn = shared.membership.lock().await;
+    if shared.view().topology.group() == group {
+        tracing::warn!("the cluster has forgotten this node: it begins anew, alone");
+        // An error means that the node is stopping.
+        let _ = shared.ask(|done| Event::Reset(false, done)).await;
+    }
+}
+
+/// Whether this machine still has that address. A name is taken to be right.
+fn is_local(host: &str) -> bool {
+    host.parse::<IpAddr>().map_or(true, |ip| UdpSocket::bind((ip, 0)).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cluster::metadata::register::is_local;
+
+    #[test]
+    fn only_addresses_of_this_machine_are_local() {
+        assert!(is_local("127.0.0.1"));
+        assert!(is_local("some-name.example"));
+        // Kept for documentation, so no machine has it.
+        assert!(!is_local("192.0.2.77"));
+    }
+}

@@ -1,0 +1,353 @@
+//! What a replica was sent, on its way into its data.
+//!
+//! Nearly all of it is applied at once, by the thread that replicates. What may take long is not: a large value, thousands of its elements, and records
+//! that have to wait for a script or a long read of clients here. Another thread does that, and those that come meanwhile
+//! queue behind it. They count as held: a node that becomes the primary applies them before it serves ([`Applier::settle`]). So
+//! no write waits for the work, and the primary goes on hearing this node.
+//!
+//! Invariants: records are applied in their order, and are in the log when they are in the data, not before; whoever changes
+//! the data or the log in another way has waited for all of them.
+//!
+//! A primary's thread is as busy: large values that come to it with a slot are applied in the same way.
+//!
+//! Neighbours: `driver` owns it, `link` refuses what there is no room for, `migration` stages.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nuthatch_engine::effect::record::Record;
+use nuthatch_engine::{Context, Engine, NoEffects, Rng, Seat, Stats, Unapplied};
+use nuthatch_proto::ids::ReplicationOffset;
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+
+use super::driver::give_up;
+use crate::effects::feed::Feed;
+use crate::sys::clock;
+
+/// What is longer is a large value, or has one: no more short records are sent at a time.
+pub(super) const AT_ONCE: usize = 256 * 1024;
+
+/// More records of one slot in a row are the elements of a large value, and take milliseconds however short they are.
+const RUN_AT_ONCE: usize = 1024;
+
+/// For how long the thread that replicates waits for clients.
+pub(super) const PATIENCE: Duration = Duration::from_millis(2);
+
+/// How much may wait and count as held. Then the primary hears no more than what is applied, and sends no more.
+const ROOM: usize = 16 * 1024 * 1024;
+
+/// How much may come all the same before the primary can know. A large value may be the last of it.
+const LATE_MAX: usize = 1024 * 1024;
+
+/// See the module.
+pub(super) struct Applier {
+    target: Target,
+    seat: Seat,
+    queue: Arc<Queue>,
+}
+
+/// Where it goes.
+#[derive(Clone)]
+struct Target {
+    engine: Arc<Engine>,
+    feed: Arc<Feed>,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: Mutex<Waiting>,
+    /// Nothing waits any more.
+    emptied: Condvar,
+}
+
+/// What waits, and the other thread with it.
+#[derive(Default)]
+struct Waiting {
+    work: VecDeque<Work>,
+    bytes: usize,
+    /// How much of that came when there was no room.
+    late: usize,
+    /// Where the log will end; none while there is no work.
+    end: Option<ReplicationOffset>,
+}
+
+impl Waiting {
+    fn is_full(&self) -> bool {
+        self.bytes > ROOM && self.work.len() > 1
+    }
+}
+
+/// Records, and who is told whether they fit. If nobody is, they have to.
+struct Work {
+    records: Bytes,
+    told: Option<oneshot::Sender<Result<usize, Unapplied>>>,
+}
+
+impl Applier {
+    pub(super) fn new(engine: &Arc<Engine>, feed: &Arc<Feed>) -> Self {
+        let target = Target { engine: Arc::clone(engine), feed: Arc::clone(feed) };
+        Self { target, seat: engine.seat(), queue: Arc::default() }
+    }
+
+    /// Applies records that begin there, now or behind those that wait. What does not fit ends the process.
+    pub(super) fn apply(&self, start: ReplicationOffset, mut records: Bytes) {
+        let behind = self.queue.waiting.lock().end;
+        let end = behind.unwrap_or_else(|| self.target.feed.log.end());
+        if end != start {
+            give_up(&format!("what comes next begins at {start}, and what is here ends at {end}"));
+        }
+        let last = ReplicationOffset(start.0 + records.len() as u64);
+        if behind.is_none()
+            && records.len() <= AT_ONCE
+            && !has_long_runs(&records)
+            && let Some(_turn) = self.seat.turn_within(PATIENCE)
+        {
+            let applied =
+                self.target.apply(&records, |cx| self.target.engine.apply_within(cx, &records, PATIENCE));
+            let _ = records.split_to(applied.unwrap_or_else(|why| astray(&why)));
+        }
+        if !records.is_empty() {
+            self.put_off(Work { records, told: None }, last);
+        }
+    }
+
+    /// The same of a large value that comes to slots which nobody sees yet: whether it fits.
+    pub(super) fn stage(&self, records: Bytes) -> oneshot::Receiver<Result<usize, Unapplied>> {
+        let (told, applied) = oneshot::channel();
+        self.put_off(Work { records, told: Some(told) }, self.target.feed.log.end());
+        applied
+    }
+
+    fn put_off(&self, work: Work, end: ReplicationOffset) {
+        let mut waiting = self.queue.waiting.lock();
+        if waiting.is_full() {
+            waiting.late += work.records.len();
+        }
+        waiting.bytes += work.records.len();
+        waiting.work.push_back(work);
+        if waiting.end.replace(end).is_none() {
+            let (target, queue) = (self.target.clone(), Arc::clone(&self.queue));
+            spawn_blocking(move || target.work_off(&queue));
+        }
+    }
+
+    /// Whether records wait.
+    pub(super) fn is_behind(&self) -> bool {
+        self.queue.waiting.lock().end.is_some()
+    }
+
+    /// Up to where records count as held, if not all do.
+    pub(super) fn held(&self) -> Option<ReplicationOffset> {
+        self.queue.waiting.lock().is_full().then(|| self.target.feed.log.appended())
+    }
+
+    /// Whether more comes than a primary sends that hears what this node says.
+    pub(super) fn is_flooded(&self) -> bool {
+        self.queue.waiting.lock().late > LATE_MAX
+    }
+
+    /// Waits until nothing waits.
+    pub(super) fn settle(&self) {
+        let mut waiting = self.queue.waiting.lock();
+        self.queue.emptied.wait_while(&mut waiting, |waiting| waiting.end.is_some());
+    }
+}
+
+/// Whether more records follow one of the same slot than the thread that replicates has the time for.
+pub(super) fn has_long_runs(mut records: &[u8]) -> bool {
+    // Hardly any is shorter.
+    if records.len() <= 8 * RUN_AT_ONCE {
+        return false;
+    }
+    let (mut last, mut count) = (None, 0);
+    while let Ok(Some((slot, length))) = Record::slot_of(records) {
+        count += usize::from(last.replace(slot) == Some(slot));
+        records = &records[length..];
+    }
+    count > RUN_AT_ONCE
+}
+
+/// Ends the process.
+fn astray(why: &Unapplied) -> ! {
+    give_up(&format!("what the primary sent is not applied: {why}"))
+}
+
+impl Target {
+    /// Has records applied, in a turn of the caller, and appends as many to the log; how many bytes they took.
+    fn apply(
+        &self,
+        records: &Bytes,
+        apply: impl FnOnce(&mut Context<'_>) -> Result<usize, Unapplied>,
+    ) -> Result<usize, Unapplied> {
+        let applied = silently(apply)?;
+        self.feed.log.extend_shared(&records.slice(..applied));
+        Ok(applied)
+    }
+
+    /// Applies all that waits.
+    fn work_off(&self, queue: &Queue) {
+        let (seat, staging_seat) = (self.engine.seat(), self.engine.hidden_seat());
+        while let Some(Work { records, told }) = queue.next() {
+            match told {
+                // Who does not want to know any more has seen to the slots.
+                Some(told) => _ = told.send(self.stage(&staging_seat, &records)),
+                None => {
+                    let prepared = self.engine.prepare(&records);
+                    let _turn = seat.turn();
+                    match self.apply(&records, |cx| self.engine.apply_prepared(cx, prepared)) {
+                        Ok(applied) if applied == records.len() => {}
+                        Ok(_) => give_up("the last of the records that came together is not whole"),
+                        Err(why) => astray(&why),
+                    }
+                }
+            }
+        }
+    }
+
+    /// Applies records to slots that nobody sees yet, of a node that may have replicas.
+    fn stage(&self, seat: &Seat, records: &Bytes) -> Result<usize, Unapplied> {
+        // Nothing long is copied in the turn: scripts wait for its end.
+        let prepared = self.engine.prepare(records);
+        let _apart = self.feed.log.staging.lock();
+        let _turn = seat.turn();
+        let apply = |cx: &mut Context<'_>| self.engine.apply_prepared(cx, prepared);
+        if self.feed.is_logged() { self.apply(records, apply) } else { silently(apply) }
+    }
+}
+
+/// Does work on the engine of which nobody is told.
+fn silently<R>(work: impl FnOnce(&mut Context<'_>) -> R) -> R {
+    work(&mut Context::new(clock::now(), &NoEffects, &mut Stats::default(), &mut Rng::new(0)))
+}
+
+/// Applies records to slots that nobody sees yet, and has the replicas do the same. The caller has a turn, and
+/// [`EffectLog::staging`](crate::effects::log::EffectLog::staging).
+pub(super) fn stage(engine: &Engine, feed: &Feed, records: &[u8]) -> Result<usize, Unapplied> {
+    let applied = silently(|cx| engine.apply(cx, records))?;
+    if feed.is_logged() {
+        feed.log.extend(&records[..applied]);
+    }
+    Ok(applied)
+}
+
+impl Queue {
+    /// The next work; if there is none, that is the end of it.
+    fn next(&self) -> Option<Work> {
+        let mut waiting = self.waiting.lock();
+        let work = waiting.work.pop_front();
+        waiting.bytes -= work.as_ref().map_or(0, |work| work.records.len());
+        if !waiting.is_full() {
+            waiting.late = 0;
+        }
+        if work.is_none() {
+            waiting.end = None;
+            self.emptied.notify_all();
+        }
+        work
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nuthatch_engine::effect::record::append;
+    use nuthatch_engine::{Effect, EngineOptions};
+    use nuthatch_proto::slot::Slot;
+
+    use super::*;
+
+    fn records(values: &[(&[u8], &[u8])]) -> Bytes {
+        let mut records = Vec::new();
+        for &(key, value) in values {
+            let effect = Effect::Set { key, value, deadline: None };
+            append(&mut records, 0, Slot::of_key(key), &effect).expect("it is short enough");
+        }
+        records.into()
+    }
+
+    fn applier() -> (Arc<Engine>, Applier) {
+        let engine = Arc::new(Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 }));
+        let applier = Applier::new(&engine, &Arc::default());
+        (engine, applier)
+    }
+
+    #[test]
+    fn what_does_not_take_long_is_there_at_once() {
+        let (engine, applier) = applier();
+        let few = records(&[(b"a", b"1"), (b"b", b"2")]);
+        let end = ReplicationOffset(few.len() as u64);
+        applier.apply(ReplicationOffset(0), few);
+        assert_eq!((applier.is_behind(), applier.target.feed.log.end()), (false, end));
+        assert_eq!(engine.count_keys_in_slot(0, Slot::of_key(b"b")), 1);
+    }
+
+    #[test]
+    fn many_records_take_long_if_they_are_of_one_slot() {
+        let of = |keys: &[&[u8]], times| {
+            records(&keys.repeat(times).iter().map(|key| (*key, &b"1"[..])).collect::<Vec<_>>())
+        };
+        assert!(has_long_runs(&of(&[b"a"], 2 * RUN_AT_ONCE)));
+        assert!(
+            !has_long_runs(&of(&[b"a"], RUN_AT_ONCE)) && !has_long_runs(&of(&[b"a", b"b"], 2 * RUN_AT_ONCE))
+        );
+    }
+
+    #[tokio::test]
+    async fn who_is_in_the_way_holds_up_what_comes_and_not_the_thread() {
+        let (engine, applier) = applier();
+        let (first, second) = (records(&[(b"a", b"1")]), records(&[(b"a", b"2"), (b"b", &[3; 2 * AT_ONCE])]));
+        let mut end = ReplicationOffset(0);
+        let seat = engine.seat();
+        engine.alone(&seat, || {
+            for records in [&first, &second] {
+                applier.apply(end, records.clone());
+                end.0 += records.len() as u64;
+            }
+            assert_eq!((applier.is_behind(), applier.target.feed.log.end()), (true, ReplicationOffset(0)));
+        });
+        // Long ones wait even if nobody is in the way.
+        applier.apply(end, records(&[(b"c", &[3; 2 * AT_ONCE])]));
+        applier.settle();
+        assert!(!applier.is_behind() && applier.target.feed.log.end() > end);
+        assert_eq!([b"a", b"b", b"c"].map(|key| engine.count_keys_in_slot(0, Slot::of_key(key))), [1; 3]);
+    }
+
+    #[tokio::test]
+    async fn what_there_is_no_room_for_is_not_confirmed() {
+        let (engine, applier) = applier();
+        let large = records(&[(b"a", &[3; ROOM])]);
+        let length = large.len() as u64;
+        let seat = engine.seat();
+        engine.alone(&seat, || {
+            let send = |at| {
+                applier.apply(ReplicationOffset(at * length), large.clone());
+                (applier.held(), applier.is_flooded())
+            };
+            assert_eq!([send(0).1, send(1).1], [false; 2], "the primary could not know");
+            // The other thread takes the first out of the line at some time.
+            send(2);
+            assert_eq!(send(3), (Some(ReplicationOffset(0)), true));
+        });
+        applier.settle();
+        assert_eq!((applier.held(), applier.is_flooded()), (None, false));
+        assert_eq!(applier.target.feed.log.end(), ReplicationOffset(4 * length));
+    }
+
+    #[tokio::test]
+    async fn who_stages_hears_whether_it_fits() {
+        let (engine, applier) = applier();
+        let fits = records(&[(b"a", b"1")]);
+        assert_eq!(applier.stage(fits.clone()).await, Ok(Ok(fits.len())));
+        assert_eq!(engine.count_keys_in_slot(0, Slot::of_key(b"a")), 1);
+        assert_eq!(applier.target.feed.log.end(), ReplicationOffset(0), "there is no replica");
+        applier.target.feed.keep_log(true);
+        let mut gone = Vec::new();
+        append(&mut gone, 0, Slot::of_key(b"b"), &Effect::Delete { key: b"b" }).expect("it is short enough");
+        assert!(matches!(applier.stage(gone.into()).await, Ok(Err(Unapplied::Diverged { at: 0, .. }))));
+        assert_eq!(applier.stage(fits.clone()).await, Ok(Ok(fits.len())));
+        assert_eq!(applier.target.feed.log.end(), ReplicationOffset(fits.len() as u64));
+    }
+}

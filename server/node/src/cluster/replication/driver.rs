@@ -1,0 +1,618 @@
+//! The thread that owns this node's member of its shard, and performs what the machine says.
+//!
+//! The thread has a small runtime of its own with tasks that never run at the same time: the loop here, a task for each
+//! conversation with a replica ([`serve`](super::serve)), and one for the link to the primary ([`link`](super::link)). They
+//! share the [`Core`], which is borrowed between two awaits and never across one. Their connections are served here too: to pass
+//! each acknowledgement and each record on to another thread took more than to handle it.
+//!
+//! The machine is made anew when this node becomes another life, or comes into another shard. What the engine is (the data,
+//! or a copy that only records change) follows its role: the change is made while nobody runs a command, and only then may
+//! the gates of the shard's slots be opened (`Replication::is_ready`).
+//!
+//! Invariants: outputs are performed in their order, before the next input; a replica's records are applied before they are
+//! acknowledged, or are in line for it ([`applier`](super::applier)); a copy that a record does not fit ends the process, because nothing of it can be trusted and only a new
+//! life says so to all.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nuthatch_cluster::replication::durability::Policy;
+use nuthatch_cluster::replication::message::{Fenced, Message, Proposed};
+use nuthatch_cluster::replication::shard_clock::ShardClock;
+use nuthatch_cluster::replication::timing::Time;
+use nuthatch_cluster::replication::{FailoverInput, Input, Member, Outcome, Output, Role, Settings};
+use nuthatch_cluster::topology::{Grant, GroupId, Outcome as Verdict, Shard};
+use nuthatch_engine::{Context, Engine, NoEffects, Rng, Seat, Stats};
+use nuthatch_proto::ids::{ReplicationOffset, ShardId, Timestamp};
+use nuthatch_proto::slot::Slot;
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, LocalOptions};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+
+use super::applier::Applier;
+use super::failover::{self, Failovers};
+use super::link::Link;
+use super::migration::{self, Migrations};
+use super::pace::Pace;
+use super::serve::Conversation;
+use super::switch;
+use crate::cluster::metadata::gates::Gates;
+use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared, View};
+use crate::cluster::shard::reign::Rule;
+use crate::cluster::shard::{Event, ReplicaReport, Report};
+use crate::effects::feed::Feed;
+use crate::sys::clock;
+use crate::sys::failpoints::Failpoints;
+
+/// How often the machine is told of the time.
+const TICK: Duration = Duration::from_millis(10);
+
+/// After so long without a tick this thread did not run, or had something long to apply.
+const MISSED_MS: u64 = 100;
+
+/// How long changes gather on their way to replicas while nobody waits for them: few large messages cost less than many
+/// small ones. The first change after a pause goes at once.
+const GATHER: Duration = Duration::from_millis(8);
+
+/// How many events are taken before the others have their turn.
+const EVENTS_PER_TURN: usize = 64;
+
+/// Which member a machine is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) group: GroupId,
+    pub(super) shard: ShardId,
+    pub(super) me: Grant,
+}
+
+/// What the tasks share.
+pub(super) struct Core {
+    pub(super) shared: Arc<Shared>,
+    pub(super) engine: Arc<Engine>,
+    pub(super) feed: Arc<Feed>,
+    pub(super) gates: Arc<Mutex<Gates>>,
+    pub(super) seat: Seat,
+    /// For what comes to slots that nobody sees yet.
+    pub(super) staging_seat: Seat,
+    pub(super) applier: Applier,
+    pub(super) member: Option<(Place, Member)>,
+    /// The view that the machine was last told.
+    told: Option<Shard>,
+    /// The engine holds a copy of some shard's data, or did.
+    copied: bool,
+    /// When the primary was last heard, of a replica whose copy is whole.
+    whole_at: Option<u64>,
+    pub(super) link: Option<Link>,
+    pub(super) conversations: HashMap<Grant, Conversation>,
+    /// How fast slots are copied in them.
+    pub(super) pace: Pace,
+    /// Tells the conversations that there may be more to do.
+    pub(super) stirred: watch::Sender<()>,
+    /// The records of the append that is being taken, and where they begin.
+    pub(super) records: (ReplicationOffset, Bytes),
+    /// What the machine has just answered to a fence.
+    fenced: Option<Fenced>,
+    /// The metadata leader's part.
+    pub(super) failovers: Failovers,
+    pub(super) migrations: Migrations,
+    /// The metadata thread must hear that gates may be opened.
+    untold: bool,
+    /// What the cluster has agreed on for writes.
+    pub(super) policy: Policy,
+    pub(super) clock: ShardClock,
+    /// When the machines were last told of the time.
+    ticked: Option<Time>,
+    out: Vec<Output>,
+}
+
+/// The tasks' way to it.
+pub(super) type Shares = Rc<RefCell<Core>>;
+
+/// What it works on.
+pub(crate) struct Held {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) feed: Arc<Feed>,
+    /// The metadata thread's, but for slots that are about to leave.
+    pub(crate) gates: Arc<Mutex<Gates>>,
+}
+
+/// Starts the thread.
+pub(crate) fn start(
+    shared: Arc<Shared>,
+    held: Held,
+    serve_port: impl Future<Output = ()> + Send + 'static,
+    events: mpsc::Receiver<Event>,
+) -> io::Result<JoinHandle<()>> {
+    std::thread::Builder::new().name("nuthatch-copies".to_owned()).spawn(move || {
+        let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
+        let ended = runtime.and_then(|runtime| {
+            runtime.block_on(async {
+                tokio::spawn(serve_port);
+                // A task of its own, so that a panic ends the node too, and not only what others see of it.
+                tokio::task::spawn_local(run(shared, held, events)).await.map_err(io::Error::other)
+            })
+        });
+        // A node that copies nothing and says so is better than one that seems to.
+        if let Err(error) = ended {
+            tracing::error!("the node stops: its thread for replication has ended: {error}");
+            std::process::exit(1);
+        }
+    })
+}
+
+async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>) {
+    let Held { engine, feed, gates } = held;
+    let mut views = shared.subscribe();
+    let replication = Arc::clone(&shared.replication);
+    let core = Core {
+        seat: engine.seat(),
+        staging_seat: engine.hidden_seat(),
+        applier: Applier::new(&engine, &feed),
+        engine,
+        feed: Arc::clone(&feed),
+        gates,
+        member: None,
+        told: None,
+        copied: false,
+        whole_at: None,
+        link: None,
+        conversations: HashMap::new(),
+        pace: Pace::default(),
+        stirred: watch::Sender::new(()),
+        records: Default::default(),
+        fenced: None,
+        failovers: Failovers::default(),
+        migrations: Migrations::new(Failpoints::of_environment()),
+        untold: false,
+        policy: Policy::default(),
+        clock: ShardClock::default(),
+        ticked: None,
+        out: Vec::new(),
+        shared,
+    };
+    let core = Rc::new(RefCell::new(core));
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut gathering, mut gathers) = (pin!(sleep(Duration::ZERO)), false);
+    see(&core);
+    loop {
+        let mut is_busy = false;
+        tokio::select! {
+            _ = ticks.tick() => tick(&core),
+            changed = views.changed() => match changed {
+                Ok(()) => see(&core),
+                Err(_) => return,
+            },
+            () = feed.log.grown(), if !gathers => {
+                grown(&core);
+                gathering.as_mut().reset(Instant::now() + GATHER);
+                gathers = true;
+            }
+            () = &mut gathering, if gathers => gathers = false,
+            () = replication.reign.hurried() => {}
+            () = replication.stopped() => return,
+            event = events.recv() => {
+                let Some(event) = event else { return };
+                let mut next = Some(event);
+                for _ in 0..EVENTS_PER_TURN {
+                    match next {
+                        Some(event) => hear(&core, event),
+                        None => break,
+                    }
+                    next = events.try_recv().ok();
+                }
+                if let Some(event) = next {
+                    hear(&core, event);
+                    is_busy = true;
+                }
+            }
+        }
+        settle(&core);
+        if is_busy {
+            // The conversations are tasks of the same thread.
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+pub(super) fn now() -> Time {
+    Time(clock::lease())
+}
+
+/// One step of the machine.
+pub(super) fn step(core: &Shares, input: Input) {
+    let mut out = {
+        let core = &mut *core.borrow_mut();
+        let mut out = std::mem::take(&mut core.out);
+        if let Some((_, member)) = &mut core.member {
+            member.step(now(), input, &mut out);
+        }
+        out
+    };
+    perform(core, &mut out);
+    core.borrow_mut().out = out;
+}
+
+fn perform(core: &Shares, out: &mut Vec<Output>) {
+    for output in out.drain(..) {
+        match output {
+            Output::Send { to, message: Message::Hello(hello) } => Link::dial(core, to, hello),
+            Output::Send { message: Message::Ack(ack), .. } => core.borrow_mut().acknowledge(&ack),
+            Output::Send { to, message: Message::Sync(sync) } => core.borrow_mut().answer(to, &sync),
+            // The conversations send them, with their records.
+            Output::Send { message: Message::Append(_), .. } => {}
+            Output::Ping { to, session } => core.borrow_mut().ping(to, session),
+            Output::Stream { to, session, from } => Conversation::stream(core, to, session, from),
+            Output::Serve { to, session } => Conversation::serve(core, to, session),
+            Output::Copy { session, kind } => core.borrow_mut().begin_copy(session, kind),
+            Output::Apply { start, end } => core.borrow_mut().apply(start, end),
+            Output::Clear => core.borrow_mut().clear(),
+            Output::Became(role) => core.borrow_mut().become_(role),
+            Output::Propose(proposed) => propose(core, proposed),
+            // `publish` tells those who wait, once for all that happened.
+            Output::Committed(_) | Output::Released(_) => {}
+            Output::Pause => switch::make_way(core),
+            Output::Resume => {
+                let core = core.borrow();
+                // Whoever goes on looks at the lease, and what was promised before the switch counts no more.
+                core.rule();
+                core.go_on();
+            }
+            Output::Suspect(suspect) => {
+                let core = core.borrow();
+                if let Some((place, _)) = &core.member {
+                    tracing::debug!("the primary has not heard this node for {} ms", suspect.silence_ms);
+                    let told = failover::suspect(Arc::clone(&core.shared), place.shard, suspect);
+                    core.shared.runtime.spawn(told);
+                }
+            }
+            Output::Fenced(fenced) => core.borrow_mut().fenced = Some(fenced),
+        }
+    }
+}
+
+fn hear(core: &Shares, event: Event) {
+    match event {
+        Event::Greeted { group, shard, hello, line } => {
+            let ours = core.borrow().member.as_ref().map(|(place, _)| (place.group, place.shard));
+            if ours == Some((group, shard)) {
+                core.borrow_mut().greet(hello.member, hello.session, line);
+                step(core, Input::Message(Message::Hello(hello)));
+                core.borrow_mut().end_if_idle();
+            }
+        }
+        Event::Decided(number, outcome) => step(core, Input::Decided { number, outcome }),
+        Event::Fence(shard, fence, answer) => {
+            core.borrow_mut().fenced = None;
+            if core.borrow().member.as_ref().is_some_and(|(place, _)| place.shard == shard) {
+                step(core, Input::Fence(fence));
+            }
+            let fenced = core.borrow_mut().fenced.take().filter(|fenced| fenced.epoch == fence.epoch);
+            let _ = answer.send(fenced.map(|fenced| fenced.answer));
+        }
+        Event::Fenced(shard, fenced) => failover::step(core, shard, FailoverInput::Fenced(fenced)),
+        Event::Suspected(shard, suspect) => failover::step(core, shard, FailoverInput::Suspect(suspect)),
+        Event::Heard(node) => failover::heard(core, node),
+        Event::Answered => step(core, Input::Answered),
+        Event::PromotionDecided(shard, number, outcome) => {
+            failover::step(core, shard, FailoverInput::Decided { number, outcome });
+        }
+        Event::HandOver(shard, to, answer) => switch::hand_over(core, shard, to, answer),
+        Event::Order(shard, to) => failover::step(core, shard, FailoverInput::Order { to: Some(to) }),
+        Event::Arriving { greeting, frames, out } => {
+            migration::incoming::greeted(core, &greeting, frames, out)
+        }
+        Event::Leave(answer) => {
+            let _ = answer.send(switch::begin_to_leave(core));
+        }
+    }
+}
+
+/// Tells the machine where the log ends.
+pub(super) fn grown(core: &Shares) {
+    let (backlog_start, end) = core.borrow().feed.log.span();
+    step(core, Input::Log { end, backlog_start });
+    core.borrow().stirred.send_replace(());
+}
+
+fn tick(core: &Shares) {
+    // Whatever was appended is in the machine's log before it looks at the time.
+    grown(core);
+    // What came while this thread did something else is heard first, or those who said it would be taken to be silent.
+    let ticked = core.borrow_mut().ticked.take();
+    if ticked.is_some_and(|ticked| now().since(ticked) >= MISSED_MS) {
+        return;
+    }
+    core.borrow_mut().ticked = Some(now());
+    {
+        let core = &mut *core.borrow_mut();
+        core.miss_the_silent();
+        if !core.engine.is_passive() {
+            core.clock.pull(now());
+            core.shared.replication.set_ahead(core.clock.ahead_ms());
+        }
+    }
+    step(core, Input::Tick);
+    failover::tick(core);
+    migration::tick(core);
+}
+
+/// Takes the newest topology in.
+fn see(core: &Shares) {
+    let view = core.borrow().shared.view();
+    failover::see(core, &view);
+    agree(core, &view);
+    let Some((place, shard)) = place_in(&view) else {
+        core.borrow_mut().withdraw();
+        return;
+    };
+    core.borrow_mut().set_capacity();
+    if core.borrow().member.as_ref().is_none_or(|(known, _)| *known != place) {
+        let mut out = {
+            let core = &mut *core.borrow_mut();
+            core.withdraw();
+            let mut out = std::mem::take(&mut core.out);
+            if shard.primary != place.me {
+                core.become_(Role::Replica);
+            }
+            let settings = Settings { min_insync: core.policy.min_insync, ..Settings::default() };
+            let member = Member::new(now(), place.me, settings, shard.clone(), &mut out);
+            core.member = Some((place, member));
+            out
+        };
+        perform(core, &mut out);
+        core.borrow_mut().out = out;
+    } else if core.borrow().told.as_ref() != Some(&shard) {
+        if shard.primary != place.me && !core.borrow().engine.is_passive() {
+            // What was written until now is in the machine's log before it hears that it follows, and nothing comes after it.
+            let engine = Arc::clone(&core.borrow().engine);
+            engine.stand_still(|| engine.set_passive(true));
+            grown(core);
+        }
+        step(core, Input::View(shard.clone()));
+    }
+    {
+        let mut core = core.borrow_mut();
+        core.migrations.owns_log &= shard.replicas.is_empty();
+        if shard.primary == place.me && !shard.replicas.is_empty() {
+            core.feed.keep_log(true);
+        }
+        core.told = Some(shard);
+    }
+    migration::see(core, &view);
+}
+
+/// Takes over what the cluster has agreed on for writes.
+fn agree(core: &Shares, view: &View) {
+    let policy = core.borrow().shared.rules().policy.agreed(&view.topology);
+    let before = std::mem::replace(&mut core.borrow_mut().policy, policy);
+    if before.min_insync != policy.min_insync {
+        step(core, Input::MinInsync(policy.min_insync));
+    }
+    let core = core.borrow();
+    core.rule();
+    core.shared.replication.agreed.send_replace(view.topology.applied());
+}
+
+/// This node's member in that view.
+fn place_in(view: &View) -> Option<(Place, Shard)> {
+    let me = view.standing.grant()?;
+    let shard = view.topology.shard_of(view.me)?;
+    Some((Place { group: view.topology.group(), shard: shard.id, me }, shard.clone()))
+}
+
+/// Has the metadata group decide a change of the in-sync set.
+fn propose(core: &Shares, proposed: Proposed) {
+    let core = core.borrow();
+    // Whoever is about to join has a say in the lease from now on.
+    core.rule();
+    let Some((place, _)) = &core.member else { return };
+    let (shared, shard) = (Arc::clone(&core.shared), place.shard);
+    core.shared.runtime.spawn(async move {
+        let Proposed { number, change } = proposed;
+        let outcome = outcome_of(shared.decide_change(change.of_shard(shard)).await);
+        shared.replication.tell(Event::Decided(number, outcome)).await;
+    });
+}
+
+/// What the group's word is to the machines.
+pub(super) fn outcome_of(verdict: Verdict) -> Outcome {
+    match verdict {
+        Verdict::Applied(_) => Outcome::Applied,
+        Verdict::Rejected { error, .. } => {
+            tracing::debug!("a change of a shard was refused: {error}");
+            Outcome::Refused
+        }
+    }
+}
+
+/// Ends a turn in which something happened.
+pub(super) fn settle(core: &Shares) {
+    let is_hurried = {
+        let core = core.borrow();
+        // While each replica is still to confirm what it was sent, who begins to wait goes with the next message.
+        core.is_free() && core.shared.replication.reign.is_hurried()
+    };
+    if is_hurried {
+        grown(core);
+    }
+    publish(core);
+}
+
+/// Says how things stand: to those who look, to the metadata thread, and last to those who are woken by it.
+fn publish(core: &Shares) {
+    let core = &mut *core.borrow_mut();
+    // First, because whoever is let in goes by it.
+    core.rule();
+    report(core);
+}
+
+fn report(core: &mut Core) {
+    let replication = &core.shared.replication;
+    let Some((_, member)) = &core.member else { return };
+    let writes_on = core.shared.rules().writes_when_cut_off;
+    let writable_until =
+        member.standing().filter(|_| !writes_on).map_or(Time::NEVER, |own| own.writable_until());
+    let ready = match member.standing() {
+        // Who is let in wants to write: that takes the replicas' promises, which come a moment after they hold the log.
+        Some(standing) => standing.serving && now() < writable_until && !core.engine.is_passive(),
+        None => core.engine.is_passive(),
+    };
+    core.untold |= replication.set_ready(ready.then_some(member.shard().epoch)) && ready;
+    if core.untold && core.shared.tell(MetadataEvent::PartTaken).is_ok() {
+        core.untold = false;
+    }
+    let (linked, copying, heard) = match &core.link {
+        Some(link) => (link.is_whole(), link.is_copying(), link.heard()),
+        None => (false, false, 0),
+    };
+    let whole_before = core.whole_at.filter(|_| member.role() == Role::Replica && !copying);
+    // A copy stays whole when its primary is gone, until something is copied anew. It is as old as the first record that waits.
+    core.whole_at = if linked && !core.applier.is_behind() { Some(heard) } else { whole_before };
+    let until = match (core.whole_at, core.shared.rules().replica_max_lag) {
+        (None, _) => 0,
+        (Some(_), 0) => u64::MAX,
+        (Some(heard), max_lag) => heard.saturating_add(max_lag),
+    };
+    core.align();
+    replication.readable_until.store(until, Ordering::Relaxed);
+    let reports = core.conversations.iter().filter_map(|(grant, conversation)| {
+        let (online, acked, heard) = conversation.standing()?;
+        Some(ReplicaReport {
+            node: grant.node,
+            online,
+            in_sync: member.shard().is_in_sync(*grant),
+            acked,
+            heard,
+        })
+    });
+    let mut report = replication.report.lock();
+    let mut replicas = std::mem::take(&mut report.replicas);
+    replicas.clear();
+    replicas.extend(reports);
+    replicas.sort_unstable_by_key(|replica| replica.node);
+    let (role, offset) = (Some(member.role()), core.feed.log.end());
+    let lost = match member.role() {
+        Role::Replica if linked => 0,
+        Role::Replica if report.linked => clock::lease(),
+        Role::Replica => report.lost,
+        Role::Primary => 0,
+    };
+    *report = Report { role, offset, linked, copying, heard, lost, replicas };
+}
+
+impl Core {
+    /// Says how this node stands as a primary, to the threads that run commands.
+    fn rule(&self) {
+        let member = self.member.as_ref();
+        let rule = member.and_then(|(place, member)| {
+            let has_replicas = self.feed.is_logged() && !self.migrations.owns_log;
+            member.standing().map(|standing| Rule { shard: place.shard, standing, has_replicas })
+        });
+        let serves_on = self.shared.rules().writes_when_cut_off;
+        self.shared.replication.reign.publish(rule, self.policy, serves_on, now());
+    }
+
+    /// The primary has said its time.
+    pub(super) fn hear_time(&mut self, time: Timestamp) {
+        self.clock.hear(clock::now(), time);
+        self.shared.replication.set_ahead(self.clock.ahead_ms());
+    }
+
+    /// This node is no member of any shard, or of another one.
+    fn withdraw(&mut self) {
+        self.applier.settle();
+        self.go_on();
+        self.member = None;
+        self.told = None;
+        self.clock.forget();
+        self.link = None;
+        self.conversations.clear();
+        self.migrations.withdraw();
+        // What it goes on with is no copy of the next shard before that was copied.
+        self.whole_at = None;
+        self.shared.replication.readable_until.store(0, Ordering::Relaxed);
+        self.shared.replication.alignment.forget();
+        self.shared.replication.set_ready(None);
+        *self.shared.replication.report.lock() = Report::default();
+    }
+
+    pub(super) fn set_capacity(&self) {
+        let wanted = self.backlog_wanted();
+        if self.feed.log.capacity() != wanted {
+            self.feed.log.set_capacity(wanted);
+        }
+    }
+
+    fn become_(&mut self, role: Role) {
+        // What is confirmed, or was said to be here when this node was fenced, is in the data before anybody sees it.
+        self.applier.settle();
+        match role {
+            Role::Primary => {
+                self.link = None;
+                // Who has always been alone keeps none before the first replica comes.
+                self.feed.keep_log(self.copied);
+                if self.engine.is_passive() {
+                    self.engine.stand_still(|| self.engine.set_passive(false));
+                }
+            }
+            Role::Replica => {
+                self.conversations.clear();
+                self.copied = true;
+                self.engine.stand_still(|| self.engine.set_passive(true));
+                // A copy has a log for its own kind, and no stream.
+                self.feed.dismiss();
+                self.feed.keep_log(false);
+            }
+        }
+        self.go_on();
+    }
+
+    /// The shard begins from nothing.
+    fn clear(&mut self) {
+        self.applier.settle();
+        self.feed.log.restart(ReplicationOffset(0));
+        if std::mem::take(&mut self.copied) {
+            let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
+            let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+            for slot in Slot::all() {
+                let _turn = self.seat.turn();
+                self.engine.clear_slot(&mut cx, slot);
+            }
+        }
+    }
+
+    /// Applies records of the append that is being taken.
+    fn apply(&mut self, start: ReplicationOffset, end: ReplicationOffset) {
+        let (from, records) = &self.records;
+        let at = |offset: ReplicationOffset| {
+            usize::try_from(offset.0.saturating_sub(from.0)).unwrap_or(usize::MAX)
+        };
+        let records = records.get(at(start)..at(end)).map(|part| records.slice_ref(part)).unwrap_or_default();
+        self.applier.apply(start, records);
+        self.align();
+    }
+
+    fn align(&self) {
+        if let Some((place, member)) = &self.member {
+            self.shared.replication.alignment.note(place.me, member.shard(), self.applier.is_behind());
+        }
+    }
+}
+
+/// Ends the process: its copy is none.
+pub(super) fn give_up(why: &str) -> ! {
+    tracing::error!(
+        "the node stops: its copy of the shard has gone astray; started again it takes a new one: {why}"
+    );
+    std::process::exit(1);
+}

@@ -1,0 +1,211 @@
+//! The metadata leader's part in failovers: it hears who is there and who is suspected, and has primaries replaced.
+//!
+//! The node that leads the metadata group has a machine for each shard with replicas; every other node has none. What it knows
+//! is worth nothing to the next leader, which hears the suspicions again. Fences go to the members that they name, also to
+//! this node itself, and the answers come back as events; promotions are proposals like all others.
+//!
+//! Every primary tells the leader that it is there, ten times a second ([`beat`]), and learns from the answers that it is not
+//! cut off itself; a replica tells the leader whom it suspects ([`suspect`]).
+//!
+//! Invariants: one fence at a time is on its way to a member for each time the machine asks; calls end within
+//! [`DEADLINE`]; a proposal is carried to an outcome.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::replication::message::{Fence, Fenced, Proposed, Suspect};
+use nuthatch_cluster::replication::timing::Timings;
+use nuthatch_cluster::replication::{Failover, FailoverInput, FailoverOutput, Outcome};
+use nuthatch_cluster::topology::{Node, Role as NodeRole};
+use nuthatch_proto::ids::{NodeId, ShardId};
+use nuthatch_proto::rpc::{BeatRequest, FenceRequest, SuspectRequest};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::driver::{Shares, now, outcome_of};
+use super::wire;
+use crate::cluster::metadata::shared::{Shared, View};
+use crate::cluster::shard::Event;
+use crate::transport::peers::PeerAddress;
+
+/// How often a member says that it is there.
+const BEAT: Duration = Duration::from_millis(100);
+
+/// How long it may take to say that this node is there: an older answer says nothing of now.
+const BEAT_WITHIN: Duration = Duration::from_millis(300);
+
+/// How long a suspicion or a fence may take. They are repeated meanwhile, and the first that is answered counts: where all calls are
+/// slow, because the machines have too much to do, a shorter time would have each of them fail, and nobody take over.
+const DEADLINE: Duration = Duration::from_secs(1);
+
+/// The machines of a leader.
+#[derive(Debug, Default)]
+pub(super) struct Failovers(BTreeMap<ShardId, Failover>);
+
+/// Takes the newest topology in.
+pub(super) fn see(core: &Shares, view: &View) {
+    if !view.leads {
+        core.borrow_mut().failovers.0.clear();
+        return;
+    }
+    let copied = |id: &ShardId| view.topology.shard(*id).is_some_and(|shard| !shard.replicas.is_empty());
+    core.borrow_mut().failovers.0.retain(|id, _| copied(id));
+    for shard in view.topology.shards().iter().filter(|shard| copied(&shard.id)) {
+        let registered = view.topology.node(shard.primary.node).map(|node| node.incarnation);
+        let primary_lives = registered == Some(shard.primary.incarnation);
+        let (id, shard) = (shard.id, shard.clone());
+        core.borrow_mut()
+            .failovers
+            .0
+            .entry(id)
+            .or_insert_with(|| Failover::new(now(), Timings::default(), shard.clone(), primary_lives));
+        step(core, id, FailoverInput::View { shard, primary_lives });
+    }
+}
+
+/// Tells every machine of the time; this node itself is there.
+pub(super) fn tick(core: &Shares) {
+    let view = core.borrow().shared.view();
+    heard(core, view.me);
+    let ids: Vec<ShardId> = core.borrow().failovers.0.keys().copied().collect();
+    ids.into_iter().for_each(|id| step(core, id, FailoverInput::Tick));
+}
+
+/// A node was heard.
+pub(super) fn heard(core: &Shares, node: NodeId) {
+    let view = core.borrow().shared.view();
+    let Some(shard) = view.topology.shard_of(node).filter(|shard| shard.primary.node == node) else { return };
+    step(core, shard.id, FailoverInput::Heard);
+}
+
+/// One step of a shard's machine, if there is one.
+pub(super) fn step(core: &Shares, shard: ShardId, input: FailoverInput) {
+    let mut out = Vec::new();
+    if let Some(machine) = core.borrow_mut().failovers.0.get_mut(&shard) {
+        machine.step(now(), input, &mut out);
+    }
+    for output in out {
+        let shared = Arc::clone(&core.borrow().shared);
+        match output {
+            FailoverOutput::Fence(fence) => {
+                shared.runtime.clone().spawn(deliver(shared, shard, fence));
+            }
+            FailoverOutput::Propose(Proposed { number, change }) => {
+                tracing::warn!("shard {shard} is to have another primary: {change:?}");
+                shared.runtime.clone().spawn(async move {
+                    let outcome: Outcome = outcome_of(shared.decide_change(change.of_shard(shard)).await);
+                    shared.replication.tell(Event::PromotionDecided(shard, number, outcome)).await;
+                });
+            }
+        }
+    }
+}
+
+/// Takes a fence to the member that it names, and its answer back.
+async fn deliver(shared: Arc<Shared>, shard: ShardId, fence: Fence) {
+    let view = shared.view();
+    let answer = if fence.member.node == view.me {
+        shared.replication.fence(shard, fence).await
+    } else {
+        let Some(node) = view.topology.node(fence.member.node) else { return };
+        let request = FenceRequest {
+            group_id: view.topology.group().0.to_vec().into(),
+            shard: shard.0.to_vec().into(),
+            member: wire::grant_out(fence.member),
+            epoch: fence.epoch.0,
+            isr_version: fence.isr_version,
+            forced: fence.forced,
+        };
+        let address = shared.address_of(node);
+        let call =
+            shared.peers.call(&address, DEADLINE, |mut client| async move { client.fence(request).await });
+        match call.await {
+            Ok(response) => wire::fence_answer(response.answer),
+            Err(error) => {
+                tracing::debug!("{} was not fenced: {error}", fence.member.node);
+                None
+            }
+        }
+    };
+    if let Some(answer) = answer {
+        let fenced = Fenced { member: fence.member, epoch: fence.epoch, answer };
+        shared.replication.tell(Event::Fenced(shard, fenced)).await;
+    }
+}
+
+/// Whom to tell what is for the leader. Who does not apply the log knows of none, and tells all who may lead: whoever
+/// does not, has no use for it.
+fn who_may_lead(view: &View) -> Vec<&Node> {
+    let voters = || view.topology.nodes_in_role(NodeRole::Voter).filter(|node| node.id != view.me);
+    view.other_leader().map_or_else(|| voters().collect(), |leader| vec![leader])
+}
+
+/// Tells the leader whom this node suspects.
+pub(super) async fn suspect(shared: Arc<Shared>, shard: ShardId, suspect: Suspect) {
+    let view = shared.view();
+    if view.leads {
+        return shared.replication.tell(Event::Suspected(shard, suspect)).await;
+    }
+    let request = SuspectRequest {
+        group_id: view.topology.group().0.to_vec().into(),
+        shard: shard.0.to_vec().into(),
+        member: wire::grant_out(suspect.member),
+        epoch: suspect.epoch.0,
+        silence_ms: suspect.silence_ms,
+        after: view.topology.applied().0,
+    };
+    for node in who_may_lead(&view) {
+        let (shared, request, address) = (Arc::clone(&shared), request.clone(), shared.address_of(node));
+        shared.runtime.clone().spawn(async move {
+            let call = shared
+                .peers
+                .call(&address, DEADLINE, |mut client| async move { client.suspect(request).await });
+            match call.await {
+                Ok(response) => shared.learn(&response.topology),
+                Err(error) => tracing::debug!("a suspicion was not heard: {error}"),
+            }
+        });
+    }
+}
+
+/// Tells the leader that this node is there, as long as it is the primary of a shard that has replicas.
+///
+/// A node outside the Raft group tells the one that is said to lead, as long as each beat is answered before the next; otherwise all who may.
+pub(crate) async fn beat(shared: Arc<Shared>) {
+    let mut calls = JoinSet::new();
+    loop {
+        sleep(BEAT).await;
+        let view = shared.view();
+        let copied = |view: &View| {
+            let shard = view.topology.shard_of(view.me);
+            shard.is_some_and(|shard| shard.primary.node == view.me && !shard.replicas.is_empty())
+        };
+        if view.leads || !view.is_registered() || !copied(&view) {
+            continue;
+        }
+        let request = BeatRequest {
+            group_id: view.topology.group().0.to_vec().into(),
+            node: view.me.0.to_vec().into(),
+        };
+        let heard_by: Vec<NodeId> =
+            std::iter::from_fn(|| calls.try_join_next()).flatten().flatten().collect();
+        let presumed = shared.presumed_leader(&view).filter(|node| heard_by.contains(&node.id));
+        for node in presumed.map_or_else(|| who_may_lead(&view), |leader| vec![leader]) {
+            calls.spawn(beat_once(Arc::clone(&shared), node.id, shared.address_of(node), request.clone()));
+        }
+    }
+}
+
+/// That node again, if it has answered.
+async fn beat_once(
+    shared: Arc<Shared>,
+    node: NodeId,
+    at: PeerAddress,
+    request: BeatRequest,
+) -> Option<NodeId> {
+    let call = shared.peers.call(&at, BEAT_WITHIN, |mut client| async move { client.beat(request).await });
+    call.await.inspect_err(|error| tracing::debug!("this node was not heard: {error}")).ok()?;
+    shared.replication.tell(Event::Answered).await;
+    Some(node)
+}

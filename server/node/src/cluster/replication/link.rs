@@ -1,0 +1,432 @@
+//! A replica's side of a conversation with its primary.
+//!
+//! The machine greets, and each greeting is a conversation of its own: the link of the one before ends. What arrives is
+//! taken in its order: appends go to the machine, which says what of them to apply and acknowledge; copies of slots are built
+//! aside and put in their place when they are whole. While slots are copied, records of slots that are not here yet are
+//! passed over, and the others applied.
+//!
+//! What is long comes in parts, with pings between them ([`parts`]). To make a large value of them takes a while, so another thread
+//! does that.
+//!
+//! Invariants: the frames of one conversation never touch what another one built; records are kept up to the longest that
+//! may be; what does not fit (a gap, a piece that is none) ends the conversation, and the machine begins the next.
+//!
+//! Neighbours: `serve` is the other side, `driver` owns the machine.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nuthatch_cluster::replication::Input;
+use nuthatch_cluster::replication::message::{Ack, Append, Hello, Message, Session, SyncKind};
+use nuthatch_cluster::topology::Grant;
+use nuthatch_engine::effect::record::Record;
+use nuthatch_engine::{BadPiece, Context, Engine, NoEffects, Rng, SlotCopy, Stats};
+use nuthatch_proto::ids::{LogIndex, ReplicationOffset, Timestamp};
+use nuthatch_proto::rpc::primary_frame::Frame;
+use nuthatch_proto::rpc::replica_frame::Frame as Said;
+use nuthatch_proto::rpc::{PrimaryFrame, ReplicaFrame, ReplicationAppend, ReplicationHello, SlotPiece};
+use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+use tokio::task::{AbortHandle, spawn_blocking};
+use tokio::time::timeout;
+
+use self::parts::Parts;
+use super::driver::{Core, Shares, give_up, step};
+use super::wire;
+use crate::clients::pause::Switch;
+use crate::sys::clock;
+use crate::transport::direct::{Reader, Writer};
+use crate::transport::peers::PeerAddress;
+
+mod parts;
+
+/// How often a ping is taken once more while another thread makes a large value.
+const REPEAT: Duration = Duration::from_millis(50);
+
+/// Slots on their way here.
+#[derive(Debug)]
+struct Copying {
+    /// Which slots are here: their records are applied.
+    held: Box<[bool]>,
+    /// Where the records begin; none before the first comes, if nothing was here.
+    placed: bool,
+    building: Option<SlotCopy>,
+    /// The last ping.
+    ping: Option<Append>,
+}
+
+/// The conversation with the primary.
+#[derive(Debug)]
+pub(super) struct Link {
+    session: Session,
+    /// To the primary, once it has been greeted.
+    out: Option<Writer>,
+    copying: Option<Copying>,
+    /// It takes appends.
+    whole: bool,
+    /// The primary makes way: commands wait here, because this node may be about to take over.
+    expects: bool,
+    /// The lease clock when something last came.
+    heard: u64,
+    task: AbortHandle,
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Why a conversation ended.
+#[derive(Debug, thiserror::Error)]
+enum Ended {
+    #[error(transparent)]
+    Connection(#[from] io::Error),
+    #[error(transparent)]
+    Unsound(#[from] wire::Unsound),
+    #[error("a frame that does not fit: {0}")]
+    Misfit(&'static str),
+    #[error("a piece of a slot is none: {0}")]
+    Piece(#[from] BadPiece),
+}
+
+impl Link {
+    /// Greets the primary, in a conversation of its own.
+    pub(super) fn dial(core: &Shares, to: Grant, hello: Hello) {
+        let session = hello.session;
+        let link = {
+            let borrowed = core.borrow();
+            let Some((place, _)) = &borrowed.member else { return };
+            let view = borrowed.shared.view();
+            let Some(node) = view.topology.node(to.node) else { return };
+            let address = borrowed.shared.address_of(node);
+            let greeting = wire::hello_out(place.group, place.shard, &hello, borrowed.shared.peers.secret());
+            let task = tokio::task::spawn_local(converse(Rc::clone(core), address, greeting, session));
+            let (out, copying, whole, expects, heard) = (None, None, false, false, 0);
+            Self { session, out, copying, whole, expects, heard, task: task.abort_handle() }
+        };
+        let before = core.borrow_mut().link.replace(link);
+        // A task that is ended here may be the one that runs: then it ends at its next await.
+        drop(before);
+    }
+
+    /// Says something, if there is room on the way; whether there was.
+    fn say(&mut self, frame: Said) -> bool {
+        self.out.as_mut().is_some_and(|out| out.say(ReplicaFrame { frame: Some(frame) }))
+    }
+
+    /// Whether it takes appends.
+    pub(super) fn is_whole(&self) -> bool {
+        self.whole
+    }
+
+    /// Whether slots are being copied.
+    pub(super) fn is_copying(&self) -> bool {
+        self.copying.is_some()
+    }
+
+    /// The lease clock when the primary was last heard.
+    pub(super) fn heard(&self) -> u64 {
+        self.heard
+    }
+}
+
+async fn converse(core: Shares, address: PeerAddress, greeting: ReplicationHello, session: Session) {
+    let ended = match begin(&core, &address, greeting, session).await {
+        Ok(reader) => take_all(&core, session, reader).await,
+        Err(ended) => Err(ended.into()),
+    };
+    if let Err(ended) = ended {
+        tracing::debug!("the conversation with the primary at {address} ended: {ended}");
+    }
+    // A primary that said nothing did not want the conversation, or is not there: the machine greets again in its time.
+    let was_heard = core.borrow().link.as_ref().is_some_and(|link| link.session == session && link.heard > 0);
+    if was_heard {
+        step(&core, Input::LinkLost { session });
+    }
+}
+
+/// Greets the primary; what it says comes there.
+async fn begin(
+    core: &Shares,
+    address: &PeerAddress,
+    greeting: ReplicationHello,
+    session: Session,
+) -> io::Result<Reader> {
+    let shared = Arc::clone(&core.borrow().shared);
+    let (reader, mut writer) = shared.peers.call_primary(address).await?;
+    writer.put(ReplicaFrame { frame: Some(Said::Hello(greeting)) });
+    writer.flush().await?;
+    if let Some(link) = core.borrow_mut().link.as_mut().filter(|link| link.session == session) {
+        link.out = Some(writer);
+    }
+    Ok(reader)
+}
+
+async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result<(), Ended> {
+    let mut parts = Parts::default();
+    while let Some(PrimaryFrame { frame }) = reader.next().await? {
+        let frame = frame.ok_or(Ended::Misfit("an empty one"))?;
+        let ours = match &mut core.borrow_mut().link {
+            Some(link) if link.session == session => {
+                link.heard = clock::lease();
+                true
+            }
+            Some(_) | None => false,
+        };
+        if !ours {
+            return Ok(());
+        }
+        match frame {
+            Frame::Sync(sync) => step(core, Input::Message(Message::Sync(wire::sync(sync)?))),
+            Frame::Length(length) => parts.expect(length)?,
+            Frame::Part(part) => parts.add(&part)?,
+            Frame::Append(mut append) => {
+                // A ping may come between the parts of something else.
+                if append.end > append.start {
+                    append.records = parts.end_with(append.records)?;
+                }
+                take_append(core, append)?;
+            }
+            Frame::Piece(mut piece) => {
+                let is_long = !parts.is_empty();
+                piece.keys = parts.end_with(piece.keys)?;
+                match is_long {
+                    true => take_long_piece(core, session, piece).await?,
+                    false => core.borrow_mut().take_piece(&piece)?,
+                }
+                repeat_ping(core);
+            }
+            Frame::Copied(copied) => {
+                let (first, last) = wire::span(&copied.slots.ok_or(Ended::Misfit("no slots"))?)?;
+                core.borrow_mut().put_in_place(first, last)?;
+                repeat_ping(core);
+            }
+            Frame::End(end) => {
+                let end = ReplicationOffset(end.end);
+                core.borrow_mut().end_copy(end)?;
+                step(core, Input::Copied { session, end });
+            }
+        }
+        // The machine's other inputs are for the same thread.
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+/// Slots take time, and pings wait until they are taken: that slots come says as much as a ping that is late, so the last one is
+/// taken once more.
+fn repeat_ping(core: &Shares) {
+    let ping = core.borrow().link.as_ref().and_then(|link| link.copying.as_ref()?.ping);
+    if let Some(ping) = ping {
+        step(core, Input::Message(Message::Append(ping)));
+    }
+}
+
+/// Takes a piece of which there is much, while this thread goes on.
+async fn take_long_piece(core: &Shares, session: Session, piece: SlotPiece) -> Result<(), Ended> {
+    let (engine, mut copy) = {
+        let core = &mut *core.borrow_mut();
+        let engine = Arc::clone(&core.engine);
+        let copy = core.copy_for(&piece)?;
+        let none = SlotCopy::new(copy.slot());
+        (engine, std::mem::replace(copy, none))
+    };
+    let mut taking = spawn_blocking(move || {
+        let taken = import(&engine, &mut copy, &piece);
+        (copy, taken)
+    });
+    let (copy, taken) = loop {
+        match timeout(REPEAT, &mut taking).await {
+            Ok(taken) => break taken.map_err(|_| Ended::Misfit("a piece that cannot be taken"))?,
+            Err(_) => repeat_ping(core),
+        }
+    };
+    taken?;
+    let core = &mut *core.borrow_mut();
+    let link = core.link.as_mut().filter(|link| link.session == session);
+    if let Some(copying) = link.and_then(|link| link.copying.as_mut()) {
+        copying.building = Some(copy);
+    }
+    Ok(())
+}
+
+/// Adds a piece to a copy.
+fn import(engine: &Engine, copy: &mut SlotCopy, piece: &SlotPiece) -> Result<(), BadPiece> {
+    let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
+    let cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+    let db = usize::try_from(piece.database).unwrap_or(usize::MAX);
+    engine.import_piece(&cx, copy, db, &piece.keys)
+}
+
+fn take_append(core: &Shares, append: ReplicationAppend) -> Result<(), Ended> {
+    let header = wire::append(&append);
+    let records = append.records;
+    core.borrow_mut().hear_time(Timestamp(append.shard_time));
+    core.borrow().shared.replication.alignment.note_emptied(LogIndex(append.emptied));
+    if header.end.0.checked_sub(header.start.0) != Some(records.len() as u64) {
+        return Err(Ended::Misfit("an append that is not as long as it says"));
+    }
+    if !records.is_empty() && core.borrow().applier.is_flooded() {
+        return Err(Ended::Misfit("more than this node has said that it can take"));
+    }
+    let whole = {
+        let core = &mut *core.borrow_mut();
+        let Some(link) = &mut core.link else { return Ok(()) };
+        if std::mem::replace(&mut link.expects, header.resigned) != header.resigned {
+            let pause = &core.shared.replication.pause;
+            match header.resigned {
+                // Otherwise clients would be sent to and fro until both nodes know who the primary is.
+                true => pause.hold(Switch::Arriving, clock::now()),
+                false => pause.let_go(Switch::Arriving),
+            }
+        }
+        match &mut link.copying {
+            Some(copying) => {
+                copying.ping = Some(header);
+                core.follow_meanwhile(header.start, &records)?;
+            }
+            None => core.records = (header.start, records),
+        }
+        core.link.as_ref().is_some_and(|link| link.copying.is_none())
+    };
+    step(core, Input::Message(Message::Append(header)));
+    let core = &mut *core.borrow_mut();
+    core.records.1 = Bytes::new();
+    if let Some(link) = &mut core.link {
+        link.whole |= whole;
+    }
+    Ok(())
+}
+
+impl Core {
+    /// Sends an acknowledgement, if there is room: the next one says as much.
+    pub(super) fn acknowledge(&mut self, ack: &Ack) {
+        if let Some(link) = self.link.as_mut().filter(|link| link.session == ack.session) {
+            let held = self.applier.held();
+            let offset = ack.offset.map(|offset| held.map_or(offset, |held| held.min(offset)));
+            let ack = wire::ack_out(&Ack { offset, ..*ack });
+            link.say(Said::Ack(ack));
+        }
+    }
+
+    /// Asks for the slots that are to be copied.
+    pub(super) fn begin_copy(&mut self, session: Session, kind: SyncKind) {
+        self.applier.settle();
+        let log = &self.feed.log;
+        let Some(link) = self.link.as_mut().filter(|link| link.session == session) else { return };
+        let (wanted, placed) = match kind {
+            SyncKind::Slots { after } => (log.cut(after), true),
+            SyncKind::Partial | SyncKind::Full => (Slot::all().collect(), false),
+        };
+        if !placed {
+            self.clock.forget();
+            let replication = &self.shared.replication;
+            replication.readable_until.store(0, Ordering::Relaxed);
+            self.member.iter().for_each(|(_, member)| replication.alignment.note_whole(member.shard()));
+        }
+        tracing::info!("copying {} slots from the primary", wanted.len());
+        let mut held: Box<[bool]> = vec![true; usize::from(SLOT_COUNT)].into();
+        wanted.iter().for_each(|slot| held[slot.index()] = false);
+        link.copying = Some(Copying { held, placed, building: None, ping: None });
+        link.whole = false;
+        let request = wire::slots_out(&wanted);
+        // Nothing but the greeting and a few acknowledgements went before it.
+        if !link.say(Said::Slots(request)) {
+            self.link = None;
+        }
+    }
+
+    /// Takes records that come while slots are copied.
+    fn follow_meanwhile(&mut self, start: ReplicationOffset, records: &Bytes) -> Result<(), Ended> {
+        let log = &self.feed.log;
+        let Some(copying) = self.link.as_mut().and_then(|link| link.copying.as_mut()) else { return Ok(()) };
+        if records.is_empty() {
+            return Ok(());
+        }
+        if !std::mem::replace(&mut copying.placed, true) {
+            log.restart(start);
+        }
+        if log.end() != start {
+            return Err(Ended::Misfit("a gap in the records"));
+        }
+        let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
+        let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+        let _turn = self.seat.turn();
+        let mut at = 0;
+        while at < records.len() {
+            let Ok(Some((record, taken))) = Record::read(&records[at..]) else {
+                return Err(Ended::Misfit("what is no record"));
+            };
+            if copying.held[record.slot.index()]
+                && let Err(why) = self.engine.apply_record(&mut cx, &record)
+            {
+                give_up(&format!("a record of slot {} does not fit its copy: {why}", record.slot));
+            }
+            at += taken;
+        }
+        log.extend_shared(records);
+        Ok(())
+    }
+
+    fn take_piece(&mut self, piece: &SlotPiece) -> Result<(), Ended> {
+        let engine = Arc::clone(&self.engine);
+        Ok(import(&engine, self.copy_for(piece)?, piece)?)
+    }
+
+    /// The copy that a piece belongs to.
+    fn copy_for(&mut self, piece: &SlotPiece) -> Result<&mut SlotCopy, Ended> {
+        let Some(copying) = self.link.as_mut().and_then(|link| link.copying.as_mut()) else {
+            return Err(Ended::Misfit("a piece of a slot that was not asked for"));
+        };
+        let slot = wire::slot(piece.slot)?;
+        if copying.held[slot.index()] || copying.building.as_ref().is_some_and(|copy| copy.slot() != slot) {
+            return Err(Ended::Misfit("a piece of another slot"));
+        }
+        Ok(copying.building.get_or_insert_with(|| SlotCopy::new(slot)))
+    }
+
+    fn put_in_place(&mut self, first: Slot, last: Slot) -> Result<(), Ended> {
+        let Some(copying) = self.link.as_mut().and_then(|link| link.copying.as_mut()) else {
+            return Err(Ended::Misfit("slots that were not asked for"));
+        };
+        let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
+        let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+        let _turn = self.seat.turn();
+        let mut copy = copying.building.take();
+        if copy.as_ref().is_some_and(|copy| copy.slot() != first || first != last) {
+            return Err(Ended::Misfit("the end of another slot"));
+        }
+        // Not by looking at all slots: this runs for every slot that has keys.
+        for slot in (first.number()..=last.number()).filter_map(Slot::new) {
+            if std::mem::replace(&mut copying.held[slot.index()], true) {
+                return Err(Ended::Misfit("a slot that was not asked for"));
+            }
+            let copy = copy.take();
+            let has_keys =
+                || (0..self.engine.databases()).any(|db| self.engine.count_keys_in_slot(db, slot) > 0);
+            if copy.is_some() || has_keys() {
+                self.engine.replace_slot(&mut cx, copy.unwrap_or_else(|| SlotCopy::new(slot)));
+            }
+            self.feed.log.note_copied(slot);
+        }
+        Ok(())
+    }
+
+    fn end_copy(&mut self, end: ReplicationOffset) -> Result<(), Ended> {
+        let Some(link) = &mut self.link else { return Ok(()) };
+        let Some(copying) = link.copying.take() else { return Err(Ended::Misfit("the end of no copy")) };
+        if !copying.placed {
+            self.feed.log.restart(end);
+        }
+        if self.feed.log.end() != end || copying.building.is_some() || copying.held.iter().any(|held| !held) {
+            return Err(Ended::Misfit("the end of a copy that is not whole"));
+        }
+        tracing::info!("the copy is whole, up to {end}");
+        link.whole = true;
+        Ok(())
+    }
+}

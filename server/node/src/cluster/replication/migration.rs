@@ -1,0 +1,287 @@
+//! Slots that move with their keys: the drivers of the machines in `nuthatch_cluster::migration`.
+//!
+//! What is to move stands in the topology, and nothing else starts or ends a migration: at each new topology what runs here is
+//! compared with it ([`see`]). The source's primary ([`outgoing`]) sends a stream of records that the engine's walk makes of the
+//! slots and of this node's log of effects; the target's ([`incoming`]) applies it to the slots behind their shut gates, and
+//! appends it to its own log, so that its replicas hold the same. All this is done by the thread that replicates, which
+//! has the log's offsets at hand.
+//!
+//! Invariants: a slot's keys are touched here only while it is not served here; what is left over of a migration that came to
+//! nothing is removed by the shard's primary, and its replicas hear of it as of any other change.
+//!
+//! Neighbours: `metadata/gates` shuts and opens, `admin/pause` has commands wait meanwhile.
+
+mod allowance;
+pub(crate) mod incoming;
+pub(crate) mod outgoing;
+mod reader;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use nuthatch_cluster::migration::keeping::Keeping;
+use nuthatch_cluster::migration::{AT_ONCE, Limits};
+use nuthatch_cluster::replication::timing::Time;
+use nuthatch_cluster::topology::{
+    AbortReason, Holding, Migration, MigrationId, MigrationState, Topology, TopologyChange,
+};
+use nuthatch_engine::{Context, Debt, Rng, Stats};
+use nuthatch_proto::ids::{Epoch, ShardId};
+use nuthatch_proto::slot::Slot;
+
+use self::allowance::Allowance;
+use self::incoming::Incoming;
+use self::outgoing::Outgoing;
+use super::applier;
+use super::driver::{Core, Shares, now};
+use super::pace::Pace;
+use crate::cluster::metadata::shared::{Shared, View};
+use crate::effects::feed::Departures;
+use crate::sys::failpoints::{Failpoints, Place};
+use crate::sys::{clock, memory};
+
+/// How often it is looked which copies are not needed any more, in milliseconds: the group decides on all of them at once.
+const FINISH_EVERY_MS: u64 = 1_000;
+
+/// A frame has at most so many bytes of records.
+const PART: usize = 1024 * 1024;
+
+/// How much of the log is kept while slots leave, so that they can fall behind for a moment.
+const BACKLOG_MIN: usize = 64 * 1024 * 1024;
+
+/// What this node has to do with migrations.
+#[derive(Debug, Default)]
+pub(super) struct Migrations {
+    outgoing: BTreeMap<MigrationId, Outgoing>,
+    incoming: BTreeMap<MigrationId, Incoming>,
+    /// Those that were committed, and whose source keeps its copy.
+    kept: Keeping,
+    /// The last topology after which what was left over has been removed.
+    swept: Option<Arc<Topology>>,
+    /// Slots of which what was left over could not be removed then.
+    unswept: BTreeSet<Slot>,
+    /// When it was last looked whose copies are not needed any more.
+    looked: Option<Time>,
+    /// The log of effects is kept for those that leave alone: no replica has ever needed it.
+    pub(super) owns_log: bool,
+    allowance: Allowance,
+    /// What was still to be freed when none came any more.
+    leftovers: Option<Debt>,
+    pace: Pace,
+    failpoints: Failpoints,
+}
+
+impl Migrations {
+    pub(super) fn new(failpoints: Failpoints) -> Self {
+        Self { failpoints, ..Self::default() }
+    }
+
+    /// Says so where a test waits for the commit of what is under way here.
+    fn note_commits(&self, topology: &Topology) {
+        let is_committed = |id: &MigrationId| {
+            topology.migration(*id).is_some_and(|known| known.state == MigrationState::Committed)
+        };
+        if self.outgoing.keys().any(is_committed) {
+            self.failpoints.reach(Place::SourceCommitted);
+        }
+        if self.incoming.keys().any(is_committed) {
+            self.failpoints.reach(Place::TargetCommitted);
+        }
+    }
+
+    /// This node is in no shard, or in another one.
+    pub(super) fn withdraw(&mut self) {
+        self.outgoing.clear();
+        self.incoming.clear();
+        self.kept = Keeping::default();
+        self.swept = None;
+        self.owns_log = false;
+    }
+}
+
+/// Compares what runs with what is agreed.
+pub(super) fn see(core: &Shares, view: &View) {
+    let topology = &view.topology;
+    let is_syncing = |id: &MigrationId| topology.migration(*id).is_some_and(Migration::is_syncing);
+    {
+        let core = &mut *core.borrow_mut();
+        core.migrations.note_commits(topology);
+        core.migrations.outgoing.retain(|id, _| is_syncing(id));
+        core.migrations.incoming.retain(|id, _| is_syncing(id));
+    }
+    start(core, topology);
+}
+
+/// Begins what is to leave this shard, if it is this node that serves it.
+fn start(core: &Shares, topology: &Topology) {
+    let Some((shard, epoch)) = core.borrow().serves() else { return };
+    for migration in topology.migrations().iter().filter(|one| one.is_syncing() && one.from == shard) {
+        let begins = {
+            let migrations = &core.borrow().migrations;
+            migrations.outgoing.len() < AT_ONCE && !migrations.outgoing.contains_key(&migration.id)
+        };
+        if begins && migration.from_epoch == epoch {
+            Outgoing::begin(core, topology, migration);
+        }
+    }
+}
+
+/// What is to be done as time goes by.
+pub(super) fn tick(core: &Shares) {
+    let view = core.borrow().shared.view();
+    if !view.topology.migrations().is_empty() {
+        see(core, &view);
+        core.borrow_mut().finish(&view);
+    }
+    let core = &mut *core.borrow_mut();
+    core.sweep(&view.topology);
+    core.end_allowance();
+    core.end_log(&view.topology);
+    let latency = core.shared.replication.latency.lock().take();
+    if let Some(latency) = latency {
+        core.migrations.pace.adapt(latency, core.shared.rules().migration_max_latency);
+    }
+}
+
+/// Has the group decide changes of migrations, all or none. What comes of it stands in the topology.
+fn propose(shared: &Arc<Shared>, changes: Vec<TopologyChange>) {
+    let asking = Arc::clone(shared);
+    shared.runtime.spawn(async move { asking.decide_changes(changes).await });
+}
+
+/// Asks for an abort.
+fn give_up(shared: &Arc<Shared>, id: MigrationId, reason: AbortReason) {
+    tracing::warn!("the migration {} is given up: {reason}", id.0);
+    propose(shared, vec![TopologyChange::AbortMigration { id, reason }]);
+}
+
+impl Core {
+    /// The shard that this node serves now, and the epoch.
+    fn serves(&self) -> Option<(ShardId, Epoch)> {
+        let (place, member) = self.member.as_ref()?;
+        let standing = member.standing().filter(|standing| standing.serving)?;
+        (!self.engine.is_passive()).then_some((place.shard, standing.epoch))
+    }
+
+    /// How much of the log is kept: more while slots leave.
+    pub(super) fn backlog_wanted(&self) -> usize {
+        let configured = self.shared.rules().backlog;
+        if self.migrations.outgoing.is_empty() { configured } else { configured.max(BACKLOG_MIN) }
+    }
+
+    /// Gives the log up when no slots leave any more, if it was kept for that.
+    fn end_log(&mut self, topology: &Topology) {
+        let Some((shard, _)) = self.serves().filter(|_| self.migrations.owns_log) else { return };
+        if self.migrations.outgoing.is_empty()
+            && topology.migrations().iter().all(|one| one.from != shard || one.has_ended())
+        {
+            self.migrations.owns_log = false;
+            self.feed.keep_log(false);
+            self.feed.log.set_capacity(0);
+            self.set_capacity();
+        }
+    }
+
+    /// Lets former owners drop what they kept, where this shard has been safe for long enough.
+    fn finish(&mut self, view: &View) {
+        let Some((shard, _)) = self.serves() else { return };
+        if self.migrations.looked.is_some_and(|looked| now().since(looked) < FINISH_EVERY_MS) {
+            return;
+        }
+        self.migrations.looked = Some(now());
+        let Some(own) = view.topology.shard(shard) else { return };
+        let safe = own.isr.len() >= self.policy.min_insync.min(own.replicas.len() + 1);
+        let committed = |one: &&Migration| one.state == MigrationState::Committed && one.to == shard;
+        let committed = view.topology.migrations().iter().filter(committed).map(|one| one.id);
+        let mut over = self.migrations.kept.over(now(), committed, safe, &Limits::default());
+        if !over.is_empty() {
+            self.migrations.failpoints.reach(Place::TargetFinishing);
+        }
+        over.extend(self.given_up(shard).map(|one| one.id));
+        if !over.is_empty() {
+            propose(
+                &self.shared,
+                over.into_iter().map(|id| TopologyChange::FinishMigration { id }).collect(),
+            );
+        }
+    }
+
+    /// The migrations of which this shard has dropped what came in vain; and if it is short of memory, those of which it keeps what
+    /// went: keys that are served would be evicted or refused for that.
+    fn given_up(&self, shard: ShardId) -> impl Iterator<Item = &Migration> {
+        let is_short = (1..=memory::counted()).contains(&self.shared.rules().memory_limit);
+        let swept = self.migrations.swept.iter().filter(|_| self.migrations.unswept.is_empty());
+        swept
+            .flat_map(|topology| topology.migrations())
+            .filter(move |one| one.keeper() == Some(shard) && (one.to == shard || is_short))
+    }
+
+    /// Removes keys that this shard has no use for, once after each change of the topology.
+    fn sweep(&mut self, topology: &Arc<Topology>) {
+        let Some((shard, _)) = self.serves() else {
+            self.migrations.swept = None;
+            self.migrations.unswept.clear();
+            return;
+        };
+        let before = self.migrations.swept.replace(Arc::clone(topology));
+        let changed = match before {
+            Some(before) if before.changed() == topology.changed() => Some(Vec::new()),
+            Some(before) => topology.slots_changed_since(&before),
+            None => {
+                self.migrations.unswept.clear();
+                None
+            }
+        };
+        let changed = changed.unwrap_or_else(|| Slot::all().collect());
+        if changed.is_empty() && self.migrations.unswept.is_empty() {
+            return;
+        }
+        let (holdings, mut due) = (topology.holdings(shard), std::mem::take(&mut self.migrations.unswept));
+        // It is left over still if the slot has lost its owner since.
+        due.retain(|slot| matches!(holdings[slot.index()], Holding::Nothing | Holding::Unowned));
+        due.extend(changed.into_iter().filter(|slot| holdings[slot.index()] == Holding::Nothing));
+        let mut is_unsure = false;
+        let is_left_over = |slot: &Slot| {
+            let known = self.has_leftovers(*slot, topology);
+            is_unsure |= known.is_none();
+            known == Some(true)
+        };
+        if !self.empty(due.iter().copied().filter(is_left_over)) || is_unsure {
+            self.migrations.unswept = due;
+        }
+    }
+
+    /// Whether a slot has keys that are left over in that topology; none if that cannot be told now. While a sweep goes on a slot may come
+    /// here and be written to; its gate opens only when that is published, so the keys are counted first.
+    fn has_leftovers(&self, slot: Slot, topology: &Topology) -> Option<bool> {
+        let owner = |topology: &Topology| topology.owner(slot).map(|shard| shard.id);
+        if self.engine.count_slot(slot, || ()).0 == 0 {
+            return Some(false);
+        }
+        if owner(&self.shared.view().topology) != owner(topology) {
+            return None;
+        }
+        match owner(topology) {
+            Some(_) => Some(true),
+            // Its last owner may have been this shard, in topologies that no sweep has seen.
+            None => self.gates.try_lock().map(|gates| !gates.has_served(slot)),
+        }
+    }
+
+    /// Removes all keys of slots that are not served here; `false` if that would have to wait: for a script, or for a large value that
+    /// may be on its way into them.
+    fn empty(&self, slots: impl Iterator<Item = Slot>) -> bool {
+        let Some(_turn) = self.seat.turn_within(applier::PATIENCE).filter(|_| !self.applier.is_behind())
+        else {
+            return false;
+        };
+        let departures = Departures::new(Arc::clone(&self.feed));
+        let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
+        let mut cx = Context::new(clock::now(), &departures, &mut stats, &mut rng);
+        for slot in slots.filter(|slot| self.engine.count_slot(*slot, || ()).0 > 0) {
+            self.shared.replication.alignment.note_emptied(self.shared.view().topology.applied());
+            self.engine.purge_slot(&mut cx, slot);
+        }
+        true
+    }
+}

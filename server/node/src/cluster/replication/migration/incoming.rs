@@ -1,0 +1,365 @@
+//! The target's side: what the source sends is applied to slots behind their shut gates, and held by the in-sync set.
+//!
+//! The records are appended to this shard's own log as they came, so that its replicas hold the slots in the same way, whether
+//! they follow or copy. What the source is told to be held is what the whole in-sync set has acknowledged.
+//!
+//! A record that does not fit, a gap, another digest: whatever cannot be so if both sides are right ends the migration, and the
+//! source goes on serving the slots.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nuthatch_cluster::migration::Limits;
+use nuthatch_cluster::migration::source::Said;
+use nuthatch_cluster::migration::target::{Step, Target};
+use nuthatch_cluster::mutation::Mutation;
+use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, TopologyChange};
+use nuthatch_engine::Unapplied;
+use nuthatch_engine::effect::record::{RECORD_MAX, Record};
+use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset};
+use nuthatch_proto::rpc::migration_frame::Frame;
+use nuthatch_proto::rpc::{MigrationAnswer, MigrationEnd, MigrationFrame, MigrationGreeting, MigrationSum};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
+use tokio_stream::StreamExt;
+use tonic::Streaming;
+
+use super::{PART, give_up, propose};
+use crate::cluster::metadata::migration::progress::{Progress, Stage};
+use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared};
+use crate::cluster::replication::applier::{self, AT_ONCE};
+use crate::cluster::replication::driver::{Core, Shares, grown, now};
+use crate::cluster::replication::wire;
+use crate::sys::failpoints::Place;
+use crate::sys::mutation::is_broken;
+use crate::sys::{clock, memory};
+
+/// How long to wait before slots are emptied that cannot be now.
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// Records that another thread applies, and what tells how many bytes of them it has.
+type Aside = (Bytes, oneshot::Receiver<Result<usize, Unapplied>>);
+
+/// A migration into this shard.
+#[derive(Debug)]
+pub(super) struct Incoming {
+    migration: Migration,
+    machine: Target,
+    out: mpsc::UnboundedSender<MigrationAnswer>,
+    /// The beginning of a record of which the rest is to come.
+    rest: Vec<u8>,
+    /// Where this shard's log ended when so much of the stream was in it, as far as that is not held by all.
+    marks: VecDeque<(ReplicationOffset, u64)>,
+    held: u64,
+    task: AbortHandle,
+}
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// A source has greeted: makes a place for the slots, if the topology says that they are to come here.
+pub(in super::super) fn greeted(
+    core: &Shares,
+    greeting: &MigrationGreeting,
+    frames: Streaming<MigrationFrame>,
+    out: mpsc::UnboundedSender<MigrationAnswer>,
+) {
+    let view = core.borrow().shared.view();
+    let id = MigrationId(greeting.id);
+    let epochs = (Epoch(greeting.from_epoch), Epoch(greeting.to_epoch));
+    let is_ours = |migration: &&Migration| {
+        let serves = core.borrow().serves() == Some((migration.to, migration.to_epoch));
+        migration.is_syncing() && serves && (migration.from_epoch, migration.to_epoch) == epochs
+    };
+    let Some(migration) = view.topology.migration(id).filter(is_ours) else {
+        let _ = out.send(wire::migration_answer_out(Said::Failed(AbortReason::TargetChanged)));
+        return;
+    };
+    tracing::info!("migration {}: {} slots are to come", id.0, migration.slot_count());
+    // A second conversation would begin with what the first one left.
+    if core.borrow().migrations.incoming.contains_key(&id) {
+        return;
+    }
+    let task = tokio::task::spawn_local(take_all(core.clone(), id, frames));
+    let incoming = Incoming {
+        migration: migration.clone(),
+        machine: Target::new(now(), Limits::default()),
+        out,
+        rest: Vec::new(),
+        marks: VecDeque::new(),
+        held: 0,
+        task: task.abort_handle(),
+    };
+    core.borrow_mut().migrations.incoming.insert(id, incoming);
+}
+
+/// Takes what comes and does what the machine says, until the migration is decided.
+async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<MigrationFrame>) {
+    while !core.borrow().make_place(id) {
+        sleep(PAUSE).await;
+    }
+    let mut stirred = core.borrow().stirred.subscribe();
+    let mut open = true;
+    while core.borrow().migrations.incoming.contains_key(&id) {
+        stirred.mark_unchanged();
+        tokio::select! {
+            frame = frames.next(), if open => match frame {
+                Some(Ok(MigrationFrame { frame: Some(frame) })) => take(&core, id, frame).await,
+                Some(Ok(MigrationFrame { frame: None })) => core.borrow_mut().fail(id, AbortReason::CopyDiffers),
+                Some(Err(_)) | None => {
+                    open = false;
+                    // What was granted is granted, whether the source is there or not.
+                    core.borrow_mut().fail(id, AbortReason::LinkLost);
+                }
+            },
+            // At each tick too.
+            _ = stirred.changed() => {}
+        }
+        while core.borrow_mut().act(id) {}
+        // Acknowledgements and ticks are for the same thread.
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn take(core: &Shares, id: MigrationId, frame: Frame) {
+    match frame {
+        Frame::Records(records) => {
+            let takes = {
+                let core = &mut *core.borrow_mut();
+                let Some(incoming) = core.migrations.incoming.get_mut(&id) else { return };
+                core.shared.migrations.note(id, |progress| progress.keys = records.keys);
+                incoming.machine.take(now(), records.start, records.records.len() as u64)
+            };
+            if takes {
+                let before = core.borrow_mut().allow_for_growth(id);
+                let aside = core.borrow_mut().stage(id, records.records);
+                if let Some((records, applied)) = aside {
+                    let applied = applied.await;
+                    core.borrow_mut().note_staged(id, &records, applied.ok());
+                }
+                core.borrow_mut().note_growth(id, before);
+                // The machine that says what is on the replicas must know of it.
+                grown(core);
+                core.borrow().migrations.failpoints.reach(Place::TargetTaking);
+            }
+        }
+        Frame::Sum(sum) => core.borrow_mut().compare(id, sum),
+        Frame::End(end) => core.borrow_mut().conclude(id, &end),
+        Frame::Greeting(_) => core.borrow_mut().fail(id, AbortReason::CopyDiffers),
+    }
+}
+
+/// Takes that change for agreed on before it is: for tests that break this rule.
+fn foresee(shared: &Shared, change: &TopologyChange) {
+    let topology = &shared.view().topology;
+    if let Ok(foreseen) = topology.apply(LogIndex(topology.applied().0 + 1), change) {
+        let _ = shared.tell(MetadataEvent::Followed(Box::new(foreseen)));
+    }
+}
+
+impl Core {
+    /// Empties the slots that are to come, and tells the source so; `false` if that cannot be done now.
+    fn make_place(&self, id: MigrationId) -> bool {
+        let Some(incoming) = self.migrations.incoming.get(&id) else { return true };
+        let is_empty = self.empty(incoming.migration.slots.iter().flat_map(|range| range.slots()));
+        if is_empty {
+            // A source that does not hear it gives up.
+            let _ = incoming.out.send(wire::migration_answer_out(Said::Ready));
+            self.migrations.failpoints.reach(Place::TargetReady);
+        }
+        is_empty
+    }
+
+    fn fail(&mut self, id: MigrationId, reason: AbortReason) {
+        if let Some(incoming) = self.migrations.incoming.get_mut(&id) {
+            incoming.machine.fail(reason);
+        }
+    }
+
+    /// How much may be used with slots that come, unless there is no limit or keys are evicted for them.
+    fn limit(&self) -> Option<u64> {
+        let rules = self.shared.rules();
+        Some(rules.memory_limit).filter(|limit| *limit > 0 && !rules.migration_evicts)
+    }
+
+    /// By how much so many bytes more would leave clients too little memory.
+    fn excess(&self, bytes: usize) -> u64 {
+        self.limit().map_or(0, |limit| memory::counted().saturating_add(bytes as u64).saturating_sub(limit))
+    }
+
+    fn lacks_room(&self, bytes: usize) -> bool {
+        self.excess(bytes) > 0 || memory::is_exhausted()
+    }
+
+    /// Keeps clients from paying for what is about to be applied. Answers how much is used now.
+    fn allow_for_growth(&mut self, id: MigrationId) -> u64 {
+        if let Some(incoming) = self.migrations.incoming.get(&id).filter(|_| self.limit().is_some()) {
+            self.migrations.allowance.begin(id, incoming.machine.taken());
+            memory::note_arriving(self.migrations.allowance.bytes());
+        }
+        memory::counted()
+    }
+
+    /// It is applied. If that was too much the slots will go again, and until then this last step does not count.
+    fn note_growth(&mut self, id: MigrationId, before: u64) {
+        let (grown, excess) = (memory::counted().saturating_sub(before), self.excess(0));
+        self.migrations.allowance.end(id, grown, excess);
+        self.migrations.leftovers = None;
+        memory::note_arriving(self.migrations.allowance.bytes());
+    }
+
+    /// Ends that when nothing comes, and what came in vain has been freed. After a sweep.
+    pub(super) fn end_allowance(&mut self) {
+        if self.applier.is_behind() {
+            return;
+        }
+        let (excess, migrations) = (self.excess(0), &mut self.migrations);
+        migrations.allowance.end_decided(|id| !migrations.incoming.contains_key(id), excess);
+        let is_gone = migrations.incoming.is_empty() && migrations.unswept.is_empty();
+        if is_gone && self.engine.is_paid(*migrations.leftovers.get_or_insert_with(|| self.engine.debt())) {
+            (migrations.allowance, migrations.leftovers) = Default::default();
+        }
+        memory::note_arriving(migrations.allowance.bytes());
+    }
+
+    /// Applies records to slots that nobody sees yet, and has the replicas do the same. What may take long is done aside: then those
+    /// are what [`Self::note_staged`] is to hear of.
+    fn stage(&mut self, id: MigrationId, mut records: Bytes) -> Option<Aside> {
+        // A long record gets all its room at once: a buffer that grows is copied each time.
+        let rest = &self.migrations.incoming.get(&id)?.rest;
+        let room = Record::length_of(rest).map_or(0, |length| length + PART);
+        if !records.is_empty() && self.lacks_room(records.len().max(room.saturating_sub(rest.capacity()))) {
+            self.fail(id, AbortReason::TargetFull);
+            return None;
+        }
+        let incoming = self.migrations.incoming.get_mut(&id)?;
+        if !incoming.rest.is_empty() {
+            incoming.rest.reserve_exact(room.saturating_sub(incoming.rest.len()));
+            incoming.rest.extend_from_slice(&records);
+            if Record::slot_of(&incoming.rest) == Ok(None) {
+                return None;
+            }
+            records = std::mem::take(&mut incoming.rest).into();
+        }
+        if self.limit().is_some() && self.lacks_room(Record::reserved(&records)) {
+            self.fail(id, AbortReason::TargetFull);
+            return None;
+        }
+        let is_long = matches!(Record::slot_of(&records), Ok(Some((_, length))) if length > AT_ONCE);
+        let apart = (!is_long && !applier::has_long_runs(&records))
+            .then(|| self.feed.log.staging.try_lock())
+            .flatten();
+        // A script has all others stand still. It may take long, and this thread has replicas to answer.
+        let Some(turn) = apart.and_then(|apart| Some((self.staging_seat.try_turn()?, apart))) else {
+            return Some((records.clone(), self.applier.stage(records)));
+        };
+        let applied = applier::stage(&self.engine, &self.feed, &records);
+        drop(turn);
+        self.note_staged(id, &records, Some(applied));
+        None
+    }
+
+    /// Some of these records were applied, or do not fit. None: nobody knows.
+    fn note_staged(&mut self, id: MigrationId, records: &Bytes, applied: Option<Result<usize, Unapplied>>) {
+        let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return };
+        match applied {
+            Some(Ok(taken)) if ((records.len() - taken) as u64) <= RECORD_MAX => {
+                // The beginning of a record of which the rest is to come.
+                incoming.rest = records.slice(taken..).into();
+                if self.feed.is_logged() {
+                    incoming.marks.push_back((self.feed.log.end(), incoming.machine.taken()));
+                }
+            }
+            Some(Ok(_)) | None => self.fail(id, AbortReason::CopyDiffers),
+            Some(Err(why)) => {
+                tracing::warn!("migration {}: what came does not fit: {why}", id.0);
+                self.fail(id, AbortReason::CopyDiffers);
+            }
+        }
+    }
+
+    /// Whether a slot holds what the source says at this point of the stream.
+    fn compare(&mut self, id: MigrationId, sum: MigrationSum) {
+        let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return };
+        let length = wire::sum_length(&sum);
+        if length > 0 && !incoming.machine.take(now(), incoming.machine.taken(), length) {
+            return;
+        }
+        let slot = wire::slot(sum.slot).ok().filter(|slot| incoming.migration.has(*slot));
+        let alike = slot.is_some_and(|slot| {
+            let ours = self.engine.digest_excerpt(slot, sum.excerpt.map(wire::excerpt).as_ref());
+            (ours.keys as u64, ours.digest.to_string()) == (sum.keys, sum.digest)
+        });
+        if !alike {
+            tracing::error!("migration {}: slot {} is not as the source has it", id.0, sum.slot);
+            self.fail(id, AbortReason::CopyDiffers);
+        }
+    }
+
+    /// The stream is at its end, and the source serves the slots no more: whether they hold what they should.
+    fn conclude(&mut self, id: MigrationId, end: &MigrationEnd) {
+        let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return };
+        let slots = incoming.migration.slots.iter().flat_map(|range| range.slots());
+        let alike = incoming.rest.is_empty()
+            && slots.map(|slot| self.engine.count_slot(slot, || ()).0 as u64).eq(end.keys.iter().copied());
+        incoming.machine.conclude(now(), end.end, alike);
+        // Whoever comes from now on was sent here by the source, or will be sent there in vain.
+        let (shared, slots) = (&self.shared, incoming.migration.slots.clone());
+        let undecided = || shared.view().topology.migration(id).is_some_and(Migration::is_syncing);
+        shared.replication.pause.hold_undecided(id, slots, undecided);
+        self.migrations.failpoints.reach(Place::TargetGranted);
+    }
+
+    /// Does what the machine says next; whether there may be more.
+    fn act(&mut self, id: MigrationId) -> bool {
+        let commit = self.member.as_ref().map(|(_, member)| member.commit()).unwrap_or_default();
+        let (shared, is_full) = (Arc::clone(&self.shared), self.lacks_room(0));
+        let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return false };
+        if is_full && incoming.machine.taken() > 0 {
+            incoming.machine.fail(AbortReason::TargetFull);
+        }
+        while let Some(&(_, taken)) = incoming.marks.front().filter(|(end, _)| *end <= commit) {
+            incoming.held = taken;
+            incoming.marks.pop_front();
+        }
+        if incoming.marks.is_empty() {
+            incoming.held = incoming.machine.taken();
+        }
+        let (sent, held) = (incoming.machine.taken(), incoming.held);
+        let stage = if sent > 0 { Stage::Copying } else { Stage::Waiting };
+        shared.migrations.note(id, |progress| {
+            *progress = Progress { stage, sent, held, heard: clock::now(), ..*progress };
+        });
+        let said = match incoming.machine.step(now(), held) {
+            Step::Wait => return false,
+            Step::Hold(end) => Said::Held(end),
+            Step::Commit => {
+                let &Migration { id, from_epoch, to_epoch, .. } = &incoming.migration;
+                let change = TopologyChange::CommitMigration { id, from_epoch, to_epoch };
+                if is_broken(Mutation::EarlyServe) {
+                    foresee(&shared, &change);
+                }
+                propose(&shared, vec![change]);
+                self.migrations.failpoints.reach(Place::TargetCommitting);
+                return false;
+            }
+            Step::GiveUp(reason) => {
+                give_up(&shared, id, reason);
+                Said::Failed(reason)
+            }
+        };
+        // A source that does not hear it hears of the topology.
+        let _ = incoming.out.send(wire::migration_answer_out(said));
+        match said {
+            Said::Held(_) => self.migrations.failpoints.reach(Place::TargetHolding),
+            Said::Ready | Said::Failed(_) => {}
+        }
+        true
+    }
+}

@@ -1,0 +1,418 @@
+//! The source's side: slots are copied out of the engine while clients go on, and given up when the target has all.
+//!
+//! The stream is made of what `reader` yields: pieces of the slots, and between them what the log of effects has of
+//! them. It is never divided by records, only by length, and never longer than what the machine lets be on its way, so that
+//! the queue to the target needs no limit of its own. When all is sent, the sums of an audit follow in the same way.
+//!
+//! Before the slots are given up, commands about them wait, and their gates are shut; from then on what happens to them is the
+//! metadata group's word alone.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use nuthatch_cluster::migration::Limits;
+use nuthatch_cluster::migration::source::{Facts, Said, Source, Step};
+use nuthatch_cluster::mutation::Mutation;
+use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, Topology};
+use nuthatch_proto::ids::ReplicationOffset;
+use nuthatch_proto::rpc::migration_frame::Frame;
+use nuthatch_proto::rpc::{MigrationEnd, MigrationFrame, MigrationGreeting, MigrationRecords};
+use tokio::sync::mpsc;
+use tokio::task::{AbortHandle, spawn_blocking};
+use tokio::time::{sleep, timeout};
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+
+use super::reader::{Job, Origin, Reader, Reading, Stop};
+use super::{PART, give_up};
+use crate::cluster::metadata::migration::progress::{Migrations, Progress, Stage};
+use crate::cluster::replication::driver::{Core, Shares, grown, now};
+use crate::cluster::replication::wire;
+use crate::cluster::shard::Replication;
+use crate::sys::clock;
+use crate::sys::failpoints::Place;
+use crate::sys::mutation::is_broken;
+use crate::transport::peers::PeerAddress;
+
+/// How often the machine is asked while nothing happens.
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// How long the gates may be in use before this thread does something else.
+const GATES_WITHIN: Duration = Duration::from_millis(1);
+
+/// How long the target may take to take the call.
+const BEGIN_DEADLINE: Duration = Duration::from_secs(3);
+
+/// A migration out of this shard.
+#[derive(Debug)]
+pub(super) struct Outgoing {
+    migration: Migration,
+    machine: Source,
+    /// None while another thread has it.
+    reader: Option<Reader>,
+    /// Where the log ended when the gates were shut.
+    shut: Option<ReplicationOffset>,
+    /// The lease clock when commands began to wait.
+    paused: Option<u64>,
+    /// How many bytes were sent.
+    sent: u64,
+    ready: VecDeque<Frame>,
+    notes: Arc<Migrations>,
+    /// Writes to the slots wait, so that the stream catches up.
+    brakes: bool,
+    replication: Arc<Replication>,
+    task: AbortHandle,
+}
+
+impl Drop for Outgoing {
+    fn drop(&mut self) {
+        self.task.abort();
+        self.brake(false);
+        if let Some(paused) = self.paused {
+            let waited = clock::lease().saturating_sub(paused);
+            let (id, slots) = (self.migration.id.0, self.migration.slot_count());
+            tracing::info!(
+                "migration {id}: {slots} slots are decided on, their clients waited for {waited} ms"
+            );
+            self.notes.note(self.migration.id, |progress| progress.waited = waited);
+        }
+    }
+}
+
+/// What there is to do next.
+enum Next {
+    Frame(Frame),
+    /// Nothing before something happens.
+    Nothing,
+    /// Nothing yet: what was read of the log was about other slots.
+    Again,
+    /// Have another thread do that job up to there in the log, with room for so many bytes.
+    Aside(Job, ReplicationOffset, usize),
+    /// Have commands wait, and shut the gates.
+    Shut,
+    /// Ask for an abort, and wait for what is decided.
+    GiveUp(AbortReason),
+    /// The migration is decided.
+    Over,
+}
+
+impl Outgoing {
+    /// Greets the target.
+    pub(super) fn begin(core: &Shares, topology: &Topology, migration: &Migration) {
+        let target = topology.shard(migration.to).and_then(|shard| topology.node(shard.primary.node));
+        let Some(target) = target else { return };
+        let (address, reader) = {
+            let core = &mut *core.borrow_mut();
+            // A copy of a slot has what came before; what comes after it must be heard.
+            core.migrations.owns_log |= !core.feed.is_logged();
+            core.feed.keep_log(true);
+            (core.shared.address_of(target), Reader::new(&core.engine, migration))
+        };
+        tracing::info!("migration {}: {} slots leave for {address}", migration.id.0, migration.slot_count());
+        let greeting = MigrationGreeting {
+            group_id: topology.group().0.to_vec().into(),
+            id: migration.id.0,
+            from_epoch: migration.from_epoch.0,
+            to_epoch: migration.to_epoch.0,
+            applied: topology.applied().0,
+        };
+        let task = tokio::task::spawn_local(converse(core.clone(), migration.id, address, greeting));
+        let outgoing = Self {
+            migration: migration.clone(),
+            machine: Source::new(now(), Limits::default()),
+            reader: Some(reader),
+            shut: None,
+            paused: None,
+            sent: 0,
+            ready: VecDeque::new(),
+            notes: Arc::clone(&core.borrow().shared.migrations),
+            brakes: false,
+            replication: Arc::clone(&core.borrow().shared.replication),
+            task: task.abort_handle(),
+        };
+        let core = &mut *core.borrow_mut();
+        core.migrations.outgoing.insert(migration.id, outgoing);
+        core.set_capacity();
+    }
+
+    fn brake(&mut self, is_on: bool) {
+        if std::mem::replace(&mut self.brakes, is_on) != is_on {
+            self.replication.pause.brake(&self.migration, is_on);
+        }
+    }
+
+    /// Notes how far it is, for whoever asks.
+    fn report(&self, facts: &Facts, keys: u64) {
+        let stage = match self.machine.is_pausing() {
+            true => Stage::Pausing,
+            false if facts.copied => Stage::Following,
+            false if self.sent > 0 => Stage::Copying,
+            false => Stage::Waiting,
+        };
+        let (sent, held) = self.machine.progress();
+        self.notes.note(self.migration.id, |progress| {
+            *progress = Progress { stage: progress.stage.max(stage), sent, held, keys, ..*progress };
+        });
+    }
+
+    /// Makes ready what was read; for how many bytes there was no room, if any.
+    fn say(&mut self, Reading { mut records, sum }: Reading) -> Option<usize> {
+        let keys = self.reader.as_ref().map_or(0, Reader::keys);
+        while !records.is_empty() {
+            let part = records.split_to(records.len().min(PART));
+            self.send(
+                part.len() as u64,
+                Frame::Records(MigrationRecords { start: self.sent, records: part, keys }),
+            );
+        }
+        match sum.map(|sum| sum.map(wire::sum_out)) {
+            Ok(None) => {}
+            Ok(Some(sum)) => self.send(wire::sum_length(&sum), Frame::Sum(sum)),
+            Err(Stop::Failed(reason)) => self.machine.hear(now(), Said::Failed(reason)),
+            Err(Stop::Lacks(bytes)) => return Some(bytes),
+        }
+        None
+    }
+
+    /// Makes ready a frame that is so many bytes of the stream.
+    fn send(&mut self, bytes: u64, frame: Frame) {
+        self.sent += bytes;
+        self.machine.note_sent(now(), bytes);
+        self.ready.push_back(frame);
+    }
+}
+
+async fn converse(core: Shares, id: MigrationId, address: PeerAddress, greeting: MigrationGreeting) {
+    let (out, frames) = mpsc::unbounded_channel();
+    // The queue is new.
+    let _ = out.send(MigrationFrame { frame: Some(Frame::Greeting(greeting)) });
+    let hearing = async {
+        if let Err(why) = hear(&core, id, &address, frames).await {
+            tracing::debug!("migration {}: the conversation with {address} ended: {why}", id.0);
+        }
+        if let Some(outgoing) = core.borrow_mut().migrations.outgoing.get_mut(&id) {
+            outgoing.machine.lose();
+        }
+    };
+    tokio::join!(hearing, tell(&core, id, &out));
+}
+
+/// Hears what the target says, until it says no more.
+async fn hear(
+    core: &Shares,
+    id: MigrationId,
+    address: &PeerAddress,
+    frames: mpsc::UnboundedReceiver<MigrationFrame>,
+) -> Result<(), String> {
+    let client = core.borrow().shared.peers.bulk_client(address);
+    let mut client = client.map_err(|error| error.to_string())?;
+    let begun = timeout(BEGIN_DEADLINE, client.migrate(UnboundedReceiverStream::new(frames))).await;
+    let begun = begun.map_err(|_| "no answer in time".to_owned())?;
+    let mut answers = begun.map_err(|status| status.message().to_owned())?.into_inner();
+    core.borrow().migrations.failpoints.reach(Place::SourceGreeted);
+    while let Some(answer) = answers.next().await {
+        let answer = answer.map_err(|status| status.message().to_owned())?;
+        let said = wire::migration_answer(answer).map_err(|unsound| unsound.to_string())?;
+        let core = &mut *core.borrow_mut();
+        core.shared.migrations.note(id, |progress| progress.heard = clock::now());
+        let Some(outgoing) = core.migrations.outgoing.get_mut(&id) else { return Ok(()) };
+        outgoing.machine.hear(now(), said);
+        core.stirred.send_replace(());
+    }
+    Ok(())
+}
+
+/// Does what the machine says, until the migration is decided.
+async fn tell(core: &Shares, id: MigrationId, out: &mpsc::UnboundedSender<MigrationFrame>) {
+    let mut stirred = core.borrow().stirred.subscribe();
+    loop {
+        stirred.mark_unchanged();
+        let next = core.borrow_mut().go_on_with(id);
+        match next {
+            // Who does not take it any more is lost, and `hear` knows.
+            Next::Frame(frame) => {
+                let place = place_behind(&frame);
+                let _ = out.send(MigrationFrame { frame: Some(frame) });
+                core.borrow().migrations.failpoints.reach(place);
+            }
+            Next::Nothing => {
+                tokio::select! {
+                    _ = stirred.changed() => {}
+                    () = sleep(PAUSE) => {}
+                }
+            }
+            Next::Again => {}
+            Next::Aside(job, end, room) => read_aside(core, id, job, end, room).await,
+            Next::Shut => shut(core, id).await,
+            Next::GiveUp(reason) => {
+                if reason == AbortReason::PauseOverrun {
+                    core.borrow().migrations.failpoints.reach(Place::SourceOverdue);
+                }
+                give_up(&core.borrow().shared, id, reason);
+                if is_broken(Mutation::OwnTimer) {
+                    take_back(&core.borrow(), id);
+                }
+            }
+            Next::Over => return,
+        }
+        // Acknowledgements and ticks are for the same thread.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Has another thread copy what is long.
+async fn read_aside(core: &Shares, id: MigrationId, job: Job, end: ReplicationOffset, room: usize) {
+    let reader =
+        core.borrow_mut().migrations.outgoing.get_mut(&id).and_then(|outgoing| outgoing.reader.take());
+    let Some(mut reader) = reader else { return };
+    let (engine, feed) = (Arc::clone(&core.borrow().engine), Arc::clone(&core.borrow().feed));
+    let work = move || {
+        let origin = Origin { engine: &engine, seat: &engine.seat(), log: &feed.log, end };
+        (reader.read(job, origin, Some(room)), reader)
+    };
+    let done = spawn_blocking(work).await;
+    let core = &mut *core.borrow_mut();
+    // An error means that the node is stopping.
+    if let (Ok((reading, reader)), Some(outgoing)) = (done, core.migrations.outgoing.get_mut(&id)) {
+        outgoing.reader = Some(reader);
+        // What is still lacking the next job finds again.
+        core.note_read(id, job, clock::monotonic(), reading);
+    }
+}
+
+/// Where a test may interfere when that was sent.
+fn place_behind(frame: &Frame) -> Place {
+    match frame {
+        Frame::Greeting(_) => Place::SourceGreeted,
+        Frame::Records(_) | Frame::Sum(_) => Place::SourceCopying,
+        Frame::End(_) => Place::SourceGranted,
+    }
+}
+
+/// Has commands about the slots wait, and their gates shut.
+async fn shut(core: &Shares, id: MigrationId) {
+    let (shared, gates) = {
+        let core = &mut *core.borrow_mut();
+        let Some(outgoing) = core.migrations.outgoing.get_mut(&id) else { return };
+        outgoing.paused = Some(clock::lease());
+        if !is_broken(Mutation::OpenGates) {
+            core.shared.replication.pause.hold_slots(id, outgoing.migration.slots.clone());
+        }
+        (Arc::clone(&core.shared), Arc::clone(&core.gates))
+    };
+    // Whoever looked before finds them shut, and waits like the others.
+    let parted = loop {
+        let gates = gates.try_lock_for(GATES_WITHIN);
+        match gates.and_then(|mut gates| gates.part_with(&shared.view().topology, id)) {
+            Some(parted) => break parted,
+            // A script or a slow command runs. It may take long, and this thread has others to answer.
+            None => sleep(PAUSE).await,
+        }
+        // Nor may the clients of the other slots wait for it.
+        if let Some(reason) = core
+            .borrow_mut()
+            .migrations
+            .outgoing
+            .get_mut(&id)
+            .and_then(|outgoing| outgoing.machine.give_up(now()))
+        {
+            return give_up(&shared, id, reason);
+        }
+    };
+    if !parted {
+        // It was decided meanwhile.
+        let topology = Arc::clone(&shared.view().topology);
+        let undecided = |id| topology.migration(id).is_some_and(Migration::is_syncing);
+        return shared.replication.pause.let_slots_go(undecided);
+    }
+    // The machine that says what is on the replicas hears of the last changes too.
+    grown(core);
+    let core = &mut *core.borrow_mut();
+    let end = core.feed.log.end();
+    if let Some(outgoing) = core.migrations.outgoing.get_mut(&id) {
+        outgoing.shut = Some(end);
+    }
+    core.migrations.failpoints.reach(Place::SourceShut);
+}
+
+/// Serves the slots again although nobody has agreed to that: for tests that break this rule.
+fn take_back(core: &Core, id: MigrationId) {
+    let view = core.shared.view();
+    core.gates.lock().take_back(id, &view.topology, &view.standing);
+    core.shared.replication.pause.let_slots_go(|other| other != id);
+}
+
+impl Core {
+    fn go_on_with(&mut self, id: MigrationId) -> Next {
+        let others_wait = self
+            .migrations
+            .outgoing
+            .iter()
+            .any(|(other, outgoing)| *other != id && outgoing.machine.is_pausing());
+        let log_end = self.feed.log.end();
+        let Some(outgoing) = self.migrations.outgoing.get_mut(&id) else { return Next::Over };
+        if let Some(frame) = outgoing.ready.pop_front() {
+            return Next::Frame(frame);
+        }
+        let end = outgoing.shut.unwrap_or(log_end);
+        let Some(reader) = &outgoing.reader else { return Next::Over };
+        let (shut, rests) = (outgoing.shut.is_some(), self.migrations.pace.rests());
+        let facts = Facts { shut, others_wait, rests, ..reader.facts(end) };
+        let keys = reader.keys();
+        outgoing.report(&facts, keys);
+        let brakes = outgoing.machine.brakes(now(), &facts);
+        outgoing.brake(brakes);
+        match outgoing.machine.step(now(), &facts) {
+            Step::Wait => Next::Nothing,
+            Step::Read => self.read_for(id, Job::Read, end).unwrap_or(Next::Nothing),
+            Step::MakeUp => self.read_for(id, Job::MakeUp, end).unwrap_or(Next::Nothing),
+            Step::Follow => self.read_for(id, Job::Follow, end).unwrap_or(Next::Again),
+            Step::Ping => Next::Frame(Frame::Records(MigrationRecords {
+                start: outgoing.sent,
+                records: Bytes::new(),
+                keys,
+            })),
+            Step::Shut => Next::Shut,
+            Step::Conclude => {
+                self.shared.migrations.note(id, |progress| progress.stage = Stage::Granted);
+                Next::Frame(Frame::End(self.conclusion(id)))
+            }
+            Step::GiveUp(reason) => Next::GiveUp(reason),
+        }
+    }
+
+    /// Does a job as far as that is quick; what comes of it, if anything.
+    fn read_for(&mut self, id: MigrationId, job: Job, end: ReplicationOffset) -> Option<Next> {
+        let began = clock::monotonic();
+        let origin = Origin { engine: &self.engine, seat: &self.seat, log: &self.feed.log, end };
+        let reading = self.migrations.outgoing.get_mut(&id)?.reader.as_mut()?.read(job, origin, None);
+        match self.note_read(id, job, began, reading) {
+            Some(lacks) => Some(Next::Aside(job, end, lacks)),
+            None => self.migrations.outgoing.get_mut(&id)?.ready.pop_front().map(Next::Frame),
+        }
+    }
+
+    /// [`Outgoing::say`], and the rest that this thread's work since then has earned.
+    fn note_read(&mut self, id: MigrationId, job: Job, began: Instant, reading: Reading) -> Option<usize> {
+        let outgoing = self.migrations.outgoing.get_mut(&id)?;
+        let (before, lacks) = (outgoing.sent, outgoing.say(reading));
+        if job == Job::Read {
+            let (rate, served) =
+                (self.shared.rules().migration_max_rate, self.shared.replication.serves_clients());
+            self.migrations.pace.worked(began, outgoing.sent - before, rate, served);
+        }
+        lacks
+    }
+
+    /// What the slots hold behind their shut gates.
+    fn conclusion(&self, id: MigrationId) -> MigrationEnd {
+        let Some(outgoing) = self.migrations.outgoing.get(&id) else { return MigrationEnd::default() };
+        let slots = outgoing.migration.slots.iter().flat_map(|range| range.slots());
+        MigrationEnd {
+            end: outgoing.sent,
+            keys: slots.map(|slot| self.engine.count_slot(slot, || ()).0 as u64).collect(),
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! What a source sends, read out of its engine and its log: pieces of the slots, then the sums of an audit, and between them what has changed.
+//!
+//! No reading takes long unless it is given room for that. One that comes to a long element or record stops before it and says how much it
+//! lacks; `outgoing` has another thread do it again with that, for its own has replicas to answer.
+//!
+//! Invariant: a piece or a sum comes behind all that the log had when it was taken, and before the rest.
+
+use bytes::Bytes;
+use nuthatch_cluster::migration::source::Facts;
+use nuthatch_cluster::topology::{AbortReason, Migration};
+use nuthatch_engine::{Audit, Engine, Seat, Sum, Walk};
+use nuthatch_proto::ids::ReplicationOffset;
+
+use crate::effects::log::{EffectLog, Found};
+use crate::sys::memory::Leaving;
+
+/// So many bytes of the log are copied at a time without having been given room.
+const SHORT: usize = 2 * 1024 * 1024;
+
+/// No more room than this is taken for a piece before it is known to be needed.
+const GUESS_MAX: usize = 128 * 1024;
+
+/// What to read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Job {
+    /// What the log has next.
+    Follow,
+    /// The next piece or sum.
+    Read,
+    /// The same for what is owed.
+    MakeUp,
+}
+
+/// What a thread reads from.
+#[derive(Clone, Copy)]
+pub(super) struct Origin<'a> {
+    pub(super) engine: &'a Engine,
+    pub(super) seat: &'a Seat,
+    pub(super) log: &'a EffectLog,
+    /// So far the log reaches at least.
+    pub(super) end: ReplicationOffset,
+}
+
+/// Why a job was not done to its end.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Stop {
+    /// It needs room for so many bytes.
+    Lacks(usize),
+    Failed(AbortReason),
+}
+
+/// What a job has brought, in the order in which it is to be sent.
+pub(super) struct Reading {
+    pub(super) records: Bytes,
+    pub(super) sum: Result<Option<Sum>, Stop>,
+}
+
+/// Records in memory that no key is evicted for.
+struct Parcel {
+    records: Vec<u8>,
+    _exempt: Leaving,
+}
+
+impl AsRef<[u8]> for Parcel {
+    fn as_ref(&self) -> &[u8] {
+        &self.records
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Reader {
+    walk: Walk,
+    /// Up to where the log has been passed on; none before there is anything that it could be about.
+    cursor: Option<ReplicationOffset>,
+    audit: Audit,
+    /// A sum that waits until the log has been passed on up to there.
+    sum: Option<(Sum, ReplicationOffset)>,
+    /// How many bytes the next piece will have, by the last one: a buffer that grows is copied each time, under the slot's lock.
+    guess: usize,
+}
+
+impl Reader {
+    pub(super) fn new(engine: &Engine, migration: &Migration) -> Self {
+        let slots = || migration.slots.iter().flat_map(|range| range.slots());
+        Self { walk: engine.walk(slots()), cursor: None, audit: Audit::new(slots()), sum: None, guess: 0 }
+    }
+
+    /// What is left to read, of a log that ends there.
+    pub(super) fn facts(&self, end: ReplicationOffset) -> Facts {
+        Facts {
+            copied: self.walk.is_whole() && self.audit.is_over() && self.sum.is_none(),
+            unread: self.cursor.map_or(0, |cursor| end.0.saturating_sub(cursor.0)),
+            owed: self.walk.owed(),
+            ..Facts::default()
+        }
+    }
+
+    /// How many keys were read.
+    pub(super) fn keys(&self) -> u64 {
+        self.walk.progress().keys
+    }
+
+    /// Does a job, with the room that it lacked before, if any.
+    pub(super) fn read(&mut self, job: Job, origin: Origin<'_>, lacked: Option<usize>) -> Reading {
+        // As much again is for what is written meanwhile.
+        let room = lacked.map_or(0, |bytes| 2 * bytes);
+        let is_piece = job != Job::Follow && !self.walk.is_whole();
+        let records = Vec::with_capacity(if is_piece { room.max(self.guess) } else { room });
+        let mut parcel = Parcel { _exempt: Leaving::new(room), records };
+        let sum = self.fill(job, origin, &mut parcel.records);
+        if is_piece {
+            self.guess = (2 * parcel.records.len()).min(GUESS_MAX);
+        }
+        Reading { records: Bytes::from_owner(parcel), sum }
+    }
+
+    fn fill(&mut self, job: Job, origin: Origin<'_>, out: &mut Vec<u8>) -> Result<Option<Sum>, Stop> {
+        if self.sum.is_none() && self.walk.lacks().is_none() {
+            match (job, &mut self.cursor) {
+                (Job::Follow, None) => {}
+                (Job::Follow, Some(from)) => {
+                    *from = pass_some(origin.log, &mut self.walk, *from, origin.end, out)?
+                }
+                (Job::Read, _) => _ = self.read_on(origin, out)?,
+                (Job::MakeUp, _) => self.read_on(origin, out).map(|bytes| self.walk.make_up(bytes))?,
+            }
+        }
+        match self.walk.lacks() {
+            Some(bytes) if bytes > out.capacity() - out.len() => return Err(Stop::Lacks(bytes)),
+            Some(_) => self.walk.end_piece(out),
+            None => {}
+        }
+        if let Some((_, at)) = self.sum {
+            pass(origin.log, &mut self.walk, &mut self.cursor, at, out)?;
+        }
+        Ok(self.sum.take().map(|(sum, _)| sum))
+    }
+
+    /// Takes the next piece or sum, unless a script or a slow command is in the way; how many bytes the piece has.
+    fn read_on(&mut self, origin: Origin<'_>, out: &mut Vec<u8>) -> Result<u64, Stop> {
+        let Origin { engine, seat, log, end } = origin;
+        let (walk, cursor) = (&mut self.walk, &mut self.cursor);
+        let is_audited = walk.is_whole();
+        if !is_audited {
+            // Little is to be left for the turn, and for when the slot is locked.
+            pass(log, walk, cursor, end, out)?;
+        }
+        let Some(_turn) = seat.try_turn() else { return Ok(0) };
+        if is_audited {
+            self.sum = engine.audit_on(&mut self.audit, || log.end());
+            return Ok(0);
+        }
+        engine.walk_on(walk, out, || log.end(), |walk, at, out| pass(log, walk, cursor, at, out))
+    }
+}
+
+/// Passes on what the log has from the cursor, which goes along, up to a record.
+fn pass(
+    log: &EffectLog,
+    walk: &mut Walk,
+    cursor: &mut Option<ReplicationOffset>,
+    to: ReplicationOffset,
+    out: &mut Vec<u8>,
+) -> Result<(), Stop> {
+    let from = cursor.get_or_insert(to);
+    while *from < to {
+        *from = pass_some(log, walk, *from, to, out)?;
+    }
+    Ok(())
+}
+
+/// The same for as much as the log gives at once; where that ends.
+fn pass_some(
+    log: &EffectLog,
+    walk: &mut Walk,
+    from: ReplicationOffset,
+    to: ReplicationOffset,
+    out: &mut Vec<u8>,
+) -> Result<ReplicationOffset, Stop> {
+    let mut records = match log.read(from) {
+        Found::Records(records) => records,
+        Found::End if from >= to => return Ok(from),
+        // It was pushed out, or cut off when this node became a replica.
+        Found::End | Found::Gone => return Err(Stop::Failed(AbortReason::FellBehind)),
+    };
+    records.truncate(usize::try_from(to.0.saturating_sub(from.0)).unwrap_or(usize::MAX));
+    if records.len() > SHORT.max(out.capacity() - out.len()) {
+        return Err(Stop::Lacks(records.len()));
+    }
+    match walk.pass(&records, out) {
+        Ok(taken) if taken == records.len() => Ok(ReplicationOffset(from.0 + taken as u64)),
+        Ok(_) | Err(_) => Err(Stop::Failed(AbortReason::CopyDiffers)),
+    }
+}

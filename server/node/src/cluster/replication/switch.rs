@@ -1,0 +1,302 @@
+//! Planned changes of a shard's primary: on an operator's word, and when a node ends in good order.
+//!
+//! The machine of the primary leads them (`nuthatch_cluster::replication`). Here is what surrounds it: who asks whom, how commands
+//! are held back meanwhile ([`Pause`](crate::clients::pause::Pause)), and how a node that ends leaves nothing that others would have to
+//! miss first: it hands over its shard, or says farewell to its primary, and gives the lead of the metadata group away.
+//!
+//! Invariants: between the moment in which the primary takes the end of its log for final and the decision, no command looks
+//! at data or changes it; who waits for a switch, or to end, does so for a bounded time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::replication::{Input, Member};
+use nuthatch_cluster::topology::{Grant, Node, Shard};
+use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
+use nuthatch_proto::rpc::HandOverRequest;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::driver::{Core, Place, Shares, grown, step};
+use crate::clients::pause::Switch;
+use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared, View};
+use crate::cluster::shard::Event;
+use crate::sys::clock;
+
+/// How long a switch may take that an operator asked for: a failover, and some more.
+const SWITCH_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long a call may take.
+const CALL_WITHIN: Duration = Duration::from_millis(500);
+
+/// How long a primary may take to answer that it has made way: longer than anybody waits for that.
+const WAY_WITHIN: Duration = Duration::from_secs(6);
+
+/// How long the thread of replication waits for commands to end before it sees to something else, and for how long it does.
+const TURNS_WITHIN: Duration = Duration::from_millis(1);
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// How long a node that ends waits for others to take over each of its parts.
+const LEAVE_WITHIN: Duration = Duration::from_secs(2);
+
+/// How much longer it waits for replicas that are there: they may be busy with what they were sent last, and nobody else has it.
+const BUSY_WITHIN: Duration = Duration::from_secs(8);
+
+/// Why a replica did not become the primary. `Display` is the error for the client, its code first.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SwitchError {
+    /// It is the primary.
+    #[error("ERR You should send CLUSTER FAILOVER to a replica")]
+    Primary,
+    /// Without the primary's help it takes another word.
+    #[error("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")]
+    PrimaryGone,
+    /// It has not got all data.
+    #[error("ERR This replica is not in sync with its master: as its master it would lose what was written")]
+    NotInSync,
+    /// The shard has lost its last copy.
+    #[error(
+        "ERR No copy of the data of this shard is left. CLUSTER FORCE-EMPTY <node-id> has it begin from nothing"
+    )]
+    Offline,
+    /// The primary does not make way now.
+    #[error(
+        "ERR The master does not hand over at the moment: a command takes too long there or at this replica, it does not serve yet, \
+         or it does not reach a majority of the cluster's voters"
+    )]
+    Refused,
+    /// Somebody else was faster.
+    #[error("ERR Node {0} has become the master")]
+    Other(NodeId),
+    /// It took too long.
+    #[error("ERR The failover was not decided in time; it may still be")]
+    TooSlow,
+}
+
+/// What is asked when a switch begins.
+struct Asked {
+    me: Grant,
+    shard: ShardId,
+    epoch: Epoch,
+    primary: Node,
+}
+
+impl Asked {
+    /// What a replica may ask for; else why not.
+    fn new(view: &View) -> Result<Self, SwitchError> {
+        let shard = view.topology.shard_of(view.me).ok_or(SwitchError::NotInSync)?;
+        let me = view.standing.grant().ok_or(SwitchError::NotInSync)?;
+        if shard.is_offline() {
+            return Err(SwitchError::Offline);
+        }
+        if shard.primary.node == me.node {
+            return Err(SwitchError::Primary);
+        }
+        if !shard.is_in_sync(me) {
+            return Err(SwitchError::NotInSync);
+        }
+        let primary = view.topology.node(shard.primary.node).ok_or(SwitchError::PrimaryGone)?;
+        Ok(Self { me, shard: shard.id, epoch: shard.epoch, primary: primary.clone() })
+    }
+}
+
+/// Makes this replica the primary of its shard; afterwards it serves as that. With `force` the metadata group replaces the
+/// primary if that does not answer.
+pub(crate) async fn take_over(shared: &Arc<Shared>, force: bool) -> Result<(), SwitchError> {
+    let asked = Asked::new(&shared.view())?;
+    replace(shared, &asked, force).await?;
+    timeout(SWITCH_WITHIN, installed(shared, &asked)).await.map_err(|_| SwitchError::TooSlow)
+}
+
+/// Waits until this node has taken the part that it was given, or others have been given out since. A moment passes between
+/// the decision and that, in which it answers as a replica.
+async fn installed(shared: &Shared, asked: &Asked) {
+    let is_over = |view: &View| {
+        let shard = view.topology.shard(asked.shard).filter(|shard| shard.primary == asked.me);
+        shard.is_none_or(|shard| shared.replication.is_ready(shard.epoch))
+    };
+    while !is_over(&shared.view()) {
+        sleep(PAUSE).await;
+    }
+}
+
+/// Has this node put in its primary's place, with or without that one's help.
+async fn replace(shared: &Arc<Shared>, asked: &Asked, force: bool) -> Result<(), SwitchError> {
+    // Who can do without its help does not wait for it.
+    let within = if force { CALL_WITHIN } else { WAY_WITHIN };
+    let begun = tokio::select! {
+        begun = ask(shared, asked, (&asked.primary, false), within) => begun,
+        // The primary has been replaced meanwhile, whether it heard this or not.
+        switched = await_switch(shared, asked) => return switched,
+    };
+    match begun {
+        Some(true) => {}
+        Some(false) if !force => return Err(SwitchError::Refused),
+        None if !force => return Err(SwitchError::PrimaryGone),
+        Some(false) | None => order(shared, asked).await,
+    }
+    await_switch(shared, asked).await
+}
+
+/// Makes that replica the primary of its shard, on the word of whichever node; afterwards that is applied here.
+pub(crate) async fn promote(shared: &Arc<Shared>, shard: &Shard, replica: Grant) -> Result<(), SwitchError> {
+    let view = shared.view();
+    let primary = view.topology.node(shard.primary.node).ok_or(SwitchError::PrimaryGone)?;
+    let asked = Asked { me: replica, shard: shard.id, epoch: shard.epoch, primary: primary.clone() };
+    let begun = match primary.id == view.me {
+        true => Some(shared.replication.hand_over(shard.id, replica.node, false).await),
+        false => ask(shared, &asked, (primary, false), WAY_WITHIN).await,
+    };
+    match begun {
+        Some(true) => await_switch(shared, &asked).await,
+        Some(false) => Err(SwitchError::Refused),
+        None => Err(SwitchError::PrimaryGone),
+    }
+}
+
+/// Waits until it is decided who the primary is.
+async fn await_switch(shared: &Shared, asked: &Asked) -> Result<(), SwitchError> {
+    let decided = |view: &Arc<View>| view.topology.shard(asked.shard).is_none_or(|s| s.epoch > asked.epoch);
+    let mut views = shared.subscribe();
+    let view = timeout(SWITCH_WITHIN, views.wait_for(decided)).await.map_err(|_| SwitchError::TooSlow)?;
+    // An error means that the node is ending.
+    let view = view.map_err(|_| SwitchError::TooSlow)?;
+    match view.topology.shard(asked.shard) {
+        Some(shard) if shard.primary == asked.me => Ok(()),
+        Some(shard) => Err(SwitchError::Other(shard.primary.node)),
+        None => Err(SwitchError::NotInSync),
+    }
+}
+
+/// Asks a node to let this one take over; none if it does not answer within that time.
+async fn ask(shared: &Shared, asked: &Asked, (node, force): (&Node, bool), within: Duration) -> Option<bool> {
+    let request = HandOverRequest {
+        group_id: shared.view().topology.group().0.to_vec().into(),
+        shard: asked.shard.0.to_vec().into(),
+        node: asked.me.node.0.to_vec().into(),
+        force,
+    };
+    let address = shared.address_of(node);
+    let call =
+        shared.peers.call(&address, within, |mut client| async move { client.hand_over(request).await });
+    match call.await {
+        Ok(response) => Some(response.begun),
+        Err(error) => {
+            tracing::debug!("{address} was not asked to let this node take over: {error}");
+            None
+        }
+    }
+}
+
+/// Has the leader of the metadata group replace the primary.
+async fn order(shared: &Shared, asked: &Asked) {
+    let view = shared.view();
+    if view.leads {
+        shared.replication.tell(Event::Order(asked.shard, asked.me.node)).await;
+    } else if let Some(leader) = view.other_leader() {
+        ask(shared, asked, (leader, true), CALL_WITHIN).await;
+    }
+}
+
+/// Lets others take over what this node does; returns when it can end without being missed, or has waited long enough.
+pub(crate) async fn leave(shared: &Arc<Shared>) {
+    let (answer, begun) = oneshot::channel();
+    shared.replication.tell(Event::Leave(answer)).await;
+    let mut views = shared.subscribe();
+    if begun.await == Ok(true) {
+        let is_free = |view: &Arc<View>| {
+            let shard = view.topology.shard_of(view.me);
+            !shard.zip(view.standing.grant()).is_some_and(|(shard, me)| shard.is_in_sync(me))
+        };
+        let has_left = tokio::select! {
+            _ = views.wait_for(is_free) => true,
+            () = patience(shared) => false,
+        };
+        if !has_left {
+            tracing::warn!("no other node has taken over from this one: it ends all the same");
+            // What clients wrote now nobody else might have.
+            shared.replication.pause.hold(Switch::MakingWay, clock::now());
+        }
+    }
+    if shared.view().leads && shared.next_leader().is_some() && shared.tell(MetadataEvent::GiveUpLead).is_ok()
+    {
+        let another = |view: &Arc<View>| !view.leads && view.leader.is_some();
+        // Without it the others elect a leader, which takes them longer.
+        let _ = timeout(LEAVE_WITHIN, views.wait_for(another)).await;
+    }
+}
+
+/// Waits for as long as a node that ends waits for others to take over its shard.
+async fn patience(shared: &Shared) {
+    sleep(LEAVE_WITHIN).await;
+    let has_replicas = || !shared.replication.report.lock().replicas.is_empty();
+    let busy = async {
+        while has_replicas() {
+            sleep(LEAVE_WITHIN / 20).await;
+        }
+    };
+    // Either way it is over.
+    let _ = timeout(BUSY_WITHIN, busy).await;
+}
+
+/// A replica wants to take over. It is answered when the switch is over: whether this node has made way.
+pub(super) fn hand_over(core: &Shares, shard: ShardId, to: NodeId, answer: oneshot::Sender<bool>) {
+    let leads = |(place, member): &(Place, Member)| place.shard == shard && member.standing().is_some();
+    let leads = core.borrow().member.as_ref().is_some_and(leads);
+    if leads {
+        step(core, Input::HandOver { to: Some(to) });
+    }
+    let core = core.clone();
+    tokio::task::spawn_local(async move {
+        while is_paused(&core) {
+            sleep(PAUSE).await;
+        }
+        let follows = core.borrow().member.as_ref().is_some_and(|(_, member)| member.standing().is_none());
+        // Who asked and is gone learns it from the topology.
+        let _ = answer.send(leads && follows);
+    });
+}
+
+/// Holds commands back, and tells the machine when the last one has ended that had begun before. This thread goes on meanwhile:
+/// replicas that did not hear it would take the primary for gone. What takes too long the machine gives up.
+pub(super) fn make_way(core: &Shares) {
+    core.borrow().shared.replication.pause.hold(Switch::MakingWay, clock::now());
+    let core = core.clone();
+    tokio::task::spawn_local(async move {
+        while is_paused(&core) {
+            let engine = Arc::clone(&core.borrow().engine);
+            if engine.turns_have_ended(TURNS_WITHIN) {
+                // What was appended until now counts, before anybody is heard.
+                grown(&core);
+                return step(&core, Input::Paused);
+            }
+            sleep(PAUSE).await;
+        }
+    });
+}
+
+/// This node is about to end: whether anybody has to do something about it.
+pub(super) fn begin_to_leave(core: &Shares) -> bool {
+    step(core, Input::Leave);
+    let core = core.borrow();
+    let Some((place, member)) = &core.member else { return false };
+    if let Some(standing) = member.standing() {
+        // A replica that is not in sync yet, or has just been started, may be soon, and takes over then.
+        return standing.paused || !member.shard().replicas.is_empty();
+    }
+    let follows = core.link.as_ref().is_some_and(super::link::Link::is_whole);
+    follows && member.shard().is_in_sync(place.me) && member.shard().isr.len() > 1
+}
+
+fn is_paused(core: &Shares) -> bool {
+    let core = core.borrow();
+    let standing = core.member.as_ref().and_then(|(_, member)| member.standing());
+    standing.is_some_and(|standing| standing.paused)
+}
+
+impl Core {
+    /// Lets commands go on, here or where they are sent.
+    pub(super) fn go_on(&self) {
+        self.shared.replication.pause.let_go(Switch::MakingWay);
+    }
+}

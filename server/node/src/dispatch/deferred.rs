@@ -1,0 +1,50 @@
+//! Commands that cannot be answered within their batch.
+//!
+//! The connection keeps the arguments, lets other connections run, and awaits [`Deferred::run`].
+
+use std::time::Duration;
+
+use nuthatch_cluster::replication::answer::Stake;
+use nuthatch_proto::resp::ReplyWriter;
+use nuthatch_proto::resp::args::OwnedArgs;
+
+use super::ledger::Held;
+use super::migrate::migrate;
+use super::script_thread;
+use super::thread::Thread;
+use crate::admin::{self, Deferral, Flow};
+use crate::state::session::Session;
+
+/// A command that has to wait for something.
+#[derive(Debug)]
+pub(crate) struct Deferred {
+    /// The command.
+    pub(crate) command: Deferral,
+    /// Its arguments.
+    pub(crate) args: OwnedArgs,
+    /// When it began.
+    pub(crate) began: Duration,
+    /// What its reply rests on, if it does on anything: it may be over when the command runs.
+    pub(crate) stake: Option<Stake>,
+}
+
+impl Deferred {
+    /// Runs the command to its end. `held` is set if the reply has to wait for replicas.
+    pub(crate) async fn run(
+        &self,
+        thread: &Thread,
+        session: &mut Session,
+        replies: &mut Vec<u8>,
+        held: &mut Option<Held>,
+    ) -> Flow {
+        let args = self.args.as_args();
+        if self.command == Deferral::Script {
+            script_thread::wait(thread, session, args, replies, held).await
+        } else if self.command == Deferral::Migrate {
+            migrate(thread, session, args, &mut ReplyWriter::new(replies, session.protocol())).await;
+            Flow::Done
+        } else {
+            admin::wait(&thread.node, &thread.waiting, session, self.command, args, replies).await
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Background expiry and eviction, between the commands of an IO thread.
+//!
+//! Each round is short and yields to the connections of its thread, so that a million keys that expire together do not stop
+//! anybody. What is due and what was not done is the engine's to know.
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::thread::{EngineSide, Thread};
+use crate::sys::{clock, memory};
+use crate::telemetry::events::{Event, Sample};
+
+/// How often each IO thread looks for keys whose time has come.
+const EXPIRE_EVERY: Duration = Duration::from_millis(50);
+
+/// How many keys it removes before it lets the connections run again.
+const EXPIRE_BUDGET: usize = 256;
+
+/// How many keys it evicts before it lets the connections run again.
+const EVICT_BUDGET: usize = 256;
+
+/// Removes keys whose deadline has passed, or that must make room, and has what is gone freed. Runs on every IO thread.
+pub(crate) async fn expire(thread: Rc<Thread>) {
+    let mut ticks = interval(EXPIRE_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let due = ticks.tick().await;
+        if let Some(cluster) = &thread.node.cluster {
+            cluster.replication().note_latency(due.elapsed());
+        }
+        while expire_some(&thread) >= EXPIRE_BUDGET {
+            tokio::task::yield_now().await;
+        }
+        while evict_some(&thread) {
+            tokio::task::yield_now().await;
+        }
+        if thread.node.engine.lazyfree().pending > 0 {
+            thread.node.freeing.wake();
+        }
+    }
+}
+
+/// Works on the data between the commands of clients; none if it may not be changed now.
+fn between_commands<R>(thread: &Thread, work: impl FnOnce(&mut EngineSide) -> R) -> Option<R> {
+    let node = &thread.node;
+    let mut scratch = thread.scratch.borrow_mut();
+    // Others are at work, or a script is: there will be another time.
+    let _turn = thread.seat.try_turn()?;
+    // Who has begun a pause waits for the turns that there were.
+    if node.pause.is_on(clock::now()) {
+        return None;
+    }
+    scratch.engine.refresh(node);
+    let done = work(&mut scratch.engine);
+    thread.tap.bring_in();
+    thread.counters.publish(&scratch.engine.stats);
+    Some(done)
+}
+
+fn expire_some(thread: &Thread) -> usize {
+    let node = &thread.node;
+    // A replica hears from its primary what has expired.
+    let follows = node.role.is_replica();
+    let rests = !follows && !node.active_expire.load(Ordering::Relaxed);
+    if rests {
+        return 0;
+    }
+    let began = clock::monotonic();
+    let removed = between_commands(thread, |side| {
+        let mut cx = side.context(thread, clock::now());
+        if follows {
+            node.engine.forget_hints(&mut cx);
+            return 0;
+        }
+        node.engine.expire_due(&mut cx, EXPIRE_BUDGET)
+    });
+    let milliseconds = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let threshold = node.config.settings().latency.threshold;
+    if threshold > 0 && milliseconds >= threshold {
+        let second = clock::since_epoch().as_secs();
+        node.telemetry.events.add(Event::ExpireCycle, Sample { second, milliseconds });
+    }
+    removed.unwrap_or(0)
+}
+
+/// Evicts keys if memory is short although nobody writes; whether more may have to go.
+fn evict_some(thread: &Thread) -> bool {
+    let settings = thread.node.config.settings();
+    if settings.eviction.is_none() || !memory::is_over_limit(&settings) || thread.node.role.is_replica() {
+        memory::note_exhausted(false);
+        return false;
+    }
+    let removed = between_commands(thread, |side| {
+        let removed = |side: &EngineSide| side.stats.evicted_keys + side.stats.expired_keys;
+        let before = removed(side);
+        side.make_room(thread, clock::now(), EVICT_BUDGET);
+        removed(side) > before
+    });
+    let is_over = memory::is_over_limit(&settings);
+    memory::note_exhausted(is_over && removed == Some(false) && thread.node.engine.lazyfree().pending == 0);
+    is_over && removed == Some(true)
+}

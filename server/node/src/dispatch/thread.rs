@@ -1,0 +1,147 @@
+//! The state of a thread that runs commands: its buffers, its counters and its context for the engine.
+//!
+//! IO threads, the script thread and the link to a Redis primary each have one.
+
+use std::cell::{OnceCell, RefCell};
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+
+use nuthatch_config::Settings;
+use nuthatch_engine::{Chart, Context, Rng, Seat, Stats};
+use nuthatch_lua::Vm;
+use nuthatch_proto::ids::Timestamp;
+
+use super::Window;
+use super::gather::Gather;
+use super::intake::Intake;
+use super::ledger::Ledger;
+use super::script_thread::Job;
+use crate::cluster::shard::waiting::Waiting;
+use crate::effects::feed::tap::Tap;
+use crate::state::Node;
+use crate::telemetry::counters::ThreadCounters;
+
+/// What the tasks of one thread share.
+pub(crate) struct Thread {
+    pub(crate) node: Arc<Node>,
+    pub(crate) counters: Arc<ThreadCounters>,
+    /// Where its effects go.
+    pub(crate) tap: Tap,
+    /// Its turns to run commands.
+    pub(crate) seat: Seat,
+    /// Borrowed between two awaits, never across one.
+    pub(crate) scratch: RefCell<Scratch>,
+    /// Whether it rests before it sleeps.
+    pub(crate) gather: Arc<Gather>,
+    /// Its connections that hold replies back.
+    pub(crate) waiting: Waiting,
+    /// Its interpreter of scripts, from the first of them on.
+    pub(crate) vm: OnceCell<Vm>,
+    /// Where scripts are handed over; nothing on the thread that runs them.
+    pub(crate) scripts: Option<Sender<Job>>,
+}
+
+impl Thread {
+    /// For a thread without client connections.
+    pub(crate) fn new(node: Arc<Node>, seed: u64) -> Self {
+        let counters = node.telemetry.thread();
+        Self {
+            tap: Tap::new(Arc::clone(&counters), Arc::clone(&node.feed)),
+            counters,
+            seat: node.engine.seat(),
+            scratch: RefCell::new(Scratch::new(seed, Arc::clone(&node.config.settings()))),
+            gather: Arc::default(),
+            waiting: Waiting::default(),
+            vm: OnceCell::new(),
+            scripts: None,
+            node,
+        }
+    }
+}
+
+/// How many bytes are read at once.
+pub(crate) const READ_LEN: usize = 64 * 1024;
+
+/// Replies beyond this are written before more requests of the batch run.
+pub(crate) const REPLIES_MAX: usize = 256 * 1024;
+
+/// What a thread lends the engine with every batch.
+pub(crate) struct EngineSide {
+    pub(crate) stats: Stats,
+    pub(crate) rng: Rng,
+    /// Whether keys are used without a trace by the client of this batch.
+    pub(crate) no_touch: bool,
+    /// Whether keys are there until they are deleted: the commands are those of the server that is followed.
+    pub(crate) sees_expired: bool,
+    /// The settings of the last batch.
+    pub(crate) settings: Arc<Settings>,
+    /// By how many milliseconds the time by which keys expire is ahead of the wall clock.
+    ahead: i64,
+    /// What the replies of the last batch rest on.
+    pub(crate) ledger: Ledger,
+    /// Where the thread looks for keys to evict.
+    pub(crate) chart: Chart,
+}
+
+impl EngineSide {
+    fn new(seed: u64, settings: Arc<Settings>) -> Self {
+        let (stats, ledger, chart) = Default::default();
+        Self {
+            stats,
+            rng: Rng::new(seed),
+            no_touch: false,
+            sees_expired: false,
+            settings,
+            ahead: 0,
+            ledger,
+            chart,
+        }
+    }
+
+    /// Takes over the settings and the shard's time as they are now.
+    #[inline]
+    pub(crate) fn refresh(&mut self, node: &Node) {
+        let settings = node.config.settings();
+        if !Arc::ptr_eq(&self.settings, &settings) {
+            self.settings = Arc::clone(&settings);
+        }
+        self.ahead = node.cluster.as_ref().map_or(0, |cluster| cluster.replication().ahead());
+    }
+
+    /// The surroundings of commands that run now, by the wall clock.
+    #[inline]
+    pub(crate) fn context<'a>(&'a mut self, thread: &'a Thread, now: Timestamp) -> Context<'a> {
+        let (no_touch, sees_expired) = (self.no_touch, self.sees_expired);
+        let now = Timestamp(now.0.saturating_add_signed(self.ahead));
+        let mut cx = Context::new(now, &thread.tap, &mut self.stats, &mut self.rng)
+            .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
+        cx.no_touch = no_touch;
+        cx.sees_expired = sees_expired;
+        cx
+    }
+}
+
+/// A thread's buffers, shared by its connections.
+pub(crate) struct Scratch {
+    /// What was just read.
+    pub(crate) input: Vec<u8>,
+    /// The replies of the batch.
+    pub(crate) replies: Vec<u8>,
+    /// The requests being run.
+    pub(crate) window: Window,
+    /// Requests that were read and run in a moment.
+    pub(crate) intake: Intake,
+    pub(crate) engine: EngineSide,
+}
+
+impl Scratch {
+    fn new(seed: u64, settings: Arc<Settings>) -> Self {
+        Self {
+            engine: EngineSide::new(seed, settings),
+            input: vec![0; READ_LEN],
+            replies: Vec::with_capacity(READ_LEN),
+            window: Window::default(),
+            intake: Intake::default(),
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Where one thread's effects go: they are counted, and while somebody follows, gathered and handed on.
+//!
+//! What a command or a transaction changes is one [`Unit`]; what changes outside of any, because its time has come, is
+//! one each. The engine says where a unit begins and ends, and ends it under the locks of its slots: so the order of the
+//! stream is that of the changes of each slot.
+//!
+//! The log that copies follow has the records of a command, a transaction or a script in one piece too: where there may be
+//! several they are gathered here, and appended under the locks of their slots when all of it has run ([`Tap::gather`],
+//! [`EffectSink::join`]). So a copy never has a part of it, neither for its readers nor when it takes over.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use nuthatch_engine::{Effect, EffectSink, Running, Unit};
+use nuthatch_proto::ids::ReplicationOffset;
+use nuthatch_proto::slot::Slot;
+use parking_lot::Mutex;
+
+use super::Feed;
+use crate::effects::log::lane::{Lane, Records};
+use crate::telemetry::counters::ThreadCounters;
+
+/// What changes more than so many bytes of records is not kept together.
+const GATHERED_MAX: usize = 16 * 1024 * 1024;
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Tap {
+    counters: Arc<ThreadCounters>,
+    feed: Arc<Feed>,
+    /// The thread's way into the log.
+    lane: Arc<Lane>,
+    /// Nobody contends for it: only the thread itself comes here.
+    unit: Mutex<Unit>,
+    /// How many have said that records belong together, one within the other; only the thread itself does.
+    joined: AtomicU32,
+    /// Nor for this.
+    gathered: Mutex<Records>,
+    /// There are some.
+    has_gathered: AtomicBool,
+}
+
+/// While it lasts, records are gathered; then they are appended to the log.
+#[derive(Debug)]
+pub(crate) struct Gathering<'a>(&'a Tap);
+
+impl Drop for Gathering<'_> {
+    fn drop(&mut self) {
+        self.0.part();
+    }
+}
+
+impl Tap {
+    pub(crate) fn new(counters: Arc<ThreadCounters>, feed: Arc<Feed>) -> Self {
+        let (unit, joined, gathered, has_gathered) = Default::default();
+        let lane = feed.log.lane();
+        Self { counters, feed, lane, unit, joined, gathered, has_gathered }
+    }
+
+    /// From now on all that the thread changes belongs together. To be dropped before the locks of the slots are, or others may
+    /// run; one within another one means nothing.
+    pub(crate) fn gather(&self) -> Gathering<'_> {
+        self.join();
+        Gathering(self)
+    }
+
+    /// What the thread has changed goes to the end of the log. To be called when it has nothing more to do, before it answers.
+    #[inline]
+    pub(crate) fn bring_in(&self) {
+        if self.feed.is_logged() {
+            self.feed.log.bring_in_from(&self.lane);
+        }
+    }
+
+    /// Up to where the log tells of a slot that the thread has looked at; none if it will when the thread has brought in what it
+    /// changed.
+    pub(crate) fn seen(&self, slot: Slot) -> Option<ReplicationOffset> {
+        self.feed.log.seen(&self.lane, slot)
+    }
+
+    fn tell(&self, db: usize, slot: Slot, effect: &Effect<'_>) {
+        if self.feed.is_closed() {
+            return;
+        }
+        if self.feed.is_logged() && self.joined.load(Ordering::Relaxed) > 0 {
+            let mut gathered = self.gathered.lock();
+            gathered.push(db, slot, effect);
+            self.has_gathered.store(true, Ordering::Relaxed);
+            if gathered.len() > GATHERED_MAX {
+                self.feed.log.push_all(&self.lane, &mut gathered);
+            }
+        } else if self.feed.is_logged() {
+            self.feed.log.push(&self.lane, db, slot, effect);
+        }
+        if !self.feed.is_on() {
+            return;
+        }
+        let mut unit = self.unit.lock();
+        unit.tell(db, *effect);
+        if !unit.is_running() && !unit.is_empty() {
+            self.feed.append(&mut unit);
+        }
+    }
+}
+
+impl EffectSink for Tap {
+    #[inline]
+    fn emit(&self, db: usize, slot: Slot, effect: &Effect<'_>) {
+        self.counters.count_effect();
+        if self.feed.is_heard() {
+            self.tell(db, slot, effect);
+        }
+    }
+
+    #[inline]
+    fn join(&self) {
+        let joined = self.joined.load(Ordering::Relaxed);
+        self.joined.store(joined + 1, Ordering::Relaxed);
+    }
+
+    #[inline]
+    fn part(&self) {
+        let joined = self.joined.load(Ordering::Relaxed).saturating_sub(1);
+        self.joined.store(joined, Ordering::Relaxed);
+        if joined == 0 && self.has_gathered.load(Ordering::Relaxed) {
+            self.has_gathered.store(false, Ordering::Relaxed);
+            let mut gathered = self.gathered.lock();
+            match self.feed.is_closed() {
+                true => *gathered = Records::default(),
+                false => self.feed.log.push_all(&self.lane, &mut gathered),
+            }
+        }
+    }
+
+    fn begin(&self, db: usize, running: Running<'_>) {
+        if self.feed.is_on() {
+            self.unit.lock().begin(db, running);
+        }
+    }
+
+    fn done(&self, succeeded: bool) {
+        if self.feed.is_on() {
+            self.unit.lock().done(succeeded);
+        }
+    }
+
+    fn end(&self) {
+        let mut unit = self.unit.lock();
+        if unit.is_empty() || !self.feed.is_on() || self.feed.is_closed() {
+            unit.clear();
+        } else {
+            self.feed.append(&mut unit);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nuthatch_engine::{Context, Engine, EngineOptions, Rng, Stats};
+    use nuthatch_proto::command_table::DataCommand;
+    use nuthatch_proto::ids::Timestamp;
+    use nuthatch_proto::resp::args::OwnedArgs;
+    use nuthatch_proto::resp::{Protocol, ReplyWriter};
+
+    use super::*;
+    use crate::effects::log::Found;
+
+    /// Looks where the log ends whenever something changes.
+    struct Watched<'a>(&'a Tap, Mutex<Vec<ReplicationOffset>>);
+
+    impl EffectSink for Watched<'_> {
+        fn emit(&self, db: usize, slot: Slot, effect: &Effect<'_>) {
+            self.0.emit(db, slot, effect);
+            self.1.lock().push(self.0.feed.log.end());
+        }
+
+        fn join(&self) {
+            self.0.join();
+        }
+
+        fn part(&self) {
+            self.0.part();
+        }
+    }
+
+    #[test]
+    fn what_was_gathered_when_the_feed_is_closed_is_told_to_nobody() {
+        let feed = Arc::new(Feed::default());
+        feed.keep_log(true);
+        feed.set(super::super::FOLLOWED, true);
+        let tap = Tap::new(Arc::default(), Arc::clone(&feed));
+        let write = || tap.emit(0, Slot::of_key(b"a"), &Effect::Delete { key: b"a" });
+        let ends = || (feed.log.end(), feed.offset());
+        write();
+        let before = ends();
+        assert!(before.0 > ReplicationOffset(0) && before.1 > 0);
+        let together = tap.gather();
+        tap.begin(0, Running::Serving);
+        write();
+        feed.close();
+        write();
+        drop(together);
+        tap.end();
+        tap.bring_in();
+        assert_eq!(ends(), before);
+    }
+
+    #[test]
+    fn a_copy_is_given_a_command_whole() {
+        let feed = Arc::new(Feed::default());
+        feed.keep_log(true);
+        let tap = Tap::new(Arc::default(), Arc::clone(&feed));
+        let engine = Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 });
+        let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
+        for (command, words) in [
+            (DataCommand::MSet, &["mset", "{a}1", "1", "{a}2", "2"][..]),
+            (DataCommand::SAdd, &["sadd", "{a}3", "1", "2", "3"]),
+        ] {
+            let from = feed.log.end();
+            let watched = Watched(&tap, Mutex::default());
+            let mut cx = Context::new(Timestamp(1), &watched, &mut stats, &mut rng);
+            let args: OwnedArgs = words.iter().collect();
+            let mut reply = Vec::new();
+            let mut reply = ReplyWriter::new(&mut reply, Protocol::Resp2);
+            let ran = engine.execute(&mut cx, 0, command, args.as_args(), Slot::of_key(b"a"), &mut reply);
+            assert_eq!(ran, Ok(()));
+            let seen = watched.1.into_inner();
+            assert!(seen.len() >= 2 && seen.iter().all(|end| *end == from), "{command:?}: {seen:?}");
+            let end = feed.log.end();
+            let Found::Records(records) = feed.log.read(from) else { panic!("{command:?} has no effect") };
+            assert_eq!(ReplicationOffset(from.0 + records.len() as u64), end);
+        }
+    }
+}

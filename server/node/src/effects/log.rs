@@ -1,0 +1,394 @@
+//! The log of this node's shard: the newest records of effects, by their offsets.
+//!
+//! A record is made under the lock of its slot, so the records of one slot are in the order of its changes. The log is
+//! bounded (`repl-backlog-size`): what is appended pushes the oldest out, and whoever still needed that takes slots anew.
+//! A primary's log grows by what its clients change, a replica's by what it was sent ([`EffectLog::extend`]); so a replica that is
+//! promoted can go on with those who followed the same primary.
+//!
+//! Threads that run commands put their records on lanes of their own ([`lane`]), and what a batch changed goes to the end of the
+//! log in one piece. Whoever asks where the log ends ([`EffectLog::end`], [`EffectLog::span`]) brings all lanes in first, so
+//! nobody outside of this module sees a log that lacks a change that was made.
+//!
+//! For each slot it is known where its last record ends: from that a copy that has strayed learns which slots it must take anew.
+//!
+//! Invariants: offsets never fall but by [`EffectLog::restart`] and [`EffectLog::cut`], which only a replica calls; who waits for
+//! the log to grow is woken once, until it looks again.
+//!
+//! Neighbours: `ring` is the memory, `feed/tap` appends, `serve` reads, `link` extends.
+
+pub(crate) mod lane;
+mod ring;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use bytes::Bytes;
+use nuthatch_engine::effect::record::Record;
+use nuthatch_proto::ids::ReplicationOffset;
+use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use tokio::sync::Notify;
+
+use self::lane::{Lane, Records};
+use self::ring::{CHUNK, LONG, Ring};
+use crate::sys::memory;
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct EffectLog {
+    ring: Mutex<Ring>,
+    /// Where that ends, for who does not want to wait for it.
+    tip: AtomicU64,
+    /// The threads' own.
+    lanes: RwLock<Vec<Arc<Lane>>>,
+    /// Where each slot's last record ends, or later; 0 if there was none. While that record waits on a lane, which one instead.
+    /// Whoever has seen a change of a slot under its lock finds it here too.
+    written: Box<[AtomicU64]>,
+    /// Somebody has been told that the log has grown, and has not looked since.
+    told: AtomicBool,
+    grown: Notify,
+    /// Held from when records change a slot that arrives until they are here too: whoever copied it between would have them twice.
+    pub(crate) staging: Mutex<()>,
+}
+
+/// What a reader finds at an offset.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// Whole records from there on.
+    Records(Bytes),
+    /// The log ends there.
+    End,
+    /// Nothing: it was pushed out, or never was.
+    Gone,
+}
+
+impl Default for EffectLog {
+    fn default() -> Self {
+        let written = (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect();
+        let (ring, tip, lanes, told, grown, staging) = Default::default();
+        Self { ring, tip, lanes, written, told, grown, staging }
+    }
+}
+
+impl EffectLog {
+    /// Keeps so many bytes from now on.
+    pub(crate) fn set_capacity(&self, bytes: usize) {
+        let mut ring = self.ring.lock();
+        ring.capacity = bytes.max(CHUNK);
+        ring.trim();
+        self.note(&ring);
+    }
+
+    /// How many bytes are kept.
+    pub(crate) fn capacity(&self) -> usize {
+        self.ring.lock().capacity
+    }
+
+    /// Puts records behind the others; where they end.
+    fn add(&self, records: &mut Records) -> u64 {
+        let mut ring = self.ring.lock();
+        match records.bytes() {
+            Some(bytes) if bytes.len() < LONG => ring.add(bytes),
+            Some(_) => {
+                let bytes = records.take_bytes();
+                let room = bytes.capacity();
+                ring.add_long(bytes.into(), room);
+            }
+            // They cannot be told: whoever follows takes the slots anew.
+            None => {
+                let end = ring.end + 1;
+                ring.clear(end);
+            }
+        }
+        let end = ring.end;
+        self.note(&ring);
+        drop(ring);
+        self.tell();
+        end
+    }
+
+    /// Appends records that were sent here, which stand one behind the other and are whole.
+    pub(crate) fn extend(&self, records: &[u8]) {
+        self.extend_with(records, Bytes::copy_from_slice);
+    }
+
+    /// The same of records that nobody changes any more: a long one is not copied.
+    pub(crate) fn extend_shared(&self, records: &Bytes) {
+        self.extend_with(records, |long| records.slice_ref(long));
+    }
+
+    fn extend_with(&self, records: &[u8], keep: impl Fn(&[u8]) -> Bytes) {
+        let mut ring = self.ring.lock();
+        let mut at = 0;
+        // They were checked when they were applied. To read one again may take milliseconds, for which writers would wait.
+        while let Ok(Some((slot, taken))) = Record::slot_of(&records[at..]) {
+            match &records[at..at + taken] {
+                long if taken >= LONG => {
+                    // What clients append meanwhile is about other slots.
+                    let long = MutexGuard::unlocked(&mut ring, || keep(long));
+                    ring.add_long(long, taken);
+                }
+                short => ring.add(short),
+            }
+            at += taken;
+            self.written[slot.index()].store(ring.end, Ordering::Relaxed);
+        }
+        self.note(&ring);
+    }
+
+    /// A slot was copied at the log's end.
+    pub(crate) fn note_copied(&self, slot: Slot) {
+        let ring = self.ring.lock();
+        self.written[slot.index()].store(ring.end, Ordering::Relaxed);
+    }
+
+    /// Begins anew at that offset, without records: any slot may have been written to before.
+    pub(crate) fn restart(&self, end: ReplicationOffset) {
+        self.bring_in();
+        let mut ring = self.ring.lock();
+        ring.clear(end.0);
+        self.note(&ring);
+        self.written.iter().for_each(|written| written.store(end.0, Ordering::Relaxed));
+    }
+
+    /// Forgets what comes after that offset; the slots that were written to since.
+    pub(crate) fn cut(&self, end: ReplicationOffset) -> Vec<Slot> {
+        self.bring_in();
+        let mut ring = self.ring.lock();
+        ring.cut(end.0);
+        self.note(&ring);
+        let strayed: Vec<Slot> = Slot::all().filter(|slot| self.written(*slot) > end).collect();
+        for slot in &strayed {
+            self.written[slot.index()].store(end.0, Ordering::Relaxed);
+        }
+        strayed
+    }
+
+    /// Where it ends.
+    pub(crate) fn end(&self) -> ReplicationOffset {
+        self.bring_in();
+        self.appended()
+    }
+
+    /// Where it ends without what is on lanes.
+    pub(crate) fn appended(&self) -> ReplicationOffset {
+        ReplicationOffset(self.ring.lock().end)
+    }
+
+    /// The same, as somebody last left it.
+    #[inline]
+    pub(crate) fn tip(&self) -> ReplicationOffset {
+        ReplicationOffset(self.tip.load(Ordering::Relaxed))
+    }
+
+    /// Says how large it is, and where it ends.
+    fn note(&self, ring: &Ring) {
+        memory::note_log(ring.memory());
+        self.tip.store(ring.end, Ordering::Relaxed);
+    }
+
+    /// Where its oldest record begins, and where it ends.
+    pub(crate) fn span(&self) -> (ReplicationOffset, ReplicationOffset) {
+        self.bring_in();
+        let ring = self.ring.lock();
+        (ReplicationOffset(ring.start()), ReplicationOffset(ring.end))
+    }
+
+    /// Where a slot's last record ends; while that is on a lane, later than the log will ever end.
+    #[inline]
+    pub(crate) fn written(&self, slot: Slot) -> ReplicationOffset {
+        ReplicationOffset(self.written[slot.index()].load(Ordering::Relaxed))
+    }
+
+    /// The records from there on, as far as one chunk has them.
+    pub(crate) fn read(&self, from: ReplicationOffset) -> Found {
+        self.ring.lock().read(from)
+    }
+
+    fn tell(&self) {
+        if !self.told.load(Ordering::Relaxed) && !self.told.swap(true, Ordering::AcqRel) {
+            self.grown.notify_one();
+        }
+    }
+
+    /// Waits until something was appended since it was last waited for.
+    pub(crate) async fn grown(&self) {
+        self.grown.notified().await;
+        self.told.store(false, Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nuthatch_engine::Effect;
+
+    use super::*;
+
+    fn set(log: &EffectLog, key: &[u8], value: &[u8]) {
+        let lane = log.lane();
+        log.push(&lane, 0, Slot::of_key(key), &Effect::Set { key, value, deadline: None });
+        log.bring_in_from(&lane);
+    }
+
+    /// All that a reader gets from there on, and where it ends; `None` if it is gone.
+    fn read_on(log: &EffectLog, mut from: ReplicationOffset) -> Option<Vec<u8>> {
+        let mut all = Vec::new();
+        loop {
+            match log.read(from) {
+                Found::Records(records) => {
+                    from.0 += records.len() as u64;
+                    all.extend(records);
+                }
+                Found::End => return Some(all),
+                Found::Gone => return None,
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_appended_is_read_in_order_from_any_record_on() {
+        let log = EffectLog::default();
+        log.set_capacity(1 << 20);
+        let mut ends = vec![log.end()];
+        let mut copy = EffectLog::default();
+        for number in 0..3_000u32 {
+            set(&log, &number.to_be_bytes(), &[7; 40]);
+            ends.push(log.end());
+        }
+        let all = read_on(&log, ends[0]).expect("all of it");
+        for (index, end) in ends.iter().enumerate().step_by(97) {
+            let rest = read_on(&log, *end).expect("all of it");
+            assert_eq!(rest, all[usize::try_from(end.0).expect("small")..], "from record {index}");
+        }
+        copy.set_capacity(1 << 20);
+        copy.extend(&all);
+        assert_eq!((copy.span(), read_on(&copy, ends[0])), (log.span(), Some(all)));
+        let slot = Slot::of_key(&7u32.to_be_bytes());
+        assert_eq!(copy.written(slot), log.written(slot));
+        copy = EffectLog::default();
+        assert_eq!(copy.read(ends[1]), Found::Gone, "it never was there");
+    }
+
+    #[test]
+    fn what_belongs_together_is_read_together() {
+        let log = EffectLog::default();
+        log.set_capacity(1 << 20);
+        set(&log, b"a", &[1; CHUNK - 100]);
+        let point = log.end();
+        let mut records = Records::default();
+        for key in [b"a", b"b"] {
+            let effect = &Effect::Set { key, value: &[2; CHUNK], deadline: None };
+            records.push(0, Slot::of_key(key), effect);
+        }
+        let len = records.len();
+        log.push_all(&log.lane(), &mut records);
+        set(&log, b"c", b"3");
+        let Found::Records(read) = log.read(point) else { panic!("nothing is there") };
+        assert_eq!(read.len(), len);
+        let end = ReplicationOffset(point.0 + read.len() as u64);
+        assert_eq!((log.written(Slot::of_key(b"a")), log.written(Slot::of_key(b"b"))), (end, end));
+        assert!(log.end() > end);
+    }
+
+    #[test]
+    fn the_oldest_goes_and_the_longest_takes_nobodys_place() {
+        let log = EffectLog::default();
+        log.set_capacity(2 * CHUNK);
+        let fill = |times| (0..times).for_each(|_| set(&log, b"a", &[1; CHUNK / 4]));
+        fill(100);
+        let (start, end) = log.span();
+        assert!(end.0 - start.0 <= 3 * CHUNK as u64, "{start} to {end}");
+        assert_eq!(log.read(ReplicationOffset(0)), Found::Gone);
+        assert!(read_on(&log, start).is_some());
+        set(&log, b"a", &vec![2; 8 * CHUNK]);
+        assert!(read_on(&log, start).is_some_and(|records| records.len() > 9 * CHUNK));
+        fill(1);
+        let Found::Records(long) = log.read(end) else { panic!("it is gone") };
+        assert!(long.len() > 8 * CHUNK);
+        // Of two long ones, one does.
+        set(&log, b"a", &vec![3; 9 * CHUNK]);
+        assert_eq!(log.read(end), Found::Gone);
+        let point = log.end();
+        fill(1);
+        set(&log, b"a", &vec![4; 6 * CHUNK]);
+        fill(1);
+        assert!(read_on(&log, point).is_some_and(|records| records.len() > 6 * CHUNK));
+        // When its time has come it goes like all others.
+        fill(100);
+        let (start, end) = log.span();
+        assert!(end.0 - start.0 <= 3 * CHUNK as u64, "{start} to {end}");
+    }
+
+    #[test]
+    fn a_long_record_is_not_copied_again() {
+        let (log, copy) = (EffectLog::default(), EffectLog::default());
+        set(&log, b"a", b"1");
+        let point = log.end();
+        set(&log, b"b", &vec![2; LONG]);
+        set(&log, b"c", b"3");
+        let read = |log: &EffectLog| match log.read(point) {
+            Found::Records(records) => records,
+            found @ (Found::End | Found::Gone) => panic!("{found:?}"),
+        };
+        let long = read(&log);
+        assert_eq!((long.as_ptr(), long.len() > LONG), (read(&log).as_ptr(), true));
+        copy.restart(point);
+        copy.extend_shared(&long);
+        assert_eq!(read(&copy).as_ptr(), long.as_ptr());
+        assert_eq!(copy.written(Slot::of_key(b"b")), copy.end());
+        // It is cut off like any other.
+        log.cut(point);
+        assert_eq!((log.end(), log.read(point)), (point, Found::End));
+        set(&log, b"b", b"4");
+        assert!(read(&log).len() < 100);
+    }
+
+    #[test]
+    fn a_copy_that_has_strayed_learns_which_slots_it_wrote_to_since() {
+        let log = EffectLog::default();
+        log.set_capacity(1 << 20);
+        set(&log, b"a", b"1");
+        let point = log.end();
+        set(&log, b"b", b"2");
+        for _ in 0..1_000 {
+            set(&log, b"c", &[3; 100]);
+        }
+        let mut strayed = log.cut(point);
+        strayed.sort_unstable();
+        let mut expected = vec![Slot::of_key(b"b"), Slot::of_key(b"c")];
+        expected.sort_unstable();
+        assert_eq!((strayed, log.end()), (expected, point));
+        assert_eq!(log.cut(point), []);
+        set(&log, b"d", b"4");
+        assert!(read_on(&log, point).is_some_and(|records| !records.is_empty()));
+        log.restart(ReplicationOffset(9));
+        assert_eq!((log.span().0, log.end()), (ReplicationOffset(9), ReplicationOffset(9)));
+        assert_eq!(log.written(Slot::of_key(b"x")), ReplicationOffset(9));
+    }
+
+    #[test]
+    fn its_memory_is_known_whatever_becomes_of_it() {
+        let log = EffectLog::default();
+        log.set_capacity(4 * CHUNK);
+        let memory = |log: &EffectLog| log.ring.lock().memory();
+        let mut points = Vec::new();
+        for number in 0..40 {
+            set(&log, b"a", &vec![1; CHUNK / 3 + number]);
+            points.push(log.end());
+            assert!(memory(&log) <= 7 * CHUNK, "{}", memory(&log));
+        }
+        log.cut(points[37]);
+        assert!((3 * CHUNK..=7 * CHUNK).contains(&memory(&log)), "{}", memory(&log));
+        log.restart(ReplicationOffset(0));
+        assert!(memory(&log) <= 2 * CHUNK, "{}", memory(&log));
+    }
+
+    #[tokio::test]
+    async fn who_waits_is_woken_by_the_first_of_many() {
+        let log = EffectLog::default();
+        (0..100).for_each(|_| set(&log, b"a", b"1"));
+        log.grown().await;
+        set(&log, b"a", b"1");
+        log.grown().await;
+    }
+}

@@ -1,0 +1,349 @@
+//! Where the records of one thread wait until what it does now is done.
+//!
+//! Threads that append one by one take the log's end from each other for every record. So each has a lane, and brings in what
+//! gathered there when a batch ends ([`EffectLog::bring_in_from`]), before any reply is sent. In the order of the log each slot's
+//! records must stand as its changes came. Therefore a slot says on which lane its last record waits, and whoever changes it next
+//! on another one brings that in first.
+//!
+//! Between slots the order is that of the lanes: a primary that dies in the middle of a batch may have told its replicas of a
+//! change that another thread made after it saw one of that batch. Those who are `insync` never see that: what they read is
+//! brought in, and their replies wait for it.
+//!
+//! Invariants: a slot is marked only under its lock, and only by who has found no other lane's mark; the mark is taken away under the
+//! lock of the lane. Locks are taken in the order slot, lane, ring, and nobody has two lanes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use nuthatch_engine::effect::record;
+use nuthatch_engine::{Effect, prefetch_value};
+use nuthatch_proto::ids::ReplicationOffset;
+use nuthatch_proto::slot::Slot;
+use parking_lot::Mutex;
+
+use super::EffectLog;
+use super::ring::{CHUNK, LONG};
+
+/// Beside the number of a lane: the slot's last record waits there.
+pub(super) const WAITS: u64 = 1 << 63;
+
+/// Records that are to stand one behind the other.
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    bytes: Vec<u8>,
+    /// Which slots they are of.
+    slots: Vec<Slot>,
+    /// One of them cannot be told.
+    broken: bool,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Lane {
+    mark: u64,
+    records: Mutex<Records>,
+}
+
+impl Records {
+    /// Adds a change.
+    pub(crate) fn push(&mut self, db: usize, slot: Slot, effect: &Effect<'_>) {
+        self.broken |= record::append(&mut self.bytes, db, slot, effect).is_err();
+        if self.slots.last() != Some(&slot) {
+            self.slots.push(slot);
+        }
+    }
+
+    /// How many bytes there are.
+    pub(crate) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    pub(super) fn slots(&self) -> &[Slot] {
+        &self.slots
+    }
+
+    /// The records, if all can be told.
+    pub(super) fn bytes(&self) -> Option<&[u8]> {
+        (!self.broken).then_some(&self.bytes)
+    }
+
+    /// Takes them away, if all can be told. The slots stay.
+    pub(super) fn take_bytes(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.bytes)
+    }
+
+    /// Takes what others are, which go behind these.
+    fn absorb(&mut self, others: &mut Self) {
+        if self.is_empty() {
+            std::mem::swap(self, others);
+        } else {
+            self.bytes.extend_from_slice(&others.bytes);
+            self.slots.extend_from_slice(&others.slots);
+            self.broken |= others.broken;
+        }
+        others.clear();
+    }
+
+    /// Drops them, and the memory if it was much.
+    fn clear(&mut self) {
+        self.bytes.clear();
+        self.bytes.shrink_to(CHUNK);
+        self.slots.clear();
+        self.slots.shrink_to(CHUNK);
+        self.broken = false;
+    }
+}
+
+impl EffectLog {
+    /// A lane for a thread, which may be one that another has left.
+    pub(crate) fn lane(&self) -> Arc<Lane> {
+        let mut lanes = self.lanes.write();
+        if let Some(left) = lanes.iter().find(|lane| Arc::strong_count(lane) == 1) {
+            return Arc::clone(left);
+        }
+        let lane = Arc::new(Lane { mark: WAITS | lanes.len() as u64, records: Mutex::default() });
+        lanes.push(Arc::clone(&lane));
+        lane
+    }
+
+    /// A thread is about to change those slots: others have done so since, and their marks are far away.
+    pub(crate) fn look_ahead(&self, slots: impl Iterator<Item = Slot>) {
+        slots.for_each(|slot| prefetch_value(&self.written[slot.index()]));
+    }
+
+    /// Puts a change on the lane. Called under the lock of its slot.
+    pub(crate) fn push(&self, lane: &Lane, db: usize, slot: Slot, effect: &Effect<'_>) {
+        if effect.weight() >= LONG {
+            return self.push_long(lane, db, slot, effect);
+        }
+        self.make_way(lane, slot);
+        let mut records = lane.records.lock();
+        records.push(db, slot, effect);
+        self.mark(lane, slot);
+        if records.len() >= CHUNK {
+            self.take(lane, &mut records);
+        }
+    }
+
+    /// The same for one whose record takes a while to write: who brings the lanes in does not wait for it.
+    #[cold]
+    fn push_long(&self, lane: &Lane, db: usize, slot: Slot, effect: &Effect<'_>) {
+        let mut apart = Records::default();
+        apart.push(db, slot, effect);
+        self.push_all(lane, &mut apart);
+    }
+
+    /// Puts changes on the lane that belong together: who reads one of them reads all. Called under the locks of their slots.
+    pub(crate) fn push_all(&self, lane: &Lane, changes: &mut Records) {
+        changes.slots.iter().for_each(|slot| self.make_way(lane, *slot));
+        let mut records = lane.records.lock();
+        if changes.len() >= LONG {
+            // Behind nothing they need not be copied.
+            self.take(lane, &mut records);
+        }
+        changes.slots.iter().for_each(|slot| self.mark(lane, *slot));
+        records.absorb(changes);
+        if records.len() >= CHUNK {
+            self.take(lane, &mut records);
+        }
+    }
+
+    /// Before a change of a slot goes on the lane, the one before it may not wait on another.
+    #[inline]
+    fn make_way(&self, lane: &Lane, slot: Slot) {
+        if self.written[slot.index()].load(Ordering::Relaxed) != lane.mark {
+            self.bring_in_last_of(slot);
+        }
+    }
+
+    #[inline]
+    fn mark(&self, lane: &Lane, slot: Slot) {
+        self.written[slot.index()].store(lane.mark, Ordering::Relaxed);
+    }
+
+    /// Appends what is on the lane.
+    pub(crate) fn bring_in_from(&self, lane: &Lane) {
+        self.take(lane, &mut lane.records.lock());
+    }
+
+    /// Appends what is on any lane.
+    pub(super) fn bring_in(&self) {
+        for lane in &*self.lanes.read() {
+            self.bring_in_from(lane);
+        }
+    }
+
+    /// Appends what is on the lane on which that slot's last record waits, if it does.
+    fn bring_in_last_of(&self, slot: Slot) {
+        let written = self.written[slot.index()].load(Ordering::Relaxed);
+        if written & WAITS != 0 {
+            let lane =
+                self.lanes.read().get(usize::try_from(written & !WAITS).unwrap_or(usize::MAX)).cloned();
+            lane.iter().for_each(|lane| self.bring_in_from(lane));
+        }
+    }
+
+    /// Where the last record ends of a slot that somebody has looked at who has this lane; none if it waits there.
+    pub(crate) fn seen(&self, lane: &Lane, slot: Slot) -> Option<ReplicationOffset> {
+        let written = self.written(slot);
+        if written.0 & WAITS == 0 {
+            return Some(written);
+        }
+        if written.0 == lane.mark {
+            return None;
+        }
+        self.bring_in_last_of(slot);
+        Some(self.appended())
+    }
+
+    fn take(&self, lane: &Lane, records: &mut Records) {
+        if records.is_empty() {
+            return;
+        }
+        let end = self.add(records);
+        for slot in records.slots() {
+            let written = &self.written[slot.index()];
+            // One that stands here twice may wait on another lane since.
+            if written.load(Ordering::Relaxed) == lane.mark {
+                written.store(end, Ordering::Relaxed);
+            }
+        }
+        records.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+    use std::sync::atomic::AtomicBool;
+
+    use nuthatch_engine::effect::record::Record;
+
+    use super::*;
+    use crate::effects::log::Found;
+
+    const KEYS: [&[u8]; 3] = [b"a", b"b", b"c"];
+
+    fn set(key: &[u8], count: u32) -> (Slot, [u8; 4]) {
+        (Slot::of_key(key), count.to_be_bytes())
+    }
+
+    /// What records tell: of which slot, and the number that was set.
+    fn changes(records: &[u8]) -> impl Iterator<Item = (Slot, u32)> {
+        let mut rest = records;
+        std::iter::from_fn(move || {
+            let (record, taken) = Record::read(rest).expect("they are whole")?;
+            let count = u32::from_be_bytes(*rest[..taken].last_chunk().expect("four bytes"));
+            rest = &rest[taken..];
+            Some((record.slot, count))
+        })
+    }
+
+    #[test]
+    fn records_of_a_slot_stand_in_the_order_of_its_changes_whoever_made_them() {
+        let log = EffectLog::default();
+        log.set_capacity(64 << 20);
+        let slots = KEYS.map(|_| Mutex::new(0));
+        let done = AtomicBool::new(false);
+        std::thread::scope(|threads| {
+            let writers: Vec<_> = (0..3)
+                .map(|thread| {
+                    let (log, slots) = (&log, &slots);
+                    threads.spawn(move || {
+                        let (lane, mut apart) = (log.lane(), Records::default());
+                        for turn in 0..20_000 {
+                            let which = (turn * 7 + thread) % KEYS.len();
+                            let mut count = slots[which].lock();
+                            *count += 1;
+                            let (slot, value) = set(KEYS[which], *count);
+                            let effect = &Effect::Set { key: KEYS[which], value: &value, deadline: None };
+                            match turn % 11 {
+                                0 => {
+                                    apart.push(0, slot, effect);
+                                    log.push_all(&lane, &mut apart);
+                                }
+                                _ => log.push(&lane, 0, slot, effect),
+                            }
+                            let seen = log.seen(&lane, slot);
+                            assert!(seen.is_none_or(|seen| seen <= log.appended()), "{seen:?}");
+                            drop(count);
+                            if turn % 16 == 0 {
+                                log.bring_in_from(&lane);
+                            }
+                        }
+                    })
+                })
+                .collect();
+            threads.spawn(|| {
+                while !done.load(Ordering::Relaxed) {
+                    log.end();
+                }
+            });
+            writers.into_iter().for_each(|writer| writer.join().expect("it ends well"));
+            done.store(true, Ordering::Relaxed);
+        });
+        let (mut at, end) = (ReplicationOffset(0), log.end());
+        let mut last = HashMap::new();
+        while let Found::Records(records) = log.read(at) {
+            for (slot, count) in changes(&records) {
+                assert_eq!(last.insert(slot, count).unwrap_or(0) + 1, count, "slot {slot}");
+            }
+            at.0 += records.len() as u64;
+        }
+        assert_eq!(at, end);
+        assert!(KEYS.iter().all(|key| log.written(Slot::of_key(key)) <= end));
+        assert_eq!(last.into_values().sum::<u32>(), 60_000);
+    }
+
+    #[test]
+    fn what_a_thread_changed_stands_in_that_order_alone_or_together() {
+        let log = EffectLog::default();
+        log.set_capacity(1 << 20);
+        let (lane, mut together) = (log.lane(), Records::default());
+        for (count, key) in (1..).zip(KEYS) {
+            let (slot, value) = set(key, count);
+            let effect = &Effect::Set { key, value: &value, deadline: None };
+            match count {
+                2 => {
+                    together.push(0, slot, effect);
+                    log.push_all(&lane, &mut together);
+                    assert_eq!(together.len(), 0);
+                }
+                _ => log.push(&lane, 0, slot, effect),
+            }
+        }
+        log.end();
+        let Found::Records(records) = log.read(ReplicationOffset(0)) else { panic!("nothing is there") };
+        assert_eq!(changes(&records).map(|(_, count)| count).collect::<Vec<_>>(), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_lane_that_a_thread_has_left_is_the_next_ones() {
+        let log = EffectLog::default();
+        let (one, other) = (log.lane(), log.lane());
+        let (slot, value) = set(b"a", 1);
+        log.push(&one, 0, slot, &Effect::Set { key: b"a", value: &value, deadline: None });
+        let mark = one.mark;
+        drop(one);
+        let next = log.lane();
+        assert!(next.mark == mark && other.mark != mark);
+        assert!(log.end().0 > 0, "what it left is not lost");
+    }
+
+    #[test]
+    fn who_looks_at_a_change_of_another_lane_has_it_brought_in() {
+        let log = EffectLog::default();
+        let (one, other) = (log.lane(), log.lane());
+        let (slot, value) = set(b"a", 1);
+        log.push(&one, 0, slot, &Effect::Set { key: b"a", value: &value, deadline: None });
+        assert_eq!((log.appended(), log.seen(&one, slot)), (ReplicationOffset(0), None));
+        assert!(log.written(slot) > log.appended());
+        let seen = log.seen(&other, slot);
+        assert!(seen.is_some_and(|seen| seen.0 > 0 && seen == log.appended()), "{seen:?}");
+        assert_eq!((log.seen(&one, slot), log.written(slot)), (seen, log.end()));
+    }
+}

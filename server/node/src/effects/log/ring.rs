@@ -1,0 +1,186 @@
+//! The log's memory: records by their offsets, the newest ones, of a bounded number of bytes.
+//!
+//! Records lie in chunks and never across two, so what a reader is given is whole records. A chunk that is full never changes,
+//! and readers share it: what they take is not copied while others wait to append.
+//!
+//! A long record has a chunk of its own, in the memory in which it came: nobody who appends or reads waits while it is copied. The
+//! longest one takes nobody's place, or whoever is a moment behind would have to begin anew for it.
+//!
+//! Invariants: the newest record is always there, however long it is; there are no more bytes than are to be kept, the longest record
+//! not counted.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use nuthatch_proto::ids::ReplicationOffset;
+
+use super::Found;
+
+/// How many bytes a chunk has room for. What a replica is sent at a time is at most one, and each message costs.
+pub(super) const CHUNK: usize = 256 * 1024;
+
+/// What takes more is long.
+pub(super) const LONG: usize = 4 * CHUNK;
+
+/// Records that stand one behind the other, and stay as they are.
+#[derive(Debug)]
+struct Chunk {
+    start: u64,
+    bytes: Bytes,
+    /// The memory it takes.
+    room: usize,
+}
+
+impl Chunk {
+    fn end(&self) -> u64 {
+        self.start + self.bytes.len() as u64
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Ring {
+    chunks: VecDeque<Chunk>,
+    /// The newest records, up to the end.
+    newest: Vec<u8>,
+    /// The bytes of all.
+    held: usize,
+    /// The memory of the chunks.
+    sealed: usize,
+    /// Where the longest of the long records begins, and how long it is; 0 if there is none.
+    longest: (u64, usize),
+    pub(super) capacity: usize,
+    pub(super) end: u64,
+    /// The memory of a chunk that was pushed out, to be filled again.
+    spare: Vec<u8>,
+}
+
+impl Default for Ring {
+    fn default() -> Self {
+        let (chunks, newest, longest, spare) = Default::default();
+        Self { chunks, newest, held: 0, sealed: 0, longest, capacity: CHUNK, end: 0, spare }
+    }
+}
+
+impl Ring {
+    /// The memory it takes, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        self.sealed + self.newest.capacity() + self.spare.capacity()
+    }
+
+    /// Where the oldest record begins.
+    pub(super) fn start(&self) -> u64 {
+        self.chunks.front().map_or(self.end - self.newest.len() as u64, |chunk| chunk.start)
+    }
+
+    /// Puts records at the end, which stay together.
+    pub(super) fn add(&mut self, records: &[u8]) {
+        if self.newest.len() + records.len() > self.newest.capacity() {
+            self.seal();
+            self.newest.reserve_exact(records.len().max(CHUNK));
+        }
+        self.newest.extend_from_slice(records);
+        self.held += records.len();
+        self.end += records.len() as u64;
+        if self.held > self.capacity {
+            self.trim();
+        }
+    }
+
+    /// Puts long records at the end, which take so much memory.
+    pub(super) fn add_long(&mut self, records: Bytes, room: usize) {
+        self.seal();
+        let (start, len) = (self.end, records.len());
+        self.chunks.push_back(Chunk { start, bytes: records, room });
+        if len > self.longest.1 {
+            self.longest = (start, len);
+        }
+        (self.held, self.sealed, self.end) = (self.held + len, self.sealed + room, start + len as u64);
+        self.trim();
+    }
+
+    /// Puts the newest records with the others.
+    fn seal(&mut self) {
+        if self.newest.is_empty() {
+            return;
+        }
+        let mut full = std::mem::replace(&mut self.newest, std::mem::take(&mut self.spare));
+        let (len, room) = (full.len(), full.capacity());
+        // A page that was never touched would keep the memory around it from being a huge page (`sys/full_memory`).
+        full.resize(full.capacity(), 0);
+        full.truncate(len);
+        self.sealed += room;
+        self.chunks.push_back(Chunk { start: self.end - len as u64, bytes: full.into(), room });
+    }
+
+    /// Drops the oldest records until there are no more bytes than are to be kept.
+    pub(super) fn trim(&mut self) {
+        // The newest record is in the last chunk if it is not behind it.
+        while self.held - self.longest.1 > self.capacity
+            && self.chunks.len() > usize::from(self.newest.is_empty())
+        {
+            let Some(Chunk { start, mut bytes, room }) = self.chunks.pop_front() else { return };
+            (self.held, self.sealed) = (self.held - bytes.len(), self.sealed - room);
+            if start == self.longest.0 {
+                self.longest = self.find_longest();
+            }
+            if bytes.len() <= CHUNK && bytes.is_unique() {
+                // Nobody reads it, so this is the memory itself, and not a copy.
+                bytes.clear();
+                self.spare = bytes.into();
+            }
+        }
+    }
+
+    fn find_longest(&self) -> (u64, usize) {
+        let long = self.chunks.iter().filter(|chunk| chunk.bytes.len() >= LONG);
+        long.max_by_key(|chunk| chunk.bytes.len()).map_or((0, 0), |chunk| (chunk.start, chunk.bytes.len()))
+    }
+
+    /// Forgets what comes after that offset.
+    pub(super) fn cut(&mut self, end: u64) {
+        while self.end > end {
+            let start = self.end - self.newest.len() as u64;
+            self.newest.truncate(usize::try_from(end.saturating_sub(start)).unwrap_or(usize::MAX));
+            self.end = start + self.newest.len() as u64;
+            if self.end > end {
+                let Some(chunk) = self.chunks.pop_back() else { break };
+                self.sealed -= chunk.room;
+                self.newest = chunk.bytes.into();
+            }
+        }
+        self.end = end;
+        self.longest = self.find_longest();
+        self.held = self.newest.len() + self.chunks.iter().map(|chunk| chunk.bytes.len()).sum::<usize>();
+    }
+
+    /// Begins anew at that offset.
+    pub(super) fn clear(&mut self, end: u64) {
+        self.chunks.clear();
+        self.newest.clear();
+        (self.held, self.sealed, self.longest, self.end) = (0, 0, (0, 0), end);
+    }
+
+    /// The records from there on, as far as one chunk has them.
+    pub(super) fn read(&mut self, from: ReplicationOffset) -> Found {
+        if from.0 == self.end {
+            return Found::End;
+        }
+        let newest = self.end - self.newest.len() as u64;
+        if from.0 >= newest {
+            let at = usize::try_from(from.0 - newest).unwrap_or(usize::MAX);
+            return self
+                .newest
+                .get(at..)
+                .map_or(Found::Gone, |rest| Found::Records(Bytes::copy_from_slice(rest)));
+        }
+        let after = self.chunks.partition_point(|chunk| chunk.end() <= from.0);
+        match self.chunks.get(after) {
+            Some(chunk) if chunk.start <= from.0 => {
+                let at = usize::try_from(from.0 - chunk.start).unwrap_or(usize::MAX);
+                Found::Records(chunk.bytes.slice(at..))
+            }
+            Some(_) | None => Found::Gone,
+        }
+    }
+}

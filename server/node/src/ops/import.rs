@@ -1,0 +1,202 @@
+//! Whose keys a shard takes in: a running Redis that the cluster moves in from (`CLUSTER IMPORT`).
+//!
+//! That is agreed by the metadata group, as a setting of the shard, and whoever is its primary follows that Redis
+//! (`redis_link`). So a primary that fails or makes way leaves the import to its successor, which takes no writes of clients
+//! either, and a copy never follows anybody but its primary.
+//!
+//! While the data comes in, the shard has a part of it, and may have no more for long: its primary and the Redis may both fail. So
+//! that a successor does not take the part for the whole, the primary has the cluster agree on a mark before it deletes what was
+//! there ([`begin_with_part`]). As long as there is one, the shard answers LOADING to who reads (`import_marks`). The mark is taken
+//! away when all data is on every replica that could take over, or, if the import was stopped before, when the part is
+//! deleted ([`mend`]).
+//!
+//! Each transfer has a mark of its own, and takes away those before it. So whoever is late with taking one away never takes
+//! away that of a transfer that has begun since.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::topology::{Shard, TopologyChange};
+use nuthatch_proto::ids::ShardId;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::import_marks::{mark, marks, unmark};
+use crate::cluster::metadata::propose::ProposeError;
+use crate::cluster::metadata::shared::View;
+use crate::cluster::shard::reign::UNCERTAIN;
+use crate::effects::log::EffectLog;
+use crate::state::Node;
+use crate::state::role::Primary;
+
+const NOT_PRIMARY: &str =
+    "ERR Only the primary of a shard takes keys in, and this node is none: say it to the primary";
+
+/// How often it is looked whether all data is there.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// How long replicas may take to have the last of it.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+
+/// The cluster's setting that names the Redis.
+fn setting(shard: ShardId) -> String {
+    format!("import {shard}")
+}
+
+/// Has the cluster agree that from now on the shard of this node, its primary, has a part only. A standalone node needs nobody.
+pub(crate) async fn begin_with_part(cluster: Option<&MetadataHandle>) -> Result<(), ProposeError> {
+    let Some(cluster) = cluster else { return Ok(()) };
+    let view = cluster.view();
+    let shard = own_shard(&view).ok_or_else(|| ProposeError::Rejected(NOT_PRIMARY.to_owned()))?.id;
+    // No mark that is there came later, so none is called the same.
+    let key = mark(shard, view.topology.applied().0);
+    let mut changes = unmark(marks(&view.topology, shard));
+    changes.push(TopologyChange::Config { key, value: Some("yes".to_owned()) });
+    // Were it made later, a shard that has stopped the import by then would lose its data.
+    cluster.insist(changes).await.map(|_| ())
+}
+
+/// The shard that this node is the primary of.
+fn own_shard(view: &View) -> Option<&Shard> {
+    view.topology.shard_of(view.me).filter(|shard| shard.primary.node == view.me && !shard.is_offline())
+}
+
+/// The Redis that this node is to follow.
+fn source(view: &View) -> Option<Primary> {
+    let (host, port) = view.topology.setting(&setting(own_shard(view)?.id))?.rsplit_once(' ')?;
+    Some(Primary { host: host.to_owned(), port: port.parse().ok()? })
+}
+
+/// Follows whom the cluster has agreed on, for as long as the node runs.
+pub(crate) async fn obey(node: Arc<Node>) {
+    let Some(cluster) = &node.cluster else { return };
+    let mut views = cluster.subscribe();
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        match source(&view) {
+            Some(primary) if node.role.primary().as_ref() != Some(&primary) => {
+                follow(&node, primary);
+            }
+            Some(_) => {}
+            // What came is deleted first.
+            None if is_to_mend(&view) => {}
+            None => _ = node.role.stand_alone(),
+        }
+        let changed = tokio::select! {
+            changed = views.changed() => changed,
+            () = mend(&node, cluster, &view), if is_to_mend(&view) => views.changed().await,
+        };
+        // An error means that the node is ending.
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+/// Whether the shard has a part only, and this node is to see to it.
+fn is_to_mend(view: &View) -> bool {
+    view.has_part && own_shard(view).is_some()
+}
+
+/// Takes the marks away that are in that view, when the shard has all data, or none because it is to take none in any more.
+async fn mend(node: &Node, cluster: &MetadataHandle, view: &View) {
+    let Some(shard) = own_shard(view) else { return };
+    let changes = unmark(marks(&view.topology, shard.id));
+    loop {
+        // Every transfer that has a mark in the view began before this is asked.
+        let is_mended = match source(view) {
+            Some(_) => node.role.is_linked(),
+            None => discard(node).await,
+        };
+        if is_mended
+            && is_everywhere(&node.feed.log, cluster).await
+            && cluster.propose(changes.clone()).await.is_ok()
+        {
+            return;
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Deletes what came; `false` if this node has not taken its part as the primary yet, or has lost it.
+async fn discard(node: &Node) -> bool {
+    if node.engine.is_passive() {
+        return false;
+    }
+    node.role.discard();
+    node.role.settled().await;
+    !node.engine.is_passive()
+}
+
+/// Waits until every replica that could take over has what this node has now; `false` if one has taken over.
+async fn is_everywhere(log: &EffectLog, cluster: &MetadataHandle) -> bool {
+    let reign = &cluster.replication().reign;
+    let Some(stake) = reign.stake(true) else { return true };
+    let end = log.end();
+    loop {
+        match reign.commit(stake.reign) {
+            None => return false,
+            Some(commit) if commit >= end => return true,
+            Some(_) => sleep(LOOK_EVERY).await,
+        }
+    }
+}
+
+/// Has the cluster agree on a setting of this node's shard.
+async fn agree(cluster: &MetadataHandle, value: Option<String>) -> Result<(), String> {
+    let view = cluster.view();
+    let key = setting(own_shard(&view).ok_or(NOT_PRIMARY)?.id);
+    if view.topology.setting(&key) != value.as_deref() {
+        let changes = vec![TopologyChange::Config { key, value }];
+        cluster.propose(changes).await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn begin(
+    node: &Node,
+    cluster: &MetadataHandle,
+    primary: Primary,
+) -> Result<&'static str, String> {
+    // That one has no key of these slots: all would be deleted for nothing.
+    if cluster.is_member_at(&primary.host, primary.port).await {
+        return Err("ERR That is a node of this cluster: CLUSTER REPLICATE makes a replica of it".to_owned());
+    }
+    let follows = node.role.primary().as_ref() == Some(&primary);
+    agree(cluster, Some(format!("{} {}", primary.host, primary.port))).await?;
+    // A link that has given up tries again.
+    match follow(node, primary) || !follows {
+        true => Ok("OK"),
+        false => Ok("OK Already connected to specified master"),
+    }
+}
+
+pub(crate) async fn stop(node: &Node, cluster: &MetadataHandle) -> Result<&'static str, String> {
+    agree(cluster, None).await?;
+    node.role.stand_alone();
+    // From then on nothing of it can come any more.
+    node.role.settled().await;
+    // What is here may be a part, which `obey` has deleted. An error means that the node is ending.
+    let _ = cluster.subscribe().wait_for(|view| !view.has_part).await;
+    // Who hears OK may switch the Redis off.
+    match timeout(CONFIRMED_WITHIN, is_everywhere(&node.feed.log, cluster)).await {
+        Ok(true) => Ok("OK"),
+        Ok(false) | Err(_) => Err(UNCERTAIN.to_owned()),
+    }
+}
+
+/// Has the node follow that server from now on; `false` if it does already.
+pub(crate) fn follow(node: &Node, primary: Primary) -> bool {
+    let was_replica = node.role.is_replica();
+    let words = format!("Following {}:{} is enabled", primary.host, primary.port);
+    if !node.role.follow(primary) {
+        return false;
+    }
+    tracing::info!("{words}");
+    if !was_replica {
+        node.clients.end_waits();
+    }
+    // Whoever follows would miss what is to come from there.
+    node.feed.dismiss();
+    true
+}

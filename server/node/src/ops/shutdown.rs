@@ -1,0 +1,146 @@
+//! How a server ends when a signal or SHUTDOWN tells it to: what it does before nobody can take it back.
+//!
+//! A standalone node first lets those who follow it catch up, for `shutdown-timeout` at most: writes wait meanwhile, and reads do not.
+//! Then it saves, if it is to. If that fails it goes on, as if nothing had been said. Otherwise it stops ([`Node::stop`]); a node of
+//! a cluster then lets others take over. Scripts run on until all of that is done: see [`crate::effects::feed::Feed::close`] for one that does not
+//! end by then.
+//!
+//! One attempt is on at a time. Who asks meanwhile hears how that one goes, as in Redis.
+//!
+//! Neighbours: `server` hears the signals and takes the parts down, `admin/server` reads SHUTDOWN.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::save;
+use crate::clients::pause::Switch;
+use crate::state::Node;
+use crate::state::shutdown::{Attempt, Stage};
+use crate::sys::clock;
+
+/// How often it is looked how far replicas are, and how long for a command that runs.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+const TURNS_WITHIN: Duration = Duration::from_millis(1);
+
+/// How the server is to end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Wish {
+    /// Whether it saves; none: if there are save points.
+    pub(crate) save: Option<bool>,
+    /// Replicas are not waited for.
+    pub(crate) now: bool,
+    /// It ends though it cannot save.
+    pub(crate) force: bool,
+}
+
+/// What became of the wish that the server go on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Abort {
+    /// It does.
+    Done,
+    /// Nobody has told it to end.
+    NotEnding,
+    /// It saves for the last time, or hands over.
+    TooLate,
+}
+
+/// Ends the wait for replicas, and the attempt with it.
+pub(crate) fn abort(node: &Node) -> Abort {
+    let last = node.ending.last();
+    let let_go = || node.pause.let_go(Switch::CatchingUp);
+    match last.stage {
+        _ if node.is_ending() => Abort::TooLate,
+        Stage::Over => Abort::NotEnding,
+        Stage::CatchingUp if node.ending.advance(last, Stage::Over, let_go).is_some() => Abort::Done,
+        Stage::CatchingUp | Stage::Final => Abort::TooLate,
+    }
+}
+
+/// Whether there is something to do before the node stops.
+pub(crate) fn takes_time(node: &Node, wish: Wish) -> bool {
+    saves(node, wish) || waits_for_replicas(node, wish)
+}
+
+/// While the data is being replaced there is only a part of it, which is never saved.
+fn saves(node: &Node, wish: Wish) -> bool {
+    wish.save.map_or_else(|| save::is_saved_at_end(node), |save| save && !node.role.is_loading())
+}
+
+/// What a node passes on that it is sent itself, its followers can have from there.
+fn waits_for_replicas(node: &Node, wish: Wish) -> bool {
+    let may_wait = !wish.now && node.config.settings().replication.shutdown_timeout > 0;
+    may_wait && !node.in_cluster() && !node.role.is_replica() && node.feed.is_awaited()
+}
+
+/// Does what is to be done before the node stops, and has it stop; `false` if it goes on instead.
+pub(crate) async fn end(node: Arc<Node>, wish: Wish) -> bool {
+    let waits = waits_for_replicas(&node, wish);
+    let hold = || {
+        if waits {
+            node.pause.hold(Switch::CatchingUp, clock::now());
+        }
+    };
+    let attempt = match node.ending.begin(hold) {
+        Ok(attempt) => attempt,
+        Err(other) => {
+            return tokio::select! {
+                () = node.ending.given_up(other) => false,
+                () = node.stopped() => true,
+            };
+        }
+    };
+    if waits {
+        let_catch_up(&node, wish, attempt).await;
+    }
+    let Some(attempt) = node.ending.advance(attempt, Stage::Final, || ()) else { return false };
+    let ends = !saves(&node, wish) || save::save_and_end(&node, wish.force).await;
+    if ends {
+        node.stop();
+    } else if !node.is_ending() {
+        node.ending.advance(attempt, Stage::Over, || node.pause.let_go(Switch::CatchingUp));
+    }
+    ends
+}
+
+/// Waits until those who follow have everything, the time is over, or the attempt is.
+async fn let_catch_up(node: &Node, wish: Wish, attempt: Attempt) {
+    let patience = Duration::from_secs(node.config.settings().replication.shutdown_timeout);
+    let (begun, mut asked) = (Instant::now(), Asked::default());
+    tracing::info!("Waiting for replicas before shutting down.");
+    while node.ending.last() == attempt && !asked.is_answered(node, wish) {
+        if begun.elapsed() >= patience {
+            tracing::warn!("Not all replicas have everything: the server ends all the same.");
+            return;
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// What followers were last asked.
+#[derive(Debug, Default)]
+struct Asked {
+    /// Up to where they are to have everything.
+    wanted: u64,
+    /// Where the stream ended behind the question; none: they were not asked.
+    end: Option<u64>,
+}
+
+impl Asked {
+    /// Whether all followers have everything. Asks them if something has come since they were asked.
+    fn is_answered(&mut self, node: &Node, wish: Wish) -> bool {
+        // Who says that nothing is to be saved does not wait for a script either: what it writes is not passed on.
+        let threshold = node.config.settings().busy_reply_threshold;
+        let is_cut = wish.save == Some(false) && node.scripts.running.is_busy(clock::now(), threshold);
+        if !is_cut && !node.engine.turns_have_ended(TURNS_WITHIN) {
+            return false;
+        }
+        let offset = node.feed.offset();
+        if self.end != Some(offset) {
+            node.feed.say(0, &[b"REPLCONF", b"GETACK", b"*"]);
+            *self = Self { wanted: offset, end: Some(node.feed.offset()) };
+        }
+        node.feed.have_all(self.wanted)
+    }
+}

@@ -1,0 +1,203 @@
+//! All data of the primary: it comes in, is decoded as it comes, and replaces what was here.
+//!
+//! Memory holds one key of it at a time. The old data goes when the new data begins to come, and clients are answered
+//! LOADING from then until all of it is there. An attempt that fails leaves nothing behind: a part of the data would be
+//! taken for all of it.
+//!
+//! In a cluster this node may have replicas of its own. They are told key by key, as of any change. One of them may become the
+//! primary meanwhile, so the cluster agrees first that the shard has a part only (`import`).
+//!
+//! The primary hears of us each second meanwhile, or it would take us for gone while we are at work.
+
+use std::io::{self, Read};
+use std::time::Duration;
+
+use nuthatch_engine::{Context, EffectSink, LoadError, Loaded, NoEffects, Rng, Stats, Wanted};
+
+use super::Resigned;
+use super::framing::{Extent, NoData};
+use super::pulse::{Beat, Pulse};
+use super::wire::{Broken, Wire};
+use crate::cluster::metadata::propose::ProposeError;
+use crate::dispatch::thread::Thread;
+use crate::ops::import;
+use crate::state::Node;
+use crate::state::role::{Phase, Transfer};
+use crate::sys::clock;
+
+/// Why the data did not come in.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failed {
+    /// The connection.
+    #[error(transparent)]
+    Broken(#[from] Broken),
+    /// What announces it.
+    #[error(transparent)]
+    NoData(#[from] NoData),
+    /// The data itself.
+    #[error("the primary's data cannot be taken over: {0}")]
+    Data(#[from] LoadError),
+    /// This node takes nothing in any more.
+    #[error(transparent)]
+    Resigned(#[from] Resigned),
+    /// The cluster does not know that a part is all that there will be for some time.
+    #[error(transparent)]
+    Undecided(#[from] ProposeError),
+}
+
+/// The data as it comes in.
+struct Incoming<'w, 'r> {
+    node: &'w Node,
+    wire: &'w mut Wire<'r>,
+    extent: Extent,
+    read: u64,
+    pulse: Pulse,
+    patience: Duration,
+    /// Why nothing comes any more.
+    broken: Option<Broken>,
+}
+
+impl Incoming<'_, '_> {
+    /// Has some bytes of the data in the wire's buffer, unless it is at its end.
+    fn await_some(&mut self) -> Result<usize, Broken> {
+        loop {
+            let within = self.extent.within(self.read, self.wire.unused().len());
+            if within > 0 || self.extent.length() == Some(self.read) {
+                return Ok(within);
+            }
+            match self.pulse.beat(clock::monotonic(), self.patience) {
+                Beat::Gone => return Err(Broken::Silent(self.patience)),
+                Beat::Speak => self.speak()?,
+                Beat::Wait(pause) => {
+                    if self.wire.fill(pause)? {
+                        self.pulse.heard(clock::monotonic());
+                        self.note();
+                    }
+                }
+            }
+        }
+    }
+
+    /// A newline is no command: it only says that we are there.
+    fn speak(&mut self) -> Result<(), Broken> {
+        self.wire.send(b"\n", self.patience)?;
+        self.pulse.spoke(clock::monotonic());
+        Ok(())
+    }
+
+    fn note(&self) {
+        let (total, read) = (self.extent.length(), self.read);
+        let transfer = Transfer { total, read, heard: clock::now() };
+        self.node.role.note(Phase::Transfer, |standing| standing.transfer = transfer);
+    }
+}
+
+impl Read for Incoming<'_, '_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        // Also when bytes come so fast that nobody waits for them.
+        let spoken = match self.pulse.beat(clock::monotonic(), Duration::MAX) {
+            Beat::Speak => self.speak(),
+            Beat::Wait(_) | Beat::Gone => Ok(()),
+        };
+        if Resigned::check(&self.node.engine).is_err() {
+            return Err(io::Error::other(Resigned));
+        }
+        match spoken.and_then(|()| self.await_some()) {
+            Ok(within) => {
+                let len = within.min(out.len());
+                out[..len].copy_from_slice(&self.wire.unused()[..len]);
+                self.wire.used(len);
+                self.read += len as u64;
+                Ok(len)
+            }
+            Err(broken) => {
+                self.broken = Some(broken);
+                Err(io::Error::other("the connection is over"))
+            }
+        }
+    }
+}
+
+/// Changes data. In a cluster the node's own replicas hear of it.
+fn change<R>(thread: &Thread, work: impl FnOnce(&mut Context<'_>) -> R) -> R {
+    let heard: &dyn EffectSink = if thread.node.in_cluster() { &thread.tap } else { &NoEffects };
+    let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
+    let changed = work(&mut Context::new(clock::now(), heard, &mut stats, &mut rng));
+    thread.tap.bring_in();
+    changed
+}
+
+/// Deletes all data, while others stand still. What a copy has is its primary's business.
+fn clear(thread: &Thread) -> Result<(), Resigned> {
+    let node = &*thread.node;
+    Resigned::check(&node.engine)?;
+    change(thread, |cx| node.engine.clear(cx));
+    Ok(())
+}
+
+/// Deletes what has come, and what there was before.
+pub(super) fn discard(thread: &Thread) {
+    let node = &*thread.node;
+    if node.engine.stand_still(|| clear(thread)).is_ok() {
+        tracing::info!("The import has ended before all data was here: the part that was is deleted");
+    }
+    node.freeing.wake();
+}
+
+/// Takes the primary's data in place of our own.
+pub(super) fn receive(thread: &Thread, wire: &mut Wire<'_>, wanted: Wanted) -> Result<Loaded, Failed> {
+    let node = &*thread.node;
+    let patience = Duration::from_secs(node.config.settings().replication.timeout);
+    let extent = loop {
+        if let Some(extent) = Extent::announced(&wire.line(patience)?)? {
+            break extent;
+        }
+    };
+    wire.finish(import::begin_with_part(node.cluster.as_ref()))??;
+    // A snapshot of the old data ends first, and none is taken of a part of the new.
+    let _none = node.snapshots.lock();
+    node.engine.stand_still(|| {
+        Resigned::check(&node.engine)?;
+        node.role.set_loading(true);
+        // Whoever follows would miss what comes now.
+        node.feed.dismiss();
+        clear(thread)
+    })?;
+    node.freeing.wake();
+    let received = load(thread, wire, extent, patience, wanted);
+    node.engine.stand_still(|| {
+        if received.is_err() {
+            // A node that has resigned keeps what it has.
+            let _ = clear(thread);
+        }
+        node.role.set_loading(false);
+    });
+    received
+}
+
+fn load(
+    thread: &Thread,
+    wire: &mut Wire<'_>,
+    extent: Extent,
+    patience: Duration,
+    wanted: Wanted,
+) -> Result<Loaded, Failed> {
+    let (node, pulse) = (&*thread.node, Pulse::new(clock::monotonic()));
+    let mut incoming = Incoming { node, wire, extent, read: 0, pulse, patience, broken: None };
+    incoming.note();
+    let loaded = change(thread, |cx| node.engine.load_some(cx, &mut incoming, wanted));
+    Resigned::check(&node.engine)?;
+    if let Some(broken) = incoming.broken.take() {
+        return Err(broken.into());
+    }
+    let loaded = loaded?;
+    let read = incoming.read;
+    while wire.unused().len() < extent.tail() {
+        if !wire.fill(patience)? {
+            return Err(Broken::Silent(patience).into());
+        }
+    }
+    extent.check(read, &wire.unused()[..extent.tail()])?;
+    wire.used(extent.tail());
+    Ok(loaded)
+}

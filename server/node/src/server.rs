@@ -1,0 +1,309 @@
+//! One node: builds its parts, starts their threads, stops them in order.
+//!
+//! Its threads are the
+//! main one (listening, signals, samples), one IO thread per core, and in cluster mode those of the control plane.
+//!
+//! Start: sockets first, so that a taken port is known before anything else happens; then the parts; then the threads.
+//! Stop: no more connections, then the IO threads with the connections they have, then the rest.
+
+pub(crate) mod upkeep;
+
+use std::fs;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use nuthatch_config::{Config, Settings};
+use nuthatch_engine::{Engine, EngineOptions, Loaded};
+use nuthatch_proto::REDIS_VERSION;
+use tokio::net::TcpListener;
+use tokio::runtime::Builder;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::{AbortHandle, JoinSet};
+
+use crate::clients::pubsub::Pubsub;
+use crate::cluster::control::settings::control_options;
+use crate::cluster::control::{self, Control, ControlError};
+use crate::dispatch::script_thread;
+use crate::effects::feed::Feed;
+use crate::net::io_thread::IoThread;
+use crate::net::listener;
+use crate::ops::shutdown::{self, Wish};
+use crate::ops::{import, save};
+use crate::redis_link;
+use crate::state::Node;
+use crate::storage::persistence::{self, CannotLoad};
+use crate::storage::snapshot;
+use crate::sys::clock::{self};
+use crate::sys::memory::{self};
+use crate::sys::{huge_pages, limits, start_pages};
+use crate::telemetry::log;
+use crate::transport::bind;
+
+/// The node could not start. `Display` is one line.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// It cannot listen there.
+    #[error(
+        "option '{option}': cannot listen on {address}: {source}; end what listens there, or choose another port or `bind`"
+    )]
+    Listen {
+        /// The option that is at fault.
+        option: &'static str,
+        /// Where.
+        address: String,
+        /// Why not.
+        source: io::Error,
+    },
+    /// It would listen at no address.
+    #[error("option 'bind' names no address of this machine: nobody could connect; name one, or `*` for all")]
+    Nowhere,
+    /// A directory or a file that it needs.
+    #[error(
+        "option '{option}': cannot use {}: {source}; name a place where this process may write",
+        path.display()
+    )]
+    File {
+        /// The option that names it.
+        option: &'static str,
+        /// Which.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: io::Error,
+    },
+    /// Too few open files are allowed.
+    #[error(
+        "the limit of open files leaves no room for clients: raise it (`ulimit -n`, or LimitNOFILE of systemd)"
+    )]
+    Descriptors,
+    /// The control plane.
+    #[error(transparent)]
+    Cluster(#[from] ControlError),
+    /// The data that was saved.
+    #[error(transparent)]
+    Data(#[from] CannotLoad),
+    /// The system refuses something: a thread, entropy, a signal.
+    #[error("the system refuses: {0}")]
+    System(#[from] io::Error),
+}
+
+/// A node that listens and does not serve yet.
+pub struct Prepared {
+    node: Arc<Node>,
+    control: Option<Control>,
+    listeners: Vec<std::net::TcpListener>,
+}
+
+impl Prepared {
+    /// Takes the configured addresses and builds the parts.
+    pub fn new(config: Config) -> Result<Self, StartError> {
+        let settings = config.settings();
+        if let Some(path) = &settings.logfile {
+            let failed = |source| StartError::File { option: "logfile", path: path.clone(), source };
+            log::start(settings.loglevel, Some(path)).map_err(failed)?;
+        } else {
+            log::start(settings.loglevel, None)?;
+        }
+        huge_pages::set(settings.disable_thp);
+        let listeners = listen(&settings, "port", settings.port)?;
+        if settings.port == 0
+            && let Some(listener) = listeners.first()
+        {
+            config.note("port", &listener.local_addr()?.port().to_string());
+        }
+        let clients = limits::room_for_clients(&settings);
+        if clients == 0 {
+            return Err(StartError::Descriptors);
+        }
+        if clients < settings.maxclients {
+            tracing::warn!(
+                "The limit of open files leaves room for {clients} clients: maxclients has been reduced from {} to that. If \
+                 you need more, raise the limit (`ulimit -n`, or LimitNOFILE of systemd).",
+                settings.maxclients
+            );
+            config.note("maxclients", &clients.to_string());
+        }
+        let options = EngineOptions {
+            databases: settings.databases,
+            in_cluster: settings.cluster.enabled,
+            hash_seed: clock::seed()?,
+        };
+        let engine = Arc::new(Engine::new(options));
+        engine.tune(settings.tuning);
+        let (pubsub, feed) = (Arc::new(Pubsub::default()), Arc::new(Feed::default()));
+        let control = if settings.cluster.enabled {
+            let sockets = listen(&settings, "cluster-port", settings.cluster.port)?;
+            Some(control::start(control_options(&settings, sockets, &engine, &pubsub, &feed)?)?)
+        } else {
+            None
+        };
+        snapshot::clear(&settings.dir);
+        let startup_memory = memory::used();
+        let loaded = if settings.cluster.enabled {
+            Loaded::default()
+        } else {
+            persistence::load(&engine, &settings.dir.join(&settings.dbfilename))?
+        };
+        drop(settings);
+        let handle = control.as_ref().map(Control::handle);
+        let node = Node::new(config, engine, pubsub, feed, handle, loaded, startup_memory)?;
+        node.listening.set(&listeners)?;
+        Ok(Self { node: Arc::new(node), control, listeners })
+    }
+
+    /// What the node's threads share.
+    #[must_use]
+    pub fn node(&self) -> Arc<Node> {
+        Arc::clone(&self.node)
+    }
+
+    /// Where it listens.
+    pub fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
+        self.listeners.iter().map(std::net::TcpListener::local_addr).collect()
+    }
+
+    /// Serves until the node is asked to end, by a signal, by SHUTDOWN or by [`Node::stop`].
+    pub fn run(self) -> Result<(), StartError> {
+        let Self { node, control, listeners } = self;
+        let settings = Arc::clone(&node.config.settings());
+        if let Some(path) = &settings.pidfile {
+            // Redis goes on without it, too: Debian's configuration names a directory that only its service makes.
+            if let Err(error) = fs::write(path, format!("{}\n", std::process::id())) {
+                tracing::warn!("option 'pidfile': cannot write {}: {error}", path.display());
+            }
+        }
+        let (scripts, script_thread) = script_thread::start(Arc::clone(&node))?;
+        let link = redis_link::start(Arc::clone(&node))?;
+        let started: Vec<_> = (0..settings.io_threads)
+            .map(|index| IoThread::start(index, Arc::clone(&node), scripts.clone()))
+            .collect::<io::Result<_>>()?;
+        drop(scripts);
+        let (threads, handles): (Vec<_>, Vec<_>) = started.into_iter().unzip();
+        announce(&node.config);
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let threads = Arc::new(threads);
+        start_pages::give_back();
+        let served = runtime.block_on(serve(&node, listeners, &threads));
+        // Whoever waits for a script to end would wait for good.
+        node.scripts.running.stop();
+        served?;
+        // No more connections are accepted; dropping the threads' queues ends them.
+        drop(runtime);
+        drop(threads);
+        for handle in handles.into_iter().chain([link]).chain(script_thread::ended(script_thread)) {
+            if handle.join().is_err() {
+                tracing::error!("A thread of the data path ended in a panic.");
+            }
+        }
+        control.into_iter().for_each(Control::stop);
+        if let Some(path) = &settings.pidfile {
+            // Somebody may have removed it.
+            let _ = fs::remove_file(path);
+        }
+        tracing::info!("Nuthatch is now ready to exit, bye bye...");
+        Ok(())
+    }
+}
+
+fn listen(
+    settings: &Settings,
+    option: &'static str,
+    port: u16,
+) -> Result<Vec<std::net::TcpListener>, StartError> {
+    let listeners = bind::listen(settings, port).map_err(|(address, source)| {
+        // A port that is taken or not allowed is the port's fault, an address that is not this machine's the other's.
+        let is_port = matches!(source.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::PermissionDenied);
+        StartError::Listen { option: if is_port { option } else { "bind" }, address, source }
+    })?;
+    if listeners.is_empty() { Err(StartError::Nowhere) } else { Ok(listeners) }
+}
+
+/// Accepts clients until the tasks are dropped.
+fn accept(
+    node: &Arc<Node>,
+    listeners: Vec<std::net::TcpListener>,
+    threads: &Arc<Vec<IoThread>>,
+) -> io::Result<JoinSet<()>> {
+    let mut tasks = JoinSet::new();
+    for listener in listeners {
+        let listener = TcpListener::from_std(listener)?;
+        let (node, threads) = (Arc::clone(node), Arc::clone(threads));
+        tasks.spawn(async move { listener::accept(listener, &node.config, &node.telemetry, &threads).await });
+    }
+    Ok(tasks)
+}
+
+async fn serve(
+    node: &Arc<Node>,
+    listeners: Vec<std::net::TcpListener>,
+    threads: &Arc<Vec<IoThread>>,
+) -> io::Result<()> {
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    // Heard and passed over, as by Redis: the terminal that a node was started from may close.
+    let _hangup = signal(SignalKind::hangup())?;
+    let mut accepting = accept(node, listeners, threads)?;
+    let mut tasks = JoinSet::new();
+    let watched = Arc::clone(node);
+    tasks.spawn(async move { upkeep::watch(&watched).await });
+    tasks.spawn(save::run(Arc::clone(node)));
+    if let Some(handle) = &node.cluster {
+        let (pubsub, views) = (Arc::clone(&node.pubsub), handle.subscribe());
+        tasks.spawn(async move { upkeep::sweep_shard_channels(&pubsub, views).await });
+        tasks.spawn(import::obey(Arc::clone(node)));
+    }
+    let mut obeying: Option<AbortHandle> = None;
+    loop {
+        let signal = tokio::select! {
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+            () = node.stopped() => break,
+            listeners = node.listening.moved() => {
+                // What accepted before ends, and closes its sockets.
+                match listeners.and_then(|listeners| accept(node, listeners, threads)) {
+                    Ok(tasks) => accepting = tasks,
+                    Err(error) => tracing::error!("No new clients are accepted: {error}"),
+                }
+                continue;
+            }
+        };
+        tracing::info!("Received {signal} scheduling shutdown...");
+        // Clients are accepted meanwhile: if the data cannot be saved, the node goes on.
+        if obeying.as_ref().is_none_or(AbortHandle::is_finished) {
+            let ending = shutdown::end(Arc::clone(node), Wish::default());
+            obeying = Some(tasks.spawn(async move { _ = ending.await }));
+        }
+    }
+    if let Some(handle) = &node.cluster {
+        tokio::select! {
+            () = handle.leave() => {}
+            // Who asks a second time does not want to wait.
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    }
+    accepting.shutdown().await;
+    tasks.shutdown().await;
+    node.role.end();
+    Ok(())
+}
+
+fn announce(config: &Config) {
+    let settings = config.settings();
+    for name in config.without_effect() {
+        tracing::warn!("Option '{name}' is known from Redis and has no effect here.");
+    }
+    for (name, mend) in config.without_protection() {
+        tracing::warn!(
+            "Option '{name}' would protect nothing here, so only clients of this machine are let in as long as it is set: {mend}."
+        );
+    }
+    let mode = if settings.cluster.enabled { "cluster" } else { "standalone" };
+    tracing::info!(
+        "Nuthatch {} (commands of Redis {REDIS_VERSION}) running mode={mode}, port={}, io-threads={}.",
+        env!("CARGO_PKG_VERSION"),
+        settings.port,
+        settings.io_threads
+    );
+    tracing::info!("Ready to accept connections tcp");
+}

@@ -1,0 +1,90 @@
+//! Periodic work of the main thread: samples, client timeouts and changes of the cluster state.
+//!
+//! None of it touches keys; `dispatch/expiry` does that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::clients::pubsub::Pubsub;
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::shared::View;
+use crate::state::Node;
+use crate::sys::clock;
+
+/// How often the momentary rates are sampled.
+const SAMPLE_EVERY: Duration = Duration::from_millis(100);
+
+/// How far the wall clock may be from the node's time before somebody is told.
+const APART: Duration = Duration::from_secs(1);
+
+/// Who has fewer commands to run in a second serves nobody to speak of.
+const FEW_PER_SECOND: u64 = 100;
+
+/// Clients to be ended are looked for once in so many samples.
+const SAMPLES_PER_CLIENT_CHECK: u32 = 10;
+
+/// Samples the counters; ends idle clients and those that do not take what they are sent. Runs on the main thread.
+pub(crate) async fn watch(node: &Node) {
+    let mut ticks = interval(SAMPLE_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut sample = 0u32;
+    // A node of a cluster begins as one that does not serve.
+    let (mut served, mut is_apart) = (false, false);
+    loop {
+        ticks.tick().await;
+        let now = clock::now();
+        is_apart = tell_apart(clock::follow_wall_clock(), is_apart);
+        node.telemetry.sample(now.0);
+        node.peak.sample();
+        node.feed.note_memory();
+        if let Some(cluster) = &node.cluster {
+            cluster.replication().set_serves_clients(node.telemetry.rates().ops_per_sec >= FEW_PER_SECOND);
+            node.freeing.note_moves(cluster.topology().migrations().iter().any(|one| !one.has_ended()));
+            served = tell_cluster_state(cluster, served);
+        }
+        sample = sample.wrapping_add(1);
+        if sample.is_multiple_of(SAMPLES_PER_CLIENT_CHECK) {
+            let timeout = node.config.settings().timeout;
+            if timeout > 0 {
+                node.clients.kill_idle(now, timeout);
+            }
+            node.clients.kill_over_limit();
+            node.feed.keep_alive(&node.config.settings().replication, now);
+        }
+    }
+}
+
+/// Warns of a wall clock that has leapt. Returns whether it is elsewhere than the node's time.
+fn tell_apart(by: Duration, was_apart: bool) -> bool {
+    let is_apart = by >= APART;
+    if is_apart && !was_apart {
+        tracing::warn!(
+            "The wall clock was set: it is {} s from the time that keys expire by, which follows it slowly; a restart \
+             takes it over at once",
+            by.as_secs()
+        );
+    }
+    is_apart
+}
+
+/// Logs a change of CLUSTER INFO's `cluster_state`, in Redis's words, for which scripts wait. Returns whether it is ok.
+fn tell_cluster_state(cluster: &MetadataHandle, was_ok: bool) -> bool {
+    let view = cluster.view();
+    let is_ok = view.standing.is_ok(cluster.contact(&view));
+    if is_ok != was_ok {
+        tracing::info!("Cluster state changed: {}", if is_ok { "ok" } else { "fail" });
+    }
+    is_ok
+}
+
+/// Takes away subscriptions for as long as views come.
+pub(crate) async fn sweep_shard_channels(pubsub: &Pubsub, mut views: watch::Receiver<Arc<View>>) {
+    while views.changed().await.is_ok() {
+        let view = Arc::clone(&views.borrow_and_update());
+        let mine = view.topology.node(view.me).map(|node| node.shard);
+        pubsub.sweep(|slot| view.topology.owner(slot).is_some_and(|shard| Some(shard.id) == mine));
+    }
+}

@@ -1,0 +1,171 @@
+//! The state that commands work on: [`Node`], shared by all threads, and each connection's [`session`].
+//!
+//! `Node` only holds the parts together. The layers below this one cannot see it and receive the parts they use.
+
+pub(crate) mod blocked;
+pub(crate) mod queue;
+pub(crate) mod role;
+pub(crate) mod session;
+pub(crate) mod shutdown;
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use nuthatch_config::Config;
+use nuthatch_engine::{Engine, Loaded};
+use nuthatch_lua::Scripts;
+use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::slot::Slot;
+use tokio::sync::watch;
+
+use self::role::{Primary, Role};
+use self::shutdown::Ending;
+use crate::clients::Clients;
+use crate::clients::monitors::Monitors;
+use crate::clients::pause::Pause;
+use crate::clients::pubsub::Pubsub;
+use crate::cluster::control::MetadataHandle;
+use crate::effects::feed::Feed;
+use crate::storage::persistence::Persistence;
+use crate::storage::snapshot::Snapshots;
+use crate::sys::clock::{self, random_id};
+use crate::sys::freeing::Freeing;
+use crate::sys::memory::Peak;
+use crate::telemetry::Telemetry;
+use crate::transport::listening::Listening;
+
+/// What all threads of a node share.
+pub struct Node {
+    pub(crate) config: Config,
+    pub(crate) engine: Arc<Engine>,
+    /// Frees large values that are gone.
+    pub(crate) freeing: Freeing,
+    pub(crate) clients: Clients,
+    /// Who is shown every command.
+    pub(crate) monitors: Monitors,
+    /// Who is subscribed to what.
+    pub(crate) pubsub: Arc<Pubsub>,
+    pub(crate) telemetry: Telemetry,
+    /// The control plane; nothing in standalone mode.
+    pub(crate) cluster: Option<MetadataHandle>,
+    /// When it started.
+    pub(crate) started: Timestamp,
+    /// This run, for INFO.
+    pub(crate) run_id: String,
+    /// Whether keys are removed when their time comes (DEBUG SET-ACTIVE-EXPIRE).
+    pub(crate) active_expire: AtomicBool,
+    /// The replicas that follow.
+    pub(crate) feed: Arc<Feed>,
+    /// Whom it was told to follow.
+    pub(crate) role: Role,
+    /// The file of the data.
+    pub(crate) persistence: Persistence,
+    pub(crate) snapshots: Snapshots,
+    /// Which commands are held back (CLIENT PAUSE).
+    pub(crate) pause: Arc<Pause>,
+    /// The most memory that was used.
+    pub(crate) peak: Peak,
+    /// How much was used before there was any data, in bytes.
+    pub(crate) startup_memory: u64,
+    /// The scripts that are known.
+    pub(crate) scripts: Scripts,
+    /// Where clients find it.
+    pub(crate) listening: Listening,
+    /// Whether it was told to end.
+    pub(crate) ending: Ending,
+    stopping: watch::Sender<bool>,
+}
+
+impl Node {
+    pub(crate) fn new(
+        config: Config,
+        engine: Arc<Engine>,
+        pubsub: Arc<Pubsub>,
+        feed: Arc<Feed>,
+        cluster: Option<MetadataHandle>,
+        loaded: Loaded,
+        startup_memory: u64,
+    ) -> io::Result<Self> {
+        let role = Role::new(random_id()?, cluster.is_some());
+        if let Some((host, port)) = config.settings().replication.primary.clone() {
+            role.follow(Primary { host, port });
+        }
+        let clients = Clients::default();
+        clients.limits.set(config.settings().output_limits);
+        pubsub.set_classes(config.settings().notice_classes);
+        // What replicates holds commands back as well.
+        let pause = cluster.as_ref().map(|cluster| Arc::clone(&cluster.replication().pause));
+        let pause = pause.unwrap_or_default();
+        let stopping = watch::Sender::new(false);
+        let snapshots = Snapshots::new(Arc::clone(&engine), stopping.subscribe());
+        Ok(Self {
+            config,
+            freeing: Freeing::start(Arc::clone(&engine))?,
+            engine,
+            clients,
+            monitors: Monitors::default(),
+            pubsub,
+            telemetry: Telemetry::default(),
+            cluster,
+            started: clock::now(),
+            run_id: random_id()?,
+            active_expire: AtomicBool::new(true),
+            feed,
+            role,
+            persistence: Persistence::new(loaded),
+            snapshots,
+            pause,
+            peak: Peak::default(),
+            startup_memory,
+            scripts: Scripts::default(),
+            listening: Listening::default(),
+            ending: Ending::default(),
+            stopping,
+        })
+    }
+
+    /// Whether the node is one of a cluster.
+    pub(crate) fn in_cluster(&self) -> bool {
+        self.cluster.is_some()
+    }
+
+    /// Whether keys are served at all: a cluster may be down for want of a slot.
+    pub(crate) fn serves_keys(&self) -> bool {
+        self.cluster.as_ref().is_none_or(|cluster| cluster.view().standing.serves())
+    }
+
+    /// The slots that belong in a snapshot taken now. Copies of other shards' slots may be partial or stale.
+    pub(crate) fn visible_slots(&self) -> impl Fn(Slot) -> bool + use<> {
+        let view = self.cluster.as_ref().map(MetadataHandle::view);
+        move |slot| view.as_ref().is_none_or(|view| view.shows(slot))
+    }
+
+    /// The time by which keys expire now.
+    pub(crate) fn time(&self) -> Timestamp {
+        self.cluster.as_ref().map_or_else(clock::now, |cluster| cluster.replication().time())
+    }
+
+    /// How many replicas, of Redis and of the shard, were heard of in so many seconds.
+    pub(crate) fn replicas_heard_within(&self, seconds: u64, now: Timestamp) -> u32 {
+        let copies = self.cluster.as_ref().map_or(0, |cluster| cluster.replication().heard_within(seconds));
+        self.feed.heard_within(seconds, now).saturating_add(copies)
+    }
+
+    /// Has the node end, without anything that is to be done before (`ending`). Scripts go on until a node of a cluster has
+    /// handed over.
+    pub fn stop(&self) {
+        self.stopping.send_replace(true);
+    }
+
+    /// Waits until somebody has it do so.
+    pub(crate) async fn stopped(&self) {
+        // An error would mean that the node is gone, and the caller holds it.
+        let _ = self.stopping.subscribe().wait_for(|stop| *stop).await;
+    }
+
+    /// Whether somebody has.
+    pub(crate) fn is_ending(&self) -> bool {
+        *self.stopping.borrow()
+    }
+}

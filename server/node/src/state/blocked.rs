@@ -1,0 +1,71 @@
+//! What a blocked connection has: its wait in the engine, and the letterbox that the end of the wait is put into.
+//!
+//! The letterbox is filled once, by whichever thread ends the wait, under the locks of slots: so it only keeps the
+//! outcome and wakes the connection's task.
+
+use std::sync::Arc;
+
+use nuthatch_cluster::replication::answer::Stake;
+use nuthatch_engine::{Mailbox, Outcome, Wait};
+use parking_lot::Mutex;
+
+use crate::clients::Client;
+use crate::cluster::shard::Replication;
+
+/// What a client is told whose wait was ended by CLIENT UNBLOCK with ERROR.
+pub(crate) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
+/// What a client is told, before its connection is closed, whose wait ended because the data is another server's from now on.
+pub(crate) const DEMOTED: &str =
+    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
+
+/// A wait that has begun.
+#[derive(Debug)]
+pub(crate) struct Blocked {
+    /// The engine's side of it.
+    pub(crate) wait: Wait,
+    /// Where its end is heard of.
+    pub(crate) letterbox: Arc<Letterbox>,
+    /// How many nanoseconds the command took to find that it must wait.
+    pub(crate) took: u64,
+    /// What a reply would have rested on when it began.
+    pub(crate) stake: Option<Stake>,
+}
+
+/// Where one wait's end is heard of.
+#[derive(Debug)]
+pub(crate) struct Letterbox {
+    client: Arc<Client>,
+    /// What may refuse its writes meanwhile, if it is `insync`, and tells in which reign the wait ends.
+    replication: Option<Arc<Replication>>,
+    insync: bool,
+    outcome: Mutex<Option<(Outcome, Option<Stake>)>>,
+}
+
+impl Letterbox {
+    /// An empty one.
+    pub(crate) fn new(client: Arc<Client>, replication: Option<Arc<Replication>>, insync: bool) -> Self {
+        Self { client, replication, insync, outcome: Mutex::new(None) }
+    }
+
+    /// The outcome, once, and what it rests on: that may be over when the connection gets to look.
+    pub(crate) fn take(&self) -> Option<(Outcome, Option<Stake>)> {
+        self.outcome.lock().take()
+    }
+}
+
+impl Mailbox for Letterbox {
+    fn deliver(&self, outcome: Outcome) {
+        let stake = self.replication.as_ref().and_then(|replication| replication.reign.stake(self.insync));
+        *self.outcome.lock() = Some((outcome, stake));
+        self.client.wake();
+    }
+
+    fn is_open(&self) -> bool {
+        !self.client.is_killed()
+    }
+
+    fn is_refused(&self) -> bool {
+        self.insync && self.replication.as_ref().is_some_and(|replication| replication.reign.is_short())
+    }
+}

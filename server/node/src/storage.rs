@@ -1,0 +1,6 @@
+//! Data files: writing snapshots, loading them, and the status of saves.
+//!
+//! When to save is decided further up, in `ops`.
+
+pub(crate) mod persistence;
+pub(crate) mod snapshot;

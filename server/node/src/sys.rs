@@ -1,0 +1,17 @@
+//! The process and the operating system: allocator, memory accounting, clocks, resource limits and test hooks.
+//!
+//! The lowest layer. It knows nothing of clients, commands or other nodes.
+
+pub(crate) mod allocator;
+mod before_main;
+pub(crate) mod clock;
+pub(crate) mod failpoints;
+pub(crate) mod freeing;
+mod full_memory;
+pub(crate) mod huge_pages;
+pub(crate) mod limits;
+mod mappings;
+pub(crate) mod memory;
+pub(crate) mod mutation;
+pub(crate) mod panics;
+pub(crate) mod start_pages;

@@ -1,0 +1,146 @@
+//! The only reader of the system's time and entropy.
+//!
+//! Everything inward receives both as arguments, so that a test or a simulation decides them. The data path reads the
+//! time once per batch of requests, not once per command.
+//!
+//! The time that keys expire by is the wall clock's at the first look, and goes on with the machine's. It follows the wall clock
+//! slowly ([`follow_wall_clock`]), so a wall clock that is set an hour forward does not make an hour's keys expire.
+
+use std::fmt::Write;
+use std::fs::File;
+use std::io::{self, Read};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use nuthatch_proto::ids::Timestamp;
+
+use super::failpoints;
+
+/// By how much the time is brought nearer to the wall clock at once: every 100 ms that is what well-kept clocks are corrected by at
+/// most, 500 parts in a million.
+const STEP: u64 = 50_000;
+
+/// The time since the epoch at which the machine started, in nanoseconds; 0 before the first look.
+static STARTED: AtomicU64 = AtomicU64::new(0);
+
+/// By how many thousandths the clock runs faster than the machine's. Only tests have another rate than 0.
+static RATE: AtomicI64 = AtomicI64::new(0);
+
+/// Has the clock run as the environment says ([`failpoints::CLOCK_RATE`]). To be called before anybody looks at it.
+pub(crate) fn begin_at_rate() {
+    let rate = std::env::var(failpoints::CLOCK_RATE).ok().and_then(|text| text.parse().ok());
+    RATE.store(rate.unwrap_or(0), Ordering::Relaxed);
+}
+
+/// The time since the Unix epoch.
+#[inline]
+pub(crate) fn since_epoch() -> Duration {
+    let started = match STARTED.load(Ordering::Relaxed) {
+        0 => begin(),
+        started => started,
+    };
+    Duration::from_nanos(started.saturating_add(uptime()))
+}
+
+#[cold]
+fn begin() -> u64 {
+    let started = wall_clock().saturating_sub(uptime()).max(1);
+    // Somebody else may have been first.
+    STARTED.compare_exchange(0, started, Ordering::Relaxed, Ordering::Relaxed).err().unwrap_or(started)
+}
+
+/// The system's wall clock, in nanoseconds. One that is set before 1970 is taken for 1970.
+fn wall_clock() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// Brings the time a little nearer to the wall clock, to be called every 100 ms; how far they are apart.
+pub(crate) fn follow_wall_clock() -> Duration {
+    let (ours, wall) = (u64::try_from(since_epoch().as_nanos()).unwrap_or(u64::MAX), wall_clock());
+    let apart = wall.abs_diff(ours);
+    let step = apart.min(STEP);
+    if wall > ours {
+        STARTED.fetch_add(step, Ordering::Relaxed);
+    } else {
+        STARTED.fetch_sub(step, Ordering::Relaxed);
+    }
+    Duration::from_nanos(apart)
+}
+
+/// The time in milliseconds.
+#[inline]
+pub(crate) fn now() -> Timestamp {
+    timestamp(since_epoch())
+}
+
+/// A reading of it in milliseconds.
+#[inline]
+pub(crate) fn timestamp(since_epoch: Duration) -> Timestamp {
+    // Seconds and the rest apart: a division of 128 bits would cost more than reading the clock.
+    Timestamp(
+        since_epoch.as_secs().saturating_mul(1000).saturating_add(u64::from(since_epoch.subsec_millis())),
+    )
+}
+
+/// A clock that never goes back, for measuring.
+#[inline]
+pub(crate) fn monotonic() -> Instant {
+    Instant::now()
+}
+
+/// The lease clock, in milliseconds: it never goes back, and goes on while the machine is suspended.
+pub(crate) fn lease() -> u64 {
+    uptime() / 1_000_000
+}
+
+/// For how many nanoseconds the machine has been there, suspended or not.
+#[inline]
+fn uptime() -> u64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    let (seconds, nanoseconds) = (u64::try_from(time.tv_sec), u64::try_from(time.tv_nsec));
+    // It counts from the start of the machine, so neither is negative.
+    let time = seconds.unwrap_or(0).saturating_mul(1_000_000_000).saturating_add(nanoseconds.unwrap_or(0));
+    match RATE.load(Ordering::Relaxed) {
+        0 => time,
+        rate => {
+            time.saturating_add_signed(i64::try_from(time / 1000).unwrap_or(i64::MAX).saturating_mul(rate))
+        }
+    }
+}
+
+/// Fills the buffer from the system's source of randomness.
+pub(crate) fn entropy(buffer: &mut [u8]) -> io::Result<()> {
+    File::open("/dev/urandom")?.read_exact(buffer)
+}
+
+/// A random number, as a seed.
+pub(crate) fn seed() -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    entropy(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
+/// A random id of 40 digits, as Redis has them.
+pub(crate) fn random_id() -> io::Result<String> {
+    let mut id = [0; 20];
+    entropy(&mut id)?;
+    let mut text = String::new();
+    for byte in id {
+        // Writing to a String does not fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_is_that_of_the_wall_clock_where_nobody_sets_it() {
+        let began = since_epoch();
+        assert!(follow_wall_clock() < Duration::from_secs(1));
+        assert!(since_epoch() + Duration::from_millis(1) > began);
+    }
+}

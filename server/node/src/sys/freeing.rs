@@ -1,0 +1,108 @@
+//! The thread that frees what is gone.
+//!
+//! A value of a million elements is thousands of allocations, and the kernel takes back a string of hundreds of megabytes
+//! in one call that lasts tens of milliseconds. The threads that serve clients do neither: between their commands they see
+//! that something waits ([`Engine::lazyfree`]) and wake this one. It frees in pieces, because whoever deletes meanwhile
+//! needs the same queue for a moment, and then has the allocator give the memory back to the kernel here, and not on the
+//! thread that happens to ask for memory next.
+//!
+//! The thread lives as long as its handle, and ends after the piece at hand.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, Builder, Thread};
+use std::time::Duration;
+
+use nuthatch_engine::Engine;
+
+use super::full_memory::FullMemory;
+use super::{allocator, clock};
+
+/// How many allocations it frees at once.
+const PIECE: usize = 512;
+
+/// From how many allocations on the kernel gets the memory at once; below, the allocator may keep it for the next.
+const GIVE_BACK_FROM: usize = 256;
+
+/// How long it rests after a piece while slots move: a primary and its replicas free the same at the same moment, on cores that may be shared.
+const REST: Duration = Duration::from_micros(700);
+
+/// After how many allocations in a row it rests no more: much is waiting, and more may be coming than it would keep up with.
+const RESTING_MAX: usize = 128 * PIECE;
+
+/// How often it gives back what other threads have freed: the memory of long replies, or of fields that were deleted.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Freeing {
+    thread: Thread,
+    ended: Arc<AtomicBool>,
+    slots_move: Arc<AtomicBool>,
+}
+
+impl Freeing {
+    /// Starts the thread.
+    pub(crate) fn start(engine: Arc<Engine>) -> io::Result<Self> {
+        allocator::give_back_only_when_told();
+        let ended = Arc::new(AtomicBool::new(false));
+        let slots_move = Arc::new(AtomicBool::new(false));
+        let (seen, is_restless) = (Arc::clone(&ended), Arc::clone(&slots_move));
+        let handle = Builder::new().name("nuthatch-free".to_owned()).spawn(move || {
+            let (mut full, mut looked) = (FullMemory::new(), clock::monotonic());
+            while !seen.load(Ordering::Acquire) {
+                let freed = free(&engine, &seen, &is_restless);
+                if freed >= GIVE_BACK_FROM {
+                    allocator::give_back();
+                }
+                // It is woken far more often where much is deleted.
+                if looked.elapsed() >= LOOK_EVERY {
+                    allocator::give_back();
+                    if !is_restless.load(Ordering::Relaxed) {
+                        full.work();
+                    }
+                    looked = clock::monotonic();
+                }
+                thread::park_timeout(LOOK_EVERY);
+            }
+        })?;
+        Ok(Self { thread: handle.thread().clone(), ended, slots_move })
+    }
+
+    /// While slots move no huge pages are made: all threads may wait for that, and clients of other nodes for this one's vote.
+    pub(crate) fn note_moves(&self, slots_move: bool) {
+        self.slots_move.store(slots_move, Ordering::Relaxed);
+    }
+
+    /// Has it look what there is to free.
+    pub(crate) fn wake(&self) {
+        self.thread.unpark();
+    }
+}
+
+/// Frees until nothing waits or the end has come; how many allocations that were.
+fn free(engine: &Engine, ended: &AtomicBool, slots_move: &AtomicBool) -> usize {
+    let mut freed = 0;
+    while !ended.load(Ordering::Acquire) {
+        match engine.reclaim(PIECE) {
+            0 => break,
+            piece => freed += piece,
+        }
+        // What they leave behind is in no hurry, and the kernel lets who wants this core wait for milliseconds.
+        if slots_move.load(Ordering::Relaxed) {
+            match freed < RESTING_MAX {
+                true => thread::sleep(REST),
+                false => thread::yield_now(),
+            }
+        }
+    }
+    freed
+}
+
+impl Drop for Freeing {
+    fn drop(&mut self) {
+        self.ended.store(true, Ordering::Release);
+        self.wake();
+    }
+}

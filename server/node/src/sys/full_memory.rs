@@ -1,0 +1,155 @@
+//! Huge pages for memory that is full.
+//!
+//! The process gets small pages when it touches memory for the first time ([`huge_pages`] says why). Where each small page of
+//! 2 MB is in use, a huge one takes no more memory, and saves the processor most of the misses of its translation buffer: a
+//! sixth of what pipelined reads of small keys cost. So such places are looked for now and then, and the kernel is asked to
+//! copy each into a huge page (`MADV_COLLAPSE`, Linux 6.1).
+//!
+//! Invariants: resident memory does not grow by it; it takes a hundredth of one thread's time; where the administrator has
+//! switched huge pages off for all processes, nothing is done.
+//!
+//! Neighbours: the thread that frees ([`freeing`](super::freeing)) does it between two pieces of its work.
+
+use std::collections::HashSet;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::time::{Duration, Instant};
+
+use rustix::param::page_size;
+
+use super::mappings::{self, Mapping};
+use super::{clock, huge_pages};
+
+/// The size of a huge page, where small ones have [`SMALL`].
+const HUGE: usize = 2 * 1024 * 1024;
+
+const SMALL: usize = 4096;
+
+/// What is known of a small page: so many bytes, of which the highest bit says that it is in memory (`proc_pid_pagemap(5)`).
+const NOTE: usize = 8;
+
+/// How much is copied by one call: others that touch it wait meanwhile.
+const AT_ONCE: usize = 8 * HUGE;
+
+/// How long it works at a time.
+const BUDGET: Duration = Duration::from_millis(10);
+
+/// Memory that was given back and taken again has small pages: after this long all of it is looked at anew.
+const ANEW: Duration = Duration::from_secs(600);
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct FullMemory {
+    /// None where nothing can be done.
+    pages: Option<File>,
+    /// What the kernel has been asked to copy, by its address.
+    seen: HashSet<usize>,
+    since: Instant,
+    /// Where to go on.
+    next: usize,
+}
+
+impl FullMemory {
+    pub(super) fn new() -> Self {
+        let enabled = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
+        let is_possible = page_size() == SMALL && !enabled.is_empty() && !enabled.contains("[never]");
+        let pages = is_possible.then(|| File::open("/proc/self/pagemap").ok()).flatten();
+        Self { pages, seen: HashSet::new(), since: clock::monotonic(), next: 0 }
+    }
+
+    /// Goes on where it stopped, for as long as it may work at a time.
+    pub(super) fn work(&mut self) {
+        let began = clock::monotonic();
+        if self.pages.is_none() {
+            return;
+        }
+        if began.duration_since(self.since) > ANEW {
+            self.seen.clear();
+            self.since = began;
+        }
+        for Mapping { start, end, .. } in mappings::all().into_iter().filter(is_own) {
+            let mut at = start.next_multiple_of(HUGE).max(self.next);
+            while at + HUGE <= end {
+                if began.elapsed() > BUDGET {
+                    self.next = at;
+                    return;
+                }
+                at = self.copy_from(at, end);
+            }
+        }
+        self.next = 0;
+    }
+
+    /// Copies what is full from there on, and says where to go on.
+    fn copy_from(&mut self, start: usize, end: usize) -> usize {
+        let mut at = start;
+        while at + HUGE <= end && at < start + AT_ONCE && !self.seen.contains(&at) && self.is_full(at) {
+            at += HUGE;
+        }
+        if at == start {
+            return start + HUGE;
+        }
+        // A kernel that cannot do it now, or at all, is asked again when all is looked at anew.
+        if let Err(error) = huge_pages::while_on(|| collapse(start, at - start)) {
+            tracing::debug!("no huge pages for {start:#x}: {error}");
+        }
+        self.seen.extend((start..at).step_by(HUGE));
+        at
+    }
+
+    /// Whether each small page there is in memory.
+    fn is_full(&self, at: usize) -> bool {
+        let mut notes = [0; HUGE / SMALL * NOTE];
+        let read =
+            self.pages.as_ref().map(|pages| pages.read_exact_at(&mut notes, (at / SMALL * NOTE) as u64));
+        read.is_some_and(|read| read.is_ok())
+            && notes.chunks_exact(NOTE).all(|note| note[NOTE - 1] & 0x80 != 0)
+    }
+}
+
+/// Whether what lies there is the process's own memory and no file.
+fn is_own(mapping: &Mapping) -> bool {
+    let is_nameless = mapping.name.is_empty() || mapping.name.starts_with("[anon");
+    mapping.access == "rw-p" && !mapping.is_file && is_nameless
+}
+
+fn collapse(start: usize, length: usize) -> std::io::Result<()> {
+    // SAFETY: this advice changes which pages hold the bytes, not the bytes, and addresses that are not mapped any more are an
+    // error.
+    let refused =
+        unsafe { libc::madvise(std::ptr::without_provenance_mut(start), length, libc::MADV_COLLAPSE) };
+    if refused == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_processs_own_memory_counts() {
+        for (rest, expected) in [
+            ("rw-p 00000000 00:00 0", true),
+            ("rw-p 00000000 00:00 0 [anon:heap]", true),
+            ("rw-p 00000000 00:00 0 [stack]", false),
+            ("r--p 00000000 00:00 0", false),
+            ("rw-p 00000000 08:01 77 /usr/lib/a", false),
+        ] {
+            let mapping = Mapping::read(&format!("7f0000000000-7f0000400000 {rest}")).expect("a mapping");
+            assert_eq!((mapping.start, mapping.end), (0x7f00_0000_0000, 0x7f00_0040_0000));
+            assert_eq!(is_own(&mapping), expected, "{rest}");
+        }
+    }
+
+    #[test]
+    fn what_is_full_stays_as_it_is() {
+        let bytes: Vec<u8> = (0..4 * HUGE).map(|place| (place / 7) as u8).collect();
+        let mut memory = FullMemory::new();
+        let start = bytes.as_ptr().addr().next_multiple_of(HUGE);
+        if memory.pages.is_some() {
+            assert!(memory.is_full(start));
+            assert!(memory.copy_from(start, start + 2 * HUGE) > start);
+            assert!(memory.seen.contains(&start));
+        }
+        assert!(bytes.iter().enumerate().all(|(place, byte)| *byte == (place / 7) as u8));
+    }
+}

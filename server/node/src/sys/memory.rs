@@ -1,0 +1,112 @@
+//! How much memory the node has allocated, and whether that leaves room for more data.
+//!
+//! Used memory is what the allocator has given out and not got back: data, what clients have sent and not been answered,
+//! and the node's own. It is read from one counter, so that a command may ask. The highest is noted by whoever samples, ten
+//! times a second, so a short peak may be missed.
+//!
+//! What becomes of a node that has come to `maxmemory` is decided by the policy: `dispatch/eviction` evicts, and commands
+//! that may need memory are refused where there is nothing to evict.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use nuthatch_config::Settings;
+
+use super::allocator::allocated;
+
+/// The most memory that was used.
+#[derive(Debug, Default)]
+pub(crate) struct Peak(AtomicU64);
+
+impl Peak {
+    /// What is used now, and the most that was, this included.
+    pub(crate) fn sample(&self) -> (u64, u64) {
+        let used = used();
+        (used, self.0.fetch_max(used, Relaxed).max(used))
+    }
+}
+
+/// What is kept for replicas has limits of its own, and does not count towards that of data: else a node would evict its data
+/// for a replica that is slow, and have the more to tell it.
+static LOG: AtomicU64 = AtomicU64::new(0);
+static FOLLOWERS: AtomicU64 = AtomicU64::new(0);
+
+/// How far slots that come, or came in vain, may have taken the node over its limit. They go again for that, and no other key.
+static ARRIVING: AtomicU64 = AtomicU64::new(0);
+
+/// Slots that are not served here may take so many bytes.
+pub(crate) fn note_arriving(bytes: u64) {
+    ARRIVING.store(bytes, Relaxed);
+}
+
+/// Nor does the copy of a long element count that is on its way to another shard: slots may be leaving for lack of memory.
+static LEAVING: AtomicU64 = AtomicU64::new(0);
+
+/// Has so many bytes not count while it lives.
+#[derive(Debug)]
+pub(crate) struct Leaving(u64);
+
+impl Leaving {
+    /// Before they are allocated.
+    pub(crate) fn new(bytes: usize) -> Self {
+        LEAVING.fetch_add(bytes as u64, Relaxed);
+        Self(bytes as u64)
+    }
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        LEAVING.fetch_sub(self.0, Relaxed);
+    }
+}
+
+/// How many bytes are used.
+pub(crate) fn used() -> u64 {
+    allocated()
+}
+
+/// The log of effects takes so many of them.
+pub(crate) fn note_log(bytes: usize) {
+    LOG.store(bytes as u64, Relaxed);
+}
+
+/// What Redis' replicas are still to be sent takes so many.
+pub(crate) fn note_followers(bytes: usize) {
+    FOLLOWERS.store(bytes as u64, Relaxed);
+}
+
+/// How many of them do not count towards the limit.
+pub(crate) fn exempted() -> u64 {
+    LOG.load(Relaxed) + FOLLOWERS.load(Relaxed) + LEAVING.load(Relaxed)
+}
+
+/// How many of them count towards the limit.
+pub(crate) fn counted() -> u64 {
+    used().saturating_sub(exempted())
+}
+
+/// Slots that come leave one part in so many of `maxmemory` to clients, who would have keys evicted or be refused otherwise.
+const HEAD_ROOM: u64 = 32;
+
+/// The most that may be used with slots that come; 0: there is no such limit.
+pub(crate) fn limit_for_slots(settings: &Settings) -> u64 {
+    settings.maxmemory - settings.maxmemory / HEAD_ROOM
+}
+
+/// Memory was over its limit when that was last looked at, and no key was left to evict.
+static EXHAUSTED: AtomicBool = AtomicBool::new(false);
+
+/// Says whether that is so.
+pub(crate) fn note_exhausted(is_exhausted: bool) {
+    EXHAUSTED.store(is_exhausted, Relaxed);
+}
+
+/// Whether eviction can make no more room.
+pub(crate) fn is_exhausted() -> bool {
+    EXHAUSTED.load(Relaxed)
+}
+
+/// Whether more is used than may be.
+pub(crate) fn is_over_limit(settings: &Settings) -> bool {
+    settings.maxmemory > 0 && counted().saturating_sub(ARRIVING.load(Relaxed)) > settings.maxmemory
+}

@@ -1,0 +1,15 @@
+//! Sockets and connections between nodes, without what is said on them.
+//!
+//! [`bind`] and [`listening`] open listening sockets. [`incoming`] accepts peers and [`secret`] authenticates them. [`peers`] dials
+//! them, [`outbox`] queues Raft messages, and [`direct`] frames the replication stream. Whatever a peer sends is bounded in
+//! size, number and time.
+
+mod announced;
+pub(crate) mod bind;
+pub(crate) mod callers;
+pub(crate) mod direct;
+pub(crate) mod incoming;
+pub(crate) mod listening;
+pub(crate) mod outbox;
+pub(crate) mod peers;
+pub(crate) mod secret;

@@ -1,0 +1,86 @@
+//! Opens listening sockets at the addresses of the `bind` option.
+//!
+//! Both the client port and the cluster port use it.
+
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+
+use nuthatch_config::Settings;
+use socket2::{Domain, Protocol, Socket, Type};
+
+/// The addresses that a word of `bind` stands for.
+fn addresses(word: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    match word {
+        "*" => Ok(vec![SocketAddr::from(([0, 0, 0, 0], port))]),
+        "::*" => Ok(vec![SocketAddr::from(([0u16; 8], port))]),
+        host => Ok((host, port).to_socket_addrs()?.collect()),
+    }
+}
+
+/// How often another free port is tried.
+const TRIES: usize = 20;
+
+/// Listens on that port at every address of `bind`; an error names the one that did not work. Port 0 is one that is free at all
+/// of them.
+pub(crate) fn listen(
+    settings: &Settings,
+    port: u16,
+) -> Result<Vec<std::net::TcpListener>, (String, io::Error)> {
+    let mut tried = 1;
+    loop {
+        match listen_once(settings, port) {
+            // The port that the system gave at one address is somebody's at another.
+            Err((_, error)) if port == 0 && tried < TRIES && error.kind() == io::ErrorKind::AddrInUse => {
+                tried += 1
+            }
+            ended => return ended,
+        }
+    }
+}
+
+fn listen_once(
+    settings: &Settings,
+    mut port: u16,
+) -> Result<Vec<std::net::TcpListener>, (String, io::Error)> {
+    let mut listeners = Vec::new();
+    for word in &settings.bind {
+        let (host, optional) = word.strip_prefix('-').map_or((word.as_str(), false), |host| (host, true));
+        match bind_all(host, &mut port, settings.tcp_backlog) {
+            Ok(bound) => listeners.extend(bound),
+            Err(error) if optional && is_absent(&error) => {}
+            Err(error) => return Err((format!("{host}:{port}"), error)),
+        }
+    }
+    Ok(listeners)
+}
+
+/// Listens at the addresses that a word stands for. The first of all chooses the port, if it is to be chosen.
+fn bind_all(host: &str, port: &mut u16, backlog: u32) -> io::Result<Vec<std::net::TcpListener>> {
+    let mut listeners = Vec::new();
+    for mut address in addresses(host, *port)? {
+        address.set_port(*port);
+        let listener = bind(address, backlog)?;
+        *port = listener.local_addr()?.port();
+        listeners.push(listener);
+    }
+    Ok(listeners)
+}
+
+/// Whether the machine does not have such an address, or such a family of addresses.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::AddrNotAvailable | io::ErrorKind::Unsupported)
+        || matches!(error.raw_os_error(), Some(libc::EAFNOSUPPORT | libc::EPROTONOSUPPORT))
+}
+
+fn bind(address: SocketAddr, backlog: u32) -> io::Result<std::net::TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    if address.is_ipv6() {
+        // The IPv4 addresses have a listener of their own.
+        socket.set_only_v6(true)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
+    Ok(socket.into())
+}

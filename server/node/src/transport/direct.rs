@@ -1,0 +1,238 @@
+//! Messages between a replica and its primary, on a connection that carries nothing else.
+//!
+//! All that a primary changes goes this way, and each of its clients that is `insync` waits for the answer. So there is nothing
+//! between the messages and the socket but their lengths ([`framing`]): gRPC took as much time for each as all that is
+//! done with it.
+//!
+//! Who reads or writes may be given up at any await and begin again: what was read or written so far is not forgotten.
+//!
+//! Neighbours: `incoming` accepts such a connection by how it begins ([`PREFACE`]), [`peers`](super::peers) opens one.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::{Buf, Bytes, BytesMut};
+use nuthatch_proto::framing::{self, Laden};
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+
+use super::callers::Caller;
+use super::incoming::{Incoming, Place};
+
+/// How such a connection begins.
+pub(super) const PREFACE: &[u8] = b"NUTHATCH COPIES\r\n";
+
+/// The longest message to a replica: what is longer goes in parts.
+const TOLD_MAX: usize = 1024 * 1024;
+
+/// The longest one to a primary: a wish for every other slot.
+const SAID_MAX: usize = 128 * 1024;
+
+/// How much room is made for what comes: more than one message has as a rule.
+const ROOM: usize = 128 * 1024;
+
+/// How much room must be left, or more is made. Not all of it each time: messages that are kept for a while share their memory.
+const ROOM_LEFT: usize = 8 * 1024;
+
+/// How many bytes wait here before what can be said again is not said.
+const WAITING_MAX: usize = 4096;
+
+/// How many bytes the system takes before they can go: more would only wait there, and pings behind them.
+const UNSENT_MAX: u32 = 256 * 1024;
+
+/// What comes.
+#[derive(Debug)]
+pub(crate) struct Reader<R = OwnedReadHalf> {
+    source: R,
+    come: BytesMut,
+    /// How long a message may be.
+    most: usize,
+}
+
+/// What goes.
+#[derive(Debug)]
+pub(crate) struct Writer<W = OwnedWriteHalf> {
+    sink: W,
+    /// What is to go first, and then the load of the last message in it.
+    waiting: BytesMut,
+    load: Bytes,
+}
+
+/// A replica's connection to this node, which holds its place among those that others have opened.
+#[derive(Debug)]
+pub(crate) struct Line {
+    pub(crate) reader: Reader,
+    pub(crate) writer: Writer,
+    place: Place,
+}
+
+impl Line {
+    /// Who has opened it.
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.place.caller
+    }
+
+    /// One that was accepted because it begins with [`PREFACE`].
+    pub(crate) fn accepted(incoming: Incoming) -> Self {
+        let (mut come, stream, place) = incoming.into_parts();
+        come.advance(PREFACE.len());
+        let (source, writer) = split(stream);
+        Self { reader: Reader { source, come: come.into(), most: SAID_MAX }, writer, place }
+    }
+}
+
+/// Begins a connection to a primary.
+pub(super) fn begin(stream: TcpStream) -> (Reader, Writer) {
+    let (source, mut writer) = split(stream);
+    writer.waiting.extend_from_slice(PREFACE);
+    (Reader { source, come: BytesMut::new(), most: TOLD_MAX }, writer)
+}
+
+fn split(stream: TcpStream) -> (OwnedReadHalf, Writer) {
+    // Where the system refuses that, pings are later.
+    let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_MAX);
+    let (source, sink) = stream.into_split();
+    (source, Writer::new(sink))
+}
+
+impl<R: AsyncRead + Unpin> Reader<R> {
+    /// The next message; none if the other side has ended the connection.
+    ///
+    /// # Errors
+    /// If the connection fails, or brings what is no message.
+    pub(crate) async fn next<M: Laden>(&mut self) -> io::Result<Option<M>> {
+        loop {
+            if let Some(message) = self.take()? {
+                return Ok(Some(message));
+            }
+            let missing = framing::missing(&self.come);
+            if self.come.capacity() - self.come.len() < missing.max(ROOM_LEFT) {
+                self.come.reserve(missing.max(ROOM));
+            }
+            if self.source.read_buf(&mut self.come).await? == 0 {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// The next message, if it has come whole with others.
+    ///
+    /// # Errors
+    /// If it is none.
+    pub(crate) fn take<M: Laden>(&mut self) -> io::Result<Option<M>> {
+        framing::decode(&mut self.come, self.most)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+}
+
+impl<W: AsyncWrite + Unpin> Writer<W> {
+    fn new(sink: W) -> Self {
+        Self { sink, waiting: BytesMut::new(), load: Bytes::new() }
+    }
+
+    /// Whether all is on its way.
+    pub(crate) fn is_clear(&self) -> bool {
+        !self.waiting.has_remaining() && !self.load.has_remaining()
+    }
+
+    /// Puts a message behind the others, of which none has a load that waits.
+    pub(crate) fn put<M: Laden>(&mut self, message: M) {
+        debug_assert!(self.load.is_empty(), "it would come before that");
+        self.load = framing::encode(message, &mut self.waiting);
+    }
+
+    /// Sends as much as can go at once, of this too if not much waits. Whether it will be sent.
+    pub(crate) fn say<M: Laden>(&mut self, message: M) -> bool {
+        let is_heard = self.waiting.len() < WAITING_MAX;
+        if is_heard {
+            self.put(message);
+        }
+        // An error shows where the connection is read.
+        let _ = self.poll_flush(&mut Context::from_waker(Waker::noop()));
+        is_heard
+    }
+
+    /// Sends all that waits.
+    ///
+    /// # Errors
+    /// If the connection fails.
+    pub(crate) async fn flush(&mut self) -> io::Result<()> {
+        poll_fn(|cx| self.poll_flush(cx)).await
+    }
+
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.is_clear() {
+            let parts = [IoSlice::new(&self.waiting), IoSlice::new(&self.load)];
+            let mut written = ready!(Pin::new(&mut self.sink).poll_write_vectored(cx, &parts))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            let first = written.min(self.waiting.len());
+            self.waiting.advance(first);
+            written -= first;
+            self.load.advance(written);
+        }
+        // Not to keep what it was a part of.
+        self.load = Bytes::new();
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nuthatch_proto::rpc::primary_frame::Frame;
+    use nuthatch_proto::rpc::{PrimaryFrame, ReplicationAppend};
+    use tokio::io::{DuplexStream, duplex};
+
+    use super::*;
+
+    fn append(end: u64, length: usize) -> PrimaryFrame {
+        let records = vec![7; length].into();
+        PrimaryFrame { frame: Some(Frame::Append(ReplicationAppend { end, records, ..Default::default() })) }
+    }
+
+    fn connected(room: usize) -> (Writer<DuplexStream>, Reader<DuplexStream>) {
+        let (one, other) = duplex(room);
+        (Writer::new(one), Reader { source: other, come: BytesMut::new(), most: TOLD_MAX })
+    }
+
+    #[tokio::test]
+    async fn who_is_interrupted_goes_on_where_it_was() {
+        let (mut writer, mut reader) = connected(100);
+        for end in 0..50 {
+            writer.put(append(end, 1000));
+            let mut read = None;
+            while read.is_none() {
+                tokio::select! {
+                    // Each is dropped whenever the other has done something.
+                    biased;
+                    written = writer.flush(), if !writer.is_clear() => written.expect("it is open"),
+                    message = reader.next() => read = message.expect("it is open"),
+                    () = tokio::task::yield_now() => {}
+                }
+            }
+            assert_eq!(read, Some(append(end, 1000)));
+        }
+        drop(writer);
+        assert_eq!(reader.next::<PrimaryFrame>().await.expect("an end is no error"), None);
+    }
+
+    #[tokio::test]
+    async fn what_can_be_said_again_does_not_pile_up() {
+        let (mut writer, mut reader) = connected(100);
+        let said = (0..1000).take_while(|end| writer.say(append(*end, 0))).count();
+        assert!((10..=WAITING_MAX).contains(&said), "{said}");
+        let reading = async {
+            for end in 0..said as u64 {
+                assert_eq!(reader.next().await.expect("it is open"), Some(append(end, 0)));
+            }
+        };
+        let (written, ()) = tokio::join!(writer.flush(), reading);
+        written.expect("it is open");
+        assert!(writer.say(append(0, 0)) && writer.is_clear());
+    }
+}

@@ -1,0 +1,199 @@
+//! Connections of other nodes, counted and sorted: the cluster port has its own limit, and two threads that serve it.
+//!
+//! Each accepted connection holds a place until it is closed; when there is none left, further connections are closed
+//! at once. A failed accept (no descriptor left) is waited out, never retried in a loop. What a connection is for is in its
+//! first bytes ([`announced`](super::announced)); they are read here, and given to who serves it as if they had not been.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
+use tonic::transport::server::Connected;
+
+use super::announced::{HEAD_MAX, Purpose, purpose};
+use super::callers::{Caller, Callers};
+use crate::sys::clock;
+
+/// Each member of the largest cluster may have one, and one that it has not closed yet; beside them the few replicas have room.
+const CONNECTIONS_MAX: usize = 2048;
+
+/// How long to wait after a failed accept.
+const BACK_OFF: Duration = Duration::from_millis(100);
+
+/// How long the first bytes of a connection may take to come.
+const HEAD_DEADLINE: Duration = Duration::from_secs(5);
+
+/// A connection that no runtime has yet.
+#[derive(Debug)]
+struct Accepted {
+    stream: std::net::TcpStream,
+    head: Bytes,
+    place: Place,
+}
+
+/// One among the connections that others have opened, while it lasts.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pub(crate) caller: Arc<Caller>,
+    _held: OwnedSemaphorePermit,
+}
+
+/// The connections that are for one purpose.
+#[derive(Debug)]
+pub(crate) struct Connections(mpsc::Receiver<Accepted>);
+
+/// A connection that holds its place.
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    /// What has been read of it.
+    head: Bytes,
+    stream: TcpStream,
+    place: Place,
+}
+
+/// Connections by what they are for.
+#[derive(Debug)]
+pub(crate) struct Sorted {
+    pub(crate) calls: Connections,
+    pub(crate) data: Connections,
+    pub(crate) copies: Connections,
+}
+
+/// The connections that these sockets accept. To be called within a runtime.
+pub(crate) fn accept(sockets: Vec<TcpListener>, callers: &Arc<Callers>) -> Sorted {
+    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let [(calls, for_calls), (data, for_data), (copies, for_copies)] = [(); 3].map(|()| mpsc::channel(1));
+    let ways = Ways { calls, data, copies };
+    for socket in sockets {
+        tokio::spawn(accept_at(socket, Arc::clone(&places), Arc::clone(callers), ways.clone()));
+    }
+    Sorted { calls: Connections(for_calls), data: Connections(for_data), copies: Connections(for_copies) }
+}
+
+/// To those who serve connections.
+#[derive(Debug, Clone)]
+struct Ways {
+    calls: mpsc::Sender<Accepted>,
+    data: mpsc::Sender<Accepted>,
+    copies: mpsc::Sender<Accepted>,
+}
+
+async fn accept_at(socket: TcpListener, places: Arc<Semaphore>, callers: Arc<Callers>, ways: Ways) {
+    while !ways.calls.is_closed() {
+        let stream = match socket.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                tracing::warn!("the cluster port accepts no connection at the moment: {error}");
+                sleep(BACK_OFF).await;
+                continue;
+            }
+        };
+        let Ok(held) = Arc::clone(&places).try_acquire_owned() else { continue };
+        // Raft's messages are small and waited for. Where the option is refused, they are only later.
+        let _ = stream.set_nodelay(true);
+        let caller = callers.enter(clock::now(), stream.local_addr().ok(), stream.peer_addr().ok());
+        tokio::spawn(sort(stream, Place { caller, _held: held }, ways.clone()));
+    }
+}
+
+/// Hands a connection to who serves its kind, when it has said which that is.
+async fn sort(mut stream: TcpStream, place: Place, ways: Ways) {
+    // Whoever says nothing, or goes, is of no kind.
+    let Ok(Ok((purpose, head))) = timeout(HEAD_DEADLINE, read_head(&mut stream)).await else { return };
+    let Ok(stream) = stream.into_std() else { return };
+    let accepted = Accepted { stream, head, place };
+    let way = match purpose {
+        Purpose::Calls => ways.calls,
+        Purpose::Data => ways.data,
+        Purpose::Copies => ways.copies,
+    };
+    // An error means that the node is stopping.
+    let _ = way.send(accepted).await;
+}
+
+async fn read_head(stream: &mut TcpStream) -> io::Result<(Purpose, Bytes)> {
+    let mut head = BytesMut::with_capacity(HEAD_MAX);
+    loop {
+        if stream.read_buf(&mut head).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if let Some(purpose) = purpose(&head) {
+            return Ok((purpose, head.freeze()));
+        }
+    }
+}
+
+impl Connections {
+    /// What the runtime that this is polled in is to serve.
+    pub(crate) fn served(self) -> impl Stream<Item = io::Result<Incoming>> {
+        ReceiverStream::new(self.0).map(|accepted| {
+            let Accepted { stream, head, place } = accepted;
+            Ok(Incoming { head, stream: TcpStream::from_std(stream)?, place })
+        })
+    }
+}
+
+impl Incoming {
+    /// What has been read of it, the rest, and what it holds.
+    pub(crate) fn into_parts(self) -> (Bytes, TcpStream, Place) {
+        (self.head, self.stream, self.place)
+    }
+}
+
+impl Connected for Incoming {
+    type ConnectInfo = Arc<Caller>;
+
+    fn connect_info(&self) -> Arc<Caller> {
+        Arc::clone(&self.place.caller)
+    }
+}
+
+impl AsyncRead for Incoming {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.head.has_remaining() {
+            let length = self.head.len().min(buffer.remaining());
+            buffer.put_slice(&self.head.split_to(length));
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Incoming {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bytes)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
