@@ -114,7 +114,9 @@ impl Node {
         let envelope = Envelope { bytes, expected, claim: Arc::clone(&claim), answer };
         match timeout_at(deadline, self.lane().send(envelope)).await {
             Ok(Ok(())) => {}
-            Ok(Err(_closed)) => return Exchange::failed(ErrorKind::Lost("it had just ended".into()), true),
+            Ok(Err(_closed)) => {
+                return Exchange::failed(ErrorKind::Lost("the connection was already closed".into()), true);
+            }
             Err(_elapsed) => return Exchange::failed(ErrorKind::Deadline, true),
         }
         match timeout_at(deadline, answered).await {

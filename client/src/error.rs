@@ -89,7 +89,7 @@ pub enum ErrorKind {
     #[error("{0}")]
     Server(String),
     /// Redirections led nowhere; the last one.
-    #[error("too many redirections, the last one {0}")]
+    #[error("too many redirections; the last was {0}")]
     TooManyRedirections(String),
     /// No connection could be made.
     #[error("cannot connect: {0}")]
@@ -101,16 +101,16 @@ pub enum ErrorKind {
     #[error("the connection was lost: {0}")]
     Lost(String),
     /// The server sent what is no reply.
-    #[error("the server broke the protocol: {0}")]
+    #[error("protocol error in the server's reply: {0}")]
     Protocol(#[from] FrameError),
     /// The server sent a reply to nothing.
-    #[error("the server sent a reply that nobody asked for")]
+    #[error("the server sent an unsolicited reply")]
     Unsolicited,
     /// The call's deadline passed.
-    #[error("the deadline passed")]
+    #[error("the request timed out")]
     Deadline,
     /// No node of the cluster could be asked for the slots; the last one's reason.
-    #[error("no node knows the cluster: {0}")]
+    #[error("cannot fetch the cluster topology: {0}")]
     NoCluster(String),
     /// A reply is not what the command's documentation says.
     #[error("the reply is not {expected}")]
@@ -119,10 +119,10 @@ pub enum ErrorKind {
         expected: &'static str,
     },
     /// The command changes the connection, which is not the caller's alone.
-    #[error("{0} changes the connection, which others use as well")]
+    #[error("{0} is not allowed on a shared connection")]
     NotShared(String),
     /// A command without so much as a name.
-    #[error("a command needs a name")]
+    #[error("the command is empty")]
     Empty,
 }
 
@@ -151,9 +151,9 @@ mod tests {
     #[test]
     fn an_error_says_what_and_where() {
         let error = Error::new(ErrorKind::Deadline, Effect::Unknown);
-        assert_eq!(error.to_string(), "the deadline passed");
+        assert_eq!(error.to_string(), "the request timed out");
         let error = error.at(&"10.0.0.1:6379".into(), Slot::new(42));
-        assert_eq!(error.to_string(), "the deadline passed (slot 42) (node 10.0.0.1:6379)");
+        assert_eq!(error.to_string(), "the request timed out (slot 42) (node 10.0.0.1:6379)");
         assert_eq!((error.node(), error.effect()), (Some("10.0.0.1:6379"), Effect::Unknown));
     }
 }

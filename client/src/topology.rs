@@ -55,7 +55,10 @@ impl Cluster {
     /// Asks the seeds for the slots and starts the refresher.
     pub(crate) async fn discover(options: Arc<Options>) -> Result<Arc<Self>, Error> {
         if options.seeds.is_empty() {
-            return Err(Error::new(ErrorKind::NoCluster("there are no seeds".into()), Effect::NotSent));
+            return Err(Error::new(
+                ErrorKind::NoCluster("no seed addresses were given".into()),
+                Effect::NotSent,
+            ));
         }
         let seeds = options.seeds.iter().map(|seed| (Arc::clone(seed), new_node(seed, &options)));
         let nodes: HashMap<_, _> = seeds.collect();
@@ -143,7 +146,7 @@ impl Cluster {
         }
         let mut candidates = candidates.into_iter();
         let mut asked = JoinSet::new();
-        let mut reason = ErrorKind::NoCluster("none was asked".into());
+        let mut reason = ErrorKind::NoCluster("no node was contacted".into());
         loop {
             while asked.len() < ASKED_AT_ONCE
                 && let Some(node) = candidates.next()

@@ -27,13 +27,13 @@ pub trait Laden: Message + Default {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Misframed {
     /// Nobody sends so much at a time.
-    #[error("a frame of {0} bytes")]
+    #[error("frame too large ({0} bytes)")]
     TooLong(usize),
     /// It is no message of that kind.
-    #[error("what is no message: {0}")]
+    #[error("malformed message: {0}")]
     NoMessage(#[from] prost::DecodeError),
     /// It has a load and no place for one.
-    #[error("a message with something behind it that is not its own")]
+    #[error("unexpected payload after a message")]
     Overladen,
 }
 

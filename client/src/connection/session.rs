@@ -30,10 +30,10 @@ pub(super) async fn run(address: Arc<str>, options: Arc<Options>, mut queue: mps
     let reason = match timeout(options.connect_timeout, connect(&address, &options)).await {
         Ok(Ok(session)) => session.serve(&mut queue, &options).await,
         Ok(Err(kind)) => Some(kind),
-        Err(_elapsed) => Some(ErrorKind::Connect("it took too long".into())),
+        Err(_elapsed) => Some(ErrorKind::Connect("timed out".into())),
     };
     queue.close();
-    let reason = reason.unwrap_or(ErrorKind::Lost("nobody used it".into()));
+    let reason = reason.unwrap_or(ErrorKind::Lost("closed while idle".into()));
     while let Some(envelope) = queue.recv().await {
         envelope.refuse(reason.clone());
     }
@@ -42,7 +42,7 @@ pub(super) async fn run(address: Arc<str>, options: Arc<Options>, mut queue: mps
 async fn connect(address: &str, options: &Options) -> Result<Session<TcpStream>, ErrorKind> {
     let failed = |error: std::io::Error| ErrorKind::Connect(error.to_string());
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
-    let port = port.parse().map_err(|_| ErrorKind::Connect(format!("{port} is no port")))?;
+    let port = port.parse().map_err(|_| ErrorKind::Connect(format!("invalid port {port}")))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
@@ -177,7 +177,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                     let now = Instant::now();
                     let oldest = self.waiting.front().map_or(now, |waiter| waiter.since);
                     if oldest + options.stall_timeout <= now {
-                        return Err(ErrorKind::Lost("the server does not answer".into()));
+                        return Err(ErrorKind::Lost("the server is not responding".into()));
                     }
                     watch.as_mut().reset(oldest + options.stall_timeout);
                 }
@@ -232,7 +232,7 @@ fn lost(error: &std::io::Error) -> ErrorKind {
 /// How many bytes moved; none at all means that the server closed the connection.
 fn ended(moved: std::io::Result<usize>) -> Result<usize, ErrorKind> {
     match moved {
-        Ok(0) => Err(ErrorKind::Lost("the server closed it".into())),
+        Ok(0) => Err(ErrorKind::Lost("closed by the server".into())),
         Ok(moved) => Ok(moved),
         Err(error) => Err(lost(&error)),
     }
@@ -360,7 +360,7 @@ mod tests {
         pipe.read("hello?").await;
         let failure = failure(waiting).await.expect("no reply");
         assert!(!failure.unsent);
-        assert_eq!(failure.kind, ErrorKind::Lost("the server does not answer".into()));
+        assert_eq!(failure.kind, ErrorKind::Lost("the server is not responding".into()));
     }
 
     #[tokio::test]

@@ -237,7 +237,7 @@ async fn a_pipeline_is_split_and_put_together_again() {
     let results = pipeline.run().await.into_iter().map(|result| {
         result.map_or_else(|error| error.to_string(), |frame| frame.as_text().expect("text").to_owned())
     });
-    let refused = "MULTI changes the connection, which others use as well";
+    let refused = "MULTI is not allowed on a shared connection";
     let expected = ["1: GET foo", "0: GET bar", refused, "1: GET {foo}2", "0: GET {bar}2"];
     assert_eq!(results.collect::<Vec<_>>(), expected);
 }

@@ -234,19 +234,22 @@ impl Topology {
         };
         let of_shards = self.shards.iter().find_map(|shard| shard.broken_invariant(&self.nodes));
         let of_all = [
-            (self.nodes.iter().all(|(id, node)| *id == node.id), "a node stands under its id"),
+            (self.nodes.iter().all(|(id, node)| *id == node.id), "each node is stored under its id"),
             (raft_ids.len() == self.nodes.len(), "Raft ids are unique"),
             (raft_ids.last().is_none_or(|id| *id <= self.last_raft_id), "a Raft id is never used twice"),
             (self.shards.is_sorted_by(|a, b| a.id < b.id), "shard ids are unique and ascend"),
             (self.nodes.values().all(has_part), "a node belongs to its shard"),
             (owners().all(|owner| Some(owner) < highest), "an owner is a shard"),
             (owners().count() == self.slots.assigned(), "owned slots are counted"),
-            (!self.nodes.is_empty(), "somebody is a member"),
+            (!self.nodes.is_empty(), "the cluster has a member"),
             (self.nodes.values().all(|node| !node.witness || has_nothing(node)), "a witness has no data"),
             (self.nodes.len() <= MAX_NODES, "members are bounded"),
             (self.tombstones.len() <= MAX_TOMBSTONES, "tombstones are bounded"),
             (self.settings.len() <= MAX_SETTINGS, "settings are bounded"),
-            (self.tombstones.keys().all(|id| !self.nodes.contains_key(id)), "the forgotten are no members"),
+            (
+                self.tombstones.keys().all(|id| !self.nodes.contains_key(id)),
+                "forgotten nodes are not members",
+            ),
             (self.changed <= self.applied, "what changed was applied"),
         ]
         .into_iter()

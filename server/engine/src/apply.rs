@@ -37,28 +37,28 @@ const SHUT_RUN: usize = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Divergence {
     /// Its database is not there.
-    #[error("there is no database {0} here")]
+    #[error("database {0} does not exist")]
     NoDatabase(usize),
     /// It changes or takes a key that is not there.
-    #[error("the key that it changes is not there")]
+    #[error("the key does not exist")]
     NoKey,
     /// The key holds a value of another type.
-    #[error("the key that it changes holds another type")]
+    #[error("the key holds another type")]
     OtherType,
     /// It changes or takes an element that is not there, or more of them than there are.
-    #[error("elements that it changes are not there")]
+    #[error("the elements to change do not exist")]
     NoElement,
     /// It adds an element that is there.
-    #[error("the element that it adds is there already")]
+    #[error("the element to add already exists")]
     ElementThere,
     /// It ends the life of what has no deadline.
-    #[error("what it takes for expired has no deadline")]
+    #[error("the item to expire has no expiry time")]
     NoDeadline,
     /// It empties a slot, or exchanges two, that are empty.
-    #[error("the slot that it changes is empty")]
+    #[error("the slot is empty")]
     NoKeys,
     /// It has a value that no effect has.
-    #[error("its value is none that the key could have")]
+    #[error("the value is invalid for the key")]
     BadValue,
 }
 
@@ -74,7 +74,7 @@ pub enum Unapplied {
         why: Malformed,
     },
     /// The copy is none any more.
-    #[error("the copy has diverged: at byte {at} is an effect that does not fit it: {why}")]
+    #[error("the copy has diverged: cannot apply the effect at byte {at}: {why}")]
     Diverged {
         /// Where, counted from the first record.
         at: usize,

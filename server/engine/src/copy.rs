@@ -32,16 +32,16 @@ const PIECE: usize = 256 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadPiece {
     /// Its bytes are no keys.
-    #[error("its bytes are no keys")]
+    #[error("malformed key data")]
     Malformed,
     /// It has a key of another slot.
-    #[error("it has a key of slot {0}")]
+    #[error("unexpected key from slot {0}")]
     OtherSlot(Slot),
     /// It has a key that came before.
-    #[error("it has a key that came before")]
+    #[error("duplicate key")]
     Twice,
     /// It is of a database that is not there.
-    #[error("there is no database {0} here")]
+    #[error("database {0} does not exist")]
     NoDatabase(usize),
 }
 

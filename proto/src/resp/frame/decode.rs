@@ -33,13 +33,13 @@ impl Default for FrameLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum FrameError {
     /// No frame begins so.
-    #[error("no reply begins with byte {0:#04x}")]
+    #[error("invalid reply type byte {0:#04x}")]
     UnknownKind(u8),
     /// A line or a string is not ended by CR and LF.
-    #[error("a line end is missing")]
+    #[error("missing CRLF")]
     LineEnd,
     /// A number, a length or a boolean is none.
-    #[error("a value cannot be read")]
+    #[error("malformed value")]
     Value,
     /// More aggregates within each other than allowed.
     #[error("the reply is nested too deeply")]

@@ -30,19 +30,19 @@ pub enum Implausible {
     #[error("a number in the message is out of range")]
     Number,
     /// The entries do not follow each other.
-    #[error("the entries do not follow each other")]
+    #[error("the entries are not consecutive")]
     Entries,
     /// It commits what this node does not have.
-    #[error("the leader believes that this node has entries which it has not")]
+    #[error("the leader expects log entries that this node lacks")]
     Commit,
     /// A response about entries that this leader never had, or a delayed one.
-    #[error("the response is about entries that are not, or no longer, in question")]
+    #[error("the response refers to unknown or outdated entries")]
     Response,
     /// The snapshot is not one of this group.
-    #[error("the snapshot is damaged or of another group")]
+    #[error("the snapshot is damaged or belongs to another group")]
     Snapshot,
     /// A part of the message that its kind does not have.
-    #[error("the message has parts that its kind does not have")]
+    #[error("the message has fields that are invalid for its type")]
     Shape,
 }
 

@@ -41,10 +41,10 @@ const CAUGHT_UP_ENTRIES: u64 = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The members in the applied state cannot be.
-    #[error("the members of the metadata group on disk are impossible")]
+    #[error("the stored membership of the metadata group is invalid")]
     Members,
     /// The library refuses its configuration.
-    #[error("the Raft library does not start")]
+    #[error("cannot initialise Raft")]
     Raft(#[source] raft::Error),
 }
 
@@ -52,19 +52,19 @@ pub enum StartError {
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
     /// It is not a message of ours.
-    #[error("a Raft message has an unknown form")]
+    #[error("malformed Raft message")]
     Unfit(#[source] wire::Unfit),
     /// It is of another metadata group.
-    #[error("a Raft message of another metadata group")]
+    #[error("Raft message from another metadata group")]
     OtherGroup,
     /// It is for a node that had this one's address.
-    #[error("a Raft message for {0}, which is not this node")]
+    #[error("Raft message addressed to another node ({0})")]
     OtherNode(RaftId),
     /// It contradicts what is known.
-    #[error("a Raft message that cannot be right")]
+    #[error("invalid Raft message")]
     Implausible(#[source] Implausible),
     /// The library has no use for it: an answer from a node that is not in the group any more.
-    #[error("a Raft message from a node that is not in the group")]
+    #[error("Raft message from a node outside the group")]
     Unused,
 }
 
@@ -81,7 +81,7 @@ pub enum ProposeError {
     #[error("the proposal is longer than {PROPOSAL_BYTES_MAX} bytes")]
     TooLong,
     /// Too much is waiting to be committed, or leadership is being handed over: try again in a moment.
-    #[error("the metadata group takes no proposals at the moment")]
+    #[error("the metadata group cannot accept proposals right now")]
     Busy,
 }
 
@@ -95,7 +95,7 @@ pub enum ReadError {
         leader: Option<RaftId>,
     },
     /// The leader does not know yet how far the log was committed before its time, or too many reads wait: try again.
-    #[error("the metadata group answers no reads at the moment")]
+    #[error("the metadata group cannot serve reads right now")]
     Unavailable,
 }
 

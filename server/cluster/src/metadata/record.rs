@@ -118,7 +118,7 @@ pub enum RecoverError {
     #[error("the metadata log entry {0} is damaged")]
     Entry(u64),
     /// The log has a hole before this index, or its terms fall there.
-    #[error("the metadata log does not continue at {0}")]
+    #[error("the metadata log has a gap at {0}")]
     Gap(u64),
     /// The indexes contradict each other.
     #[error(

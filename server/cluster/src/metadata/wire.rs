@@ -33,16 +33,16 @@ pub enum Unfit {
     #[error("the group id is not 16 bytes")]
     Group,
     /// A message of that kind never crosses the network.
-    #[error("the kind of Raft message is unknown or never sent")]
+    #[error("unsupported Raft message type")]
     Kind,
     /// An entry is of an unknown kind, or carries what ours do not.
-    #[error("a Raft entry has an unknown form")]
+    #[error("malformed Raft entry")]
     Entry,
     /// A change of members does not have the form that ours have.
-    #[error("a change of members has an unknown form")]
+    #[error("malformed membership change")]
     ConfChange,
     /// A field is set that messages of ours leave empty.
-    #[error("a field is set that is never used")]
+    #[error("an unsupported field is set")]
     Field,
 }
 

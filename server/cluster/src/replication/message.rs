@@ -7,6 +7,8 @@
 //! Effects are not here: the driver sends them after an [`Append`] that names their range, and a driver of a stream of
 //! bytes may leave out what the stream makes plain.
 
+use std::fmt;
+
 use nuthatch_proto::ids::{Epoch, ReplicationOffset, ShardId};
 
 use super::position::{Log, Position};
@@ -42,6 +44,16 @@ pub enum SyncKind {
     },
     /// It gets all slots anew.
     Full,
+}
+
+impl fmt::Display for SyncKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Partial => "partial",
+            Self::Slots { .. } => "diverged-slots",
+            Self::Full => "full",
+        })
+    }
 }
 
 /// From a primary to a replica: this is how.

@@ -69,7 +69,7 @@ pub enum AbortReason {
     #[error("the target is out of memory")]
     TargetFull,
     /// Writes would have been paused for longer than they may be.
-    #[error("the hand-over took too long")]
+    #[error("the handover timed out")]
     PauseOverrun,
     /// What arrived is not what was sent.
     #[error("the target's copy differs from the source")]

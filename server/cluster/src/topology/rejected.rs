@@ -17,7 +17,7 @@ pub enum Rejected {
     #[error("ERR Slot {0} is already unassigned")]
     SlotUnassigned(Slot),
     /// DELSLOTS at another node than the slot's owner.
-    #[error("ERR Slot {slot} is served by node {owner}: only that node can give it up, send this to it")]
+    #[error("ERR Slot {slot} is served by node {owner}. Send this command to that node")]
     SlotOfOther {
         /// The first such slot.
         slot: Slot,
@@ -28,10 +28,10 @@ pub enum Rejected {
     #[error("ERR Slot {0} specified multiple times")]
     SlotRepeated(Slot),
     /// The slot's owner is not the one the proposer went by.
-    #[error("ERR Slot {0} changed hands in the meantime")]
+    #[error("ERR The owner of slot {0} changed in the meantime")]
     SlotMoved(Slot),
     /// A shard still has an old copy of the slot, which must not come back.
-    #[error("TRYAGAIN Slot {0} was on the move a moment ago, and an old copy of it is not dropped yet")]
+    #[error("TRYAGAIN Slot {0} was just migrated, and its old copy has not been deleted yet")]
     SlotKept(Slot),
     /// A joining node brings a slot that has an owner.
     #[error("ERR Slot {slot} of the joining node {joiner} is already owned by node {owner}")]
@@ -48,7 +48,8 @@ pub enum Rejected {
     UnknownNode(NodeId),
     /// Without that member nobody might have its shard's data.
     #[error(
-        "ERR Node {0} may have the last copy of its shard: no other one answers that is in sync and not drained"
+        "ERR Node {0} may have the last copy of its shard: no other node is reachable, in sync and \
+         not drained"
     )]
     LastCopy(NodeId),
     /// That primary is to go, and any replica may be about to take over from it.
@@ -66,7 +67,7 @@ pub enum Rejected {
     #[error("ERR Node {0} has been restarted in the meantime")]
     OtherIncarnation(NodeId),
     /// A joining node brings a shard id that another node's shard has.
-    #[error("ERR Shard {0} exists already")]
+    #[error("ERR Shard {0} already exists")]
     ShardExists(ShardId),
     /// The address cannot be shown to clients.
     #[error("ERR Invalid node address specified: {0}")]
@@ -75,7 +76,7 @@ pub enum Rejected {
     #[error("ERR I tried hard but I can't forget myself...")]
     ForgetMyself,
     /// The node still owns slots.
-    #[error("ERR Node {0} owns slots. Move them to other nodes before it is forgotten")]
+    #[error("ERR Node {0} owns slots. Move them with CLUSTER NODE DRAIN before forgetting it")]
     OwnsSlots(NodeId),
     /// Others copy what the node serves.
     #[error("ERR Node {0} has replicas of the slots it owns. Move them to another primary first")]
@@ -84,10 +85,10 @@ pub enum Rejected {
     #[error("ERR Can't forget my master!")]
     ForgetMyPrimary,
     /// A witness has no data.
-    #[error("ERR Node {0} is a witness: it votes, and gets no slots and no replicas")]
+    #[error("ERR Node {0} is a witness and cannot have slots or replicas")]
     Witness(NodeId),
     /// Who has data, or is to have some, cannot become a witness.
-    #[error("ERR Node {0} owns slots or copies them, so it cannot be a witness")]
+    #[error("ERR Node {0} owns or replicates slots, so it cannot be a witness")]
     NoWitness(NodeId),
     /// CLUSTER REPLICATE of the node that was asked.
     #[error("ERR Can't replicate myself")]
@@ -105,7 +106,7 @@ pub enum Rejected {
     #[error("ERR Unknown shard {0}")]
     UnknownShard(ShardId),
     /// The proposer went by another epoch of the shard.
-    #[error("ERR Shard {shard} is at epoch {epoch} by now")]
+    #[error("ERR Shard {shard} has advanced to epoch {epoch}")]
     OtherEpoch {
         /// The shard.
         shard: ShardId,
@@ -141,16 +142,16 @@ pub enum Rejected {
     #[error("ERR Node {0} is the last voter of the metadata group")]
     LastVoter(NodeId),
     /// There is room for no more members.
-    #[error("ERR The cluster has as many nodes as it may have ({0})")]
+    #[error("ERR The cluster has reached its limit of {0} nodes")]
     TooManyNodes(usize),
     /// There is room for no more settings.
-    #[error("ERR The cluster has as many settings as it may have ({0})")]
+    #[error("ERR The cluster has reached its limit of {0} settings")]
     TooManySettings(usize),
     /// A setting's name or value is empty or too long.
     #[error("ERR Invalid cluster setting")]
     InvalidSetting,
     /// A proposal comes so late that its outcome is forgotten.
-    #[error("ERR The proposal was decided before and is forgotten")]
+    #[error("ERR The proposal was already processed, and its result is no longer available")]
     Outdated,
     /// One proposal holds more changes than it may.
     #[error("ERR Too many cluster changes in one transaction (at most {0})")]
@@ -186,6 +187,6 @@ pub enum Rejected {
     #[error("ERR The slots have not been handed over yet")]
     MigrationSyncing,
     /// A shard's weight is beyond what the ring takes.
-    #[error("ERR A weight is at most {0}")]
+    #[error("ERR The weight must be at most {0}")]
     TooHeavy(u32),
 }

@@ -188,22 +188,19 @@ impl Shard {
         let active = self.state == ShardState::Active;
         [
             (belongs(self.primary.node), "a primary is a member of its shard"),
-            (self.replicas.is_sorted_by(|a, b| a < b), "replicas ascend"),
+            (self.replicas.is_sorted_by(|a, b| a < b), "replicas are sorted"),
             (self.replicas.iter().all(|id| belongs(*id)), "replicas are members of their shard"),
-            (!self.has_replica(self.primary.node), "a primary is no replica"),
-            (!self.isr.is_empty(), "somebody is in sync"),
-            (self.isr.is_sorted_by(one_life), "the in-sync set ascends and has one life of a node"),
+            (!self.has_replica(self.primary.node), "a primary is not also a replica"),
+            (!self.isr.is_empty(), "the in-sync set is not empty"),
+            (self.isr.is_sorted_by(one_life), "the in-sync set is sorted and has one incarnation per node"),
             (self.isr.iter().all(is_member), "the in-sync set consists of members"),
-            (
-                !active || self.is_in_sync(self.primary) || !lives(&self.primary),
-                "a primary that lives is in sync",
-            ),
-            (!active || self.isr.iter().all(lives), "the in-sync set of an active shard lives"),
+            (!active || self.is_in_sync(self.primary) || !lives(&self.primary), "a live primary is in sync"),
+            (!active || self.isr.iter().all(lives), "the in-sync members of an active shard are live"),
             (
                 active || (self.isr.len() == 1 && !self.isr.iter().any(lives)),
                 "an offline shard has lost its last copy",
             ),
-            (active || !lives(&self.primary), "an offline shard has no primary that lives"),
+            (active || !lives(&self.primary), "an offline shard has no live primary"),
         ]
         .into_iter()
         .find_map(|(holds, invariant)| (!holds).then_some(invariant))

@@ -32,10 +32,10 @@ pub enum DecodeError {
     #[error("{0} is missing")]
     Missing(&'static str),
     /// A field has a value that it cannot have.
-    #[error("{0} has an impossible value")]
+    #[error("{0} has an invalid value")]
     Impossible(&'static str),
     /// The parts do not fit each other.
-    #[error("not a topology: it must hold that {0}")]
+    #[error("invalid topology: expected that {0}")]
     Inconsistent(&'static str),
 }
 

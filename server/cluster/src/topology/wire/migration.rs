@@ -43,7 +43,7 @@ pub fn abort_reason(number: i32) -> Result<AbortReason, DecodeError> {
         Ok(Reason::CopyDiffers) => AbortReason::CopyDiffers,
         Ok(Reason::Flushed) => AbortReason::Flushed,
         Ok(Reason::Unspecified) | Err(_) => {
-            return Err(DecodeError::Impossible("why a migration was given up"));
+            return Err(DecodeError::Impossible("a migration's abort reason"));
         }
     })
 }
@@ -78,7 +78,7 @@ pub(super) fn migration(message: &rpc::TopologyMigration) -> Result<Migration, D
     };
     // What goes with another state is nothing, so that equal values have equal bytes.
     if state.is_not_aborted() && message.reason != 0 {
-        return Err(DecodeError::Impossible("why a migration was given up"));
+        return Err(DecodeError::Impossible("a migration's abort reason"));
     }
     Ok(Migration {
         id: id(message.id)?,

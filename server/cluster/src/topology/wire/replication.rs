@@ -41,8 +41,8 @@ pub(super) fn from_shrink(message: &kinds::ShrinkIsr) -> Result<TopologyChange, 
         shard: super::shard_id(&message.shard)?,
         epoch: Epoch(message.epoch),
         isr_version: message.isr_version,
-        by: super::required_grant(message.by.as_ref(), "the primary that proposes")?,
-        out: super::required_grant(message.out.as_ref(), "who is in sync no more")?,
+        by: super::required_grant(message.by.as_ref(), "the proposing primary")?,
+        out: super::required_grant(message.out.as_ref(), "the member leaving the in-sync set")?,
     })
 }
 
@@ -61,8 +61,8 @@ pub(super) fn from_grow(message: &kinds::GrowIsr) -> Result<TopologyChange, Deco
         shard: super::shard_id(&message.shard)?,
         epoch: Epoch(message.epoch),
         isr_version: message.isr_version,
-        by: super::required_grant(message.by.as_ref(), "the primary that proposes")?,
-        member: super::required_grant(message.member.as_ref(), "who is in sync")?,
+        by: super::required_grant(message.by.as_ref(), "the proposing primary")?,
+        member: super::required_grant(message.member.as_ref(), "an in-sync member")?,
     })
 }
 
@@ -79,7 +79,7 @@ pub(super) fn from_promote(message: &kinds::Promote) -> Result<TopologyChange, D
     Ok(TopologyChange::Promote {
         shard: super::shard_id(&message.shard)?,
         epoch: Epoch(message.epoch),
-        primary: super::required_grant(message.primary.as_ref(), "who becomes the primary")?,
+        primary: super::required_grant(message.primary.as_ref(), "the new primary")?,
         fenced: super::grants(&message.fenced)?,
     })
 }

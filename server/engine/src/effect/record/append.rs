@@ -9,7 +9,7 @@ use crate::rdb;
 
 /// An effect's record would be longer than [`RECORD_MAX`]: who follows the log must be given the slot anew.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the effect takes a record of {0} bytes, and {RECORD_MAX} is the limit")]
+#[error("the effect needs a record of {0} bytes; the limit is {RECORD_MAX}")]
 pub struct TooLong(pub u64);
 
 /// Appends the record of an effect. If it would be too long, nothing is appended.

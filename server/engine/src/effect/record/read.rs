@@ -10,25 +10,25 @@ use crate::effect::{Effect, End, Indexes};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// It says that it is longer than any.
-    #[error("the record is of {0} bytes, and {RECORD_MAX} is the limit")]
+    #[error("the record has {0} bytes; the limit is {RECORD_MAX}")]
     TooLong(u64),
     /// It is of another version.
-    #[error("the record is of version {0}, and {VERSION} is what is read")]
+    #[error("unsupported record version {0}; this release reads version {VERSION}")]
     Version(u8),
     /// There is no such kind.
-    #[error("the record is of kind {0}, which is not known")]
+    #[error("unknown record type {0}")]
     Kind(u8),
     /// It ends within that field.
-    #[error("the record ends before its {0} does")]
+    #[error("the record's {0} is truncated")]
     CutOff(&'static str),
     /// That field has none of the values it can have.
-    #[error("the record's {0} has no value that it can have")]
+    #[error("the record's {0} is invalid")]
     Value(&'static str),
     /// It goes on behind its last field.
-    #[error("the record goes on behind its end, for {0} bytes")]
+    #[error("the record has {0} trailing bytes")]
     Trailing(usize),
     /// The key is not of that slot.
-    #[error("the record is of slot {0} and its key is not")]
+    #[error("the record's key does not belong to slot {0}")]
     OtherSlot(Slot),
 }
 

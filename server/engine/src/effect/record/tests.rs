@@ -215,7 +215,7 @@ fn what_is_wrong_is_named() {
     let taken = super::append::number(&mut room, RECORD_MAX + 1);
     let long = &room[..taken];
     assert_eq!(Record::read(long).expect_err("too long"), Malformed::TooLong(RECORD_MAX + 1));
-    assert_eq!(TooLong(9).to_string(), "the effect takes a record of 9 bytes, and 4294967296 is the limit");
+    assert_eq!(TooLong(9).to_string(), "the effect needs a record of 9 bytes; the limit is 4294967296");
 }
 
 #[test]
