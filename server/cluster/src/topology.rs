@@ -21,10 +21,12 @@ pub(crate) mod arbitrary;
 pub mod change;
 pub mod migration;
 pub mod node;
+mod profile;
 pub mod proposal;
 pub mod rejected;
 pub mod shard;
 pub mod slots;
+mod version;
 pub mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,10 +38,12 @@ use nuthatch_proto::slot::Slot;
 pub use change::{RESTART_EMPTY, TopologyChange};
 pub use migration::{AbortReason, Holding, Migration, MigrationId, MigrationState};
 pub use node::{Address, GroupId, Joiner, Node, NodeState, ProcessId, RaftId, Role, StorageId};
+pub use profile::{Priorities, Profile};
 pub use proposal::{Outcome, Proposal, ProposalId};
 pub use rejected::Rejected;
 pub use shard::{Grant, Shard, ShardState};
 pub use slots::SlotRange;
+pub use version::ClusterVersion;
 pub use wire::DecodeError;
 
 use crate::mutation::Rules;
@@ -57,6 +61,9 @@ pub const MAX_SETTINGS: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topology {
     group: GroupId,
+    origin: GroupId,
+    generation: u32,
+    version: ClusterVersion,
     applied: LogIndex,
     changed: LogIndex,
     last_raft_id: RaftId,
@@ -82,6 +89,9 @@ impl Topology {
     pub fn singleton(group: GroupId, index: LogIndex, founder: Joiner) -> Self {
         let mut topology = Self {
             group,
+            origin: group,
+            generation: 0,
+            version: ClusterVersion::V1,
             applied: index,
             changed: index,
             last_raft_id: RaftId(0),
@@ -108,6 +118,16 @@ impl Topology {
     /// The metadata group's identity, drawn when its founder was blank.
     pub fn group(&self) -> GroupId {
         self.group
+    }
+
+    /// The cluster's identity: the group id it was founded with. A forced recovery changes the group id but not this.
+    pub fn origin(&self) -> GroupId {
+        self.origin
+    }
+
+    /// How many times the metadata group was rebuilt by a forced recovery.
+    pub fn generation(&self) -> u32 {
+        self.generation
     }
 
     /// The last index of the metadata log that this value includes, whether or not that entry changed anything.

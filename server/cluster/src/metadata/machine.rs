@@ -28,7 +28,7 @@ use super::ready::Event;
 use super::record::Restored;
 use super::trail::Trail;
 use super::{ELECTION_TICKS, HEARTBEAT_TICKS, MetadataConfig, PROPOSAL_BYTES_MAX, ReadId, election, wire};
-use crate::topology::{GroupId, Proposal, ProposalId, RaftId, Role, Topology};
+use crate::topology::{GroupId, Outcome, Proposal, ProposalId, RaftId, Role, Topology};
 
 /// How many proposals of this node may wait for their outcome.
 const PROPOSALS_MAX: usize = 1024;
@@ -269,6 +269,19 @@ impl Machine {
         }
         if self.proposals.len() >= PROPOSALS_MAX {
             return Err(ProposeError::Busy);
+        }
+        if let Some(topology) = &self.topology
+            && let Err(rejected) =
+                proposal.changes.iter().try_for_each(|change| topology.check_version(change))
+        {
+            // A new leader may not have applied the entry that raised the version yet.
+            if !self.raw.raft.apply_to_current_term() {
+                return Err(ProposeError::Busy);
+            }
+            // Kept out of the log, where older members could not decode it.
+            let outcome = Outcome::Rejected { index: topology.applied(), error: rejected.to_string() };
+            self.events.push(Event::Applied { id: proposal.id, outcome });
+            return Ok(());
         }
         let bytes = proposal.encode();
         if bytes.len() > PROPOSAL_BYTES_MAX {

@@ -149,6 +149,13 @@ pub(crate) fn any_change() -> impl Strategy<Value = TopologyChange> {
         1 => ("[a-c]{0,2}", proptest::option::of("[x-z]{0,3}"))
             .prop_map(|(key, value)| TopologyChange::Config { key, value }),
         2 => (any_node(), any_node()).prop_map(|(node, primary)| TopologyChange::Replicate { node, primary }),
+        1 => Just(TopologyChange::RaiseVersion {
+            to: ClusterVersion::V2,
+            supporters: (1..24).map(|number| ProcessId([number; 16])).collect(),
+        }),
+        1 => (any_node(), "[ab\n]?", 0..3u32, any::<bool>()).prop_map(|(node, zone, priority, pinned)| {
+            TopologyChange::SetProfile { node, profile: Profile { zone, priority, pinned } }
+        }),
         2 => any_change_of_copies(),
         2 => any_change_of_migrations(),
     ]

@@ -24,7 +24,7 @@ use super::migration::{AbortReason, MigrationId};
 use super::node::{Address, Joiner, NodeState, ProcessId, Role, StorageId};
 use super::shard::Grant;
 use super::slots::SlotRange;
-use super::{Rejected, Topology};
+use super::{ClusterVersion, Profile, Rejected, Topology};
 use crate::rebalance::Order;
 use replication::Seen;
 
@@ -107,6 +107,20 @@ pub enum TopologyChange {
         incarnation: Incarnation,
         /// Its health from now on.
         state: NodeState,
+    },
+    /// The cluster version rises.
+    RaiseVersion {
+        /// The new version.
+        to: ClusterVersion,
+        /// The processes that reported support for it. Every member's must be among them.
+        supporters: Vec<ProcessId>,
+    },
+    /// A member publishes its options.
+    SetProfile {
+        /// The member.
+        node: NodeId,
+        /// Its options from now on.
+        profile: Profile,
     },
     /// A cluster-wide setting is set, or removed.
     Config {
@@ -253,6 +267,7 @@ impl Topology {
 
     /// Makes the change to a draft, which is thrown away if this fails half-way.
     pub(super) fn perform(&mut self, index: LogIndex, change: &TopologyChange) -> Result<(), Rejected> {
+        self.check_version(change)?;
         let obsolete = Order::ended_by(self, change);
         self.make(index, change)?;
         obsolete.and_then(|key| self.settings.remove(key));
@@ -279,6 +294,8 @@ impl Topology {
             TopologyChange::SetState { node, incarnation, state } => {
                 self.set_state(*node, *incarnation, *state)
             }
+            TopologyChange::RaiseVersion { to, supporters } => self.raise_version(*to, supporters),
+            TopologyChange::SetProfile { node, profile } => self.set_profile(*node, profile),
             TopologyChange::Config { key, value } => self.set_config(key, value.as_deref()),
             TopologyChange::Replicate { node, primary } => self.replicate(index, *node, *primary),
             &TopologyChange::ShrinkIsr { shard, epoch, isr_version, by, out } => {
@@ -314,6 +331,7 @@ impl Topology {
 
     fn looks_like(&self, other: &Self) -> bool {
         self.nodes == other.nodes
+            && self.version == other.version
             && self.shards == other.shards
             && self.slots == other.slots
             && self.settings == other.settings

@@ -9,8 +9,8 @@ use std::fmt;
 
 use nuthatch_proto::ids::{Incarnation, NodeId, ShardId};
 
-use super::Rejected;
 use super::slots::SlotRange;
+use super::{Profile, Rejected};
 
 /// A metadata group's identity: 128 random bits drawn by its founder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -124,6 +124,8 @@ pub struct Node {
     pub state: NodeState,
     /// It is there for its vote in the metadata group: it gets no slots and copies nobody.
     pub witness: bool,
+    /// Its published options.
+    pub profile: Profile,
 }
 
 /// A node that is about to become a member, with the slots it gathered while it was alone.

@@ -21,6 +21,7 @@ use nuthatch_proto::slot::Slot;
 use super::node::{Address, GroupId, NodeState, ProcessId, Role, StorageId};
 use super::shard::{Grant, ShardState};
 use super::slots::SlotRange;
+use super::{ClusterVersion, Profile};
 
 /// Why bytes are no topology or no proposal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +38,9 @@ pub enum DecodeError {
     /// The parts do not fit each other.
     #[error("invalid topology: expected that {0}")]
     Inconsistent(&'static str),
+    /// A later release wrote them.
+    #[error("the cluster is at version {0}, and this build supports up to {latest}", latest = ClusterVersion::LATEST)]
+    TooNew(ClusterVersion),
 }
 
 fn fixed<const N: usize>(bytes: &[u8], field: &'static str) -> Result<[u8; N], DecodeError> {
@@ -97,6 +101,16 @@ fn address_message(address: &Address) -> rpc::TopologyAddress {
         bus_port: address.bus_port.into(),
         hostname: address.hostname.clone(),
     }
+}
+
+fn profile(message: Option<rpc::TopologyProfile>) -> Profile {
+    let read = |rpc::TopologyProfile { zone, priority, pinned }| Profile { zone, priority, pinned };
+    message.map(read).unwrap_or_default()
+}
+
+fn profile_message(profile: &Profile) -> Option<rpc::TopologyProfile> {
+    let Profile { zone, priority, pinned } = profile.clone();
+    (*profile != Profile::default()).then_some(rpc::TopologyProfile { zone, priority, pinned })
 }
 
 fn role(number: i32) -> Result<Role, DecodeError> {

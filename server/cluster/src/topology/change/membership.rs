@@ -10,7 +10,7 @@ use nuthatch_proto::ids::{Incarnation, LogIndex, NodeId};
 
 use super::super::node::{Address, Joiner, Node, NodeState, ProcessId, RaftId, Role, StorageId};
 use super::super::shard::{Grant, Shard};
-use super::super::{MAX_NODES, MAX_TOMBSTONES, Rejected, Topology};
+use super::super::{MAX_NODES, MAX_TOMBSTONES, Profile, Rejected, Topology};
 
 impl Topology {
     pub(super) fn register(
@@ -85,6 +85,7 @@ impl Topology {
             shard,
             state: NodeState::Active,
             witness: false,
+            profile: Profile::default(),
         };
         self.nodes.insert(id, node);
         let primary = Grant { node: id, incarnation };

@@ -7,9 +7,9 @@ use nuthatch_proto::rpc;
 use nuthatch_proto::rpc::topology_change as kinds;
 use prost::Message;
 
-use super::super::TopologyChange;
-use super::super::node::{Joiner, Role};
+use super::super::node::{Joiner, ProcessId, Role};
 use super::super::proposal::{Proposal, ProposalId};
+use super::super::{ClusterVersion, TopologyChange};
 use super::{DecodeError, migration, replication};
 
 impl Proposal {
@@ -74,6 +74,11 @@ fn to_kind(change: &TopologyChange) -> kinds::Kind {
             incarnation: incarnation.0,
             state: super::state_number(*state),
         }),
+        TopologyChange::RaiseVersion { to, supporters } => to_raise_version(*to, supporters),
+        TopologyChange::SetProfile { node, profile } => kinds::Kind::SetProfile(kinds::SetProfile {
+            node: node.0.to_vec().into(),
+            profile: super::profile_message(profile),
+        }),
         TopologyChange::Config { key, value } => {
             kinds::Kind::Config(kinds::Config { key: key.clone(), value: value.clone() })
         }
@@ -110,6 +115,11 @@ fn to_kind(change: &TopologyChange) -> kinds::Kind {
             kinds::Kind::SetWeight(kinds::SetWeight { node: node.0.to_vec().into(), weight: *weight })
         }
     }
+}
+
+fn to_raise_version(to: ClusterVersion, supporters: &[ProcessId]) -> kinds::Kind {
+    let supporters = supporters.iter().map(|process| process.0.to_vec().into()).collect();
+    kinds::Kind::RaiseVersion(kinds::RaiseVersion { to: to.0, supporters })
 }
 
 fn to_join(joiner: &Joiner, role: Role) -> kinds::Join {
@@ -164,6 +174,18 @@ fn from_kind(kind: kinds::Kind) -> Result<TopologyChange, DecodeError> {
             node: super::node_id(&message.node)?,
             incarnation: Incarnation(message.incarnation),
             state: super::state(message.state)?,
+        },
+        kinds::Kind::RaiseVersion(message) => TopologyChange::RaiseVersion {
+            to: ClusterVersion(message.to),
+            supporters: message
+                .supporters
+                .iter()
+                .map(|id| super::process_id(id))
+                .collect::<Result<_, _>>()?,
+        },
+        kinds::Kind::SetProfile(message) => TopologyChange::SetProfile {
+            node: super::node_id(&message.node)?,
+            profile: super::profile(message.profile),
         },
         kinds::Kind::Config(message) => TopologyChange::Config { key: message.key, value: message.value },
         kinds::Kind::Replicate(message) => replication::from_replicate(&message)?,

@@ -14,7 +14,7 @@ use super::super::node::{Node, RaftId};
 use super::super::proposal::{OUTCOMES_PER_NODE, Outcome, Outcomes};
 use super::super::shard::{Shard, ShardState};
 use super::super::slots::{NOBODY, ShardIndex, SlotRange, SlotTable};
-use super::super::{MAX_NODES, Topology};
+use super::super::{ClusterVersion, MAX_NODES, Topology};
 use super::{DecodeError, migration};
 use crate::mutation::Rules;
 use crate::ring::{MAX_WEIGHT, USUAL_WEIGHT};
@@ -46,6 +46,9 @@ impl Topology {
         }
         rpc::TopologyState {
             group_id: self.group.0.to_vec().into(),
+            origin: if self.origin == self.group { Vec::new() } else { self.origin.0.to_vec() }.into(),
+            generation: self.generation,
+            version: (self.version > ClusterVersion::V1).then_some(self.version.0),
             applied: self.applied.0,
             changed: self.changed.0,
             last_raft_id: self.last_raft_id.0,
@@ -65,6 +68,10 @@ impl Topology {
     }
 
     fn from_message(message: rpc::TopologyState) -> Result<Self, DecodeError> {
+        let version = ClusterVersion::from_wire(message.version);
+        if version > ClusterVersion::LATEST {
+            return Err(DecodeError::TooNew(version));
+        }
         if message.shards.len() > MAX_NODES {
             return Err(DecodeError::Inconsistent("shards are bounded"));
         }
@@ -74,6 +81,13 @@ impl Topology {
             |message: &rpc::TopologyTombstone| Ok((super::node_id(&message.node)?, LogIndex(message.index)));
         let topology = Self {
             group: super::group_id(&message.group_id)?,
+            origin: super::group_id(if message.origin.is_empty() {
+                &message.group_id
+            } else {
+                &message.origin
+            })?,
+            generation: message.generation,
+            version,
             applied: LogIndex(message.applied),
             changed: LogIndex(message.changed),
             last_raft_id: RaftId(super::counter(message.last_raft_id, "a Raft id")?),
@@ -106,6 +120,7 @@ fn node_message(node: &Node) -> rpc::TopologyNode {
         shard: node.shard.0.to_vec().into(),
         state: super::state_number(node.state),
         witness: node.witness,
+        profile: super::profile_message(&node.profile),
     }
 }
 
@@ -121,6 +136,7 @@ fn node(message: rpc::TopologyNode) -> Result<Node, DecodeError> {
         shard: super::shard_id(&message.shard)?,
         state: super::state(message.state)?,
         witness: message.witness,
+        profile: super::profile(message.profile),
     };
     if node.address.is_valid() { Ok(node) } else { Err(DecodeError::Impossible("an address")) }
 }

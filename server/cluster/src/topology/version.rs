@@ -1,0 +1,153 @@
+//! The cluster version, which gates everything that an older release would not understand.
+//!
+//! The version is part of the topology, so all nodes switch at the same log index. It never falls, and it rises only
+//! when the registered process of every member has reported support.
+//!
+//! To add a feature, check [`Topology::version`] before sending a new frame or record, and wherever an existing change
+//! gets new behaviour. List a new kind of change in [`TopologyChange::min_version`].
+
+use std::fmt;
+
+use super::{ProcessId, Rejected, Topology, TopologyChange};
+
+/// A version of the protocol between nodes and of the metadata they store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClusterVersion(pub u32);
+
+impl ClusterVersion {
+    /// The first release, which reports no version.
+    pub const V1: Self = Self(1);
+    /// Adds persistence, node profiles and forced recovery.
+    pub const V2: Self = Self(2);
+    /// The highest version that this build supports. It supports all lower ones too.
+    pub const LATEST: Self = Self::V2;
+
+    /// The version in a message, where a missing one means [`Self::V1`].
+    pub fn from_wire(number: Option<u32>) -> Self {
+        number.map_or(Self::V1, Self).max(Self::V1)
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl TopologyChange {
+    /// The cluster version from which this change may enter the log.
+    pub fn min_version(&self) -> ClusterVersion {
+        match self {
+            Self::Register { .. }
+            | Self::Join { .. }
+            | Self::Forget { .. }
+            | Self::Leave { .. }
+            | Self::AddSlots { .. }
+            | Self::DelSlots { .. }
+            | Self::FlushSlots { .. }
+            | Self::SetSlotNode { .. }
+            | Self::AssignByRing
+            | Self::SetRole { .. }
+            | Self::SetState { .. }
+            | Self::Config { .. }
+            | Self::Replicate { .. }
+            | Self::ShrinkIsr { .. }
+            | Self::GrowIsr { .. }
+            | Self::Promote { .. }
+            | Self::SetWitness { .. }
+            | Self::ForceEmpty { .. }
+            | Self::StartMigration { .. }
+            | Self::CommitMigration { .. }
+            | Self::AbortMigration { .. }
+            | Self::FinishMigration { .. }
+            | Self::SetWeight { .. }
+            | Self::Drain { .. }
+            // A version 1 member skips this one, and while such a member exists the others reject it.
+            | Self::RaiseVersion { .. } => ClusterVersion::V1,
+            Self::SetProfile { .. } => ClusterVersion::V2,
+        }
+    }
+}
+
+impl Topology {
+    /// The version that all members support and use.
+    pub fn version(&self) -> ClusterVersion {
+        self.version
+    }
+
+    /// The same topology at another version, for founding a cluster.
+    #[must_use]
+    pub fn at_version(self, version: ClusterVersion) -> Self {
+        Self { version, ..self }
+    }
+
+    /// The change that raises the version as far as all members allow, if it can rise. `supported` gives the highest
+    /// version that a process has reported.
+    pub fn next_version(
+        &self,
+        supported: impl Fn(ProcessId) -> Option<ClusterVersion>,
+    ) -> Option<TopologyChange> {
+        let processes = self.nodes().map(|node| node.process);
+        // `None` sorts first, so one member that has not reported holds the version back.
+        let to = processes.clone().map(supported).min()??;
+        (to > self.version && self.departing.is_empty())
+            .then(|| TopologyChange::RaiseVersion { to, supporters: processes.collect() })
+    }
+
+    pub(crate) fn check_version(&self, change: &TopologyChange) -> Result<(), Rejected> {
+        let (needed, current) = (change.min_version(), self.version);
+        if needed <= current { Ok(()) } else { Err(Rejected::VersionTooLow { needed, current }) }
+    }
+
+    /// Rejected if a member has joined or restarted since the reports, because it may run an older release.
+    pub(super) fn raise_version(
+        &mut self,
+        to: ClusterVersion,
+        supporters: &[ProcessId],
+    ) -> Result<(), Rejected> {
+        if let Some(node) = self.nodes().find(|node| !supporters.contains(&node.process)) {
+            return Err(Rejected::VersionUnconfirmed { node: node.id, version: to });
+        }
+        self.version = self.version.max(to);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::arbitrary::{after, copied, node_id, restart};
+    use super::super::{DecodeError, Profile};
+    use super::*;
+
+    const V1: ClusterVersion = ClusterVersion::V1;
+    const V2: ClusterVersion = ClusterVersion::V2;
+
+    #[test]
+    fn one_old_or_silent_member_holds_the_version_back() {
+        for third in [None, Some(V1)] {
+            let supported = |process| if process == ProcessId([3; 16]) { third } else { Some(V2) };
+            assert_eq!(copied().next_version(supported), None);
+        }
+    }
+
+    #[test]
+    fn a_restart_after_the_reports_voids_them() {
+        let raise = copied().next_version(|_| Some(V2)).unwrap();
+        let unconfirmed = Rejected::VersionUnconfirmed { node: node_id(3), version: V2 };
+        assert_eq!(after(&restart(&copied(), 3), &raise), Err(unconfirmed));
+    }
+
+    #[test]
+    fn a_new_change_waits_for_its_version() {
+        let change = TopologyChange::SetProfile { node: node_id(1), profile: Profile::default() };
+        assert_eq!(after(&copied(), &change), Err(Rejected::VersionTooLow { needed: V2, current: V1 }));
+        let raised = after(&copied(), &copied().next_version(|_| Some(V2)).unwrap()).unwrap();
+        assert!(after(&raised, &change).is_ok());
+    }
+
+    #[test]
+    fn a_topology_of_a_later_release_is_not_read() {
+        let later = ClusterVersion(ClusterVersion::LATEST.0 + 1);
+        assert_eq!(Topology::decode(&copied().at_version(later).encode()), Err(DecodeError::TooNew(later)));
+    }
+}
