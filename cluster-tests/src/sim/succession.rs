@@ -10,7 +10,9 @@
 //! - **no empty election**: data begins from nothing where there was none to lose, or by the operator's word after the
 //!   last copy was lost.
 
-use nuthatch_cluster::topology::{Grant, GroupId, Joiner, Proposal, Shard, Topology, TopologyChange};
+use nuthatch_cluster::topology::{
+    ClusterVersion, Grant, GroupId, Joiner, Proposal, Shard, Topology, TopologyChange,
+};
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::rpc::{RaftEntry, raft_entry::Payload};
 use prost::Message as _;
@@ -25,7 +27,10 @@ pub struct Succession {
 impl Succession {
     /// Before the first entry.
     pub fn new(group: GroupId, founder: Joiner) -> Self {
-        Self { topology: Topology::singleton(group, LogIndex(1), founder), promotions: 0 }
+        Self {
+            topology: Topology::singleton(group, LogIndex(1), founder).at_version(ClusterVersion::LATEST),
+            promotions: 0,
+        }
     }
 
     /// How often another became the primary of a shard that goes on with its data.

@@ -10,6 +10,7 @@
 pub mod metadata;
 pub mod migration;
 pub mod mutation;
+pub mod placement;
 pub mod rebalance;
 pub mod replication;
 pub mod ring;

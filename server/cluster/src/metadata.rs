@@ -37,6 +37,7 @@ mod peers;
 mod reads;
 mod ready;
 pub mod record;
+mod rollback;
 mod trail;
 pub mod wire;
 
@@ -45,7 +46,7 @@ pub use machine::{
     Leadership, Machine, ProposeError, ReadError, StartError, Status, StepError, TransferError,
 };
 pub use reads::ReadId;
-pub use ready::{AfterPersist, Event, Persisted, Ready};
+pub use ready::{AfterPersist, Event, Halt, Persisted, Ready};
 pub use record::{PersistBatch, RecoverError, Restored, ValueKey};
 pub use trail::Trail;
 

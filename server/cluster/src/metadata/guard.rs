@@ -7,7 +7,7 @@
 //!
 //! Two refusals mend the library rather than the peer: a rejection of an entry that its sender confirmed before is a
 //! delayed message, which release 0.7 would take as progress lost; and a heartbeat that commits what this node does not
-//! have means that the node lost what it promised, which must not pass for a restart.
+//! have means that the node lost what it promised, which `rollback` repairs.
 //!
 //! Neighbours: `wire` made the message, `machine` steps what passes.
 

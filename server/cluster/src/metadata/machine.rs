@@ -24,11 +24,11 @@ use super::log::Log;
 use super::membership::{self, Group, Step};
 use super::peers::Peers;
 use super::reads::{Reads, WAITING_MAX};
-use super::ready::Event;
+use super::ready::{Event, Halt};
 use super::record::Restored;
 use super::trail::Trail;
 use super::{ELECTION_TICKS, HEARTBEAT_TICKS, MetadataConfig, PROPOSAL_BYTES_MAX, ReadId, election, wire};
-use crate::topology::{GroupId, Outcome, Proposal, ProposalId, RaftId, Role, Topology};
+use crate::topology::{DecodeError, GroupId, Outcome, Proposal, ProposalId, RaftId, Role, Topology};
 
 /// How many proposals of this node may wait for their outcome.
 const PROPOSALS_MAX: usize = 1024;
@@ -169,6 +169,10 @@ pub struct Machine {
     /// Proposals made here in the term that this node leads, in the log and not applied.
     pub(super) proposals: BTreeSet<ProposalId>,
     pub(super) reads: Reads,
+    /// Set for good when an entry cannot be applied.
+    pub(super) halt: Option<Halt>,
+    /// See `rollback`.
+    pub(super) lost_up_to: u64,
     peers: Peers,
     now: u64,
     /// The term that this node leads.
@@ -207,6 +211,8 @@ impl Machine {
             events: Vec::new(),
             proposals: BTreeSet::new(),
             reads: Reads::default(),
+            halt: None,
+            lost_up_to: 0,
             peers: Peers::default(),
             now: 0,
             leading: None,
@@ -224,6 +230,10 @@ impl Machine {
     pub fn tick(&mut self) {
         self.begin_input();
         self.now += 1;
+        if self.lost_entries().is_some() {
+            // Time passes, so that others can get this vote, but never enough for a campaign.
+            self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.min(ELECTION_TICKS - 1);
+        }
         self.raw.tick();
         let expired = self.reads.expired(self.now);
         self.events.extend(expired.into_iter().map(Event::ReadLost));
@@ -246,12 +256,26 @@ impl Machine {
         if message.to != self.id.0 {
             return Err(StepError::OtherNode(RaftId(message.to)));
         }
-        guard::check(&self.raw, self.group, &message).map_err(StepError::Implausible)?;
+        let rolled_back = match guard::check(&self.raw, self.group, &message) {
+            Ok(()) => false,
+            Err(Implausible::Commit) => true,
+            Err(implausible) => {
+                let snapshot = message.get_snapshot();
+                if let Err(cause @ DecodeError::TooNew(_)) = Topology::decode(&snapshot.data) {
+                    self.halt = Some(Halt { index: LogIndex(snapshot.get_metadata().index), cause });
+                }
+                return Err(StepError::Implausible(implausible));
+            }
+        };
+        if self.must_abstain(&message) {
+            return Ok(());
+        }
         self.peers.heard(RaftId(message.from), self.now);
         if self.answers_lead(&message) {
             self.peers.answered(RaftId(message.from));
+            self.reset_progress_if_asked(&message);
         }
-        let stepped = self.raw.step(message);
+        let stepped = if rolled_back { self.report_rollback(message) } else { self.raw.step(message) };
         self.settle();
         stepped.map_err(|_| StepError::Unused)
     }
@@ -364,7 +388,9 @@ impl Machine {
 
     /// Who leads, as far as this node knows.
     pub fn leader(&self) -> Option<RaftId> {
-        Some(RaftId(self.raw.raft.leader_id)).filter(|id| id.0 != raft::INVALID_ID)
+        // A node that lost entries never campaigns, so the library would keep a silent leader for ever.
+        let is_silent = self.lost_entries().is_some() && self.raw.raft.election_elapsed >= ELECTION_TICKS;
+        Some(RaftId(self.raw.raft.leader_id)).filter(|id| id.0 != raft::INVALID_ID && !is_silent)
     }
 
     /// Whether this node leads.
@@ -468,7 +494,8 @@ impl Machine {
         informed.insert(self.id);
         let witnesses = topology.nodes().filter(|node| node.witness).map(|node| node.raft_id).collect();
         let group = Group { leader: self.id, voters, learners, nodes, alive, caught_up, informed, witnesses };
-        let Some(step) = membership::next_step(&group) else { return };
+        let zones = topology.nodes().map(|node| (node.raft_id, node.profile.zone.as_str())).collect();
+        let Some(step) = membership::next_step_in_zones(&group, &zones) else { return };
         let (kind, id) = match step {
             Step::AddLearner(id) | Step::Demote(id) => (RaftConfChangeKind::Learner, id),
             Step::Promote(id) => (RaftConfChangeKind::Voter, id),

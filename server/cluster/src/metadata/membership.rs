@@ -14,11 +14,12 @@
 //!   could otherwise make a majority of the old group with those that were removed one after the other, and a node
 //!   that is told of its removal may clear its disk, which nobody must need any more;
 //! - no step leaves the group without a majority of live voters, and none removes the leader: it hands over first;
+//! - voters are spread over availability zones as evenly as the live nodes allow;
 //! - a dead voter is replaced if a live node is there to do it, and stays a voter if not.
 //!
 //! Neighbours: `machine` is the only caller; who is alive it knows from `peers`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::topology::RaftId;
 
@@ -69,7 +70,12 @@ pub fn voters_for(nodes: usize) -> usize {
 
 /// The next step, if the group is not as it should be and something can be done about it now.
 pub fn next_step(group: &Group) -> Option<Step> {
-    let wanted = group.wanted();
+    next_step_in_zones(group, &BTreeMap::new())
+}
+
+/// Like [`next_step`], given each node's availability zone. Nodes without one count as one zone.
+pub fn next_step_in_zones(group: &Group, zones: &BTreeMap<RaftId, &str>) -> Option<Step> {
+    let wanted = group.wanted(zones);
     remove_forgotten(group)
         .or_else(|| bring_in(group, &wanted))
         .or_else(|| send_away(group, &wanted))
@@ -78,21 +84,25 @@ pub fn next_step(group: &Group) -> Option<Step> {
 
 impl Group {
     /// The nodes that should be voters. Who is one already stays one, so that nothing moves without need.
-    fn wanted(&self) -> BTreeSet<RaftId> {
-        let rank = |id: &RaftId| {
+    fn wanted(&self, zones: &BTreeMap<RaftId, &str>) -> BTreeSet<RaftId> {
+        let rank = |id: &RaftId, chosen: &BTreeSet<RaftId>| {
+            let in_same_zone = chosen.iter().filter(|other| zones.get(other) == zones.get(id)).count();
             let part = match () {
                 () if *id == self.leader => 0,
                 () if self.voters.contains(id) => 1,
                 () if self.learners.contains(id) => 2,
                 () => 3,
             };
-            (!self.alive.contains(id), !self.witnesses.contains(id), part, *id)
+            (!self.alive.contains(id), !self.witnesses.contains(id), in_same_zone, part, *id)
         };
         let worth = |id: &&RaftId| self.alive.contains(id) || self.voters.contains(id);
-        let mut nodes: Vec<_> = self.nodes.iter().filter(worth).copied().collect();
-        nodes.sort_by_key(rank);
-        nodes.truncate(voters_for(self.nodes.len()));
-        nodes.into_iter().collect()
+        let mut chosen = BTreeSet::new();
+        for _ in 0..voters_for(self.nodes.len()) {
+            let best =
+                self.nodes.difference(&chosen).filter(worth).min_by_key(|id| rank(id, &chosen)).copied();
+            chosen.extend(best);
+        }
+        chosen
     }
 
     /// Whether those voters could commit, as far as is known.
@@ -347,6 +357,22 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn voters_end_up_spread_over_the_zones(zones in prop::collection::vec("[abc]", 3..12)) {
+            let zones: BTreeMap<_, _> = (1..).map(RaftId).zip(zones.iter().map(String::as_str)).collect();
+            let mut group = healthy([1], 1..=zones.len() as u64);
+            settle(&mut group);
+            for _ in 0..40 {
+                next_step_in_zones(&group, &zones).inspect(|step| perform(&mut group, *step));
+            }
+            prop_assert_eq!(next_step_in_zones(&group, &zones), None);
+            prop_assert_eq!(group.voters.len(), voters_for(zones.len()));
+            let voters_near = |node| group.voters.iter().filter(|voter| zones[voter] == zones[node]).count();
+            for watcher in group.nodes.difference(&group.voters) {
+                prop_assert!(group.voters.iter().all(|voter| voters_near(voter) <= voters_near(watcher) + 1));
+            }
+        }
+
         #[test]
         fn every_step_is_safe_and_the_steps_end(mut group in groups()) {
             // Whatever the past left behind: forgotten leaders, dead voters, strange learners.

@@ -31,7 +31,9 @@ use super::log::Stored;
 use super::machine::role_of;
 use super::record::{self, PersistBatch, ValueKey};
 use super::{Machine, ReadId, wire};
-use crate::topology::{Outcome, Proposal, ProposalId, RaftId, Topology, TopologyChange};
+use crate::topology::{
+    ClusterVersion, DecodeError, Outcome, Proposal, ProposalId, RaftId, Topology, TopologyChange,
+};
 
 /// A restart applies at most so many entries again, and a few that came with the last of them.
 const APPLIED_LAG_MAX: u64 = 64;
@@ -100,11 +102,29 @@ pub enum Event {
     ReadLost(ReadId),
 }
 
+/// A committed entry that this build cannot apply. Skipping it would leave this node with another state than its peers.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "cannot apply metadata log entry {index}: {cause}. Start this node with the release that the other nodes run"
+)]
+pub struct Halt {
+    /// The entry.
+    pub index: LogIndex,
+    /// What is wrong with it.
+    pub cause: DecodeError,
+}
+
 impl Machine {
+    /// Why the machine has stopped for good, if it has. The process must then exit.
+    pub fn halt(&self) -> Option<&Halt> {
+        self.halt.as_ref()
+    }
+
     /// The next round, if there is something to do.
     pub fn ready(&mut self) -> Option<Ready> {
         assert!(!self.in_round, "one round at a time");
-        if !self.has_new_members() && self.events.is_empty() && !self.raw.has_ready() {
+        let is_idle = !self.has_new_members() && self.events.is_empty() && !self.raw.has_ready();
+        if is_idle || self.halt.is_some() {
             return None;
         }
         self.in_round = true;
@@ -196,7 +216,13 @@ impl Machine {
             let topology = Arc::clone(self.topology.as_ref().expect("a log begins after a snapshot"));
             let next = match entry.get_entry_type() {
                 EntryType::EntryNormal if !entry.data.is_empty() => {
-                    self.apply_proposal(&topology, index, &entry.data)
+                    match self.apply_proposal(&topology, index, &entry.data) {
+                        Ok(next) => next,
+                        Err(cause) => {
+                            self.halt = Some(Halt { index, cause });
+                            return;
+                        }
+                    }
                 }
                 EntryType::EntryNormal => topology.advanced(index),
                 EntryType::EntryConfChangeV2 => {
@@ -211,10 +237,17 @@ impl Machine {
         }
     }
 
-    fn apply_proposal(&mut self, topology: &Topology, index: LogIndex, data: &[u8]) -> Topology {
-        // What no node can read changes nothing on any node.
-        let Ok(proposal) = Proposal::decode(data) else { return topology.advanced(index) };
+    fn apply_proposal(
+        &mut self,
+        topology: &Topology,
+        index: LogIndex,
+        data: &[u8],
+    ) -> Result<Topology, DecodeError> {
+        let proposal = Proposal::decode(data)?;
         let (next, outcome) = topology.apply_proposal(index, &proposal);
+        if next.version() > ClusterVersion::LATEST {
+            return Err(DecodeError::TooNew(next.version()));
+        }
         // Otherwise the roles are put right, which only a member of the group can do.
         let has_roles = next.nodes().all(|node| node.role == role_of(node.raft_id, &self.members));
         if has_roles && *next.departing() == departing(&next, &self.members) {
@@ -223,7 +256,7 @@ impl Machine {
         if self.proposals.remove(&proposal.id) {
             self.events.push(Event::Applied { id: proposal.id, outcome });
         }
-        next
+        Ok(next)
     }
 
     /// A change of members takes effect. Both the library and this machine refuse what cannot be, and so does every

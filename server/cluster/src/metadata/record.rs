@@ -20,7 +20,7 @@ use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 
 use super::wire;
-use crate::topology::{GroupId, Joiner, RaftId, Topology};
+use crate::topology::{ClusterVersion, GroupId, Joiner, RaftId, Topology};
 
 /// The values beside the log. The names are what a disk calls them; they never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -65,15 +65,24 @@ impl PersistBatch {
     /// Makes a blank disk that of a group of one. Nothing is special about a founder afterwards: its log begins with a
     /// snapshot that holds the group's members, as that of each later member does.
     pub fn found(group: GroupId, founder: Joiner) -> Self {
-        let id = RaftId(wire::FIRST_INDEX);
+        Self::found_at(group, founder, ClusterVersion::LATEST)
+    }
+
+    /// Like [`Self::found`], at a chosen cluster version.
+    pub fn found_at(group: GroupId, founder: Joiner, version: ClusterVersion) -> Self {
         let topology = Topology::singleton(group, LogIndex(wire::FIRST_INDEX), founder);
+        Self::bootstrap(&topology.at_version(version), RaftId(wire::FIRST_INDEX))
+    }
+
+    /// Replaces the disk's contents with a new group that starts from `topology`, with `id` as its only voter.
+    pub fn bootstrap(topology: &Topology, id: RaftId) -> Self {
+        let (group, index) = (topology.group(), topology.applied().0);
         let mut snapshot = Snapshot::default();
         snapshot.set_data(topology.encode().into());
-        snapshot.mut_metadata().index = wire::FIRST_INDEX;
+        snapshot.mut_metadata().index = index;
         snapshot.mut_metadata().term = wire::FIRST_TERM;
         snapshot.mut_metadata().set_conf_state(ConfState::from((vec![id.0], vec![])));
-        let hard_state =
-            HardState { term: wire::FIRST_TERM, commit: wire::FIRST_INDEX, ..HardState::default() };
+        let hard_state = HardState { term: wire::FIRST_TERM, commit: index, ..HardState::default() };
         Self {
             delete: vec![0..=u64::MAX],
             put: Vec::new(),
@@ -81,7 +90,7 @@ impl PersistBatch {
                 (ValueKey::Identity, Some(encode_identity(group, id))),
                 (ValueKey::HardState, Some(encode_hard_state(&hard_state))),
                 (ValueKey::Applied, Some(encode_applied(&snapshot))),
-                (ValueKey::Compaction, Some(encode_compaction(wire::FIRST_INDEX, wire::FIRST_TERM))),
+                (ValueKey::Compaction, Some(encode_compaction(index, wire::FIRST_TERM))),
             ],
         }
     }

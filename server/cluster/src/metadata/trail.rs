@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use nuthatch_proto::ids::LogIndex;
 
-use crate::topology::{Proposal, Topology};
+use crate::topology::{ClusterVersion, Proposal, Topology};
 
 /// How many are kept. Who lacks more is sent the topology.
 const KEPT: usize = 8;
@@ -44,9 +44,10 @@ impl Trail {
         Some(self.proposals.range(first..).map(|proposal| &**proposal))
     }
 
-    /// What the next of them makes of a topology; none if it is no proposal.
+    /// What the next of them makes of a topology; none if this build cannot apply it.
     pub fn follow(topology: &Topology, proposal: &[u8]) -> Option<Topology> {
         let index = LogIndex(topology.applied().0.checked_add(1)?);
-        Some(topology.apply_proposal(index, &Proposal::decode(proposal).ok()?).0)
+        let (next, _) = topology.apply_proposal(index, &Proposal::decode(proposal).ok()?);
+        (next.version() <= ClusterVersion::LATEST).then_some(next)
     }
 }

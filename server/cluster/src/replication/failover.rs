@@ -14,7 +14,8 @@
 //! or its process is known to be over, or the suspicion lasts: a primary that is heard here can have the member removed,
 //! and has the time to. Members answer a fence when their promises are over. Whoever has answered shortly after the
 //! first did is the new in-sync set; among them the highest position is promoted, and of equals one that is not
-//! drained. A round that nobody answers ends: the primary has been alive for all of them.
+//! drained, then by priority. A member of priority 0 takes part only when an operator names it.
+//! A round that nobody answers ends: the primary has been alive for all of them.
 //!
 //! An operator can have a primary replaced that is alive: one may answer its replicas and no client. Then the fences are
 //! forced: the members give no new promise meanwhile, and those that they gave are soon over.
@@ -28,7 +29,7 @@ use super::member::Outcome;
 use super::message::{Change, Fence, FenceAnswer, Fenced, Proposed, Suspect};
 use super::position::Position;
 use super::timing::{Time, Timings};
-use crate::topology::{Grant, Shard, ShardState};
+use crate::topology::{Grant, Priorities, Shard, ShardState};
 
 /// What a metadata leader learns of a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,6 +110,7 @@ pub struct Failover {
     timings: Timings,
     shard: Shard,
     primary_lives: bool,
+    priorities: Priorities,
     heard: Time,
     suspected: Option<Suspicion>,
     round: Option<Round>,
@@ -119,7 +121,21 @@ impl Failover {
     /// The machine of a node that has just become the leader, and has heard nothing yet.
     pub fn new(now: Time, timings: Timings, shard: Shard, primary_lives: bool) -> Self {
         let (heard, suspected, round) = (now, None, None);
-        Self { timings, shard, primary_lives, heard, suspected, round, proposals: 0 }
+        Self {
+            timings,
+            shard,
+            primary_lives,
+            priorities: Priorities::default(),
+            heard,
+            suspected,
+            round,
+            proposals: 0,
+        }
+    }
+
+    /// Sets the members' priorities. Call it before the [`FailoverInput::View`] of the same topology.
+    pub fn set_priorities(&mut self, priorities: Priorities) {
+        self.priorities = priorities;
     }
 
     /// One step. Outputs are added to `out`.
@@ -146,7 +162,11 @@ impl Failover {
         (self.shard, self.primary_lives) = (shard, primary_lives);
         // Whoever has left the in-sync set does not matter to the primary any more.
         self.suspected.take_if(|suspicion| !self.shard.isr.contains(&suspicion.by));
-        let candidates: Vec<Grant> = self.candidates().collect();
+        self.update_round(now);
+    }
+
+    fn update_round(&mut self, now: Time) {
+        let candidates: Vec<Grant> = self.eligible(self.round.as_ref().and_then(|round| round.to)).collect();
         if let Some(round) = &mut self.round {
             round.asked.retain(|asked| candidates.contains(&asked.member));
             let known: Vec<Grant> = round.asked.iter().map(|asked| asked.member).collect();
@@ -176,6 +196,12 @@ impl Failover {
         member != self.shard.primary && self.shard.is_in_sync(member)
     }
 
+    /// The candidates that allow automatic promotion, and the one that an operator has named.
+    fn eligible(&self, named: Option<NodeId>) -> impl Iterator<Item = Grant> {
+        self.candidates()
+            .filter(move |member| Some(member.node) == named || self.priorities.rank(member.node).is_some())
+    }
+
     fn begin_if_due(&mut self, now: Time) {
         let Timings { suspect_ms, insist_ms, retry_ms, .. } = self.timings;
         self.suspected.take_if(|suspicion| now.since(suspicion.last) > 3 * retry_ms);
@@ -183,21 +209,22 @@ impl Failover {
             now.since(self.heard) >= suspect_ms || now.since(suspicion.since) >= insist_ms
         });
         if self.round.is_none() && (due || !self.primary_lives) {
-            self.begin(now);
+            self.begin(now, None);
         }
     }
 
     /// A round that has begun already becomes the operator's.
     fn order(&mut self, now: Time, to: Option<NodeId>) {
-        self.begin(now);
+        self.begin(now, to);
         let Some(round) = self.round.as_mut().filter(|round| !round.forced) else { return };
         (round.began, round.to, round.forced) = (now, to, true);
         round.asked.iter_mut().for_each(|asked| asked.again = now);
+        self.update_round(now);
     }
 
-    fn begin(&mut self, now: Time) {
+    fn begin(&mut self, now: Time, named: Option<NodeId>) {
         let asked: Vec<_> =
-            self.candidates().map(|member| Asked { member, again: now, position: None }).collect();
+            self.eligible(named).map(|member| Asked { member, again: now, position: None }).collect();
         if self.round.is_none() && !asked.is_empty() && self.shard.state == ShardState::Active {
             self.round =
                 Some(Round { began: now, asked, first: None, to: None, forced: false, proposed: None });
@@ -242,7 +269,8 @@ impl Failover {
         }
         let fenced = || round.asked.iter().filter(|asked| asked.position.is_some());
         let preferred = |&&Asked { member, position, .. }: &&Asked| {
-            (Some(member.node) == round.to, position, !self.shard.is_drained(member), member)
+            let rank = self.priorities.rank(member.node);
+            (Some(member.node) == round.to, position, !self.shard.is_drained(member), rank, member)
         };
         let Some(best) = fenced().max_by_key(preferred) else { return };
         let change = Change::Promote {

@@ -21,7 +21,7 @@ use super::primary::{Primary, Standing};
 use super::replica::Replica;
 use super::timing::{Promise, Time, Timings};
 use crate::mutation::Rules;
-use crate::topology::{Grant, Shard};
+use crate::topology::{Grant, Priorities, Shard};
 
 /// What a member is told about its surroundings.
 #[derive(Debug, Default, Clone, Copy)]
@@ -197,6 +197,7 @@ pub(super) struct Own {
     pub(super) proposals: u64,
     /// This life is about to end: it is to be in no in-sync set any more.
     pub(super) leaves: bool,
+    pub(super) priorities: Priorities,
 }
 
 impl Own {
@@ -258,6 +259,7 @@ impl Member {
             session: Session(0),
             proposals: 0,
             leaves: false,
+            priorities: Priorities::default(),
         };
         let mut member = Self { own, part: Part::Replica(Replica::new(now)) };
         member.take_part(now, out);
@@ -369,6 +371,11 @@ impl Member {
             self.part = Part::Replica(Replica::new(now));
         }
         self.input(now, Input::Tick, out);
+    }
+
+    /// Sets the priorities by which a primary that shuts down chooses its successor.
+    pub fn set_priorities(&mut self, priorities: Priorities) {
+        self.own.priorities = priorities;
     }
 
     /// Its life.

@@ -61,6 +61,9 @@ fn line(text: &mut String, topology: &Topology, view: &LocalView, node: &Node, r
         Health::Suspected => ",fail?",
         Health::Failed => ",fail",
     });
+    if primary.is_some() && node.profile.priority == 0 {
+        text.push_str(",nofailover");
+    }
     match primary {
         Some(primary) => {
             let _ = write!(text, " {primary}");

@@ -30,7 +30,8 @@ pub fn shards(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>
 
 fn member(view: &LocalView, shard: &Shard, node: &Node, reply: &mut ReplyWriter<'_>) {
     let address = &node.address;
-    reply.map(if address.hostname.is_empty() { 7 } else { 8 });
+    let zone = &node.profile.zone;
+    reply.map(7 + usize::from(!address.hostname.is_empty()) + usize::from(!zone.is_empty()));
     reply.bulk(b"id");
     reply.bulk(node.id.to_string().as_bytes());
     reply.bulk(b"port");
@@ -55,4 +56,8 @@ fn member(view: &LocalView, shard: &Shard, node: &Node, reply: &mut ReplyWriter<
         Health::Well | Health::Suspected if super::is_in_sync(shard, node) => b"online",
         Health::Well | Health::Suspected => b"loading",
     });
+    if !zone.is_empty() {
+        reply.bulk(b"availability-zone");
+        reply.bulk(zone.as_bytes());
+    }
 }

@@ -9,12 +9,12 @@ use super::super::record::{PersistBatch, ValueKey};
 use super::super::{Event, TICK_MS};
 use super::*;
 use crate::topology::arbitrary::{joiner, node_id};
-use crate::topology::{Outcome, TopologyChange};
+use crate::topology::{ClusterVersion, Profile, TopologyChange};
 
 const GROUP: GroupId = GroupId([9; 16]);
 
 /// Two maps that never fail.
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct Disk {
     entries: BTreeMap<u64, Vec<u8>>,
     values: BTreeMap<ValueKey, Vec<u8>>,
@@ -529,4 +529,76 @@ fn the_trail_leads_from_an_earlier_topology_to_the_present_one_or_nowhere() {
         earlier.push(Topology::decode(&now.encode()).expect("it was encoded"));
     }
     assert!(led > earlier.len(), "{led}");
+}
+
+#[test]
+fn an_unknown_kind_of_change_halts_every_member_before_the_entry() {
+    use nuthatch_proto::rpc;
+    let (mut group, ids) = Group::of_three();
+    let before = group.at(1).status().applied;
+    let changes = vec![rpc::TopologyChange { kind: None }];
+    let unknown = rpc::TopologyProposal { node: node_id(1).0.to_vec().into(), seq: 99, changes };
+    group.at(1).raw.propose(Vec::new(), unknown.encode_to_vec()).unwrap();
+    group.propose(1, setting("later")).unwrap();
+    group.tick(60);
+    for id in ids {
+        assert_eq!(group.at(id).halt().map(|halt| halt.index.0), Some(before.0 + 1));
+        assert_eq!(group.at(id).status().applied, before);
+    }
+}
+
+#[test]
+fn a_version_beyond_this_build_halts_the_machine_also_after_a_restart() {
+    let mut group = Group::founded();
+    let later = ClusterVersion(ClusterVersion::LATEST.0 + 1);
+    let raise = group.at(1).topology().unwrap().next_version(|_| Some(later)).unwrap();
+    group.propose(1, vec![raise]).unwrap();
+    group.run();
+    group.restart(1);
+    assert_eq!(group.at(1).halt().map(|halt| &halt.cause), Some(&DecodeError::TooNew(later)));
+}
+
+#[test]
+fn a_change_of_a_later_version_stays_out_of_the_log() {
+    let mut group = Group::default();
+    group.add(PersistBatch::found_at(GROUP, joiner(1, Vec::new()), ClusterVersion::V1), 1);
+    let last = group.at(1).status().last;
+    let change = TopologyChange::SetProfile { node: node_id(1), profile: Profile::default() };
+    let id = group.propose(1, vec![change]).unwrap();
+    group.run();
+    assert!(matches!(group.outcome(id), Some(Outcome::Rejected { .. })));
+    assert_eq!(group.at(1).status().last, last);
+}
+
+/// Commits a change, and then puts the voter's disk back to before it.
+fn roll_back(group: &mut Group, voter: u64) {
+    let backup = group.nodes[&voter].0.clone();
+    group.propose(1, setting("after the backup")).unwrap();
+    group.tick(4);
+    group.nodes.get_mut(&voter).unwrap().0 = backup;
+    group.restart(voter);
+}
+
+#[test]
+fn a_voter_restored_from_a_backup_catches_up_under_the_same_leader() {
+    let (mut group, [_, restored, _]) = Group::of_three();
+    roll_back(&mut group, restored);
+    group.tick(8);
+    assert_eq!(group.at(restored).topology().cloned(), group.at(1).topology().cloned());
+    assert_eq!((group.leader(), group.at(restored).lost_entries()), (1, None));
+}
+
+#[test]
+fn a_voter_that_knows_of_its_loss_elects_no_leader_without_the_entries() {
+    let (mut group, [leader, restored, behind]) = Group::of_three();
+    group.cut.insert(behind);
+    roll_back(&mut group, restored);
+    group.deaf.insert(leader);
+    group.tick(4);
+    (group.cut, group.deaf) = ([leader].into(), BTreeSet::new());
+    group.tick(100);
+    assert_eq!((group.at(restored).leader(), group.at(behind).leader()), (None, None));
+    group.cut.clear();
+    group.tick(100);
+    assert_eq!((group.leader(), group.at(restored).lost_entries()), (leader, None));
 }

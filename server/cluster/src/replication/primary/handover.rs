@@ -46,15 +46,19 @@ impl Primary {
         }
     }
 
-    /// Who can take over: that node, or whoever is the furthest; a drained member last.
+    /// Who can take over: that node, or by priority and then the furthest; a drained member last.
     fn successor(&self, own: &Own, to: Option<NodeId>) -> Option<Grant> {
+        let rank = |peer: &Peer| own.priorities.rank(peer.grant.node);
         let fit = |peer: &&Peer| {
             own.shard.is_in_sync(peer.grant)
                 && peer.stage == Stage::Streaming
-                && to.is_none_or(|node| peer.grant.node == node)
+                && to.map_or(rank(peer).is_some(), |node| peer.grant.node == node)
         };
-        let best =
-            self.peers.iter().filter(fit).max_by_key(|peer| (!own.shard.is_drained(peer.grant), peer.acked));
+        let best = self
+            .peers
+            .iter()
+            .filter(fit)
+            .max_by_key(|peer| (!own.shard.is_drained(peer.grant), rank(peer), peer.acked));
         best.filter(|_| self.serving).map(|peer| peer.grant)
     }
 

@@ -223,3 +223,24 @@ fn a_round_goes_on_with_who_is_in_sync_now() {
     leader.at(600, FailoverInput::View { shard: shard(1, 1, &[1], 9), primary_lives: false });
     assert!(!leader.failover.is_under_way(), "nobody is left to be asked");
 }
+
+#[test]
+fn priority_decides_between_equally_current_replicas() {
+    for (offset, chosen) in [(91, 2), (90, 3)] {
+        let mut leader = Leader::new();
+        leader.failover.set_priorities([(grant(2).node, 1)].into_iter().collect());
+        leader.suspect(410, 2);
+        leader.answer(420, 2, fenced(1, offset));
+        let out = leader.answer(420, 3, fenced(1, 91));
+        assert_eq!(promoted(&out).map(|(primary, _)| primary), Some(grant(chosen)));
+    }
+}
+
+#[test]
+fn a_replica_of_priority_zero_is_promoted_only_by_name() {
+    let mut leader = Leader::new();
+    leader.failover.set_priorities([2, 3].map(|member| (grant(member).node, 0)).into_iter().collect());
+    assert_eq!(leader.suspect(410, 2), []);
+    leader.at(420, FailoverInput::Order { to: Some(grant(2).node) });
+    assert_eq!(promoted(&leader.answer(430, 2, fenced(1, 91))), Some((grant(2), vec![grant(2)])));
+}

@@ -1,0 +1,151 @@
+//! Spreads each shard's copies over availability zones by swapping replicas between shards.
+//!
+//! A swap keeps the number of copies of both shards. It must add a zone to one shard and take none from the other,
+//! so the swaps come to an end. Both replicas need a full resync, so one swap runs at a time, and only while every
+//! copy in the cluster is in sync and no slots move.
+
+use crate::topology::{Migration, Node, Shard, Topology, TopologyChange};
+
+/// Two replicas that should trade shards.
+#[derive(Debug, Clone, Copy)]
+pub struct Swap<'a> {
+    /// Each replica with the shard that it leaves.
+    pub replicas: [(&'a Node, &'a Shard); 2],
+}
+
+impl Swap<'_> {
+    /// The changes, to be proposed together.
+    pub fn changes(&self) -> Vec<TopologyChange> {
+        let [(first, first_shard), (second, second_shard)] = self.replicas;
+        vec![
+            TopologyChange::Replicate { node: first.id, primary: second_shard.primary.node },
+            TopologyChange::Replicate { node: second.id, primary: first_shard.primary.node },
+        ]
+    }
+}
+
+/// The next swap that improves the spread and leaves both shards `min_copies` in-sync copies meanwhile.
+pub fn next_swap<'a>(topology: &'a Topology, min_copies: usize) -> Option<Swap<'a>> {
+    let members = |shard: &'a Shard| shard.members().filter_map(|id| topology.node(id));
+    let takes_part = |shard: &&'a Shard| {
+        shard.replicas.len() >= min_copies
+            && members(shard).all(|node| !node.profile.zone.is_empty())
+            && topology.has_slots(shard.id)
+    };
+    let movable = |shard: &'a Shard| {
+        members(shard).skip(1).filter(|node| !node.profile.pinned).map(move |node| (node, shard))
+    };
+    let replicas: Vec<_> = topology.shards().iter().filter(takes_part).flat_map(movable).collect();
+    if replicas.is_empty() || !is_settled(topology) {
+        return None;
+    }
+    // Whether `node` would be the only copy in its zone if it had the place of `replica`.
+    let adds_zone = |node: &Node, (replica, shard): (&Node, &'a Shard)| {
+        members(shard).all(|other| other.id == replica.id || other.profile.zone != node.profile.zone)
+    };
+    replicas.iter().filter(|place| !adds_zone(place.0, **place)).find_map(|&crowded| {
+        let partner = replicas.iter().copied().find(|&other| {
+            let loses_no_zone = adds_zone(crowded.0, other) || !adds_zone(other.0, other);
+            adds_zone(other.0, crowded) && loses_no_zone
+        })?;
+        Some(Swap { replicas: [crowded, partner] })
+    })
+}
+
+fn is_settled(topology: &Topology) -> bool {
+    let is_whole = |shard: &Shard| {
+        let is_live = |copy: &&crate::topology::Grant| {
+            let is_current =
+                topology.node(copy.node).is_some_and(|node| node.incarnation == copy.incarnation);
+            is_current && !topology.has_failed(copy.node) && !shard.is_drained(**copy)
+        };
+        shard.isr.iter().filter(is_live).count() == shard.members().count() || !topology.has_slots(shard.id)
+    };
+    topology.shards().iter().all(is_whole) && topology.migrations().iter().all(Migration::has_ended)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::topology::arbitrary::{after, alone, joiner, life, node_id};
+    use crate::topology::{ClusterVersion, Profile, Role, SlotRange};
+
+    fn apply(topology: Topology, changes: &[TopologyChange]) -> Topology {
+        changes.iter().fold(topology, |topology, change| after(&topology, change).unwrap())
+    }
+
+    fn sync_all(mut topology: Topology) -> Topology {
+        for node in topology.shards().iter().flat_map(|shard| shard.replicas.clone()).collect::<Vec<_>>() {
+            let &Shard { id: shard, epoch, isr_version, primary: by, .. } = topology.shard_of(node).unwrap();
+            let member = life(&topology, node);
+            topology = apply(topology, &[TopologyChange::GrowIsr { shard, epoch, isr_version, by, member }]);
+        }
+        topology
+    }
+
+    /// A word per shard and a letter per member's zone: `-` has none, and a capital is pinned.
+    fn cluster(layout: &str) -> Topology {
+        let mut changes = Vec::new();
+        for (first, zones) in (10..).step_by(10).zip(layout.split_whitespace()) {
+            for (number, letter) in (first..).zip(zones.chars()) {
+                let (node, zone) = (node_id(number), letter.to_lowercase().filter(|c| *c != '-').collect());
+                let slots = SlotRange::from_numbers(first.into(), first.into()).filter(|_| number == first);
+                let profile = Profile { zone, pinned: letter.is_uppercase(), ..Profile::default() };
+                changes.push(TopologyChange::Join {
+                    joiner: joiner(number, Vec::from_iter(slots)),
+                    role: Role::Watcher,
+                });
+                changes.push(TopologyChange::SetProfile { node, profile });
+                changes.extend(
+                    (number != first).then(|| TopologyChange::Replicate { node, primary: node_id(first) }),
+                );
+            }
+        }
+        sync_all(apply(alone().at_version(ClusterVersion::V2), &changes))
+    }
+
+    fn zone_counts(topology: &Topology) -> Vec<usize> {
+        let zone = |id| &topology.node(id).unwrap().profile.zone;
+        topology.shards()[1..]
+            .iter()
+            .map(|shard| shard.members().map(zone).collect::<BTreeSet<_>>().len())
+            .collect()
+    }
+
+    fn settle(mut topology: Topology) -> Topology {
+        while let Some(swap) = next_swap(&topology, 1) {
+            let swapped = apply(topology.clone(), &swap.changes());
+            let (before, now) = (zone_counts(&topology), zone_counts(&swapped));
+            assert!(before != now && before.iter().zip(&now).all(|(before, now)| before <= now));
+            assert!(next_swap(&swapped, 1).is_none(), "one swap at a time");
+            topology = sync_all(swapped);
+        }
+        topology
+    }
+
+    #[test]
+    fn shards_in_one_zone_each_are_spread() {
+        assert_eq!(zone_counts(&settle(cluster("aa bb cc"))), [2, 2, 2]);
+        assert_eq!(zone_counts(&settle(cluster("aaa bbb ccc"))), [3, 3, 3]);
+    }
+
+    #[test]
+    fn replicas_stay_when_pinned_needed_or_of_no_use_elsewhere() {
+        for (layout, min_copies) in [("aA bb", 1), ("aa -b", 1), ("aa ab", 1), ("ab ba", 1), ("aa bb", 2)] {
+            assert!(next_swap(&cluster(layout), min_copies).is_none(), "{layout}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn every_swap_improves_the_spread(layout in "([abc]{1,3} ){2,4}") {
+            prop_assert_eq!(settle(cluster(&layout)).broken_invariant(), None);
+        }
+    }
+}
