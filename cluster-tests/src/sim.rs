@@ -24,6 +24,7 @@ pub mod node;
 pub mod random;
 pub mod seeds;
 pub mod succession;
+pub mod upgrade;
 pub mod workload;
 pub mod world;
 
@@ -68,6 +69,8 @@ pub struct Report {
     pub member_changes: u64,
     /// Promotions of one node after another in a shard that went on with its data.
     pub promotions: u64,
+    /// Drills that were carried through.
+    pub drills: u64,
     /// Virtual milliseconds from the end of the faults until all was at rest.
     pub healed_ms: u64,
 }
@@ -83,6 +86,7 @@ impl AddAssign for Report {
         self.snapshots += other.snapshots;
         self.member_changes += other.member_changes;
         self.promotions += other.promotions;
+        self.drills += other.drills;
         self.healed_ms = self.healed_ms.max(other.healed_ms);
     }
 }

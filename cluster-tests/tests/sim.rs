@@ -6,7 +6,7 @@
 
 use nuthatch_cluster_tests::sim::Mutation;
 use nuthatch_cluster_tests::sim::seeds::variable;
-use nuthatch_cluster_tests::sim::world::{Options, RUNS};
+use nuthatch_cluster_tests::sim::world::{Drill, Options, RUNS};
 
 /// How many seeds a test run tries.
 const SEEDS: u64 = 300;
@@ -24,6 +24,27 @@ fn promises_hold_under_faults() {
 fn promises_hold_from_election_to_election() {
     let seeds = variable("NUTHATCH_SIM_SEEDS").unwrap_or(SEEDS) / 10;
     let _ = RUNS.check_seeds(seeds, Options { harsh: true, ..Options::default() });
+}
+
+fn check_drill(drill: Drill) {
+    let seeds = variable("NUTHATCH_SIM_SEEDS").unwrap_or(SEEDS) / 10;
+    let total = RUNS.check_seeds(seeds, Options { drill: Some(drill), ..Options::default() });
+    assert!(variable("NUTHATCH_SIM_SEED").is_some() || total.drills > 0, "no run went through the drill");
+}
+
+#[test]
+fn promises_hold_through_a_rolling_upgrade() {
+    check_drill(Drill::Upgrade);
+}
+
+#[test]
+fn promises_hold_through_a_voters_rollback() {
+    check_drill(Drill::Rollback);
+}
+
+#[test]
+fn promises_hold_through_a_forced_recovery() {
+    check_drill(Drill::Disaster);
 }
 
 // Seeds that failed once. Each stands for its story only as long as the world stays as it is; the machine's own tests

@@ -67,7 +67,7 @@ fn life(topology: &Topology, node: NodeId) -> Option<Grant> {
 }
 
 /// A member's process says that it is another one.
-fn restart(topology: &Topology, node: NodeId, random: &mut Random) -> Option<TopologyChange> {
+pub(super) fn restart(topology: &Topology, node: NodeId, random: &mut Random) -> Option<TopologyChange> {
     let known = topology.node(node)?;
     let mut process = ProcessId([node.0[0]; 16]);
     process.0[..8].copy_from_slice(&random.bits().to_be_bytes());

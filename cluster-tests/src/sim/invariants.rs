@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nuthatch_cluster::metadata::{PersistBatch, ValueKey};
-use nuthatch_cluster::topology::{GroupId, Outcome, ProposalId, RaftId, Rejected, Topology};
+use nuthatch_cluster::topology::{GroupId, Outcome, ProposalId, RaftId, Rejected, Role, Topology};
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::rpc::{RaftConfChangeKind, RaftEntry, RaftSnapshot, raft_entry::Payload};
 use prost::Message as _;
@@ -63,18 +63,33 @@ pub struct Ledger {
 impl Ledger {
     /// The ledger of the group that this node has just founded.
     pub fn new(founder: &Node) -> Self {
+        Self::starting_at(
+            &Topology::singleton(founder.group, LogIndex(1), founder.joiner()).at_version(founder.founds_at),
+        )
+    }
+
+    /// A forced recovery has begun a new group. It must keep what was acknowledged up to `base`.
+    pub fn rebuilt(&mut self, topology: &Topology, base: LogIndex) {
+        let Self { mut acknowledged, mut outcomes, .. } =
+            std::mem::replace(self, Self::starting_at(topology));
+        acknowledged.values_mut().for_each(|writes| writes.retain(|(index, _)| *index <= base));
+        outcomes.retain(|_, outcome| outcome.index() <= base);
+        (self.acknowledged, self.outcomes) = (acknowledged, outcomes);
+    }
+
+    fn starting_at(topology: &Topology) -> Self {
         Self {
-            group: founder.group,
+            group: topology.group(),
             leaders: BTreeMap::new(),
             committed: BTreeMap::new(),
             applied: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             last_acknowledged: 0,
-            voters: BTreeSet::from([founder.raft_id]),
+            voters: topology.nodes_in_role(Role::Voter).map(|node| node.raft_id).collect(),
             learners: BTreeSet::new(),
-            replayed: 1,
-            succession: Succession::new(founder.group, founder.joiner()),
+            replayed: topology.applied().0,
+            succession: Succession::new(topology.clone()),
             member_changes: 0,
             seen: BTreeMap::new(),
         }

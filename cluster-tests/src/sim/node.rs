@@ -13,7 +13,8 @@ use nuthatch_cluster::metadata::{
     ReadError, ReadId, ValueKey,
 };
 use nuthatch_cluster::topology::{
-    Address, GroupId, Joiner, Outcome, ProcessId, Proposal, ProposalId, RaftId, StorageId, Topology,
+    Address, ClusterVersion, GroupId, Joiner, Outcome, ProcessId, Proposal, ProposalId, RaftId, StorageId,
+    Topology,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId, ShardId};
 use nuthatch_proto::rpc::{MetadataHardState, RaftMessage};
@@ -127,6 +128,8 @@ pub struct Node {
     pub process: Option<Process>,
     /// How many milliseconds a sync takes at most.
     pub sync_ms_max: u64,
+    /// The version of a group that it founds.
+    pub founds_at: ClusterVersion,
 }
 
 impl Node {
@@ -142,6 +145,7 @@ impl Node {
             group: GroupId([0; 16]),
             raft_id: RaftId(0),
             process: None,
+            founds_at: ClusterVersion::LATEST,
             sync_ms_max: [2, 10, 40][random.below(3)],
         }
     }
@@ -171,7 +175,7 @@ impl Node {
             let mut group = [0; 16];
             group[..8].copy_from_slice(&random.bits().to_be_bytes());
             self.group = GroupId(group);
-            self.disk.write(PersistBatch::found(self.group, self.joiner()));
+            self.disk.write(PersistBatch::found_at(self.group, self.joiner(), self.founds_at));
             self.disk.sync();
         }
         let restored = self.disk.image().read().map_err(|error| format!("node {}: {error}", self.place))?;

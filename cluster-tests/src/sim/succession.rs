@@ -10,9 +10,7 @@
 //! - **no empty election**: data begins from nothing where there was none to lose, or by the operator's word after the
 //!   last copy was lost.
 
-use nuthatch_cluster::topology::{
-    ClusterVersion, Grant, GroupId, Joiner, Proposal, Shard, Topology, TopologyChange,
-};
+use nuthatch_cluster::topology::{Grant, Proposal, Shard, Topology, TopologyChange};
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::rpc::{RaftEntry, raft_entry::Payload};
 use prost::Message as _;
@@ -26,11 +24,8 @@ pub struct Succession {
 
 impl Succession {
     /// Before the first entry.
-    pub fn new(group: GroupId, founder: Joiner) -> Self {
-        Self {
-            topology: Topology::singleton(group, LogIndex(1), founder).at_version(ClusterVersion::LATEST),
-            promotions: 0,
-        }
+    pub fn new(topology: Topology) -> Self {
+        Self { topology, promotions: 0 }
     }
 
     /// How often another became the primary of a shard that goes on with its data.
@@ -44,6 +39,7 @@ impl Succession {
         let Some(Payload::Proposal(bytes)) = entry.payload else { return Ok(()) };
         let proposal = Proposal::decode(&bytes).map_err(|error| error.to_string())?;
         let (next, _) = self.topology.apply_proposal(LogIndex(index), &proposal);
+        super::upgrade::check(&self.topology, &next, &proposal.changes)?;
         if next.shards() != self.topology.shards() {
             let broken = next.broken_invariant().map(str::to_owned);
             let broken = broken.or_else(|| broken_rule(&self.topology, &next, &proposal.changes));

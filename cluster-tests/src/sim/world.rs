@@ -3,13 +3,14 @@
 //! A run has two parts. While faults last, writers write, nodes join, and things go wrong. Then the network is healed
 //! and every node is started, no new request begins, and within [`REST_MS_MAX`] all must be at rest.
 
+mod drills;
 mod requests;
 mod rest;
 mod strikes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use nuthatch_cluster::topology::{GroupId, RaftId};
+use nuthatch_cluster::topology::{ClusterVersion, GroupId, RaftId};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::rpc::{RaftMessage, RaftMessageKind};
 
@@ -21,6 +22,8 @@ use super::random::Random;
 use super::seeds::Runs;
 use super::workload::{Client, Numbers, Purpose};
 use super::{Mutation, Report, Violation};
+
+pub use drills::Drill;
 
 /// How long faults last, in virtual milliseconds.
 const FAULTS_MS: u64 = 10_000;
@@ -38,6 +41,8 @@ pub struct Options {
     pub mutation: Option<Mutation>,
     /// Whether three nodes are to have nothing but elections: crashes and cuts, one after the other.
     pub harsh: bool,
+    /// A procedure to go through.
+    pub drill: Option<Drill>,
     /// Whether to keep the last events as text.
     pub trace: bool,
 }
@@ -55,6 +60,7 @@ enum Happening {
     CrashAfterVote(Place, u64, RaftId),
     CrashAtSync(Place, u64),
     Fault,
+    Drill(Drill),
     Upkeep,
     Heal,
 }
@@ -88,6 +94,7 @@ pub struct World {
     lost: BTreeSet<RaftId>,
     /// Nodes that were forgotten and wait until they are out of the group, with their numbers.
     leaving: BTreeMap<Place, RaftId>,
+    backup: Option<drills::Backup>,
     healed_at: Option<u64>,
     report: Report,
     trace: VecDeque<String>,
@@ -113,6 +120,9 @@ impl World {
         let places = if options.harsh { 3 } else { [1, 2, 3, 3, 3, 4, 5, 5, 6, 7][random.below(10)] };
         let mut nodes: Vec<_> = (0..places).map(|place| Node::new(place, &mut random)).collect();
         let numbers = BTreeMap::new();
+        if options.drill == Some(Drill::Upgrade) {
+            nodes[0].founds_at = ClusterVersion::V1;
+        }
         let _ = nodes[0].start(&mut random);
         let ledger = Ledger::new(&nodes[0]);
         let writers = 1 + random.below(6);
@@ -148,6 +158,7 @@ impl World {
             strangers: BTreeSet::new(),
             lost: BTreeSet::new(),
             leaving: BTreeMap::new(),
+            backup: None,
             healed_at: None,
             report: Report::default(),
             trace: VecDeque::new(),
@@ -167,6 +178,10 @@ impl World {
         }
         self.after(UPKEEP_MS, Happening::Upkeep);
         self.after(3_000, Happening::Fault);
+        if let Some(drill) = self.options.drill {
+            let ms = self.random.within(3_000..FAULTS_MS);
+            self.after(ms, Happening::Drill(drill));
+        }
         self.after(FAULTS_MS, Happening::Heal);
     }
 
@@ -177,7 +192,10 @@ impl World {
             self.note(&happening);
             self.happen(happening)?;
             if let Some(since) = self.healed_at {
-                if self.at_rest()? {
+                if self.at_rest()? && !self.restore_backup()? {
+                    let last = self.leader().and_then(|leader| self.topology_at(leader));
+                    self.report.drills +=
+                        u64::from(last.is_some_and(|last| last.version() > self.nodes[0].founds_at));
                     self.report.healed_ms = self.now - since;
                     (self.report.committed, self.report.terms, self.report.member_changes) =
                         self.ledger.totals();
@@ -262,6 +280,7 @@ impl World {
                 self.after(pause, Happening::Fault);
             }
             Happening::Fault => {}
+            Happening::Drill(drill) => self.drill(drill)?,
             Happening::Upkeep => {
                 self.after(UPKEEP_MS, Happening::Upkeep);
                 self.upkeep()?;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use nuthatch_cluster::topology::{Outcome, RaftId, Role, Topology, TopologyChange};
 
-use super::super::copies;
-use super::{Answer, Asker, Client, Happening, Input, Mutation, Place, Purpose, World};
+use super::super::{copies, upgrade};
+use super::{Answer, Asker, Client, Drill, Happening, Input, Mutation, Place, Purpose, World};
 
 impl World {
     pub(super) fn wake(&mut self, number: usize) {
@@ -50,10 +50,13 @@ impl World {
             return None;
         }
         let topology = self.topology_at(self.clients[client].gateway)?;
+        if self.options.drill == Some(Drill::Upgrade) && self.copies.chance(200) {
+            return upgrade::change(&topology, &mut self.copies);
+        }
         copies::change(&topology, &mut self.copies)
     }
 
-    fn topology_at(&self, place: Place) -> Option<Arc<Topology>> {
+    pub(super) fn topology_at(&self, place: Place) -> Option<Arc<Topology>> {
         let node = &self.nodes[place];
         let process = node.process.as_ref().filter(|_| node.group == self.ledger.group())?;
         process.machine.topology().cloned()

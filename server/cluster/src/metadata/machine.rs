@@ -28,7 +28,7 @@ use super::ready::{Event, Halt};
 use super::record::Restored;
 use super::trail::Trail;
 use super::{ELECTION_TICKS, HEARTBEAT_TICKS, MetadataConfig, PROPOSAL_BYTES_MAX, ReadId, election, wire};
-use crate::topology::{DecodeError, GroupId, Outcome, Proposal, ProposalId, RaftId, Role, Topology};
+use crate::topology::{DecodeError, GroupId, Proposal, ProposalId, RaftId, Role, Topology};
 
 /// How many proposals of this node may wait for their outcome.
 const PROPOSALS_MAX: usize = 1024;
@@ -80,7 +80,8 @@ pub enum ProposeError {
     /// It would not fit an entry.
     #[error("the proposal is longer than {PROPOSAL_BYTES_MAX} bytes")]
     TooLong,
-    /// Too much is waiting to be committed, or leadership is being handed over: try again in a moment.
+    /// Too much is waiting to be committed, leadership is being handed over, or the cluster version has yet to rise:
+    /// try again in a moment.
     #[error("the metadata group cannot accept proposals right now")]
     Busy,
 }
@@ -294,18 +295,10 @@ impl Machine {
         if self.proposals.len() >= PROPOSALS_MAX {
             return Err(ProposeError::Busy);
         }
-        if let Some(topology) = &self.topology
-            && let Err(rejected) =
-                proposal.changes.iter().try_for_each(|change| topology.check_version(change))
-        {
-            // A new leader may not have applied the entry that raised the version yet.
-            if !self.raw.raft.apply_to_current_term() {
-                return Err(ProposeError::Busy);
-            }
-            // Kept out of the log, where older members could not decode it.
-            let outcome = Outcome::Rejected { index: topology.applied(), error: rejected.to_string() };
-            self.events.push(Event::Applied { id: proposal.id, outcome });
-            return Ok(());
+        // Older members could not decode it. It is not rejected, because a later duplicate may be applied.
+        let version = self.topology.as_ref().map(|topology| topology.version());
+        if proposal.changes.iter().any(|change| Some(change.min_version()) > version) {
+            return Err(ProposeError::Busy);
         }
         let bytes = proposal.encode();
         if bytes.len() > PROPOSAL_BYTES_MAX {

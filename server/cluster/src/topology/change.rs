@@ -11,6 +11,7 @@
 mod drain;
 mod membership;
 mod migration;
+pub mod rebuild;
 mod replication;
 mod settings;
 mod slots;

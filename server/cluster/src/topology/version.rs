@@ -94,7 +94,8 @@ impl Topology {
             .then(|| TopologyChange::RaiseVersion { to, supporters: processes.collect() })
     }
 
-    pub(crate) fn check_version(&self, change: &TopologyChange) -> Result<(), Rejected> {
+    /// Rejects a change that belongs to a later version.
+    pub fn check_version(&self, change: &TopologyChange) -> Result<(), Rejected> {
         let (needed, current) = (change.min_version(), self.version);
         if needed <= current { Ok(()) } else { Err(Rejected::VersionTooLow { needed, current }) }
     }

@@ -9,7 +9,7 @@ use super::super::record::{PersistBatch, ValueKey};
 use super::super::{Event, TICK_MS};
 use super::*;
 use crate::topology::arbitrary::{joiner, node_id};
-use crate::topology::{ClusterVersion, Profile, TopologyChange};
+use crate::topology::{ClusterVersion, Outcome, Profile, TopologyChange};
 
 const GROUP: GroupId = GroupId([9; 16]);
 
@@ -387,7 +387,9 @@ fn messages_of_others_are_refused() {
     let local = RaftMessage { term: 0, ..heartbeat.clone() };
     assert!(matches!(group.at(second).step(local), Err(StepError::Implausible(Implausible::Number))));
     let ahead = RaftMessage { commit: 1_000, ..heartbeat.clone() };
-    assert!(matches!(group.at(second).step(ahead), Err(StepError::Implausible(Implausible::Commit))));
+    let committed = group.at(second).status().committed;
+    group.at(second).step(ahead).unwrap();
+    assert_eq!(group.at(second).status().committed, committed);
     group.at(second).step(heartbeat).expect("the real one");
 }
 
@@ -564,9 +566,7 @@ fn a_change_of_a_later_version_stays_out_of_the_log() {
     group.add(PersistBatch::found_at(GROUP, joiner(1, Vec::new()), ClusterVersion::V1), 1);
     let last = group.at(1).status().last;
     let change = TopologyChange::SetProfile { node: node_id(1), profile: Profile::default() };
-    let id = group.propose(1, vec![change]).unwrap();
-    group.run();
-    assert!(matches!(group.outcome(id), Some(Outcome::Rejected { .. })));
+    assert_eq!(group.propose(1, vec![change]), Err(ProposeError::Busy));
     assert_eq!(group.at(1).status().last, last);
 }
 

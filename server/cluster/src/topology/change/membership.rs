@@ -131,7 +131,7 @@ impl Topology {
         Ok(())
     }
 
-    fn remove(&mut self, index: LogIndex, id: NodeId) {
+    pub(super) fn remove(&mut self, index: LogIndex, id: NodeId) {
         self.withdraw(index, id);
         self.nodes.remove(&id);
         self.undrain(id);

@@ -211,7 +211,7 @@ impl Topology {
     }
 
     /// The life that a member is living.
-    fn registered(&self, node: NodeId) -> Option<Grant> {
+    pub(super) fn registered(&self, node: NodeId) -> Option<Grant> {
         self.node(node).map(|node| Grant { node: node.id, incarnation: node.incarnation })
     }
 
