@@ -48,12 +48,13 @@ impl Client {
     /// Runs any command, its name first, at the owner of its first key, or at any node if it has none. An error reply
     /// is an [`Error`].
     ///
-    /// Commands that change the connection (`SELECT`, `MULTI`, `SUBSCRIBE`...) are refused: others use it too.
+    /// Commands that change the connection (`SELECT`, `MULTI`, `SUBSCRIBE`...) or do not have exactly one reply
+    /// (`UNSUBSCRIBE`, `SYNC`...) are refused: others use the connection too.
     pub async fn command(&self, arguments: &[impl AsRef<[u8]>]) -> Result<Frame, Error> {
         let request = Request::new(arguments)?;
         let deadline = self.deadline();
         let node = self.cluster.target(request.slot);
-        let outcome = node.call(request.bytes.clone(), 1, deadline).await.into_last();
+        let outcome = self.cluster.call(&node, request.bytes.clone(), 1, deadline).await.into_last();
         self.settle(&request, node, outcome, deadline).await
     }
 
@@ -61,7 +62,7 @@ impl Client {
     pub async fn command_at(&self, address: &str, arguments: &[impl AsRef<[u8]>]) -> Result<Frame, Error> {
         let request = Request::new(arguments)?;
         let node = self.cluster.node(address);
-        let outcome = node.call(request.bytes.clone(), 1, self.deadline()).await.into_last();
+        let outcome = self.cluster.call(&node, request.bytes.clone(), 1, self.deadline()).await.into_last();
         conclude(&request, &node, outcome)
     }
 
@@ -90,6 +91,7 @@ impl Client {
         let mut course = Course::default();
         loop {
             let step = match &outcome {
+                Ok(reply) if request.is_in_doubt(reply) => Step::Done,
                 Ok(reply) => course.after_reply(reply),
                 Err(failure) if failure.kind.is_final() => Step::Done,
                 Err(failure) => course.after_failure(failure.unsent, request.repeatable),
@@ -103,9 +105,9 @@ impl Client {
                     let exchange = match moved {
                         Some(slot) => {
                             self.cluster.moved(slot, &address);
-                            next.call(request.bytes.clone(), 1, deadline).await
+                            self.cluster.call(&next, request.bytes.clone(), 1, deadline).await
                         }
-                        None => next.call(request.asking(), 2, deadline).await,
+                        None => self.cluster.call(&next, request.asking(), 2, deadline).await,
                     };
                     (next, exchange.into_last())
                 }
@@ -119,7 +121,7 @@ impl Client {
                         sleep_until(resume).await;
                     }
                     let next = self.cluster.target(request.slot);
-                    let exchange = next.call(request.bytes.clone(), 1, deadline).await;
+                    let exchange = self.cluster.call(&next, request.bytes.clone(), 1, deadline).await;
                     (next, exchange.into_last())
                 }
             };
@@ -130,7 +132,10 @@ impl Client {
 /// The end of a request: its reply, or an error that says what became of it.
 fn conclude(request: &Request, node: &Node, outcome: Result<Frame, Failure>) -> Result<Frame, Error> {
     let (kind, effect) = match outcome {
-        Ok(Frame::Error(text)) => (ErrorKind::Server(text), Effect::Rejected),
+        Ok(Frame::Error(text)) => {
+            let effect = request.atomicity.effect_of(&text);
+            (ErrorKind::Server(text), effect)
+        }
         Ok(reply) => return Ok(reply),
         Err(Failure { kind, unsent: true }) => (kind, Effect::NotSent),
         Err(Failure { kind, unsent: false }) => (kind, Effect::Unknown),

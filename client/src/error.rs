@@ -19,9 +19,10 @@ use thiserror::Error as ThisError;
 pub enum Effect {
     /// No server saw the whole command: it has not run, and never will.
     NotSent,
-    /// A server answered with an error: the command has not run.
+    /// A server refused the command: it has changed nothing.
     Rejected,
-    /// The command was sent and no answer came back: it may have run.
+    /// The command may have run, in whole or in part: no answer came back, the answer was `-UNCERTAIN`, a script failed
+    /// after it had started, or only some slots of a multi-key write failed.
     Unknown,
 }
 
@@ -44,6 +45,10 @@ impl Error {
         self.node = Some(Arc::clone(node));
         self.slot = slot;
         self
+    }
+
+    pub(crate) fn mark_unknown(&mut self) {
+        self.effect = Effect::Unknown;
     }
 
     /// What went wrong.

@@ -20,6 +20,7 @@
 
 #![forbid(unsafe_code)]
 
+mod atomicity;
 mod client;
 mod connection;
 mod error;

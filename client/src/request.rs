@@ -4,14 +4,16 @@
 //! anything is queued. The bytes are encoded once, however often they are sent.
 //!
 //! Commands that change the connection are refused here, because a connection belongs to everyone who asks that node:
-//! after a `MULTI` or a `CLIENT REPLY OFF` nobody's replies would be his own.
+//! after a `MULTI` or a `CLIENT REPLY OFF` nobody's replies would be his own. So are commands that do not have exactly one
+//! reply, such as `UNSUBSCRIBE`: replies are matched to callers by their order.
 
 use bytes::Bytes;
 use nuthatch_proto::command_table::{self, CommandSpec, Flags};
 use nuthatch_proto::resp::args::OwnedArgs;
-use nuthatch_proto::resp::encode_request;
+use nuthatch_proto::resp::{Frame, encode_request};
 use nuthatch_proto::slot::Slot;
 
+use crate::atomicity::Atomicity;
 use crate::error::{Effect, Error, ErrorKind};
 
 /// A command made ready to send.
@@ -22,6 +24,7 @@ pub(crate) struct Request {
     pub(crate) slot: Option<Slot>,
     /// Whether running it twice does no harm, so that it may be sent again when its fate is unknown.
     pub(crate) repeatable: bool,
+    pub(crate) atomicity: Atomicity,
 }
 
 impl Request {
@@ -40,7 +43,13 @@ impl Request {
             bytes: bytes.into(),
             slot: first_key(spec, &arguments).map(Slot::of_key),
             repeatable: spec.is_some_and(|spec| spec.flags.contains(Flags::READONLY)),
+            atomicity: Atomicity::of(name, spec.is_some_and(|spec| spec.flags.contains(Flags::ADMIN))),
         })
+    }
+
+    /// Whether the reply is an error after which the command may have run.
+    pub(crate) fn is_in_doubt(&self, reply: &Frame) -> bool {
+        reply.as_error().is_some_and(|error| self.atomicity.effect_of(error) == Effect::Unknown)
     }
 
     /// The request behind an ASKING, which has a reply of its own.
@@ -77,7 +86,7 @@ fn first_key<'a>(spec: Option<&CommandSpec>, arguments: &[&'a [u8]]) -> Option<&
 }
 
 fn changes_connection(name: &[u8], subcommand: &[u8]) -> bool {
-    const NAMES: [&str; 17] = [
+    const NAMES: [&str; 22] = [
         "ASKING",
         "AUTH",
         "DISCARD",
@@ -87,18 +96,25 @@ fn changes_connection(name: &[u8], subcommand: &[u8]) -> bool {
         "MULTI",
         "PSUBSCRIBE",
         "PSYNC",
+        "PUNSUBSCRIBE",
         "QUIT",
         "READONLY",
         "READWRITE",
+        "REPLCONF",
         "RESET",
         "SELECT",
         "SSUBSCRIBE",
         "SUBSCRIBE",
+        "SUNSUBSCRIBE",
+        "SYNC",
+        "UNSUBSCRIBE",
         "WATCH",
     ];
+    const SUBCOMMANDS: [(&str, &str); 4] =
+        [("CLIENT", "REPLY"), ("CLIENT", "TRACKING"), ("CLUSTER", "SYNCSLOTS"), ("SCRIPT", "DEBUG")];
     let is = |word: &str, text: &[u8]| text.eq_ignore_ascii_case(word.as_bytes());
     NAMES.iter().any(|word| is(word, name))
-        || is("CLIENT", name) && ["REPLY", "TRACKING"].iter().any(|word| is(word, subcommand))
+        || SUBCOMMANDS.iter().any(|(first, second)| is(first, name) && is(second, subcommand))
 }
 
 #[cfg(test)]

@@ -30,6 +30,8 @@ const NOBODY: u16 = u16::MAX;
 pub(crate) struct SlotMap {
     /// Addresses, `host:port`, each once.
     nodes: Vec<Arc<str>>,
+    /// Asked for the map too: after a failover no known primary may be left.
+    replicas: Vec<Arc<str>>,
     /// For each slot an index into `nodes`, or `NOBODY`.
     owners: Box<[u16]>,
     /// Whether the slots mean anything; a server that is no cluster takes keys of different ones together.
@@ -41,6 +43,7 @@ impl SlotMap {
     pub(crate) fn single(node: &Arc<str>) -> Self {
         Self {
             nodes: vec![Arc::clone(node)],
+            replicas: Vec::new(),
             owners: vec![0; usize::from(SLOT_COUNT)].into(),
             clustered: false,
         }
@@ -48,7 +51,12 @@ impl SlotMap {
 
     /// Nobody is known to own anything; these may be asked.
     pub(crate) fn unknown(nodes: Vec<Arc<str>>) -> Self {
-        Self { nodes, owners: vec![NOBODY; usize::from(SLOT_COUNT)].into(), clustered: true }
+        Self {
+            nodes,
+            replicas: Vec::new(),
+            owners: vec![NOBODY; usize::from(SLOT_COUNT)].into(),
+            clustered: true,
+        }
     }
 
     /// Reads the reply to `CLUSTER SLOTS` that the node `asked` gave; `None` if it is none. A node that does not know
@@ -56,17 +64,17 @@ impl SlotMap {
     pub(crate) fn from_reply(reply: &Frame, asked: &str) -> Option<Self> {
         let mut map = Self::unknown(Vec::new());
         for range in reply.as_elements()? {
-            let [first, last, primary, ..] = range.as_elements()? else { return None };
-            let [host, port, ..] = primary.as_elements()? else { return None };
+            let [first, last, primary, replicas @ ..] = range.as_elements()? else { return None };
             let (first, last) = (slot(first)?, slot(last)?);
             if first > last {
                 return None;
             }
-            let port = u16::try_from(port.as_integer()?).ok()?;
-            let host = host.as_text().unwrap_or_default();
-            let owner = map.index_of(&resolve(&format!("{host}:{port}"), asked))?;
+            let owner = map.index_of(&address(primary, asked)?)?;
+            map.replicas.extend(replicas.iter().filter_map(|replica| address(replica, asked)).map(Arc::from));
             map.owners.get_mut(first.index()..=last.index())?.fill(owner);
         }
+        map.replicas.sort_unstable();
+        map.replicas.dedup();
         if map.nodes.is_empty() {
             map.nodes.push(asked.into());
         }
@@ -81,6 +89,11 @@ impl SlotMap {
     /// The nodes' addresses.
     pub(crate) fn nodes(&self) -> &[Arc<str>] {
         &self.nodes
+    }
+
+    /// The replicas' addresses.
+    pub(crate) fn replicas(&self) -> &[Arc<str>] {
+        &self.replicas
     }
 
     /// The index in [`Self::nodes`] of the slot's owner.
@@ -111,6 +124,26 @@ impl SlotMap {
 
 fn slot(frame: &Frame) -> Option<Slot> {
     u16::try_from(frame.as_integer()?).ok().and_then(Slot::new)
+}
+
+/// The address of a node in `CLUSTER SLOTS`. Where host names are preferred, a node without one is shown as `?` and has
+/// its IP address in the metadata.
+fn address(node: &Frame, asked: &str) -> Option<String> {
+    let [host, port, rest @ ..] = node.as_elements()? else { return None };
+    let port = u16::try_from(port.as_integer()?).ok()?;
+    let host = match host.as_text() {
+        Some("?") => rest.get(1).and_then(|metadata| field(metadata, "ip")),
+        host => host,
+    };
+    Some(resolve(&format!("{}:{port}", host.unwrap_or_default()), asked))
+}
+
+/// A field of a map, which RESP2 sends as a flat array.
+fn field<'a>(map: &'a Frame, name: &str) -> Option<&'a str> {
+    if let Frame::Map(pairs) = map {
+        return pairs.iter().find(|(key, _)| key.as_text() == Some(name))?.1.as_text();
+    }
+    map.as_elements()?.chunks_exact(2).find(|pair| pair[0].as_text() == Some(name))?[1].as_text()
 }
 
 /// An endpoint as an address: one without a host is at the host of the node that named it.
@@ -157,6 +190,8 @@ impl Course {
     pub(crate) fn after_reply(&mut self, reply: &Frame) -> Step {
         let Frame::Error(text) = reply else { return Step::Done };
         match Redirect::parse(text) {
+            // The owner has no host name; a refreshed map has its IP address.
+            Some(Redirect::Moved { endpoint, .. }) if endpoint.starts_with("?:") => self.again(),
             Some(Redirect::Moved { slot, endpoint }) => self.follow(endpoint, Some(slot)),
             Some(Redirect::Ask { endpoint, .. }) => self.follow(endpoint, None),
             Some(Redirect::TryAgain | Redirect::SlotNotServed | Redirect::ClusterDown) => self.again(),
@@ -274,6 +309,22 @@ mod tests {
         assert_eq!(resolve(":6380", "10.0.0.1:6379"), "10.0.0.1:6380");
         assert_eq!(resolve("?:6380", "::1:6379"), "::1:6380");
         assert_eq!(resolve("h:6380", "10.0.0.1:6379"), "h:6380");
+    }
+
+    #[test]
+    fn every_endpoint_type_gives_an_address() {
+        let (name, ip) = (Frame::bulk("ip"), Frame::bulk("10.0.0.2"));
+        for metadata in [Frame::Map(vec![(name.clone(), ip.clone())]), Frame::Array(vec![name, ip])] {
+            for (host, expected) in [
+                (Frame::bulk("cache-2"), "cache-2:7"),
+                (Frame::bulk("?"), "10.0.0.2:7"),
+                (Frame::Null, "proxy:7"),
+            ] {
+                let node = Frame::Array(vec![host, Frame::Integer(7), Frame::bulk("id"), metadata.clone()]);
+                assert_eq!(address(&node, "proxy:1").as_deref(), Some(expected));
+            }
+        }
+        assert!(matches!(after(&mut Course::default(), "MOVED 7 ?:7"), Step::Again { .. }));
     }
 
     fn after(course: &mut Course, error: &str) -> Step {

@@ -10,13 +10,14 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use nuthatch_proto::slot::Slot;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::builder::Options;
-use crate::connection::Node;
+use crate::connection::{Exchange, Node};
 use crate::error::{Effect, Error, ErrorKind};
 use crate::request::Request;
 use crate::router::{SlotMap, resolve};
@@ -37,7 +38,7 @@ struct View {
 pub(crate) struct Cluster {
     pub(crate) options: Arc<Options>,
     view: ArcSwap<View>,
-    /// Every node that was met; those that own nothing and are no seeds are forgotten with the next full map.
+    /// Every node that was met; those that are neither in the map nor seeds are forgotten with the next full map.
     nodes: Mutex<HashMap<Arc<str>, Arc<Node>>>,
     hint: Arc<Notify>,
     /// Whose turn it is to take a request that any node can take.
@@ -48,6 +49,17 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         // Lets the refresher see that it is not needed any more.
         self.hint.notify_one();
+    }
+}
+
+/// Asks for a refresh when dropped, unless it was emptied first.
+struct RefreshOnDrop<'a>(Option<&'a Cluster>);
+
+impl Drop for RefreshOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(cluster) = self.0 {
+            cluster.suspect();
+        }
     }
 }
 
@@ -113,6 +125,21 @@ impl Cluster {
         self.hint.notify_one();
     }
 
+    /// Calls a node, and refreshes the map if the call fails, times out or is cancelled. A host that has vanished causes
+    /// no connection error, so a missing reply may be the only sign of a failover.
+    pub(crate) async fn call(
+        &self,
+        node: &Node,
+        bytes: Bytes,
+        expected: usize,
+        deadline: Instant,
+    ) -> Exchange {
+        let mut refresh = RefreshOnDrop(Some(self));
+        let exchange = node.call(bytes, expected, deadline).await;
+        refresh.0.take_if(|_| exchange.failure.is_none());
+        exchange
+    }
+
     /// Has the map asked for soon.
     pub(crate) fn suspect(&self) {
         self.hint.notify_one();
@@ -131,7 +158,8 @@ impl Cluster {
     fn forget_strangers(&self) {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let view = self.view.load();
-        nodes.retain(|address, _| view.map.nodes().contains(address) || self.options.seeds.contains(address));
+        let known = [view.map.nodes(), view.map.replicas(), &self.options.seeds];
+        nodes.retain(|address, _| known.iter().any(|addresses| addresses.contains(address)));
     }
 
     /// Asks for the whole map, a few nodes at a time, until one answers.
@@ -139,9 +167,10 @@ impl Cluster {
         let mut candidates = self.nodes();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % candidates.len().max(1);
         candidates.rotate_left(turn);
-        for seed in &self.options.seeds {
-            if !candidates.iter().any(|node| node.address() == seed) {
-                candidates.push(self.node(seed));
+        let view = self.view.load_full();
+        for address in self.options.seeds.iter().chain(view.map.replicas()) {
+            if !candidates.iter().any(|node| node.address() == address) {
+                candidates.push(self.node(address));
             }
         }
         let mut candidates = candidates.into_iter();

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nuthatch_proto::command_table::{Flags, lookup};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
 
@@ -195,8 +196,18 @@ impl Client {
         for (_, command) in &groups {
             pipeline.command(command);
         }
-        let replies = pipeline.run().await;
+        let mut replies = pipeline.run().await;
+        if lookup(name.as_bytes()).is_some_and(|spec| spec.flags.contains(Flags::WRITE)) {
+            mark_partial_write(&mut replies);
+        }
         groups.into_iter().map(|(members, _)| members).zip(replies).collect()
+    }
+}
+
+/// A write that was split by slot has not run only if none of its parts has.
+fn mark_partial_write(parts: &mut [Result<Frame, Error>]) {
+    if parts.iter().any(|part| part.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown)) {
+        parts.iter_mut().filter_map(|part| part.as_mut().err()).for_each(Error::mark_unknown);
     }
 }
 

@@ -50,7 +50,7 @@ impl Pipeline {
         let Self { client, requests } = self;
         let deadline = client.deadline();
         let groups = grouped(&client, &requests);
-        let mut outcomes = exchange(&groups, requests.len(), deadline).await;
+        let mut outcomes = exchange(&client, &groups, requests.len(), deadline).await;
         let mut results = Vec::with_capacity(requests.len());
         for (index, request) in requests.into_iter().enumerate() {
             // What was answered is settled at once; only what was not needs time.
@@ -89,12 +89,17 @@ fn grouped(client: &Client, requests: &[Result<Request, Error>]) -> Vec<Group> {
 type Outcome = (Arc<Node>, Result<Frame, Failure>);
 
 /// Sends all groups at once; what came of each command.
-async fn exchange(groups: &[Group], count: usize, deadline: Instant) -> Vec<Option<Outcome>> {
+async fn exchange(
+    client: &Client,
+    groups: &[Group],
+    count: usize,
+    deadline: Instant,
+) -> Vec<Option<Outcome>> {
     let mut calls = JoinSet::new();
     for (number, group) in groups.iter().enumerate() {
         let (node, bytes) = (Arc::clone(&group.node), Bytes::copy_from_slice(&group.bytes));
-        let expected = group.members.len();
-        calls.spawn(async move { (number, node.call(bytes, expected, deadline).await) });
+        let (cluster, expected) = (Arc::clone(&client.cluster), group.members.len());
+        calls.spawn(async move { (number, cluster.call(&node, bytes, expected, deadline).await) });
     }
     let mut outcomes: Vec<Option<Outcome>> = (0..count).map(|_| None).collect();
     while let Some(done) = calls.join_next().await {

@@ -2,6 +2,8 @@
 //!
 //! `bar` is in slot 5061 and `foo` in slot 12182: of two nodes the first owns `bar`, the second `foo`.
 
+mod effects;
+mod refresh;
 mod stub;
 
 use std::sync::Arc;

@@ -32,6 +32,8 @@ struct Shared {
     addresses: Vec<String>,
     /// First slot, last slot, node.
     ranges: Mutex<Vec<(u16, u16, usize)>>,
+    /// Shown as the replica of every range.
+    replica: Mutex<Option<usize>>,
     rule: Box<Rule>,
     log: Mutex<Vec<String>>,
     /// Notified whenever a connection has ended.
@@ -64,6 +66,7 @@ impl Stubs {
         let shared = Arc::new(Shared {
             addresses: listeners.iter().map(address).collect(),
             ranges: Mutex::new(ranges.collect()),
+            replica: Mutex::default(),
             rule: Box::new(rule),
             log: Mutex::default(),
             ended: Notify::new(),
@@ -80,6 +83,10 @@ impl Stubs {
     /// Replaces who owns what.
     pub(crate) fn assign(&self, ranges: &[(u16, u16, usize)]) {
         *self.shared.ranges.lock().expect("no panic") = ranges.to_vec();
+    }
+
+    pub(crate) fn show_replica(&self, node: usize) {
+        *self.shared.replica.lock().expect("no panic") = Some(node);
     }
 
     /// What the nodes were asked since the last time, without the handshakes and the slots, as `node: command`.
@@ -169,15 +176,18 @@ impl Shared {
     fn slots(&self, reply: &mut ReplyWriter<'_>) {
         let ranges = self.ranges.lock().expect("no panic");
         reply.array(ranges.len());
-        for &(first, last, node) in &*ranges {
-            let (host, port) = self.addresses[node].rsplit_once(':').expect("host:port");
-            reply.array(3);
+        let replica = *self.replica.lock().expect("no panic");
+        for &(first, last, primary) in &*ranges {
+            reply.array(3 + usize::from(replica.is_some()));
             reply.integer(first.into());
             reply.integer(last.into());
-            reply.array(3);
-            reply.bulk(host.as_bytes());
-            reply.integer(port.parse().expect("a port"));
-            reply.bulk(b"id");
+            for node in [primary].into_iter().chain(replica) {
+                let (host, port) = self.addresses[node].rsplit_once(':').expect("host:port");
+                reply.array(3);
+                reply.bulk(host.as_bytes());
+                reply.integer(port.parse().expect("a port"));
+                reply.bulk(b"id");
+            }
         }
     }
 }

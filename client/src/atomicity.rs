@@ -1,0 +1,66 @@
+//! Whether a command that was answered with an error may have changed something.
+//!
+//! Most commands check first and write afterwards, so their errors mean that nothing ran. The exceptions are listed
+//! here. The client reports them as [`Effect::Unknown`] and never retries them.
+
+use crate::error::Effect;
+
+/// How a command can fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Atomicity {
+    /// It runs completely or not at all.
+    AllOrNothing,
+    /// It keeps the writes it made before the error: a script, or `MIGRATE`.
+    Partial,
+    /// It proposes a change of the cluster, which can be committed after the node stopped waiting.
+    Proposal,
+}
+
+/// Errors that a server sends instead of starting a command.
+const NOT_STARTED: [&str; 15] = [
+    "ASK ",
+    "BUSY ",
+    "CLUSTERDOWN ",
+    "CROSSSLOT ",
+    "ERR Error compiling script",
+    "ERR Function not found",
+    "ERR unknown command",
+    "ERR wrong number of arguments",
+    "LOADING ",
+    "MASTERDOWN ",
+    "MOVED ",
+    "NOAUTH ",
+    "NOSCRIPT ",
+    "READONLY ",
+    "TRYAGAIN ",
+];
+
+impl Atomicity {
+    /// Classifies a command by its name and by whether it is administrative.
+    pub(crate) fn of(name: &[u8], is_admin: bool) -> Self {
+        let is = |word: &str| name.eq_ignore_ascii_case(word.as_bytes());
+        if ["EVAL", "EVALSHA", "FCALL", "MIGRATE"].into_iter().any(is) {
+            Self::Partial
+        } else if is_admin && is("CLUSTER") {
+            Self::Proposal
+        } else {
+            Self::AllOrNothing
+        }
+    }
+
+    /// What became of a command that was answered with `error`.
+    pub(crate) fn effect_of(self, error: &str) -> Effect {
+        let may_have_run = match self {
+            _ if error.starts_with("UNCERTAIN") => true,
+            Self::AllOrNothing => false,
+            // An error raised inside a script keeps its code, and gets the script's name appended.
+            Self::Partial => {
+                error.contains(" script: ") || !NOT_STARTED.iter().any(|start| error.starts_with(start))
+            }
+            Self::Proposal => {
+                ["CLUSTERDOWN ", "may still be", "may not have been"].iter().any(|text| error.contains(text))
+            }
+        };
+        if may_have_run { Effect::Unknown } else { Effect::Rejected }
+    }
+}
