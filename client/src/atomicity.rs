@@ -58,7 +58,7 @@ impl Atomicity {
                 error.contains(" script: ") || !NOT_STARTED.iter().any(|start| error.starts_with(start))
             }
             Self::Proposal => {
-                ["CLUSTERDOWN ", "may still be", "may not have been"].iter().any(|text| error.contains(text))
+                ["CLUSTERDOWN ", "may still", "may not have been"].iter().any(|text| error.contains(text))
             }
         };
         if may_have_run { Effect::Unknown } else { Effect::Rejected }

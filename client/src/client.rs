@@ -11,12 +11,14 @@ pub(crate) mod pipeline;
 use std::sync::Arc;
 
 use nuthatch_proto::resp::Frame;
+use nuthatch_proto::slot::Slot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::connection::{Failure, Node};
 use crate::error::{Effect, Error, ErrorKind};
 use crate::request::Request;
 use crate::router::{Course, Step};
+use crate::snapshot::Snapshot;
 use crate::topology::{Cluster, address_from};
 use builder::Builder;
 use pipeline::Pipeline;
@@ -71,6 +73,32 @@ impl Client {
         self.cluster.nodes().iter().map(|node| node.address().to_string()).collect()
     }
 
+    /// The address of the slot's primary, as far as is known.
+    pub fn owner(&self, slot: Slot) -> Option<String> {
+        self.cluster.owner(slot)
+    }
+
+    /// Whether commands are routed by slot. A standalone server owns every slot.
+    pub fn is_cluster(&self) -> bool {
+        self.cluster.clustered()
+    }
+
+    /// Fetches the slot map now. Routing does not need this: the client also refreshes the map by itself.
+    pub async fn refresh(&self) -> Result<(), Error> {
+        self.cluster.refresh().await
+    }
+
+    /// Has that node take a snapshot, and starts to download it as an RDB file. The deadline does not apply: the
+    /// transfer fails when the node is silent for the [stall timeout](Builder::stall_timeout).
+    pub async fn snapshot(&self, address: &str) -> Result<Snapshot, Error> {
+        let address = address.into();
+        Snapshot::request(&address, &self.cluster.options).await.map_err(|kind| {
+            let effect =
+                if matches!(kind, ErrorKind::Server(_)) { Effect::Rejected } else { Effect::Unknown };
+            Error::new(kind, effect).at(&address, None)
+        })
+    }
+
     /// Collects commands that are sent together; see [`Pipeline`].
     pub fn pipeline(&self) -> Pipeline {
         Pipeline::new(self.clone())
@@ -91,6 +119,7 @@ impl Client {
         let mut course = Course::default();
         loop {
             let step = match &outcome {
+                _ if self.cluster.options.direct => Step::Done,
                 Ok(reply) if request.is_in_doubt(reply) => Step::Done,
                 Ok(reply) => course.after_reply(reply),
                 Err(failure) if failure.kind.is_final() => Step::Done,

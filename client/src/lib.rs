@@ -26,6 +26,7 @@ mod connection;
 mod error;
 mod request;
 mod router;
+mod snapshot;
 mod topology;
 
 pub use client::Client;
@@ -33,3 +34,5 @@ pub use client::builder::Builder;
 pub use client::pipeline::Pipeline;
 pub use error::{Effect, Error, ErrorKind};
 pub use nuthatch_proto::resp::Frame;
+pub use nuthatch_proto::slot::Slot;
+pub use snapshot::Snapshot;

@@ -99,6 +99,11 @@ impl Cluster {
         Arc::clone(&view.nodes[index])
     }
 
+    pub(crate) fn owner(&self, slot: Slot) -> Option<String> {
+        let view = self.view.load();
+        view.map.owner(slot).map(|index| view.map.nodes()[index].to_string())
+    }
+
     /// The node at that address, whether or not it is known to be in the cluster.
     pub(crate) fn node(&self, address: &str) -> Arc<Node> {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -163,7 +168,7 @@ impl Cluster {
     }
 
     /// Asks for the whole map, a few nodes at a time, until one answers.
-    async fn refresh(&self) -> Result<(), Error> {
+    pub(crate) async fn refresh(&self) -> Result<(), Error> {
         let mut candidates = self.nodes();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % candidates.len().max(1);
         candidates.rotate_left(turn);
@@ -180,7 +185,7 @@ impl Cluster {
             while asked.len() < ASKED_AT_ONCE
                 && let Some(node) = candidates.next()
             {
-                asked.spawn(ask_for_slots(node, Instant::now() + self.options.deadline));
+                asked.spawn(ask_for_slots(node, self.options.direct, Instant::now() + self.options.deadline));
             }
             match asked.join_next().await {
                 Some(Ok(Ok(map))) => {
@@ -208,10 +213,14 @@ fn unreachable_cluster(reason: ErrorKind) -> ErrorKind {
     ErrorKind::NoCluster(reason.to_string())
 }
 
-/// Asks one node for the slots. One that is no cluster owns them all.
-async fn ask_for_slots(node: Arc<Node>, deadline: Instant) -> Result<SlotMap, ErrorKind> {
-    let request = Request::new(&["CLUSTER", "SLOTS"]).map_err(|error| error.kind().clone())?;
+/// Asks one node for the slots. One that is no cluster owns them all, and so does the node of a direct client.
+async fn ask_for_slots(node: Arc<Node>, direct: bool, deadline: Instant) -> Result<SlotMap, ErrorKind> {
+    let command: &[&str] = if direct { &["PING"] } else { &["CLUSTER", "SLOTS"] };
+    let request = Request::new(command).map_err(|error| error.kind().clone())?;
     let reply = node.call(request.bytes, 1, deadline).await.into_last().map_err(|failure| failure.kind)?;
+    if direct {
+        return Ok(SlotMap::single(node.address()));
+    }
     if let Some(refusal) = reply.as_error() {
         let no_cluster = refusal.contains("cluster support disabled") || refusal.starts_with("ERR unknown");
         return if no_cluster {

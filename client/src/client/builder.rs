@@ -22,6 +22,8 @@ pub(crate) struct Options {
     pub(crate) stall_timeout: Duration,
     pub(crate) refresh_interval: Duration,
     pub(crate) queue: usize,
+    pub(crate) database: usize,
+    pub(crate) direct: bool,
 }
 
 impl std::fmt::Debug for Options {
@@ -50,6 +52,8 @@ impl Builder {
                 stall_timeout: Duration::from_secs(5),
                 refresh_interval: Duration::from_secs(30),
                 queue: 1024,
+                database: 0,
+                direct: false,
             },
         }
     }
@@ -63,6 +67,20 @@ impl Builder {
     /// The user to authenticate as; `default` otherwise.
     pub fn username(mut self, username: impl Into<String>) -> Self {
         self.options.username = Some(username.into());
+        self
+    }
+
+    /// The database to select on every connection; 0 by default.
+    pub fn database(mut self, database: usize) -> Self {
+        self.options.database = database;
+        self
+    }
+
+    /// Sends every command to the first seed exactly once, and returns redirections as errors. For tools that administer
+    /// a particular node.
+    pub fn direct(mut self) -> Self {
+        self.options.direct = true;
+        self.options.seeds.truncate(1);
         self
     }
 

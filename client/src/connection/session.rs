@@ -27,16 +27,21 @@ const BATCH: usize = 128;
 
 /// Connects, serves the queue until the connection or the queue ends, and refuses what is left.
 pub(super) async fn run(address: Arc<str>, options: Arc<Options>, mut queue: mpsc::Receiver<Envelope>) {
-    let reason = match timeout(options.connect_timeout, connect(&address, &options)).await {
-        Ok(Ok(session)) => session.serve(&mut queue, &options).await,
-        Ok(Err(kind)) => Some(kind),
-        Err(_elapsed) => Some(ErrorKind::Connect("timed out".into())),
+    let reason = match open(&address, &options).await {
+        Ok(session) => session.serve(&mut queue, &options).await,
+        Err(kind) => Some(kind),
     };
     queue.close();
     let reason = reason.unwrap_or(ErrorKind::Lost("closed while idle".into()));
     while let Some(envelope) = queue.recv().await {
         envelope.refuse(reason.clone());
     }
+}
+
+/// Connects and completes the handshake within the connect timeout.
+pub(crate) async fn open(address: &str, options: &Options) -> Result<Session<TcpStream>, ErrorKind> {
+    let connected = timeout(options.connect_timeout, connect(address, options)).await;
+    connected.map_err(|_| ErrorKind::Connect("timed out".into()))?
 }
 
 async fn connect(address: &str, options: &Options) -> Result<Session<TcpStream>, ErrorKind> {
@@ -48,6 +53,11 @@ async fn connect(address: &str, options: &Options) -> Result<Session<TcpStream>,
     stream.set_nodelay(true).map_err(failed)?;
     let mut session = Session::new(stream);
     session.introduce(options).await?;
+    if options.database != 0
+        && let Some(refusal) = session.ask(&["SELECT", &options.database.to_string()]).await?
+    {
+        return Err(ErrorKind::Handshake(refusal));
+    }
     Ok(session)
 }
 
@@ -66,7 +76,7 @@ struct Waiter {
 }
 
 /// A connection and what is under way on it.
-pub(super) struct Session<S> {
+pub(crate) struct Session<S> {
     stream: S,
     decoder: FrameDecoder,
     input: BytesMut,
@@ -86,6 +96,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             written: 0,
             waiting: VecDeque::new(),
         }
+    }
+
+    /// The socket of a session with no request in flight.
+    pub(crate) fn into_stream(self) -> S {
+        self.stream
     }
 
     /// Agrees on RESP3 and authenticates; falls back to RESP2 with a server that does not know `HELLO 3`.
@@ -108,7 +123,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     }
 
     /// Sends one request alone; its error, if that is the reply.
-    async fn ask(&mut self, arguments: &[&str]) -> Result<Option<String>, ErrorKind> {
+    pub(crate) async fn ask(&mut self, arguments: &[&str]) -> Result<Option<String>, ErrorKind> {
         let mut request = Vec::new();
         encode_request(&mut request, arguments);
         self.stream.write_all(&request).await.map_err(|error| lost(&error))?;
@@ -177,7 +192,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                     let now = Instant::now();
                     let oldest = self.waiting.front().map_or(now, |waiter| waiter.since);
                     if oldest + options.stall_timeout <= now {
-                        return Err(ErrorKind::Lost("the server is not responding".into()));
+                        return Err(stalled());
                     }
                     watch.as_mut().reset(oldest + options.stall_timeout);
                 }
@@ -225,12 +240,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     }
 }
 
-fn lost(error: &std::io::Error) -> ErrorKind {
+pub(crate) fn stalled() -> ErrorKind {
+    ErrorKind::Lost("the server is not responding".into())
+}
+
+pub(crate) fn lost(error: &std::io::Error) -> ErrorKind {
     ErrorKind::Lost(error.to_string())
 }
 
 /// How many bytes moved; none at all means that the server closed the connection.
-fn ended(moved: std::io::Result<usize>) -> Result<usize, ErrorKind> {
+pub(crate) fn ended(moved: std::io::Result<usize>) -> Result<usize, ErrorKind> {
     match moved {
         Ok(0) => Err(ErrorKind::Lost("closed by the server".into())),
         Ok(moved) => Ok(moved),

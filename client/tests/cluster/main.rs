@@ -5,6 +5,7 @@
 mod effects;
 mod refresh;
 mod stub;
+mod tools;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
