@@ -61,6 +61,7 @@ const ROOMS: &[Room] = &[
             "ryu",
             "smallvec",
             "thiserror",
+            "twox-hash",
         ]),
         why: "the engine is synchronous: no cluster, runtime, clock, entropy or logging",
     },

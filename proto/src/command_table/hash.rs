@@ -3,7 +3,8 @@
 //! All take one key, their first argument, and fields after it.
 
 use super::row::{
-    DELETES, DENYOOM, EXAMINES, FAST, INSERTS, READONLY, READS, READS_AND_UPDATES, UPDATES, WRITE, key, row,
+    DELETES, DENYOOM, EXAMINES, FAST, INSERTS, READONLY, READS, READS_AND_UPDATES, TAKES, UPDATES, WRITE,
+    key, row,
 };
 use super::{Acl, CommandSpec, DataCommand, Group, Handler};
 
@@ -70,6 +71,26 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output_order"])
         .syntax("key")
         .about("Returns all fields and values of a hash."),
+    data("hgetdel", DataCommand::HGetDel, -5)
+        .flags(&[WRITE, FAST])
+        .acl(Acl::HASH)
+        .keys(&[key(1, TAKES)])
+        .since("8.0.0")
+        .cost("O(N), N the number of fields asked for")
+        .syntax("key <FIELDS numfields field [field ...]>")
+        .about("Returns the values of fields and deletes them."),
+    data("hgetex", DataCommand::HGetEx, -5)
+        .flags(&[WRITE, FAST])
+        .acl(Acl::HASH)
+        .keys(&[key(1, READS_AND_UPDATES)])
+        .since("8.0.0")
+        .cost("O(N), N the number of fields asked for")
+        .syntax(
+            "key \
+             [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] \
+             <FIELDS numfields field [field ...]>",
+        )
+        .about("Returns the values of fields and sets or removes their expiry."),
     data("hincrby", DataCommand::HIncrBy, 4)
         .flags(&[WRITE, DENYOOM, FAST])
         .acl(Acl::HASH)
@@ -187,6 +208,18 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(N), N the number of fields")
         .syntax("key field value [field value ...]")
         .about("Sets fields of a hash and counts those that are new."),
+    data("hsetex", DataCommand::HSetEx, -6)
+        .flags(&[WRITE, DENYOOM, FAST])
+        .acl(Acl::HASH)
+        .keys(&[key(1, UPDATES)])
+        .since("8.0.0")
+        .cost("O(N), N the number of fields set")
+        .syntax(
+            "key [NX | XX] [FNX | FXX] \
+             [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] \
+             <FIELDS numfields field value [field value ...]>",
+        )
+        .about("Sets fields and their expiry, all or none."),
     data("hsetnx", DataCommand::HSetNx, 4)
         .flags(&[WRITE, DENYOOM, FAST])
         .acl(Acl::HASH)

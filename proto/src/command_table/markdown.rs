@@ -103,6 +103,6 @@ mod tests {
             assert!(text.contains(&format!("| `{}", spec.name.to_ascii_uppercase())), "{}", spec.name);
         }
         assert_eq!(text.lines().filter(|line| line.starts_with("| `")).count(), rows);
-        assert!(text.contains("| `SET key value [NX \\| XX]"));
+        assert!(text.contains("| `SET key value [NX \\| XX"));
     }
 }

@@ -433,7 +433,7 @@ mod tests {
 
     #[test]
     fn names_are_listed_and_filtered() {
-        check("COMMAND LIST FILTERBY PATTERN HG*", "*2 $4 hget $7 hgetall");
+        check("COMMAND LIST FILTERBY PATTERN HG*", "*4 $4 hget $7 hgetall $7 hgetdel $6 hgetex");
         check("COMMAND LIST FILTERBY PATTERN config|re*", "*2 $16 config|resetstat $14 config|rewrite");
         let hashes: Vec<_> = commands()
             .iter()

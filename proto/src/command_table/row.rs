@@ -121,6 +121,11 @@ pub(super) const fn counted_keys(index: u8, flags: KeyFlags) -> KeySpec {
     }
 }
 
+/// The argument that says how many pairs of a key and a value follow it.
+pub(super) const fn counted_pairs(index: u8, flags: KeyFlags) -> KeySpec {
+    KeySpec { find: FindKeys::KeyNum { key_num: 0, first: 1, step: 2 }, ..counted_keys(index, flags) }
+}
+
 const fn range(index: u8, last: i8, step: u8, flags: KeyFlags) -> KeySpec {
     let find = FindKeys::Range { last, step, limit: 0 };
     KeySpec { notes: "", flags, begin: BeginSearch::Index(index), find }

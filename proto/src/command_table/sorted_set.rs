@@ -69,7 +69,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .keys(&[counted_keys(1, READS)])
         .since("6.2.0")
         .cost("O(N*K)+O(M*log(M)), N the size of the smallest of K sorted sets, M the size of the result")
-        .syntax("numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]")
+        .syntax("numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]")
         .about("Returns the members that all of some sorted sets have."),
     data("zintercard", DataCommand::ZInterCard, -3)
         .flags(&[READONLY, MOVABLEKEYS])
@@ -85,7 +85,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .keys(&[key(1, OVERWRITES), counted_keys(2, READS)])
         .since("2.0.0")
         .cost("O(N*K)+O(M*log(M)), N the size of the smallest of K sorted sets, M the size of the result")
-        .syntax("destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]")
+        .syntax("destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]")
         .about("Stores the members that all of some sorted sets have."),
     data("zlexcount", DataCommand::ZLexCount, 4)
         .flags(&[READONLY, FAST])
@@ -274,7 +274,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .keys(&[counted_keys(1, READS)])
         .since("6.2.0")
         .cost("O(N)+O(M*log(M)), N the sum of the sizes of the sorted sets, M the size of the result")
-        .syntax("numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]")
+        .syntax("numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]")
         .about("Returns the members that any of some sorted sets has."),
     data("zunionstore", DataCommand::ZUnionStore, -4)
         .flags(&[WRITE, DENYOOM, MOVABLEKEYS])
@@ -282,6 +282,6 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .keys(&[key(1, OVERWRITES), counted_keys(2, READS)])
         .since("2.0.0")
         .cost("O(N)+O(M*log(M)), N the sum of the sizes of the sorted sets, M the size of the result")
-        .syntax("destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]")
+        .syntax("destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]")
         .about("Stores the members that any of some sorted sets has."),
 ];

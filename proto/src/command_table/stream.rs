@@ -30,13 +30,20 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(N), N the number of IDs")
         .syntax("key group id [id ...]")
         .about("Has entries be pending in a group no more."),
+    data("xackdel", DataCommand::XAckDel, -6)
+        .flags(&[WRITE, FAST])
+        .keys(&[key(1, UPDATES.union(DELETES))])
+        .since("8.2.0")
+        .cost("O(N*G), N the number of IDs and G that of groups")
+        .syntax("key group [KEEPREF | DELREF | ACKED] <IDS numids id [id ...]>")
+        .about("Acknowledges entries in a group and deletes them."),
     data("xadd", DataCommand::XAdd, -5)
         .flags(&[WRITE, DENYOOM, FAST])
         .keys(&[key(1, UPDATES).noted("It may trim as well as add.")])
         .cost("O(1), and O(N) for N entries trimmed")
         .tips(VARIES)
         .syntax(
-            "key [NOMKSTREAM] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] \
+            "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] \
              <* | id> field value [field value ...]",
         )
         .about("Adds an entry to a stream, and returns its ID."),
@@ -74,12 +81,26 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("Depends on the subcommand.")
         .about("Describes a stream, its groups and their consumers.")
         .subcommands(XINFO),
+    data("xdelex", DataCommand::XDelEx, -5)
+        .flags(&[WRITE, FAST])
+        .keys(&[key(1, DELETES)])
+        .since("8.2.0")
+        .cost("O(N*G), N the number of IDs and G that of groups")
+        .syntax("key [KEEPREF | DELREF | ACKED] <IDS numids id [id ...]>")
+        .about("Deletes entries, with a policy for those that groups still refer to."),
     data("xlen", DataCommand::XLen, 2)
         .flags(&[READONLY, FAST])
         .keys(&[key(1, EXAMINES)])
         .cost("O(1)")
         .syntax("key")
         .about("Returns how many entries a stream has."),
+    data("xnack", DataCommand::XNack, -7)
+        .flags(&[WRITE, FAST])
+        .keys(&[key(1, UPDATES)])
+        .since("8.8.0")
+        .cost("O(N), N the number of IDs")
+        .syntax("key group <SILENT | FAIL | FATAL> <IDS numids id [id ...]> [RETRYCOUNT count] [FORCE]")
+        .about("Releases pending entries for other consumers to claim."),
     data("xpending", DataCommand::XPending, -3)
         .flags(&[READONLY])
         .keys(&[key(1, READS)])
@@ -125,7 +146,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .keys(&[key(1, DELETES)])
         .cost("O(N), N the number of entries removed")
         .tips(VARIES)
-        .syntax("key <<MAXLEN | MINID> [= | ~] threshold [LIMIT count]>")
+        .syntax("key <<MAXLEN | MINID> [= | ~] threshold [LIMIT count]> [KEEPREF | DELREF | ACKED]")
         .about("Removes the oldest entries of a stream."),
 ];
 

@@ -1,11 +1,12 @@
 //! Rows of the string commands.
 //!
-//! Not here: the commands on keys of any type, which are in the generic family. MSETNX carries no tips, for a client
-//! that followed them would split it over shards and lose its all or nothing.
+//! Not here: the commands on keys of any type, which are in the generic family. MSETNX and MSETEX carry no tips, for a client
+//! that followed them would split these over shards and lose their all or nothing.
 
 use super::row::{
-    CREATES, DENYOOM, EXAMINES, FAST, INSERTS, OVERWRITES, READONLY, READS, READS_AND_UPDATES, SETS, TAKES,
-    UPDATES, WRITE, every_second_from, key, keys_between, keys_from, row,
+    CREATES, DELETES, DENYOOM, EXAMINES, FAST, INSERTS, MOVABLEKEYS, OVERWRITES, READONLY, READS,
+    READS_AND_UPDATES, REMOVES, SETS, TAKES, UPDATES, WRITE, counted_pairs, every_second_from, key,
+    keys_between, keys_from, row,
 };
 use super::{Acl, CommandSpec, DataCommand, Group, Handler};
 
@@ -38,6 +39,30 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(1)")
         .syntax("key decrement")
         .about("Subtracts a number from the integer a string holds; an absent key counts as 0."),
+    data("delex", DataCommand::DelEx, -2)
+        .flags(&[WRITE, FAST])
+        .acl(Acl::STRING)
+        .keys(&[key(1, DELETES)])
+        .since("8.4.0")
+        .cost("O(N), N the length of the string")
+        .syntax("key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]")
+        .about("Deletes a key if its string or digest meets a condition."),
+    data("delifeq", DataCommand::DelIfEq, 3)
+        .flags(&[WRITE, FAST])
+        .acl(Acl::STRING)
+        .keys(&[key(1, REMOVES)])
+        .since("9.0.0")
+        .cost("O(N), N the length of the string")
+        .syntax("key value")
+        .about("Deletes a key if it holds the given string."),
+    data("digest", DataCommand::Digest, 2)
+        .flags(&[READONLY, FAST])
+        .acl(Acl::STRING)
+        .keys(&[key(1, READS)])
+        .since("8.4.0")
+        .cost("O(N), N the length of the string")
+        .syntax("key")
+        .about("Returns the XXH3 hash of a string."),
     data("get", DataCommand::Get, 2)
         .flags(&[READONLY, FAST])
         .acl(Acl::STRING)
@@ -129,6 +154,17 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .syntax("key value [key value ...]")
         .about("Sets the strings of several keys in one step."),
+    data("msetex", DataCommand::MSetEx, -4)
+        .flags(&[WRITE, DENYOOM, MOVABLEKEYS])
+        .acl(Acl::STRING)
+        .keys(&[counted_pairs(1, OVERWRITES)])
+        .since("8.4.0")
+        .cost("O(N), N the number of keys")
+        .syntax(
+            "numkeys key value [key value ...] [NX | XX] \
+             [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
+        )
+        .about("Sets several strings with one expiry, all or none."),
     data("msetnx", DataCommand::MSetNx, -3)
         .flags(&[WRITE, DENYOOM])
         .acl(Acl::STRING)
@@ -151,9 +187,9 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(Acl::STRING)
         .keys(&[key(1, SETS).noted("It reads only if told to GET.")])
         .since("1.0.0")
-        .history(&[("2.6.12", "Takes EX, PX, NX and XX."), ("6.0.0", "Takes KEEPTTL."), ("6.2.0", "Takes GET, EXAT and PXAT."), ("7.0.0", "NX and GET go together.")])
+        .history(&[("2.6.12", "Takes EX, PX, NX and XX."), ("6.0.0", "Takes KEEPTTL."), ("6.2.0", "Takes GET, EXAT and PXAT."), ("7.0.0", "NX and GET go together."), ("8.4.0", "Takes IFEQ, IFNE, IFDEQ and IFDNE.")])
         .cost("O(1)")
-        .syntax("key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]")
+        .syntax("key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]")
         .about("Sets a key's string, whatever type it had; conditions and expiry are options."),
     data("setex", DataCommand::SetEx, 4)
         .flags(&[WRITE, DENYOOM])

@@ -184,7 +184,7 @@ impl Reader<'_> {
             ("timeout", _, Group::List | Group::SortedSet) => Kind::Double,
             // Bounds of ZRANGE may be scores or names.
             ("start" | "stop", "zrange", _) | ("start" | "end", _, Group::Stream) => Kind::String,
-            ("entries-read" | "entries-added" | "ms", _, Group::Stream) => Kind::Integer,
+            ("entries-read" | "entries-added" | "ms" | "numids", _, Group::Stream) => Kind::Integer,
             ("bit" | "value", _, Group::Bitmap) => Kind::Integer,
             ("unix-time-seconds" | "unix-time-milliseconds", _, _) => Kind::UnixTime,
             ("pattern", _, _) => Kind::Pattern,

@@ -28,6 +28,7 @@ mod sort;
 mod sorted_set;
 mod stream;
 mod string;
+mod string_compare;
 mod string_lcs;
 mod string_set;
 
@@ -135,6 +136,9 @@ pub(crate) fn run(
         C::Append => string::append(cx, slots, args, reply),
         C::Decr => counter::decr(cx, slots, args, reply),
         C::DecrBy => counter::decrby(cx, slots, args, reply),
+        C::DelEx => string_compare::delex(cx, slots, args, reply),
+        C::DelIfEq => string_compare::delifeq(cx, slots, args, reply),
+        C::Digest => string_compare::digest(cx, slots, args, reply),
         C::BitCount => bitmap::count::bitcount(cx, slots, args, reply),
         C::BitField => bitmap::field::bitfield(cx, slots, args, reply),
         C::BitFieldRo => bitmap::field::bitfield_ro(cx, slots, args, reply),
@@ -156,6 +160,7 @@ pub(crate) fn run(
         C::Lcs => string_lcs::lcs(cx, slots, args, reply),
         C::MGet => string::mget(cx, slots, args, reply),
         C::MSet => string::mset(cx, slots, args, reply),
+        C::MSetEx => string_set::msetex(cx, slots, args, reply),
         C::MSetNx => string::msetnx(cx, slots, args, reply),
         C::PSetEx => string_set::psetex(cx, slots, args, reply),
         C::SetEx => string_set::setex(cx, slots, args, reply),
@@ -191,6 +196,9 @@ pub(crate) fn run(
         C::HDel => elements::remove::<Hash>(cx, slots, args, reply),
         C::HGet => hash::hget(cx, slots, args, reply),
         C::HGetAll => hash::hgetall(cx, slots, args, reply),
+        C::HGetDel => hash::hgetdel(cx, slots, args, reply),
+        C::HGetEx => hash::hgetex(cx, slots, args, reply),
+        C::HSetEx => hash::hsetex(cx, slots, args, reply),
         C::HLen => elements::count::<Hash>(cx, slots, args, reply),
         C::HMGet => hash::hmget(cx, slots, args, reply),
         C::HMSet => hash::hmset(cx, slots, args, reply),
@@ -258,10 +266,12 @@ pub(crate) fn run(
         C::GeoSearch => geo::search(geo::Form::SEARCH, cx, slots, args, reply),
         C::GeoSearchStore => geo::search(geo::Form::SEARCH_STORE, cx, slots, args, reply),
         C::XAck => stream::pending::xack(cx, slots, args, reply),
+        C::XAckDel => stream::delete::delete(Some(args.at(2)), cx, slots, args, reply),
         C::XAdd => stream::write::xadd(cx, slots, args, reply),
         C::XAutoClaim => stream::pending::xautoclaim(cx, slots, args, reply),
         C::XClaim => stream::pending::xclaim(cx, slots, args, reply),
         C::XDel => stream::write::xdel(cx, slots, args, reply),
+        C::XDelEx => stream::delete::delete(None, cx, slots, args, reply),
         C::XGroupCreate => stream::group::create(cx, slots, args, reply),
         C::XGroupCreateConsumer => stream::group::createconsumer(cx, slots, args, reply),
         C::XGroupDelConsumer => stream::group::delconsumer(cx, slots, args, reply),
@@ -271,6 +281,7 @@ pub(crate) fn run(
         C::XInfoGroups => stream::info::groups(cx, slots, args, reply),
         C::XInfoStream => stream::info::stream(cx, slots, args, reply),
         C::XLen => elements::count::<Stream>(cx, slots, args, reply),
+        C::XNack => stream::nack::xnack(cx, slots, args, reply),
         C::XPending => stream::pending::xpending(cx, slots, args, reply),
         C::XRange => stream::xrange(false, cx, slots, args, reply),
         C::XRevRange => stream::xrange(true, cx, slots, args, reply),

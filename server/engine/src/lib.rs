@@ -7,6 +7,7 @@
 //! The way in is [`Engine::execute`]; `command` holds the commands by family, `store` the data and its locks, `value`
 //! the collections, [`effect`] what a write changed, and `expiry` the time wheel of due keys.
 
+pub mod aof;
 mod apply;
 mod audit;
 mod command;
@@ -48,7 +49,7 @@ pub use eviction::{Among, Chart, Evicted, Eviction, First};
 pub use notice::{Classes, NoNotices, NoticeSink};
 pub use parcel::Parcel;
 pub use propagation::Unit;
-pub use rdb::file::{LoadError, Loaded, RdbWriter, Wanted};
+pub use rdb::file::{LoadError, Loaded, RdbKey, RdbReader, RdbWriter, Wanted};
 pub use snapshot::{Outline, SnapshotSink};
 pub use standstill::{Seat, Turn};
 pub use store::prefetch::value as prefetch_value;

@@ -1,7 +1,7 @@
 //! Values in the format of Redis' RDB files: the payloads of DUMP, RESTORE and MIGRATE, and the files.
 //!
 //! A payload is a type byte, the value, the format's version (two bytes) and a CRC-64 of all before it, both
-//! little-endian. Everything that Redis 6 to 7.4 writes for the types that exist here is read: also the packed forms,
+//! little-endian. Everything that Redis up to 8.8 and Valkey up to 9.1 write for the types that exist here is read: also the packed forms,
 //! whose bytes are another process's memory and are trusted in nothing ([`packed`]). Written are only the plain forms, an
 //! element after the other: every version reads those, and makes of them what it keeps in memory itself. Streams have no such form ([`stream`]).
 //!
@@ -10,6 +10,7 @@
 //! Source: Redis' documentation of the RDB format and `rdb.h` for the numbers of types and versions.
 
 pub(crate) mod file;
+mod format;
 mod load;
 mod packed;
 mod read;
@@ -18,15 +19,13 @@ mod stream;
 
 use crc::{CRC_64_REDIS, Crc, Table};
 
+use self::format::Format;
 use crate::store::entry::ValueRef;
 use crate::value::{Limits, Object};
 
 pub(crate) use save::Version;
 
 static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
-
-/// The newest version that is read: Redis 7.4's.
-const NEWEST_READ: u16 = 12;
 
 /// How many bytes follow the value: the version and the checksum.
 const FOOTER: usize = 10;
@@ -56,6 +55,17 @@ mod kind {
     /// Hashes whose fields have deadlines, since Redis 7.4.
     pub(super) const HASH_METADATA: u8 = 24;
     pub(super) const HASH_LISTPACK_EX: u8 = 25;
+    /// Valkey's hash with field expiry times.
+    pub(super) const HASH_VALKEY: u8 = 22;
+    /// Streams of Redis 8.6 and 8.8.
+    pub(super) const STREAM_4: u8 = 26;
+    pub(super) const STREAM_5: u8 = 27;
+    /// Unsupported types.
+    pub(super) const MODULE_FIRST: u8 = 6;
+    pub(super) const MODULE: u8 = 7;
+    pub(super) const ARRAY: u8 = 28;
+    /// Precedes the type of a key that modules have attached data to, since Redis 8.6.
+    pub(super) const KEY_METADATA: u8 = 0xF3;
 }
 
 /// A value of its own, out of any store.
@@ -74,12 +84,25 @@ pub(crate) enum BadPayload {
     Footer,
     /// Its bytes are no value.
     Format,
+    /// It holds the named type, which this server does not have.
+    Unsupported(&'static str),
+}
+
+/// The start of a name, on one line, for an error message.
+pub(crate) fn printable(name: &[u8]) -> String {
+    const SHOWN_MAX: usize = 200;
+    String::from_utf8_lossy(&name[..name.len().min(SHOWN_MAX)]).escape_debug().collect()
 }
 
 /// A value's payload.
 pub(crate) fn dump(value: ValueRef<'_>, version: Version) -> Vec<u8> {
     let mut out = Vec::new();
     let version = save::value(&mut out, None, value, version);
+    with_footer(out, version)
+}
+
+/// Turns a type byte and its value into a payload.
+fn with_footer(mut out: Vec<u8>, version: u16) -> Vec<u8> {
     out.extend_from_slice(&version.to_le_bytes());
     let checksum = CRC64.checksum(&out);
     out.extend_from_slice(&checksum.to_le_bytes());
@@ -113,8 +136,13 @@ pub(crate) fn restore(payload: &[u8], limits: &Limits) -> Result<Value, BadPaylo
     let (version, checksum) = footer.split_at(2);
     let version = u16::from_le_bytes(version.try_into().map_err(|_| BadPayload::Footer)?);
     let checksum = u64::from_le_bytes(checksum.try_into().map_err(|_| BadPayload::Footer)?);
-    if version > NEWEST_READ || CRC64.checksum(&payload[..at + 2]) != checksum {
+    let format = Format::new(version).ok_or(BadPayload::Footer)?;
+    if CRC64.checksum(&payload[..at + 2]) != checksum {
         return Err(BadPayload::Footer);
+    }
+    let &kind = value.first().filter(|&&kind| format.defines(kind)).ok_or(BadPayload::Format)?;
+    if let Some(what) = format.unsupported(kind) {
+        return Err(BadPayload::Unsupported(what));
     }
     load::value(value, limits).map_err(|_| BadPayload::Format)
 }
@@ -187,7 +215,7 @@ mod tests {
         }
 
         #[test]
-        fn bytes_from_outside_never_panic(kind in 0_u8..27, bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn bytes_from_outside_never_panic(kind in 0_u8..30, bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let mut payload = vec![kind];
             payload.extend(bytes);
             let _ = load::value(&payload, &Limits::default());

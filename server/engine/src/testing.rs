@@ -3,6 +3,8 @@
 //! A test says `check("SET a 1", "+OK")`. Words are split at spaces (`""` is an empty one); a reply is printed on one
 //! line: `+OK`, `-ERR ...`, `:1`, a bulk string as its text, null as `nil`, an array as `[a b]`.
 
+pub(crate) mod peers;
+
 use std::sync::Mutex;
 
 use nuthatch_proto::command_table::{self, CommandSpec, DataCommand, Handler};

@@ -42,6 +42,18 @@ impl Form {
         Self { name, seconds: false, absolute: true }
     }
 
+    /// The form that the option EX, PX, EXAT or PXAT selects in the command `name`.
+    pub(super) fn of_option(word: &[u8], name: &'static str) -> Option<Self> {
+        [
+            ("EX", Self::seconds(name)),
+            ("PX", Self::millis(name)),
+            ("EXAT", Self::at_seconds(name)),
+            ("PXAT", Self::at_millis(name)),
+        ]
+        .into_iter()
+        .find_map(|(option, form)| is(word, option).then_some(form))
+    }
+
     /// The absolute time in milliseconds that a number means.
     pub(super) fn deadline(&self, number: i64, now: Timestamp) -> Result<i64, CommandError> {
         let base = if self.absolute { 0 } else { signed(now) };

@@ -5,6 +5,7 @@
 //! to be pairs before the first is set, so a wrong request changes nothing. A hash whose last field goes is removed by the
 //! store.
 
+mod combined;
 mod expiry;
 mod number;
 mod whole;
@@ -19,6 +20,7 @@ use crate::notice::Classes;
 use crate::store::locked::LockedSlots;
 use crate::value::{Hash, IntegerText, Item};
 
+pub(super) use combined::{hgetdel, hgetex, hsetex};
 pub(super) use expiry::{hexpire, hexpiretime, hpersist, hpexpiretime, hpttl, httl};
 pub(super) use number::{hincrby, hincrbyfloat};
 pub(super) use whole::{hgetall, hkeys, hrandfield, hscan, hvals};

@@ -87,6 +87,10 @@ pub(super) fn restore(
     let value = rdb::restore(args.at(3), &slots.limits()).map_err(|bad| match bad {
         BadPayload::Footer => BAD_FOOTER,
         BadPayload::Format => BAD_FORMAT,
+        BadPayload::Unsupported(what) => CommandError::Worded(format!(
+            "{BAD_FORMAT}: the payload for key '{}' holds {what}, which is not supported",
+            rdb::printable(key)
+        )),
     })?;
     let deadline = match ttl {
         0 => None,
@@ -96,7 +100,7 @@ pub(super) fn restore(
             cx.now.0.checked_add(left).filter(|&sum| i64::try_from(sum).is_ok()).or(Some(0)).map(Timestamp)
         }
     };
-    if deadline.is_some_and(|deadline| deadline <= cx.now) {
+    if deadline.is_some_and(|deadline| deadline <= cx.now) && !cx.sees_expired {
         // It has expired on the way: only what it would have replaced goes.
         if slots.delete(cx, key) {
             slots.notify(cx, Classes::GENERIC, "del", key);

@@ -34,6 +34,8 @@ enum Keys {
     EverySecond,
     /// As many as the argument at `count` says, behind it; and the first argument if it is a destination.
     Counted { count: usize, destination: bool },
+    /// The first of every pair, for as many pairs as the first argument says.
+    CountedPairs,
     /// What SORT sorts, and what its options need.
     Sorted,
     /// The first argument, and whatever stands behind a word that says where to store.
@@ -62,6 +64,7 @@ pub(crate) fn places(
         | Keys::FirstTwoAcross
         | Keys::FirstAcross
         | Keys::Counted { .. }
+        | Keys::CountedPairs
         | Keys::Sorted
         | Keys::Streams => false,
         // In a cluster the destination is in the same slot, or the command fails.
@@ -77,6 +80,10 @@ fn several(keys: Keys, args: Args<'_>, first: Place, engine: &Engine) -> Option<
             let destination = destination.then(|| args.at(1));
             let place = |key| Place { slot: Slot::of_key(key), ..first };
             destination.into_iter().chain(numbered.iter()).map(place).collect()
+        }
+        Keys::CountedPairs => {
+            let pairs = super::string_set::counted_pairs(args).unwrap_or_else(|_| args.take(0));
+            pairs.iter().step_by(2).map(|key| Place { slot: Slot::of_key(key), ..first }).collect()
         }
         Keys::Sorted => match sort::needs(args, engine.in_cluster()) {
             Needs::Nothing => SmallVec::from_elem(first, 1),
@@ -124,6 +131,7 @@ fn listed(keys: Keys, args: Args<'_>, first: Place, databases: usize) -> SmallVe
         | Keys::AllButFirst
         | Keys::EverySecond
         | Keys::Counted { .. }
+        | Keys::CountedPairs
         | Keys::Sorted
         | Keys::Stored
         | Keys::Streams => args.len(),
@@ -158,6 +166,7 @@ fn keys(command: DataCommand) -> Keys {
         | C::SUnionStore => Keys::All,
         C::BitOp => Keys::AllButFirst,
         C::MSet | C::MSetNx => Keys::EverySecond,
+        C::MSetEx => Keys::CountedPairs,
         C::BLPop | C::BRPop | C::BZPopMax | C::BZPopMin => Keys::AllButLast,
         C::BLMove
         | C::BRPopLPush
@@ -198,6 +207,9 @@ fn keys(command: DataCommand) -> Keys {
         | C::BitPos
         | C::Decr
         | C::DecrBy
+        | C::DelEx
+        | C::DelIfEq
+        | C::Digest
         | C::Get
         | C::GetBit
         | C::SetBit
@@ -232,6 +244,9 @@ fn keys(command: DataCommand) -> Keys {
         | C::HDel
         | C::HGet
         | C::HGetAll
+        | C::HGetDel
+        | C::HGetEx
+        | C::HSetEx
         | C::HLen
         | C::HMGet
         | C::HMSet
@@ -285,10 +300,13 @@ fn keys(command: DataCommand) -> Keys {
         | C::GeoRadiusRo
         | C::GeoSearch
         | C::XAck
+        | C::XAckDel
+        | C::XNack
         | C::XAdd
         | C::XAutoClaim
         | C::XClaim
         | C::XDel
+        | C::XDelEx
         | C::XLen
         | C::XPending
         | C::XRange

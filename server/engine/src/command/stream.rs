@@ -5,8 +5,10 @@
 //!
 //! Source: the Redis 7.2 command documentation. Arguments are judged in the order in which Redis does.
 
+pub(super) mod delete;
 pub(super) mod group;
 pub(super) mod info;
+pub(super) mod nack;
 pub(super) mod pending;
 pub(super) mod read;
 pub(super) mod write;

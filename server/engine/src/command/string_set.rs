@@ -7,11 +7,12 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::args::{integer, is};
+use super::args::{at_least_one, integer, is};
+use super::string_compare::Comparison;
 use super::{CommandError, Handled};
 use crate::context::Context;
 use crate::notice::Classes;
-use crate::store::locked::{LockedSlots, NewDeadline};
+use crate::store::locked::{LockedSlots, NewDeadline, StringMut};
 
 /// An expiry as a command gives it: not validated yet, because Redis looks at the number after the other options.
 #[derive(Debug, Clone, Copy)]
@@ -67,9 +68,20 @@ enum Condition {
     IfPresent,
 }
 
+impl Condition {
+    fn holds(self, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key: &[u8]) -> bool {
+        match self {
+            Self::Always => true,
+            Self::IfMissing => slots.entry(cx, key).is_none(),
+            Self::IfPresent => slots.entry(cx, key).is_some(),
+        }
+    }
+}
+
 /// What follows SET's value.
 struct Options<'a> {
     condition: Condition,
+    comparison: Option<(Comparison, &'a [u8])>,
     get: bool,
     keep_ttl: bool,
     expiry: Option<Expiry<'a>>,
@@ -77,7 +89,13 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(args: Args<'a>) -> Result<Self, CommandError> {
-        let mut options = Self { condition: Condition::Always, get: false, keep_ttl: false, expiry: None };
+        let mut options = Self {
+            condition: Condition::Always,
+            comparison: None,
+            get: false,
+            keep_ttl: false,
+            expiry: None,
+        };
         let mut words = args.iter();
         while let Some(word) = words.next() {
             if is(word, "NX") && options.condition != Condition::IfPresent {
@@ -88,6 +106,13 @@ impl<'a> Options<'a> {
                 options.get = true;
             } else if is(word, "KEEPTTL") && options.expiry.is_none() {
                 options.keep_ttl = true;
+            } else if let Some(comparison) = Comparison::parse(word) {
+                if options.condition != Condition::Always
+                    || options.comparison.is_some_and(|(before, _)| before != comparison)
+                {
+                    return Err(CommandError::Syntax);
+                }
+                options.comparison = Some((comparison, words.next().ok_or(CommandError::Syntax)?));
             } else {
                 let expiry = Expiry::parse(word, &mut words)?.ok_or(CommandError::Syntax)?;
                 if options.keep_ttl || options.expiry.is_some_and(|before| !expiry.replaces(before)) {
@@ -97,6 +122,14 @@ impl<'a> Options<'a> {
             }
         }
         Ok(options)
+    }
+
+    fn deadline(&self, now: Timestamp, command: &'static str) -> Result<NewDeadline, CommandError> {
+        Ok(match self.expiry {
+            Some(expiry) => NewDeadline::At(deadline_after(expiry, now, command)?),
+            None if self.keep_ttl => NewDeadline::Keep,
+            None => NewDeadline::Clear,
+        })
     }
 }
 
@@ -133,19 +166,14 @@ fn set_with_options(
 ) -> Handled {
     let key = args.at(1);
     let options = Options::parse(args.skip(3))?;
-    let deadline = match options.expiry {
-        Some(expiry) => NewDeadline::At(deadline_after(expiry, cx.now, "set")?),
-        None if options.keep_ttl => NewDeadline::Keep,
-        None => NewDeadline::Clear,
-    };
+    let deadline = options.deadline(cx.now, "set")?;
     if options.get {
         reply.bulk_or_null(slots.string(cx, key)?);
     }
-    let set = match options.condition {
-        Condition::Always => true,
-        Condition::IfMissing => slots.entry(cx, key).is_none(),
-        Condition::IfPresent => slots.entry(cx, key).is_some(),
-    };
+    let mut set = options.condition.holds(cx, slots, key);
+    if set && let Some((comparison, operand)) = options.comparison {
+        set = comparison.holds(slots.string_mut(cx, key)?.as_ref().map(StringMut::bytes), operand)?;
+    }
     if set {
         put(cx, slots, key, args.at(2), deadline);
     }
@@ -154,6 +182,37 @@ fn set_with_options(
         (false, true) => reply.ok(),
         (false, false) => reply.null(),
     }
+    Ok(())
+}
+
+/// The keys and values of `MSETEX numkeys key value ...`.
+pub(super) fn counted_pairs(args: Args<'_>) -> Result<Args<'_>, CommandError> {
+    let (count, rest) = (at_least_one(args.at(1), "ERR invalid numkeys value")?, args.skip(2));
+    if count > rest.len() / 2 {
+        return Err(CommandError::Other("ERR wrong number of key-value pairs"));
+    }
+    Ok(rest.take(2 * count))
+}
+
+pub(super) fn msetex(
+    cx: &mut Context<'_>,
+    slots: &mut LockedSlots<'_>,
+    args: Args<'_>,
+    reply: &mut ReplyWriter<'_>,
+) -> Handled {
+    let pairs = counted_pairs(args)?;
+    let options = Options::parse(args.skip(2 + pairs.len()))?;
+    if options.get || options.comparison.is_some() {
+        return Err(CommandError::Syntax);
+    }
+    let deadline = options.deadline(cx.now, "msetex")?;
+    let set = pairs.iter().step_by(2).all(|key| options.condition.holds(cx, slots, key));
+    if set {
+        for index in (0..pairs.len()).step_by(2) {
+            put(cx, slots, pairs.at(index), pairs.at(index + 1), deadline);
+        }
+    }
+    reply.integer(i64::from(set));
     Ok(())
 }
 
@@ -237,6 +296,22 @@ mod tests {
             ("SETNX c 2", ":1"),
             ("GETSET c 3", "2"),
             ("GETSET d 3", "nil"),
+        ]);
+    }
+
+    #[test]
+    fn msetex_sets_all_keys_or_none() {
+        Bench::new().check_all(&[
+            ("MSETEX 2 a 1 b 2 NX PX 50", ":1"),
+            ("MSETEX 2 c 9 a 9 NX", ":0"),
+            ("MSETEX 2 a 9 c 9 XX", ":0"),
+            ("MSETEX 1 b 3 XX KEEPTTL", ":1"),
+            ("MSETEX 2 a 9 b", "-ERR wrong number of key-value pairs"),
+            ("MSETEX 0 a 9", "-ERR invalid numkeys value"),
+            ("MSETEX 1 a 9 GET", "-ERR syntax error"),
+            ("MSETEX 1 a 9 EX 0", "-ERR invalid expire time in 'msetex' command"),
+            ("MGET a b c", "[1 3 nil]"),
+            ("PTTL b", ":50"),
         ]);
     }
 

@@ -134,6 +134,8 @@ fn is_told(command: DataCommand, args: Args<'_>) -> bool {
     use DataCommand as C;
     (is_restore(command) && rdb::is_widely_read(args.at(RESTORE_PAYLOAD)))
         || (command == C::BitOp && is_old_operation(args.at(1)))
+        // Replicas before Redis 8.8 lack AGGREGATE COUNT.
+        || (matches!(command, C::ZInterStore | C::ZUnionStore) && !args.iter().any(|word| word.eq_ignore_ascii_case(b"COUNT")))
         || matches!(
             command,
             C::BitField
@@ -160,8 +162,6 @@ fn is_told(command: DataCommand, args: Args<'_>) -> bool {
                 | C::SMove
                 | C::SUnionStore
                 | C::ZDiffStore
-                | C::ZInterStore
                 | C::ZRangeStore
-                | C::ZUnionStore
         )
 }

@@ -20,7 +20,7 @@ use crate::snapshot::Outline;
 use crate::store::entry::Entry;
 use crate::value::Limits;
 
-pub use load::{LoadError, Loaded, Wanted};
+pub use load::{LoadError, Loaded, RdbKey, RdbReader, Wanted};
 
 /// The version of files without hashes whose fields have deadlines: Redis 5's.
 const VERSION: u16 = 9;
@@ -30,6 +30,8 @@ const VERSION_EXPIRING_HASHES: u16 = 12;
 
 /// What is not a key with its value.
 mod opcode {
+    /// A slot migration that a Valkey node is the target of.
+    pub(super) const SLOT_IMPORT: u8 = 0xF3;
     /// Where a slot of a cluster begins.
     pub(super) const SLOT: u8 = 0xF4;
     pub(super) const FUNCTION: u8 = 0xF5;

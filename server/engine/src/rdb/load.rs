@@ -40,11 +40,12 @@ pub(super) fn of_kind(reader: &mut Reader<'_>, kind: u8, limits: &Limits) -> Rea
         kind::HASH_LISTPACK => blob(reader, Elements::<Hash>::new(limits), packed::listpack)?,
         kind::HASH_METADATA => expiring_hash(reader, limits)?,
         kind::HASH_LISTPACK_EX => expiring_listpack(reader, limits)?,
+        kind::HASH_VALKEY => valkey_hash(reader, limits)?,
         kind::ZSET => sorted_set(reader, limits, Reader::score)?,
         kind::ZSET_TEXT => sorted_set(reader, limits, Reader::score_text)?,
         kind::ZSET_ZIPLIST => blob(reader, Elements::<SortedSet>::new(limits), packed::ziplist)?,
         kind::ZSET_LISTPACK => blob(reader, Elements::<SortedSet>::new(limits), packed::listpack)?,
-        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => {
+        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
             Value::Object(stream::load(reader, kind, limits)?.into_object())
         }
         _ => return Err(Malformed),
@@ -177,6 +178,21 @@ fn expiring_listpack(reader: &mut Reader<'_>, limits: &Limits) -> Read<Value> {
     })?;
     if !row.is_empty() || hash.is_empty() {
         return Err(Malformed);
+    }
+    Ok(Value::Object(hash.into_object()))
+}
+
+/// A count, then each field with its value and expiry time, -1 for none.
+fn valkey_hash(reader: &mut Reader<'_>, limits: &Limits) -> Read<Value> {
+    let mut hash = Hash::new();
+    for _ in 0..reader.count()? {
+        let (field, value) = (reader.string()?, reader.string()?);
+        let expiry = match i64::from_le_bytes(reader.array()?) {
+            -1 => None,
+            // Valkey allows times beyond our limit, which is in the year 4199.
+            time => Some(u64::try_from(time).map_err(|_| Malformed)?.min(Hash::LAST_DEADLINE.0)),
+        };
+        expiring_field(&mut hash, &field, &value, expiry, limits)?;
     }
     Ok(Value::Object(hash.into_object()))
 }

@@ -9,6 +9,9 @@
 //!
 //! Redis 7.0 has added what is in brackets, 7.2 what is in braces. A stream is built by its own changes, so what does not fit
 //! together is refused by those.
+//!
+//! Redis 8.6 appends the state of idempotent producers to the stream, which is dropped here. Redis 8.8 appends to each group the
+//! IDs that XNACK has released.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +22,7 @@ use super::packed::{self, Listpack};
 use super::read::{Malformed, Read, Reader};
 use super::save::{length, number};
 use crate::value::stream::{
-    Activity, Cursor, Delivery, Fields, Group, Stream, StreamChange, StreamId, Tally,
+    Activity, Cursor, Delivery, Fields, Group, Stream, StreamChange, StreamId, Tally, UNOWNED,
 };
 use crate::value::{Item, Limits};
 
@@ -129,7 +132,24 @@ pub(super) fn load(reader: &mut Reader<'_>, kind: u8, limits: &Limits) -> Read<S
     for _ in 0..reader.length()? {
         loading.group(reader)?;
     }
+    if kind >= kind::STREAM_4 {
+        skip_producers(reader)?;
+    }
     Ok(loading.stream)
+}
+
+/// Skips `duration | size limit | producers: (name, messages: (name, ID)) | added | duplicates`.
+fn skip_producers(reader: &mut Reader<'_>) -> Read<()> {
+    let _limits = (reader.length()?, reader.length()?);
+    for _ in 0..reader.length()? {
+        reader.string()?;
+        for _ in 0..reader.length()? {
+            reader.string()?;
+            id(reader)?;
+        }
+    }
+    let _counters = (reader.length()?, reader.length()?);
+    Ok(())
 }
 
 fn require(holds: bool) -> Read<()> {
@@ -210,13 +230,20 @@ impl Loading<'_> {
         }
         for _ in 0..reader.length()? {
             let (consumer, seen) = (&*reader.string()?, time(reader)?);
-            let active = if self.kind == kind::STREAM_3 { time(reader)? } else { seen };
+            let active = if self.kind >= kind::STREAM_3 { time(reader)? } else { seen };
             let activity = Activity { seen, active: Some(active).filter(|time| time.0 != NONE) };
             self.apply(StreamChange::ConsumerCreate { group, consumer, activity })?;
             for _ in 0..reader.length()? {
                 let (id, delivery) = pending.remove_entry(&raw_id(reader)?).ok_or(Malformed)?;
                 self.apply(StreamChange::Deliver { group, consumer, id, delivery })?;
             }
+        }
+        let released = if self.kind >= kind::STREAM_5 { reader.length()? } else { 0 };
+        for _ in 0..released {
+            let (id, delivery) = pending.remove_entry(&raw_id(reader)?).ok_or(Malformed)?;
+            let (consumer, activity) = (UNOWNED, Activity::NEVER);
+            self.stream.apply(StreamChange::ConsumerCreate { group, consumer, activity }, self.limits);
+            self.apply(StreamChange::Deliver { group, consumer, id, delivery })?;
         }
         require(pending.is_empty())
     }

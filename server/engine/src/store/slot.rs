@@ -359,6 +359,10 @@ impl SlotData {
         at: Place,
     ) -> bool {
         let hash = self.table.get_mut(place).and_then(Entry::object_mut).and_then(Object::expiring_mut);
+        if cx.sees_expired {
+            hash.into_iter().for_each(|hash| hash.show_hidden(&key.hasher.tuned.limits()));
+            return true;
+        }
         let Some(hash) = hash.filter(|hash| hash.next_deadline().is_some_and(|next| next <= cx.now)) else {
             return true;
         };

@@ -20,8 +20,8 @@ pub(crate) use change::Position;
 pub use change::StreamChange;
 pub(crate) use entries::{Entries, LooseEntry, Threshold};
 pub use fields::Fields;
-pub(crate) use group::Group;
 pub use group::{Activity, Cursor, Delivery};
+pub(crate) use group::{Group, UNOWNED};
 pub use id::StreamId;
 
 use super::Limits;

@@ -24,7 +24,11 @@ const NO_FIELD: i64 = -2;
 const NO_DEADLINE: i64 = -1;
 
 /// The fields of `FIELDS count field [field ...]`, which begins at an argument and goes on to the last.
-fn fields<'a>(args: Args<'a>, position: usize, no_count: &'static str) -> Result<Args<'a>, CommandError> {
+pub(super) fn fields<'a>(
+    args: Args<'a>,
+    position: usize,
+    no_count: &'static str,
+) -> Result<Args<'a>, CommandError> {
     if !is(args.at(position), "FIELDS") {
         return Err(CommandError::Other(
             "ERR Mandatory argument FIELDS is missing or not at the right position",
@@ -38,14 +42,65 @@ fn fields<'a>(args: Args<'a>, position: usize, no_count: &'static str) -> Result
     Ok(fields)
 }
 
-/// The absolute time that a number means.
-fn deadline(now: Timestamp, number: &[u8], form: &Form) -> Result<i64, CommandError> {
-    let number = integer(number)?;
-    if number < 0 {
-        return Err(CommandError::Other("ERR invalid expire time, must be >= 0"));
+/// Judges the expiry times of fields for one command.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FieldClock {
+    now: Timestamp,
+    /// The command comes from a primary or its log, which deletes expired fields explicitly.
+    replaying: bool,
+}
+
+impl FieldClock {
+    pub(super) fn of(cx: &Context<'_>) -> Self {
+        Self { now: cx.now, replaying: cx.sees_expired }
     }
-    let deadline = form.deadline(number, now)?;
-    if deadline > LATEST { Err(form.invalid()) } else { Ok(deadline) }
+
+    /// The absolute time that a number means.
+    pub(super) fn deadline(self, number: &[u8], form: &Form) -> Result<i64, CommandError> {
+        let number = integer(number)?;
+        if number < 0 {
+            return Err(CommandError::Other("ERR invalid expire time, must be >= 0"));
+        }
+        let deadline = form.deadline(number, self.now)?;
+        // A Valkey primary allows later times.
+        if deadline > LATEST && !self.replaying { Err(form.invalid()) } else { Ok(deadline.min(LATEST)) }
+    }
+
+    /// Whether setting this expiry time deletes the field.
+    pub(super) fn has_passed(self, time: i64) -> bool {
+        time <= if self.replaying { 0 } else { signed(self.now) }
+    }
+}
+
+/// Sets the expiry time of an existing field.
+pub(super) fn expire_at(hash: &mut Hash, emitter: &Emitter<'_, '_>, field: &[u8], time: i64) {
+    let deadline = Timestamp(time.unsigned_abs());
+    hash.set_deadline(field, deadline, emitter.limits());
+    emitter.emit(Effect::HashDeadline { key: emitter.key(), field, deadline: Some(deadline) });
+}
+
+/// Repeats the expiry time of a field that got a new value. A Redis replica receives the value as HSET, which clears it.
+pub(super) fn restate(hash: &Hash, emitter: &Emitter<'_, '_>, field: &[u8]) {
+    if let deadline @ Some(_) = hash.deadline(field) {
+        emitter.emit(Effect::HashDeadline { key: emitter.key(), field, deadline });
+    }
+}
+
+/// Parses the conditions and fields of HEXPIRE. Redis also takes the condition last, and Valkey replicates several.
+fn conditions_and_fields(
+    mut args: Args<'_>,
+    replaying: bool,
+) -> Result<(Conditions, Args<'_>), CommandError> {
+    let (mut conditions, mut position) = (Conditions::default(), 3);
+    while (position == 3 || replaying) && position + 2 < args.len() && conditions.add(args.at(position)) {
+        position += 1;
+    }
+    let last = args.len() - 1;
+    let has_extra_word = integer(args.at(4)).is_ok_and(|count| usize::try_from(count) == Ok(last - 5));
+    if position == 3 && has_extra_word && conditions.add(args.at(last)) {
+        args = args.take(last);
+    }
+    Ok((conditions, fields(args, position, "ERR Parameter `numFields` should be greater than 0")?))
 }
 
 /// Replies with a number per field; [`NO_FIELD`] for all of them without a hash.
@@ -62,13 +117,11 @@ pub(in super::super) fn hexpire(
     reply: &mut ReplyWriter<'_>,
     form: &Form,
 ) -> Handled {
-    let (key, now) = (args.at(1), signed(cx.now));
+    let (key, clock) = (args.at(1), FieldClock::of(cx));
     // The type is judged before the arguments are.
     slots.look::<Hash>(cx, key)?;
-    let deadline = deadline(cx.now, args.at(2), form)?;
-    let mut conditions = Conditions::default();
-    let position = if conditions.add(args.at(3)) { 4 } else { 3 };
-    let fields = fields(args, position, "ERR Parameter `numFields` should be greater than 0")?;
+    let deadline = clock.deadline(args.at(2), form)?;
+    let (conditions, fields) = conditions_and_fields(args, clock.replaying)?;
     let there = slots.modify(cx, key, |hash: &mut Hash, emitter| {
         let (mut changed, mut deleted) = (false, false);
         answer(reply, fields, |field| {
@@ -78,15 +131,13 @@ pub(in super::super) fn hexpire(
             if !conditions.hold(hash.deadline(field), deadline) {
                 return 0;
             }
-            if deadline <= now {
+            if clock.has_passed(deadline) {
                 hash.remove(field);
                 emitter.emit(Effect::HashDelete { key, field });
                 deleted = true;
                 return 2;
             }
-            let deadline = Timestamp(deadline.unsigned_abs());
-            hash.set_deadline(field, deadline, emitter.limits());
-            emitter.emit(Effect::HashDeadline { key, field, deadline: Some(deadline) });
+            expire_at(hash, emitter, field, deadline);
             changed = true;
             1
         });
@@ -102,7 +153,7 @@ pub(in super::super) fn hexpire(
     Ok(())
 }
 
-const NOT_POSITIVE: &str = "ERR Number of fields must be a positive integer";
+pub(super) const NOT_POSITIVE: &str = "ERR Number of fields must be a positive integer";
 
 /// Takes the deadline of a field away, if it has one, and tells of it; whether it had.
 pub(super) fn persist(hash: &mut Hash, emitter: &Emitter<'_, '_>, key: &[u8], field: &[u8]) -> bool {

@@ -199,6 +199,8 @@ mod tests {
             ("ZUNION 2 a a WITHSCORES", "[x 2 y 4 z 6]"),
             ("ZUNION 2 a b WEIGHTS 2 0.5 AGGREGATE MAX WITHSCORES", "[x 2 y 5 z 10 10 15]"),
             ("ZUNION 2 a b AGGREGATE MIN WITHSCORES", "[x 1 y 2 z 3 10 30]"),
+            ("ZUNION 2 a b AGGREGATE COUNT WITHSCORES", "[10 1 x 1 y 2 z 2]"),
+            ("ZINTER 2 a b WEIGHTS 2 3 AGGREGATE COUNT WITHSCORES", "[y 5 z 5]"),
             ("ZINTER 2 a b WITHSCORES", "[y 12 z 23]"),
             ("ZINTER 3 a b s WITHSCORES", "[z 24]"),
             ("ZINTER 2 a none", "[]"),

@@ -5,6 +5,7 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+use super::delete::Policy;
 use super::{ID_MAX, edit, id, ids, number, or_all, reply_id};
 use crate::command::CommandError::{self, Other};
 use crate::command::Handled;
@@ -54,18 +55,25 @@ impl NewId {
     }
 }
 
-/// `[<MAXLEN | MINID> [= | ~] threshold] [LIMIT count]`
+/// `[<MAXLEN | MINID> [= | ~] threshold] [LIMIT count] [KEEPREF | DELREF | ACKED]`
 #[derive(Debug, Default)]
 struct Trimming {
     threshold: Option<Threshold>,
     /// Only whole nodes go.
     roughly: bool,
     limit: Option<usize>,
+    policy: Option<Policy>,
 }
 
 impl Trimming {
     /// Reads the option that the words begin with; how many they were, none if it is no such option.
     fn option(&mut self, words: Args<'_>) -> Result<usize, CommandError> {
+        if self.policy.is_none()
+            && let Some(policy) = words.get(0).and_then(Policy::parse)
+        {
+            self.policy = Some(policy);
+            return Ok(1);
+        }
         let (Some(word), Some(next)) = (words.get(0), words.get(1)) else { return Ok(0) };
         let not_negative = |text, error| usize::try_from(integer(text)?).map_err(|_| Other(error));
         if is(word, "LIMIT") {
@@ -105,16 +113,19 @@ impl Trimming {
 
     /// How many entries went.
     fn run(&self, stream: &mut Stream, emitter: &Emitter<'_, '_>) -> usize {
+        let Some(threshold) = self.threshold else { return 0 };
         let usual = || match emitter.limits().stream_node_entries {
             0 => TRIMMED_NODES * 100,
             entries => TRIMMED_NODES * entries.min(10_000),
         };
         let (before, limit) =
             (stream.entries().len(), self.roughly.then(|| self.limit.map_or_else(usual, or_all)));
-        if let Some(through) =
-            self.threshold.and_then(|threshold| stream.entries().last_beyond(threshold, limit))
-        {
+        if let Some(policy @ (Policy::DelRef | Policy::Acked)) = self.policy {
+            policy.trim(stream, emitter, threshold, limit.unwrap_or(usize::MAX));
+        } else if let Some(through) = stream.entries().last_beyond(threshold, limit) {
             edit(stream, emitter, StreamChange::Trim { through });
+        }
+        if stream.entries().len() < before {
             emitter.notify(Classes::STREAM, "xtrim");
         }
         before - stream.entries().len()
@@ -128,16 +139,28 @@ pub(in crate::command) fn xadd(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let (mut trimming, mut creates, mut rest) = (Trimming::default(), true, args.skip(2));
+    let mut idempotent = false;
     let wanted = loop {
         let Some(word) = rest.get(0) else { break NewId::Any };
         let taken = trimming.option(rest)?;
         rest = rest.skip(taken.max(1));
         if is(word, "NOMKSTREAM") {
             creates = false;
+        } else if is(word, "IDMP") || is(word, "IDMPAUTO") {
+            // A primary has already checked for duplicates, so its producer and message names can be dropped.
+            if !cx.sees_expired {
+                return Err(Other("ERR The IDMP and IDMPAUTO options are not supported"));
+            }
+            (idempotent, rest) = (true, rest.skip(rest.len().min(1 + usize::from(is(word, "IDMP")))));
         } else if taken == 0 {
             break NewId::parse(word)?;
         }
     };
+    // Redis replicates a rejected duplicate too, without an ID.
+    if idempotent && wanted == NewId::Any {
+        reply.null();
+        return Ok(());
+    }
     trimming.check(false, cx.sees_expired)?;
     let fields = Fields::of_request(rest).ok_or(CommandError::WrongArity("xadd"))?;
     // An empty stream refuses nothing else, so none is left behind by an error.

@@ -14,6 +14,9 @@ use super::{StreamChange, StreamId};
 /// About how many bytes a consumer or a pending entry takes in trees that are half full.
 const PART_BYTES: usize = 128;
 
+/// The consumer that holds the entries released by XNACK.
+pub(crate) const UNOWNED: &[u8] = b"";
+
 /// How far a group has read.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor {
@@ -30,6 +33,10 @@ pub struct Activity {
     pub seen: Timestamp,
     /// When it got some, if ever.
     pub active: Option<Timestamp>,
+}
+
+impl Activity {
+    pub(crate) const NEVER: Self = Self { seen: Timestamp(0), active: None };
 }
 
 /// How an entry was given out.

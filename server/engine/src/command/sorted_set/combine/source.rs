@@ -23,17 +23,23 @@ pub(super) enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the sources that have the member.
+    Count,
 }
 
 impl Aggregate {
     pub(super) fn parse(text: &[u8]) -> Option<Self> {
-        let words = [("sum", Self::Sum), ("min", Self::Min), ("max", Self::Max)];
+        let words = [("sum", Self::Sum), ("min", Self::Min), ("max", Self::Max), ("count", Self::Count)];
         words.into_iter().find(|(word, _)| args::is(text, word)).map(|(_, aggregate)| aggregate)
+    }
+
+    fn weigh(self, score: f64, weight: f64) -> f64 {
+        if self == Self::Count { weight } else { score * weight }
     }
 
     fn of(self, score: f64, other: f64) -> f64 {
         match self {
-            Self::Sum => number(score + other),
+            Self::Sum | Self::Count => number(score + other),
             Self::Min if other < score => other,
             Self::Max if other > score => other,
             Self::Min | Self::Max => score,
@@ -109,7 +115,7 @@ pub(super) fn union<'a>(
     let mut scores: HashMap<Item<'a>, f64, _> = HashMap::with_capacity_and_hasher(largest, hasher);
     for weighted in sources {
         for (member, score) in weighted.source.members() {
-            let score = number(score * weighted.weight);
+            let score = number(aggregate.weigh(score, weighted.weight));
             match scores.entry(canonical(member)) {
                 Entry::Vacant(entry) => {
                     entry.insert(score);
@@ -138,10 +144,10 @@ pub(super) fn intersection<'a>(
     let mut room = IntegerText::new();
     first.into_iter().flat_map(|first| first.source.members().map(|found| (first.weight, found))).filter_map(
         move |(weight, (member, score))| {
-            let mut combined = number(score * weight);
+            let mut combined = number(aggregate.weigh(score, weight));
             for other in others {
                 let score = other.source.score(member.bytes(&mut room))?;
-                combined = aggregate.of(combined, score * other.weight);
+                combined = aggregate.of(combined, aggregate.weigh(score, other.weight));
             }
             Some((member, combined))
         },

@@ -9,8 +9,8 @@ use std::io::{self, Read};
 use crc::{Digest, Table};
 
 use super::super::super::read::{Malformed, Reader};
-use super::super::super::{CRC64, kind};
-use super::{LoadError, foreign};
+use super::super::super::{CRC64, kind, printable};
+use super::LoadError;
 
 /// How many bytes are read at once, however many are announced.
 const READ_AT_ONCE: usize = 1 << 20;
@@ -48,7 +48,7 @@ impl<R: Read> Tape<R> {
     }
 
     pub(super) fn damaged(&self) -> LoadError {
-        LoadError::Damaged { at: self.at, key: String::from_utf8_lossy(&self.key).into_owned() }
+        LoadError::Damaged { at: self.at, key: printable(&self.key) }
     }
 
     pub(super) fn forget(&mut self) {
@@ -129,6 +129,15 @@ impl<R: Read> Tape<R> {
         text.map_err(|Malformed| self.damaged())
     }
 
+    /// Reads a string into `key`, reusing its buffer.
+    pub(super) fn read_key(&mut self) -> Result<(), LoadError> {
+        self.forget();
+        self.string()?;
+        let key = Reader::new(&self.held).string().map_err(|Malformed| self.damaged())?;
+        (*key).clone_into(&mut self.key);
+        Ok(())
+    }
+
     /// Holds a value of that type, its type in front.
     pub(super) fn value(&mut self, kind: u8) -> Result<(), LoadError> {
         self.forget();
@@ -167,11 +176,15 @@ impl<R: Read> Tape<R> {
                 self.hold(8)?;
                 self.string()
             }
-            kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => self.stream(kind),
-            _ => {
-                let place = format!("the key '{}'", String::from_utf8_lossy(&self.key));
-                Err(LoadError::Unknown { what: foreign::name(kind), place })
+            kind::HASH_VALKEY => self.times(|tape| {
+                tape.string()?;
+                tape.string()?;
+                tape.hold(8).map(drop)
+            }),
+            kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
+                self.stream(kind)
             }
+            _ => Err(self.unknown_type(kind)),
         }
     }
 
@@ -187,10 +200,23 @@ impl<R: Read> Tape<R> {
             tape.times(|tape| tape.hold(ID + TIME).and_then(|_| tape.lengths(1)))?;
             tape.times(|tape| {
                 tape.string()?;
-                tape.hold(if kind == kind::STREAM_3 { 2 * TIME } else { TIME })?;
+                tape.hold(if kind >= kind::STREAM_3 { 2 * TIME } else { TIME })?;
                 tape.times(|tape| tape.hold(ID).map(drop))
-            })
-        })
+            })?;
+            if kind >= kind::STREAM_5 {
+                tape.times(|tape| tape.hold(ID).map(drop))?;
+            }
+            Ok(())
+        })?;
+        if kind >= kind::STREAM_4 {
+            self.lengths(2)?;
+            self.times(|tape| {
+                tape.string()?;
+                tape.times(|tape| tape.string().and_then(|()| tape.lengths(2)))
+            })?;
+            self.lengths(2)?;
+        }
+        Ok(())
     }
 
     pub(super) fn lengths(&mut self, count: usize) -> Result<(), LoadError> {

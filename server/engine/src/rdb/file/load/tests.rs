@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use nuthatch_proto::ids::Timestamp;
 use proptest::prelude::*;
 
 use super::*;
@@ -42,11 +43,11 @@ fn saved(bench: &mut Bench, meanwhile: impl FnOnce(&mut Bench)) -> Vec<u8> {
     file
 }
 
-fn loaded(file: &[u8]) -> (Bench, Result<Loaded, LoadError>) {
+pub(super) fn loaded(file: &[u8]) -> (Bench, Result<Loaded, LoadError>) {
     loaded_some(file, Wanted::default())
 }
 
-fn loaded_some(file: &[u8], wanted: Wanted) -> (Bench, Result<Loaded, LoadError>) {
+pub(super) fn loaded_some(file: &[u8], wanted: Wanted) -> (Bench, Result<Loaded, LoadError>) {
     let bench = Bench::new();
     let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
     let mut cx = Context::new(Timestamp(bench.now), &NoEffects, &mut stats, &mut rng);
@@ -153,7 +154,10 @@ fn files_that_are_none_say_why() {
     let why = |file: &[u8]| loaded(file).1.expect_err("no file").to_string();
     assert_eq!(why(b""), "it is cut off after 0 bytes");
     assert_eq!(why(b"REDIS00x1"), "it is no RDB file");
-    assert_eq!(why(b"REDIS0099"), "it has version 99 of the format, and the newest that is read is 12");
+    assert_eq!(
+        why(b"REDIS0099"),
+        "it has RDB version 99; this server reads versions up to 14 (Redis 8.8) and 80 (Valkey 9)"
+    );
     assert!(why(&file[..file.len() / 2]).starts_with("it is cut off after"));
     let mut other = file.clone();
     let last = other.len() - 1;
@@ -162,7 +166,10 @@ fn files_that_are_none_say_why() {
     other.truncate(last - 7);
     other.extend([0; 8]);
     assert_eq!(loaded(&other).1.expect("a file without a checksum").keys, 1000);
-    assert!(why(b"REDIS0011\xfe\x40\x63").ends_with("database 99: raise `databases` to more than that"));
+    assert!(
+        why(b"REDIS0011\xfe\x40\x63\x00\x01k\x01v")
+            .ends_with("database 99: raise `databases` to more than that")
+    );
     assert!(why(b"REDIS0011\x07\x01x").starts_with("it contains the data of a module (the key 'x')"));
     // A length that only promises.
     assert!(why(b"REDIS0011\x00\x01x\x81\x7f\xff\xff\xff\xff\xff\xff\xff").starts_with("it is cut off"));
@@ -208,7 +215,7 @@ fn what_does_not_exist_here_is_passed_over_where_it_may_be_missing() {
     assert_eq!(result.expect("all else is known"), expected);
     bench.check_all(&[("GET a", "b"), ("DBSIZE", ":1")]);
     let why = loaded(&foreign()).1.expect_err("it may not be missing").to_string();
-    assert!(why.starts_with("it contains a function (at byte "), "{why}");
+    assert!(why.starts_with("it contains a function (the library '#!lua')"), "{why}");
     // Where the first form of modules' values ends is not known.
     let why = loaded_some(b"REDIS0011\x06\x01m", wanted).1.expect_err("no length").to_string();
     assert!(why.starts_with("it contains the data of a module (the key 'm')"), "{why}");

@@ -1,0 +1,197 @@
+//! Parses an RDB file key by key, without an engine.
+//!
+//! The reader never consumes a byte past the checksum, so a command stream may follow the file in the same input.
+
+use std::io::Read;
+
+use nuthatch_proto::ids::Timestamp;
+
+use super::LoadError;
+use super::tape::Tape;
+use crate::rdb::file::opcode;
+use crate::rdb::format::Format;
+use crate::rdb::read::Malformed;
+use crate::rdb::{self, Value, kind, printable};
+use crate::store::stamp::Used;
+use crate::value::Limits;
+
+/// Header fields beyond this many are ignored.
+const AUX_FIELDS_MAX: usize = 64;
+
+/// A streaming RDB parser that holds one value at a time. It makes many small reads, so buffer its input.
+pub struct RdbReader<R> {
+    tape: Tape<R>,
+    format: Format,
+    aux: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The opcode that ended the header.
+    lookahead: Option<u8>,
+    db: usize,
+    skip_unsupported: bool,
+    skipped: u64,
+    finished: bool,
+}
+
+/// One key of an RDB file, with its value still encoded.
+#[derive(Debug)]
+pub struct RdbKey<'a> {
+    /// The number of its database.
+    pub db: usize,
+    /// Its name.
+    pub key: &'a [u8],
+    /// Its expiry time, which may be in the past.
+    pub expiry: Option<Timestamp>,
+    pub(super) used: Used,
+    /// The type byte and the value.
+    value: &'a [u8],
+    format: Format,
+    end_offset: u64,
+}
+
+impl RdbKey<'_> {
+    /// The value as a payload for `RESTORE`.
+    pub fn payload(&self) -> Vec<u8> {
+        rdb::with_footer(self.value.to_vec(), self.format.version())
+    }
+
+    pub(super) fn decode(&self, limits: &Limits) -> Result<Value, LoadError> {
+        rdb::load::value(self.value, limits)
+            .map_err(|Malformed| LoadError::Damaged { at: self.end_offset, key: printable(self.key) })
+    }
+}
+
+impl<R: Read> RdbReader<R> {
+    /// Reads the header, and fails if the input is not an RDB file of a supported version.
+    pub fn new(input: R) -> Result<Self, LoadError> {
+        let mut tape = Tape::new(input);
+        let format = parse_magic(&tape.array()?)?;
+        let mut aux = Vec::new();
+        let mut code = tape.byte()?;
+        while code == opcode::AUX && aux.len() < AUX_FIELDS_MAX {
+            aux.push((tape.text()?, tape.text()?));
+            code = tape.byte()?;
+        }
+        let lookahead = Some(code);
+        Ok(Self { tape, format, aux, lookahead, db: 0, skip_unsupported: false, skipped: 0, finished: false })
+    }
+
+    /// Skips functions, arrays and module data instead of failing on them.
+    pub fn skip_unsupported(&mut self, skip: bool) {
+        self.skip_unsupported = skip;
+    }
+
+    /// How many unsupported items were skipped so far.
+    pub fn skipped(&self) -> u64 {
+        self.skipped
+    }
+
+    /// The value of an auxiliary field in the header, such as `redis-ver`.
+    pub fn aux(&self, name: &str) -> Option<&[u8]> {
+        self.aux.iter().find(|(field, _)| field == name.as_bytes()).map(|(_, value)| &value[..])
+    }
+
+    /// The next key, or `None` once the file has ended and its checksum matches. Do not continue after an error.
+    pub fn next_key(&mut self) -> Result<Option<RdbKey<'_>>, LoadError> {
+        let (mut expiry, mut used, mut has_metadata) = (None, Used::default(), false);
+        while !self.finished {
+            let tape = &mut self.tape;
+            tape.forget();
+            match self.lookahead.take().map_or_else(|| tape.byte(), Ok)? {
+                opcode::END => self.finish()?,
+                opcode::SELECT => self.db = usize::try_from(tape.length()?).map_err(|_| tape.damaged())?,
+                opcode::EXPIRE_MILLISECONDS => expiry = Some(timestamp(i64::from_le_bytes(tape.array()?))),
+                opcode::EXPIRE_SECONDS => {
+                    expiry = Some(timestamp(i64::from(i32::from_le_bytes(tape.array()?)) * 1000));
+                }
+                opcode::IDLE => used.idle = Some(tape.length()?.saturating_mul(1000)),
+                opcode::FREQUENCY => used.count = Some(tape.byte()?),
+                opcode::RESIZE => tape.lengths(2)?,
+                opcode::SLOT => tape.lengths(3)?,
+                opcode::AUX => tape.pass_string().and_then(|()| tape.pass_string())?,
+                kind::KEY_METADATA if !self.format.is_valkey() => {
+                    tape.pass_key_metadata()?;
+                    has_metadata = true;
+                }
+                code @ (opcode::FUNCTION_EARLY
+                | opcode::FUNCTION
+                | opcode::MODULE_AUX
+                | opcode::SLOT_IMPORT) => {
+                    tape.beside(code, self.skip_unsupported)?;
+                    self.skipped += 1;
+                }
+                kind => {
+                    if self.read_key(kind, has_metadata)? {
+                        let Self { tape, db, format, .. } = &*self;
+                        let (key, value, end_offset) = (&tape.key, &tape.held, tape.at);
+                        return Ok(Some(RdbKey {
+                            db: *db,
+                            key,
+                            expiry,
+                            used,
+                            value,
+                            format: *format,
+                            end_offset,
+                        }));
+                    }
+                    (expiry, used, has_metadata) = (None, Used::default(), false);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads a key and its value into the tape. Returns `false` if the key was skipped.
+    fn read_key(&mut self, kind: u8, has_metadata: bool) -> Result<bool, LoadError> {
+        let tape = &mut self.tape;
+        tape.read_key()?;
+        if has_metadata && let Some(what) = self.format.unsupported(kind::KEY_METADATA) {
+            if !self.skip_unsupported {
+                return Err(tape.unsupported(what, ""));
+            }
+            self.skipped += 1;
+        }
+        if let Some(what) = self.format.unsupported(kind) {
+            tape.pass_value(kind, what, self.skip_unsupported)?;
+            self.skipped += 1;
+            return Ok(false);
+        }
+        if !self.format.defines(kind) {
+            return Err(tape.unknown_type(kind));
+        }
+        tape.value(kind)?;
+        Ok(true)
+    }
+
+    fn finish(&mut self) -> Result<(), LoadError> {
+        let expected = self.tape.checksum.clone().finalize();
+        // With `rdbchecksum no` the writer stores 0.
+        if self.format.has_checksum() && ![0, expected].contains(&u64::from_le_bytes(self.tape.array()?)) {
+            return Err(LoadError::Checksum);
+        }
+        self.finished = true;
+        Ok(())
+    }
+}
+
+impl<R> std::fmt::Debug for RdbReader<R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RdbReader").field("offset", &self.tape.at).finish_non_exhaustive()
+    }
+}
+
+/// Parses `REDIS0014` or `VALKEY080`.
+fn parse_magic(magic: &[u8; 9]) -> Result<Format, LoadError> {
+    let valkey = magic.strip_prefix(b"VALKEY");
+    let version = valkey
+        .or_else(|| magic.strip_prefix(b"REDIS"))
+        .and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok())
+        .filter(|&version| version > 0)
+        .ok_or(LoadError::NotRdb)?;
+    Format::new(version)
+        .filter(|format| format.is_valkey() == valkey.is_some())
+        .ok_or(LoadError::TooNew(version))
+}
+
+/// Times before 1970 are in the past as well.
+fn timestamp(milliseconds: i64) -> Timestamp {
+    Timestamp(u64::try_from(milliseconds).unwrap_or(0))
+}
