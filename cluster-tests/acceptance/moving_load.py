@@ -106,9 +106,9 @@ def only_redirect(errors):
 
 
 def pauses_are_short(said):
-    pauses = sorted(map(int, re.findall(r"their clients waited for (\d+) ms", said)))
+    pauses = sorted(map(int, re.findall(r"paused_ms=(\d+)", said)))
     median, p90, p99 = (pauses[len(pauses) * part // 100] for part in (50, 90, 99))
-    print(f"{len(pauses)} pauses: median {median} ms, p90 {p90} ms, p99 {p99} ms, longest {pauses[-1]} ms; {said.count('is given up')} migrations given up")
+    print(f"{len(pauses)} pauses: median {median} ms, p90 {p90} ms, p99 {p99} ms, longest {pauses[-1]} ms; {said.count('Requesting migration abort')} migrations given up")
     return p99 <= 20 and pauses[-1] <= 250
 
 

@@ -281,7 +281,7 @@ fn each_node_of_a_cluster_takes_the_keys_of_its_slots() {
     let is_there = |node: &Server| node.info("import_offset") == redis.info("master_repl_offset");
     eventually("both have everything", || nodes.iter().all(is_there));
     let refused = nodes[1].command("SET foo 1");
-    assert!(refused.starts_with("READONLY This node takes the keys of its slots"), "{refused}");
+    assert!(refused.starts_with("READONLY This node is importing keys"), "{refused}");
     assert!(nodes[0].command("SET foo 1").starts_with("MOVED 12182 "), "its keys are elsewhere");
     assert_eq!((nodes[1].command("GET foo"), nodes[0].command("GET bar")), ("3".to_owned(), "4".to_owned()));
     nodes.iter().for_each(|node| node.ok("CLUSTER IMPORT STOP"));
@@ -299,8 +299,7 @@ fn each_node_of_a_cluster_takes_the_keys_of_its_slots() {
     eventually("both are linked", || nodes.iter().all(|node| node.info("import_link_status") == "up"));
     redis.converse(&["RENAME foo bar"]);
     let trouble = |node: &Server| node.find_info("import_link_error").unwrap_or_default();
-    let says =
-        |node: &Server| trouble(node).contains("RENAME of the key 'foo': its keys are in slots of several");
+    let says = |node: &Server| trouble(node).contains("RENAME on key 'foo': its keys belong to several");
     eventually("it says which command", || nodes.iter().all(says));
 }
 
@@ -363,14 +362,14 @@ fn what_a_shard_takes_in_its_next_primary_takes_in_too() {
     first.ok("SET own 1");
     let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port);
     let refused = second.command(&import);
-    assert!(refused.starts_with("ERR Only the primary of a shard takes keys in"), "{refused}");
+    assert!(refused.starts_with("ERR Only a primary can import keys"), "{refused}");
     assert_eq!(first.command("GET own"), "1", "nothing has happened");
     first.ok(&import);
     let takes_in = |node: &Server| node.find_info("import_link_status").is_some_and(|link| link == "up");
     eventually("it takes keys in", || takes_in(&first));
     eventually("the replica is in sync", || second.command("CLUSTER FAILOVER") == "OK");
     eventually("the successor goes on", || takes_in(&second) && second.command("GET there") == "1");
-    assert!(second.command("SET there 2").starts_with("READONLY This node takes the keys of its slots"));
+    assert!(second.command("SET there 2").starts_with("READONLY This node is importing keys"));
     eventually("a copy takes nothing in", || first.find_info("import_link_status").is_none());
     redis.ok("SET there 3");
     eventually("it comes from there", || second.command("GET there") == "3");
@@ -387,7 +386,7 @@ fn slow_redis() -> Option<Server> {
     Some(redis)
 }
 
-const IMPORTS: &str = "READONLY This node takes the keys of its slots from a Redis. It takes no writes until CLUSTER IMPORT STOP.";
+const IMPORTS: &str = "READONLY This node is importing keys and refuses writes until CLUSTER IMPORT STOP.";
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 
 #[test]

@@ -258,7 +258,7 @@ fn a_node_says_where_it_is_reached_while_it_runs() {
         });
     }
     let refused = nodes[0].command("CONFIG SET cluster-announce-hostname a,b");
-    assert!(refused.contains("clients could not read '") && refused.ends_with(" a,b'"), "{refused}");
+    assert!(refused.contains("cannot announce '") && refused.contains(" a,b'"), "{refused}");
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn a_node_with_another_secret_stays_outside() {
     let stranger = Server::start(SERVER, &["--cluster-secret", "sword"]);
     for (here, there) in [(&member, &stranger), (&stranger, &member)] {
         let refused = here.command(&format!("CLUSTER MEET 127.0.0.1 {}", there.port));
-        assert!(refused.contains("has another cluster-secret"), "{refused}");
+        assert!(refused.contains("has a different cluster-secret"), "{refused}");
         assert_eq!(here.signature().len(), 1);
     }
     let friend = Server::start(SERVER, &["--cluster-secret", "swordfish"]);

@@ -59,7 +59,7 @@ fn a_primary_that_came_back_empty_neither_counts_nor_flushes_what_others_have() 
 fn debug_changes_nothing_behind_the_back_of_replicas() {
     for node in &shard(&[])[..2] {
         for line in ["DEBUG POPULATE 10", "DEBUG RELOAD"] {
-            assert!(node.command(line).contains("replicas would not hear"), "{line}");
+            assert!(node.command(line).contains("is not replicated"), "{line}");
         }
     }
 }

@@ -32,7 +32,7 @@ impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File { path, line } => write!(f, "{}, line {line}", path.display()),
-            Self::Stdin { line } => write!(f, "the standard input, line {line}"),
+            Self::Stdin { line } => write!(f, "standard input, line {line}"),
             Self::Arguments => f.write_str("the command line"),
         }
     }
@@ -42,7 +42,7 @@ impl fmt::Display for Place {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// There is no such option.
-    #[error("{place}: there is no option '{name}': see `nuthatch server --help` for those there are")]
+    #[error("{place}: unknown option '{name}'; see `nuthatch server --help`")]
     Unknown {
         /// Its name.
         name: String,
@@ -73,7 +73,8 @@ pub enum ConfigError {
     },
     /// A word where an option should be.
     #[error(
-        "the command line: '{word}' is no option: write options as --name value, after the file if there is one"
+        "the command line: unexpected argument '{word}'; give the configuration file first, then \
+         options as --name value"
     )]
     Stray {
         /// The word.
@@ -112,7 +113,7 @@ pub enum ConfigError {
         source: io::Error,
     },
     /// A line is no text.
-    #[error("{place}: the value of '{name}' is no UTF-8: write the file in that encoding")]
+    #[error("{place}: the value of '{name}' is not valid UTF-8")]
     Encoding {
         /// The option.
         name: String,
@@ -120,7 +121,7 @@ pub enum ConfigError {
         place: Place,
     },
     /// Files include each other without end.
-    #[error("{place}: files are included too deep: does one include itself?")]
+    #[error("{place}: includes are nested too deeply; check whether a file includes itself")]
     TooDeep {
         /// Where.
         place: Place,

@@ -133,7 +133,7 @@ impl Config {
             let refused = |reason| SetError::Refused { name: name.clone(), reason };
             changed.set(id, value).map_err(refused)?;
             if let Some(mend) = changed.mend(id) {
-                return Err(refused(format!("it would protect nothing here: {mend}")));
+                return Err(refused(format!("this security option is not supported: {mend}")));
             }
         }
         let old = self.settings();
@@ -214,7 +214,7 @@ impl Config {
 }
 
 /// Why an option that Redis changes while it runs stays as it is.
-const UNCHANGEABLE: &str = "it changes only with a restart of this node";
+const UNCHANGEABLE: &str = "changing it requires a restart";
 
 #[cfg(test)]
 mod tests {

@@ -86,7 +86,7 @@ const fn works(name: &'static str, kind: Kind, default: &'static str, doc: &'sta
 
 /// An option that is known from Redis.
 const fn kept(name: &'static str, kind: Kind, default: &'static str) -> OptionSpec {
-    let spec = works(name, kind, default, "Known from Redis; kept and shown, without an effect.");
+    let spec = works(name, kind, default, "Accepted for compatibility with Redis; has no effect.");
     OptionSpec { effect: Effect::Kept, ..spec }
 }
 

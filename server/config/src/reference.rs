@@ -34,8 +34,8 @@ pub(crate) fn values(kind: Kind) -> String {
         Kind::Memory(_) => "bytes, with `kb`, `mb`, `gb`".to_owned(),
         Kind::Word(words) => in_quotes(words),
         Kind::Text => "text".to_owned(),
-        Kind::FileName => "the name of a file".to_owned(),
-        Kind::Directory => "a directory that exists".to_owned(),
+        Kind::FileName => "a file name".to_owned(),
+        Kind::Directory => "an existing directory".to_owned(),
         Kind::Words => "words".to_owned(),
         Kind::Addresses => "addresses".to_owned(),
         Kind::Flags(words) => format!("one or more of {}", in_quotes(words)),
@@ -53,10 +53,10 @@ pub(crate) fn values(kind: Kind) -> String {
 #[must_use]
 pub fn markdown() -> String {
     let mut text = String::from(
-        "# Options\n\n<!-- Generated from server/node/src/config/options. `NUTHATCH_UPDATE_DOCS=1 cargo test -p nuthatch-node \
-         options_md` writes it anew. -->\n\nEach is a line `option value` of the configuration file (the syntax is \
-         redis.conf's) or `--option value` on the command line, which wins. \"At start\" means that `CONFIG SET` does not \
-         change it.\n\n| Option | Values | Default | Changes | What it is for |\n|---|---|---|---|---|\n",
+        "# Options\n\n<!-- Generated from the option table by `just docs`. -->\n\nSet an option with \
+         a line `option value` in the configuration file (redis.conf syntax), or override it with \
+         `--option value` on the command line. `CONFIG SET` cannot change options marked \"at \
+         start\".\n\n| Option | Values | Default | Changes | Description |\n|---|---|---|---|---|\n",
     );
     for spec in options::all().map(OptionId::spec).filter(|spec| works(spec)) {
         let default = if spec.default.is_empty() { String::new() } else { format!("`{}`", spec.default) };
@@ -74,13 +74,14 @@ pub fn markdown() -> String {
         let named = options::all().map(OptionId::spec).filter(|spec| is(spec.effect));
         named.map(|spec| format!("`{}`", spec.name)).collect::<Vec<_>>().join(", ")
     };
-    text.push_str("\n## Known from Redis, without an effect here\n\nTaken, kept, shown by `CONFIG GET`, and named in the log \
-                   when they are set: ");
+    text.push_str(
+        "\n## Redis options without effect\n\nThe node accepts these, returns them from `CONFIG GET` \
+         and logs a warning when they are set: ",
+    );
     text.push_str(&names(|effect| effect == Effect::Kept));
     text.push_str(
-        ".\n\n## Known from Redis, and not protecting yet\n\nWho sets one of these relies on being protected by it, which this \
-         server does not do yet. So a node that is started with any value but Redis's default lets in only clients of the same \
-         machine, and the log says what to do instead; `CONFIG SET` refuses them: ",
+        ".\n\n## Unsupported security options\n\nA node started with a non-default value for one of \
+         these accepts local clients only, and logs an alternative. `CONFIG SET` refuses them: ",
     );
     text.push_str(&names(|effect| matches!(effect, Effect::Withheld(_))));
     text.push_str(".\n");

@@ -241,13 +241,13 @@ mod tests {
 
         std::fs::write(&other, format!("include {main_name}\n")).expect("written");
         let error = lines(&[main_name]).expect_err("an endless inclusion");
-        assert!(error.contains("does one include itself"), "{error}");
+        assert!(error.contains("includes itself"), "{error}");
 
         std::fs::write(&other, "dir 'x\n").expect("written");
         let error = lines(&[main_name]).expect_err("a broken line");
         assert!(
             error.ends_with(
-                "other.conf, line 1: unbalanced quotes: close every quote and put a space behind it"
+                "other.conf, line 1: unbalanced quotes: close every quote and follow it with a space"
             ),
             "{error}"
         );
@@ -283,9 +283,7 @@ mod tests {
         std::fs::write(&file, b"port 1\nrequirepass \xff\xfe\n").expect("written");
         assert_eq!(
             lines(&[name]),
-            Err(format!(
-                "{name}, line 2: the value of 'requirepass' is no UTF-8: write the file in that encoding"
-            ))
+            Err(format!("{name}, line 2: the value of 'requirepass' is not valid UTF-8"))
         );
         std::fs::write(&file, b"port 1\n\ninclude /nowhere/x.conf\n").expect("written");
         let error = lines(&[name]).expect_err("no such file");

@@ -86,7 +86,7 @@ impl Values {
         };
         let (name, place) = (name.clone(), place.clone());
         self.set(id, &value).map_err(|reason| {
-            let reason = format!("{reason}; it takes {}", expected(kind).replace('`', "'"));
+            let reason = format!("{reason}; expected {}", expected(kind).replace('`', "'"));
             ConfigError::Invalid { name, value, reason, place }
         })
     }
@@ -110,8 +110,8 @@ impl Values {
     /// The typed form; an error if options do not go together.
     pub(crate) fn settings(&self) -> Result<Settings, ConfigError> {
         if self.yes("daemonize") {
-            let reason =
-                "the node stays in front: leave the option out and use a service manager, or `&`".to_owned();
+            let reason = "the node runs only in the foreground; remove the option and use a service manager"
+                .to_owned();
             return Err(ConfigError::Conflict { name: "daemonize", reason });
         }
         if self.number::<u16>("port") == 0 && !self.text("unixsocket").is_empty() {
@@ -211,7 +211,7 @@ impl Values {
         }
         let conflict = |reason: &str| ConfigError::Conflict { name: "replicaof", reason: reason.to_owned() };
         let [host, port] = text.split(' ').collect::<Vec<_>>()[..] else {
-            return Err(conflict("wrong number of arguments: it takes a host and a port"));
+            return Err(conflict("wrong number of arguments: expected a host and a port"));
         };
         let port = port
             .parse()
@@ -267,7 +267,7 @@ impl Values {
             return Ok(None);
         }
         text.parse().map(Some).map_err(|_| {
-            let reason = format!("'{text}' is no IP address: write one of this machine's");
+            let reason = format!("'{text}' is not an IP address; use one of this machine's addresses");
             ConfigError::Conflict { name: "bind-source-addr", reason }
         })
     }
@@ -276,14 +276,14 @@ impl Values {
         let enabled = self.yes("cluster-enabled");
         let clients: u16 = self.number("port");
         if enabled && clients == 0 {
-            let reason = "a node of a cluster needs one that stays: choose it".to_owned();
+            let reason = "a cluster node needs a fixed port".to_owned();
             return Err(ConfigError::Conflict { name: "port", reason });
         }
         let port = match (self.number("cluster-port"), clients.checked_add(CLUSTER_PORT_OFFSET)) {
             (0, Some(port)) => port,
             (0, None) if enabled => {
                 let reason = format!(
-                    "the port for nodes would be {clients} + {CLUSTER_PORT_OFFSET}, which is no port: set cluster-port"
+                    "the default cluster port, {clients} + {CLUSTER_PORT_OFFSET}, exceeds 65535; set cluster-port"
                 );
                 return Err(ConfigError::Conflict { name: "port", reason });
             }
@@ -292,11 +292,11 @@ impl Values {
         let join: Vec<_> =
             self.text("join").split([' ', ',']).map(str::to_owned).filter(|w| !w.is_empty()).collect();
         if !enabled && !join.is_empty() {
-            let reason = "only a node of a cluster can join one: set cluster-enabled yes".to_owned();
+            let reason = "requires cluster-enabled yes".to_owned();
             return Err(ConfigError::Conflict { name: "join", reason });
         }
         if let Some(wrong) = join.iter().find(|member| !is_seed(member)) {
-            let reason = format!("'{wrong}' is no address: write host:port, or host:port@cluster-port");
+            let reason = format!("'{wrong}' is not an address; use host:port or host:port@cluster-port");
             return Err(ConfigError::Conflict { name: "join", reason });
         }
         Ok(ClusterSettings {
@@ -409,14 +409,11 @@ mod tests {
 
     #[test]
     fn a_wrong_line_is_refused_with_the_mend() {
-        refused(
-            &["prot 1"],
-            "the command line: there is no option 'prot': see `nuthatch server --help` for those there are",
-        );
+        refused(&["prot 1"], "the command line: unknown option 'prot'; see `nuthatch server --help`");
         refused(
             &["port 70000"],
             "the command line: option 'port' does not take '70000': argument must be between 0 and 65535 inclusive; \
-             it takes a number, 0 to 65535",
+             expected a number, 0 to 65535",
         );
         refused(
             &["port"],
@@ -424,19 +421,16 @@ mod tests {
         );
         refused(
             &["daemonize yes"],
-            "option 'daemonize': the node stays in front: leave the option out and use a service manager, or `&`",
+            "option 'daemonize': the node runs only in the foreground; remove the option and use a service manager",
         );
-        refused(
-            &["join a:1"],
-            "option 'join': only a node of a cluster can join one: set cluster-enabled yes",
-        );
+        refused(&["join a:1"], "option 'join': requires cluster-enabled yes");
         refused(
             &["cluster-enabled yes", "join a"],
-            "option 'join': 'a' is no address: write host:port, or host:port@cluster-port",
+            "option 'join': 'a' is not an address; use host:port or host:port@cluster-port",
         );
         refused(
             &["cluster-enabled yes", "port 60000"],
-            "option 'port': the port for nodes would be 60000 + 10000, which is no port: set cluster-port",
+            "option 'port': the default cluster port, 60000 + 10000, exceeds 65535; set cluster-port",
         );
     }
 
@@ -448,7 +442,7 @@ mod tests {
             ("user default on #1234 ~* &* +@all", "requirepass"),
             ("user alice on nopass ~* &* +@all", "requirepass"),
             ("aclfile /etc/users.acl", "requirepass"),
-            ("rename-command CONFIG ", "leave the option out"),
+            ("rename-command CONFIG ", "remove the option"),
             ("tls-port 6380", "tunnel"),
             ("tls-cluster yes", "tunnel"),
             ("tls-replication yes", "tunnel"),
@@ -479,10 +473,7 @@ mod tests {
             "option 'port': 0 is any port that is free here, not none, and there are no Unix sockets: leave unixsocket out, and \
              say on which port and which addresses (bind) to listen",
         );
-        refused(
-            &["port 0", "cluster-enabled yes"],
-            "option 'port': a node of a cluster needs one that stays: choose it",
-        );
+        refused(&["port 0", "cluster-enabled yes"], "option 'port': a cluster node needs a fixed port");
     }
 
     #[test]
@@ -502,7 +493,7 @@ mod tests {
         assert_eq!(source("bind-source-addr "), None);
         refused(
             &["bind-source-addr here"],
-            "option 'bind-source-addr': 'here' is no IP address: write one of this machine's",
+            "option 'bind-source-addr': 'here' is not an IP address; use one of this machine's addresses",
         );
     }
 }

@@ -5,7 +5,7 @@
 
 /// A quote is not closed, or text follows a closing quote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("unbalanced quotes: close every quote and put a space behind it")]
+#[error("unbalanced quotes: close every quote and follow it with a space")]
 pub struct Unbalanced;
 
 /// The words of a line.

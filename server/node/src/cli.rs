@@ -7,25 +7,45 @@
 mod dev;
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::process::ExitCode;
 
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use nuthatch_config::{Config, Request, reference};
 use nuthatch_proto::REDIS_VERSION;
 
 use crate::server::Prepared;
 use crate::sys::{clock, mutation, panics};
 
-const USAGE: &str = "\
-Nuthatch, a distributed cache server that speaks the protocol of Redis.
+/// Nuthatch, a distributed cache server that speaks the Redis protocol.
+#[derive(Debug, Parser)]
+#[command(name = "nuthatch")]
+struct Cli {
+    /// Print the version
+    #[arg(short, long, short_alias = 'V')]
+    version: bool,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
 
-Usage: nuthatch <command>
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run one node; `nuthatch server --help` lists the options
+    Server(RawArguments),
+    /// Run a local cluster until Ctrl-C
+    Dev(dev::Arguments),
+    /// A child process of `dev`: its parent's process ID, then the arguments of `server`
+    #[command(hide = true)]
+    DevNode(RawArguments),
+}
 
-Commands:
-  server [file] [--option value ...]   run one node; `nuthatch server --help` lists the options
-  dev                                  run a local cluster; `nuthatch dev --help`
-  help, --help                         print this
-  --version                            print the version
-";
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+struct RawArguments {
+    /// A configuration file, then options as `--name value`
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
 
 /// Runs the binary with these arguments (without the program's name).
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
@@ -34,31 +54,38 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     if let Err(error) = mutation::begin() {
         return fail(&format!("nuthatch: {error}\n"));
     }
-    let arguments: Vec<String> = match arguments
-        .into_iter()
-        .map(OsString::into_string)
-        .collect::<Result<_, OsString>>()
-    {
-        Ok(arguments) => arguments,
-        // Another text in its place could be a password that nobody knows.
-        Err(word) => {
-            return fail(&format!("nuthatch: '{}' is no UTF-8: write it in that encoding\n", word.display()));
-        }
+    let command = match parse(arguments) {
+        Ok(Cli { version: true, .. }) => return say(&version()),
+        Ok(Cli { command: Some(command), .. }) => command,
+        Ok(Cli { command: None, .. }) => return fail(&Cli::command().render_help().to_string()),
+        // Not `error.exit()`, which uses status 2: every failure of this binary has status 1.
+        Err(error) if error.use_stderr() => return fail(&error.to_string()),
+        Err(help) => return say(&help.to_string()),
     };
-    match arguments.split_first() {
-        Some((command, rest)) if command == "server" => server(rest),
-        Some((command, rest)) if command == "dev" => dev(rest),
-        Some((command, rest)) if command == "dev-node" => {
-            dev::run_as_child(rest).map_or(ExitCode::FAILURE, server)
+    match command {
+        Command::Server(raw) => server(&raw.arguments),
+        Command::Dev(arguments) => finish("dev", dev::run(&arguments)),
+        Command::DevNode(raw) => dev::run_as_child(&raw.arguments).map_or(ExitCode::FAILURE, server),
+    }
+}
+
+/// Parses the command line, implying `server` before an option or a configuration file.
+fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
+    match arguments.first().and_then(|first| first.to_str()) {
+        Some("-v" | "-V" | "--version" | "--help") => arguments.truncate(1),
+        Some(first) if first.starts_with("--") || first.ends_with(".conf") => {
+            arguments.insert(0, "server".into())
         }
-        Some((command, _)) if ["-v", "-V", "--version"].contains(&command.as_str()) => say(&version()),
-        None => fail(USAGE),
-        Some((command, _)) if ["help", "-h", "--help"].contains(&command.as_str()) => say(USAGE),
-        // Whoever starts a redis-server (a client's test suite) starts this binary with the same words.
-        Some((first, _)) if first.starts_with("--") || first.ends_with(".conf") => server(&arguments),
-        Some((command, _)) => {
-            fail(&format!("nuthatch: there is no command '{command}': see `nuthatch --help`\n"))
-        }
+        Some(_) | None => {}
+    }
+    Cli::try_parse_from(std::iter::once("nuthatch".into()).chain(arguments))
+}
+
+/// Reports a subcommand's result.
+fn finish(subcommand: &str, result: Result<(), impl Display>) -> ExitCode {
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => fail(&format!("nuthatch {subcommand}: {error}\n")),
     }
 }
 
@@ -76,8 +103,8 @@ fn server(arguments: &[String]) -> ExitCode {
         Ok(Request::Run(config)) => *config,
         Ok(Request::Version) => return say(&version()),
         Ok(Request::Help) => {
-            let usage = "Usage: nuthatch server [file] [-] [--option value ...]\n\nOptions, also as lines `option value` of \
-                         the file, or of the standard input (-):\n";
+            let usage = "Usage: nuthatch server [file] [-] [--option value ...]\n\nOptions can also be given as `option value` \
+                         lines in the file, or on standard input (-):\n";
             return say(&format!("{usage}{}", reference::help()));
         }
         Err(error) => return fail(&format!("nuthatch: {error}\n")),
@@ -85,14 +112,6 @@ fn server(arguments: &[String]) -> ExitCode {
     match Prepared::new(config).and_then(Prepared::run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&format!("nuthatch: {error}\n")),
-    }
-}
-
-fn dev(arguments: &[String]) -> ExitCode {
-    match dev::run(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err((text, true)) => fail(&text),
-        Err((text, false)) => say(&text),
     }
 }
 
@@ -106,4 +125,53 @@ fn say(text: &str) -> ExitCode {
 fn fail(text: &str) -> ExitCode {
     eprint!("{text}");
     ExitCode::FAILURE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(line: &str) -> Result<Cli, String> {
+        parse(line.split(' ').map(OsString::from).collect()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn server_arguments_pass_through_unchanged() {
+        for line in [
+            "server --help",
+            "server -v",
+            "server - --bind * -::*",
+            "server help",
+            "--save  --requirepass -- --port=1",
+            "redis.conf --slowlog-log-slower-than -1",
+        ] {
+            let Some(Command::Server(raw)) = parsed(line).expect(line).command else { panic!("{line}") };
+            assert_eq!(raw.arguments.join(" "), line.trim_start_matches("server "));
+        }
+    }
+
+    #[test]
+    fn released_command_lines_parse() {
+        for line in ["-v", "-V", "--version", "--version --port 1"] {
+            assert!(parsed(line).expect(line).version);
+        }
+        for line in ["dev", "dev --replicas 0 -- --maxmemory 1gb", "dev add-node --port 1 -- --hz 1"] {
+            assert!(matches!(parsed(line).expect(line).command, Some(Command::Dev(_))));
+        }
+    }
+
+    #[test]
+    fn errors_and_help_name_their_subject() {
+        for (line, expected) in [
+            ("serve", "'serve'"),
+            ("dev --bogus", "'--bogus'"),
+            ("dev --primaries 0", "--primaries"),
+            ("dev --port 1 add-node", "add-node"),
+            ("dev --help", "Run a local cluster"),
+            ("help", "Run one node"),
+        ] {
+            let text = parsed(line).expect_err(line);
+            assert!(text.contains(expected), "{line}: {text}");
+        }
+    }
 }

@@ -345,12 +345,7 @@ impl<'a> Batch<'a> {
     fn tell_of_attack(&self) {
         if self.thread.node.telemetry.tells_of_attack(self.now) {
             let client = &self.session.client;
-            tracing::warn!(
-                "Possible SECURITY ATTACK detected: client id={} addr={} speaks HTTP, and is disconnected; others that do \
-                 are not named for a minute",
-                client.id,
-                client.addr
-            );
+            tracing::warn!(client = %client.id, address = %client.addr, "Possible SECURITY ATTACK detected: disconnected a client that sent HTTP (logged once a minute)");
         }
     }
 

@@ -77,7 +77,7 @@ enum Ended {
     Over(#[from] Over),
     #[error(transparent)]
     Resigned(#[from] Resigned),
-    #[error("the primary goes on where nobody was")]
+    #[error("the primary offered a partial resync that was not requested")]
     NoPlace,
 }
 
@@ -186,14 +186,14 @@ impl Link {
         match random_id() {
             Ok(replid) => role.promote(replid),
             Err(error) => {
-                tracing::error!("No new replication id is to be had: {error}");
+                tracing::error!(%error, "Cannot generate a replication ID");
                 role.promote(self.node.run_id.clone());
             }
         }
         if let Some(offset) = offset {
             self.node.feed.go_on_from(offset);
         }
-        tracing::info!("MASTER MODE enabled: the data is this server's own");
+        tracing::info!("MASTER MODE enabled: this node now accepts writes");
     }
 
     /// Follows a server until there is another order, or what comes cannot be taken over.
@@ -228,11 +228,11 @@ impl Link {
         let trouble = (next != Next::Order).then(|| ended.to_string());
         match next {
             Next::Order => {}
-            Next::Again => tracing::warn!("The link to the primary is down: {ended}. It is tried again."),
-            Next::Halt => tracing::error!(
-                "The link to the primary is given up: {ended}. To leave out what this server does not have, set \
-                 replica-skip-unsupported; REPLICAOF starts the link again."
-            ),
+            Next::Again => tracing::warn!(reason = %ended, "The link to the primary is down; reconnecting"),
+            Next::Halt => {
+                tracing::error!(reason = %ended, "Replication stopped. Run REPLICAOF to retry; replica-skip-unsupported skips unsupported data \
+         and commands")
+            }
         }
         self.node.role.note(phase, |standing: &mut Standing| {
             standing.down_since.get_or_insert(clock::now());
@@ -245,7 +245,7 @@ impl Link {
         let node = Arc::clone(&self.node);
         Resigned::check(&node.engine)?;
         node.role.note(Phase::Connecting, |_| {});
-        tracing::info!("Connecting to the primary {}:{}", primary.host, primary.port);
+        tracing::info!(host = %primary.host, port = primary.port, "Connecting to the primary");
         let duty = Duty::new(&self.orders, number);
         let mut wire = Wire::connect(&self.runtime, duty, primary, CONNECT_LIMIT)?;
         let seed = self.seed;
@@ -257,7 +257,7 @@ impl Link {
                 if let Some(replid) = replid {
                     place.position.replid = replid;
                 }
-                tracing::info!("The stream of the primary goes on at offset {}", place.position.offset + 1);
+                tracing::info!(offset = place.position.offset + 1, "Partial resync from primary");
             }
             Heard::Everything(position) => {
                 // Until all of it is here the data is that of no stream.
@@ -307,17 +307,17 @@ fn introduce(node: &Node, wire: &mut Wire<'_>, place: Option<&Place>) -> Result<
 /// Takes over all data, after which the stream is at that position.
 fn resynchronize(thread: &Thread, wire: &mut Wire<'_>, position: Position) -> Result<Place, Ended> {
     let node = &thread.node;
-    tracing::info!("Full resync from primary: {}:{}", position.replid, position.offset);
+    tracing::info!(replid = %position.replid, offset = position.offset, "Full resync from primary");
     let transfer = Transfer { total: None, read: 0, heard: Timestamp(clock::now().0) };
     node.role.note(Phase::Transfer, |standing| standing.transfer = transfer);
     let known_only = node.config.settings().replication.skip_unsupported;
     let (began, slots) = (clock::monotonic(), slots_of(&node.engine));
     let loaded = transfer::receive(thread, wire, Wanted { expired: true, known_only })?;
     tracing::info!(
-        "The primary's data is here: {} keys, {} left out because such do not exist here, in {:.3} seconds",
-        loaded.keys,
-        loaded.passed_over,
-        began.elapsed().as_secs_f64()
+        keys = loaded.keys,
+        skipped = loaded.passed_over,
+        elapsed_ms = began.elapsed().as_millis(),
+        "Loaded the primary's snapshot"
     );
     node.role.note(Phase::Transfer, |standing| standing.passed_over = loaded.passed_over);
     Ok(Place { position, db: loaded.stream_db.unwrap_or(0), slots })

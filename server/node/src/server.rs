@@ -46,7 +46,8 @@ use crate::transport::bind;
 pub enum StartError {
     /// It cannot listen there.
     #[error(
-        "option '{option}': cannot listen on {address}: {source}; end what listens there, or choose another port or `bind`"
+        "option '{option}': cannot listen on {address}: {source}; free the port, or choose another \
+         port or `bind` address"
     )]
     Listen {
         /// The option that is at fault.
@@ -57,11 +58,11 @@ pub enum StartError {
         source: io::Error,
     },
     /// It would listen at no address.
-    #[error("option 'bind' names no address of this machine: nobody could connect; name one, or `*` for all")]
+    #[error("option 'bind' names no address of this machine; use a local address, or `*` for all")]
     Nowhere,
     /// A directory or a file that it needs.
     #[error(
-        "option '{option}': cannot use {}: {source}; name a place where this process may write",
+        "option '{option}': cannot use {}: {source}; choose a writable path",
         path.display()
     )]
     File {
@@ -74,7 +75,8 @@ pub enum StartError {
     },
     /// Too few open files are allowed.
     #[error(
-        "the limit of open files leaves no room for clients: raise it (`ulimit -n`, or LimitNOFILE of systemd)"
+        "the limit of open files is too low to accept clients; raise it with `ulimit -n` or systemd's \
+         LimitNOFILE"
     )]
     Descriptors,
     /// The control plane.
@@ -84,7 +86,7 @@ pub enum StartError {
     #[error(transparent)]
     Data(#[from] CannotLoad),
     /// The system refuses something: a thread, entropy, a signal.
-    #[error("the system refuses: {0}")]
+    #[error("system error: {0}")]
     System(#[from] io::Error),
 }
 
@@ -118,9 +120,10 @@ impl Prepared {
         }
         if clients < settings.maxclients {
             tracing::warn!(
-                "The limit of open files leaves room for {clients} clients: maxclients has been reduced from {} to that. If \
-                 you need more, raise the limit (`ulimit -n`, or LimitNOFILE of systemd).",
-                settings.maxclients
+                configured = settings.maxclients,
+                maxclients = clients,
+                "maxclients has been reduced to fit the limit of open files; raise it with `ulimit -n` or \
+         systemd's LimitNOFILE"
             );
             config.note("maxclients", &clients.to_string());
         }
@@ -170,7 +173,7 @@ impl Prepared {
         if let Some(path) = &settings.pidfile {
             // Redis goes on without it, too: Debian's configuration names a directory that only its service makes.
             if let Err(error) = fs::write(path, format!("{}\n", std::process::id())) {
-                tracing::warn!("option 'pidfile': cannot write {}: {error}", path.display());
+                tracing::warn!(path = %path.display(), %error, "Cannot write the pidfile");
             }
         }
         let (scripts, script_thread) = script_thread::start(Arc::clone(&node))?;
@@ -193,7 +196,7 @@ impl Prepared {
         drop(threads);
         for handle in handles.into_iter().chain([link]).chain(script_thread::ended(script_thread)) {
             if handle.join().is_err() {
-                tracing::error!("A thread of the data path ended in a panic.");
+                tracing::error!("An IO thread panicked");
             }
         }
         control.into_iter().for_each(Control::stop);
@@ -262,7 +265,7 @@ async fn serve(
                 // What accepted before ends, and closes its sockets.
                 match listeners.and_then(|listeners| accept(node, listeners, threads)) {
                     Ok(tasks) => accepting = tasks,
-                    Err(error) => tracing::error!("No new clients are accepted: {error}"),
+                    Err(error) => tracing::error!(%error, "Not accepting new clients"),
                 }
                 continue;
             }
@@ -291,19 +294,12 @@ async fn serve(
 fn announce(config: &Config) {
     let settings = config.settings();
     for name in config.without_effect() {
-        tracing::warn!("Option '{name}' is known from Redis and has no effect here.");
+        tracing::warn!(option = %name, "This Redis option has no effect");
     }
     for (name, mend) in config.without_protection() {
-        tracing::warn!(
-            "Option '{name}' would protect nothing here, so only clients of this machine are let in as long as it is set: {mend}."
-        );
+        tracing::warn!(option = %name, advice = %mend, "Unsupported security option: accepting only clients of this machine");
     }
     let mode = if settings.cluster.enabled { "cluster" } else { "standalone" };
-    tracing::info!(
-        "Nuthatch {} (commands of Redis {REDIS_VERSION}) running mode={mode}, port={}, io-threads={}.",
-        env!("CARGO_PKG_VERSION"),
-        settings.port,
-        settings.io_threads
-    );
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), redis_version = REDIS_VERSION, %mode, port = settings.port, io_threads = settings.io_threads, "Nuthatch is running");
     tracing::info!("Ready to accept connections tcp");
 }

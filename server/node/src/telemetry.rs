@@ -4,6 +4,7 @@
 //! remembers since when (`CONFIG RESETSTAT`). What happens rarely is counted under a lock here.
 
 pub(crate) mod counters;
+pub(crate) mod escape;
 pub(crate) mod events;
 pub(crate) mod histogram;
 pub(crate) mod log;

@@ -7,29 +7,96 @@ use super::{INT, Kind, OptionSpec, PORT, works};
 
 /// The rows.
 pub(super) static OPTIONS: [OptionSpec; 46] = [
-    works("port", PORT, "6379", "The port for clients. 0: any that is free at all addresses, which the log and `CONFIG GET` name.").alone(),
-    works("bind", Kind::Addresses, "* -::*", "The addresses to listen on. One with the prefix `-` is passed over if the machine does not have it.").alone(),
-    works("bind-source-addr", Kind::Text, "", "The IP address of this machine that connections to other nodes of the cluster come from. Empty: the system chooses.").only_restart(),
-    works("tcp-backlog", INT, "511", "How many connections may wait to be accepted.").fixed(),
-    works("tcp-keepalive", INT, "300", "After how many idle seconds the kernel probes whether a new connection's client is still there. 0: never."),
-    works("timeout", INT, "0", "After how many idle seconds a client is disconnected. 0: never."),
-    works("maxclients", Kind::Integer(1, u32::MAX as u64), "10000", "How many clients may be connected."),
-    works("protected-mode", Kind::Bool, "yes", "Whether only clients of the same machine are let in as long as there is no password."),
-    works("requirepass", Kind::Text, "", "The password that clients give with AUTH. Empty: none."),
-    works("databases", Kind::Integer(1, 10_000), "16", "How many databases there are; one in cluster mode.").fixed(),
-    works("io-threads", Kind::Integer(0, 1024), "0", "How many threads serve clients. 0: as many as the machine has cores for this process.").fixed(),
-    works("dir", Kind::Directory, ".", "The directory of the node's files.").protected(),
-    works("logfile", Kind::Text, "", "The file to log to. Empty: the standard output.").fixed(),
-    works("loglevel", Kind::Word(&["debug", "verbose", "notice", "warning", "nothing"]), "notice", "How much is logged."),
-    works("pidfile", Kind::Text, "", "The file to write the process id to. Empty: none.").fixed(),
-    works("proto-max-bulk-len", Kind::Memory(1 << 20), "536870912", "The longest argument of a request."),
-    works("notify-keyspace-events", Kind::NoticeClasses, "", "Which events on keys are published: `K` to the channel of the key, `E` to that of the event, and letters of classes of events (`A`: all but `m` and `n`)."),
-    works("client-query-buffer-limit", Kind::Memory(1 << 20), "1073741824", "How long an incomplete request may grow before its client is disconnected."),
-    works("client-output-buffer-limit", Kind::OutputLimits, "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60", "What a client that does not take its replies may hold, by class of client: at most, and for how long."),
-    works("enable-debug-command", Kind::Word(&["no", "yes", "local"]), "no", "Who may use DEBUG: nobody, everybody, or clients of the same machine.").fixed(),
-    works("enable-protected-configs", Kind::Word(&["no", "yes", "local"]), "no", "Who may change protected options: nobody, everybody, or clients of the same machine.").fixed(),
-    works("maxmemory", Kind::Memory(0), "0", "The memory that may be used: beyond it, keys are evicted as `maxmemory-policy` says, and commands that need more are refused where none may go. 0: no limit."),
-    works("maxmemory-policy", Kind::Word(&[
+    works("port", PORT, "6379", "Client port. 0: pick a free port, shown in the log and by `CONFIG GET`.")
+        .alone(),
+    works(
+        "bind",
+        Kind::Addresses,
+        "* -::*",
+        "Addresses to listen on. An address prefixed with `-` is skipped if unavailable.",
+    )
+    .alone(),
+    works(
+        "bind-source-addr",
+        Kind::Text,
+        "",
+        "Source IP address for connections to other cluster nodes. Empty: the system chooses.",
+    )
+    .only_restart(),
+    works("tcp-backlog", INT, "511", "Maximum number of connections waiting to be accepted.").fixed(),
+    works(
+        "tcp-keepalive",
+        INT,
+        "300",
+        "Idle seconds before TCP keepalive probes start. Applies to new connections. 0: disabled.",
+    ),
+    works("timeout", INT, "0", "Idle seconds before a client is disconnected. 0: never."),
+    works("maxclients", Kind::Integer(1, u32::MAX as u64), "10000", "Maximum number of connected clients."),
+    works("protected-mode", Kind::Bool, "yes", "Accept only local clients while no password is set."),
+    works("requirepass", Kind::Text, "", "Password that clients must send with AUTH. Empty: none."),
+    works("databases", Kind::Integer(1, 10_000), "16", "Number of databases. A cluster always has 1.")
+        .fixed(),
+    works(
+        "io-threads",
+        Kind::Integer(0, 1024),
+        "0",
+        "Number of threads that serve clients. 0: one per available core.",
+    )
+    .fixed(),
+    works("dir", Kind::Directory, ".", "Directory for the node's files.").protected(),
+    works("logfile", Kind::Text, "", "Log file. Empty: standard output.").fixed(),
+    works(
+        "loglevel",
+        Kind::Word(&["debug", "verbose", "notice", "warning", "nothing"]),
+        "notice",
+        "Log verbosity.",
+    ),
+    works("pidfile", Kind::Text, "", "File to write the process ID to. Empty: none.").fixed(),
+    works("proto-max-bulk-len", Kind::Memory(1 << 20), "536870912", "Maximum size of a request argument."),
+    works(
+        "notify-keyspace-events",
+        Kind::NoticeClasses,
+        "",
+        "Keyspace notifications to publish: `K` (keyspace channels) or `E` (keyevent channels), plus \
+         event classes (`A`: all except `m` and `n`).",
+    ),
+    works(
+        "client-query-buffer-limit",
+        Kind::Memory(1 << 20),
+        "1073741824",
+        "Maximum input buffered for a client before it is disconnected.",
+    ),
+    works(
+        "client-output-buffer-limit",
+        Kind::OutputLimits,
+        "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60",
+        "Unsent output at which a client is disconnected, per class: a hard limit, and a soft limit \
+         with its duration.",
+    ),
+    works(
+        "enable-debug-command",
+        Kind::Word(&["no", "yes", "local"]),
+        "no",
+        "Allow DEBUG for no clients, all clients or local clients.",
+    )
+    .fixed(),
+    works(
+        "enable-protected-configs",
+        Kind::Word(&["no", "yes", "local"]),
+        "no",
+        "Allow changes to protected options from no clients, all clients or local clients.",
+    )
+    .fixed(),
+    works(
+        "maxmemory",
+        Kind::Memory(0),
+        "0",
+        "Memory limit. Above it, the node evicts keys by `maxmemory-policy` or refuses commands that \
+         need memory. 0: no limit.",
+    ),
+    works(
+        "maxmemory-policy",
+        Kind::Word(&[
             "volatile-lru",
             "volatile-lfu",
             "volatile-random",
@@ -39,29 +106,100 @@ pub(super) static OPTIONS: [OptionSpec; 46] = [
             "allkeys-random",
             "allkeys-s3fifo",
             "noeviction",
-        ]), "noeviction", "Which keys are evicted when more than `maxmemory` is used: among all, or only among those that expire. `allkeys-s3fifo` keeps more of what is asked for again than the policies of Redis do."),
-    works("maxmemory-samples", Kind::Integer(1, i32::MAX as u64), "5", "How many keys are looked at, at least, to find the one to evict. More find a better one, and take longer."),
-    works("min-replicas-to-write", INT, "0", "How many replicas there must be for writes to be taken.")
+        ]),
+        "noeviction",
+        "How to choose keys to evict. `volatile-` policies evict only keys with a TTL. \
+         `allkeys-s3fifo` resists scans and suits most caches.",
+    ),
+    works(
+        "maxmemory-samples",
+        Kind::Integer(1, i32::MAX as u64),
+        "5",
+        "Minimum number of keys sampled per eviction. More is slower but more accurate.",
+    ),
+    works("min-replicas-to-write", INT, "0", "Refuse writes when there are fewer replicas than this.")
         .alias("min-slaves-to-write"),
-    works("disable-thp", Kind::Bool, "yes", "Whether the process goes without transparent huge pages: the kernel clears 2 MB at the first touch of each, which stalls requests for milliseconds.").fixed(),
-    works("lazyfree-lazy-user-flush", Kind::Bool, "no", "Whether FLUSHALL and FLUSHDB are answered before the memory is given back, unless they say SYNC or ASYNC themselves."),
+    works(
+        "disable-thp",
+        Kind::Bool,
+        "yes",
+        "Disable transparent huge pages for new memory, where they can stall requests for milliseconds.",
+    )
+    .fixed(),
+    works("lazyfree-lazy-user-flush", Kind::Bool, "no", "Make ASYNC the default for FLUSHALL and FLUSHDB."),
     works("daemonize", Kind::Bool, "no", "Must be `no`: run the node under a service manager.").fixed(),
-    works("supervised", Kind::Word(&["upstart", "systemd", "auto", "no"]), "no", "Taken; the node needs no telling.").fixed(),
-    works("proc-title-template", Kind::Title, "{title} {listen-addr} {server-mode}", "Taken; the title stays."),
-    works("cluster-enabled", Kind::Bool, "no", "Whether the node is one of a cluster.").fixed(),
-    works("cluster-port", PORT, "0", "The port for the other nodes, on the same addresses. 0: the port for clients plus 10000.").fixed(),
-    works("cluster-secret", Kind::Text, "", "What the other nodes must know to be let in at the port for nodes; the same on all. Empty: nothing.").only_restart(),
-    works("join", Kind::Addresses, "", "Members of the cluster to join at the first start, as `host:port` of their ports for clients; `host:port@cluster-port` where that is not 10000 above.").only_restart(),
-    works("witness", Kind::Bool, "no", "Whether the node of a cluster is there for its vote alone: it gets no slots and copies nobody."),
-    works("cluster-announce-ip", Kind::Text, "", "The address that others should use. Empty: found out."),
-    works("cluster-announce-port", PORT, "0", "The port for clients that others should use. 0: `port`."),
-    works("cluster-announce-bus-port", PORT, "0", "The port for nodes that others should use. 0: `cluster-port`."),
-    works("cluster-announce-tls-port", PORT, "0", "Taken; there is no TLS yet."),
-    works("cluster-announce-hostname", Kind::Text, "", "The host name that others should use. Empty: none."),
-    works("cluster-require-full-coverage", Kind::Bool, "yes", "Whether nothing is served unless every slot has an owner."),
-    works("cluster-allow-pubsubshard-when-down", Kind::Bool, "yes", "Whether channels of shards are served here also while the cluster as a whole serves nothing."),
-    works("cluster-node-timeout", Kind::Integer(0, i64::MAX as u64), "15000", "After how many milliseconds of silence a node counts as failed."),
-    works("cluster-config-file", Kind::Text, "nodes.conf", "Taken; the node keeps what it knows of the cluster in its own file in `dir`.").fixed(),
-    works("set-proc-title", Kind::Bool, "yes", "Taken; the title stays.").fixed(),
-    works("always-show-logo", Kind::Bool, "no", "Taken; there is no logo.").fixed(),
+    works(
+        "supervised",
+        Kind::Word(&["upstart", "systemd", "auto", "no"]),
+        "no",
+        "Ignored: the node sends no readiness notification.",
+    )
+    .fixed(),
+    works(
+        "proc-title-template",
+        Kind::Title,
+        "{title} {listen-addr} {server-mode}",
+        "Ignored: the process title does not change.",
+    ),
+    works("cluster-enabled", Kind::Bool, "no", "Run as a cluster node.").fixed(),
+    works(
+        "cluster-port",
+        PORT,
+        "0",
+        "Port for traffic between nodes, on the `bind` addresses. 0: `port` + 10000.",
+    )
+    .fixed(),
+    works(
+        "cluster-secret",
+        Kind::Text,
+        "",
+        "Shared secret that other nodes must present on the cluster port. Empty: accept any peer.",
+    )
+    .only_restart(),
+    works(
+        "join",
+        Kind::Addresses,
+        "",
+        "Cluster members to join on first start, as `host:port` (client port), or \
+         `host:port@cluster-port` for a non-default cluster port.",
+    )
+    .only_restart(),
+    works("witness", Kind::Bool, "no", "Vote in the metadata group without owning or replicating slots."),
+    works(
+        "cluster-announce-ip",
+        Kind::Text,
+        "",
+        "IP address advertised to clients and nodes. Empty: detected automatically.",
+    ),
+    works("cluster-announce-port", PORT, "0", "Advertised client port. 0: `port`."),
+    works("cluster-announce-bus-port", PORT, "0", "Advertised cluster port. 0: `cluster-port`."),
+    works("cluster-announce-tls-port", PORT, "0", "Ignored: TLS is not supported."),
+    works("cluster-announce-hostname", Kind::Text, "", "Advertised host name. Empty: none."),
+    works(
+        "cluster-require-full-coverage",
+        Kind::Bool,
+        "yes",
+        "Refuse commands on keys unless every slot has an owner.",
+    ),
+    works(
+        "cluster-allow-pubsubshard-when-down",
+        Kind::Bool,
+        "yes",
+        "Serve sharded pub/sub while the cluster is down.",
+    ),
+    works(
+        "cluster-node-timeout",
+        Kind::Integer(0, i64::MAX as u64),
+        "15000",
+        "Milliseconds of silence before a node is marked as failed. Failover does not wait for this.",
+    ),
+    works(
+        "cluster-config-file",
+        Kind::Text,
+        "nodes.conf",
+        "Ignored: cluster state is stored in `metadata.redb`.",
+    )
+    .fixed(),
+    works("set-proc-title", Kind::Bool, "yes", "Ignored: the process title does not change.").fixed(),
+    works("always-show-logo", Kind::Bool, "no", "Ignored: there is no logo.").fixed(),
 ];

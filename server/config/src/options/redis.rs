@@ -18,12 +18,10 @@ const WORDS: Kind = Kind::Words;
 const SIGNAL: &[&str] = &["default", "save", "nosave", "now", "force"];
 
 /// What to do without TLS.
-const NO_TLS: &str =
-    "there is no TLS yet: leave the option out, and put a proxy or a tunnel that speaks TLS before the node";
+const NO_TLS: &str = "remove the option and put a TLS proxy or tunnel in front of the node";
 
 /// What to do without users.
-const NO_USERS: &str =
-    "there are no users and access lists yet: leave the option out, and let clients in by requirepass";
+const NO_USERS: &str = "remove the option and use requirepass instead of ACL users";
 
 /// The rows.
 pub(super) static OPTIONS: [OptionSpec; 109] = [
@@ -87,9 +85,10 @@ pub(super) static OPTIONS: [OptionSpec; 109] = [
     kept("rdb-save-incremental-fsync", BOOL, "yes"),
     kept("rdbchecksum", BOOL, "yes").fixed(),
     kept("rdbcompression", BOOL, "yes"),
-    kept("rename-command", WORDS, "").fixed().only_in_files().withheld(
-        "commands keep their names here, and none can be taken away: leave the option out, and let in only clients that may use all",
-    ),
+    kept("rename-command", WORDS, "")
+        .fixed()
+        .only_in_files()
+        .withheld("remove the option and admit only clients that may use every command"),
     kept("repl-backlog-ttl", COUNT, "3600"),
     kept("repl-disable-tcp-nodelay", BOOL, "no"),
     kept("repl-diskless-load", Kind::Word(&["disabled", "on-empty-db", "swapdb"]), "disabled"),

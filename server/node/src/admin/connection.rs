@@ -8,6 +8,7 @@ use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::command_table::NodeCommand;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
+use subtle::ConstantTimeEq;
 
 use super::client::valid_name;
 use super::{Call, NOT_INTEGER, SYNTAX_ERROR, text};
@@ -28,11 +29,7 @@ pub(super) fn ping(args: Args<'_>, reply: &mut ReplyWriter<'_>) {
 
 /// Compares without saying by the time it takes where the difference is.
 fn same(given: &[u8], wanted: &[u8]) -> bool {
-    let mut difference = given.len() ^ wanted.len();
-    for (i, byte) in given.iter().enumerate() {
-        difference |= usize::from(byte ^ wanted.get(i).copied().unwrap_or_default());
-    }
-    difference == 0
+    given.ct_eq(wanted).into()
 }
 
 fn is_password_of(config: &Config, user: &[u8], password: &[u8]) -> bool {

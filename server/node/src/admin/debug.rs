@@ -39,31 +39,31 @@ const DUMP_FRAME: usize = 11;
 const HELP: [&str; 30] = [
     "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "CHANGE-REPL-ID",
-    "    Accepted; the replication id stays.",
+    "    Accepted for compatibility; has no effect.",
     "DIGEST",
     "    Replies with a digest of all data: equal data, equal digest.",
     "DIGEST-VALUE <key> [<key> ...]",
     "    Replies with a digest of each key's value.",
     "HIDDEN-KEYS",
-    "    Replies with how many keys lie in slots that are not served here.",
+    "    Counts the keys in slots that this node does not serve.",
     "HTSTATS <dbid> [full]",
-    "    Says how many keys a database has, in the words of a hash table.",
+    "    Reports a database's key count as hash table statistics.",
     "HTSTATS-KEY <key> [full]",
-    "    Says how many elements a key's hash table has.",
+    "    Reports the number of elements in a key's hash table.",
     "METADATA [GET | SET <value>]",
-    "    Reads or sets a register that the nodes of a cluster agree on, and says where it stands in their log.",
+    "    Reads or sets a cluster-wide test register, and reports its Raft log index.",
     "OBJECT <key>",
     "    Describes a key's value.",
     "POPULATE <count> [<prefix>] [<size>]",
-    "    Makes as many string keys, named key:<num>, or <prefix>:<num>, where there are none.",
+    "    Creates string keys named key:<num> or <prefix>:<num>, skipping existing ones.",
     "PROTOCOL <type>",
     "    Replies with a value of that type.",
     "SDSLEN <key>",
-    "    Says how long a key and its string are, and what they take.",
+    "    Reports the length and allocated size of a key and its string value.",
     "SET-ACTIVE-EXPIRE <0|1>",
-    "    Says whether keys are removed when their time comes, or only when they are used.",
+    "    Turns background expiry on or off. Expired keys are always removed on access.",
     "SLEEP <seconds>",
-    "    Has everybody wait for so many seconds.",
+    "    Blocks the server for the given number of seconds.",
     "STRINGMATCH-LEN <len> <pattern>",
     "    Matches a pattern against a text of that length.",
     "HELP",
@@ -91,7 +91,9 @@ pub(super) fn run(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         (b"htstats", 3..=4) => dataset::table_of_database(&call, reply),
         (b"htstats-key", 3..=4) => dataset::table_of_key(&call, reply),
         (b"reload" | b"populate", _) if call.node.engine.is_passive() || call.node.feed.is_logged() => {
-            reply.error("ERR Not on a node that copies or is copied: replicas would not hear of it");
+            reply.error(
+                "ERR Not allowed on a replica or a node with replicas: this command is not replicated",
+            );
         }
         (b"reload", _) => return super::persistence::reload(&call, reply),
         (b"object", 3..) => object(&call, reply),
@@ -260,7 +262,7 @@ fn string_match(args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     match length {
         Some(length) => {
             let matched = matches(args.at(3), &vec![b'x'; length], Case::Sensitive);
-            tracing::debug!("DEBUG STRINGMATCH-LEN: {matched}");
+            tracing::debug!(%matched, "DEBUG STRINGMATCH-LEN finished");
             reply.ok();
         }
         None => reply.error(super::NOT_INTEGER),

@@ -16,6 +16,7 @@ pub(crate) mod system;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::Call;
+use crate::telemetry::escape::Escaped;
 
 /// A part of INFO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,6 +98,7 @@ impl Page {
 
     /// A line.
     fn field(&mut self, name: &str, value: impl std::fmt::Display) {
+        let (name, value) = (Escaped::with_delimiters(name, &[':']), Escaped::new(value));
         self.0.push_str(&format!("{name}:{value}\r\n"));
     }
 
@@ -143,6 +145,13 @@ mod tests {
         assert_eq!(names(&[]).len(), 11);
         assert_eq!(names(&["default", "commandstats"]).len(), 12);
         assert_eq!(names(&["everything"]).len(), SECTIONS.len());
+    }
+
+    #[test]
+    fn client_text_makes_no_field() {
+        let mut page = Page::default();
+        page.field("errorstat_a:b\n", "first\r\nsecond:line");
+        assert_eq!(page.0, "errorstat_a\\u003ab\\n:first\\r\\nsecond:line\r\n");
     }
 
     #[test]

@@ -124,29 +124,30 @@ fn diagnosis(all: &[(Event, Series)], threshold: u64) -> String {
     if all.is_empty() {
         return format!("Nothing took {threshold} ms or more.\n");
     }
-    let mut text = format!("What took {threshold} ms or more:\n\n");
+    let mut text = format!("Events that took {threshold} ms or more:\n\n");
     for (number, (event, series)) in all.iter().enumerate() {
         let count = series.samples.len().max(1) as u64;
         let average = series.samples.iter().map(|sample| sample.milliseconds).sum::<u64>() / count;
         text.push_str(&format!(
-            "{}. {}: in {count} seconds, {average} ms on average, {} ms at worst.\n",
+            "{}. {}: {count} spikes, {average} ms on average, {} ms at worst.\n",
             number + 1,
             event.name(),
             series.worst
         ));
     }
-    text.push_str("\nWhat may help:\n\n");
+    text.push_str("\nAdvice:\n\n");
     for (event, _) in all {
         text.push_str(match event {
             Event::Command => {
-                "- Commands whose time grows with the data took long: SLOWLOG GET names them. Ask for less at once.\n"
+                "- Commands on large values were slow. Find them with SLOWLOG GET and request less data per \
+         call.\n"
             }
             Event::FastCommand => {
-                "- Commands that are always short took long: look for memory that is swapped out, for too few \
-                 processors, and for slow commands on the same keys.\n"
+                "- Constant-time commands were slow. Check for swapping, CPU contention and slow commands on \
+         the same keys.\n"
             }
             Event::ExpireCycle => {
-                "- Much expired at once: spread the deadlines, and keep values that expire small.\n"
+                "- Many keys expired at once. Spread out expiry times and keep expiring values small.\n"
             }
         });
     }
@@ -248,7 +249,7 @@ mod tests {
     fn a_diagnosis_names_the_events() {
         assert!(diagnosis(&[], 0).contains("disabled") && diagnosis(&[], 5).contains("5 ms"));
         let text = diagnosis(&[(Event::Command, series(&[(1, 10), (2, 20)]))], 5);
-        assert!(text.contains("1. command: in 2 seconds, 15 ms on average, 20 ms at worst."), "{text}");
+        assert!(text.contains("1. command: 2 spikes, 15 ms on average, 20 ms at worst."), "{text}");
     }
 
     #[test]

@@ -120,13 +120,14 @@ pub(super) fn doctor(reply: &mut ReplyWriter<'_>) {
 
 fn diagnosis(used: u64, resident: u64, total: u64) -> &'static str {
     if resident < SMALL {
-        "The server holds next to nothing: there is nothing to say about its memory.\n"
+        "The server holds too little data for a memory diagnosis.\n"
     } else if total > 0 && resident > total / 10 * 9 {
-        "The server has nearly all the memory of the machine: give it a lower maxmemory, or the machine more.\n"
+        "The server uses nearly all of the machine's memory. Lower maxmemory or add memory.\n"
     } else if resident > used.max(SMALL) / 2 * 3 {
-        "The process has half as much again as is in use, or more: what was freed may not have gone back to the system.\n"
+        "Resident memory is at least 1.5 times used memory. Freed memory may not have been returned \
+         to the system.\n"
     } else {
-        "There is nothing odd about the server's memory.\n"
+        "No memory problems found.\n"
     }
 }
 
@@ -137,10 +138,10 @@ mod tests {
     #[test]
     fn the_diagnosis_looks_at_what_there_is() {
         const MB: u64 = 1 << 20;
-        assert!(diagnosis(MB, MB, 100 * MB).contains("next to nothing"));
+        assert!(diagnosis(MB, MB, 100 * MB).contains("too little data"));
         assert!(diagnosis(95 * MB, 95 * MB, 100 * MB).contains("maxmemory"));
-        assert!(diagnosis(10 * MB, 20 * MB, 100 * MB).contains("half as much"));
-        assert!(diagnosis(10 * MB, 12 * MB, 100 * MB).contains("nothing odd"));
-        assert!(diagnosis(0, 7 * MB, 100 * MB).contains("nothing odd"));
+        assert!(diagnosis(10 * MB, 20 * MB, 100 * MB).contains("1.5 times"));
+        assert!(diagnosis(10 * MB, 12 * MB, 100 * MB).contains("No memory problems"));
+        assert!(diagnosis(0, 7 * MB, 100 * MB).contains("No memory problems"));
     }
 }

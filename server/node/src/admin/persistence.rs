@@ -93,7 +93,7 @@ pub(super) async fn reloaded(node: &Arc<Node>, save: bool, flush: bool, reply: &
         }
         let settings = Arc::clone(&node.config.settings());
         persistence::reload(&node.engine, settings.dir.join(&settings.dbfilename), flush).map_err(|error| {
-            tracing::warn!("{error}");
+            tracing::warn!(%error, "DEBUG RELOAD failed");
             "ERR Error trying to load the RDB dump, check server logs."
         })
     };

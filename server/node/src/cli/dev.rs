@@ -19,7 +19,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Args, Subcommand};
 use nuthatch_config::{Config, ConfigError, Request};
 use tempfile::TempDir;
 use tokio::runtime::Builder;
@@ -41,20 +41,22 @@ const AGAIN_AFTER: Duration = Duration::from_secs(3);
 /// How far a node's port for other nodes is from its port for clients.
 const CLUSTER_PORT_OFFSET: u16 = 10_000;
 
-/// Runs a local cluster of real nodes until Ctrl-C. `nuthatch dev add-node`, in another terminal, adds a shard to it.
-#[derive(Debug, Parser)]
-#[command(name = "nuthatch dev", disable_version_flag = true)]
-struct Arguments {
-    /// How many primaries, each with its part of the slots.
+/// The arguments of `nuthatch dev`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Number of shards.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     primaries: u16,
-    /// How many replicas for each primary.
+    /// Number of replicas per primary.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=10))]
     replicas: u16,
-    /// The first node's port for clients; the others' follow. Ports for nodes are 10000 above.
+    /// Client port of the first node; the others count up. Cluster ports are 10000 higher.
     #[arg(long, default_value_t = 7001)]
     port: u16,
-    /// Where the nodes keep their files; kept for the next run. Without it they are temporary.
+    /// Directory for the nodes' files, kept between runs [default: a temporary directory].
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Further options for every node, as for `nuthatch server`.
@@ -62,12 +64,19 @@ struct Arguments {
     options: Vec<String>,
 }
 
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Add a shard to a running local cluster until Ctrl-C
+    AddNode(grow::Arguments),
+}
+
 /// The cluster did not start, or did not stay.
 #[derive(Debug, thiserror::Error)]
 enum DevError {
     /// There are not that many ports.
     #[error(
-        "--port {port}: {nodes} nodes would need ports up to {last}, and 1 to 65535 are those there are: choose another"
+        "--port {port}: {nodes} nodes need ports up to {last}, but ports range from 1 to 65535; \
+         choose another port"
     )]
     Ports {
         /// The first.
@@ -78,7 +87,7 @@ enum DevError {
         last: u32,
     },
     /// A port is in use.
-    #[error("port {port} is taken: end what listens there, or choose other ports with --port")]
+    #[error("port {port} is in use; stop the process that uses it, or choose other ports with --port")]
     Taken {
         /// Which.
         port: u16,
@@ -93,7 +102,8 @@ enum DevError {
     },
     /// The directory has the files of other nodes.
     #[error(
-        "--dir {}: it holds the cluster of another run ({found}): give that run's --primaries, --replicas and --port, or another directory",
+        "--dir {} holds a different cluster (node {found}); use that cluster's --primaries, \
+         --replicas and --port, or another directory",
         path.display()
     )]
     OtherCluster {
@@ -103,7 +113,7 @@ enum DevError {
         found: String,
     },
     /// The options for the nodes.
-    #[error("behind --: {0}")]
+    #[error("invalid node options after --: {0}")]
     Options(#[from] ConfigError),
     /// A child.
     #[error(transparent)]
@@ -117,16 +127,16 @@ enum DevError {
         port: u16,
     },
     /// The nodes did not become a cluster.
-    #[error("the nodes did not become a cluster: {0}")]
+    #[error("cannot form the cluster: {0}")]
     Form(#[from] FormError),
     /// They took too long.
-    #[error("the nodes did not become a cluster within {} s: see the logs in {}", FORM_WITHIN.as_secs(), dir.display())]
+    #[error("the cluster did not form within {} s; see the logs in {}", FORM_WITHIN.as_secs(), dir.display())]
     TooSlow {
         /// Where the logs are.
         dir: PathBuf,
     },
     /// The system.
-    #[error("the system refuses: {0}")]
+    #[error("system error: {0}")]
     System(#[from] io::Error),
 }
 
@@ -142,30 +152,12 @@ impl DevError {
     }
 }
 
-/// Runs `nuthatch dev` with these arguments. `Err` is the text to print, and whether that is an error.
-pub(crate) fn run(arguments: &[String]) -> Result<(), (String, bool)> {
-    let ended = match arguments.split_first() {
-        Some((first, rest)) if first == "add-node" => grow::start(&parse("nuthatch dev add-node", rest)?),
-        Some(_) | None => start(&parse("nuthatch dev", arguments)?),
-    };
-    ended.map_err(|error| (format!("nuthatch dev: {error}\n"), true))
-}
-
-fn parse<T: Parser>(name: &str, arguments: &[String]) -> Result<T, (String, bool)> {
-    let words = std::iter::once(name.to_owned()).chain(arguments.iter().cloned());
-    T::try_parse_from(words).map_err(|error| (say(&error), error.use_stderr()))
-}
-
-/// What the parser of the arguments has to say: the help as it is, an error as one line with the mend.
-fn say(error: &clap::Error) -> String {
-    let text = error.render().to_string();
-    if !error.use_stderr() {
-        return text;
+/// Runs `nuthatch dev`.
+pub(super) fn run(arguments: &Arguments) -> Result<(), impl std::error::Error> {
+    match &arguments.command {
+        Some(Command::AddNode(arguments)) => grow::start(arguments),
+        None => start(arguments),
     }
-    let first: Vec<_> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
-    let first = first.join(" ");
-    let what = first.strip_prefix("error: ").unwrap_or(&first);
-    format!("nuthatch dev: {what}: see `nuthatch dev --help`\n")
 }
 
 fn start(arguments: &Arguments) -> Result<(), DevError> {
@@ -330,7 +322,7 @@ async fn stay(
             died = children.first_death() => match died {
                 ChildError::Died { port, status, .. } => {
                     let after = AGAIN_AFTER.as_secs();
-                    table::say(&format!("The node at port {port} ended ({status}). It is started again in {after} s.\n"));
+                    table::say(&format!("The node at port {port} exited ({status}). Restarting it in {after} s.\n"));
                     children.remove(port);
                     ended.push_back((port, Instant::now() + AGAIN_AFTER));
                 }
@@ -345,7 +337,7 @@ async fn stay(
             Some(returned) = returning.join_next() => {
                 // One that ended again meanwhile is reported as such.
                 if let Ok((port, Ok(()))) = returned {
-                    table::say(&format!("The node at port {port} does its part again.\n"));
+                    table::say(&format!("The node at port {port} is back online.\n"));
                 }
             }
             () = signals.first() => return Ok(()),
@@ -356,11 +348,6 @@ async fn stay(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn refused(arguments: &[&str]) -> String {
-        let arguments: Vec<_> = arguments.iter().map(|&a| a.to_owned()).collect();
-        run(&arguments).expect_err("refused").0
-    }
 
     #[test]
     fn a_directory_of_other_nodes_is_refused() {
@@ -382,16 +369,11 @@ mod tests {
     #[test]
     fn what_is_not_possible_is_said_before_anything_starts() {
         assert_eq!(
-            refused(&["--port", "65530"]),
-            "nuthatch dev: --port 65530: 6 nodes would need ports up to 75535, and 1 to 65535 are those there are: choose another\n"
+            ports(65_530, 6).expect_err("too high").to_string(),
+            "--port 65530: 6 nodes need ports up to 75535, but ports range from 1 to 65535; choose another port"
         );
         assert!(ports(55_534, 3).is_err_and(|error| matches!(error, DevError::Ports { .. })));
         assert!(!ports(55_533, 3).is_err_and(|error| matches!(error, DevError::Ports { .. })));
-        assert!(refused(&["--primaries", "0"]).contains("--primaries"));
-        let unknown = refused(&["--bogus"]);
-        assert!(unknown.contains("'--bogus'") && unknown.contains("nuthatch dev --help"), "{unknown}");
-        assert_eq!(unknown.lines().count(), 1, "{unknown}");
-        assert!(refused(&["--help"]).contains("Runs a local cluster"));
     }
 
     #[test]

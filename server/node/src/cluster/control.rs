@@ -79,10 +79,10 @@ pub enum ControlError {
     #[error(transparent)]
     Log(#[from] RaftLogError),
     /// What the file holds.
-    #[error("the metadata of this node cannot be used: {0}")]
+    #[error("cannot use this node's cluster metadata: {0}")]
     Start(Fatal),
     /// A seed's address.
-    #[error("join: '{0}' is no address: write host:port, the port being the one for clients")]
+    #[error("join: '{0}' is not an address; use host:port with the client port")]
     Seed(String),
     /// What others are to be told.
     #[error(transparent)]
@@ -118,8 +118,8 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let stored = load_or_found(&log, process, &announce)?;
     let (identity, pending_join) = (stored.identity, stored.pending_join.clone());
     let (machine, followed) = driver::restore(&log, stored).map_err(ControlError::Start)?;
-    let topology = driver::newest(&machine, followed.as_ref())
-        .ok_or_else(|| log.damaged("a member without any topology"))?;
+    let topology =
+        driver::newest(&machine, followed.as_ref()).ok_or_else(|| log.damaged("the topology is missing"))?;
 
     let runtime =
         Builder::new_multi_thread().worker_threads(1).thread_name("nuthatch-rpc").enable_all().build()?;
@@ -172,7 +172,7 @@ fn load_or_found(log: &RaftLog, process: ProcessId, announce: &Announced) -> Res
         shard: identity::shard_id()?,
     };
     log.found(&identity, process, identity::group_id()?, announce.address(|| LOOPBACK.to_owned()))?;
-    Ok(log.load()?.ok_or_else(|| log.damaged("it is empty after it was written"))?)
+    Ok(log.load()?.ok_or_else(|| log.damaged("the file is empty after initialisation"))?)
 }
 
 fn first_view(
@@ -262,7 +262,7 @@ impl Control {
     pub fn stop(self) {
         self.handle.shared.replication.stop();
         if self.copies.join().is_err() {
-            tracing::error!("The thread for replication ended in a panic.");
+            tracing::error!("The replication thread panicked");
         }
         // If the queue is full, the thread ends with the process.
         if self.handle.shared.tell(Event::Stop).is_ok() {
@@ -465,7 +465,7 @@ mod tests {
         let bound = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = bound.local_addr().expect("bound").port();
         let silent = handle.meet("127.0.0.1".to_owned(), port).await.expect_err("it never answers");
-        assert_eq!(silent.to_string(), format!("ERR No node answers at 127.0.0.1:{port}: no answer in time"));
+        assert_eq!(silent.to_string(), format!("ERR No node answers at 127.0.0.1:{port}: timed out"));
         drop(bound);
         let gone = handle.meet("127.0.0.1".to_owned(), port).await.expect_err("nobody listens");
         let text = gone.to_string();

@@ -21,3 +21,4 @@ mod reclaim;
 pub(crate) mod register;
 pub(crate) mod seeds;
 pub(crate) mod shared;
+mod transitions;

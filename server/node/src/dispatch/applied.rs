@@ -49,7 +49,7 @@ impl std::fmt::Display for Unapplied {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { command, key, reason } = self;
         match key {
-            Some(key) => write!(f, "{command} of the key '{key}': {reason}"),
+            Some(key) => write!(f, "{command} on key '{key}': {reason}"),
             None => write!(f, "{command}: {reason}"),
         }
     }
@@ -59,10 +59,10 @@ impl std::fmt::Display for Unapplied {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Stuck {
     /// A command of it.
-    #[error("the primary's stream has a command that cannot be applied: {0}")]
+    #[error("the primary sent a command that cannot be applied: {0}")]
     Command(Unapplied),
     /// Its form.
-    #[error("the primary's stream is no stream of commands: {0}")]
+    #[error("malformed replication stream: {0}")]
     Form(ProtocolError),
 }
 
@@ -123,7 +123,7 @@ impl<'a> Batch<'a> {
                     Ok(asked) => applied.asked |= asked,
                     Err(unapplied) if known_only => {
                         applied.passed_over += 1;
-                        tracing::warn!("Passed over what the primary sent: {unapplied}");
+                        tracing::warn!(reason = %unapplied, "Skipped a command from the primary");
                     }
                     Err(unapplied) => return Err(Stuck::Command(unapplied)),
                 }
@@ -163,7 +163,7 @@ impl<'a> Batch<'a> {
             return Ok(args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"getack")));
         }
         if !belongs_in_stream(spec) {
-            return Err(unapplied(Some(spec), args, b"it is not one that changes data"));
+            return Err(unapplied(Some(spec), args, b"not a write command"));
         }
         let own;
         let (args, slot) = if self.thread.node.in_cluster() {
@@ -197,7 +197,7 @@ impl<'a> Batch<'a> {
             }
         };
         if flow == Flow::Close {
-            return Err(unapplied(Some(spec), args, b"it belongs to a transaction that is too long"));
+            return Err(unapplied(Some(spec), args, b"its transaction is too large"));
         }
         // Of a transaction, a command within it may have failed.
         let runs = spec.handler == Handler::Transaction(TransactionCommand::Exec);
@@ -244,7 +244,7 @@ fn share(engine: &Engine, spec: &CommandSpec, args: Args<'_>) -> Result<Share, &
     } else if ours == 0 {
         Ok(Share::None)
     } else if width == 0 {
-        Err(b"its keys are in slots of several nodes")
+        Err(b"its keys belong to several shards")
     } else {
         let words = places.iter().filter(is_ours).flat_map(|&place| args.skip(place).take(width).iter());
         Ok(Share::Some(args.take(1).iter().chain(words).collect()))

@@ -45,7 +45,8 @@ enum Failure {
     #[error("ERR key changes faster than it can be sent to the target instance")]
     Restless,
     #[error(
-        "ERR The shard is changing its primary: the key stays in it, and may be at the target instance too"
+        "ERR A failover is in progress: the key remains in this shard and may also exist at the \
+         target instance"
     )]
     Demoted,
 }

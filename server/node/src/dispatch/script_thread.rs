@@ -97,7 +97,7 @@ pub(crate) fn ended(thread: JoinHandle<()>) -> Option<JoinHandle<()>> {
     let patience = Instant::now() + PATIENCE;
     while !thread.is_finished() {
         if Instant::now() >= patience {
-            tracing::warn!("A script does not end, and is left behind.");
+            tracing::warn!("Shutting down while a script is still running");
             return None;
         }
         thread::sleep(LOOK_EVERY);

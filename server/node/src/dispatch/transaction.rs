@@ -85,7 +85,7 @@ impl Batch<'_> {
             queue.push(spec, slot, args);
         }
         if queue.bytes() as u64 > limit {
-            tracing::warn!("Client id={} closed: its transaction is too long", self.session.client.id);
+            tracing::warn!(client = %self.session.client.id, "Client disconnected: transaction too large");
             return Flow::Close;
         }
         self.session.show_transaction();

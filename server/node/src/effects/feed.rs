@@ -305,7 +305,7 @@ impl Feed {
         for follower in self.followers() {
             let silent = now.0.saturating_sub(follower.heard().0) / 1000;
             if follower.is_online() && !follower.silent && silent > settings.timeout {
-                tracing::warn!("Disconnecting timedout replica: {}", follower.client.addr);
+                tracing::warn!(replica = %follower.client.addr, "Disconnecting timedout replica");
                 follower.client.kill();
             }
         }

@@ -58,7 +58,7 @@ impl IoThread {
                 }
                 // Without this thread connections would hang: better no node than such a one.
                 Err(error) => {
-                    tracing::error!("Cannot start an IO thread: {error}");
+                    tracing::error!(%error, "Cannot start an IO thread");
                     thread.node.stop();
                 }
             }

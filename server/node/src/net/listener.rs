@@ -36,8 +36,8 @@ manually just for testing, restart it with the '--protected-mode no' option. 4) 
 the default user. NOTE: You only need to do one of the above things in order for the server to start accepting \
 connections from the outside.\r\n";
 
-const UNPROTECTED: &str = "-DENIED This node's configuration has an option that would protect a Redis, and does not protect it. So \
-connections are only accepted from the loopback interface. The log names the option and says what to do instead.\r\n";
+const UNPROTECTED: &str = "-DENIED This node is configured with an unsupported security option, so connections are only \
+         accepted from the loopback interface. The log names the option and an alternative.\r\n";
 
 /// Accepts until the socket is shut or the task dropped.
 pub(crate) async fn accept(
@@ -60,7 +60,7 @@ pub(crate) async fn accept(
             Err(error) => {
                 let now = clock::monotonic();
                 if said.is_none_or(|said| now.saturating_duration_since(said) >= SAY_AGAIN) {
-                    tracing::warn!("Accepting client connection: {error}");
+                    tracing::warn!(%error, "Cannot accept a client connection");
                     said = Some(now);
                 }
                 tokio::time::sleep(BACK_OFF).await;

@@ -29,8 +29,7 @@ use crate::effects::log::EffectLog;
 use crate::state::Node;
 use crate::state::role::Primary;
 
-const NOT_PRIMARY: &str =
-    "ERR Only the primary of a shard takes keys in, and this node is none: say it to the primary";
+const NOT_PRIMARY: &str = "ERR Only a primary can import keys. Send this command to the shard's primary";
 
 /// How often it is looked whether all data is there.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -160,7 +159,9 @@ pub(crate) async fn begin(
 ) -> Result<&'static str, String> {
     // That one has no key of these slots: all would be deleted for nothing.
     if cluster.is_member_at(&primary.host, primary.port).await {
-        return Err("ERR That is a node of this cluster: CLUSTER REPLICATE makes a replica of it".to_owned());
+        return Err(
+            "ERR That address is a node of this cluster. Use CLUSTER REPLICATE to replicate it".to_owned()
+        );
     }
     let follows = node.role.primary().as_ref() == Some(&primary);
     agree(cluster, Some(format!("{} {}", primary.host, primary.port))).await?;
@@ -188,7 +189,7 @@ pub(crate) async fn stop(node: &Node, cluster: &MetadataHandle) -> Result<&'stat
 /// Has the node follow that server from now on; `false` if it does already.
 pub(crate) fn follow(node: &Node, primary: Primary) -> bool {
     let was_replica = node.role.is_replica();
-    let words = format!("Following {}:{} is enabled", primary.host, primary.port);
+    let words = format!("Replication from {}:{} enabled", primary.host, primary.port);
     if !node.role.follow(primary) {
         return false;
     }

@@ -54,10 +54,9 @@ pub(crate) fn save(node: &Node, purpose: Purpose) -> bool {
     let done = taken.and_then(|taken| node.snapshots.keep_as(taken, &settings.dir, &settings.dbfilename));
     match &done {
         Ok(()) => tracing::info!("DB saved on disk"),
-        Err(error) => tracing::warn!(
-            "Cannot save the data to {}: {error}",
-            settings.dir.join(&settings.dbfilename).display()
-        ),
+        Err(error) => {
+            tracing::warn!(path = %settings.dir.join(&settings.dbfilename).display(), %error, "Cannot save the data")
+        }
     }
     if let Purpose::End { force } = purpose {
         end_or_go_on(node, done.is_ok(), force);
@@ -86,7 +85,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         if asked || (!node.in_cluster() && is_due(&node) && node.persistence.claim()) {
             let saver = Arc::clone(&node);
             if spawn_blocking(move || save(&saver, Purpose::Background)).await.is_err() {
-                tracing::error!("A save ended in a panic.");
+                tracing::error!("The save thread panicked");
             }
         }
     }

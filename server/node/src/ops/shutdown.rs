@@ -111,7 +111,7 @@ async fn let_catch_up(node: &Node, wish: Wish, attempt: Attempt) {
     tracing::info!("Waiting for replicas before shutting down.");
     while node.ending.last() == attempt && !asked.is_answered(node, wish) {
         if begun.elapsed() >= patience {
-            tracing::warn!("Not all replicas have everything: the server ends all the same.");
+            tracing::warn!("Shutting down although some replicas have not caught up");
             return;
         }
         sleep(LOOK_EVERY).await;

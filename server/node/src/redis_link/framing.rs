@@ -26,13 +26,13 @@ pub(super) enum Extent {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoData {
     /// The primary could not make it.
-    #[error("the primary cannot send its data: {0}")]
+    #[error("the primary cannot send a snapshot: {0}")]
     Failed(String),
     /// That is no announcement.
-    #[error("the primary does not announce its data: {0}")]
+    #[error("invalid snapshot header from the primary: {0}")]
     Nonsense(String),
     /// It does not end as it was announced.
-    #[error("the primary's data does not end where it was to end")]
+    #[error("the primary's snapshot does not end where announced")]
     WrongEnd,
 }
 
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn others_are_refused() {
         let failed = Extent::announced(b"-ERR no disk").expect_err("an error");
-        assert_eq!(failed.to_string(), "the primary cannot send its data: -ERR no disk");
+        assert_eq!(failed.to_string(), "the primary cannot send a snapshot: -ERR no disk");
         for line in [&b"+OK"[..], b"$", b"$-1", b"$+5", b"$99999999999999999999", b"$EOF:short", b"175"] {
             assert_eq!(Extent::announced(line), Err(NoData::Nonsense(printable(line))));
         }

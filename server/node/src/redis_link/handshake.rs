@@ -62,16 +62,16 @@ pub(super) enum Heard {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Unwilling {
     /// It answers PING with an error.
-    #[error("the primary answers PING with an error: {0}")]
+    #[error("the primary answered PING with an error: {0}")]
     Ping(String),
     /// It does not let us in. In the words of Redis' log, which tools look for.
     #[error("Unable to AUTH to MASTER: {0} (see the options masterauth and masteruser)")]
     Auth(String),
     /// It does not send its data now.
-    #[error("the primary does not take replicas now: {0}")]
+    #[error("the primary refused to sync: {0}")]
     Psync(String),
     /// It is no Redis.
-    #[error("the primary's answer to {to} makes no sense: {line}")]
+    #[error("unexpected reply to {to} from the primary: {line}")]
     Nonsense {
         /// What was asked.
         to: &'static str,
@@ -290,7 +290,7 @@ mod tests {
         check_refusal(
             &open,
             &["-LOADING Redis is loading"],
-            "the primary answers PING with an error: -LOADING Redis is loading",
+            "the primary answered PING with an error: -LOADING Redis is loading",
         );
         check_refusal(
             &known,
@@ -300,15 +300,15 @@ mod tests {
         check_refusal(
             &open,
             &["+PONG", "+OK", "+OK", "-NOMASTERLINK Can't SYNC"],
-            "the primary does not take replicas now: -NOMASTERLINK Can't SYNC",
+            "the primary refused to sync: -NOMASTERLINK Can't SYNC",
         );
-        check_refusal(&open, &["HTTP/1.1"], "the primary's answer to PING makes no sense: HTTP/1.1");
+        check_refusal(&open, &["HTTP/1.1"], "unexpected reply to PING from the primary: HTTP/1.1");
         for answer in ["+FULLRESYNC", "+FULLRESYNC x 1", "+CONTINUE x", "$5", "+OK"] {
-            let expected = format!("the primary's answer to PSYNC makes no sense: {answer}");
+            let expected = format!("unexpected reply to PSYNC from the primary: {answer}");
             check_refusal(&open, &["+PONG", "+OK", "+OK", answer], &expected);
         }
         let far = format!("+FULLRESYNC {REPLID} 9223372036854775808");
-        let expected = format!("the primary's answer to PSYNC makes no sense: {far}");
+        let expected = format!("unexpected reply to PSYNC from the primary: {far}");
         check_refusal(&open, &["+PONG", "+OK", "+OK", &far], &expected);
     }
 

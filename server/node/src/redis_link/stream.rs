@@ -35,10 +35,10 @@ pub(super) enum Over {
     #[error(transparent)]
     Stuck(#[from] Stuck),
     /// A command that does not end.
-    #[error("the primary sends a command longer than client-query-buffer-limit")]
+    #[error("the primary sent a command longer than client-query-buffer-limit")]
     TooLong,
     /// The node has other slots than when it took all data over.
-    #[error("this node has got or lost slots")]
+    #[error("this node's slots changed")]
     OtherSlots,
     /// It takes nothing in any more.
     #[error(transparent)]

@@ -35,7 +35,7 @@ pub(super) enum Failed {
     #[error(transparent)]
     NoData(#[from] NoData),
     /// The data itself.
-    #[error("the primary's data cannot be taken over: {0}")]
+    #[error("cannot load the primary's snapshot: {0}")]
     Data(#[from] LoadError),
     /// This node takes nothing in any more.
     #[error(transparent)]
@@ -112,7 +112,7 @@ impl Read for Incoming<'_, '_> {
             }
             Err(broken) => {
                 self.broken = Some(broken);
-                Err(io::Error::other("the connection is over"))
+                Err(io::Error::other("the connection is closed"))
             }
         }
     }
@@ -139,7 +139,7 @@ fn clear(thread: &Thread) -> Result<(), Resigned> {
 pub(super) fn discard(thread: &Thread) {
     let node = &*thread.node;
     if node.engine.stand_still(|| clear(thread)).is_ok() {
-        tracing::info!("The import has ended before all data was here: the part that was is deleted");
+        tracing::info!("The import stopped during the snapshot; deleted the incomplete data");
     }
     node.freeing.wake();
 }

@@ -31,10 +31,10 @@ const LINE_MAX: usize = 16 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Broken {
     /// There is another order.
-    #[error("another order was given")]
+    #[error("replication was reconfigured")]
     Overruled,
     /// CLIENT KILL.
-    #[error("a client has ended the connection")]
+    #[error("a client killed the connection")]
     Killed,
     /// The primary has closed it.
     #[error("the primary closed the connection")]
@@ -43,7 +43,7 @@ pub(super) enum Broken {
     #[error("the primary was silent for {} seconds", .0.as_secs())]
     Silent(Duration),
     /// A line has no end.
-    #[error("the primary sends a line that does not end")]
+    #[error("the primary sent a line that is too long")]
     EndlessLine,
     /// The system says so.
     #[error(transparent)]

@@ -62,9 +62,8 @@ fn tell_apart(by: Duration, was_apart: bool) -> bool {
     let is_apart = by >= APART;
     if is_apart && !was_apart {
         tracing::warn!(
-            "The wall clock was set: it is {} s from the time that keys expire by, which follows it slowly; a restart \
-             takes it over at once",
-            by.as_secs()
+            difference_s = by.as_secs(),
+            "The wall clock jumped. Key expiry adjusts slowly; restart the node to adopt the new time at once"
         );
     }
     is_apart

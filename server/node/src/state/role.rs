@@ -22,7 +22,7 @@ use tokio::sync::watch;
 pub(crate) use self::history::History;
 pub(crate) use self::standing::{Phase, Standing, Transfer};
 
-const IMPORTS: &str = "READONLY This node takes the keys of its slots from a Redis. It takes no writes until CLUSTER IMPORT STOP.";
+const IMPORTS: &str = "READONLY This node is importing keys and refuses writes until CLUSTER IMPORT STOP.";
 pub(crate) const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 const MASTER_DOWN: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";

@@ -162,10 +162,10 @@ pub(crate) fn load(engine: &Engine, path: &Path) -> Result<Loaded, CannotLoad> {
     };
     let loaded = loaded.map_err(|source| CannotLoad { path: path.to_owned(), source })?;
     tracing::info!(
-        "DB loaded from disk: {} keys, {} that had expired left out, in {:.3} seconds",
-        loaded.keys,
-        loaded.expired,
-        began.elapsed().as_secs_f64()
+        keys = loaded.keys,
+        expired = loaded.expired,
+        elapsed_ms = began.elapsed().as_millis(),
+        "DB loaded from disk"
     );
     Ok(loaded)
 }

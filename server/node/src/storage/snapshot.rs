@@ -122,7 +122,7 @@ impl Snapshots {
 
     /// An error once the node is to end.
     fn still_wanted(&self) -> io::Result<()> {
-        if *self.stopping.borrow() { Err(io::Error::other("the server ends")) } else { Ok(()) }
+        if *self.stopping.borrow() { Err(io::Error::other("the server is shutting down")) } else { Ok(()) }
     }
 }
 

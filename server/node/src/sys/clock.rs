@@ -7,8 +7,7 @@
 //! slowly ([`follow_wall_clock`]), so a wall clock that is set an hour forward does not make an hour's keys expire.
 
 use std::fmt::Write;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -111,7 +110,7 @@ fn uptime() -> u64 {
 
 /// Fills the buffer from the system's source of randomness.
 pub(crate) fn entropy(buffer: &mut [u8]) -> io::Result<()> {
-    File::open("/dev/urandom")?.read_exact(buffer)
+    getrandom::fill(buffer).map_err(io::Error::other)
 }
 
 /// A random number, as a seed.

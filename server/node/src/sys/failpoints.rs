@@ -161,7 +161,7 @@ impl Failpoints {
 }
 
 fn carry_out(place: Place, order: Order) {
-    tracing::warn!("a test ordered this at {}: {order:?}", place.name());
+    tracing::warn!(failpoint = place.name(), "Failpoint triggered");
     let (signal, wait) = match order {
         Order::Kill(wait) => (Signal::KILL, wait),
         Order::Stop(wait) => (Signal::STOP, wait),

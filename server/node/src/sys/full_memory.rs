@@ -91,7 +91,7 @@ impl FullMemory {
         }
         // A kernel that cannot do it now, or at all, is asked again when all is looked at anew.
         if let Err(error) = huge_pages::while_on(|| collapse(start, at - start)) {
-            tracing::debug!("no huge pages for {start:#x}: {error}");
+            tracing::debug!(address = format_args!("{start:#x}"), %error, "Cannot collapse memory into huge pages");
         }
         self.seen.extend((start..at).step_by(HUGE));
         at

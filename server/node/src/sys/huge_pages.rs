@@ -24,7 +24,7 @@ pub(crate) fn set(disable: bool) {
         return;
     }
     if let Err(error) = disable_transparent_huge_pages(disable) {
-        tracing::warn!("Cannot switch transparent huge pages for this process: {error}; latency may suffer.");
+        tracing::warn!(%error, "Cannot configure transparent huge pages; latency may suffer");
     }
 }
 

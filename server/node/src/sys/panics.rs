@@ -12,7 +12,7 @@ use std::process::abort;
 use std::thread;
 
 #[cfg(panic = "abort")]
-compile_error!("Nuthatch has to unwind where a file is damaged: leave `panic` out of the profile");
+compile_error!("Nuthatch needs unwinding to report damaged files: remove `panic` from the profile");
 
 thread_local! {
     static IS_CAUGHT: Cell<bool> = const { Cell::new(false) };

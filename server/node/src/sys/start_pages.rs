@@ -15,7 +15,7 @@ pub(crate) fn give_back() {
             libc::madvise(std::ptr::without_provenance_mut(start), end - start, libc::MADV_DONTNEED)
         };
         if refused != 0 {
-            tracing::debug!("the program's pages stay: {}", std::io::Error::last_os_error());
+            tracing::debug!(error = %std::io::Error::last_os_error(), "Cannot release startup pages");
         }
     }
 }

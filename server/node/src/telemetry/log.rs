@@ -1,4 +1,4 @@
-//! The log: one line per event, `2026-11-22T14:11:54.591Z 4711 notice text`, to the standard output or a file.
+//! The log: one line per event, `2026-11-22T14:11:54.591Z 4711 notice Message field=value`, to the standard output or a file.
 //!
 //! Levels are Redis's, mapped onto tracing's: `debug` shows everything of ours, `notice` what an operator wants to
 //! read, and libraries are heard from `warning` on.
@@ -8,8 +8,10 @@ use std::fs::OpenOptions;
 use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
+use std::time::UNIX_EPOCH;
 
 use nuthatch_config::LogLevel;
+use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
@@ -20,6 +22,7 @@ use tracing_subscriber::registry::{LookupSpan, Registry};
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::escape::Escaped;
 use crate::sys::clock;
 
 static LEVEL: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
@@ -72,7 +75,7 @@ where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
 {
-    fn format_event(&self, cx: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+    fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let level = match *event.metadata().level() {
             Level::ERROR => "error",
             Level::WARN => "warning",
@@ -80,37 +83,47 @@ where
             Level::DEBUG => "verbose",
             Level::TRACE => "debug",
         };
-        let now = clock::since_epoch();
-        let time = DateTime { seconds: now.as_secs(), milliseconds: now.subsec_millis() };
-        write!(out, "{time} {} {level} ", std::process::id())?;
-        cx.field_format().format_fields(out.by_ref(), event)?;
-        writeln!(out)
+        let time = humantime::format_rfc3339_millis(UNIX_EPOCH + clock::since_epoch());
+        let mut line = Line::default();
+        event.record(&mut line);
+        writeln!(out, "{time} {} {level} {}{}", std::process::id(), Escaped::new(line.message), line.fields)
     }
 }
 
-/// A point in time, printed as ISO 8601 in UTC.
-struct DateTime {
-    seconds: u64,
-    milliseconds: u32,
+/// An event's message, and its other fields in logfmt.
+#[derive(Default)]
+struct Line {
+    message: String,
+    fields: String,
 }
 
-impl fmt::Display for DateTime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (days, second) = (self.seconds / 86_400, self.seconds % 86_400);
-        // Days to a date in the Gregorian calendar: eras of 400 years that begin in March, so that the leap day is the
-        // last of its year. Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms".
-        let shifted = days + 719_468;
-        let (era, day) = (shifted / 146_097, shifted % 146_097);
-        let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let day = day - (153 * month + 2) / 5 + 1;
-        let month = if month < 10 { month + 3 } else { month - 9 };
-        let year = era * 400 + year + u64::from(month <= 2);
-        let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-        let milliseconds = self.milliseconds;
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milliseconds:03}Z")
+impl Visit for Line {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "message" {
+            value.clone_into(&mut self.message);
+            return;
+        }
+        let value = Escaped::with_delimiters(value, &['"', '\\']).to_string();
+        let quote = if value.is_empty() || value.contains([' ', '=', '\\']) { "\"" } else { "" };
+        self.fields.push_str(&format!(" {field}={quote}{value}{quote}"));
     }
+
+    // Messages, numbers and `%` fields arrive here, and their Debug form is their Display form.
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.record_str(field, &format!("{value:?}"));
+    }
+}
+
+/// The lines that `work` logs on this thread, without time and process ID.
+#[cfg(test)]
+pub(crate) fn capture(work: impl FnOnce()) -> Vec<String> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let lines = layer().event_format(Plain).with_writer(file.reopen().expect("it exists"));
+    // With a single dispatcher, tracing lets another test's thread cache a call site as disabled.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), work);
+    let text = std::fs::read_to_string(file.path()).expect("it is text");
+    text.lines().map(|line| line.splitn(3, ' ').nth(2).expect("a whole line").to_owned()).collect()
 }
 
 #[cfg(test)]
@@ -118,15 +131,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_follow_the_calendar() {
-        for (seconds, text) in [
-            (0, "1970-01-01T00:00:00.007Z"),
-            (951_782_399, "2000-02-28T23:59:59.007Z"),
-            (951_782_400, "2000-02-29T00:00:00.007Z"),
-            (1_795_356_714, "2026-11-22T14:11:54.007Z"),
-            (4_107_542_400, "2100-03-01T00:00:00.007Z"),
-        ] {
-            assert_eq!(DateTime { seconds, milliseconds: 7 }.to_string(), text);
-        }
+    fn fields_are_quoted_only_when_necessary() {
+        let lines =
+            capture(|| tracing::info!(keys = 3, path = "a/b", error = %"no space", user = "", "Failed"));
+        assert_eq!(lines, [r#"notice Failed keys=3 path=a/b error="no space" user="""#]);
+    }
+
+    #[test]
+    fn client_text_makes_no_line_and_stays_in_its_field() {
+        let key = "a\r\nb\\\" c=d";
+        assert_eq!(capture(|| tracing::warn!(%key, "Skipped")), [r#"warning Skipped key="a\r\nb\\\" c=d""#]);
+        assert_eq!(capture(|| tracing::warn!("{key}")), [r#"warning a\r\nb\" c=d"#]);
     }
 }

@@ -92,7 +92,7 @@ async fn accept_at(socket: TcpListener, places: Arc<Semaphore>, callers: Arc<Cal
         let stream = match socket.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!("the cluster port accepts no connection at the moment: {error}");
+                tracing::warn!(%error, "Cannot accept a connection on the cluster port");
                 sleep(BACK_OFF).await;
                 continue;
             }

@@ -39,14 +39,14 @@ impl Listening {
         };
         let refused = |reason: &str| SetError::Refused { name: name.to_owned(), reason: reason.to_owned() };
         if new.port == 0 {
-            return Err(refused("a node that runs is to be told which port"));
+            return Err(refused("port 0 is only allowed at startup"));
         }
         let mut open = self.open.lock();
         if old.port == new.port {
             shut(&open);
         }
         let opened = bind::listen(new, new.port).map_err(|(address, error)| {
-            tracing::warn!("Could not listen on {address}: {error}");
+            tracing::warn!(%address, %error, "Cannot listen on the new address");
         });
         let moved = match opened {
             Ok(sockets) if !sockets.is_empty() => Ok(sockets),
@@ -60,9 +60,7 @@ impl Listening {
             Err(refused) => {
                 if old.port == new.port {
                     *open = bind::listen(old, old.port).unwrap_or_else(|(address, error)| {
-                        tracing::error!(
-                            "No new clients are accepted: cannot listen on {address} again: {error}"
-                        );
+                        tracing::error!(%address, %error, "Not accepting new clients: cannot listen on the previous address again");
                         Vec::new()
                     });
                     self.moved.notify_one();

@@ -195,7 +195,9 @@ impl Courier {
         let call = |mut client: Client| async move { client.raft(request).await };
         let outcome = self.peers.call(address, SNAPSHOT_DEADLINE, call).await;
         outcome
-            .inspect_err(|error| tracing::debug!("a snapshot for {} was lost: {error}", self.receiver))
+            .inspect_err(
+                |error| tracing::debug!(receiver = %self.receiver, %error, "Cannot deliver a Raft snapshot"),
+            )
             .is_ok()
     }
 
@@ -215,7 +217,7 @@ impl Courier {
         let (receiver, reports, mut call) = (self.receiver, Arc::clone(&self.reports), JoinSet::new());
         call.spawn(async move {
             if let Err(status) = client.raft_stream(ReceiverStream::new(taken)).await {
-                tracing::debug!("Raft messages to {receiver} were lost: {}", status.message());
+                tracing::debug!(%receiver, error = status.message(), "Cannot deliver Raft messages");
                 reports.unreachable(receiver);
             }
         });

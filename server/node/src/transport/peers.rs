@@ -91,7 +91,7 @@ impl fmt::Display for PeerAddress {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
     /// The address cannot be written as a URI.
-    #[error("{0} is no address")]
+    #[error("invalid address {0}")]
     Address(PeerAddress),
     /// It did not answer in time.
     #[error("{0} did not answer in time")]
@@ -110,8 +110,8 @@ impl CallError {
     /// Why, without saying again who it was: to be put behind a colon.
     pub(crate) fn cause(&self) -> String {
         match self {
-            Self::Address(_) => "that is no address".to_owned(),
-            Self::Deadline(_) => "no answer in time".to_owned(),
+            Self::Address(_) => "invalid address".to_owned(),
+            Self::Deadline(_) => "timed out".to_owned(),
             Self::Status { status, .. } => reason(status),
         }
     }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use subtle::ConstantTimeEq;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
@@ -66,14 +67,8 @@ impl Secret {
     /// `shown`: what the peer did, nothing if that was nothing. A secret that this node does not have is another one: the peer would
     /// refuse it in turn.
     fn admits(&self, shown: &[u8]) -> bool {
-        same(self.0.as_ref().map_or(&[], |secret| secret.as_bytes()), shown)
+        shown.ct_eq(self.0.as_ref().map_or(&[], |secret| secret.as_bytes())).into()
     }
-}
-
-/// Compares in a time that depends on the lengths only.
-fn same(secret: &[u8], shown: &[u8]) -> bool {
-    let differences = secret.iter().zip(shown).fold(0, |seen, (a, b)| std::hint::black_box(seen | (a ^ b)));
-    differences == 0 && secret.len() == shown.len()
 }
 
 /// Adds the secret to each call that goes out.
@@ -114,9 +109,7 @@ impl Demand {
         let mut logged = self.logged.lock();
         if logged.len() < LOGGED_MAX && logged.insert(peer) {
             let peer = peer.map_or_else(|| "an unknown address".to_owned(), |ip| ip.to_string());
-            tracing::warn!(
-                "refusing node-to-node calls from {peer}: they carry another cluster-secret, or none"
-            );
+            tracing::warn!(%peer, "Refusing a peer whose cluster-secret is missing or wrong");
         }
     }
 }
@@ -127,7 +120,7 @@ impl Interceptor for Demand {
         let caller = request.extensions().get::<Arc<Caller>>();
         match self.admits(shown, caller.map(|caller| &**caller)) {
             true => Ok(request),
-            false => Err(Status::unauthenticated("the cluster secret is missing or another")),
+            false => Err(Status::unauthenticated("the cluster secret is missing or wrong")),
         }
     }
 }

@@ -96,17 +96,19 @@ pub(super) async fn force_empty(call: &Call<'_>) -> Result<(), Refusal> {
     let is_kept = |slot| topology.shards().iter().any(|other| view.topology.is_kept(slot, other.id));
     let is_dead = |member| topology.node(member).is_some_and(|node| node.state == NodeState::Failed);
     if topology.slots_of(shard).any(is_kept) && lost.members().all(is_dead) {
-        return Err("ERR The other shards have old copies of its slots, which they delete now: say it again in a moment".into());
+        return Err("ERR Other shards are deleting their old copies of these slots. Retry in a moment".into());
     }
     match topology.has_slots(shard) {
-        true => tracing::warn!("shard {shard} begins from nothing at node {node}: CLUSTER FORCE-EMPTY"),
-        false => tracing::warn!("the others take the slots of shard {shard}, empty: CLUSTER FORCE-EMPTY"),
+        true => {
+            tracing::warn!(%shard, primary = %node, "CLUSTER FORCE-EMPTY restarted the shard without data")
+        }
+        false => {
+            tracing::warn!(%shard, "CLUSTER FORCE-EMPTY gave the shard's slots to other shards, without data")
+        }
     }
     if !lost.is_offline() {
         let holder = lost.primary.node;
-        tracing::warn!(
-            "node {holder} held its data and did not answer: if it is not off, it serves clients until it hears of this"
-        );
+        tracing::warn!(node = %holder, "An unreachable node may still serve the old data; make sure it is stopped");
     }
     Ok(())
 }

@@ -65,7 +65,8 @@ fn units(topology: &Topology, order: &Order) -> Result<Vec<Unit>, Refusal> {
     }
     let mut by_owner: BTreeMap<ShardId, Vec<Slot>> = BTreeMap::new();
     for slot in order.ranges.iter().flat_map(|range| range.slots()) {
-        let owner = topology.owner(slot).ok_or_else(|| format!("ERR Slot {slot} is served by no node"))?;
+        let owner =
+            topology.owner(slot).ok_or_else(|| format!("ERR Slot {slot} is not assigned to any node"))?;
         by_owner.entry(owner.id).or_default().push(slot);
     }
     let cut = |(from, slots): (ShardId, Vec<Slot>)| {
@@ -118,7 +119,7 @@ pub(super) async fn cancel(call: &Call<'_>) -> Result<(), Refusal> {
             Err(error) => return Err(error.to_string()),
         }
     }
-    Err("ERR Migrations begin as fast as they are cancelled".to_owned())
+    Err("ERR New migrations keep starting. Repeat the command".to_owned())
 }
 
 /// GETSLOTMIGRATIONS.
@@ -191,7 +192,7 @@ fn describe(
 fn state(state: MigrationState, progress: &Progress) -> (&'static str, String) {
     match state {
         MigrationState::Syncing => (progress.stage.word(), String::new()),
-        MigrationState::Committed => ("success", "the former owner keeps its copy for a moment".to_owned()),
+        MigrationState::Committed => ("success", "the source has not deleted its copy yet".to_owned()),
         MigrationState::Done => ("success", String::new()),
         MigrationState::Aborted(AbortReason::Cancelled) => ("cancelled", String::new()),
         MigrationState::Aborted(reason) => ("failed", reason.to_string()),

@@ -12,12 +12,12 @@ use super::{Call, Refusal};
 /// The change that a pair of words asks for.
 fn change(name: &str, value: &str) -> Result<TopologyChange, SetError> {
     let Some(key) = Config::common_name(name) else {
-        let reason = "what the whole cluster has in common is set apart from a node's own options".to_owned();
+        let reason = "set cluster-wide and per-node options in separate commands".to_owned();
         return Err(SetError::Refused { name: name.to_owned(), reason });
     };
     let value = Config::common_value(name, value)?;
     if key == AUTOMATIC && !["yes", "no"].contains(&&*value) {
-        let reason = "a cluster that is formed takes 'yes' or 'no'".to_owned();
+        let reason = "a running cluster accepts only 'yes' or 'no'".to_owned();
         return Err(SetError::Refused { name: name.to_owned(), reason });
     }
     Ok(TopologyChange::Config { key: key.to_owned(), value: Some(value) })

@@ -51,7 +51,8 @@ pub(super) async fn by_hand<E, F: Future<Output = Result<(), E>>>(
     }
     propose(Some(Order::change(Some(Order::Halt(topology.applied()))))).await?;
     tracing::info!(
-        "slots are moved by hand: no others move before a shard joins, a weight changes, or CLUSTER REBALANCE"
+        "Manual slot move: rebalancing is suspended until a shard joins, a weight changes or CLUSTER \
+         REBALANCE runs"
     );
     Ok(())
 }
@@ -136,11 +137,13 @@ fn has_no_strays(call: &Call<'_>, topology: &Topology, shard: &Shard) -> Result<
         true => {
             unowned.find(|slot| call.node.engine.count_keys_in_slot(DB, *slot) > 0).map(|slot| (slot, "has"))
         }
-        false => unowned.next().map(|slot| (slot, "may have, as only it can tell,")),
+        false => unowned.next().map(|slot| (slot, "may have")),
     };
     stray.map_or(Ok(()), |(slot, has)| {
         let node = shard.primary.node;
-        Err(format!("ERR Node {node} {has} keys of slot {slot}, which has no owner: redis-cli --cluster fix gives it one"))
+        Err(format!(
+            "ERR Node {node} {has} keys of slot {slot}, which has no owner. Run redis-cli --cluster fix"
+        ))
     })
 }
 
@@ -155,11 +158,11 @@ fn hindrance(topology: &Topology, shard: ShardId) -> Option<String> {
     if let Some(away) =
         sides.filter_map(|id| topology.shard(id)).find(|one| !rebalance::is_served(topology, one))
     {
-        return Some(format!("; they wait for node {}, which does not serve", away.primary.node));
+        return Some(format!("; waiting for node {}, which is not serving", away.primary.node));
     }
     let is_wanted = |one: &&Migration| units.iter().any(|unit| (unit.from, unit.to) == (one.from, one.to));
     match leaving().find(is_wanted)?.state {
-        MigrationState::Aborted(reason) => Some(format!("; the last move has failed: {reason}")),
+        MigrationState::Aborted(reason) => Some(format!("; the last migration has failed: {reason}")),
         MigrationState::Syncing | MigrationState::Committed | MigrationState::Done => None,
     }
 }
@@ -176,9 +179,8 @@ async fn release(call: &Call<'_>, shard: &Shard, node: NodeId) -> Result<(), Ref
         return Ok(());
     };
     let promoted = call.handle.promote(shard, heir(call, node).await?).await;
-    promoted.map_err(|error| {
-        format!("{error}. Ask again, or take the drain back with CLUSTER NODE WEIGHT {node} 100")
-    })
+    promoted
+        .map_err(|error| format!("{error}. Retry, or cancel the drain with CLUSTER NODE WEIGHT {node} 100"))
 }
 
 /// Another member that stays and answers now: that one is gone the cluster knows only later.
@@ -202,7 +204,7 @@ fn left(topology: &Topology, shard: ShardId) -> Option<String> {
     match (slots, kept) {
         (0, 0) => None,
         (0, kept) => {
-            Some(format!("DRAINING {kept} slots are gone, and kept until their new owners are safe"))
+            Some(format!("DRAINING {kept} slots have moved, and are kept until their new owners are stable"))
         }
         (slots, _) => Some(format!("DRAINING {slots} slots are left")),
     }

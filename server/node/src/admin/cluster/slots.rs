@@ -195,17 +195,17 @@ async fn give(call: &Call<'_>, slot: Slot, id: &[u8]) -> Result<(), Refusal> {
         Some(owner) if owner == view.me && moves(call, slot, node).await? => {
             call.handle.await_move(slot).await.map_err(|error| error.to_string())?;
             let is_there = owner_of(call, slot) == Some(node);
-            if is_there { Ok(()) } else { Err(format!("ERR Slot {slot} did not go to node {node}")) }
+            if is_there { Ok(()) } else { Err(format!("ERR Slot {slot} was not assigned to node {node}")) }
         }
         Some(owner) if owner == view.me => {
             give_empty(call, slot, node).await.map_err(|error| error.to_string())
         }
         Some(owner) if has_come(call, slot, node).await => {
-            tracing::debug!("slot {slot} has come from {owner} to {node}");
+            tracing::debug!(%slot, from = %owner, to = %node, "Slot reassigned");
             Ok(())
         }
         Some(owner) => Err(format!(
-            "ERR Slot {slot} is served by node {owner}, which alone knows whether it has keys: send this to it"
+            "ERR Slot {slot} is served by node {owner} and may have keys. Send this command to that node"
         )),
     }
 }

@@ -24,7 +24,7 @@ const LAST_LINES: usize = 10;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ChildError {
     /// It cannot be started.
-    #[error("the node at port {port} cannot be started: {source}")]
+    #[error("cannot start the node at port {port}: {source}")]
     Start {
         /// Which.
         port: u16,
@@ -32,7 +32,7 @@ pub(super) enum ChildError {
         source: io::Error,
     },
     /// It ended.
-    #[error("the node at port {port} ended ({status}). The end of its log, {}:\n{last_lines}", log.display())]
+    #[error("the node at port {port} exited ({status}). Last lines of {}:\n{last_lines}", log.display())]
     Died {
         /// Which.
         port: u16,
@@ -44,7 +44,7 @@ pub(super) enum ChildError {
         last_lines: String,
     },
     /// It cannot be watched.
-    #[error("the node at port {port} cannot be watched: {source}")]
+    #[error("cannot monitor the node at port {port}: {source}")]
     Watch {
         /// Which.
         port: u16,

@@ -111,7 +111,7 @@ pub(super) async fn returned(port: u16, password: Option<&str>) -> Result<(), Pr
             Found::Ready(_) => return Ok(()),
             Found::NotYet => {}
             Found::BeganEmpty => table::say(&format!(
-                "All copies of what the node at port {port} had are lost: its shard begins from nothing.\n"
+                "The shard of the node at port {port} lost all its copies and restarts empty.\n"
             )),
         }
         sleep(PAUSE).await;

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Parser;
+use clap::Args;
 use nuthatch_proto::resp::Frame;
 use tokio::time::{sleep, timeout};
 
@@ -23,17 +23,16 @@ use crate::sys::clock;
 /// Between two looks at how far it is.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Adds a shard to a running local cluster, and takes it away again at Ctrl-C.
-#[derive(Debug, Parser)]
-#[command(name = "nuthatch dev add-node", disable_version_flag = true)]
+/// The arguments of `nuthatch dev add-node`.
+#[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// The port for clients of any node of the running cluster.
+    /// Client port of any node of the running cluster.
     #[arg(long, default_value_t = 7001)]
     port: u16,
-    /// How many replicas the new primary gets. Without it as many as the others have.
+    /// Number of replicas of the new primary [default: as many as the others have].
     #[arg(long, value_parser = clap::value_parser!(u16).range(0..=10))]
     replicas: Option<u16>,
-    /// Where the nodes keep their files. Without it they are temporary.
+    /// Directory for the nodes' files [default: a temporary directory].
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Further options for the nodes, as they were given to `nuthatch dev`.
@@ -80,7 +79,7 @@ async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Resul
     };
     let shown = async {
         if let Err(error) = shard.show_arrival(&mut probe).await {
-            say(&format!("\nPort {} does not tell any more how far it is: {error}\n", arguments.port));
+            say(&format!("\nCannot read migration progress from port {}: {error}\n", arguments.port));
         }
         pending().await
     };
@@ -88,7 +87,7 @@ async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Resul
         ended = stay(&mut children, start, password, &mut signals) => ended?,
         () = shown => {}
     }
-    say("Its slots go back to the others before it ends; Ctrl-C once more ends it at once.\n");
+    say("Draining the node. Press Ctrl-C again to stop it immediately.\n");
     let left = tokio::select! {
         left = shard.leave(arguments.port, password) => left.map_err(|source| FormError::Probe { port: arguments.port, source }),
         () = signals.first() => Ok(()),
@@ -159,11 +158,9 @@ impl Shard {
                 .sum::<usize>();
             let (coming, waiting) = (field(&info, "slot_migrations_slots"), slots_of(&planned));
             let seconds = began.elapsed().as_secs_f64();
-            say(&format!(
-                "\r{here} slots are here, {coming} on their way, {waiting} to follow ({seconds:.1} s) "
-            ));
+            say(&format!("\r{here} slots moved, {coming} in progress, {waiting} queued ({seconds:.1} s) "));
             if coming == 0 && waiting == 0 {
-                say("\nThe ring is in order. Ctrl-C sends the slots back and ends the node.\n");
+                say("\nThe cluster is balanced. Press Ctrl-C to drain and stop the node.\n");
                 return Ok(());
             }
             sleep(PAUSE).await;
@@ -181,7 +178,7 @@ impl Shard {
             say(&format!("\r{left} "));
             sleep(PAUSE).await;
         }
-        say("\nIt has nothing left that others need.\n");
+        say("\nThe node is drained.\n");
         for id in self.ids.iter().rev() {
             other.ask(&["CLUSTER", "FORGET", id]).await?;
         }

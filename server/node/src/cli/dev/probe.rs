@@ -28,7 +28,7 @@ pub(super) enum ProbeError {
         error: String,
     },
     /// The answer is not what was expected.
-    #[error("{request} was answered unexpectedly")]
+    #[error("unexpected reply to {request}")]
     Unexpected {
         /// What was asked.
         request: String,

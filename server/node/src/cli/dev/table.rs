@@ -28,7 +28,7 @@ fn text(nodes: &[FormedNode], has_password: bool, dir: &Path, took: Duration) ->
     let port = nodes.first().map_or(0, |node| node.port);
     let ask = if has_password { " --askpass" } else { "" };
     let mut text = format!("A cluster of {} nodes is ready ({:.1} s).\n\n", nodes.len(), took.as_secs_f64());
-    text.push_str("  node      port   cluster port  part              slots  ranges\n");
+    text.push_str("  node      port   cluster port  role              slots  ranges\n");
     for node in nodes {
         let slots: usize = node.ranges.iter().map(|range| range.len()).sum();
         text.push_str(&format!(
@@ -88,7 +88,7 @@ mod tests {
         let nodes = [FormedNode { port: 7001, id, primary: None, ranges }, replica];
         let shown = |has_password| text(&nodes, has_password, Path::new("/x"), Duration::from_millis(1234));
         let expected = "A cluster of 2 nodes is ready (1.2 s).\n\n\
-            \x20 node      port   cluster port  part              slots  ranges\n\
+            \x20 node      port   cluster port  role              slots  ranges\n\
             \x20 01234567  7001   17001         primary           21     0 10-11 20-22 30-33 and 2 more\n\
             \x20 abcd      7002   17002         replica of 7001   -\n\n\
             \x20 redis-cli -c -p 7001\n\nLogs and files: /x\nCtrl-C stops all nodes.\n";

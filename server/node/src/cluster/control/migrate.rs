@@ -34,9 +34,9 @@ pub(super) async fn answer(
     mut frames: Streaming<MigrationFrame>,
 ) -> Result<Answers, Status> {
     let first = timeout(GREETING_DEADLINE, frames.next()).await;
-    let first = first.map_err(|_| Status::deadline_exceeded("no greeting came"))?;
+    let first = first.map_err(|_| Status::deadline_exceeded("no handshake received"))?;
     let Some(MigrationFrame { frame: Some(Frame::Greeting(greeting)) }) = first.transpose()? else {
-        return Err(Status::invalid_argument("a migration begins with a greeting"));
+        return Err(Status::invalid_argument("a migration must start with a handshake"));
     };
     let group =
         wire::group(&greeting.group_id).map_err(|unsound| Status::invalid_argument(unsound.to_string()))?;
@@ -44,7 +44,7 @@ pub(super) async fn answer(
         return Err(Status::failed_precondition("this node is in another cluster"));
     }
     let applied = timeout(GREETING_DEADLINE, shared.await_applied(LogIndex(greeting.applied))).await;
-    applied.map_err(|_| Status::unavailable("this node does not know of it yet"))?;
+    applied.map_err(|_| Status::unavailable("this node has not seen the migration yet"))?;
     let (out, answers) = mpsc::unbounded_channel();
     shared.replication.tell(Event::Arriving { greeting, frames, out }).await;
     Ok(UnboundedReceiverStream::new(answers).map(Ok))

@@ -27,7 +27,7 @@ pub(super) async fn serve(connections: Connections, demand: Demand, shared: Arc<
     while let Some(incoming) = accepted.next().await {
         match incoming {
             Ok(incoming) => _ = tokio::spawn(hear(incoming, demand.clone(), Arc::clone(&shared))),
-            Err(error) => tracing::warn!("a replica's connection is lost: {error}"),
+            Err(error) => tracing::warn!(%error, "Lost a replica's connection"),
         }
     }
 }

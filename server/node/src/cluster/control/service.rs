@@ -114,7 +114,7 @@ async fn serve(connections: Connections, demand: Demand, shared: Arc<Shared>) {
         .http2_max_pending_accept_reset_streams(Some(ABANDONED_MAX))
         .add_service(InterceptedService::new(service, demand));
     if let Err(error) = server.serve_with_incoming(connections.served()).await {
-        tracing::error!("the cluster port is served no more: {error}");
+        tracing::error!(%error, "Stopped serving the cluster port");
     }
 }
 
@@ -179,7 +179,7 @@ impl Cluster for Service {
         let met_at = request.extensions().get::<Arc<Caller>>().and_then(|caller| caller.local);
         let proposal = decode_proposal(&request.into_inner().proposal)?;
         let [TopologyChange::Join { joiner, .. }] = &proposal.changes[..] else {
-            return Err(Status::invalid_argument("not the proposal of one Join"));
+            return Err(Status::invalid_argument("expected a single Join proposal"));
         };
         let outcome = match self.shared.admit(joiner, met_at.map(|address| address.ip())).await {
             Ok(topology) => join_response::Outcome::Topology(topology.encode().into()),
@@ -202,7 +202,7 @@ impl Cluster for Service {
             Ok(index) => invite_response::Outcome::Joined(index.0),
             Err(JoinError::Refused(text)) => invite_response::Outcome::Refused(text),
             Err(JoinError::Busy) => {
-                invite_response::Outcome::Unavailable("both are about to join".to_owned())
+                invite_response::Outcome::Unavailable("both nodes are already joining a cluster".to_owned())
             }
             Err(JoinError::Unknown(reason)) => invite_response::Outcome::Unavailable(reason),
         };

@@ -15,8 +15,8 @@ pub(crate) const LOOPBACK: &str = "127.0.0.1";
 /// Clients could not read what they would be told. `Display` names the options.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "options 'cluster-announce-ip' and 'cluster-announce-hostname' take one address and one name, without spaces, commas, '@' \
-     and '=': clients could not read '{0}'"
+    "cannot announce '{0}': 'cluster-announce-ip' and 'cluster-announce-hostname' must not \
+         contain spaces, commas, '@' or '='"
 )]
 pub struct InvalidAnnounce(String);
 

@@ -207,7 +207,7 @@ async fn deliver(shared: Arc<Shared>, receiver: NodeId, queue: Arc<Queue>) {
         let call =
             shared.peers.call(&address, DEADLINE, |mut client| async move { client.publish(request).await });
         if let Err(error) = call.await {
-            tracing::debug!("{count} published messages to {receiver} were lost: {error}");
+            tracing::debug!(%receiver, count, %error, "Cannot deliver pub/sub messages");
             shared.broadcast.drop_some(count);
         }
     }

@@ -32,6 +32,7 @@ use tokio::sync::oneshot;
 use super::gates::Gates;
 use super::raft_log::{NodeIdentity, RaftLog, RaftLogError, Stored};
 use super::shared::{Event, NotTaken, Shared, View};
+use super::transitions;
 use super::{identity, import_marks};
 use crate::clients::pause::Switch;
 use crate::sys::clock;
@@ -56,7 +57,7 @@ pub enum Fatal {
     #[error(transparent)]
     Start(#[from] metadata::StartError),
     /// The system gives no random numbers.
-    #[error("no random numbers from the system")]
+    #[error("cannot get random numbers from the system")]
     Entropy(#[from] std::io::Error),
 }
 
@@ -103,13 +104,11 @@ impl Driver {
         match caught(|| self.turns(events)) {
             Ok(Ok(())) => {}
             Ok(Err(fatal)) => {
-                tracing::error!("the node stops: {}", chain(&fatal));
+                tracing::error!(error = %chain(&fatal), "Exiting: cannot update the cluster metadata");
                 std::process::exit(1);
             }
             Err(_) => {
-                tracing::error!(
-                    "the metadata machine has panicked: aborting, a restart goes on from the disk"
-                );
+                tracing::error!("Aborting: the Raft thread panicked. Restart the node to recover from disk");
                 std::process::abort();
             }
         }
@@ -160,7 +159,7 @@ impl Driver {
                 self.shared.forget_bytes(bytes);
                 for message in messages {
                     if let Err(error) = self.machine.step(message) {
-                        tracing::debug!("dropped: {}", chain(&error));
+                        tracing::debug!(error = %chain(&error), "Dropped a Raft message");
                     }
                 }
             }
@@ -314,6 +313,7 @@ impl Driver {
             gates.shut_lost(&topology, &standing);
         }
         self.shared.publish(view);
+        transitions::log(&before, &self.shared.view());
         if !same_topology {
             self.remember_forgotten(&before.topology, &topology);
             tell_losses(&before.topology, &topology);
@@ -349,7 +349,7 @@ impl Driver {
         if let Some(next) = self.shared.next_leader()
             && let Err(error) = self.machine.transfer_leader(next)
         {
-            tracing::debug!("the lead of the metadata group stays here: {error}");
+            tracing::debug!(%error, "Cannot transfer Raft leadership");
         }
     }
 
@@ -404,7 +404,7 @@ impl Driver {
     fn change_group(&mut self, topology: &Topology) -> Result<(), Fatal> {
         let Some(node) = topology.node(self.identity.node) else { return Ok(()) };
         self.log.join(topology.group(), node.raft_id, topology)?;
-        tracing::info!("this node is a member of the cluster of {} nodes now", topology.nodes().len());
+        tracing::info!(nodes = topology.nodes().len(), "This node is now a cluster member");
         self.start_over()
     }
 
@@ -439,12 +439,8 @@ fn tell_losses(before: &Topology, now: &Topology) {
         shard.is_offline() && before.shard(shard.id).is_some_and(|before| !before.is_offline())
     };
     for shard in now.shards().iter().filter(is_news) {
-        tracing::warn!(
-            "shard {} is offline: all copies that were in sync are lost. CLUSTER FORCE-EMPTY {} has it begin from nothing \
-             (and `cluster-restart-empty yes` says so beforehand)",
-            shard.id,
-            shard.primary.node
-        );
+        tracing::warn!(shard = %shard.id, node = %shard.primary.node, "Shard is offline: all in-sync copies are lost. To restart it empty, run CLUSTER FORCE-EMPTY \
+         <node> (or set cluster-restart-empty yes)");
     }
 }
 

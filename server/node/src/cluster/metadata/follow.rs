@@ -72,7 +72,7 @@ pub(crate) fn lead(
                 }
             };
             let Some(view) = view else {
-                let _ = sender.send(Err(Status::unavailable("this node hears no leader"))).await;
+                let _ = sender.send(Err(Status::unavailable("this node has no contact with a leader"))).await;
                 return;
             };
             let response = news(&view, (takes_proposals && sent != after).then_some(LogIndex(sent)));
@@ -106,7 +106,7 @@ fn read_news(response: &WatchResponse, last: Option<Topology>) -> Result<Topolog
     }
     let follow = |last| response.proposals.iter().try_fold(last, |so_far, next| Trail::follow(&so_far, next));
     let topology = last.and_then(follow).filter(|topology| topology.applied().0 == response.index);
-    topology.ok_or_else(|| Status::data_loss("its proposals do not go on from what it has sent"))
+    topology.ok_or_else(|| Status::data_loss("gap in the stream of proposals"))
 }
 
 /// The first view whose topology is newer than that index; `None` if there is no leader for a while.
@@ -149,7 +149,7 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
         };
         *shared.said_to_lead.lock() = None;
         if let Err(status) = ended {
-            tracing::debug!("following {source} ended: {}", status.message());
+            tracing::debug!(%source, error = status.message(), "Topology stream ended");
         }
         sleep(PAUSE).await;
     }
@@ -222,7 +222,7 @@ async fn begin(
     let request = WatchRequest { group_id, after: view.topology.applied().0, takes_proposals: true };
     let mut client = shared.peers.client(source).map_err(|error| Status::unavailable(error.to_string()))?;
     let begun = timeout(BEGIN_DEADLINE, client.watch(request)).await;
-    Ok(begun.map_err(|_| Status::deadline_exceeded("no answer in time"))??.into_inner())
+    Ok(begun.map_err(|_| Status::deadline_exceeded("timed out"))??.into_inner())
 }
 
 /// Hands the topologies to the metadata thread until the stream ends or this node need not follow any more.
@@ -235,7 +235,7 @@ async fn take_all(
     loop {
         let response = tokio::select! {
             response = timeout(SILENCE_MAX, stream.next()) => {
-                response.map_err(|_| Status::deadline_exceeded("it says nothing more"))?
+                response.map_err(|_| Status::deadline_exceeded("the peer stopped sending"))?
             }
             ended = views.wait_for(|view| view.applies_log() || view.topology.group() != group) => {
                 return ended.map(|_| ()).map_err(|_| Status::cancelled("the node is stopping"));

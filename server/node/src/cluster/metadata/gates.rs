@@ -280,10 +280,7 @@ fn sweep(engine: &Engine, departures: &dyn EffectSink, reclaimer: &Reclaimer<Rem
     let mut context = Context::new(clock::now(), departures, &mut stats, &mut rng);
     for db in 0..engine.databases() {
         if let Some(removed) = engine.flush_slot(&mut context, db, slot) {
-            tracing::debug!(
-                "slot {slot} is another node's now: {} keys that were left in it are removed",
-                removed.keys()
-            );
+            tracing::debug!(%slot, keys = removed.keys(), "Deleted the keys of a slot that another node now owns");
             reclaimer.free(removed);
         }
     }

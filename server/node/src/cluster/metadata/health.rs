@@ -41,8 +41,10 @@ pub(crate) async fn declare(shared: Arc<Shared>) {
             }
             let change = TopologyChange::SetState { node: node.id, incarnation: node.incarnation, state };
             match shared.propose(vec![change]).await {
-                Ok(_) => tracing::warn!("node {} is {}", node.id, word(state)),
-                Err(error) => tracing::debug!("node {} could not be declared {state:?}: {error}", node.id),
+                Ok(_) => tracing::debug!(node = %node.id, state = word(state), "Node state committed"),
+                Err(error) => {
+                    tracing::debug!(node = %node.id, state = word(state), %error, "Cannot commit node state")
+                }
             }
         }
     }
@@ -61,7 +63,7 @@ fn news(node: &Node, seen: &PeerView) -> Option<NodeState> {
 
 fn word(state: NodeState) -> &'static str {
     match state {
-        NodeState::Active => "there again",
-        NodeState::Failed => "gone: it has not answered for cluster-node-timeout",
+        NodeState::Active => "active",
+        NodeState::Failed => "failed",
     }
 }

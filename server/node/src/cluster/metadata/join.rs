@@ -45,7 +45,7 @@ const INVITE_DEADLINE: Duration = Duration::from_secs(7);
 const RESUME_PAUSE: Duration = Duration::from_millis(500);
 
 /// The reason of whoever ran out of time.
-const LATE: &str = "no answer in time";
+const LATE: &str = "timed out";
 
 /// Why a node did not become a member.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +54,7 @@ pub(crate) enum JoinError {
     #[error("{0}")]
     Refused(String),
     /// The other node is about to join a group itself.
-    #[error("the node is about to join another one")]
+    #[error("the node is already joining another cluster")]
     Busy,
     /// It may have, or may yet: why there was no answer, to be put behind a colon.
     #[error("{0}")]
@@ -68,25 +68,22 @@ pub enum MeetError {
     #[error("ERR No node answers at {0}: {1}")]
     Unreachable(String, String),
     /// It has another cluster secret.
-    #[error("ERR The node at {0} has another cluster-secret")]
+    #[error("ERR The node at {0} has a different cluster-secret")]
     OtherSecret(String),
     /// Both belong to groups with other members.
-    #[error(
-        "ERR The node at {0} is a member of another cluster of {1} nodes. Only a node that is alone can be added: \
-         reset it first (CLUSTER RESET)"
-    )]
+    #[error("ERR The node at {0} is a member of another cluster of {1} nodes. Run CLUSTER RESET on it first")]
     TwoClusters(String, u32),
     /// This node is still busy with an earlier one.
-    #[error("ERR This node is about to join the cluster at another address. CLUSTER RESET makes it give up")]
+    #[error("ERR This node is already joining a cluster at another address. CLUSTER RESET cancels that")]
     Joining,
     /// The group refuses the node.
     #[error("{0}")]
     Refused(String),
     /// This node is about to join the other's cluster; why it has not yet.
-    #[error("CLUSTERDOWN This node has not joined the cluster at {0} yet and goes on trying: {1}")]
+    #[error("CLUSTERDOWN This node has not joined the cluster at {0} yet and keeps retrying: {1}")]
     NotYet(String, String),
     /// Whether it is done is not known; why.
-    #[error("CLUSTERDOWN It is not known whether the node at {0} and this one have met: {1}")]
+    #[error("CLUSTERDOWN The outcome of CLUSTER MEET with {0} is unknown: {1}")]
     Unknown(String, String),
 }
 
@@ -176,12 +173,12 @@ impl Shared {
             while shared.view().joining {
                 sleep(RESUME_PAUSE).await;
                 match shared.join_once(&target).await {
-                    Ok(()) => tracing::info!("joined the cluster at {target}"),
+                    Ok(()) => tracing::info!(via = %target, "Joined the cluster"),
                     Err(JoinError::Refused(text)) => {
-                        tracing::warn!("not joined at {target}: {}", without_code(&text));
+                        tracing::warn!(via = %target, error = %without_code(&text), "Cannot join the cluster");
                     }
                     Err(JoinError::Busy) => {}
-                    Err(JoinError::Unknown(reason)) => tracing::warn!("not yet joined at {target}: {reason}"),
+                    Err(JoinError::Unknown(reason)) => tracing::warn!(via = %target, %reason, "Cannot join the cluster yet; retrying"),
                 }
             }
         });
@@ -359,23 +356,19 @@ mod tests {
     fn each_error_is_a_code_and_one_sentence() {
         let at = || "10.0.0.9:17001".to_owned();
         let late = || LATE.to_owned();
-        check(
-            MeetError::Unreachable(at(), late()),
-            "ERR No node answers at 10.0.0.9:17001: no answer in time",
-        );
-        check(MeetError::OtherSecret(at()), "ERR The node at 10.0.0.9:17001 has another cluster-secret");
+        check(MeetError::Unreachable(at(), late()), "ERR No node answers at 10.0.0.9:17001: timed out");
+        check(MeetError::OtherSecret(at()), "ERR The node at 10.0.0.9:17001 has a different cluster-secret");
         check(
             MeetError::TwoClusters(at(), 3),
-            "ERR The node at 10.0.0.9:17001 is a member of another cluster of 3 nodes. Only a node that is alone can be \
-             added: reset it first (CLUSTER RESET)",
+            "ERR The node at 10.0.0.9:17001 is a member of another cluster of 3 nodes. Run CLUSTER RESET on it first",
         );
         check(
             MeetError::NotYet(at(), late()),
-            "CLUSTERDOWN This node has not joined the cluster at 10.0.0.9:17001 yet and goes on trying: no answer in time",
+            "CLUSTERDOWN This node has not joined the cluster at 10.0.0.9:17001 yet and keeps retrying: timed out",
         );
         check(
             MeetError::Unknown(at(), late()),
-            "CLUSTERDOWN It is not known whether the node at 10.0.0.9:17001 and this one have met: no answer in time",
+            "CLUSTERDOWN The outcome of CLUSTER MEET with 10.0.0.9:17001 is unknown: timed out",
         );
         check(MeetError::Refused("ERR Slot 5 is already busy".to_owned()), "ERR Slot 5 is already busy");
     }

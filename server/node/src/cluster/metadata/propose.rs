@@ -56,24 +56,25 @@ pub enum ProposeError {
     #[error("ERR This node has joined or left a cluster in the meantime; the change may not have been made")]
     OtherGroup,
     /// Too many changes wait to be proposed here.
-    #[error("ERR Too many cluster changes wait at this node. Nothing was changed: try again")]
+    #[error("ERR Too many cluster changes are pending at this node. Nothing was changed: try again")]
     Busy,
     /// The only voter would leave, and nobody could vote instead.
     #[error(
-        "ERR This node is the only voter of its cluster and no other node answers: start another one, which takes over, \
-         then repeat CLUSTER RESET"
+        "ERR This node is the only voter and no other node is responding. Start another member, then \
+         repeat CLUSTER RESET"
     )]
     NoSuccessor,
     /// It has left, but the others have no majority without it.
     #[error(
-        "CLUSTERDOWN The other nodes have no majority without the vote of this one yet: start those that are down, then \
-         repeat CLUSTER RESET"
+        "CLUSTERDOWN The other voters have no majority without this node. Start those that are down, \
+         then repeat CLUSTER RESET"
     )]
     StillVoter,
     /// The same of a node that was forgotten.
     #[error(
-        "CLUSTERDOWN The node is forgotten, but its vote cannot be spared while others are down: keep it running, start those, \
-         or wait for 30 seconds if a majority is left without them, then repeat CLUSTER FORGET"
+        "CLUSTERDOWN The node is forgotten, but its vote is needed while other voters are down. Keep \
+         it running and start them (or wait 30 seconds if a majority remains without them), then \
+         repeat CLUSTER FORGET"
     )]
     VoteNeeded,
 }
@@ -105,7 +106,7 @@ pub(crate) enum Unanswered {
     #[error("{0}")]
     Peer(String),
     /// It took too long.
-    #[error("no answer in time")]
+    #[error("timed out")]
     Deadline,
 }
 
@@ -264,8 +265,8 @@ impl Shared {
             tokio::select! {
                 answer = answer => match answer {
                     Ok(Ok(outcome)) => return Ok(outcome),
-                    Ok(Err(unanswered)) => tracing::debug!("proposal {:?}: {unanswered}", proposal.id),
-                    Err(_elapsed) => tracing::debug!("proposal {:?}: no answer in time", proposal.id),
+                    Ok(Err(unanswered)) => tracing::debug!(error = %unanswered, "Proposal got no result"),
+                    Err(_elapsed) => tracing::debug!("Proposal timed out"),
                 },
                 _ = views.wait_for(changed) => continue,
             }
@@ -333,8 +334,10 @@ async fn first_answer(asked: &mut JoinSet<Result<Answer, Unanswered>>) -> Answer
     while let Some(answer) = asked.join_next().await {
         match answer {
             Ok(Ok(answer)) => return answer,
-            Ok(Err(unanswered)) => tracing::debug!("a voter has no outcome: {unanswered}"),
-            Err(panic) => tracing::debug!("a voter was not asked: {panic}"),
+            Ok(Err(unanswered)) => {
+                tracing::debug!(error = %unanswered, "A voter returned no result for a proposal")
+            }
+            Err(panic) => tracing::debug!(error = %panic, "Cannot send a proposal to a voter"),
         }
     }
     pending().await

@@ -51,13 +51,13 @@ const KEY_PENDING_JOIN: &str = "pending_join";
 #[derive(Debug, thiserror::Error)]
 pub enum RaftLogError {
     /// Another process holds the lock.
-    #[error("{path} is in use by another process: give every node a directory of its own (option dir)", path = path.display())]
+    #[error("{path} is in use by another process; give each node its own directory (option dir)", path = path.display())]
     InUse {
         /// The file.
         path: PathBuf,
     },
     /// The bytes are not what this program wrote.
-    #[error("{path} is damaged ({what}): move it away and the node starts blank, to join its cluster anew", path = path.display())]
+    #[error("{path} is damaged ({what}); move it away to start as a new node, then rejoin the cluster", path = path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -65,7 +65,8 @@ pub enum RaftLogError {
         what: String,
     },
     /// The same, and it is not there any more: what could be read of it may be older than what the node has promised.
-    #[error("{path} was damaged and has been moved to {aside}: started again the node is blank, to join its cluster anew", path = path.display(), aside = aside.display())]
+    #[error("{path} was damaged and has been moved to {aside}; restart to run as a new node, then rejoin \
+         the cluster", path = path.display(), aside = aside.display())]
     PutAside {
         /// The file.
         path: PathBuf,
@@ -73,7 +74,7 @@ pub enum RaftLogError {
         aside: PathBuf,
     },
     /// A newer program wrote the file.
-    #[error("{path} has format {found}, this program reads up to {FORMAT}: start the newer version again", path = path.display())]
+    #[error("{path} has format {found}, but this release reads up to {FORMAT}; run the newer version", path = path.display())]
     TooNew {
         /// The file.
         path: PathBuf,

@@ -40,7 +40,7 @@ pub(crate) async fn register(shared: Arc<Shared>) {
                 begin_anew(&shared, group).await;
             }
             Err(error) => {
-                tracing::warn!("this node is not registered with its cluster yet: {error}");
+                tracing::warn!(%error, "Cannot register with the cluster yet; retrying");
                 sleep(PAUSE).await;
             }
         }
@@ -105,7 +105,7 @@ pub(crate) async fn be_witness(shared: Arc<Shared>) {
         }
         let change = TopologyChange::SetWitness { node: view.me, witness };
         if let Err(error) = shared.propose(vec![change]).await {
-            tracing::warn!("option 'witness' has no effect yet: {error}");
+            tracing::warn!(%error, "Cannot apply option 'witness' yet");
             sleep(WITNESS_PAUSE).await;
         }
     }
@@ -124,12 +124,12 @@ fn address(shared: &Shared, view: &View) -> Option<Address> {
 async fn begin_anew(shared: &Shared, group: GroupId) {
     let left = shared.view().topology.applied();
     if let Err(error) = shared.await_dismissal(group, left).await {
-        tracing::warn!("the cluster has forgotten this node, but not replaced it yet: {error}");
+        tracing::warn!(%error, "This node was removed from the cluster but cannot leave it yet");
         return;
     }
     let _turn = shared.membership.lock().await;
     if shared.view().topology.group() == group {
-        tracing::warn!("the cluster has forgotten this node: it begins anew, alone");
+        tracing::warn!("This node was removed from the cluster and is resetting to a blank node");
         // An error means that the node is stopping.
         let _ = shared.ask(|done| Event::Reset(false, done)).await;
     }

@@ -78,9 +78,9 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
             if answers.is_empty() && !logged {
                 let asked: Vec<_> = seeds.iter().map(ToString::to_string).collect();
                 tracing::warn!(
-                    "no seed gives an answer yet at {}: they are down, have another cluster-port (write host:port@cluster-port) \
-                     or another cluster-secret; the node goes on trying",
-                    asked.join(", ")
+                    seeds = asked.join(","),
+                    "No seed is responding; retrying. Check that they run and share this cluster-secret, and use \
+         host:port@cluster-port for a non-default cluster-port"
                 );
                 logged = true;
             }
@@ -91,13 +91,15 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
                 let founds = answers.iter().any(|(seed, answer)| seed == target && answer.known_nodes < 2);
                 match shared.meet(target).await {
                     Ok(()) => {
-                        tracing::info!("joined the cluster at {target}");
+                        tracing::info!(via = %target, "Joined the cluster");
                         if founds && shared.rules().auto_rebalance != Some(false) {
                             let task = Arc::clone(shared);
                             shared.runtime.spawn(async move { move_slots_unasked(&task).await });
                         }
                     }
-                    Err(error) => tracing::warn!("not joined at {target}: {}", error.sentence()),
+                    Err(error) => {
+                        tracing::warn!(via = %target, error = %error.sentence(), "Cannot join the cluster")
+                    }
                 }
             }
         }
@@ -134,7 +136,7 @@ async fn move_slots_unasked(shared: &Shared) {
         if let Err(error) =
             shared.propose(vec![TopologyChange::Config { key: AUTOMATIC.to_owned(), value }]).await
         {
-            tracing::debug!("slots do not move by themselves yet: {error}");
+            tracing::debug!(%error, "Cannot enable automatic rebalancing yet");
             sleep(PAUSE).await;
         }
     }
@@ -146,7 +148,10 @@ async fn ask_all(shared: &Arc<Shared>, seeds: &[PeerAddress]) -> Vec<(PeerAddres
         let shared = Arc::clone(shared);
         asked.spawn(async move {
             let answer = shared.probe(&seed).await;
-            answer.inspect_err(|error| tracing::debug!("seed {error}")).ok().map(|answer| (seed, answer))
+            answer
+                .inspect_err(|error| tracing::debug!(%error, "Cannot reach a seed"))
+                .ok()
+                .map(|answer| (seed, answer))
         });
     }
     asked.join_all().await.into_iter().flatten().collect()

@@ -413,7 +413,7 @@ impl Shared {
         match Topology::decode(topology) {
             // If the metadata thread is busy the next answer brings it.
             Ok(topology) => drop(self.tell(Event::Followed(Box::new(topology)))),
-            Err(error) => tracing::debug!("no topology: {error}"),
+            Err(error) => tracing::debug!(%error, "Received an invalid topology"),
         }
     }
 
@@ -506,7 +506,7 @@ impl Reports for Shared {
 
     fn snapshot_sent(&self, receiver: RaftId, arrived: bool) {
         if self.tell(Event::SnapshotSent(receiver, arrived)) == Err(NotTaken::Full) {
-            tracing::warn!("the metadata thread is busy: the fate of a snapshot to {receiver} is not noted");
+            tracing::warn!(%receiver, "Dropped a Raft snapshot's delivery report: the metadata thread is busy");
         }
     }
 }

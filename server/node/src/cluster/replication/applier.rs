@@ -98,7 +98,7 @@ impl Applier {
         let behind = self.queue.waiting.lock().end;
         let end = behind.unwrap_or_else(|| self.target.feed.log.end());
         if end != start {
-            give_up(&format!("what comes next begins at {start}, and what is here ends at {end}"));
+            give_up(&format!("the next records start at offset {start}, but the local log ends at {end}"));
         }
         let last = ReplicationOffset(start.0 + records.len() as u64);
         if behind.is_none()
@@ -173,7 +173,7 @@ pub(super) fn has_long_runs(mut records: &[u8]) -> bool {
 
 /// Ends the process.
 fn astray(why: &Unapplied) -> ! {
-    give_up(&format!("what the primary sent is not applied: {why}"))
+    give_up(&format!("cannot apply the primary's records: {why}"))
 }
 
 impl Target {
@@ -200,7 +200,7 @@ impl Target {
                     let _turn = seat.turn();
                     match self.apply(&records, |cx| self.engine.apply_prepared(cx, prepared)) {
                         Ok(applied) if applied == records.len() => {}
-                        Ok(_) => give_up("the last of the records that came together is not whole"),
+                        Ok(_) => give_up("the last record of a batch is incomplete"),
                         Err(why) => astray(&why),
                     }
                 }

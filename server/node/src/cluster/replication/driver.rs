@@ -143,7 +143,7 @@ pub(crate) fn start(
         });
         // A node that copies nothing and says so is better than one that seems to.
         if let Err(error) = ended {
-            tracing::error!("the node stops: its thread for replication has ended: {error}");
+            tracing::error!(%error, "Exiting: the replication thread failed");
             std::process::exit(1);
         }
     })
@@ -270,7 +270,7 @@ fn perform(core: &Shares, out: &mut Vec<Output>) {
             Output::Suspect(suspect) => {
                 let core = core.borrow();
                 if let Some((place, _)) = &core.member {
-                    tracing::debug!("the primary has not heard this node for {} ms", suspect.silence_ms);
+                    tracing::debug!(silence_ms = suspect.silence_ms, "The primary is not responding");
                     let told = failover::suspect(Arc::clone(&core.shared), place.shard, suspect);
                     core.shared.runtime.spawn(told);
                 }
@@ -429,7 +429,7 @@ pub(super) fn outcome_of(verdict: Verdict) -> Outcome {
     match verdict {
         Verdict::Applied(_) => Outcome::Applied,
         Verdict::Rejected { error, .. } => {
-            tracing::debug!("a change of a shard was refused: {error}");
+            tracing::debug!(%error, "A shard change was rejected");
             Outcome::Refused
         }
     }
@@ -611,8 +611,6 @@ impl Core {
 
 /// Ends the process: its copy is none.
 pub(super) fn give_up(why: &str) -> ! {
-    tracing::error!(
-        "the node stops: its copy of the shard has gone astray; started again it takes a new one: {why}"
-    );
+    tracing::error!(reason = %why, "Exiting: this replica diverged from its primary. Restart it to resync");
     std::process::exit(1);
 }

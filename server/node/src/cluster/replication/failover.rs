@@ -92,7 +92,7 @@ pub(super) fn step(core: &Shares, shard: ShardId, input: FailoverInput) {
                 shared.runtime.clone().spawn(deliver(shared, shard, fence));
             }
             FailoverOutput::Propose(Proposed { number, change }) => {
-                tracing::warn!("shard {shard} is to have another primary: {change:?}");
+                tracing::warn!(%shard, "Failover: proposing a new primary");
                 shared.runtime.clone().spawn(async move {
                     let outcome: Outcome = outcome_of(shared.decide_change(change.of_shard(shard)).await);
                     shared.replication.tell(Event::PromotionDecided(shard, number, outcome)).await;
@@ -123,7 +123,7 @@ async fn deliver(shared: Arc<Shared>, shard: ShardId, fence: Fence) {
         match call.await {
             Ok(response) => wire::fence_answer(response.answer),
             Err(error) => {
-                tracing::debug!("{} was not fenced: {error}", fence.member.node);
+                tracing::debug!(node = %fence.member.node, %error, "Cannot fence a shard member");
                 None
             }
         }
@@ -163,7 +163,7 @@ pub(super) async fn suspect(shared: Arc<Shared>, shard: ShardId, suspect: Suspec
                 .call(&address, DEADLINE, |mut client| async move { client.suspect(request).await });
             match call.await {
                 Ok(response) => shared.learn(&response.topology),
-                Err(error) => tracing::debug!("a suspicion was not heard: {error}"),
+                Err(error) => tracing::debug!(%error, "Cannot report the unresponsive primary"),
             }
         });
     }
@@ -205,7 +205,7 @@ async fn beat_once(
     request: BeatRequest,
 ) -> Option<NodeId> {
     let call = shared.peers.call(&at, BEAT_WITHIN, |mut client| async move { client.beat(request).await });
-    call.await.inspect_err(|error| tracing::debug!("this node was not heard: {error}")).ok()?;
+    call.await.inspect_err(|error| tracing::debug!(%error, "Cannot send a heartbeat")).ok()?;
     shared.replication.tell(Event::Answered).await;
     Some(node)
 }

@@ -87,9 +87,9 @@ enum Ended {
     Connection(#[from] io::Error),
     #[error(transparent)]
     Unsound(#[from] wire::Unsound),
-    #[error("a frame that does not fit: {0}")]
+    #[error("unexpected replication frame: {0}")]
     Misfit(&'static str),
-    #[error("a piece of a slot is none: {0}")]
+    #[error("invalid slot chunk: {0}")]
     Piece(#[from] BadPiece),
 }
 
@@ -140,7 +140,7 @@ async fn converse(core: Shares, address: PeerAddress, greeting: ReplicationHello
         Err(ended) => Err(ended.into()),
     };
     if let Err(ended) = ended {
-        tracing::debug!("the conversation with the primary at {address} ended: {ended}");
+        tracing::debug!(primary = %address, reason = %ended, "Replication session ended");
     }
     // A primary that said nothing did not want the conversation, or is not there: the machine greets again in its time.
     let was_heard = core.borrow().link.as_ref().is_some_and(|link| link.session == session && link.heard > 0);
@@ -169,7 +169,7 @@ async fn begin(
 async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result<(), Ended> {
     let mut parts = Parts::default();
     while let Some(PrimaryFrame { frame }) = reader.next().await? {
-        let frame = frame.ok_or(Ended::Misfit("an empty one"))?;
+        let frame = frame.ok_or(Ended::Misfit("empty frame"))?;
         let ours = match &mut core.borrow_mut().link {
             Some(link) if link.session == session => {
                 link.heard = clock::lease();
@@ -181,7 +181,11 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
             return Ok(());
         }
         match frame {
-            Frame::Sync(sync) => step(core, Input::Message(Message::Sync(wire::sync(sync)?))),
+            Frame::Sync(sync) => {
+                let sync = wire::sync(sync)?;
+                tracing::info!(kind = %sync.kind, "Starting resync from the primary");
+                step(core, Input::Message(Message::Sync(sync)));
+            }
             Frame::Length(length) => parts.expect(length)?,
             Frame::Part(part) => parts.add(&part)?,
             Frame::Append(mut append) => {
@@ -241,7 +245,7 @@ async fn take_long_piece(core: &Shares, session: Session, piece: SlotPiece) -> R
     });
     let (copy, taken) = loop {
         match timeout(REPEAT, &mut taking).await {
-            Ok(taken) => break taken.map_err(|_| Ended::Misfit("a piece that cannot be taken"))?,
+            Ok(taken) => break taken.map_err(|_| Ended::Misfit("unusable chunk"))?,
             Err(_) => repeat_ping(core),
         }
     };
@@ -268,10 +272,10 @@ fn take_append(core: &Shares, append: ReplicationAppend) -> Result<(), Ended> {
     core.borrow_mut().hear_time(Timestamp(append.shard_time));
     core.borrow().shared.replication.alignment.note_emptied(LogIndex(append.emptied));
     if header.end.0.checked_sub(header.start.0) != Some(records.len() as u64) {
-        return Err(Ended::Misfit("an append that is not as long as it says"));
+        return Err(Ended::Misfit("append with a wrong length"));
     }
     if !records.is_empty() && core.borrow().applier.is_flooded() {
-        return Err(Ended::Misfit("more than this node has said that it can take"));
+        return Err(Ended::Misfit("flow control window exceeded"));
     }
     let whole = {
         let core = &mut *core.borrow_mut();
@@ -328,7 +332,7 @@ impl Core {
             replication.readable_until.store(0, Ordering::Relaxed);
             self.member.iter().for_each(|(_, member)| replication.alignment.note_whole(member.shard()));
         }
-        tracing::info!("copying {} slots from the primary", wanted.len());
+        tracing::info!(slots = wanted.len(), "Resync: copying slots from the primary");
         let mut held: Box<[bool]> = vec![true; usize::from(SLOT_COUNT)].into();
         wanted.iter().for_each(|slot| held[slot.index()] = false);
         link.copying = Some(Copying { held, placed, building: None, ping: None });
@@ -359,12 +363,12 @@ impl Core {
         let mut at = 0;
         while at < records.len() {
             let Ok(Some((record, taken))) = Record::read(&records[at..]) else {
-                return Err(Ended::Misfit("what is no record"));
+                return Err(Ended::Misfit("malformed record"));
             };
             if copying.held[record.slot.index()]
                 && let Err(why) = self.engine.apply_record(&mut cx, &record)
             {
-                give_up(&format!("a record of slot {} does not fit its copy: {why}", record.slot));
+                give_up(&format!("cannot apply a record to slot {}: {why}", record.slot));
             }
             at += taken;
         }
@@ -380,30 +384,30 @@ impl Core {
     /// The copy that a piece belongs to.
     fn copy_for(&mut self, piece: &SlotPiece) -> Result<&mut SlotCopy, Ended> {
         let Some(copying) = self.link.as_mut().and_then(|link| link.copying.as_mut()) else {
-            return Err(Ended::Misfit("a piece of a slot that was not asked for"));
+            return Err(Ended::Misfit("chunk of an unrequested slot"));
         };
         let slot = wire::slot(piece.slot)?;
         if copying.held[slot.index()] || copying.building.as_ref().is_some_and(|copy| copy.slot() != slot) {
-            return Err(Ended::Misfit("a piece of another slot"));
+            return Err(Ended::Misfit("chunk of the wrong slot"));
         }
         Ok(copying.building.get_or_insert_with(|| SlotCopy::new(slot)))
     }
 
     fn put_in_place(&mut self, first: Slot, last: Slot) -> Result<(), Ended> {
         let Some(copying) = self.link.as_mut().and_then(|link| link.copying.as_mut()) else {
-            return Err(Ended::Misfit("slots that were not asked for"));
+            return Err(Ended::Misfit("unrequested slots"));
         };
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
         let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
         let _turn = self.seat.turn();
         let mut copy = copying.building.take();
         if copy.as_ref().is_some_and(|copy| copy.slot() != first || first != last) {
-            return Err(Ended::Misfit("the end of another slot"));
+            return Err(Ended::Misfit("end marker of the wrong slot"));
         }
         // Not by looking at all slots: this runs for every slot that has keys.
         for slot in (first.number()..=last.number()).filter_map(Slot::new) {
             if std::mem::replace(&mut copying.held[slot.index()], true) {
-                return Err(Ended::Misfit("a slot that was not asked for"));
+                return Err(Ended::Misfit("unrequested slot"));
             }
             let copy = copy.take();
             let has_keys =
@@ -418,14 +422,16 @@ impl Core {
 
     fn end_copy(&mut self, end: ReplicationOffset) -> Result<(), Ended> {
         let Some(link) = &mut self.link else { return Ok(()) };
-        let Some(copying) = link.copying.take() else { return Err(Ended::Misfit("the end of no copy")) };
+        let Some(copying) = link.copying.take() else {
+            return Err(Ended::Misfit("end marker outside a resync"));
+        };
         if !copying.placed {
             self.feed.log.restart(end);
         }
         if self.feed.log.end() != end || copying.building.is_some() || copying.held.iter().any(|held| !held) {
-            return Err(Ended::Misfit("the end of a copy that is not whole"));
+            return Err(Ended::Misfit("end marker of an incomplete resync"));
         }
-        tracing::info!("the copy is whole, up to {end}");
+        tracing::info!(offset = %end, "Resync finished");
         link.whole = true;
         Ok(())
     }

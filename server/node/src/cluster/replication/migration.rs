@@ -151,7 +151,7 @@ fn propose(shared: &Arc<Shared>, changes: Vec<TopologyChange>) {
 
 /// Asks for an abort.
 fn give_up(shared: &Arc<Shared>, id: MigrationId, reason: AbortReason) {
-    tracing::warn!("the migration {} is given up: {reason}", id.0);
+    tracing::warn!(migration = id.0, %reason, "Requesting migration abort");
     propose(shared, vec![TopologyChange::AbortMigration { id, reason }]);
 }
 

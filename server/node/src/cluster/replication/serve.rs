@@ -168,7 +168,7 @@ impl Conversation {
     /// the last of them is more than that.
     fn follow_up(&mut self, to: Grant, feed: &Feed) {
         let Some(kind) = self.kind.take() else { return };
-        tracing::info!("replica {} is synchronised: {kind:?}", to.node);
+        tracing::info!(replica = %to.node, %kind, "Starting resync of a replica");
         feed.count_sync(kind == SyncKind::Partial);
         feed.count_resent(self.lacks);
     }
@@ -188,7 +188,7 @@ impl Conversation {
 /// Sends what there is to say and hears what the replica answers, until the conversation is over.
 async fn converse(core: Shares, to: Grant, session: Session, line: Line) {
     if let Err(error) = talk(&core, to, session, line).await {
-        tracing::debug!("the conversation with replica {} ended: {error}", to.node);
+        tracing::debug!(replica = %to.node, %error, "Replication session ended");
     }
     let core = &mut *core.borrow_mut();
     if let Some(conversation) = core.conversations.get_mut(&to).filter(|known| known.session == session) {
@@ -248,7 +248,7 @@ fn hear(core: &Shares, to: Grant, session: Session, said: ReplicaFrame, more: &m
             Some(Said::Ack(ack)) => {
                 let ack = wire::ack(ack).map_err(unsound)?;
                 if (ack.member, ack.session) != (to, session) {
-                    return Err(io::Error::other("it speaks for another one"));
+                    return Err(io::Error::other("the message names a different replica"));
                 }
                 core.borrow_mut().note_ack(&ack);
                 step(core, Input::Message(Message::Ack(ack)));
@@ -257,7 +257,9 @@ fn hear(core: &Shares, to: Grant, session: Session, said: ReplicaFrame, more: &m
                 let slots = wire::slots(&request).map_err(unsound)?;
                 core.borrow_mut().want(to, session, slots);
             }
-            Some(Said::Hello(_)) | None => return Err(io::Error::other("it does not go on as it began")),
+            Some(Said::Hello(_)) | None => {
+                return Err(io::Error::other("unexpected message after the handshake"));
+            }
         }
         next = more.take()?;
     }
@@ -417,7 +419,7 @@ impl Core {
             Stage::Streaming => match self.feed.log.read(conversation.cursor) {
                 Found::End => Next::Nothing,
                 Found::Gone => {
-                    tracing::warn!("replica {} is too slow: it begins anew", to.node);
+                    tracing::warn!(replica = %to.node, "Replica fell behind repl-backlog-size and needs a full resync");
                     Next::Over
                 }
                 Found::Records(records) => {

@@ -52,12 +52,13 @@ pub(crate) enum SwitchError {
     #[error("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")]
     PrimaryGone,
     /// It has not got all data.
-    #[error("ERR This replica is not in sync with its master: as its master it would lose what was written")]
+    #[error(
+        "ERR This replica is not in sync with its master, so a failover would lose writes. Retry when \
+         it has caught up"
+    )]
     NotInSync,
     /// The shard has lost its last copy.
-    #[error(
-        "ERR No copy of the data of this shard is left. CLUSTER FORCE-EMPTY <node-id> has it begin from nothing"
-    )]
+    #[error("ERR No copy of this shard's data is left. CLUSTER FORCE-EMPTY <node-id> restarts it empty")]
     Offline,
     /// The primary does not make way now.
     #[error(
@@ -69,7 +70,7 @@ pub(crate) enum SwitchError {
     #[error("ERR Node {0} has become the master")]
     Other(NodeId),
     /// It took too long.
-    #[error("ERR The failover was not decided in time; it may still be")]
+    #[error("ERR The failover timed out but may still complete. Check ROLE")]
     TooSlow,
 }
 
@@ -182,7 +183,7 @@ async fn ask(shared: &Shared, asked: &Asked, (node, force): (&Node, bool), withi
     match call.await {
         Ok(response) => Some(response.begun),
         Err(error) => {
-            tracing::debug!("{address} was not asked to let this node take over: {error}");
+            tracing::debug!(primary = %address, %error, "Cannot request a planned failover");
             None
         }
     }
@@ -213,7 +214,7 @@ pub(crate) async fn leave(shared: &Arc<Shared>) {
             () = patience(shared) => false,
         };
         if !has_left {
-            tracing::warn!("no other node has taken over from this one: it ends all the same");
+            tracing::warn!("Shutting down although no other node has taken over");
             // What clients wrote now nobody else might have.
             shared.replication.pause.hold(Switch::MakingWay, clock::now());
         }

@@ -24,7 +24,7 @@ const SPANS_MAX: usize = 8192;
 
 /// A message that no member can have sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a message has no sound {0}")]
+#[error("missing or invalid {0} in a message")]
 pub(crate) struct Unsound(&'static str);
 
 type Read<T> = Result<T, Unsound>;
@@ -103,7 +103,7 @@ pub(crate) fn sync(sync: rpc::ReplicationSync) -> Read<Sync> {
         ReplicationSyncKind::Partial => SyncKind::Partial,
         ReplicationSyncKind::Slots => SyncKind::Slots { after: ReplicationOffset(sync.after) },
         ReplicationSyncKind::Full => SyncKind::Full,
-        ReplicationSyncKind::Unspecified => return Err(Unsound("kind of synchronisation")),
+        ReplicationSyncKind::Unspecified => return Err(Unsound("resync type")),
     };
     Ok(Sync { epoch: Epoch(sync.epoch), session: Session(sync.session), log: log(sync.log)?, kind })
 }
@@ -236,7 +236,7 @@ pub(crate) fn slot(number: u32) -> Read<Slot> {
 /// The slots of a span, first and last.
 pub(crate) fn span(span: &rpc::SlotSpan) -> Read<(Slot, Slot)> {
     let (first, last) = (slot(span.first)?, slot(span.last)?);
-    if first <= last { Ok((first, last)) } else { Err(Unsound("span of slots")) }
+    if first <= last { Ok((first, last)) } else { Err(Unsound("slot range")) }
 }
 
 pub(crate) fn span_out(first: Slot, last: Slot) -> rpc::SlotSpan {

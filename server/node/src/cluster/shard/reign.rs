@@ -283,4 +283,4 @@ impl Reign {
 
 /// What a client is told whose write may be kept or lost.
 pub(crate) const UNCERTAIN: &str =
-    "UNCERTAIN The replicas in sync have not confirmed the write: it may be kept or lost";
+    "UNCERTAIN The in-sync replicas did not confirm the write: it may be kept or lost";

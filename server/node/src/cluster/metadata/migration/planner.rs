@@ -89,7 +89,7 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) {
     if (automatic && unowned && quiet.slots_since.elapsed() >= ABANDONED)
         || (is_once && topology.assigned() == 0)
     {
-        return propose(shared, vec![TopologyChange::AssignByRing], "slots without an owner").await;
+        return propose(shared, vec![TopologyChange::AssignByRing], "assign unowned slots").await;
     }
     let scope = Scope::agreed(topology);
     let ended = |id| shared.migrations.get(id).changed.0;
@@ -99,14 +99,14 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) {
     }
     if !units.is_empty() {
         let changes = units.iter().filter_map(|unit| start(topology, unit)).collect();
-        return propose(shared, changes, "slots that should move").await;
+        return propose(shared, changes, "start migrations").await;
     }
     let is_done = || {
         rebalance::goal(topology, scope).is_empty()
             && !topology.migrations().iter().any(Migration::is_syncing)
     };
     if is_once && is_done() {
-        propose(shared, vec![Order::change(None)], "the end of a rebalance").await;
+        propose(shared, vec![Order::change(None)], "finish rebalancing").await;
     }
 }
 
@@ -120,6 +120,6 @@ pub(crate) fn start(topology: &Topology, unit: &Unit) -> Option<TopologyChange> 
 async fn propose(shared: &Shared, changes: Vec<TopologyChange>, what: &str) {
     if let Err(error) = shared.propose(changes).await {
         // It is planned anew, from what is so then.
-        tracing::debug!("{what}: {error}");
+        tracing::debug!(action = %what, %error, "Rebalancing proposal failed");
     }
 }

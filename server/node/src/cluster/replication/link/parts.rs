@@ -22,12 +22,12 @@ impl Parts {
     pub(super) fn expect(&mut self, length: u64) -> Result<(), Ended> {
         let length = usize::try_from(length).ok();
         let room = length.and_then(|length| self.0.try_reserve_exact(length).ok());
-        room.ok_or(Ended::Misfit("what is longer than there is memory"))
+        room.ok_or(Ended::Misfit("message too large for the available memory"))
     }
 
     pub(super) fn add(&mut self, part: &[u8]) -> Result<(), Ended> {
         if self.0.capacity() - self.0.len() < part.len() {
-            return Err(Ended::Misfit("a part of something shorter"));
+            return Err(Ended::Misfit("fragment exceeds the announced length"));
         }
         self.0.extend_from_slice(part);
         Ok(())

@@ -81,7 +81,7 @@ pub(in super::super) fn greeted(
         let _ = out.send(wire::migration_answer_out(Said::Failed(AbortReason::TargetChanged)));
         return;
     };
-    tracing::info!("migration {}: {} slots are to come", id.0, migration.slot_count());
+    tracing::info!(migration = id.0, slots = migration.slot_count(), "Receiving slots");
     // A second conversation would begin with what the first one left.
     if core.borrow().migrations.incoming.contains_key(&id) {
         return;
@@ -278,7 +278,7 @@ impl Core {
             }
             Some(Ok(_)) | None => self.fail(id, AbortReason::CopyDiffers),
             Some(Err(why)) => {
-                tracing::warn!("migration {}: what came does not fit: {why}", id.0);
+                tracing::warn!(migration = id.0, reason = %why, "Cannot apply migrated data");
                 self.fail(id, AbortReason::CopyDiffers);
             }
         }
@@ -297,7 +297,7 @@ impl Core {
             (ours.keys as u64, ours.digest.to_string()) == (sum.keys, sum.digest)
         });
         if !alike {
-            tracing::error!("migration {}: slot {} is not as the source has it", id.0, sum.slot);
+            tracing::error!(migration = id.0, slot = %sum.slot, "Migrated slot differs from the source");
             self.fail(id, AbortReason::CopyDiffers);
         }
     }

@@ -73,9 +73,7 @@ impl Drop for Outgoing {
         if let Some(paused) = self.paused {
             let waited = clock::lease().saturating_sub(paused);
             let (id, slots) = (self.migration.id.0, self.migration.slot_count());
-            tracing::info!(
-                "migration {id}: {slots} slots are decided on, their clients waited for {waited} ms"
-            );
+            tracing::info!(migration = id, slots, paused_ms = waited, "Handover pause ended");
             self.notes.note(self.migration.id, |progress| progress.waited = waited);
         }
     }
@@ -110,7 +108,7 @@ impl Outgoing {
             core.feed.keep_log(true);
             (core.shared.address_of(target), Reader::new(&core.engine, migration))
         };
-        tracing::info!("migration {}: {} slots leave for {address}", migration.id.0, migration.slot_count());
+        tracing::info!(migration = migration.id.0, slots = migration.slot_count(), to = %address, "Sending slots");
         let greeting = MigrationGreeting {
             group_id: topology.group().0.to_vec().into(),
             id: migration.id.0,
@@ -190,7 +188,7 @@ async fn converse(core: Shares, id: MigrationId, address: PeerAddress, greeting:
     let _ = out.send(MigrationFrame { frame: Some(Frame::Greeting(greeting)) });
     let hearing = async {
         if let Err(why) = hear(&core, id, &address, frames).await {
-            tracing::debug!("migration {}: the conversation with {address} ended: {why}", id.0);
+            tracing::debug!(migration = id.0, to = %address, reason = %why, "Migration stream ended");
         }
         if let Some(outgoing) = core.borrow_mut().migrations.outgoing.get_mut(&id) {
             outgoing.machine.lose();
@@ -209,7 +207,7 @@ async fn hear(
     let client = core.borrow().shared.peers.bulk_client(address);
     let mut client = client.map_err(|error| error.to_string())?;
     let begun = timeout(BEGIN_DEADLINE, client.migrate(UnboundedReceiverStream::new(frames))).await;
-    let begun = begun.map_err(|_| "no answer in time".to_owned())?;
+    let begun = begun.map_err(|_| "timed out".to_owned())?;
     let mut answers = begun.map_err(|status| status.message().to_owned())?.into_inner();
     core.borrow().migrations.failpoints.reach(Place::SourceGreeted);
     while let Some(answer) = answers.next().await {

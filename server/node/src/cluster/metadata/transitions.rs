@@ -1,0 +1,103 @@
+//! Logs elections, role changes, membership changes and migration outcomes.
+//!
+//! Events are derived by comparing consecutive views, so a change is logged whatever caused it. A node that catches up
+//! from a snapshot logs only the net change.
+
+use nuthatch_cluster::topology::{MigrationState, NodeState, Role, Shard, Topology};
+use nuthatch_proto::ids::NodeId;
+use tracing::{info, warn};
+
+use super::shared::View;
+
+/// Logs what changed between two views of this node.
+pub(super) fn log(before: &View, now: &View) {
+    log_raft(before, now);
+    if !std::sync::Arc::ptr_eq(&before.topology, &now.topology) {
+        log_topology(&before.topology, &now.topology, now.me);
+    }
+}
+
+fn log_raft(before: &View, now: &View) {
+    if before.part != now.part {
+        let role = match now.part {
+            Role::Voter => "voter",
+            Role::Learner => "learner",
+            Role::Watcher => "watcher",
+        };
+        info!(role, "This node's Raft role changed");
+    }
+    let term = now.term;
+    match now.leader {
+        Some(_) if (before.leader, before.term) == (now.leader, term) => {}
+        Some(_) if now.leads => info!(term, "This node was elected Raft leader"),
+        Some(leader) => {
+            let leader = now.topology.node_by_raft_id(leader).map(|node| node.id.to_string());
+            info!(leader, term, "Following a new Raft leader");
+        }
+        None if before.leader.is_some() && before.part == now.part => warn!(term, "Lost the Raft leader"),
+        None => {}
+    }
+}
+
+fn log_topology(before: &Topology, now: &Topology, me: NodeId) {
+    if before.group() == now.group() {
+        log_members(before, now);
+    }
+    let Some(shard) = now.shard_of(me) else { return };
+    let previous = before.shard_of(me).filter(|previous| previous.id == shard.id);
+    if previous.is_none_or(|previous| previous.primary != shard.primary) {
+        let (id, epoch, primary) = (shard.id, shard.epoch.0, shard.primary.node);
+        match primary == me {
+            true => info!(shard = %id, epoch, "This node is now the primary"),
+            false => info!(shard = %id, epoch, %primary, "This node is now a replica"),
+        }
+    }
+    if let Some(previous) = previous {
+        log_in_sync_set(previous, shard);
+    }
+    log_migrations(before, now, shard);
+}
+
+fn log_members(before: &Topology, now: &Topology) {
+    for member in now.nodes() {
+        let (node, address) = (member.id, &member.address);
+        match (before.node(node).map(|previous| previous.state), member.state) {
+            (None, _) => info!(%node, %address, "Node joined the cluster"),
+            (Some(previous), state) if previous == state => {}
+            (Some(_), NodeState::Failed) => {
+                warn!(%node, %address, "Node failed: silent for cluster-node-timeout")
+            }
+            (Some(_), NodeState::Active) => info!(%node, %address, "Node is reachable again"),
+        }
+    }
+    for member in before.nodes().filter(|member| now.node(member.id).is_none()) {
+        info!(node = %member.id, address = %member.address, "Node left the cluster");
+    }
+}
+
+fn log_in_sync_set(before: &Shard, now: &Shard) {
+    for member in before.isr.iter().filter(|&&member| !now.is_in_sync(member)) {
+        info!(node = %member.node, "Node left the in-sync set");
+    }
+    for member in now.isr.iter().filter(|&&member| !before.is_in_sync(member)) {
+        info!(node = %member.node, "Node joined the in-sync set");
+    }
+}
+
+fn log_migrations(before: &Topology, now: &Topology, shard: &Shard) {
+    for current in now.migrations().iter().filter(|current| [current.from, current.to].contains(&shard.id)) {
+        if before.migration(current.id).is_some_and(|previous| !previous.is_syncing()) {
+            continue;
+        }
+        let (migration, slots, from, to) = (current.id.0, current.slot_count(), current.from, current.to);
+        match current.state {
+            MigrationState::Syncing => {}
+            MigrationState::Committed | MigrationState::Done => {
+                info!(migration, slots, %from, %to, "Migration committed");
+            }
+            MigrationState::Aborted(reason) => {
+                warn!(migration, slots, %from, %to, %reason, "Migration aborted")
+            }
+        }
+    }
+}
