@@ -3,9 +3,10 @@
 //! CPU time is read from the server's process before and after, for it says what a request costs; the rate says as much of
 //! the load generator. The table that redis-benchmark prints is the only thing read from it.
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, Write};
 use std::process::Command;
+
+use nuthatch_harness::Connection;
 
 use crate::server::Server;
 use crate::workload;
@@ -90,9 +91,7 @@ impl Load {
         let value = workload::value(self.size);
         let mut words: Vec<&[u8]> = vec![b"RPUSH", b"mylist"];
         words.resize(102, &value);
-        let mut stream = server.connect()?;
-        stream.write_all(&workload::request(&words))?;
-        read_exactly(&mut stream, b":100\r\n".len())
+        Connection::new(server.connect()?).call(&words).map(drop)
     }
 
     /// Runs a test of so many requests against a server.
@@ -124,31 +123,18 @@ impl Load {
     pub fn bytes_per_key(&self, server: &Server, keys: usize) -> io::Result<f64> {
         const BATCH: usize = 5_000;
         let before = server.resident_bytes();
-        let (mut stream, value) = (server.connect()?, workload::value(self.size));
+        let (mut stream, value) = (Connection::new(server.connect()?), workload::value(self.size));
         for first in (0..keys).step_by(BATCH) {
             let batch = first..keys.min(first + BATCH);
             let requests: Vec<u8> =
                 batch.clone().flat_map(|n| workload::request(&[b"SET", &workload::key(n), &value])).collect();
             stream.write_all(&requests)?;
-            read_exactly(&mut stream, batch.len() * b"+OK\r\n".len())?;
+            stream.expect("+OK\r\n".repeat(batch.len()));
         }
         // Freed buffers settle.
         std::thread::sleep(std::time::Duration::from_secs(1));
         Ok((server.resident_bytes() as f64 - before as f64) / keys as f64)
     }
-}
-
-fn read_exactly(stream: &mut TcpStream, mut wanted: usize) -> io::Result<()> {
-    let mut buffer = [0; 64 * 1024];
-    while wanted > 0 {
-        let most = buffer.len().min(wanted);
-        let got = stream.read(&mut buffer[..most])?;
-        if got == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        wanted -= got;
-    }
-    Ok(())
 }
 
 /// The rate and the two latencies of a row of redis-benchmark's table; `None` for its head and for anything else.

@@ -4,14 +4,12 @@
 //! system, in nanoseconds.
 
 use std::fs;
-use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::io;
+use std::net::TcpStream;
+use std::process::Command;
 
+use nuthatch_harness::{Process, free_port};
 use tempfile::TempDir;
-
-const START: Duration = Duration::from_secs(20);
 
 /// How a server is started: a name, and a command in which `{port}` and `{dir}` are filled in.
 #[derive(Debug, Clone)]
@@ -42,56 +40,23 @@ pub struct Server {
     pub name: String,
     /// Where it listens, on the loopback address.
     pub port: u16,
-    child: Child,
-    dir: TempDir,
+    process: Process,
+    _dir: TempDir,
 }
 
 impl Server {
     /// Starts a server on one CPU and waits until it answers.
     pub fn start(spec: &ServerSpec, cpu: usize) -> io::Result<Self> {
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let port = free_port();
         let dir = TempDir::with_prefix("nuthatch-compare-")?;
-        let log = fs::File::create(dir.path().join("log"))?;
         let fill = |word: &String| {
             word.replace("{port}", &port.to_string()).replace("{dir}", &dir.path().display().to_string())
         };
-        let child = Command::new("taskset")
-            .args(["-c", &cpu.to_string()])
-            .args(spec.command.iter().map(fill))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()?;
-        let mut server = Self { name: spec.name.clone(), port, child, dir };
-        server.wait_until_ready()?;
-        Ok(server)
-    }
-
-    fn wait_until_ready(&mut self) -> io::Result<()> {
-        let begun = Instant::now();
-        while begun.elapsed() < START {
-            if self.answers() {
-                return Ok(());
-            }
-            if let Some(status) = self.child.try_wait()? {
-                let log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
-                return Err(io::Error::other(format!("{} ended with {status}: {log}", self.name)));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Err(io::Error::other(format!("{} did not answer within {START:?}", self.name)))
-    }
-
-    fn answers(&self) -> bool {
-        let ping = || -> io::Result<bool> {
-            let mut stream = self.connect()?;
-            stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-            stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
-            let mut answer = [0; 1];
-            stream.read_exact(&mut answer)?;
-            Ok(answer == *b"+")
-        };
-        ping().unwrap_or(false)
+        let mut command = Command::new("taskset");
+        command.args(["-c", &cpu.to_string()]).args(spec.command.iter().map(fill));
+        let mut process = Process::spawn(command, &dir.path().join("log"))?;
+        process.wait_until_ready(([127, 0, 0, 1], port).into())?;
+        Ok(Self { name: spec.name.clone(), port, process, _dir: dir })
     }
 
     /// A connection to it.
@@ -101,20 +66,12 @@ impl Server {
 
     /// The CPU time it has used, in nanoseconds.
     pub fn cpu_nanoseconds(&self) -> u64 {
-        tree(self.child.id()).into_iter().map(run_time).sum()
+        tree(self.process.id()).into_iter().map(run_time).sum()
     }
 
     /// Its resident memory, in bytes.
     pub fn resident_bytes(&self) -> u64 {
-        tree(self.child.id()).into_iter().map(resident).sum()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // It may have ended already; then there is nothing to end.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        tree(self.process.id()).into_iter().map(resident).sum()
     }
 }
 

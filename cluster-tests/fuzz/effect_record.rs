@@ -1,12 +1,12 @@
 //! Records of effects, and pieces of slots: whatever the bytes, reading and applying them does not panic, what is read does
 //! not depend on how it was delivered, and there is one way only to write it.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use nuthatch_engine::effect::Effect;
 use nuthatch_engine::effect::record::{Change, Record, append};
 use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, SlotCopy, Stats};
+use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
@@ -23,7 +23,7 @@ fuzz_target!(|data: &[u8]| {
     }
     let mut copy = SlotCopy::new(Slot::of_key(b"k"));
     if engine.import_piece(&cx, &mut copy, 0, data).is_ok() {
-        engine.replace_slot(&cx, copy);
+        engine.replace_slot(&mut cx, copy);
     }
 });
 
@@ -38,7 +38,7 @@ fn is_harmless(data: &[u8]) -> bool {
             Change::Effect(Effect::Reserve { capacity, .. }) if capacity > OFFSET_MAX => return false,
             Change::Effect(effect) => {
                 let mut again = Vec::new();
-                append(&mut again, record.db, record.slot, effect).expect("it is as short as it was");
+                append(&mut again, record.db, record.slot, &effect).expect("it is as short as it was");
                 assert_eq!(again, bytes);
             }
             Change::Object { .. } => {}

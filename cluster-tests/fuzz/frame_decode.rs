@@ -3,9 +3,9 @@
 //!
 //! The first input byte chooses the sizes of the pieces, the rest is the stream.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
+use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::resp::{FrameDecoder, FrameError, FrameLimits};
 
 const LIMITS: FrameLimits = FrameLimits { depth: 8, count: 1000, bulk: 1000, line: 64 };

@@ -3,10 +3,10 @@
 //!
 //! The first input byte chooses the sizes of the pieces, the rest is the stream.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use bytes::BytesMut;
-use libfuzzer_sys::fuzz_target;
+use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::framing::{self, Laden, Misframed};
 use nuthatch_proto::rpc::{PrimaryFrame, ReplicaFrame};
 

@@ -3,9 +3,9 @@
 //!
 //! The first input byte chooses the limits and the sizes of the pieces, the rest is the stream.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
+use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::resp::args::Span;
 use nuthatch_proto::resp::{Args, Decoded, Decoder, Limits, ProtocolError};
 

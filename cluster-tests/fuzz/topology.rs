@@ -3,11 +3,12 @@
 //!
 //! The body is `nuthatch_cluster_tests::topology_log`, taken as a file because the crate itself would bring the server along.
 
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
+use nuthatch_fuzz::fuzz_target;
 
 #[path = "../src/topology_log.rs"]
+#[cfg_attr(not(test), expect(dead_code, reason = "only its tests write logs"))]
 mod topology_log;
 
 fuzz_target!(|data: &[u8]| {

@@ -8,9 +8,13 @@
 pub mod conformance;
 pub mod handover_sim;
 pub mod partition;
-pub mod process;
 pub mod shard_sim;
 pub mod sim;
 pub mod tidy;
 pub mod topology_log;
 pub mod transcript;
+
+/// Real servers on loopback ports, from [`nuthatch_harness`].
+pub mod process {
+    pub use nuthatch_harness::{Connection as Conversation, Server, eventually, free_port, free_ports};
+}

@@ -24,7 +24,6 @@ pub mod checkers;
 pub mod client;
 pub mod cluster;
 pub mod composer;
-pub mod connection;
 pub mod edn;
 pub mod health;
 pub mod history;
@@ -50,3 +49,8 @@ pub mod tool;
 pub mod transaction;
 pub mod wish;
 pub mod workload;
+
+/// The connections of [`nuthatch_harness`]: asynchronous for workloads, blocking for the nemesis.
+pub mod connection {
+    pub use nuthatch_harness::{AsyncConnection as Connection, Connection as Blocking};
+}

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use nuthatch_cluster_tests::partition::history::History;
-use nuthatch_cluster_tests::process::eventually;
+use nuthatch_harness::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 
 const HARNESS: &str = env!("CARGO_BIN_EXE_partition");

@@ -3,41 +3,24 @@
 //! Suites leave state behind that makes the next unit hang, so each unit gets a process of its own in a directory of its
 //! own. In cluster mode that one node owns all slots, or three nodes own a third each.
 
-use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::fs;
+use std::net::{SocketAddr, TcpListener};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::process::Command;
+
+use nuthatch_harness::{Connection, Process, TIMEOUT, wait_until};
+use tempfile::TempDir;
 
 use super::programs::run;
 use super::{Setup, Side, Trouble};
 
-/// How long a server may take to answer its first command.
-const START_LIMIT: Duration = Duration::from_secs(20);
-
-/// Where servers listen.
-const PORTS: Range<u16> = 21_900..21_990;
-
-/// How far from its port redis-server listens for other nodes.
-const BUS_DISTANCE: u16 = 10_000;
-
 /// How many nodes a cluster has.
 pub const NODES: u16 = 3;
 
-/// A port from which on as many as a cluster needs are free. Runs beside each other begin to look in different places,
-/// because servers take a port only some time after it has been found free.
+/// A port from which on as many as a cluster needs are free.
 pub fn free_ports() -> Result<u16, Trouble> {
-    let groups = (PORTS.end - PORTS.start) / NODES;
-    let first = usize::try_from(std::process::id() * 7).unwrap_or_default() % usize::from(groups);
-    let free = |first: &u16| {
-        let bus = (0..NODES).map(|number| first + number + BUS_DISTANCE);
-        (*first..first + NODES).chain(bus).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
-    };
-    let all = || PORTS.step_by(usize::from(NODES));
-    let found = all().skip(first).chain(all().take(first)).find(free);
-    found.ok_or_else(|| Trouble("no ports are free".to_owned()))
+    Ok(nuthatch_harness::free_ports(NODES))
 }
 
 /// Where suites have ports of their own.
@@ -55,8 +38,8 @@ pub fn free_range(len: u16) -> Result<u16, Trouble> {
 /// A running server; killed, and its directory removed, when dropped.
 #[derive(Debug)]
 pub struct Reference {
-    child: Child,
-    directory: PathBuf,
+    process: Process,
+    _directory: TempDir,
     /// Where it listens.
     pub port: u16,
 }
@@ -66,18 +49,17 @@ impl Reference {
     pub fn start(setup: &Setup, side: Side, cluster: bool, port: u16, log: &Path) -> Result<Self, Trouble> {
         let server = Self::launch(setup, side, cluster, port, log)?;
         if cluster {
-            server.answers_to(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"], "+OK")?;
-            server.answers_to(&["SET", "conformance", "1"], "+OK")?;
-            server.answers_to(&["DEL", "conformance"], ":1")?;
+            server.answers_to(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"], "OK")?;
+            server.answers_to(&["SET", "conformance", "1"], "OK")?;
+            server.answers_to(&["DEL", "conformance"], "Integer(1)")?;
         }
         Ok(server)
     }
 
     /// Starts a process that answers.
     fn launch(setup: &Setup, side: Side, cluster: bool, port: u16, log: &Path) -> Result<Self, Trouble> {
-        let directory = setup.work.join(format!("data-{port}"));
-        let _ = fs::remove_dir_all(&directory);
-        fs::create_dir_all(&directory).map_err(Trouble::when("making the server's directory"))?;
+        let directory = TempDir::with_prefix_in("data-", &setup.work)
+            .map_err(Trouble::when("making the server's directory"))?;
         let mut command = match side {
             Side::Redis => Command::new("redis-server"),
             Side::Nuthatch => {
@@ -86,7 +68,7 @@ impl Reference {
                 command
             }
         };
-        command.args(["--port", &port.to_string(), "--dir"]).arg(&directory);
+        command.args(["--port", &port.to_string(), "--dir"]).arg(directory.path());
         command.args(["--save", "", "--enable-debug-command", "yes", "--enable-protected-configs", "yes"]);
         // Some tests count on requests of several connections running in the order in which they were sent.
         command.args(["--io-threads", "1"]);
@@ -96,47 +78,39 @@ impl Reference {
         if cluster {
             command.args(["--cluster-enabled", "yes"]);
         }
-        let output = File::create(log).map_err(Trouble::when(format!("writing {}", log.display())))?;
-        let errors = output.try_clone().map_err(Trouble::when("sharing the log"))?;
-        command.stdin(Stdio::null()).stdout(output).stderr(errors).current_dir(&directory);
-        let child = command.spawn().map_err(Trouble::when(format!("starting {}", side.name())))?;
-        let server = Self { child, directory, port };
-        server.answers_to(&["PING"], "+PONG")?;
-        Ok(server)
+        command.current_dir(&directory);
+        fs::write(log, "").map_err(Trouble::when(format!("writing {}", log.display())))?;
+        let starting = || Trouble::when(format!("starting {}", side.name()));
+        let mut process = Process::spawn(command, log).map_err(starting())?;
+        process.wait_until_ready(loopback(port)).map_err(starting())?;
+        Ok(Self { process, _directory: directory, port })
     }
 
     /// Whether it has ended by itself.
     pub fn has_crashed(&mut self) -> bool {
-        matches!(self.child.try_wait(), Ok(Some(_)))
+        self.process.status().is_some()
     }
 
     /// Asks until the answer has that in it.
     fn answers_to(&self, words: &[&str], answer: &str) -> Result<(), Trouble> {
-        let begun = Instant::now();
-        let mut last = String::from("nothing");
-        while begun.elapsed() < START_LIMIT {
-            match self.ask(words) {
-                Ok(reply) if reply.contains(answer) => return Ok(()),
-                Ok(reply) => last = reply,
-                Err(error) => last = error.to_string(),
-            }
-            std::thread::sleep(Duration::from_millis(30));
-        }
-        Err(Trouble(format!("the server on port {} answers {words:?} with {last}", self.port)))
+        let mut last = String::new();
+        let answered = wait_until(|| {
+            last = match Connection::connect(loopback(self.port), TIMEOUT)
+                .and_then(|mut server| server.call(words))
+            {
+                Ok(reply) => reply.as_text().map_or_else(|| format!("{reply:?}"), str::to_owned),
+                Err(error) => error.to_string(),
+            };
+            last.contains(answer)
+        });
+        answered
+            .then_some(())
+            .ok_or_else(|| Trouble(format!("the server on port {} answers {words:?} with {last}", self.port)))
     }
+}
 
-    fn ask(&self, words: &[&str]) -> std::io::Result<String> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
-        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-        let mut request = format!("*{}\r\n", words.len());
-        for word in words {
-            request.push_str(&format!("${}\r\n{word}\r\n", word.len()));
-        }
-        stream.write_all(request.as_bytes())?;
-        let mut reply = [0; 512];
-        let len = stream.read(&mut reply)?;
-        Ok(String::from_utf8_lossy(&reply[..len]).into_owned())
-    }
+fn loopback(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
 }
 
 /// A running cluster, made by redis-cli.
@@ -163,13 +137,5 @@ impl Cluster {
             }
         }
         Ok(Self { nodes })
-    }
-}
-
-impl Drop for Reference {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = fs::remove_dir_all(&self.directory);
     }
 }

@@ -7,19 +7,20 @@
 //! All processes end with the value, also those that were stopped, and with the thread that starts them ([`launch`]). Several nemeses may
 //! be at work on one cluster at a time.
 
-use std::fs::{self, File};
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::fs;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{self, Child, ExitStatus, Stdio};
+use std::process::{self, ExitStatus};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+pub use nuthatch_harness::launch;
+use nuthatch_harness::{Process, Signal, free_ports};
 use nuthatch_node::failpoints;
 use nuthatch_proto::resp::Frame;
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process};
 use tokio::runtime::Handle;
 
 use self::launch::Launcher;
@@ -34,16 +35,12 @@ use super::target::{Mode, Target};
 use crate::conformance::Trouble;
 
 mod growth;
-pub mod launch;
 
 /// How long a new cluster may take until it is whole.
 const FORMING_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long a node may take to answer a command of the harness.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-
-/// The ports that are tried: below those that the system gives to outgoing connections.
-const PORTS: std::ops::Range<u16> = 11_000..32_000;
 
 /// What a log has where a thread has panicked.
 const PANIC: &str = "panicked at";
@@ -126,7 +123,7 @@ impl Place {
 #[derive(Debug)]
 struct Node {
     place: Place,
-    child: Mutex<Option<Child>>,
+    child: Mutex<Option<Process>>,
     /// Which shard it holds.
     home: AtomicUsize,
 }
@@ -237,8 +234,6 @@ impl Cluster {
         let member = format!("{ip}:{port}@{cluster_front}");
         let node = &self.nodes[number];
         let doing = || format!("starting {}", binary.display());
-        let log = File::options().create(true).append(true).open(node.place.directory.join("log"));
-        let log = log.map_err(Trouble::when(doing()))?;
         let mut command = target.command(binary, &node.place, *mode);
         if *target == Target::Nuthatch {
             for (name, value) in *options {
@@ -257,11 +252,10 @@ impl Cluster {
         if *network == Network::Namespaces {
             command = Namespaces::within(number, &command);
         }
-        let mut command = launch::bound(&command);
-        command.stdin(Stdio::null()).stderr(log.try_clone().map_err(Trouble::when(doing()))?).stdout(log);
-        let child = self.launcher.spawn(command).map_err(Trouble::when(doing()))?;
+        let child = Process::spawn_bound(&self.launcher, &command, &node.place.directory.join("log"));
+        let child = child.map_err(Trouble::when(doing()))?;
         // One whose disk failed was to end with a word.
-        let ended = node.child.lock().replace(child).and_then(|mut last| last.try_wait().ok()?);
+        let ended = node.child.lock().replace(child).and_then(|mut last| last.status());
         if let Some(status) =
             ended.filter(|status| status.signal().is_some_and(|signal| signal != Signal::KILL.as_raw()))
         {
@@ -277,12 +271,9 @@ impl Cluster {
             // It may have ended already: at a named place, or because it was asked to. Or by itself.
             let is_meant =
                 |status: &ExitStatus| status.success() || status.signal() == Some(Signal::KILL.as_raw());
-            let ended = child.try_wait().ok().flatten();
-            if let Some(status) = ended.filter(|status| !is_meant(status)) {
+            if let Some(status) = child.status().filter(|status| !is_meant(status)) {
                 self.crashes.lock().push(format!("node {number} ended by itself: {status}"));
             }
-            let _ = child.kill();
-            let _ = child.wait();
         }
     }
 
@@ -329,12 +320,7 @@ impl Cluster {
 
     /// Whether it is stopped; a process that is gone is, too.
     pub fn is_paused(&self, number: usize) -> bool {
-        let stat = self.nodes[number].process().and_then(|process| {
-            let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-            // The name before it may have anything in it.
-            stat.rsplit(") ").next()?.chars().next()
-        });
-        stat.is_none_or(|state| matches!(state, 'T' | 'Z'))
+        self.nodes[number].child.lock().as_ref().is_none_or(Process::is_paused)
     }
 
     /// Lets it go on.
@@ -345,13 +331,13 @@ impl Cluster {
     fn signal(&self, number: usize, signal: Signal) {
         if let Some(child) = &*self.nodes[number].child.lock() {
             // It may have ended by itself.
-            let _ = kill_process(Pid::from_child(child), signal);
+            let _ = child.signal(signal);
         }
     }
 
     /// Those whose process has ended although nobody killed it.
     pub fn fallen(&self) -> Vec<usize> {
-        let has_ended = |child: &mut Child| matches!(child.try_wait(), Ok(Some(_)));
+        let has_ended = |child: &mut Process| child.status().is_some();
         let has_fallen = |node: &usize| self.nodes[*node].child.lock().as_mut().is_some_and(has_ended);
         (0..self.nodes.len()).filter(has_fallen).collect()
     }
@@ -518,13 +504,7 @@ impl Drop for Cluster {
 
 /// Directories and free ports for so many nodes.
 fn places(count: usize, directory: &Path, network: Network) -> Result<Vec<Place>, Trouble> {
-    // Bound to all addresses, a port is nobody else's at any of them.
-    let is_free = |port: u16| TcpListener::bind(("0.0.0.0", port)).is_ok();
-    let steps = usize::from(PORTS.end - PORTS.start) / 4;
-    let begin = process::id() as usize * 37 % steps;
-    let bases = (0..steps).map(|step| PORTS.start + u16::try_from((begin + step) % steps * 4).unwrap_or(0));
-    let mut free = bases.filter(|&base| (base..base + 4).all(is_free));
-    let port = free.next().ok_or_else(|| Trouble("no four ports are free".to_owned()))?;
+    let port = free_ports(4);
     let third = u8::try_from(process::id() % 250 + 1).unwrap_or(1);
     let place = |number: usize| {
         let directory = directory.join(format!("node-{number}"));

@@ -43,7 +43,7 @@ const EVERYWHERE: [Ban; 5] = [
     ("todo!", "finish it, or return an error that says what is missing"),
     ("unimplemented!", "finish it, or return an error that says what is missing"),
     ("dbg!", "remove it"),
-    ("#[ignore", "mend the test or remove it"),
+    ("#[ignore]", "fix the test, or name the program it needs: #[ignore = \"needs ...\"]"),
     ("#[allow(", "use #[expect(..., reason = \"...\")]"),
 ];
 

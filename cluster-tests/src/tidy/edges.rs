@@ -103,14 +103,47 @@ const ROOMS: &[Room] = &[
         why: "the client knows the protocol and nothing of the server",
     },
     Room {
+        name: "nuthatch-harness",
+        ours: &["nuthatch-proto"],
+        others: None,
+        why: "the harness knows a server only as a binary",
+    },
+    Room {
+        name: "nuthatch-fuzz",
+        ours: &[
+            "nuthatch-proto",
+            "nuthatch-engine",
+            "nuthatch-cluster",
+            "nuthatch-config",
+            "nuthatch-lua",
+            "nuthatch-node",
+        ],
+        others: None,
+        why: "fuzz targets call the server's parsers",
+    },
+    Room {
         name: "nuthatch-cluster-tests",
-        ours: &["nuthatch-proto", "nuthatch-engine", "nuthatch-cluster", "nuthatch-node", "nuthatch-client"],
+        ours: &[
+            "nuthatch-proto",
+            "nuthatch-engine",
+            "nuthatch-cluster",
+            "nuthatch-node",
+            "nuthatch-client",
+            "nuthatch-harness",
+        ],
         others: None,
         why: "the tests use everything but the benches",
     },
     Room {
         name: "nuthatch-benches",
-        ours: &["nuthatch-proto", "nuthatch-engine", "nuthatch-cluster", "nuthatch-node", "nuthatch-client"],
+        ours: &[
+            "nuthatch-proto",
+            "nuthatch-engine",
+            "nuthatch-cluster",
+            "nuthatch-node",
+            "nuthatch-client",
+            "nuthatch-harness",
+        ],
         others: None,
         why: "the benches use everything but the tests",
     },
@@ -153,7 +186,8 @@ fn objection(edge: &Edge) -> Option<String> {
         return Some(format!("{from} is not in the table of rooms: say what it may depend on"));
     };
     if to.starts_with("nuthatch-") {
-        if !room.ours.contains(&to.as_str()) {
+        let for_tests = edge.dev && to == "nuthatch-harness";
+        if !for_tests && !room.ours.contains(&to.as_str()) {
             return Some(format!("must not depend on {to}: {}", room.why));
         }
         let rpc = edge.features.iter().any(|feature| feature == "rpc");

@@ -16,11 +16,12 @@ mod replica;
 #[path = "loopback/together.rs"]
 mod together;
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use nuthatch_harness::Connection as Client;
 use nuthatch_node::config::{Config, Request};
 use nuthatch_node::node::{Node, Prepared, StartError};
 
@@ -49,7 +50,7 @@ impl Server {
     }
 
     fn connect(&self) -> Client {
-        Client(TcpStream::connect(self.address).expect("a connection"))
+        Client::new(TcpStream::connect(self.address).expect("a connection"))
     }
 }
 
@@ -59,72 +60,6 @@ impl Drop for Server {
         let ended = self.thread.take().map(|thread| thread.join());
         if !thread::panicking() {
             ended.expect("a thread").expect("no panic").expect("a clean end");
-        }
-    }
-}
-
-struct Client(TcpStream);
-
-impl Client {
-    fn send(&mut self, bytes: impl AsRef<[u8]>) {
-        self.0.write_all(bytes.as_ref()).expect("sent");
-    }
-
-    /// Sends, and checks what comes back.
-    #[track_caller]
-    fn check(&mut self, request: impl AsRef<[u8]>, expected: impl AsRef<[u8]>) {
-        self.send(request);
-        self.expect(expected);
-    }
-
-    /// Sends commands, each of one line, and checks what comes back.
-    #[track_caller]
-    fn talk(&mut self, transcript: &[(&str, &str)]) {
-        for (command, reply) in transcript {
-            self.check(format!("{command}\r\n"), format!("{reply}\r\n"));
-        }
-    }
-
-    #[track_caller]
-    fn expect(&mut self, expected: impl AsRef<[u8]>) {
-        let expected = expected.as_ref();
-        let mut received = vec![0; expected.len()];
-        if let Err(error) = self.0.read_exact(&mut received) {
-            panic!("{error} instead of {:?}", String::from_utf8_lossy(expected));
-        }
-        assert!(
-            received == expected,
-            "{:?} instead of {:?}",
-            String::from_utf8_lossy(&received[..received.len().min(500)]),
-            String::from_utf8_lossy(&expected[..expected.len().min(500)])
-        );
-    }
-
-    /// Reads a line.
-    fn line(&mut self) -> String {
-        let mut line = Vec::new();
-        while !line.ends_with(b"\r\n") {
-            let mut byte = [0];
-            self.0.read_exact(&mut byte).expect("a byte");
-            line.push(byte[0]);
-        }
-        String::from_utf8(line).expect("text").trim_end().to_owned()
-    }
-
-    /// Reads a bulk string.
-    fn bulk(&mut self) -> String {
-        let len: usize = self.line().trim_start_matches('$').parse().expect("a length");
-        let mut text = vec![0; len + 2];
-        self.0.read_exact(&mut text).expect("the text");
-        String::from_utf8(text).expect("text").trim_end().to_owned()
-    }
-
-    #[track_caller]
-    fn expect_closed(&mut self) {
-        let mut rest = Vec::new();
-        match self.0.read_to_end(&mut rest) {
-            Ok(_) => assert_eq!(String::from_utf8_lossy(&rest), ""),
-            Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset),
         }
     }
 }
@@ -200,7 +135,7 @@ fn however_the_bytes_are_cut_the_replies_are_the_same() {
     let replies = "+OK\r\n$9\r\ntwo words\r\n$10\r\nsome value\r\n$0\r\n\r\n$10\r\nsome value\r\n";
     for pieces in [1, 2, 3, 7, 20, 1000] {
         let mut client = server.connect();
-        client.0.set_nodelay(true).expect("set");
+        client.stream().set_nodelay(true).expect("set");
         requests.as_bytes().chunks(pieces).for_each(|piece| client.send(piece));
         client.expect(replies);
     }
@@ -249,7 +184,7 @@ fn a_reader_beyond_its_limit_is_disconnected() {
     client.check(request(&["SET", "k", &value]), "+OK\r\n");
     client.send(request(&["GET", "k"]));
     let mut received = Vec::new();
-    let end = client.0.read_to_end(&mut received);
+    let end = client.read_to_end(&mut received);
     assert!(end.is_err() || received.len() < value.len(), "{end:?}");
 }
 
@@ -261,7 +196,7 @@ fn a_reply_that_is_too_long_for_its_client_is_not_finished() {
     // All of it would take minutes, and gigabytes.
     client.send(request(&["HRANDFIELD", "h", "-999999999"]));
     let mut received = Vec::new();
-    let _ = client.0.read_to_end(&mut received);
+    let _ = client.read_to_end(&mut received);
     assert!(received.is_empty(), "{} bytes", received.len());
     other.check(request(&["PING"]), "+PONG\r\n");
 }
@@ -271,7 +206,7 @@ fn a_password_is_kept_as_it_was_sent_or_refused() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     client.send("*4\r\n$6\r\nCONFIG\r\n$3\r\nSET\r\n$11\r\nrequirepass\r\n$1\r\n");
-    client.0.write_all(b"\xe9\r\n").expect("sent");
+    client.write_all(b"\xe9\r\n").expect("sent");
     client.expect(
         "-ERR CONFIG SET failed (possibly related to argument 'requirepass') - the value is not UTF-8\r\n",
     );
@@ -352,7 +287,7 @@ fn connections_end_when_they_should() {
     idle.check(request(&["CLIENT", "SETNAME", "idle"]), "+OK\r\n");
     last.check(request(&["QUIT"]) + &request(&["PING"]), "+OK\r\n");
     last.expect_closed();
-    let address = idle.0.local_addr().expect("an address").to_string();
+    let address = idle.stream().local_addr().expect("an address").to_string();
     first.check(request(&["CLIENT", "KILL", &address]), "+OK\r\n");
     idle.expect_closed();
     first.check(request(&["CLIENT", "KILL", "ADDR", "1.2.3.4:5"]), ":0\r\n");
@@ -378,7 +313,7 @@ fn the_node_moves_to_another_port_and_address() {
             break free;
         }
     };
-    let connect = |host: &str| TcpStream::connect((host, free)).map(Client);
+    let connect = |host: &str| TcpStream::connect((host, free)).map(Client::new);
     connect("127.0.0.1").expect("a connection").talk(&[("PING", "+PONG")]);
     // At addresses that overlap with those before, and at one that is not this machine's.
     let refused = "-ERR CONFIG SET failed (possibly related to argument 'bind') - Failed to bind to specified addresses.";
@@ -407,7 +342,7 @@ fn who_waits_holds_nobody_up_and_keeps_the_order() {
     let (mut waiting, mut other) = (server.connect(), server.connect());
     waiting.send(request(&["BLPOP", "none", "0"]) + &request(&["PING"]));
     other.check(request(&["PING"]), "+PONG\r\n");
-    let address = waiting.0.local_addr().expect("an address").to_string();
+    let address = waiting.stream().local_addr().expect("an address").to_string();
     other.check(request(&["CLIENT", "KILL", "ADDR", &address]), ":1\r\n");
     waiting.expect_closed();
     let mixed =
@@ -518,7 +453,7 @@ fn a_publisher_hears_itself_after_the_reply() {
     let mut greeting = Vec::new();
     while !greeting.ends_with(b"$5\r\nready\r\n") {
         let mut byte = [0];
-        client.0.read_exact(&mut byte).expect("a byte");
+        client.read_exact(&mut byte).expect("a byte");
         greeting.push(byte[0]);
     }
     let confirmed = ">3\r\n$10\r\npsubscribe\r\n$1\r\n*\r\n:1\r\n";
@@ -536,7 +471,7 @@ fn who_has_not_authenticated_and_does_not_read_is_ended() {
     let server = Server::start(&["--requirepass", "secret"]);
     let mut client = server.connect();
     let requests = request(&["SET", "x", "5"]).repeat(1000);
-    while client.0.write_all(requests.as_bytes()).is_ok() {}
+    while client.write_all(requests.as_bytes()).is_ok() {}
 }
 
 #[test]
@@ -548,7 +483,7 @@ fn a_subscriber_that_does_not_read_is_ended() {
     loop {
         publisher.send(request(&["PUBLISH", "a", &message]));
         let mut reply = [0; 4];
-        publisher.0.read_exact(&mut reply).expect("a count");
+        publisher.read_exact(&mut reply).expect("a count");
         if reply == *b":0\r\n" {
             break;
         }
@@ -594,7 +529,7 @@ fn a_monitor_sees_commands_in_their_order_and_no_passwords() {
     let (mut monitor, mut client) = (server.connect(), server.connect());
     monitor.check(request(&["MONITOR"]), "+OK\r\n");
     monitor.check(request(&["GET", "a"]), "-ERR Replica can't interact with the keyspace\r\n");
-    let port = client.0.local_addr().expect("connected").port();
+    let port = client.stream().local_addr().expect("connected").port();
     client.send("MULTI\r\nSELECT 1\r\nset a 'b c'\r\nEXEC\r\nCONFIG GET x\r\n");
     client.send(request(&["AUTH", "secret"]));
     let wanted =
@@ -603,7 +538,7 @@ fn a_monitor_sees_commands_in_their_order_and_no_passwords() {
         let mut line = Vec::new();
         while !line.ends_with(b"\r\n") {
             let mut byte = [0];
-            monitor.0.read_exact(&mut byte).expect("a byte");
+            monitor.read_exact(&mut byte).expect("a byte");
             line.push(byte[0]);
         }
         let line = String::from_utf8(line).expect("text");

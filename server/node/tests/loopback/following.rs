@@ -1,6 +1,5 @@
 //! A server that follows a primary: one that is played here, word by word, so that it can also misbehave.
 
-use std::io::BufReader;
 use std::net::TcpListener;
 
 use super::*;
@@ -15,7 +14,7 @@ const DATA: &[u8] = b"REDIS0011\xfe\x00\x00\x01a\x011\xff\0\0\0\0\0\0\0\0";
 struct Primary(TcpListener);
 
 /// The connection of a follower.
-struct Link(BufReader<TcpStream>);
+struct Link(Client);
 
 impl Primary {
     fn new() -> Self {
@@ -28,7 +27,7 @@ impl Primary {
     }
 
     fn accept(&self) -> Link {
-        Link(BufReader::new(self.0.accept().expect("a follower").0))
+        Link(Client::new(self.0.accept().expect("a follower").0))
     }
 
     /// Takes a follower through its introduction; the link, and what it asks for.
@@ -51,34 +50,24 @@ impl Primary {
 
 impl Link {
     fn say(&mut self, bytes: impl AsRef<[u8]>) {
-        self.0.get_mut().write_all(bytes.as_ref()).expect("sent");
+        self.0.send(bytes);
     }
 
     /// The next request of the follower; signs of life are none.
     fn request(&mut self) -> String {
-        let line = |link: &mut Self| {
-            let mut line = String::new();
-            let len = std::io::BufRead::read_line(&mut link.0, &mut line).expect("a line");
-            assert!(len > 0, "the follower is gone");
-            line.trim_end().to_owned()
-        };
         let words = loop {
-            if let Some(words) = line(self).strip_prefix('*') {
+            if let Some(words) = self.0.line().strip_prefix('*') {
                 break words.parse().expect("how many words");
             }
         };
-        let word = |link: &mut Self| {
-            line(link);
-            line(link)
-        };
-        (0..words).map(|_| word(self)).collect::<Vec<_>>().join(" ")
+        (0..words).map(|_| self.0.bulk()).collect::<Vec<_>>().join(" ")
     }
 
     /// Says its last words, and waits until the follower has had enough of them.
     fn end(mut self, words: &[u8]) {
         // The follower may be gone before all of it is written.
-        let _ = self.0.get_mut().write_all(words);
-        let _ = self.0.get_ref().shutdown(std::net::Shutdown::Write);
+        let _ = self.0.write_all(words);
+        let _ = self.0.stream().shutdown(std::net::Shutdown::Write);
         let _ = self.0.read_to_end(&mut Vec::new());
     }
 

@@ -4,14 +4,12 @@ use std::net::TcpListener;
 
 use super::{Client, Server, request};
 
-impl Client {
-    /// The line of INFO about a command.
-    fn stats_of(&mut self, command: &str) -> String {
-        self.send("INFO commandstats\r\n");
-        let (info, start) = (self.bulk(), format!("cmdstat_{command}:"));
-        let line = info.lines().find_map(|line| line.strip_prefix(&start));
-        line.unwrap_or_else(|| panic!("{start} in {info}")).to_owned()
-    }
+/// The line of INFO about a command.
+fn stats_of(client: &mut Client, command: &str) -> String {
+    client.send("INFO commandstats\r\n");
+    let (info, start) = (client.bulk(), format!("cmdstat_{command}:"));
+    let line = info.lines().find_map(|line| line.strip_prefix(&start));
+    line.unwrap_or_else(|| panic!("{start} in {info}")).to_owned()
 }
 
 /// How many microseconds a command took by its line.
@@ -30,7 +28,7 @@ fn a_command_that_is_answered_later_is_timed_to_its_end_and_once() {
     client.send(format!("MIGRATE 127.0.0.1 {port} k 0 50\r\n"));
     assert_eq!(client.line(), "-IOERR error or timeout reading to target instance");
     for (command, least) in [("migrate", 50_000), ("debug", 30_000)] {
-        let stats = client.stats_of(command);
+        let stats = stats_of(&mut client, command);
         assert!(stats.starts_with("calls=1,") && microseconds(&stats) >= least, "{command} {stats}");
     }
     client.check("LATENCY HISTOGRAM debug\r\n", "*2\r\n$5\r\ndebug\r\n*4\r\n$5\r\ncalls\r\n:1\r\n");
@@ -76,7 +74,7 @@ fn commands_of_scripts_are_nobodys_and_counted_like_others() {
     client.send("SLOWLOG GET 100\r\nPING\r\n");
     let lines: Vec<_> = std::iter::repeat_with(|| client.line()).take_while(|line| line != "+PONG").collect();
     assert!(lines.join(" ").contains(" get $1 k $3 ?:0 $0 "), "{lines:?}");
-    let stats = client.stats_of("get");
+    let stats = stats_of(&mut client, "get");
     assert!(stats.starts_with("calls=1,") && stats.ends_with("rejected_calls=1,failed_calls=0"), "{stats}");
 }
 

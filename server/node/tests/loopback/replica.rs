@@ -17,38 +17,26 @@ fn start_in(directory: &TempDir, options: &[&str]) -> Server {
     Server::start(&fixed.into_iter().chain(options.iter().copied()).collect::<Vec<_>>())
 }
 
-impl Client {
-    /// Becomes a replica; the snapshot.
-    fn follow(&mut self) -> Vec<u8> {
-        self.send("SYNC\r\n");
-        let line = loop {
-            // A newline says that the server is still at it.
-            let line = self.line_of_any_end();
-            if !line.is_empty() {
-                break line;
-            }
-        };
-        let len: usize = line.strip_prefix('$').expect("a length").parse().expect("a number");
-        let mut snapshot = vec![0; len];
-        self.0.read_exact(&mut snapshot).expect("the snapshot");
-        snapshot
-    }
-
-    fn line_of_any_end(&mut self) -> String {
-        let mut line = Vec::new();
-        while !line.ends_with(b"\n") {
-            let mut byte = [0];
-            self.0.read_exact(&mut byte).expect("a byte");
-            line.push(byte[0]);
+/// Becomes a replica; the snapshot.
+fn follow(client: &mut Client) -> Vec<u8> {
+    client.send("SYNC\r\n");
+    let line = loop {
+        // A newline says that the server is still at it.
+        let line = client.line();
+        if !line.is_empty() {
+            break line;
         }
-        String::from_utf8(line).expect("text").trim_end().to_owned()
-    }
+    };
+    let len: usize = line.strip_prefix('$').expect("a length").parse().expect("a number");
+    let mut snapshot = vec![0; len];
+    client.read_exact(&mut snapshot).expect("the snapshot");
+    snapshot
+}
 
-    /// The next command of the stream.
-    fn command(&mut self) -> String {
-        let words: usize = self.line().trim_start_matches('*').parse().expect("how many words");
-        (0..words).map(|_| self.bulk()).collect::<Vec<_>>().join(" ")
-    }
+/// The next command of the stream.
+fn next_command(client: &mut Client) -> String {
+    let words: usize = client.line().trim_start_matches('*').parse().expect("how many words");
+    (0..words).map(|_| client.bulk()).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -57,7 +45,7 @@ fn a_replica_is_sent_the_data_and_then_every_change() {
     let server = start_in(&directory, &[]);
     let (mut client, mut replica) = (server.connect(), server.connect());
     client.talk(&[("SET a 1", "+OK"), ("RPUSH l x", ":1")]);
-    let snapshot = replica.follow();
+    let snapshot = follow(&mut replica);
     assert!(snapshot.starts_with(b"REDIS0009"));
     client.talk(&[("SET b 2 PXAT 9999999999999", "+OK"), ("MULTI", "+OK"), ("INCR b", "+QUEUED")]);
     client.talk(&[("LPUSH l y z", "+QUEUED"), ("EXEC", "*2\r\n:3\r\n:3"), ("PUBLISH c m", ":0")]);
@@ -74,12 +62,12 @@ fn a_replica_is_sent_the_data_and_then_every_change() {
         "FLUSHALL",
     ];
     for command in expected {
-        assert_eq!(replica.command(), command);
+        assert_eq!(next_command(&mut replica,), command);
     }
     client.talk(&[("CLIENT KILL TYPE replica", ":1"), ("SET c 3", "+OK")]);
     // It is sent nothing any more.
     let mut rest = Vec::new();
-    replica.0.read_to_end(&mut rest).expect("the end");
+    replica.read_to_end(&mut rest).expect("the end");
     assert_eq!(rest, b"");
 }
 
@@ -94,7 +82,7 @@ fn who_wants_only_functions_is_sent_no_keys() {
         ("REPLCONF rdb-filter-only functions", "+OK"),
         ("REPLCONF rdb-filter-only \"functions foo\"", "-ERR Unsupported rdb-filter-only option: foo"),
     ]);
-    let snapshot = replica.follow();
+    let snapshot = follow(&mut replica);
     assert!(snapshot.starts_with(b"REDIS0009"));
     assert!(!snapshot.windows(7).any(|part| part == b"somekey"));
 }
@@ -117,7 +105,7 @@ fn changes_meanwhile_are_in_the_snapshot_or_in_the_stream() {
         for _ in 0..5 {
             let mut replica = server.connect();
             // The number is written as text or as an integer of one, two or four bytes.
-            let snapshot = replica.follow();
+            let snapshot = follow(&mut replica);
             let at = snapshot.windows(3).position(|part| part == b"\x00\x01n").expect("the key") + 3;
             let number = match snapshot[at] {
                 0xC0 => i64::from(snapshot[at + 1] as i8),
@@ -125,13 +113,16 @@ fn changes_meanwhile_are_in_the_snapshot_or_in_the_stream() {
                 0xC2 => i64::from(i32::from_le_bytes(snapshot[at + 1..at + 5].try_into().expect("four"))),
                 other => panic!("{other:x} begins no small number"),
             };
-            assert_eq!((replica.command(), replica.command()), ("SELECT 0".to_owned(), "INCR n".to_owned()));
+            assert_eq!(
+                (next_command(&mut replica,), next_command(&mut replica,)),
+                ("SELECT 0".to_owned(), "INCR n".to_owned())
+            );
             let mut observer = server.connect();
             observer.send("GET n\r\n");
             let seen: i64 = observer.bulk().parse().expect("a number");
             // So many commands had been run at least: none of them is missing in between.
             for _ in number + 1..seen {
-                assert_eq!(replica.command(), "INCR n");
+                assert_eq!(next_command(&mut replica,), "INCR n");
             }
             drop(replica);
         }

@@ -1,12 +1,12 @@
 //! What becomes of subscriptions, watches and transactions in a slot that moves.
 
-use nuthatch_cluster_tests::process::{Conversation, Server, eventually};
+use nuthatch_harness::{Connection, Server, eventually};
 
 use super::all_and_nothing;
 use super::moving::{SLOT, id, replica_of, send};
 
 /// The next push of three parts, without the lengths.
-fn pushed(subscriber: &mut Conversation) -> String {
+fn pushed(subscriber: &mut Connection) -> String {
     assert_eq!(subscriber.hear(), "*3");
     let mut part = || match subscriber.hear() {
         length if length.starts_with('$') => subscriber.hear(),
@@ -15,7 +15,7 @@ fn pushed(subscriber: &mut Conversation) -> String {
     [part(), part(), part()].join(" ")
 }
 
-fn subscriber_of(node: &Server) -> Conversation {
+fn subscriber_of(node: &Server) -> Connection {
     let mut subscriber = node.connect();
     assert_eq!(subscriber.say("SSUBSCRIBE a"), "*3");
     assert_eq!([(); 5].map(|()| subscriber.hear()), ["$10", "ssubscribe", "$1", "a", ":1"]);

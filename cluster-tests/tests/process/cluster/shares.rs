@@ -1,6 +1,6 @@
 //! Who gets which slots, who says so, and how nodes go.
 
-use nuthatch_cluster_tests::process::{Server, eventually};
+use nuthatch_harness::{Server, eventually};
 use nuthatch_proto::resp::Frame;
 
 use super::moving::{SLOT, id};

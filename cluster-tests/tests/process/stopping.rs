@@ -1,31 +1,22 @@
 //! How a server ends when it is told to: with all that it answered on the disk, or not at all.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::thread;
 
-use nuthatch_cluster_tests::process::{Server, eventually};
+use nuthatch_harness::{Connection, Server, eventually};
 
-const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch-under-test");
+use crate::SERVER;
 
 /// Few keys with much in them are made in no time, and take long to save.
 const MUCH: &str = "DEBUG POPULATE 300 key 50000";
 
 /// Sends a request that counts, again and again until the server is gone; the last count that was answered.
-fn count(port: u16, request: &str) -> u64 {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-    let mut replies = BufReader::new(stream.try_clone().expect("a descriptor is free"));
+fn count(mut client: Connection, request: &str) -> u64 {
     let mut last = 0;
-    loop {
-        let mut reply = String::new();
-        // Either may fail first when the server ends.
-        let asked = stream.write_all(format!("{request}\r\n").as_bytes());
-        if asked.is_err() || !matches!(replies.read_line(&mut reply), Ok(1..)) {
-            return last;
-        }
-        let number = reply.trim_end().strip_prefix(':').and_then(|number| number.parse().ok());
+    while let Some(reply) = client.try_say(request) {
+        let number = reply.strip_prefix(':').and_then(|number| number.parse().ok());
         last = number.unwrap_or_else(|| panic!("{request}: {reply}"));
     }
+    last
 }
 
 /// Has clients write until the server has ended, and looks for what they were answered when it is back.
@@ -34,8 +25,10 @@ fn check_that_it_keeps_what_it_answered(end: impl FnOnce(&Server)) {
     let mut server = Server::standalone(SERVER, &["--save", "3600 1"]);
     server.ok(MUCH);
     let requests = [("a", "INCR a"), ("b", "EVAL \"return redis.call('incr', 'b')\" 0")];
-    let port = server.port;
-    let counting = requests.map(|(_, request)| thread::spawn(move || count(port, request)));
+    let counting = requests.map(|(_, request)| {
+        let client = server.connect();
+        thread::spawn(move || count(client, request))
+    });
     eventually("both write", || {
         requests.iter().all(|(key, _)| server.command(&format!("EXISTS {key}")) == "1")
     });
@@ -67,8 +60,8 @@ fn nothing_is_answered_that_the_last_save_does_not_have() {
 fn a_server_ends_though_nobody_waits_for_it() {
     let mut server = Server::standalone(SERVER, &[]);
     server.ok(MUCH);
-    let mut client = TcpStream::connect(("127.0.0.1", server.port)).expect("it listens");
-    client.write_all(b"CLIENT SETNAME leaver\r\nSHUTDOWN SAVE\r\n").expect("it reads");
+    let mut client = server.connect();
+    client.send(b"CLIENT SETNAME leaver\r\nSHUTDOWN SAVE\r\n");
     eventually("it saves", || server.log().contains("User requested shutdown"));
     // If it is too late for that, the server has saved.
     let _ = server.try_command(&["CLIENT", "KILL", "TYPE", "normal"]);
@@ -126,15 +119,7 @@ fn followed(options: &[&str]) -> [Server; 2] {
 
 /// The primary of all slots of a cluster, and its replica, which can be read when the primary is gone.
 fn shard(options: &[&str]) -> [Server; 2] {
-    let options = [&["--replica-max-lag", "0"], options].concat();
-    let [primary, replica] = [(); 2].map(|()| Server::start(SERVER, &options));
-    primary.ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    replica.ok(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port));
-    let replicate = format!("CLUSTER REPLICATE {}", primary.command("CLUSTER MYID"));
-    eventually("it is taken on", || replica.command(&replicate) == "OK");
-    let is_linked = || replica.find_info("master_link_status").is_some_and(|link| link == "up");
-    eventually("it follows", is_linked);
-    [primary, replica]
+    crate::shard(&[&["--replica-max-lag", "0"], options].concat())
 }
 
 /// What a server has in a key, whether it is the primary or a replica.
@@ -144,29 +129,19 @@ fn read(server: &Server, key: &str) -> String {
 
 /// Has a script run again and again that takes a while between two writes, until the server ends; what it was told at last, if it
 /// was an error.
-fn write_in_pairs(port: u16) -> Option<String> {
+fn write_in_pairs(mut client: Connection) -> Option<String> {
     let script =
         "redis.call('append',KEYS[1],'x') for i=1,1e6 do end redis.call('append',KEYS[2],'x') return 1";
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-    let mut replies = BufReader::new(stream.try_clone().expect("a descriptor is free"));
-    loop {
-        let mut reply = String::new();
-        let asked = stream.write_all(format!("EVAL \"{script}\" 2 {{k}}a {{k}}b\r\n").as_bytes());
-        if asked.is_err() || !matches!(replies.read_line(&mut reply), Ok(1..)) {
-            return None;
-        }
-        if reply != ":1\r\n" {
-            return Some(reply);
-        }
-    }
+    let request = format!("EVAL \"{script}\" 2 {{k}}a {{k}}b");
+    std::iter::from_fn(|| client.try_say(&request)).find(|reply| reply != ":1")
 }
 
 /// Tells a server to end in the midst of scripts, and compares what these wrote at who follows it.
 #[track_caller]
 fn check_that_scripts_end([mut primary, follower]: [Server; 2]) {
-    let port = primary.port;
     // There is always one that is about to begin.
-    let writing = [(); 4].map(|()| thread::spawn(move || write_in_pairs(port)));
+    let writing =
+        [(); 4].map(|()| primary.connect()).map(|client| thread::spawn(move || write_in_pairs(client)));
     eventually("scripts run", || read(&follower, "{k}b") != ":0");
     let _ = primary.try_command(&["SHUTDOWN", "NOSAVE"]);
     for last in writing.map(|thread| thread.join().expect("it writes")) {
@@ -186,10 +161,10 @@ fn scripts_end_before_a_server_does_that_is_told_to() {
 }
 
 /// Begins a script that writes and never ends, and waits until others are told of it.
-fn begin_endless(server: &Server) -> TcpStream {
-    let mut client = TcpStream::connect(("127.0.0.1", server.port)).expect("it listens");
+fn begin_endless(server: &Server) -> Connection {
+    let mut client = server.connect();
     let script = "redis.call('set',KEYS[1],'torn') while true do end";
-    client.write_all(format!("EVAL \"{script}\" 1 k\r\n").as_bytes()).expect("it reads");
+    client.send(format!("EVAL \"{script}\" 1 k\r\n"));
     eventually("it runs", || server.command("PING").starts_with("BUSY"));
     client
 }

@@ -1,6 +1,6 @@
 //! Copies of slots that nobody is to see: what is on its way, came in vain, or is kept after it has gone.
 
-use nuthatch_cluster_tests::process::{Server, eventually};
+use nuthatch_harness::{Server, eventually};
 
 use super::all_and_nothing;
 use super::moving::{SLOT, id, replica_of, send, send_slowly};

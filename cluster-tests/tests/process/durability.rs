@@ -1,53 +1,11 @@
 //! What a reply promises, with real processes: writes that are on all replicas in sync, and reads that are not stale.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
-
-use nuthatch_cluster_tests::process::{Server, eventually};
+use nuthatch_harness::{Connection, Server, eventually};
 use nuthatch_node::failpoints::LATE_TURNS;
 
-#[path = "durability/copies.rs"]
+use crate::{SERVER, join};
+
 mod copies;
-
-const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch-under-test");
-
-/// A connection that is not answered at once.
-struct Client(BufReader<TcpStream>);
-
-impl Client {
-    fn of(server: &Server) -> Self {
-        Self(BufReader::new(TcpStream::connect(("127.0.0.1", server.port)).expect("it listens")))
-    }
-
-    fn send(&mut self, line: &str) {
-        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).expect("it reads");
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("it answers");
-        line.trim_end().to_owned()
-    }
-
-    /// The next reply: a string without its length, of others the first line.
-    fn reply(&mut self) -> String {
-        let line = self.line();
-        if line.starts_with('$') { self.line() } else { line }
-    }
-
-    fn ask(&mut self, line: &str) -> String {
-        self.send(line);
-        self.reply()
-    }
-
-    /// The line that answers, if the server is there to give it.
-    fn try_ask(&mut self, line: &str) -> Option<String> {
-        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).ok()?;
-        let mut reply = String::new();
-        self.0.read_line(&mut reply).ok()?;
-        reply.strip_suffix("\r\n").map(str::to_owned)
-    }
-}
 
 /// A primary with all slots, its replica in sync, and a third node for the majority of the metadata group.
 fn shard(options: &[&str]) -> [Server; 3] {
@@ -56,12 +14,7 @@ fn shard(options: &[&str]) -> [Server; 3] {
 }
 
 fn form(nodes: [Server; 3]) -> [Server; 3] {
-    nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    for node in &nodes[1..] {
-        node.ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port));
-    }
-    let may_lose_one = |node: &Server| node.command("CLUSTER INFO").contains("cluster_metadata_voters:3");
-    eventually("three nodes vote", || nodes.iter().all(may_lose_one));
+    let nodes = join(nodes);
     nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].command("CLUSTER MYID")));
     in_sync(&nodes);
     nodes
@@ -87,15 +40,15 @@ fn value(node: &Server, key: &str) -> String {
 }
 
 /// Sends writes of each kind at once: whether all were confirmed.
-fn write_all(client: &mut Client) -> bool {
+fn write_all(client: &mut Connection) -> bool {
     for number in 0..2_000 {
-        client.send(&format!("SET k{number} {number}"));
+        client.send_line(&format!("SET k{number} {number}"));
     }
-    client.send("EVAL \"return redis.call('SET', KEYS[1], 'script')\" 1 script");
-    client.send("MULTI");
-    client.send("SET {multi}a 1");
-    client.send("SET {multi}b 2");
-    client.send("EXEC");
+    client.send_line("EVAL \"return redis.call('SET', KEYS[1], 'script')\" 1 script");
+    client.send_line("MULTI");
+    client.send_line("SET {multi}a 1");
+    client.send_line("SET {multi}b 2");
+    client.send_line("EXEC");
     let replies: Vec<String> = (0..2_005).map(|_| client.reply()).collect();
     let (plain, transaction) = replies.split_at(2_001);
     let confirmed =
@@ -121,8 +74,8 @@ fn an_insync_write_survives_its_primary() {
         });
     }
     // The primary goes by it a moment after it shows it; this connection does not wait for that.
-    let mut client = Client::of(&nodes[0]);
-    assert_eq!(client.ask("CLIENT DURABILITY insync"), "+OK");
+    let mut client = nodes[0].connect();
+    assert_eq!(client.query("CLIENT DURABILITY insync"), "+OK");
     // A busy machine may have the replica left out for a moment: with two copies wanted, that is said.
     eventually("all writes are on both copies", || write_all(&mut client));
     nodes[0].kill();
@@ -136,11 +89,11 @@ fn an_insync_write_survives_its_primary() {
 #[test]
 fn a_write_is_refused_without_enough_replicas_and_in_doubt_if_they_go_meanwhile() {
     let nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
-    let mut client = Client::of(&nodes[0]);
-    assert_eq!(client.ask("CLIENT DURABILITY insync"), "+OK");
+    let mut client = nodes[0].connect();
+    assert_eq!(client.query("CLIENT DURABILITY insync"), "+OK");
     eventually("a write loses its replica before it is confirmed", || {
         nodes[1].signal("STOP");
-        let reply = client.ask("SET a 1");
+        let reply = client.query("SET a 1");
         nodes[1].signal("CONT");
         // The replica may have been missed before the write came.
         let early = reply.starts_with("-NOREPLICAS ");
@@ -152,48 +105,48 @@ fn a_write_is_refused_without_enough_replicas_and_in_doubt_if_they_go_meanwhile(
     let other = Server::standalone(SERVER, &[]);
     eventually("so does a key on its way", || {
         assert_eq!(other.command("FLUSHALL"), "OK");
-        assert_eq!(client.ask("SET m 1"), "+OK");
+        assert_eq!(client.query("SET m 1"), "+OK");
         nodes[1].signal("STOP");
-        let reply = client.ask(&format!("MIGRATE 127.0.0.1 {} m 0 1000", other.port));
+        let reply = client.query(&format!("MIGRATE 127.0.0.1 {} m 0 1000", other.port));
         nodes[1].signal("CONT");
         in_sync(&nodes);
         assert!(reply.starts_with('-'), "{reply}");
         reply.starts_with("-UNCERTAIN ")
     });
     nodes[0].ok("CONFIG SET cluster-min-insync 3");
-    eventually("no write is taken", || client.ask("SET b 2").starts_with("-NOREPLICAS "));
-    assert_eq!(client.ask("GET a"), "1");
-    assert_eq!(client.ask("CLIENT DURABILITY async"), "+OK");
-    assert_eq!(client.ask("SET a 3"), "+OK");
-    assert_eq!(client.ask("RESET"), "+RESET");
-    assert_eq!(client.ask("GET a"), "3");
+    eventually("no write is taken", || client.query("SET b 2").starts_with("-NOREPLICAS "));
+    assert_eq!(client.query("GET a"), "1");
+    assert_eq!(client.query("CLIENT DURABILITY async"), "+OK");
+    assert_eq!(client.query("SET a 3"), "+OK");
+    assert_eq!(client.query("RESET"), "+RESET");
+    assert_eq!(client.query("GET a"), "3");
 }
 
 /// One write is in doubt for as long as there are too few replicas; what has nothing to do with it is not.
 #[test]
 fn scripts_and_transactions_are_in_doubt_only_for_what_they_wrote() {
     let nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
-    let mut client = Client::of(&nodes[0]);
-    assert_eq!(client.ask("CLIENT DURABILITY insync"), "+OK");
+    let mut client = nodes[0].connect();
+    assert_eq!(client.query("CLIENT DURABILITY insync"), "+OK");
     eventually("a write loses its replica before it is confirmed", || {
         nodes[1].signal("STOP");
-        let is_in_doubt = client.ask("SET a 1").starts_with("-UNCERTAIN ");
+        let is_in_doubt = client.query("SET a 1").starts_with("-UNCERTAIN ");
         if !is_in_doubt {
             nodes[1].signal("CONT");
             in_sync(&nodes);
         }
         is_in_doubt
     });
-    assert_eq!(client.ask("GET a"), "1");
-    assert_eq!(client.ask("EVAL \"return 1\" 0"), ":1");
-    assert_eq!(client.ask("EVAL \"return redis.call('GET', KEYS[1])\" 1 a"), "1");
-    assert_eq!(client.ask("EVAL_RO \"return redis.call('GET', KEYS[1])\" 1 a"), "1");
-    assert_eq!(client.ask("SCRIPT LOAD \"return 1\"").len(), 40);
-    let refused = client.ask("EVAL \"return redis.call('SET', KEYS[1], 2)\" 1 a");
+    assert_eq!(client.query("GET a"), "1");
+    assert_eq!(client.query("EVAL \"return 1\" 0"), ":1");
+    assert_eq!(client.query("EVAL \"return redis.call('GET', KEYS[1])\" 1 a"), "1");
+    assert_eq!(client.query("EVAL_RO \"return redis.call('GET', KEYS[1])\" 1 a"), "1");
+    assert_eq!(client.query("SCRIPT LOAD \"return 1\"").len(), 40);
+    let refused = client.query("EVAL \"return redis.call('SET', KEYS[1], 2)\" 1 a");
     assert!(refused.starts_with("-NOREPLICAS "), "{refused}");
-    let transaction = ["MULTI", "GET a", "EXEC"].map(|line| client.ask(line));
+    let transaction = ["MULTI", "GET a", "EXEC"].map(|line| client.query(line));
     assert_eq!((transaction, client.reply()), (["+OK", "+QUEUED", "*1"].map(str::to_owned), "1".to_owned()));
-    let spoilt = ["MULTI", "SET a 2", "EXEC"].map(|line| client.ask(line));
+    let spoilt = ["MULTI", "SET a 2", "EXEC"].map(|line| client.query(line));
     assert!(spoilt[1].starts_with("-NOREPLICAS ") && spoilt[2].starts_with("-EXECABORT "), "{spoilt:?}");
 }
 
@@ -201,11 +154,11 @@ fn scripts_and_transactions_are_in_doubt_only_for_what_they_wrote() {
 #[test]
 fn a_transaction_that_changed_nothing_is_not_in_doubt() {
     let nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
-    let mut client = Client::of(&nodes[0]);
-    assert_eq!(client.ask("CLIENT DURABILITY insync"), "+OK");
+    let mut client = nodes[0].connect();
+    assert_eq!(client.query("CLIENT DURABILITY insync"), "+OK");
     eventually("a write loses its replica before it is confirmed", || {
         nodes[1].signal("STOP");
-        client.send("SET a 1\r\nMULTI\r\nDEL missing\r\nEXEC");
+        client.send_line("SET a 1\r\nMULTI\r\nDEL missing\r\nEXEC");
         let replies = [(); 4].map(|()| client.reply());
         nodes[1].signal("CONT");
         in_sync(&nodes);
@@ -221,11 +174,11 @@ fn a_transaction_that_changed_nothing_is_not_in_doubt() {
 #[test]
 fn a_primary_that_is_cut_off_answers_scripts_that_write_like_writes() {
     let nodes = shard(&[]);
-    let mut client = Client::of(&nodes[0]);
+    let mut client = nodes[0].connect();
     nodes[1..].iter().for_each(|node| node.signal("STOP"));
     let down = "-CLUSTERDOWN The cluster is down";
-    eventually("it takes no writes", || client.ask("SET a 1") == down);
-    let refused = client.ask("EVAL \"return redis.call('SET', KEYS[1], 1)\" 1 a");
+    eventually("it takes no writes", || client.query("SET a 1") == down);
+    let refused = client.query("EVAL \"return redis.call('SET', KEYS[1], 1)\" 1 a");
     assert!(refused.starts_with(down), "{refused}");
 }
 
@@ -259,14 +212,14 @@ fn tells_nothing_that_is_over(nodes: &[Server; 3]) {
         ("async", &["BLPOP nothing 0.01"]),
         ("async", &["BLPOP nothing 0.03"]),
     ];
-    let mut clients = lines.map(|(durability, lines)| (Client::of(&nodes[0]), durability, lines));
+    let mut clients = lines.map(|(durability, lines)| (nodes[0].connect(), durability, lines));
     for (client, durability, _) in &mut clients {
-        assert_eq!(client.ask(&format!("CLIENT DURABILITY {durability}")), "+OK");
+        assert_eq!(client.query(&format!("CLIENT DURABILITY {durability}")), "+OK");
     }
-    eventually("the primary takes writes", || clients[0].0.ask("SET a old") == "+OK");
+    eventually("the primary takes writes", || clients[0].0.query("SET a old") == "+OK");
     nodes[0].signal("STOP");
     for (client, _, lines) in &mut clients {
-        client.send(&lines.join("\r\n"));
+        client.send_line(&lines.join("\r\n"));
     }
     eventually("the replica has taken over", || nodes[1].command("SET a newer") == "OK");
     nodes[0].signal("CONT");
@@ -276,7 +229,7 @@ fn tells_nothing_that_is_over(nodes: &[Server; 3]) {
             assert!(reply.starts_with('-'), "{line}: {reply}");
         }
     }
-    eventually("it follows", || nodes[0].find_info("master_link_status").is_some_and(|link| link == "up"));
+    eventually("it follows", || nodes[0].is_linked());
     eventually("it has what is new", || nodes[0].converse(&["READONLY", "GET a"]) == ["+OK", "$5"]);
 }
 
@@ -311,12 +264,12 @@ fn so_it_does_for_one_that_has_just_been_started() {
 #[test]
 fn wait_says_nothing_of_what_was_written_before_another_node_led() {
     let nodes = shard(&[]);
-    let mut client = Client::of(&nodes[0]);
-    let mut silent = Client::of(&nodes[0]);
-    silent.send("CLIENT REPLY SKIP\r\nSET b 1");
-    assert_eq!(silent.ask("PING"), "+PONG");
-    assert_eq!(client.ask("SET a 1"), "+OK");
-    eventually("it is on the replica", || client.ask("WAIT 1 100") == ":1");
+    let mut client = nodes[0].connect();
+    let mut silent = nodes[0].connect();
+    silent.send_line("CLIENT REPLY SKIP\r\nSET b 1");
+    assert_eq!(silent.query("PING"), "+PONG");
+    assert_eq!(client.query("SET a 1"), "+OK");
+    eventually("it is on the replica", || client.query("WAIT 1 100") == ":1");
     for next in [1, 0].repeat(5) {
         eventually("another one takes over", || nodes[next].command("CLUSTER FAILOVER") == "OK");
         assert!(
@@ -325,23 +278,23 @@ fn wait_says_nothing_of_what_was_written_before_another_node_led() {
         );
     }
     // Without a time limit too: to wait would change nothing.
-    assert_eq!(["WAIT 1 100", "WAIT 1 0"].map(|line| client.ask(line)), [":0", ":0"]);
-    assert_eq!(silent.ask("WAIT 1 100"), ":0", "it has written too");
+    assert_eq!(["WAIT 1 100", "WAIT 1 0"].map(|line| client.query(line)), [":0", ":0"]);
+    assert_eq!(silent.query("WAIT 1 100"), ":0", "it has written too");
     eventually("it is known of what is written now", || {
-        client.ask("SET a 2") == "+OK" && client.ask("WAIT 1 100") == ":1"
+        client.query("SET a 2") == "+OK" && client.query("WAIT 1 100") == ":1"
     });
 }
 
 /// Kills a primary of an `async` cluster under load; whatever `write` was told to last must. It writes a key and its number, and says
 /// whether it was told so, or none when the server is gone.
-fn check_that_it_lasts(greeting: &str, write: fn(&mut Client, usize) -> Option<bool>) {
+fn check_that_it_lasts(greeting: &str, write: fn(&mut Connection, usize) -> Option<bool>) {
     let mut nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
-    let mut client = Client::of(&nodes[0]);
-    assert_eq!(client.ask(greeting), "+OK");
-    let others = [(); 2].map(|()| Client::of(&nodes[0]));
+    let mut client = nodes[0].connect();
+    assert_eq!(client.query(greeting), "+OK");
+    let others = [(); 2].map(|()| nodes[0].connect());
     let lasting: Vec<usize> = std::thread::scope(|threads| {
         for mut other in others {
-            threads.spawn(move || while other.try_ask("INCR load").is_some() {});
+            threads.spawn(move || while other.try_say("INCR load").is_some() {});
         }
         let writes = threads.spawn(move || {
             let told = (0..).map_while(|number| Some((number, write(&mut client, number)?)));
@@ -366,15 +319,15 @@ fn check_that_it_lasts(greeting: &str, write: fn(&mut Client, usize) -> Option<b
 #[test]
 fn one_connection_may_be_insync_where_the_others_are_not() {
     check_that_it_lasts("CLIENT DURABILITY insync", |client, number| {
-        Some(client.try_ask(&format!("SET k{number} {number}"))? == "+OK")
+        Some(client.try_say(&format!("SET k{number} {number}"))? == "+OK")
     });
 }
 
 #[test]
 fn what_wait_has_seen_on_the_replicas_survives_the_primary() {
     check_that_it_lasts("CLIENT DURABILITY async", |client, number| {
-        client.try_ask(&format!("SET k{number} {number}"))?;
-        Some(client.try_ask("WAIT 1 1000")? == ":1")
+        client.try_say(&format!("SET k{number} {number}"))?;
+        Some(client.try_say("WAIT 1 1000")? == ":1")
     });
 }
 
@@ -383,11 +336,11 @@ fn what_wait_has_seen_on_the_replicas_survives_the_primary() {
 fn a_very_large_value_is_answered_when_no_replica_lacks_it() {
     let nodes = shard(&[]);
     nodes[2].ok("CONFIG SET cluster-min-insync 1");
-    let mut client = Client::of(&nodes[0]);
+    let mut client = nodes[0].connect();
     let replica = nodes[1].command("CLUSTER MYID");
     let value = "x".repeat(20 << 20);
     nodes[1].signal("STOP");
-    let reply = client.ask(&format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n${}\r\n{value}", value.len()));
+    let reply = client.query(&format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n${}\r\n{value}", value.len()));
     // Either the primary goes on alone, or it does not know what becomes of the value.
     let is_alone = !nodes[0].command("CLUSTER SLOTS").contains(&replica);
     assert!(is_alone || reply.starts_with('-'), "{reply}");
@@ -413,13 +366,13 @@ fn a_copy_that_hears_nothing_of_its_primary_sends_readers_there() {
 #[test]
 fn what_is_agreed_on_for_writes_holds_once_that_is_answered() {
     let nodes = shard(&[]);
-    let mut client = Client::of(&nodes[0]);
-    assert_eq!(client.ask("CONFIG SET cluster-durability insync"), "+OK");
+    let mut client = nodes[0].connect();
+    assert_eq!(client.query("CONFIG SET cluster-durability insync"), "+OK");
     for _ in 0..50 {
-        assert_eq!(client.ask("CONFIG SET cluster-min-insync 3"), "+OK");
-        assert!(client.ask("SET k 1").starts_with("-NOREPLICAS "), "there are two copies");
-        assert_eq!(client.ask("CONFIG SET cluster-min-insync 2"), "+OK");
-        assert_eq!(client.ask("SET k 1"), "+OK");
+        assert_eq!(client.query("CONFIG SET cluster-min-insync 3"), "+OK");
+        assert!(client.query("SET k 1").starts_with("-NOREPLICAS "), "there are two copies");
+        assert_eq!(client.query("CONFIG SET cluster-min-insync 2"), "+OK");
+        assert_eq!(client.query("SET k 1"), "+OK");
     }
 }
 

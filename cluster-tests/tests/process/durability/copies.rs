@@ -1,28 +1,25 @@
 //! A replica's copy changes only as its primary says, and what a node does not serve it says nothing of.
 
-use std::io::BufReader;
 use std::net::TcpListener;
 
-use nuthatch_cluster_tests::process::{Server, eventually};
+use nuthatch_harness::{Connection, Server, eventually};
 
-use super::{Client, SERVER, form, shard};
+use super::{SERVER, form, shard};
 
 /// Has the replica take over, and waits until the former primary follows it.
 fn switch(nodes: &[Server; 3]) {
     eventually("the replica takes over", || nodes[1].command("CLUSTER FAILOVER") == "OK");
-    eventually("it is followed", || {
-        nodes[0].find_info("master_link_status").is_some_and(|link| link == "up")
-    });
+    eventually("it is followed", || nodes[0].is_linked());
 }
 
 #[test]
 fn neither_a_transaction_nor_a_script_empties_a_copy() {
     let nodes = shard(&["--replica-read-only", "no"]);
-    let mut client = Client::of(&nodes[0]);
-    assert_eq!(["MULTI", "FLUSHALL"].map(|line| client.ask(line)), ["+OK", "+QUEUED"]);
+    let mut client = nodes[0].connect();
+    assert_eq!(["MULTI", "FLUSHALL"].map(|line| client.query(line)), ["+OK", "+QUEUED"]);
     switch(&nodes);
     for line in ["EXEC", "EVAL \"return redis.call('FLUSHALL')\" 0"] {
-        let reply = client.ask(line);
+        let reply = client.query(line);
         assert!(reply.contains("READONLY"), "{line}: {reply}");
     }
     eventually("it has its copy", || nodes[0].command("DBSIZE") == "1");
@@ -32,14 +29,14 @@ fn neither_a_transaction_nor_a_script_empties_a_copy() {
 fn a_key_that_migrates_during_a_switch_stays_in_the_copy() {
     let nodes = shard(&[]);
     let other = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let mut client = Client::of(&nodes[0]);
-    client.send(&format!(
+    let mut client = nodes[0].connect();
+    client.send_line(&format!(
         "MIGRATE 127.0.0.1 {} probe 0 60000",
         other.local_addr().expect("it is bound").port()
     ));
-    let mut other = Client(BufReader::new(other.accept().expect("the key is sent").0));
+    let mut other = Connection::new(other.accept().expect("the key is sent").0);
     switch(&nodes);
-    other.send("+OK");
+    other.send_line("+OK");
     assert!(client.reply().starts_with('-'));
     eventually("it has its copy", || nodes[0].command("DBSIZE") == "1");
 }
@@ -67,27 +64,27 @@ fn debug_changes_nothing_behind_the_back_of_replicas() {
 #[test]
 fn a_transaction_reads_no_copy_that_has_become_too_old() {
     let nodes = shard(&[]);
-    let mut client = Client::of(&nodes[1]);
-    assert_eq!(client.ask("READONLY"), "+OK");
-    eventually("the copy is read", || client.ask("GET probe") == "1");
-    assert_eq!(["MULTI", "GET probe"].map(|line| client.ask(line)), ["+OK", "+QUEUED"]);
+    let mut client = nodes[1].connect();
+    assert_eq!(client.query("READONLY"), "+OK");
+    eventually("the copy is read", || client.query("GET probe") == "1");
+    assert_eq!(["MULTI", "GET probe"].map(|line| client.query(line)), ["+OK", "+QUEUED"]);
     [2, 0].into_iter().for_each(|node| nodes[node].signal("STOP"));
     nodes[1].ok("CONFIG SET replica-max-lag 300");
     eventually("it is too old", || nodes[1].converse(&["READONLY", "GET probe"])[1].starts_with("-MOVED"));
-    assert!(client.ask("EXEC").contains("MOVED"));
+    assert!(client.query("EXEC").contains("MOVED"));
 }
 
 #[test]
 fn wait_is_not_for_what_others_write() {
     let nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
-    let mut client = Client::of(&nodes[0]);
-    assert_eq!(["SET a 1", "WAIT 1 0"].map(|line| client.ask(line)), ["+OK", ":1"]);
+    let mut client = nodes[0].connect();
+    assert_eq!(["SET a 1", "WAIT 1 0"].map(|line| client.query(line)), ["+OK", ":1"]);
     // Without a majority the replica stays in the in-sync set.
     [2, 1].into_iter().for_each(|node| nodes[node].signal("STOP"));
     nodes[0].ok("SET b 1");
-    assert_eq!(client.ask("WAIT 1 100"), ":1");
-    client.send("CLIENT REPLY SKIP\r\nEVAL \"return redis.call('SET', KEYS[1], 2)\" 1 a");
-    assert_eq!(client.ask("WAIT 1 100"), ":0");
+    assert_eq!(client.query("WAIT 1 100"), ":1");
+    client.send_line("CLIENT REPLY SKIP\r\nEVAL \"return redis.call('SET', KEYS[1], 2)\" 1 a");
+    assert_eq!(client.query("WAIT 1 100"), ":0");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use nuthatch_cluster_tests::process::{Server, eventually};
+use nuthatch_harness::{Server, eventually};
 
 use super::{SERVER, all_and_nothing};
 

@@ -4,72 +4,25 @@
 //! its directory removed when it is dropped. Tests wait for conditions ([`eventually`]), never for time: the limit there
 //! only ends a test that has failed.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::{Duration, Instant};
-use std::{fs, process, thread};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+use std::{fs, io, thread};
 
-use nuthatch_proto::resp::{Frame, FrameDecoder, FrameLimits};
+use nuthatch_proto::resp::Frame;
 use tempfile::TempDir;
 
-/// How long a condition may take to come true on the slowest machine that runs the tests.
-const LIMIT: Duration = Duration::from_secs(60);
-
-/// How long a server may take to answer one command.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
-
-/// The cluster port's distance from the port for clients.
-const CLUSTER_PORT_OFFSET: u16 = 10_000;
-
-/// Below the ports that the system gives to outgoing connections, cluster ports included.
-const PORTS: std::ops::Range<u16> = 11_000..22_000;
-
-/// A port that is free, and whose cluster port is.
-pub fn free_port() -> u16 {
-    free_ports(1)
-}
-
-/// The first of so many such ports in a row. No other test of the process gets one of them.
-pub fn free_ports(wanted: u16) -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let count = PORTS.end - PORTS.start;
-    // Test processes that run at the same time begin at different places.
-    let begin = u16::try_from(process::id().wrapping_mul(7919) % u32::from(count)).expect("below the count");
-    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    loop {
-        let offset = NEXT.fetch_add(wanted, Ordering::Relaxed);
-        let first = PORTS.start + (begin + offset % count) % count;
-        if (first..first + wanted).all(|port| is_free(port) && is_free(port + CLUSTER_PORT_OFFSET)) {
-            return first;
-        }
-    }
-}
-
-/// Waits until the condition holds.
-///
-/// # Panics
-/// If it does not within a minute.
-#[track_caller]
-pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < LIMIT, "never came true: {what}");
-        thread::sleep(Duration::from_millis(10));
-    }
-}
+use crate::{Connection, Peer, Process, Signal, TIMEOUT, eventually, free_port};
 
 /// What a process is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub enum Kind {
     /// A node of a cluster.
     Node,
     /// A server on its own.
     Standalone,
-    /// redis-server on its own.
-    Redis,
+    /// Redis or Valkey.
+    Peer,
 }
 
 /// One server process.
@@ -83,46 +36,69 @@ pub struct Server {
     options: Vec<String>,
     /// Variables and their values.
     environment: Vec<(String, String)>,
-    child: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Server {
     /// A node of a cluster, started and answering.
     pub fn start(binary: &str, options: &[&str]) -> Self {
-        Self::start_at(binary, |_| options.iter().map(|option| (*option).to_owned()).collect())
+        Self::stopped(Kind::Node, binary, options).started()
     }
 
     /// The same with options that name its own port.
     pub fn start_at(binary: &str, options: impl FnOnce(u16) -> Vec<String>) -> Self {
-        Self::start_as(Kind::Node, binary, options)
+        let mut server = Self::stopped(Kind::Node, binary, &[]);
+        server.options = options(server.port);
+        server.started()
     }
 
     /// A server that is in no cluster, started and answering.
     pub fn standalone(binary: &str, options: &[&str]) -> Self {
-        Self::start_as(Kind::Standalone, binary, |_| {
-            options.iter().map(|&option| option.to_owned()).collect()
-        })
+        Self::stopped(Kind::Standalone, binary, options).started()
     }
 
-    /// A redis-server that is in no cluster, started and answering; `None` if there is none on this machine.
+    /// Redis or Valkey, started and answering.
+    ///
+    /// # Panics
+    /// If it is not installed.
+    pub fn peer(peer: Peer, options: &[&str]) -> Self {
+        Self::stopped(Kind::Peer, &peer.binary(), options).started()
+    }
+
+    /// Redis 7.0, if it is installed.
+    #[deprecated = "use `Server::peer`: a test must fail when its peer is missing"]
     pub fn redis(options: &[&str]) -> Option<Self> {
-        let there = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
-        there.is_ok().then(|| {
-            let options = options.iter().map(|&option| option.to_owned()).collect();
-            Self::start_as(Kind::Redis, "redis-server", |_| options)
-        })
+        Peer::Redis7.find().ok().map(|_| Self::peer(Peer::Redis7, options))
     }
 
-    fn start_as(kind: Kind, binary: &str, options: impl FnOnce(u16) -> Vec<String>) -> Self {
+    /// A server that has a port and an empty directory but does not run yet. [`restart`](Self::restart) starts it.
+    pub fn stopped(kind: Kind, binary: &str, options: &[&str]) -> Self {
         let port = free_port();
         // Never one that was there: a run that was cut short leaves the files of its cluster.
         let directory = TempDir::with_prefix(format!("nuthatch-process-{port}-"));
         let directory = directory.expect("the temporary directory is writable");
-        let (options, environment) = (options(port), Vec::new());
-        let mut server =
-            Self { kind, binary: binary.into(), directory, port, options, environment, child: None };
-        server.restart();
-        server
+        let options = options.iter().map(|&option| option.to_owned()).collect();
+        Self { kind, binary: binary.into(), directory, port, options, environment: Vec::new(), process: None }
+    }
+
+    fn started(mut self) -> Self {
+        self.restart();
+        self
+    }
+
+    /// Where clients connect.
+    pub fn address(&self) -> SocketAddr {
+        ([127, 0, 0, 1], self.port).into()
+    }
+
+    /// The data directory. The file `log` in it receives the server's output.
+    pub fn dir(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Sets the binary for the next start, as an upgrade does.
+    pub fn set_binary(&mut self, binary: &str) {
+        self.binary = binary.into();
     }
 
     /// Sets a variable of its environment, and starts it anew with that.
@@ -134,13 +110,13 @@ impl Server {
     /// The command line for a node in its directory.
     fn invocation(&self, port: u16) -> Command {
         let mut command = Command::new(&self.binary);
-        if self.kind != Kind::Redis {
+        if self.kind != Kind::Peer {
             command.arg("server");
         }
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1"]);
         command.args(match self.kind {
             Kind::Node => ["--cluster-enabled", "yes"],
-            Kind::Standalone | Kind::Redis => ["--enable-debug-command", "yes"],
+            Kind::Standalone | Kind::Peer => ["--enable-debug-command", "yes"],
         });
         command.arg("--dir").arg(self.directory.path()).args(&self.options).stdin(Stdio::null());
         command.envs(self.environment.iter().map(|(variable, value)| (variable, value)));
@@ -148,14 +124,27 @@ impl Server {
     }
 
     /// Starts it again, with what it left in its directory, and waits until it answers.
+    #[track_caller]
     pub fn restart(&mut self) {
+        self.try_restart().unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// Like [`restart`](Self::restart), for a server that may refuse to start. The error has the exit status and the log.
+    pub fn try_restart(&mut self) -> io::Result<()> {
+        let address = self.address();
+        self.spawn()?.wait_until_ready(address)
+    }
+
+    /// Like [`try_restart`](Self::try_restart), but does not wait for an answer.
+    pub fn spawn(&mut self) -> io::Result<&mut Process> {
         self.kill();
-        let log = fs::File::options().create(true).append(true).open(self.directory.path().join("log"));
-        let log = log.expect("its directory is writable");
-        let mut command = self.invocation(self.port);
-        command.stderr(log.try_clone().expect("a descriptor")).stdout(log);
-        self.child = Some(command.spawn().expect("the server's binary runs"));
-        eventually("the server answers PING", || self.try_command(&["PING"]).is_ok());
+        let process = Process::spawn(self.invocation(self.port), &self.dir().join("log"))?;
+        Ok(self.process.insert(process))
+    }
+
+    /// The process, for its id or exit status.
+    pub fn process(&mut self) -> &mut Process {
+        self.process.as_mut().expect("it was started")
     }
 
     /// Gives it another port for its next start.
@@ -170,18 +159,13 @@ impl Server {
 
     /// Kills it, as `kill -9` does.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // It may have ended by itself.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.process = None;
     }
 
     /// Waits until it has ended by itself.
     pub fn wait(&mut self) {
-        let child = self.child.as_mut().expect("it runs");
-        eventually("it ends by itself", || child.try_wait().expect("it is ours").is_some());
-        self.child = None;
+        self.process().wait();
+        self.process = None;
     }
 
     /// Whether it has ended by itself.
@@ -189,8 +173,7 @@ impl Server {
     /// # Panics
     /// If it was not started.
     pub fn has_ended(&mut self) -> bool {
-        let child = self.child.as_mut().expect("it was started");
-        child.try_wait().expect("it is ours").is_some()
+        self.process().status().is_some()
     }
 
     /// Sends it a signal, by its name: STOP has it stand still, CONT go on.
@@ -198,18 +181,20 @@ impl Server {
     /// # Panics
     /// If it does not run.
     pub fn signal(&self, name: &str) {
-        let process = self.child.as_ref().expect("it runs").id().to_string();
-        let sent = Command::new("kill").args([&format!("-{name}"), &process]).status();
-        assert!(sent.expect("there is a `kill`").success(), "no signal {name}");
-        // The threads stop one after the other; on systems that do not show them, soon.
-        let state = |task: fs::DirEntry| {
-            let stat = fs::read_to_string(task.path().join("stat")).unwrap_or_default();
-            stat.rsplit(") ").next().and_then(|rest| rest.chars().next())
+        let signal = match name {
+            "HUP" => Signal::HUP,
+            "INT" => Signal::INT,
+            "QUIT" => Signal::QUIT,
+            "KILL" => Signal::KILL,
+            "TERM" => Signal::TERM,
+            "STOP" => Signal::STOP,
+            "CONT" => Signal::CONT,
+            _ => panic!("unknown signal {name}"),
         };
-        let tasks = || fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-        if name == "STOP" {
-            eventually("all its threads stand still", || tasks().all(|task| state(task) == Some('T')));
-        }
+        let process = self.process.as_ref().expect("it runs");
+        process.signal(signal).expect("the process exists");
+        // The threads stop one after the other.
+        eventually("all its threads are stopped", || signal != Signal::STOP || process.is_paused());
     }
 
     /// What it has logged since it was first started.
@@ -250,14 +235,7 @@ impl Server {
     /// # Errors
     /// If the server is not there or does not answer. An error reply is an answer.
     pub fn try_command(&self, words: &[&str]) -> io::Result<Frame> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
-        stream.set_read_timeout(Some(ANSWER_LIMIT))?;
-        let mut request = format!("*{}\r\n", words.len());
-        for word in words {
-            request.push_str(&format!("${}\r\n{word}\r\n", word.len()));
-        }
-        stream.write_all(request.as_bytes())?;
-        read_frame(&mut stream)
+        Connection::connect(self.address(), TIMEOUT)?.call(words)
     }
 
     /// Runs a command; what it answered as text, an error with its code first.
@@ -286,7 +264,17 @@ impl Server {
 
     /// A field of INFO, if there is one of that name.
     pub fn find_info(&self, field: &str) -> Option<String> {
-        let info = self.command("INFO");
+        self.field("INFO", field)
+    }
+
+    /// A field of CLUSTER INFO.
+    #[track_caller]
+    pub fn cluster_info(&self, field: &str) -> String {
+        self.field("CLUSTER INFO", field).unwrap_or_else(|| panic!("CLUSTER INFO has no field {field}"))
+    }
+
+    fn field(&self, command: &str, field: &str) -> Option<String> {
+        let info = self.command(command);
         let value = |line: &str| line.strip_prefix(field)?.strip_prefix(':').map(str::to_owned);
         info.lines().find_map(value)
     }
@@ -304,10 +292,32 @@ impl Server {
     }
 
     /// A connection that lasts while other things happen.
-    pub fn connect(&self) -> Conversation {
-        let stream = TcpStream::connect(("127.0.0.1", self.port)).expect("it listens");
-        stream.set_read_timeout(Some(ANSWER_LIMIT)).expect("the limit is not nought");
-        Conversation(BufReader::new(stream))
+    pub fn connect(&self) -> Connection {
+        Connection::connect(self.address(), TIMEOUT).expect("it listens")
+    }
+
+    /// The node id.
+    pub fn id(&self) -> String {
+        self.command("CLUSTER MYID")
+    }
+
+    /// Joins the cluster of `member`.
+    #[track_caller]
+    pub fn meet(&self, member: &Self) {
+        self.ok(&format!("CLUSTER MEET 127.0.0.1 {}", member.port));
+    }
+
+    /// Becomes a replica of another member, and waits until the link is up.
+    #[track_caller]
+    pub fn replicate(&self, primary: &Self) {
+        let replicate = format!("CLUSTER REPLICATE {}", primary.id());
+        eventually("the node becomes a replica", || self.command(&replicate) == "OK");
+        eventually("the replication link is up", || self.is_linked());
+    }
+
+    /// Whether this is a replica whose link to its primary is up.
+    pub fn is_linked(&self) -> bool {
+        self.find_info("master_link_status").is_some_and(|link| link == "up")
     }
 
     /// The cluster as this node sees it, comparable between nodes: for each member its id, address and slots.
@@ -319,42 +329,6 @@ impl Server {
             format!("{} {} {slots}", words[0], words[1])
         };
         nodes.lines().map(member).collect()
-    }
-}
-
-/// A connection to a server, line by line.
-#[derive(Debug)]
-pub struct Conversation(BufReader<TcpStream>);
-
-impl Conversation {
-    /// Sends a line; the next one that comes.
-    pub fn say(&mut self, line: &str) -> String {
-        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).expect("it reads");
-        self.hear()
-    }
-
-    /// The next line that comes, without its end.
-    pub fn hear(&mut self) -> String {
-        let mut reply = String::new();
-        self.0.read_line(&mut reply).expect("it answers");
-        reply.trim_end().to_owned()
-    }
-}
-
-fn read_frame(stream: &mut TcpStream) -> io::Result<Frame> {
-    let mut decoder = FrameDecoder::new(FrameLimits::default());
-    let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
-    loop {
-        let count = stream.read(&mut chunk)?;
-        if count == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        received.extend_from_slice(&chunk[..count]);
-        let (done, frame) = decoder.decode(&received).map_err(io::Error::other)?;
-        if let Some(frame) = frame {
-            return Ok(frame);
-        }
-        received.drain(..done);
     }
 }
 

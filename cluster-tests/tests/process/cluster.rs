@@ -3,26 +3,17 @@
 //! They start the server's own binary, kill it without warning, and ask it over RESP, as an operator would.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
-use nuthatch_cluster_tests::process::{Server, eventually, free_ports};
+use nuthatch_harness::{Server, eventually};
 use nuthatch_node::failpoints;
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-#[path = "processes/hidden.rs"]
-mod hidden;
-#[path = "processes/moved.rs"]
-mod moved;
-#[path = "processes/moving.rs"]
-mod moving;
-#[path = "processes/shares.rs"]
-mod shares;
+use crate::{SERVER, join};
 
-const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch-under-test");
+mod hidden;
+mod moved;
+mod moving;
+mod shares;
 
 /// Waits until all nodes see the same cluster of so many members; how they see it.
 #[track_caller]
@@ -361,11 +352,7 @@ fn a_node_outlives_a_hangup() {
 
 /// Two nodes, of which the first has all slots.
 fn all_and_nothing() -> [Server; 2] {
-    let nodes = [(); 2].map(|()| Server::start(SERVER, &["--enable-debug-command", "yes"]));
-    nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    nodes[1].ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port));
-    eventually("both are one cluster", || nodes.iter().all(|node| node.signature().len() == 2));
-    nodes
+    join([(); 2].map(|()| Server::start(SERVER, &["--enable-debug-command", "yes"])))
 }
 
 #[test]
@@ -425,8 +412,8 @@ fn a_script_does_not_leave_out_slots_that_are_about_to_move() {
     let flush = ["EVAL", "return redis.call('FLUSHALL')", "0"];
     let flushes = || nodes[0].try_command(&flush).expect("it answers");
     assert!(flushes().as_error().is_some_and(|error| error.contains("TRYAGAIN")), "{:?}", flushes());
-    let mut scans = TcpStream::connect(("127.0.0.1", nodes[0].port)).expect("it listens");
-    scans.write_all(b"SCAN 0\r\n").expect("it reads");
+    let mut scans = nodes[0].connect();
+    scans.send_line("SCAN 0");
     eventually("who looks at all keys waits", || nodes[0].info("blocked_clients") == "1");
     nodes[1..].iter().for_each(|node| node.signal("CONT"));
     eventually("it is decided", || flushes().as_error().is_none());
@@ -457,109 +444,6 @@ fn deleted_keys_do_not_come_back_with_their_slot() {
     for key in keys {
         eventually("the slot is back", || !nodes[0].command(&format!("GET {key}")).starts_with("MOVED "));
         assert_eq!(nodes[0].command(&format!("EXISTS {key}")), "0");
-    }
-}
-
-/// How many nodes a local cluster has at most.
-const MOST_NODES: u16 = 6;
-
-/// `nuthatch dev`, until it is dropped.
-struct LocalCluster {
-    dev: Child,
-    port: u16,
-    dir: TempDir,
-    /// What it says first. It says nothing before the cluster is ready, and ends if it does not become so.
-    first_line: String,
-}
-
-impl LocalCluster {
-    #[track_caller]
-    fn start(arguments: &[&str]) -> Self {
-        let port = free_ports(MOST_NODES);
-        let dir = TempDir::with_prefix(format!("nuthatch-dev-{port}-"));
-        let dir = dir.expect("the temporary directory is writable");
-        let (dev, first_line) = Self::run(port, dir.path(), arguments);
-        Self { dev, port, dir, first_line }
-    }
-
-    fn run(port: u16, dir: &Path, arguments: &[&str]) -> (Child, String) {
-        let mut command = Command::new(SERVER);
-        command.args(["dev", "--port", &port.to_string(), "--dir"]).arg(dir).args(arguments);
-        let mut dev = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("started");
-        let first = BufReader::new(dev.stdout.take().expect("piped")).lines().next();
-        (dev, first.expect("a line").expect("text"))
-    }
-
-    /// Ends it as Ctrl-C does, and starts it with the same files.
-    fn restart(&mut self, arguments: &[&str]) {
-        let dev = i32::try_from(self.dev.id()).expect("an id");
-        kill_process(Pid::from_raw(dev).expect("an id"), Signal::INT).expect("told");
-        self.dev.wait().expect("ended");
-        (self.dev, self.first_line) = Self::run(self.port, self.dir.path(), arguments);
-    }
-
-    /// What a node answers, if it does: the first is number 0.
-    fn ask(&self, node: u16, line: &str) -> Option<Vec<String>> {
-        let mut connection = TcpStream::connect(("127.0.0.1", self.port + node)).ok()?;
-        connection.write_all(format!("{line}\r\nQUIT\r\n").as_bytes()).ok()?;
-        Some(BufReader::new(connection).lines().map_while(Result::ok).collect())
-    }
-
-    /// The id of a node's process, if it answers.
-    fn process(&self, node: u16) -> Option<i32> {
-        let lines = self.ask(node, "INFO server")?;
-        lines.iter().find_map(|line| line.strip_prefix("process_id:")?.trim().parse().ok())
-    }
-}
-
-impl Drop for LocalCluster {
-    fn drop(&mut self) {
-        self.dev.kill().and_then(|()| self.dev.wait()).expect("ended");
-    }
-}
-
-/// To kill a primary is what many try first.
-#[test]
-fn a_node_of_a_local_cluster_that_ended_is_started_again() {
-    let cluster = LocalCluster::start(&["--primaries", "1", "--replicas", "1"]);
-    let kill = |node| {
-        let killed = cluster.process(node).expect("it answers");
-        kill_process(Pid::from_raw(killed).expect("an id"), Signal::KILL).expect("killed");
-        killed
-    };
-    let killed = kill(0);
-    eventually("it answers again", || cluster.process(0).is_some_and(|process| process != killed));
-    // Both copies: what was in them is lost, and the cluster is for trying.
-    let killed = [kill(0), kill(1)];
-    let is_back = |node: u16| cluster.process(node).is_some_and(|process| !killed.contains(&process));
-    eventually("both answer again", || is_back(0) && is_back(1));
-    let takes_a_write = |node| cluster.ask(node, "SET a 1").is_some_and(|lines| lines[0] == "+OK");
-    eventually("one of them takes writes", || takes_a_write(0) || takes_a_write(1));
-}
-
-#[test]
-fn a_local_cluster_starts_again_after_a_failover() {
-    let arguments = ["--primaries", "2", "--replicas", "1"];
-    let mut cluster = LocalCluster::start(&arguments);
-    let ordered = cluster.ask(2, "CLUSTER FAILOVER").expect("it answers");
-    assert_eq!(ordered[0], "+OK");
-    cluster.restart(&arguments);
-    assert!(cluster.first_line.starts_with("A cluster of 4 nodes is ready"), "{}", cluster.first_line);
-}
-
-#[test]
-fn a_local_cluster_with_a_password_becomes_ready() {
-    let options = ["--primaries", "1", "--replicas", "0", "--", "--requirepass", "foo"];
-    let first = &LocalCluster::start(&options).first_line;
-    assert!(first.starts_with("A cluster of 1 nodes is ready"), "{first}");
-}
-
-/// Each was joined by others before it had said that it looked for a cluster itself: one start in five became two clusters.
-#[test]
-fn nodes_that_start_at_once_become_one_cluster() {
-    for _ in 0..8 {
-        let first = &LocalCluster::start(&["--primaries", "3", "--replicas", "1"]).first_line;
-        assert!(first.starts_with("A cluster of 6 nodes is ready"), "{first}");
     }
 }
 

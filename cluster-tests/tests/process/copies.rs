@@ -1,9 +1,9 @@
 //! Shards with replicas, as real processes: copying, following, and taking over.
 
-use nuthatch_cluster_tests::process::{Server, eventually};
+use nuthatch_harness::{Server, eventually};
 use nuthatch_proto::resp::Frame;
 
-const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch-under-test");
+use crate::{SERVER, join};
 
 // A machine that runs many tests at once may pause a process for longer than a lease lasts.
 const OPTIONS: &[&str] = &["--enable-debug-command", "yes", "--cluster-writes-when-cut-off", "yes"];
@@ -31,14 +31,7 @@ fn fill(node: &Server, from: usize) {
 
 /// A primary with all slots, a node that is to copy it, and a third for the majority of the metadata group.
 fn cluster() -> [Server; 3] {
-    let nodes = [(); 3].map(|()| Server::start(SERVER, OPTIONS));
-    nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    for node in &nodes[1..] {
-        node.ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port));
-    }
-    let may_lose_one = |node: &Server| node.command("CLUSTER INFO").contains("cluster_metadata_voters:3");
-    eventually("three nodes vote", || nodes.iter().all(may_lose_one));
-    nodes
+    join([(); 3].map(|()| Server::start(SERVER, OPTIONS)))
 }
 
 fn is_in_sync(primary: &Server, replica: &Server) -> bool {

@@ -1,16 +1,15 @@
-//! Moving in from redis-server while it runs: real processes, where redis-server is installed.
+//! Moving in from redis-server while it runs.
 //!
 //! Our DEBUG DIGEST is another function than Redis's. So whether the data is the same is asked of a second redis-server, which
-//! follows ours: its digest must be the first one's. That shows the way out as well. A test that finds no redis-server says so
-//! and shows nothing.
+//! follows ours: its digest must be the first one's. That shows the way out as well.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use nuthatch_cluster_tests::process::{Server, eventually};
+use nuthatch_harness::{Peer, Server, eventually};
 use nuthatch_proto::resp::Frame;
 
-const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch-under-test");
+use crate::SERVER;
 
 /// Keys of every type, in small and large forms, some with a deadline. A database is a word of its own.
 const FILL: &str = "
@@ -35,15 +34,9 @@ const FILL: &str = "
     redis.call('pfadd', 'log log', 'a', 'b')
     return 'OK'";
 
-/// A redis-server; without one the test says that it shows nothing.
-fn redis(options: &[&str]) -> Option<Server> {
+fn redis(options: &[&str]) -> Server {
     let fixed = ["--save", "", "--repl-diskless-sync-delay", "0", "--repl-timeout", "20"];
-    let redis = Server::redis(&[&fixed, options].concat());
-    if redis.is_none() {
-        #[expect(clippy::print_stderr, reason = "a test that shows nothing says so")]
-        let () = eprintln!("SKIPPED: redis-server is not installed here");
-    }
-    redis
+    Server::peer(Peer::Redis7, &[&fixed, options].concat())
 }
 
 fn ours(options: &[&str]) -> Server {
@@ -77,7 +70,7 @@ fn await_all(follower: &Server, primary: &Server) {
 /// Compares ours with a Redis, by what another Redis gets from ours.
 #[track_caller]
 fn check_same(ours: &Server, primary: &Server) {
-    let Some(witness) = redis(&[]) else { return };
+    let witness = redis(&[]);
     follow(&witness, ours);
     await_link(&witness);
     let digest = witness.command("DEBUG DIGEST");
@@ -112,7 +105,7 @@ fn write_until(stop: &AtomicBool, redis: &Server) -> u64 {
 }
 
 fn moves_in_under_load(options: &[&str]) {
-    let Some(redis) = redis(options) else { return };
+    let redis = redis(options);
     fill(&redis);
     let ours = ours(&[]);
     ours.ok("SET old data");
@@ -148,18 +141,21 @@ fn moves_in_under_load(options: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_redis_that_sends_from_memory_is_taken_over_under_load() {
     moves_in_under_load(&["--repl-diskless-sync", "yes"]);
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_redis_that_sends_a_file_is_taken_over_under_load() {
     moves_in_under_load(&["--repl-diskless-sync", "no"]);
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_link_that_breaks_goes_on_where_it_was() {
-    let Some(redis) = redis(&[]) else { return };
+    let redis = redis(&[]);
     let ours = ours(&["--replicaof", &format!("127.0.0.1 {}", redis.port)]);
     await_link(&ours);
     let lines = ["SELECT 5", "SET a 1", "CLIENT KILL TYPE replica", "SET b 2", "INCR b"];
@@ -177,8 +173,9 @@ fn a_link_that_breaks_goes_on_where_it_was() {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_primary_that_ends_is_followed_again_when_it_is_back() {
-    let Some(mut redis) = redis(&["--requirepass", "secret"]) else { return };
+    let mut redis = redis(&["--requirepass", "secret"]);
     let ours = ours(&["--masterauth", "wrong", "--replica-serve-stale-data", "no"]);
     let say = |redis: &Server, line: &str| redis.converse(&["AUTH secret", line]).swap_remove(1);
     say(&redis, "SET a 1");
@@ -199,8 +196,9 @@ fn a_primary_that_ends_is_followed_again_when_it_is_back() {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn what_does_not_exist_here_ends_the_link_unless_it_may_be_missing() {
-    let Some(redis) = redis(&[]) else { return };
+    let redis = redis(&[]);
     let ours = ours(&[]);
     let load_function = || {
         let library = "#!lua name=one\nredis.register_function('f', function() end)";
@@ -234,8 +232,9 @@ fn what_does_not_exist_here_ends_the_link_unless_it_may_be_missing() {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn keys_whose_time_has_come_are_hidden_until_the_primary_deletes_them() {
-    let Some(redis) = redis(&[]) else { return };
+    let redis = redis(&[]);
     let ours = ours(&[]);
     follow(&ours, &redis);
     await_link(&ours);
@@ -252,8 +251,9 @@ fn keys_whose_time_has_come_are_hidden_until_the_primary_deletes_them() {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn each_node_of_a_cluster_takes_the_keys_of_its_slots() {
-    let Some(redis) = redis(&[]) else { return };
+    let redis = redis(&[]);
     let reply = redis.try_command(&["EVAL", FILL, "0", "0"]).expect("it answers");
     assert_eq!(reply.as_text(), Some("OK"));
     let nodes = [(); 2].map(|()| Server::start(SERVER, &["--io-threads", "2"]));
@@ -305,23 +305,14 @@ fn each_node_of_a_cluster_takes_the_keys_of_its_slots() {
 
 /// The primary of all slots, and its replica.
 fn shard() -> [Server; 2] {
-    let [primary, replica] = [(); 2].map(|()| Server::start(SERVER, &["--enable-debug-command", "yes"]));
-    primary.ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    replica.ok(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port));
-    let replicate = format!("CLUSTER REPLICATE {}", primary.command("CLUSTER MYID"));
-    eventually("it is taken on", || replica.command(&replicate) == "OK");
-    eventually("it follows", || is_linked(&replica));
-    [primary, replica]
-}
-
-fn is_linked(replica: &Server) -> bool {
-    replica.find_info("master_link_status").is_some_and(|link| link == "up")
+    crate::shard(&["--enable-debug-command", "yes"])
 }
 
 /// Only a primary has a stream for it, and none that follows it can take over.
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_redis_follows_the_primary_of_a_shard_and_knows_when_it_is_none() {
-    let Some(redis) = redis(&[]) else { return };
+    let redis = redis(&[]);
     let [first, second] = shard();
     follow(&redis, &first);
     await_link(&redis);
@@ -331,15 +322,16 @@ fn a_redis_follows_the_primary_of_a_shard_and_knows_when_it_is_none() {
     assert_eq!(first.converse(&["SET k 2", "WAIT 1 300"]), ["+OK", ":0"], "who counts has not");
     second.signal("CONT");
     eventually("the replica is in sync", || second.command("CLUSTER FAILOVER") == "OK");
-    eventually("the follower is turned away", || !is_linked(&redis));
+    eventually("the follower is turned away", || !redis.is_linked());
     second.ok("SET k 3");
     follow(&redis, &second);
-    eventually("it follows the other", || is_linked(&redis) && redis.command("GET k") == "3");
+    eventually("it follows the other", || redis.is_linked() && redis.command("GET k") == "3");
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn what_a_node_of_a_cluster_takes_in_its_replicas_have_too() {
-    let Some(redis) = redis(&[]) else { return };
+    let redis = redis(&[]);
     // A cluster has one database.
     let filled = redis.try_command(&["EVAL", FILL, "0", "0"]).expect("it answers");
     assert_eq!(filled.as_text(), Some("OK"));
@@ -355,8 +347,9 @@ fn what_a_node_of_a_cluster_takes_in_its_replicas_have_too() {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn what_a_shard_takes_in_its_next_primary_takes_in_too() {
-    let Some(redis) = redis(&[]) else { return };
+    let redis = redis(&[]);
     redis.ok("SET there 1");
     let [first, second] = shard();
     first.ok("SET own 1");
@@ -378,30 +371,22 @@ fn what_a_shard_takes_in_its_next_primary_takes_in_too() {
 }
 
 /// A Redis that sends its data so slowly that a transfer is never over by itself.
-fn slow_redis() -> Option<Server> {
-    let redis = redis(&["--rdb-key-save-delay", "3000"])?;
+fn slow_redis() -> Server {
+    let redis = redis(&["--rdb-key-save-delay", "3000"]);
     let fill = "for i = 1, 50000 do redis.call('set', 'key:' .. i, string.rep('x', 500)) end return 'OK'";
     let filled = redis.try_command(&["EVAL", fill, "0"]).expect("it answers");
     assert_eq!(filled.as_text(), Some("OK"));
-    Some(redis)
+    redis
 }
 
 const IMPORTS: &str = "READONLY This node is importing keys and refuses writes until CLUSTER IMPORT STOP.";
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_part_of_an_import_is_never_served_as_if_it_were_all() {
-    let Some(mut redis) = slow_redis() else { return };
-    let [mut first, second, witness] = [(); 3].map(|()| Server::start(SERVER, &[]));
-    first.ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    for node in [&second, &witness] {
-        node.ok(&format!("CLUSTER MEET 127.0.0.1 {}", first.port));
-    }
-    let may_lose_one = |node: &Server| node.command("CLUSTER INFO").contains("cluster_metadata_voters:3");
-    eventually("three nodes vote", || may_lose_one(&second) && may_lose_one(&witness));
-    let replicate = format!("CLUSTER REPLICATE {}", first.command("CLUSTER MYID"));
-    eventually("it is taken on", || second.command(&replicate) == "OK");
-    eventually("it follows", || second.find_info("master_link_status").is_some_and(|link| link == "up"));
+    let mut redis = slow_redis();
+    let [mut first, second, _witness] = crate::shard(&[]);
     first.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
     eventually("the replica has a part", || second.command("DBSIZE") != "0");
     assert_eq!(first.command("GET key:1"), LOADING);
@@ -422,8 +407,9 @@ fn a_part_of_an_import_is_never_served_as_if_it_were_all() {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn an_import_that_is_stopped_before_it_was_whole_leaves_nothing() {
-    let Some(mut redis) = slow_redis() else { return };
+    let mut redis = slow_redis();
     let node = Server::start(SERVER, &[]);
     node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
     node.ok("SET own 1");
@@ -446,8 +432,9 @@ fn an_import_that_is_stopped_before_it_was_whole_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_cut_over_is_answered_when_whoever_could_take_over_has_all() {
-    let Some(redis) = redis(&[]) else { return };
+    let redis = redis(&[]);
     let [primary, replica] = shard();
     let heir = replica.command("CLUSTER MYID");
     let could_take_over = || primary.command("CLUSTER SLOTS").contains(&heir);
@@ -463,8 +450,9 @@ fn a_cut_over_is_answered_when_whoever_could_take_over_has_all() {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn groups_of_streams_come_from_redis_and_go_to_it() {
-    let (Some(first), Some(last)) = (redis(&[]), redis(&["--sanitize-dump-payload", "yes"])) else { return };
+    let (first, last) = (redis(&[]), redis(&["--sanitize-dump-payload", "yes"]));
     let ours = ours(&[]);
     let work = |server: &Server, group: &str, base: usize| {
         (base + 1..base + 250)

@@ -1,0 +1,48 @@
+//! Starts servers and talks RESP to them, for tests and benchmarks.
+//!
+//! [`Server`] is what a test uses: Nuthatch or a [`Peer`] on a free loopback port, in a temporary directory. Tools that
+//! build their own command lines use [`Process`], the layer below it. [`Connection`] is the client of both.
+//!
+//! The crate knows a server only as a binary, so it can start any release.
+
+mod connection;
+pub mod launch;
+mod peer;
+mod ports;
+mod process;
+mod server;
+mod wire;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+pub use connection::{AsyncConnection, Connection};
+pub use peer::Peer;
+pub use ports::{free_port, free_ports};
+pub use process::Process;
+pub use rustix::process::Signal;
+pub use server::{Kind, Server};
+
+/// How long a condition or a reply may take on the slowest machine. It only ends a test that has failed.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Waits until the condition holds.
+///
+/// # Panics
+/// If it does not within [`TIMEOUT`].
+#[track_caller]
+pub fn eventually(what: &str, holds: impl FnMut() -> bool) {
+    assert!(wait_until(holds), "never came true: {what}");
+}
+
+/// Waits until the condition holds. Returns false after [`TIMEOUT`].
+pub fn wait_until(mut holds: impl FnMut() -> bool) -> bool {
+    let begun = Instant::now();
+    while !holds() {
+        if begun.elapsed() >= TIMEOUT {
+            return false;
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
+    true
+}

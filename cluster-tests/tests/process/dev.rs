@@ -1,0 +1,110 @@
+//! `nuthatch dev`, the local cluster.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use nuthatch_harness::{Connection, Process, TIMEOUT, eventually, free_ports};
+use nuthatch_proto::resp::Frame;
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::SERVER;
+
+/// How many nodes a local cluster has at most.
+const MOST_NODES: u16 = 6;
+
+/// `nuthatch dev`, until it is dropped.
+struct LocalCluster {
+    dev: Process,
+    port: u16,
+    dir: TempDir,
+    /// What it says first. It says nothing before the cluster is ready, and ends if it does not become so.
+    first_line: String,
+}
+
+impl LocalCluster {
+    #[track_caller]
+    fn start(arguments: &[&str]) -> Self {
+        let port = free_ports(MOST_NODES);
+        let dir = TempDir::with_prefix(format!("nuthatch-dev-{port}-"));
+        let dir = dir.expect("the temporary directory is writable");
+        let (dev, first_line) = Self::run(port, dir.path(), arguments);
+        Self { dev, port, dir, first_line }
+    }
+
+    fn run(port: u16, dir: &Path, arguments: &[&str]) -> (Process, String) {
+        let mut command = Command::new(SERVER);
+        command.args(["dev", "--port", &port.to_string(), "--dir"]).arg(dir.join("nodes")).args(arguments);
+        let log = dir.join("log");
+        fs::write(&log, "").expect("the directory is writable");
+        let dev = Process::spawn(command, &log).expect("started");
+        eventually("it prints a line", || dev.log().contains('\n'));
+        let first = dev.log().lines().next().expect("a line").to_owned();
+        (dev, first)
+    }
+
+    /// Ends it as Ctrl-C does, and starts it with the same files.
+    fn restart(&mut self, arguments: &[&str]) {
+        self.dev.signal(Signal::INT).expect("told");
+        self.dev.wait();
+        (self.dev, self.first_line) = Self::run(self.port, self.dir.path(), arguments);
+    }
+
+    /// What a node answers, if it does: the first is number 0.
+    fn ask(&self, node: u16, line: &str) -> Option<Frame> {
+        Connection::connect(([127, 0, 0, 1], self.port + node).into(), TIMEOUT).ok()?.ask(line).ok()
+    }
+
+    /// The id of a node's process, if it answers.
+    fn process(&self, node: u16) -> Option<i32> {
+        let info = self.ask(node, "INFO server")?;
+        info.as_text()?.lines().find_map(|line| line.strip_prefix("process_id:")?.trim().parse().ok())
+    }
+}
+
+/// To kill a primary is what many try first.
+#[test]
+fn a_node_of_a_local_cluster_that_ended_is_started_again() {
+    let cluster = LocalCluster::start(&["--primaries", "1", "--replicas", "1"]);
+    let kill = |node| {
+        let killed = cluster.process(node).expect("it answers");
+        kill_process(Pid::from_raw(killed).expect("an id"), Signal::KILL).expect("killed");
+        killed
+    };
+    let killed = kill(0);
+    eventually("it answers again", || cluster.process(0).is_some_and(|process| process != killed));
+    // Both copies: what was in them is lost, and the cluster is for trying.
+    let killed = [kill(0), kill(1)];
+    let is_back = |node: u16| cluster.process(node).is_some_and(|process| !killed.contains(&process));
+    eventually("both answer again", || is_back(0) && is_back(1));
+    let takes_a_write =
+        |node| cluster.ask(node, "SET a 1").is_some_and(|reply| reply.as_text() == Some("OK"));
+    eventually("one of them takes writes", || takes_a_write(0) || takes_a_write(1));
+}
+
+#[test]
+fn a_local_cluster_starts_again_after_a_failover() {
+    let arguments = ["--primaries", "2", "--replicas", "1"];
+    let mut cluster = LocalCluster::start(&arguments);
+    let ordered = cluster.ask(2, "CLUSTER FAILOVER").expect("it answers");
+    assert_eq!(ordered, Frame::Simple("OK".into()));
+    cluster.restart(&arguments);
+    assert!(cluster.first_line.starts_with("A cluster of 4 nodes is ready"), "{}", cluster.first_line);
+}
+
+#[test]
+fn a_local_cluster_with_a_password_becomes_ready() {
+    let options = ["--primaries", "1", "--replicas", "0", "--", "--requirepass", "foo"];
+    let first = &LocalCluster::start(&options).first_line;
+    assert!(first.starts_with("A cluster of 1 nodes is ready"), "{first}");
+}
+
+/// Each was joined by others before it had said that it looked for a cluster itself: one start in five became two clusters.
+#[test]
+fn nodes_that_start_at_once_become_one_cluster() {
+    for _ in 0..8 {
+        let first = &LocalCluster::start(&["--primaries", "3", "--replicas", "1"]).first_line;
+        assert!(first.starts_with("A cluster of 6 nodes is ready"), "{first}");
+    }
+}

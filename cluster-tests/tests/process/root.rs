@@ -1,0 +1,33 @@
+//! Tests of real server processes: `cargo test --test process`.
+//!
+//! The node's manifest declares this target, so that it tests the `nuthatch` binary and builds no simulator.
+
+mod cluster;
+mod copies;
+mod dev;
+mod durability;
+mod following_redis;
+mod stopping;
+
+use nuthatch_harness::{Server, eventually};
+
+const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch");
+
+/// Forms a cluster whose first node has all slots. With three nodes or more, waits until it can lose one.
+fn join<const N: usize>(nodes: [Server; N]) -> [Server; N] {
+    nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383");
+    nodes[1..].iter().for_each(|node| node.meet(&nodes[0]));
+    eventually("all nodes know each other", || nodes.iter().all(|node| node.signature().len() == N));
+    let may_lose_one = |node: &Server| {
+        node.cluster_info("cluster_metadata_voters").parse().is_ok_and(|voters: u8| voters >= 3)
+    };
+    eventually("three nodes vote", || N < 3 || nodes.iter().all(may_lose_one));
+    nodes
+}
+
+/// Starts a primary with all slots, its replica, and `N - 2` nodes without slots.
+fn shard<const N: usize>(options: &[&str]) -> [Server; N] {
+    let nodes = join([(); N].map(|()| Server::start(SERVER, options)));
+    nodes[1].replicate(&nodes[0]);
+    nodes
+}
