@@ -18,3 +18,4 @@ pub mod slot;
 
 /// The version of Redis whose commands and error texts these are.
 pub const REDIS_VERSION: &str = "7.2.4";
+pub mod splitmix;

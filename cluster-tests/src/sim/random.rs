@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use nuthatch_proto::splitmix;
+
 /// A generator.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
@@ -19,10 +21,7 @@ impl Random {
 
     /// The next 64 bits.
     pub fn bits(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        splitmix::next(&mut self.0)
     }
 
     /// A number in the range, which must not be empty.

@@ -4,6 +4,7 @@
 //! them for the length of a batch, so that no counter is shared on the way of a command.
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::splitmix;
 
 use crate::effect::EffectSink;
 use crate::notice::{Classes, NoNotices, NoticeSink};
@@ -114,11 +115,7 @@ impl Rng {
     /// The next 64 bits.
     #[inline]
     pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        splitmix::next(&mut self.0)
     }
 
     /// A number below `bound`; 0 if that is 0.

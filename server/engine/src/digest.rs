@@ -13,6 +13,7 @@ use std::fmt;
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
+use nuthatch_proto::splitmix::finalize;
 
 use crate::audit::Excerpt;
 use crate::effect::{Effect, record};
@@ -94,7 +95,7 @@ impl Digest {
         let (stripes, words) = words.as_chunks::<3>();
         let sums = stripes.iter().fold(SEEDS, |sums, stripe| {
             std::array::from_fn(|lane| {
-                mixed(sums[lane] ^ u64::from_le_bytes(stripe[lane])).wrapping_add(SEEDS[lane])
+                finalize(sums[lane] ^ u64::from_le_bytes(stripe[lane])).wrapping_add(SEEDS[lane])
             })
         });
         let last = (!rest.is_empty()).then(|| {
@@ -109,8 +110,8 @@ impl Digest {
     /// The digest of so many bytes, eight in a word.
     fn of_words(words: impl Iterator<Item = u64>, len: usize) -> Self {
         let [first, second, third] = SEEDS;
-        let begin = |seed| mixed(seed ^ len as u64);
-        let add = |sum, word, seed| mixed(sum ^ word).wrapping_add(seed);
+        let begin = |seed| finalize(seed ^ len as u64);
+        let add = |sum, word, seed| finalize(sum ^ word).wrapping_add(seed);
         let sums = (begin(first), begin(second), begin(third));
         let (one, two, three) = words.fold(sums, |(one, two, three), word| {
             (add(one, word, first), add(two, word, second), add(three, word, third))
@@ -138,13 +139,6 @@ impl Digest {
         pair.append(second);
         pair
     }
-}
-
-/// Spreads every bit over all of them, and loses none.
-fn mixed(mut bits: u64) -> u64 {
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
 }
 
 impl fmt::Display for Digest {

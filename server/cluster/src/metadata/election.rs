@@ -11,6 +11,8 @@
 //!
 //! Neighbours: `machine` is the only caller.
 
+use nuthatch_proto::splitmix::mix;
+
 use super::{ELECTION_TICKS, RaftId};
 
 /// The ticks that the node waits in that term: more than [`ELECTION_TICKS`], before which nobody votes against a leader that
@@ -20,14 +22,6 @@ pub(super) fn timeout_ticks(node: RaftId, voters: &[u64], term: u64) -> usize {
     let before = voters.iter().filter(|id| place(**id) < place(node.0)).count();
     let turn = before * ELECTION_TICKS / voters.len().max(1);
     (ELECTION_TICKS + 1 + turn).min(2 * ELECTION_TICKS - 1)
-}
-
-/// The finalizer of SplitMix64: every bit of the input moves about half of the output's.
-fn mix(value: u64) -> u64 {
-    let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    value ^ (value >> 31)
 }
 
 #[cfg(test)]

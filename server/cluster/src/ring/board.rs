@@ -5,6 +5,7 @@
 
 use nuthatch_proto::ids::ShardId;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+use nuthatch_proto::splitmix::mix;
 
 use super::share::{Share, level};
 use super::{MAX_WEIGHT, Member, Move};
@@ -345,12 +346,4 @@ fn runs<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<(Run, T)> {
 fn distance(a: usize, b: usize) -> usize {
     let apart = a.abs_diff(b);
     apart.min(usize::from(SLOT_COUNT) - apart)
-}
-
-/// Scatters a number over all numbers: the finaliser of SplitMix64, the same on every machine.
-fn mix(number: u64) -> u64 {
-    let mut z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
