@@ -146,9 +146,10 @@ impl Stream {
         self.entries.len() + 1 + self.groups.values().map(Group::parts).sum::<usize>()
     }
 
-    /// Whether an entry was deleted from between those that are left, at that ID or later.
+    /// Whether an entry was deleted at that ID or later, and entries are left.
     fn has_gap_from(&self, id: StreamId) -> bool {
-        self.entries.len() > 0 && self.tally.max_deleted >= id.max(self.entries.first_id())
+        let deleted = self.tally.max_deleted;
+        self.entries.len() > 0 && deleted != StreamId::MIN && deleted >= id
     }
 
     /// How many entries were ever added up to an ID, where that can be told without counting.
@@ -158,13 +159,18 @@ impl Stream {
         if added == 0 || id == last || (len == 0 && id < last) {
             return Some(added);
         }
+        if id != StreamId::MIN && id < self.tally.max_deleted {
+            return None;
+        }
         let is_at_front = id <= first && !self.has_gap_from(first);
         is_at_front.then(|| added.saturating_sub(len) + u64::from(id == first))
     }
 
     /// A group's cursor when it has read the next entry, which has that ID.
     pub(crate) fn advanced(&self, cursor: Cursor, id: StreamId) -> Cursor {
-        let counted = cursor.read.filter(|_| !self.has_gap_from(id)).map(|read| read.saturating_add(1));
+        // The counter is off if entries were trimmed or deleted between the cursor and this one.
+        let is_next = cursor.last >= self.entries.first_id() && !self.has_gap_from(cursor.last);
+        let counted = cursor.read.filter(|_| is_next).map(|read| read.saturating_add(1));
         Cursor { last: id, read: counted.or_else(|| self.added_through(id)).filter(|&read| read < u64::MAX) }
     }
 

@@ -149,3 +149,23 @@ fn a_damaged_payload_is_refused_or_is_a_stream_that_can_be_copied() {
         }
     }
 }
+
+/// The expected values are those of Valkey 9.1.
+#[test]
+fn lag_accounts_for_trimmed_and_deleted_entries() {
+    let (one, rest) = ("XREADGROUP GROUP g c COUNT 1 STREAMS s >", "XREADGROUP GROUP g c STREAMS s >");
+    for (commands, expected) in [
+        (&["XTRIM s MAXLEN 2", one][..], "entries-read :5 lag :1"),
+        (&["XTRIM s MAXLEN 2", rest], "entries-read :6 lag :0"),
+        (&["XDEL s 2", one], "entries-read nil lag nil"),
+        (&["XDEL s 2", rest], "entries-read :6 lag :0"),
+        (&["XDEL s 1 2"], "entries-read :1 lag nil"),
+        (&["XDEL s 1 2", one], "entries-read :3 lag :3"),
+    ] {
+        let mut bench = Bench::new();
+        (1..=6).for_each(|id| _ = bench.run(&format!("XADD s {id} f v")));
+        ["XGROUP CREATE s g 0", one].iter().chain(commands).for_each(|command| _ = bench.run(command));
+        let groups = bench.run("XINFO GROUPS s");
+        assert!(groups.ends_with(&format!("{expected}]]")), "{commands:?}: {groups}");
+    }
+}
