@@ -5,6 +5,7 @@
 //! anything is written: the caller routes it again.
 
 mod ahead;
+mod random;
 mod swap;
 
 pub use ahead::{Awaited, NewScore, Sought, Trail};

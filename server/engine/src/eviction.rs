@@ -3,7 +3,8 @@
 //! There is no list of keys in the order of their use: each key bears a [`Stamp`] of when or how often it was used, and
 //! whoever needs room looks at some keys, drawn so that each has the same chance ([`chart`]), and removes the one that is
 //! worth least. They are neighbours in the table of one slot, if it has enough: that is one lock, and all of them can be on
-//! their way from memory at once.
+//! their way from memory at once. That is fair only for keys without hash tags, whose slot says nothing about them. Keys that
+//! share a tag tend to be used alike, so while tagged keys turn up, each key of a sample is drawn independently.
 //!
 //! A key whose time has come goes first, and as one that expired. The others are told of as deleted: to copies, which
 //! never evict anything themselves, and to who follows or watches. Whether there is need, and who pays for it, is the
@@ -42,6 +43,12 @@ const CHANCES_MAX: usize = 32;
 
 /// How many places may turn out to be empty before the chart is drawn anew.
 const MISSES_MAX: usize = 8;
+
+/// For how many samples keys are drawn independently after a tagged key was chosen.
+const INDEPENDENT_SAMPLES: u32 = 256;
+
+/// Neighbours are sampled in whole buckets, about this many more than asked for. Independent samples are as large.
+const BUCKET_SURPLUS: usize = 3;
 
 /// Which keys may be evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,9 +153,26 @@ impl Engine {
 
     /// The key that is to go first, of some.
     fn stalest(&self, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) -> Option<Candidate> {
+        let was_independent = chart.independent > 0;
+        let candidate = self.stalest_of_sample(cx, eviction, chart)?;
+        if !candidate.key.contains(&b'{') {
+            chart.independent = chart.independent.saturating_sub(1);
+            return Some(candidate);
+        }
+        chart.independent = INDEPENDENT_SAMPLES;
+        if was_independent { Some(candidate) } else { self.stalest_of_sample(cx, eviction, chart) }
+    }
+
+    fn stalest_of_sample(
+        &self,
+        cx: &mut Context<'_>,
+        eviction: Eviction,
+        chart: &mut Chart,
+    ) -> Option<Candidate> {
         let mut stalest: Option<Candidate> = None;
         let (mut seen, mut newcomers, mut misses) = (0, 0, 0);
-        let (samples, wants_newcomer) = (eviction.samples(), chart.newcomers > NEWCOMERS);
+        let (is_independent, wants_newcomer) = (chart.independent > 0, chart.newcomers > NEWCOMERS);
+        let samples = eviction.samples().saturating_add(if is_independent { BUCKET_SURPLUS } else { 0 });
         while seen < samples {
             if misses == MISSES_MAX {
                 chart.discard();
@@ -160,14 +184,20 @@ impl Engine {
             let is_open = slot.gate == Gate::Open;
             let mut first: Option<(u64, &Entry)> = None;
             let may_go = |entry: &Entry| is_open && eviction.may_go(entry);
-            slot.sample(dice, samples - seen, may_go, |entry| {
+            let visit = |entry| {
+                let entry: &Entry = entry;
                 seen += 1;
                 newcomers += usize::from(Standing::of(entry.stamp()).is_newcomer);
                 let staleness = self.staleness(eviction.first, entry, cx.now, wants_newcomer);
                 if first.is_none_or(|(before, _)| staleness > before) {
                     first = Some((staleness, entry));
                 }
-            });
+            };
+            if is_independent {
+                slot.random(dice, may_go).into_iter().for_each(visit);
+            } else {
+                slot.sample(dice, samples - before, may_go, visit);
+            }
             if let Some((staleness, entry)) = first
                 && stalest.as_ref().is_none_or(|stalest| staleness > stalest.staleness)
             {
@@ -398,5 +428,24 @@ mod tests {
         assert!(!watching.is_touched());
         evict(&mut bench, Among::All, First::Any, 1);
         assert!(watching.is_touched());
+    }
+
+    #[test]
+    fn a_hash_tag_neither_exposes_nor_protects_its_keys() {
+        for (cold, hot) in [("cold", "{hot}"), ("{cold}", "hot"), ("{cold}", "{hot}")] {
+            let mut bench = Bench::new();
+            for prefix in [cold, hot] {
+                (0..1_000).for_each(|n| bench.check(&format!("SET {prefix}{n} 1"), "+OK"));
+                bench.now += 60_000;
+            }
+            let eviction = Eviction { among: Among::All, first: First::LeastRecent, samples: 5 };
+            let mut chart = Chart::default();
+            for _ in 0..500 {
+                let (engine, mut cx) = bench.parts();
+                assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Key);
+            }
+            let left = bench.run("KEYS *").matches("hot").count();
+            assert!(left >= 980, "{left} keys of {hot} are left beside {cold}");
+        }
     }
 }

@@ -19,3 +19,4 @@ pub(crate) mod slot;
 pub(crate) mod stamp;
 pub(crate) mod standing;
 pub(crate) mod table;
+pub(crate) mod weights;

@@ -13,15 +13,19 @@ use nuthatch_proto::slot::SLOT_COUNT;
 use super::args::{is, parse_integer};
 use super::scan::{self, Page, ScanOptions, Scanned};
 use super::{CommandError, Handled};
-use crate::context::Context;
+use crate::context::{Context, Rng};
 use crate::engine::Engine;
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::slot::Place;
+use crate::store::table::CURSOR_BITS;
 use crate::value::Item;
 
 /// As many keys as are counted and listed at one moment, and so many slots.
 const FEW: usize = 10_000;
 const FEW_SLOTS: usize = 1000;
+
+/// How many slots RANDOMKEY draws before it searches all of them for a live key.
+const SLOT_DRAWS: usize = 16;
 
 /// Whether a command is to see or change the whole database at one moment.
 pub(crate) fn is_momentary(engine: &Engine, db: usize, command: KeyspaceCommand) -> bool {
@@ -136,12 +140,9 @@ pub(super) fn randomkey(
     db: usize,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    // Slots differ little in size, so a random one of those that have keys and then a random key in it is nearly even. The
-    // walk goes on from there to the first slot that has a live key.
-    let occupied = &engine.hash().occupied;
-    let start = cx.rng.below(occupied.count().max(1));
-    let dice = cx.rng.next_u64();
-    for slot in occupied.from(0).skip(start).chain(occupied.from(0).take(start)) {
+    let (now, dice, mut rng) = (cx.now, cx.rng.next_u64(), Rng::new(cx.rng.next_u64()));
+    let drawn = (0..SLOT_DRAWS).map_while(|_| engine.random_slot(db, now, &mut rng));
+    for slot in drawn.chain(engine.hash().occupied.from(0)) {
         let Some(mut guard) = engine.open_slot(db, slot) else { continue };
         if let Some(entry) = guard.random(dice, |entry| alive(entry, cx)) {
             reply.bulk(entry.key());
@@ -155,6 +156,9 @@ pub(super) fn randomkey(
 }
 
 /// Where a SCAN stands: a slot, and a cursor within its table. As text it is one number that is 0 at the end.
+///
+/// Clients keep that number in a double, so it has at most 53 bits. The table's cursor is stored bit-reversed: its low bits are
+/// zero unless the slot is huge, so the number also survives the 14 digits of Lua's `tostring`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cursor {
     slot: usize,
@@ -165,13 +169,22 @@ impl Cursor {
     const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 
     fn from_number(number: u64) -> Self {
-        Self { slot: (number & (u64::from(SLOT_COUNT) - 1)) as usize, bucket: number >> Self::SLOT_BITS }
+        Self {
+            slot: (number & (u64::from(SLOT_COUNT) - 1)) as usize,
+            bucket: Self::reversed(number >> Self::SLOT_BITS),
+        }
     }
 
     fn number(self) -> u64 {
-        self.bucket << Self::SLOT_BITS | self.slot as u64
+        Self::reversed(self.bucket) << Self::SLOT_BITS | self.slot as u64
+    }
+
+    fn reversed(bucket: u64) -> u64 {
+        bucket.reverse_bits() >> (u64::BITS - CURSOR_BITS)
     }
 }
+
+const _: () = assert!(CURSOR_BITS + Cursor::SLOT_BITS <= f64::MANTISSA_DIGITS);
 
 /// Goes on until it has looked at as many keys as were asked for. Empty slots are passed over without limit, as there
 /// are only so many: a small database is returned whole, as by Redis.
@@ -344,6 +357,27 @@ mod tests {
     fn cursors_carry_their_slot() {
         let cursor = Cursor { slot: 12_345, bucket: 77 };
         assert_eq!(Cursor::from_number(cursor.number()), cursor);
+    }
+
+    #[test]
+    fn every_scan_completes_with_cursors_of_14_digits() {
+        let mut bench = Bench::new();
+        for n in 0..5_000 {
+            for write in ["SET {t}m# 1", "HSET h m# 1", "SADD s m#", "ZADD z 1 m#"] {
+                bench.run(&write.replace('#', &n.to_string()));
+            }
+        }
+        for scan in ["SCAN", "HSCAN h", "SSCAN s", "ZSCAN z"] {
+            let (mut cursor, mut seen) = ("0".to_owned(), BTreeSet::new());
+            while cursor != "0" || seen.is_empty() {
+                let reply = bench.run(&format!("{scan} {cursor}"));
+                let mut words = reply[1..].split(['[', ']', ' ']).map(str::to_owned);
+                cursor = words.next().expect("a cursor");
+                assert!(cursor.len() <= 14, "{scan}: {cursor}");
+                seen.extend(words.filter(|word| word.contains('m')));
+            }
+            assert_eq!(seen.len(), 5_000, "{scan}");
+        }
     }
 
     /// What happens between two calls of SCAN.

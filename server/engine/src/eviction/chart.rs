@@ -8,6 +8,7 @@ use super::Among;
 use crate::context::Rng;
 use crate::engine::Engine;
 use crate::store::slot::{Gate, Place, SlotCell};
+use crate::store::weights::Weights;
 use crate::tuning::Uses;
 
 /// A chart serves for this part of the keys it knows of.
@@ -21,8 +22,7 @@ const REMEMBERED: f32 = 512.0;
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Chart {
-    /// Each slot that has keys, with the number of keys up to and with its own, in ascending order.
-    slots: Vec<(u64, Place)>,
+    slots: Weights,
     among: Option<Among>,
     /// Whether there are more in slots that are shut.
     shut: bool,
@@ -30,6 +30,8 @@ pub struct Chart {
     left: u64,
     /// The share of newcomers among the keys that were looked at lately.
     pub(super) newcomers: f32,
+    /// For how many more samples each key is drawn independently.
+    pub(super) independent: u32,
 }
 
 impl Chart {
@@ -40,7 +42,7 @@ impl Chart {
 
     /// How many keys there were that may go.
     pub(super) fn keys(&self) -> u64 {
-        self.slots.last().map_or(0, |(up_to, _)| *up_to)
+        self.slots.keys()
     }
 
     /// Of so many keys that were looked at, so many are newcomers.
@@ -51,13 +53,11 @@ impl Chart {
     /// The slot of some key that may go; none if there is no key.
     pub(super) fn draw(&mut self, engine: &Engine, among: Among, rng: &mut Rng) -> Option<Place> {
         // Where there was no key there may be one now, and whoever asks would be refused memory.
-        if self.left == 0 || self.among != Some(among) || self.slots.is_empty() {
+        if self.left == 0 || self.among != Some(among) || self.keys() == 0 {
             self.renew(engine, among);
         }
         self.left = self.left.saturating_sub(1);
-        let drawn = rng.below(usize::try_from(self.keys()).unwrap_or(usize::MAX)) as u64;
-        let index = self.slots.partition_point(|(up_to, _)| *up_to <= drawn);
-        self.slots.get(index).map(|(_, place)| *place)
+        self.slots.draw(rng)
     }
 
     /// Whether keys that may go are in slots that are not served now, and may be again in a moment.
@@ -71,7 +71,6 @@ impl Chart {
         // Whoever is refused for want of keys that expire comes here each time: that must cost little.
         let has_any =
             |db: &usize| among == Among::All || engine.wheels(*db).is_some_and(|wheels| !wheels.is_empty());
-        let mut keys = 0;
         for db in (0..engine.databases()).filter(has_any) {
             for place in engine.hash().occupied.from(0).map(|slot| Place { db, slot }) {
                 let Some(data) = engine.existing_slot(place).map(SlotCell::lock) else { break };
@@ -82,13 +81,11 @@ impl Chart {
                 match data.gate {
                     _ if own == 0 => {}
                     Gate::Shut => self.shut = true,
-                    Gate::Open => {
-                        keys += own as u64;
-                        self.slots.push((keys, place));
-                    }
+                    Gate::Open => self.slots.push(place, own),
                 }
             }
         }
+        let keys = self.keys();
         self.left = (keys / SERVES).max(SERVES_MIN);
         if engine.hash().tuned.uses() == Uses::Queue {
             engine.hash().queues.suit(keys);

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 
 use super::occupied::Occupied;
 use super::slot::{Gate, SlotCell};
+use super::weights::CachedWeights;
 use crate::expiry::Wheels;
 
 /// One database.
@@ -23,6 +24,8 @@ pub(crate) struct Database {
     pub(crate) slots: Box<[SlotCell]>,
     /// The hints for its keys with deadlines.
     pub(crate) wheels: Wheels,
+    /// For RANDOMKEY. Locked before any slot.
+    pub(crate) weights: Mutex<CachedWeights>,
 }
 
 /// All databases of an engine; each but the first is allocated when it is first used.
@@ -95,7 +98,7 @@ impl Databases {
             for slot in Slot::all().filter(|slot| self.is_shut(*slot)) {
                 slots[slot.index()].lock().gate = Gate::Shut;
             }
-            Database { slots, wheels: Wheels::default() }
+            Database { slots, wheels: Wheels::default(), weights: Mutex::default() }
         })
     }
 

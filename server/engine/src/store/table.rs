@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Segments, and buckets within one, are in the order of their hashes. A SCAN cursor is therefore a point in that order:
-//! everything below it was returned, whatever became of the table in between. It is the leading 40 bits of the order.
+//! everything below it was returned, whatever became of the table in between. It is the leading 39 bits of the order.
 
 mod bucket;
 mod segment;
@@ -24,12 +24,14 @@ use super::prefetch;
 use crate::context::Rng;
 use crate::engine::KeyHash;
 
-/// How many bits of a hash a cursor has.
-const CURSOR_BITS: u32 = 40;
+/// How many bits of a hash a cursor has. With the 14 bits of a slot that makes 53, which a double holds exactly.
+pub(crate) const CURSOR_BITS: u32 = 39;
 /// How many bits the directory may take, so that a cursor can tell the buckets of any segment apart.
-const DEPTH_MAX: u8 = 24;
+const DEPTH_MAX: u8 = 23;
 /// A directory of fewer entries than this becomes one segment again.
 const SMALL: usize = 1024;
+/// How many random positions are probed for an entry before the table is scanned for one.
+const PROBES: usize = 32;
 
 /// A slot's entries by the hash of their keys.
 pub(crate) struct Table(Form);
@@ -254,9 +256,19 @@ impl Table {
         }
     }
 
-    /// An entry that is `wanted`, if there is one: from a bucket the dice choose, or else from the next that has one.
+    /// An entry that is `wanted`, if there is one. The choice is uniform unless wanted entries are rare.
     pub(crate) fn random(&self, dice: u64, wanted: impl Fn(&Entry) -> bool) -> Option<&Entry> {
         let mut rng = Rng::new(dice);
+        let segments = self.segments();
+        // Rejection sampling, as if all segments had the same size.
+        let buckets = if let [only] = segments { only.buckets() } else { segment::LIMIT };
+        for _ in 0..PROBES {
+            let segment = &segments[rng.below(segments.len())];
+            let entry = segment.at(rng.below(buckets), rng.below(bucket::WIDTH));
+            if entry.is_some_and(&wanted) {
+                return entry;
+            }
+        }
         let (mut seen, mut chosen) = (0, None);
         self.sample(dice, 1, wanted, |entry| {
             seen += 1;

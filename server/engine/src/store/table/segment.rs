@@ -66,6 +66,15 @@ impl Segment {
         self.len as usize
     }
 
+    pub(crate) fn buckets(&self) -> usize {
+        self.buckets.len()
+    }
+
+    /// The entry at a position of a bucket, if both exist.
+    pub(crate) fn at(&self, bucket: usize, position: usize) -> Option<&Entry> {
+        self.buckets.get(bucket)?.get(position)
+    }
+
     /// The heap memory of its buckets, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of_val(&*self.buckets)
