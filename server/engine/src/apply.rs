@@ -3,7 +3,7 @@
 //! Applying a slot's effects in their order to a copy of the slot yields the slot. So a record is taken at its word: no
 //! gate is asked, no limit of memory and no clock, for the primary has asked them; what is past its deadline is there
 //! until a record says that it is gone. Those who watch a key hear that it changed. Of those who wait, only who reads
-//! a stream is served, which takes nothing; no notice is told and no effect emitted: that is the primary's.
+//! a stream is served, which takes nothing; no effect is emitted. Keyspace events are published if the context asks for them.
 //!
 //! An effect that cannot have been one of this slot (a pop from an empty list, a key of another type) says that the copy
 //! is none any more ([`Divergence`]), and so does a string that would be longer than any may be. It changes nothing, or
@@ -14,6 +14,7 @@
 
 mod coming;
 mod elements;
+mod events;
 mod long;
 mod slot;
 
@@ -123,7 +124,8 @@ impl Engine {
                 Some(place) => {
                     let mut target = Target::lock(self, cx, place);
                     match first.change.key().zip(loose) {
-                        Some((key, loose)) => coming.note(target.adopt(key, loose))?,
+                        Some((key, loose)) => coming
+                            .note(target.with_events(&first.change, |target| target.adopt(key, loose)))?,
                         None => coming.note(target.apply(&first.change))?,
                     }
                     self.apply_run(target, place, &mut coming)?;
@@ -195,13 +197,13 @@ impl Engine {
 
 impl Target<'_, '_, '_> {
     fn apply(&mut self, change: &Change<'_>) -> Applied {
-        match *change {
-            Change::Effect(effect) => self.take(effect),
+        self.with_events(change, |target| match *change {
+            Change::Effect(effect) => target.take(effect),
             Change::Object { key, bytes, deadline } => {
-                let object = rdb::read_object(bytes, &self.limits());
-                self.put(key, object.ok_or(Divergence::BadValue)?, deadline)
+                let object = rdb::read_object(bytes, &target.limits());
+                target.put(key, object.ok_or(Divergence::BadValue)?, deadline)
             }
-        }
+        })
     }
 
     fn take(&mut self, effect: Effect<'_>) -> Applied {

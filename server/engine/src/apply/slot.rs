@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use nuthatch_proto::ids::Timestamp;
 
+use super::events::{Events, KeyState};
 use super::{Applied, Divergence};
 use crate::context::Context;
+use crate::effect::record::Change;
 use crate::engine::Engine;
 use crate::store::entry::Entry;
 use crate::store::locked::Guard;
@@ -33,6 +35,7 @@ pub(super) struct Target<'e, 'x, 'c> {
     slot: Guard<'e>,
     /// The keys that changed and that somebody waits for.
     awaited: Vec<Box<[u8]>>,
+    events: Events,
 }
 
 impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
@@ -53,7 +56,28 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
 
     fn of(engine: &'e Engine, cx: &'x mut Context<'c>, place: Place, slot: Guard<'e>) -> Self {
         engine.preserve_slot(place, &slot);
-        Self { engine, cx, place, slot, awaited: Vec::new() }
+        Self { engine, cx, place, slot, awaited: Vec::new(), events: Events::default() }
+    }
+
+    /// Applies a change and publishes its keyspace events, unless the slot is not served.
+    #[inline]
+    pub(super) fn with_events(
+        &mut self,
+        change: &Change<'_>,
+        apply: impl FnOnce(&mut Self) -> Applied,
+    ) -> Applied {
+        let is_heard = !self.cx.classes.is_empty() && !self.is_shut();
+        let before = is_heard.then(|| self.state(change));
+        apply(self)?;
+        if let Some(before) = before {
+            let (states, db) = ((before, self.state(change)), self.place.db);
+            self.events.publish(change, states, |(class, event), key| self.cx.notify(db, class, event, key));
+        }
+        Ok(())
+    }
+
+    fn state(&self, change: &Change<'_>) -> Option<KeyState> {
+        self.slot.get(self.hashed(change.key()?)).map(|entry| KeyState { expiry: entry.deadline() })
     }
 
     /// Until when collections stay compact.
