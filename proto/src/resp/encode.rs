@@ -3,8 +3,23 @@
 //!
 //! It writes straight into the connection's output buffer. It checks nothing: a command that announces three elements
 //! writes three.
+//!
+//! A writer may be bounded by a length and by available memory. Past either it stops growing and [is cut](ReplyWriter::is_cut).
+//! So commands need no error handling for their output: whoever bounds the writer checks once, when the command is done.
+
+use std::ops::Range;
 
 use super::double::DoubleText;
+
+/// The error that replaces a reply which was cut.
+pub const REPLY_TOO_LARGE: &str =
+    "ERR reply too large for the reply limit or the available memory; any writes of the request were applied";
+
+/// The longest header: a type, a signed 64-bit number and a line end.
+const HEADER_MAX: usize = 23;
+
+/// Taking back more than this frees its memory at once.
+const SHRINK_FROM: usize = 1 << 20;
 
 /// The protocol version a connection speaks.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -19,20 +34,26 @@ pub enum Protocol {
 /// Where in the output a reply began, or an array's header waits for its length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub struct Mark(usize);
+pub struct Mark {
+    at: usize,
+    failed: bool,
+}
 
 /// Writes replies to the end of a buffer.
 pub struct ReplyWriter<'a> {
     out: &'a mut Vec<u8>,
     protocol: Protocol,
     most: usize,
+    can_allocate: Option<fn(usize) -> bool>,
+    /// Output was dropped because the buffer could not grow.
+    failed: bool,
 }
 
 impl<'a> ReplyWriter<'a> {
     /// A writer that appends to `out`.
     #[inline]
     pub fn new(out: &'a mut Vec<u8>, protocol: Protocol) -> Self {
-        Self { out, protocol, most: usize::MAX }
+        Self { out, protocol, most: usize::MAX, can_allocate: None, failed: false }
     }
 
     /// Leaves out every string that would begin behind so many bytes. The reply is broken then: whoever sends it looks how long
@@ -41,6 +62,35 @@ impl<'a> ReplyWriter<'a> {
     #[must_use]
     pub fn up_to(self, most: usize) -> Self {
         Self { most, ..self }
+    }
+
+    /// Asks `can_allocate` before the buffer grows to a new capacity. If it or the allocator refuses, the reply is cut.
+    #[inline]
+    #[must_use]
+    pub fn fallible(self, can_allocate: fn(usize) -> bool) -> Self {
+        Self { can_allocate: Some(can_allocate), ..self }
+    }
+
+    /// Makes room for `more` bytes; false if they must be dropped.
+    #[inline]
+    fn reserve(&mut self, more: usize) -> bool {
+        self.out.capacity() - self.out.len() >= more || self.grow(more)
+    }
+
+    #[cold]
+    fn grow(&mut self, more: usize) -> bool {
+        let Some(can_allocate) = self.can_allocate else {
+            self.out.reserve(more);
+            return true;
+        };
+        let (len, capacity) = (self.out.len(), self.out.capacity());
+        // When memory is short, a smaller step may still fit.
+        let steps = [capacity, capacity / 4].map(|step| (capacity + step).min(self.most).max(len + more));
+        self.failed = self.is_cut()
+            || !steps
+                .into_iter()
+                .any(|new| can_allocate(new) && self.out.try_reserve_exact(new - len).is_ok());
+        !self.failed
     }
 
     /// The protocol it writes.
@@ -65,36 +115,60 @@ impl<'a> ReplyWriter<'a> {
         self.out.len()
     }
 
-    /// Whether strings are left out already ([`Self::up_to`]).
+    /// Whether the reply is incomplete and must not be sent ([`Self::up_to`], [`Self::fallible`]).
     #[inline]
     pub fn is_cut(&self) -> bool {
-        self.out.len() > self.most
+        self.failed || self.out.len() > self.most
+    }
+
+    /// Replaces what was written since the mark with [`REPLY_TOO_LARGE`].
+    #[cold]
+    pub fn refuse(&mut self, mark: Mark) {
+        self.rewind(mark);
+        ReplyWriter::new(self.out, self.protocol).error(REPLY_TOO_LARGE);
     }
 
     /// This place in the output.
+    #[inline]
     pub fn mark(&self) -> Mark {
-        Mark(self.out.len())
+        Mark { at: self.out.len(), failed: self.failed }
     }
 
     /// What was written since the mark.
     pub fn since(&self, mark: Mark) -> &[u8] {
-        self.out.get(mark.0..).unwrap_or_default()
+        self.out.get(mark.at..).unwrap_or_default()
     }
 
     /// Takes back all that was written since the mark.
     pub fn rewind(&mut self, mark: Mark) {
-        self.out.truncate(mark.0);
+        let dropped = self.since(mark).len();
+        self.out.truncate(mark.at);
+        if dropped > SHRINK_FROM.max(mark.at) {
+            self.out.shrink_to_fit();
+        }
+        self.failed = mark.failed;
     }
 
     /// Bytes that are RESP already.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
-        self.out.extend_from_slice(bytes);
+        if self.reserve(bytes.len()) {
+            self.out.extend_from_slice(bytes);
+        }
+    }
+
+    /// Appends a copy of earlier output, between two values of [`Self::written`].
+    pub fn repeat(&mut self, range: Range<usize>) {
+        if self.reserve(range.len()) {
+            self.out.extend_from_within(range);
+        }
     }
 
     #[inline]
     fn line(&mut self, kind: u8, text: &[u8]) {
-        self.out.reserve(text.len() + 3);
+        if !self.reserve(text.len() + 3) {
+            return;
+        }
         self.out.push(kind);
         self.out.extend_from_slice(text);
         self.out.extend_from_slice(b"\r\n");
@@ -104,10 +178,10 @@ impl<'a> ReplyWriter<'a> {
     fn header(&mut self, kind: u8, number: i64) {
         // Small numbers are nearly all headers there are.
         match number {
-            0..=9 => self.out.extend_from_slice(&[kind, b'0' + number as u8, b'\r', b'\n']),
+            0..=9 => self.raw(&[kind, b'0' + number as u8, b'\r', b'\n']),
             10..=99 => {
                 let (tens, ones) = (b'0' + (number / 10) as u8, b'0' + (number % 10) as u8);
-                self.out.extend_from_slice(&[kind, tens, ones, b'\r', b'\n']);
+                self.raw(&[kind, tens, ones, b'\r', b'\n']);
             }
             _ => self.line(kind, itoa::Buffer::new().format(number).as_bytes()),
         }
@@ -122,7 +196,7 @@ impl<'a> ReplyWriter<'a> {
     /// `+OK`.
     #[inline]
     pub fn ok(&mut self) {
-        self.out.extend_from_slice(b"+OK\r\n");
+        self.raw(b"+OK\r\n");
     }
 
     /// An error, its code first (`ERR no such key`). Line breaks in the text become spaces, and go at its end, as in Redis.
@@ -134,6 +208,9 @@ impl<'a> ReplyWriter<'a> {
     pub fn error_bytes(&mut self, text: &[u8]) {
         let is_break = |&b: &u8| b == b'\r' || b == b'\n';
         let len = text.iter().rposition(|b| !is_break(b)).map_or(0, |last| last + 1);
+        if !self.reserve(len + 3) {
+            return;
+        }
         self.out.push(b'-');
         self.out.extend(text[..len].iter().map(|b| if is_break(b) { b' ' } else { *b }));
         self.out.extend_from_slice(b"\r\n");
@@ -154,10 +231,9 @@ impl<'a> ReplyWriter<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        if self.is_cut() {
+        if self.is_cut() || !self.reserve(HEADER_MAX + bytes.len() + 2) {
             return;
         }
-        self.out.reserve(bytes.len() + 16);
         self.header(b'$', i64::try_from(bytes.len()).unwrap_or(i64::MAX));
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
@@ -275,10 +351,17 @@ impl<'a> ReplyWriter<'a> {
     }
 
     fn finish(&mut self, mark: Mark, kind: u8, len: usize) {
+        self.insert(mark, |reply| reply.header(kind, i64::try_from(len).unwrap_or(i64::MAX)));
+    }
+
+    /// Inserts what `write` writes at the mark. Moves what was written since.
+    pub fn insert(&mut self, mark: Mark, write: impl FnOnce(&mut Self)) {
         let end = self.out.len();
-        self.header(kind, i64::try_from(len).unwrap_or(i64::MAX));
-        let header = self.out.len() - end;
-        self.out[mark.0..].rotate_right(header);
+        write(self);
+        if !self.is_cut() {
+            let inserted = self.out.len() - end;
+            self.out[mark.at..].rotate_right(inserted);
+        }
     }
 }
 
@@ -334,5 +417,31 @@ mod tests {
             "*12\r\n:0\r\n:1\r\n:2\r\n:3\r\n:4\r\n:5\r\n:6\r\n:7\r\n:8\r\n:9\r\n:0\r\n:1\r\n",
             "*12\r\n:0\r\n:1\r\n:2\r\n:3\r\n:4\r\n:5\r\n:6\r\n:7\r\n:8\r\n:9\r\n:0\r\n:1\r\n",
         );
+    }
+
+    #[test]
+    fn no_kind_of_output_grows_past_the_available_memory() {
+        let kinds: [fn(&mut ReplyWriter<'_>); 8] = [
+            |r| r.bulk(b"text"),
+            |r| r.integer(12_345),
+            |r| r.array(1),
+            |r| r.null(),
+            |r| r.error("ERR no"),
+            |r| r.double(0.5),
+            |r| r.verbatim("txt", b"text"),
+            |r| r.repeat(0..5),
+        ];
+        for write in kinds {
+            let mut out = b"+OK\r\n".to_vec();
+            let mut reply = ReplyWriter::new(&mut out, Protocol::Resp3).fallible(|bytes| bytes <= 1000);
+            let begin = reply.mark();
+            (0..1000).for_each(|_| write(&mut reply));
+            // Rewinding a later part must not hide that an earlier one is missing.
+            reply.rewind(reply.mark());
+            assert!(reply.is_cut() && (750..=1000).contains(&reply.written()), "{}", reply.written());
+            reply.refuse(begin);
+            assert!(!reply.is_cut());
+            assert_eq!(out, format!("+OK\r\n-{REPLY_TOO_LARGE}\r\n").as_bytes());
+        }
     }
 }

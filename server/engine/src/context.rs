@@ -33,6 +33,8 @@ pub struct Context<'a> {
     /// Whether a key is there for as long as it was not deleted, whatever its deadline: the command comes from the server
     /// that is followed, for which it was there.
     pub sees_expired: bool,
+    /// Whether the process can afford so many more bytes. Asked before a large allocation whose size a client chooses.
+    pub can_allocate: fn(usize) -> bool,
     /// What the running command changed, while somebody attends to it.
     pub(crate) touched: Touched,
     /// Where that goes until all commands of a transaction are done, instead of being worked off.
@@ -54,6 +56,7 @@ impl<'a> Context<'a> {
             keep_expired: false,
             for_script: false,
             sees_expired: false,
+            can_allocate: |_| true,
             touched: Touched::default(),
             held_back: None,
         }

@@ -33,6 +33,7 @@ pub(crate) struct Bench {
     pub(crate) no_touch: bool,
     /// Whether they are seen.
     pub(crate) sees_expired: bool,
+    pub(crate) can_allocate: fn(usize) -> bool,
     effects: Journal,
     notices: Journal,
 }
@@ -107,6 +108,7 @@ impl Bench {
             for_script: false,
             no_touch: false,
             sees_expired: false,
+            can_allocate: |_| true,
             effects: Journal::default(),
             notices: Journal::default(),
         }
@@ -136,6 +138,7 @@ impl Bench {
         cx.for_script = self.for_script;
         cx.no_touch = self.no_touch;
         cx.sees_expired = self.sees_expired;
+        cx.can_allocate = self.can_allocate;
         let spec = spec(args);
         match spec.handler {
             Handler::Keyspace(command) => {

@@ -311,7 +311,12 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key:
     if is_told {
         cx.effects.begin(slots.db(), Running::Serving);
     }
-    command::meet(&waiter.demand, cx, slots, key, &mut ReplyWriter::new(&mut out, waiter.protocol));
+    let mut reply = ReplyWriter::new(&mut out, waiter.protocol).fallible(cx.can_allocate);
+    let begin = reply.mark();
+    command::meet(&waiter.demand, cx, slots, key, &mut reply);
+    if reply.is_cut() {
+        reply.refuse(begin);
+    }
     if is_told {
         cx.effects.done(true);
         cx.effects.end();

@@ -14,11 +14,12 @@ mod span;
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+use super::allocation::{admit, admit_growth};
 use super::{CommandError, Handled, args};
 use crate::context::Context;
 use crate::notice::Classes;
 use crate::store::entry::Origin;
-use crate::store::locked::{LockedSlots, NewDeadline};
+use crate::store::locked::LockedSlots;
 
 const BAD_OFFSET: CommandError = CommandError::Other("ERR bit offset is not an integer or out of range");
 const BAD_BIT: CommandError = CommandError::Other("ERR bit is not an integer or out of range");
@@ -72,16 +73,15 @@ pub(super) fn setbit(
                 reply.integer(i64::from(before));
                 return Ok(());
             }
+            admit_growth(cx, &string, byte + 1)?;
             string.write_at(cx, byte, &[if on { bits | mask } else { bits & !mask }]);
             before
         }
         None => {
+            admit(cx, byte + 1)?;
             let mut bytes = vec![0; byte + 1];
             bytes[byte] = if on { mask } else { 0 };
-            slots.set_string(cx, key, &bytes, NewDeadline::Clear);
-            if let Some(mut string) = slots.string_mut(cx, key)? {
-                string.set_origin(Origin::Edited);
-            }
+            slots.put_string(cx, key, bytes);
             false
         }
     };

@@ -6,10 +6,12 @@
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+use super::allocation::admit;
 use super::args::{int, is};
 use super::{CommandError, Handled};
 use crate::context::Context;
 use crate::notice::Classes;
+use crate::store::entry::Entry;
 use crate::store::locked::LockedSlots;
 
 pub(super) fn del(
@@ -188,9 +190,10 @@ pub(super) fn copy(
     if db == slots.db() && from == to {
         return Err(CommandError::SameObject);
     }
-    let copied =
-        slots.read_entry(cx, from).is_some() && (options.replace || slots.entry_in(cx, db, to).is_none());
+    let size = slots.read_entry(cx, from).map(Entry::memory_bytes);
+    let copied = size.is_some() && (options.replace || slots.entry_in(cx, db, to).is_none());
     if copied {
+        admit(cx, size.unwrap_or(0))?;
         slots.copy_key(cx, from, db, to);
         cx.notify(db, Classes::GENERIC, "copy_to", to);
     }

@@ -197,8 +197,7 @@ pub(super) fn scan(
 ) -> Handled {
     let mut cursor = Cursor::from_number(scan::cursor(args.at(1))?);
     let options = ScanOptions::parse(args.skip(2), Scanned::Keys)?;
-    let mut room = Vec::new();
-    let mut page = Page::new(&options, &mut room, reply.protocol());
+    let mut page = Page::new(&options, reply);
     let mut dead = Vec::new();
     let of_kind = |entry: &Entry| options.kind.is_none_or(|kind| is(kind, entry.kind().name()));
     while !page.is_full() {
@@ -235,8 +234,7 @@ pub(super) fn scan(
     if cursor.slot == usize::from(SLOT_COUNT) {
         cursor = Cursor { slot: 0, bucket: 0 };
     }
-    let written = page.written();
-    scan::finish(reply, cursor.number(), written, &room);
+    page.finish(cursor.number());
     Ok(())
 }
 

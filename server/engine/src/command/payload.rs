@@ -7,11 +7,11 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+use super::allocation::admit;
 use super::{CommandError, Handled, args};
 use crate::context::Context;
 use crate::notice::Classes;
 use crate::rdb::{self, BadPayload, Version};
-use crate::store::entry::Entry;
 use crate::store::locked::LockedSlots;
 use crate::store::stamp::Used;
 use crate::tuning::EncodingNames;
@@ -34,8 +34,11 @@ pub(super) fn dump(
         // Who knows the names of 7.0 alone may also give the payload to a server of that version.
         EncodingNames::Redis70 => Version::Oldest,
     };
-    match slots.read_entry(cx, args.at(1)).map(Entry::value) {
-        Some(value) => reply.bulk(&rdb::dump(value, version)),
+    match slots.read_entry(cx, args.at(1)) {
+        Some(entry) => {
+            admit(cx, entry.memory_bytes())?;
+            reply.bulk(&rdb::dump(entry.value(), version));
+        }
         None => reply.null(),
     }
     Ok(())

@@ -21,6 +21,8 @@ use crate::value::{Collection, Item};
 const WALK: usize = 3;
 /// Bytes at which a reply of repeated elements is given up.
 const REPLY_MAX: usize = 512 << 20;
+/// The bytes of the shortest element in a reply, an empty bulk string.
+const ELEMENT_MIN: usize = 6;
 
 /// How many elements are wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,6 +91,7 @@ impl Draw {
                 distinct(collection, count, rng, |element| write(reply, element));
                 Ok(())
             }
+            Self::Repeated(count) if count > REPLY_MAX / ELEMENT_MIN => Err(OUT_OF_RANGE),
             Self::Repeated(count) => {
                 let bound = reply.written().saturating_add(REPLY_MAX);
                 // Finding one in a compact collection is a walk, so one walk serves them all.
@@ -225,7 +228,7 @@ mod tests {
         let mut reply = ReplyWriter::new(&mut out, nuthatch_proto::resp::Protocol::Resp2);
         let filler = vec![b'x'; 1 << 20];
         let drawn =
-            Draw::Repeated(1 << 40).run(&hash(1), &mut rng, &mut reply, |reply, _| reply.raw(&filler));
+            Draw::Repeated(1 << 20).run(&hash(1), &mut rng, &mut reply, |reply, _| reply.raw(&filler));
         assert_eq!(drawn, Err(OUT_OF_RANGE));
     }
 }

@@ -5,10 +5,10 @@
 //! match or not, and writes those that match. A step cannot be divided, so a page may be longer than COUNT, and a compact
 //! collection comes whole.
 //!
-//! The elements are written to a buffer of their own: the reply begins with the next cursor, which is known last.
+//! The reply begins with the next cursor, which is known last, so it is inserted before the elements.
 
 use nuthatch_proto::glob::{self, Case};
-use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
+use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 
 use super::args::{integer, is};
 use super::elements;
@@ -90,18 +90,19 @@ impl<'a> ScanOptions<'a> {
 }
 
 /// One call's elements.
-pub(super) struct Page<'a> {
+pub(super) struct Page<'a, 'w> {
     options: &'a ScanOptions<'a>,
-    reply: ReplyWriter<'a>,
+    reply: &'a mut ReplyWriter<'w>,
+    begin: Mark,
     shown: usize,
     steps: usize,
     written: usize,
 }
 
-impl<'a> Page<'a> {
-    /// An empty page, whose elements are kept in `room`.
-    pub(super) fn new(options: &'a ScanOptions<'a>, room: &'a mut Vec<u8>, protocol: Protocol) -> Self {
-        Self { options, reply: ReplyWriter::new(room, protocol), shown: 0, steps: 0, written: 0 }
+impl<'a, 'w> Page<'a, 'w> {
+    /// An empty page.
+    pub(super) fn new(options: &'a ScanOptions<'a>, reply: &'a mut ReplyWriter<'w>) -> Self {
+        Self { options, begin: reply.mark(), reply, shown: 0, steps: 0, written: 0 }
     }
 
     /// Begins another step, unless enough was shown.
@@ -115,9 +116,9 @@ impl<'a> Page<'a> {
         self.shown >= self.options.count
     }
 
-    /// How many parts of elements were written.
-    pub(super) fn written(&self) -> usize {
-        self.written
+    /// Completes the reply with the next cursor.
+    pub(super) fn finish(self, cursor: u64) {
+        self.reply.insert(self.begin, |reply| header(reply, cursor, self.written));
     }
 
     /// Is shown an element: whether it belongs on the page.
@@ -137,17 +138,16 @@ impl<'a> Page<'a> {
 
     /// Writes a part of an element that was admitted.
     pub(super) fn write(&mut self, part: Item<'_>) {
-        elements::bulk(&mut self.reply, part);
+        elements::bulk(self.reply, part);
         self.written += 1;
     }
 }
 
-/// Replies with the next cursor and the parts of a page, of which there are so many.
-pub(super) fn finish(reply: &mut ReplyWriter<'_>, cursor: u64, written: usize, page: &[u8]) {
+/// What precedes the parts of a page, of which there are so many.
+fn header(reply: &mut ReplyWriter<'_>, cursor: u64, written: usize) {
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
     reply.array(written);
-    reply.raw(page);
 }
 
 /// Runs `xSCAN key cursor [options]`; `step` shows the page the elements at a cursor and answers the next.
@@ -157,25 +157,23 @@ pub(super) fn collection<C: Collection>(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
     scanned: Scanned,
-    step: impl Fn(&C, u64, &mut Page<'_>, &ScanOptions<'_>) -> u64,
+    step: impl Fn(&C, u64, &mut Page<'_, '_>, &ScanOptions<'_>) -> u64,
 ) -> Handled {
     let mut cursor = cursor(args.at(2))?;
     let Some(collection) = slots.read::<C>(cx, args.at(1))? else {
         // Without a key, the options are not looked at.
-        finish(reply, 0, 0, &[]);
+        header(reply, 0, 0);
         return Ok(());
     };
     let options = ScanOptions::parse(args.skip(3), scanned)?;
-    let mut room = Vec::new();
-    let mut page = Page::new(&options, &mut room, reply.protocol());
+    let mut page = Page::new(&options, reply);
     while page.goes_on() {
         cursor = step(collection, cursor, &mut page, &options);
         if cursor == 0 {
             break;
         }
     }
-    let written = page.written();
-    finish(reply, cursor, written, &room);
+    page.finish(cursor);
     Ok(())
 }
 

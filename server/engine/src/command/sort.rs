@@ -15,6 +15,7 @@ use std::ops::Range;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
+use super::allocation::{Meter, PER_ELEMENT, admit};
 use super::args::{integer, is};
 use super::{CommandError, Handled};
 use crate::context::Context;
@@ -152,8 +153,14 @@ fn run(
         Some(ValueRef::String(_) | ValueRef::Object(Object::Hash(_) | Object::Stream(_))) => {
             return Err(CommandError::WrongType);
         }
-        Some(ValueRef::Object(object)) if options.keeps_order => as_they_are(object, &options, ordered),
+        Some(ValueRef::Object(object)) if options.keeps_order => {
+            let copied =
+                if let Object::Set(_) = object { object.len() } else { options.wanted(object.len()).len() };
+            admit_copy(cx, object, copied)?;
+            as_they_are(object, &options, ordered)
+        }
         Some(ValueRef::Object(object)) => {
+            admit_copy(cx, object, object.len())?;
             let elements = all(object);
             let wanted = options.wanted(elements.len());
             let order = Order { by: options.by, alpha: options.alpha, descending: options.descending };
@@ -166,12 +173,17 @@ fn run(
     match options.store {
         None => write(cx, slots, &sorted, &options.get, reply),
         Some(destination) => {
-            let list = listed(cx, slots, &sorted, &options.get);
+            let list = listed(cx, slots, &sorted, &options.get)?;
             reply.count(list.len());
             slots.store(cx, destination, list, Classes::LIST, "sortstore");
         }
     }
     Ok(())
+}
+
+/// Admits a copy of so many elements of average size.
+fn admit_copy(cx: &Context<'_>, object: &Object, elements: usize) -> Handled {
+    admit(cx, elements * (object.memory_bytes() / object.len().max(1) + PER_ELEMENT))
 }
 
 /// All elements, in the order of the value.
@@ -231,6 +243,9 @@ fn write(
             reply.bulk(element);
         }
         for pattern in get {
+            if reply.is_cut() {
+                return;
+            }
             reply.bulk_or_null(pattern.look_up(cx, slots, element).as_deref());
         }
     }
@@ -241,19 +256,21 @@ fn listed(
     slots: &mut LockedSlots<'_>,
     sorted: &[Vec<u8>],
     get: &[Pattern<'_>],
-) -> List {
+) -> Result<List, CommandError> {
     let limits = slots.tuned().limits();
-    let mut list = List::new();
+    let (mut list, mut meter) = (List::new(), Meter::default());
     for element in sorted {
         if get.is_empty() {
             list.push(End::Right, element, &limits);
         }
         for pattern in get {
             let found = pattern.look_up(cx, slots, element).unwrap_or_default();
+            // An empty element takes memory too.
+            meter.add(cx, found.len() + size_of::<usize>())?;
             list.push(End::Right, &found, &limits);
         }
     }
-    list
+    Ok(list)
 }
 
 #[cfg(test)]

@@ -4,12 +4,12 @@
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+use super::allocation::{admit, admit_growth};
 use super::args::integer;
 use super::string_set::{Expiry, deadline_after};
 use super::{CommandError, Handled};
 use crate::context::Context;
 use crate::notice::Classes;
-use crate::store::entry::Origin;
 use crate::store::locked::{LockedSlots, NewDeadline};
 
 #[inline]
@@ -171,6 +171,7 @@ pub(super) fn append(
     };
     let before = string.bytes().len();
     let after = checked_length(before, value.len(), string_max)?;
+    admit_growth(cx, &string, after)?;
     string.write_at(cx, before, value);
     slots.notify(cx, Classes::STRING, "append", key);
     reply.count(after);
@@ -191,12 +192,10 @@ pub(super) fn setrange(
             return Ok(());
         }
         let len = checked_length(offset, value.len(), string_max)?;
+        admit(cx, len)?;
         let mut padded = vec![0; len];
         padded[offset..].copy_from_slice(value);
-        slots.set_string(cx, key, &padded, NewDeadline::Clear);
-        if let Some(mut string) = slots.string_mut(cx, key)? {
-            string.set_origin(Origin::Edited);
-        }
+        slots.put_string(cx, key, padded);
         slots.notify(cx, Classes::STRING, "setrange", key);
         reply.count(len);
         return Ok(());
@@ -205,7 +204,7 @@ pub(super) fn setrange(
         reply.count(string.bytes().len());
         return Ok(());
     }
-    checked_length(offset, value.len(), string_max)?;
+    admit_growth(cx, &string, checked_length(offset, value.len(), string_max)?)?;
     string.write_at(cx, offset, value);
     reply.count(string.bytes().len());
     slots.notify(cx, Classes::STRING, "setrange", key);

@@ -8,6 +8,7 @@
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+use super::allocation::admit;
 use super::args::{integer, is};
 use super::{CommandError, Handled};
 use crate::context::Context;
@@ -57,7 +58,11 @@ pub(super) fn lcs(
 ) -> Handled {
     let string_max = slots.tuned().string_max();
     let mut text = |key| match slots.string(cx, key) {
-        Ok(text) => Ok(text.unwrap_or_default().to_vec()),
+        Ok(text) => {
+            let text = text.unwrap_or_default();
+            // The copy, and a row of the table.
+            admit(cx, text.len().saturating_mul(1 + size_of::<u32>())).map(|()| text.to_vec())
+        }
         Err(_) => Err(CommandError::Other("ERR The specified keys must contain string values")),
     };
     let (a, b) = (text(args.at(1))?, text(args.at(2))?);

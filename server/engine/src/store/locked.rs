@@ -133,6 +133,11 @@ impl StringMut<'_> {
         self.entry.string_bytes()
     }
 
+    /// How long a large string can become without being reallocated.
+    pub(crate) fn capacity(&self) -> usize {
+        self.entry.capacity()
+    }
+
     /// Replaces the string; it keeps its deadline.
     #[inline]
     pub(crate) fn replace(&mut self, cx: &Context<'_>, value: &[u8]) {

@@ -8,6 +8,7 @@
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+use crate::command::allocation::admit;
 use crate::command::args::is;
 use crate::command::{CommandError, Handled};
 use crate::context::Context;
@@ -153,7 +154,11 @@ pub(in crate::command) fn bitop(
 ) -> Handled {
     let (operation, key, sources) = (Operation::parse(args.at(1))?, args.at(2), args.skip(3));
     operation.check(sources.len())?;
-    let result = operation.result(&slots.read_many(cx, sources.iter(), string)?);
+    let result = {
+        let strings = slots.read_many(cx, sources.iter(), string)?;
+        admit(cx, strings.iter().map(|string| string.len()).max().unwrap_or(0))?;
+        operation.result(&strings)
+    };
     reply.count(result.len());
     if !result.is_empty() {
         slots.put_string(cx, key, result);

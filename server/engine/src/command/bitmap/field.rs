@@ -10,6 +10,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use smallvec::SmallVec;
 
 use super::integer::{Bytes, Form, Overflow};
+use crate::command::allocation::{admit, admit_growth};
 use crate::command::args::{integer, is};
 use crate::command::{CommandError, Handled};
 use crate::context::Context;
@@ -155,6 +156,7 @@ fn edit(
 ) -> Handled {
     let mut changed = false;
     if let Some(mut string) = slots.string_mut(cx, key)? {
+        admit_growth(cx, &string, len)?;
         reply.array(operations.len());
         let grows = string.bytes().len() < len;
         for operation in operations {
@@ -172,6 +174,7 @@ fn edit(
         }
         string.set_origin(Origin::Edited);
     } else {
+        admit(cx, len)?;
         reply.array(operations.len());
         let mut string = vec![0; len];
         for operation in operations {

@@ -10,6 +10,7 @@
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use smallvec::SmallVec;
 
+use crate::command::allocation::admit;
 use crate::command::args::{at_least_one, counted_keys, is, parse_integer};
 use crate::command::{CommandError, Handled, elements};
 use crate::context::Context;
@@ -42,7 +43,14 @@ impl Operation {
     }
 
     /// The result as a set.
-    fn result(self, sets: Sources<'_>, limits: &Limits) -> Set {
+    fn result(self, cx: &Context<'_>, sets: Sources<'_>, limits: &Limits) -> Result<Set, CommandError> {
+        let mut sizes = sets.iter().map(|set| set.map_or(0, Set::memory_bytes));
+        let estimate = match self {
+            Self::Intersection => sizes.min(),
+            Self::Union => sizes.max(),
+            Self::Difference => sizes.next(),
+        };
+        admit(cx, estimate.unwrap_or(0))?;
         let mut result = Set::new();
         match self {
             Self::Intersection => common(sets, |member| {
@@ -54,7 +62,7 @@ impl Operation {
             }
             Self::Difference => different(sets, limits, |member| add(&mut result, member, limits)),
         }
-        result
+        Ok(result)
     }
 }
 
@@ -112,7 +120,7 @@ pub(in crate::command) fn combine(
     let limits = slots.limits();
     let sets = slots.read_many(cx, args.skip(1).iter(), typed::<Set>)?;
     if operation == Operation::Union {
-        let result = operation.result(sets, &limits);
+        let result = operation.result(cx, sets, &limits)?;
         reply.set(result.len());
         result.iter().for_each(|member| elements::bulk(reply, member));
         return Ok(());
@@ -144,7 +152,7 @@ pub(in crate::command) fn store(
 ) -> Handled {
     let limits = slots.limits();
     let sets = slots.read_many(cx, args.skip(2).iter(), typed::<Set>)?;
-    let result = operation.result(sets, &limits);
+    let result = operation.result(cx, sets, &limits)?;
     reply.count(result.len());
     slots.store(cx, args.at(1), result, Classes::SET, operation.event());
     Ok(())

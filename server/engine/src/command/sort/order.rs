@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 
 use super::pattern::Pattern;
 use crate::command::CommandError;
+use crate::command::allocation::Meter;
 use crate::command::args::parse_float;
 use crate::context::Context;
 use crate::store::locked::LockedSlots;
@@ -27,10 +28,16 @@ impl Order<'_> {
         slots: &mut LockedSlots<'_>,
         elements: Vec<Vec<u8>>,
     ) -> Result<Vec<Vec<u8>>, CommandError> {
-        let mut weight_of = |element: &[u8]| self.by.map(|pattern| pattern.look_up(cx, slots, element));
+        let mut weight_of =
+            |cx: &mut Context<'_>, element: &[u8]| self.by.map(|pattern| pattern.look_up(cx, slots, element));
         if self.alpha {
-            let weigh = |element: Vec<u8>| (weight_of(&element), element);
-            let weighed = elements.into_iter().map(weigh).collect();
+            let mut meter = Meter::default();
+            let weigh = |element: Vec<u8>| {
+                let weight = weight_of(cx, &element);
+                meter.add(cx, weight.iter().flatten().map(Vec::len).sum())?;
+                Ok((weight, element))
+            };
+            let weighed = elements.into_iter().map(weigh).collect::<Result<_, CommandError>>()?;
             return Ok(self.by_weight(weighed, |a: &(Option<Option<Vec<u8>>>, Vec<u8>), b| {
                 match (&a.0, &b.0) {
                     (Some(a), Some(b)) => a.cmp(b),
@@ -39,7 +46,7 @@ impl Order<'_> {
             }));
         }
         let weigh = |element: Vec<u8>| {
-            let score = match weight_of(&element) {
+            let score = match weight_of(cx, &element) {
                 None => number(&element),
                 Some(None) => Some(0.0),
                 Some(Some(weight)) => number(&weight),

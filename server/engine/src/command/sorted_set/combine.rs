@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use super::super::set::algebra::Operation;
 use super::super::{CommandError, Handled, args};
 use super::write_members;
+use crate::command::allocation::{PER_ELEMENT, admit};
 use crate::context::Context;
 use crate::notice::Classes;
 use crate::store::locked::LockedSlots;
@@ -143,6 +144,10 @@ pub(in super::super) fn combine(
     if operation != Operation::Difference {
         // Sums of doubles depend on their order, so it must be Redis's: from the fewest members to the most.
         sources.sort_by_key(|weighted| weighted.source.len());
+    }
+    if purpose != Use::Count {
+        let bounding = if operation == Operation::Union { sources.last() } else { sources.first() };
+        admit(cx, bounding.map_or(0, |weighted| weighted.source.len()) * PER_ELEMENT)?;
     }
     match purpose {
         Use::Count => {

@@ -160,7 +160,7 @@ impl Manner<'_> {
                     }
                     member.seen(stream, emitter, now, answers && after == NEW && !self.no_ack);
                 })?;
-            } else if let Some(stream) = stream {
+            } else if let Some(stream) = stream.filter(|_| !reply.is_cut()) {
                 reply_all(reply, stream.entries().after(after).take(self.count), reply_entry);
             }
         }

@@ -1,0 +1,92 @@
+//! Admission of allocations that can be far larger than the request that causes them.
+//!
+//! A failed allocation aborts the process, so such a command asks [`Context::can_allocate`] before it changes anything.
+//! Replies are bounded by their writer instead.
+
+use super::{CommandError, Handled};
+use crate::context::Context;
+use crate::store::locked::StringMut;
+
+/// Smaller allocations are not checked.
+const LARGE: usize = 1 << 20;
+
+/// What a temporary vector or table takes for an element beside its bytes, with the slack of growing.
+pub(super) const PER_ELEMENT: usize = 64;
+
+pub(super) const NO_MEMORY: CommandError =
+    CommandError::Other("OOM command needs more memory than is available to the server");
+
+/// Refuses the command unless `bytes` fit twice: results are copied into a reply or the replication log.
+#[inline]
+pub(super) fn admit(cx: &Context<'_>, bytes: usize) -> Handled {
+    // A command from the primary has already run there.
+    let fits = bytes < LARGE || cx.sees_expired || (cx.can_allocate)(bytes.saturating_mul(2));
+    if fits { Ok(()) } else { Err(NO_MEMORY) }
+}
+
+/// The same for a string that is about to be written up to `len`.
+#[inline]
+pub(super) fn admit_growth(cx: &Context<'_>, string: &StringMut<'_>, len: usize) -> Handled {
+    if len < LARGE || len <= string.capacity() { Ok(()) } else { admit(cx, len) }
+}
+
+/// Admits a result that is built from many parts, a step ahead of its growth.
+#[derive(Debug, Default)]
+pub(super) struct Meter {
+    used: usize,
+    admitted: usize,
+}
+
+impl Meter {
+    pub(super) fn add(&mut self, cx: &Context<'_>, bytes: usize) -> Handled {
+        self.used += bytes;
+        if self.used > self.admitted {
+            self.admitted = self.used + self.used / 4;
+            admit(cx, self.used)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Bench;
+
+    #[test]
+    fn commands_that_multiply_their_input_are_refused_before_they_write() {
+        let mut bench = Bench::new();
+        bench.check_all(&[
+            ("SETRANGE big 1999999 x", ":2000000"),
+            ("SETRANGE part 99999 x", ":100000"),
+            ("SET small x", "+OK"),
+        ]);
+        bench.check(&format!("RPUSH list{}", " part".repeat(50)), ":50");
+        bench.run_words(&["SADD", "set", &"m".repeat(2_000_000)]);
+        bench.effects();
+        bench.can_allocate = |bytes| bytes <= 3 << 20;
+        for command in [
+            "SETRANGE new 500000000 x",
+            "SETRANGE small 500000000 x",
+            "SETBIT new 4000000000 1",
+            "SETBIT small 4000000000 1",
+            "BITFIELD new SET u8 4000000000 1",
+            "BITFIELD small SET u8 0 1 SET u8 4000000000 1",
+            "APPEND big x",
+            "BITOP NOT new big",
+            "COPY big new",
+            "DUMP big",
+            "LCS big small",
+            "SORT list BY * ALPHA",
+            "SORT list BY nosort GET * STORE new",
+            "SORT set ALPHA",
+            "SUNIONSTORE new set",
+            "SUNION set",
+        ] {
+            bench.check(command, &format!("-{NO_MEMORY}"));
+            assert!(bench.effects().is_empty(), "{command}");
+        }
+        bench.check_all(&[("SETRANGE big 1000000 x", ":2000000"), ("SETBIT big 15000000 1", ":0")]);
+        bench.check("SRANDMEMBER set -2000000000", "-ERR value is out of range");
+    }
+}
