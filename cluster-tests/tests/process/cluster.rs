@@ -409,7 +409,7 @@ fn a_script_does_not_leave_out_slots_that_are_about_to_move() {
         !waits
     });
 
-    let flush = ["EVAL", "return redis.call('FLUSHALL')", "0"];
+    let flush = ["EVAL", "return redis.call('FLUSH' .. 'ALL')", "0"];
     let flushes = || nodes[0].try_command(&flush).expect("it answers");
     assert!(flushes().as_error().is_some_and(|error| error.contains("TRYAGAIN")), "{:?}", flushes());
     let mut scans = nodes[0].connect();

@@ -224,6 +224,8 @@ pub struct Settings {
     pub tuning: Tuning,
     /// For how many milliseconds a script runs before other clients are told (`busy-reply-threshold`).
     pub busy_reply_threshold: u64,
+    /// The most bytes that a Lua interpreter's heap may take (`lua-memory-limit`).
+    pub lua_memory_limit: usize,
     /// Which commands are kept by SLOWLOG.
     pub slowlog: SlowlogSettings,
     /// What is kept of latencies.

@@ -161,6 +161,7 @@ impl Values {
             is_guarded: min_replicas > 0 || self.number::<u64>("maxmemory") > 0,
             disable_thp: self.yes("disable-thp"),
             tuning: self.tuning(),
+            lua_memory_limit: self.number("lua-memory-limit"),
             busy_reply_threshold: self.number("busy-reply-threshold"),
             noteworthy: if self.slot_stats() { 0 } else { noteworthy(&self.slowlog(), &self.latency()) },
             slot_stats: self.slot_stats(),

@@ -19,6 +19,9 @@ use crate::source::Digest;
 /// What is replicated, as a script may say (`redis.set_repl`).
 const REPL_ALL: i64 = 3;
 
+/// `redis.log` truncates a longer message.
+const LOG_LINE_MAX: usize = 64 * 1024;
+
 const CONSTANTS: [(&str, i64); 9] = [
     ("LOG_DEBUG", 0),
     ("LOG_VERBOSE", 1),
@@ -114,8 +117,17 @@ fn log(arguments: &MultiValue) -> Result<()> {
     let Some(level) = number(arguments.front()) else {
         return Err(raise("First argument must be a number (log level)."));
     };
-    let words: Vec<String> = arguments.iter().skip(1).filter_map(|value| value.to_string().ok()).collect();
-    let line = words.join(" ");
+    let mut line = Vec::new();
+    for value in arguments.iter().skip(1) {
+        let room = LOG_LINE_MAX.saturating_sub(line.len());
+        match value {
+            _ if room == 0 => break,
+            Value::String(text) => line.extend(text.as_bytes().iter().take(room)),
+            other => line.extend(other.to_string().unwrap_or_default().bytes().take(room)),
+        }
+        line.push(b' ');
+    }
+    let line = String::from_utf8_lossy(line.trim_ascii_end());
     match level {
         0 | 1 => tracing::debug!("{line}"),
         2 => tracing::info!("{line}"),

@@ -12,6 +12,7 @@ mod unpack;
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use crate::arguments::{Arguments, located};
+use crate::output::Repeats;
 
 /// The library.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {
@@ -36,9 +37,9 @@ fn pack(lua: &Lua, args: &Arguments<'_>) -> Result<MultiValue> {
     if args.len() == 0 {
         return Err(args.bad(0, "MessagePack pack needs input."));
     }
-    let mut out = Vec::new();
+    let (mut out, mut repeats) = (Vec::new(), Repeats::default());
     for position in 1..=args.len() {
-        pack::value(&mut out, args.get(position).unwrap_or(&Value::Nil), 0)?;
+        pack::value(lua, &mut out, &mut repeats, args.get(position).unwrap_or(&Value::Nil), 0)?;
     }
     Ok(MultiValue::from_iter([Value::String(lua.create_string(out)?)]))
 }

@@ -8,6 +8,7 @@
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 
 use crate::arguments::{Arguments, located, number};
+use crate::output::reserve;
 
 /// The largest integer, in bytes.
 const INTEGER_MAX: usize = 32;
@@ -17,9 +18,6 @@ const ALIGN_MAX: usize = 8;
 
 /// How many values are returned at once, as many as the stack of Lua holds.
 const RESULTS_MAX: usize = 7900;
-
-/// How long the packed string may get: what it takes is not counted as the interpreter's.
-const LEN_MAX: usize = 512 * 1024 * 1024;
 
 /// A format that is being read.
 struct Format<'a> {
@@ -130,6 +128,7 @@ fn pack(lua: &Lua, args: &Arguments<'_>) -> Result<MultiValue> {
     let mut format = Format::new(lua, &text);
     let (mut out, mut position) = (Vec::new(), 2);
     while let Some((letter, size)) = format.next()? {
+        reserve(lua, &mut out, 0)?;
         out.resize(out.len() + format.padding(out.len(), letter, size), 0);
         match letter {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
@@ -157,15 +156,13 @@ fn pack(lua: &Lua, args: &Arguments<'_>) -> Result<MultiValue> {
                 position += 1;
                 let size = if size == 0 { string.len() } else { size };
                 let part = string.get(..size).ok_or_else(|| args.bad(position, "string too short"))?;
+                reserve(lua, &mut out, size)?;
                 out.extend_from_slice(part);
                 if letter == b's' {
                     out.push(0);
                 }
             }
             other => format.sign(other, args)?,
-        }
-        if out.len() > LEN_MAX {
-            return Err(mlua::Error::MemoryError("not enough memory".to_owned()));
         }
     }
     Ok(MultiValue::from_iter([Value::String(lua.create_string(out)?)]))

@@ -74,6 +74,17 @@ for _, name in next, { 'find', 'match', 'gmatch', 'gsub' } do
   _G.string[name] = bounded(_G.string[name])
 end
 
+-- Lua would fill the heap byte by byte before it fails.
+local rep, heap_limit = _G.string.rep, server.heap_limit
+_G.string.rep = function(...)
+  local text, count = ...
+  local length = type(text) == 'string' and #text * (tonumber(count) or 0) or 0
+  if length > 65536 and length > heap_limit() then
+    error('not enough memory', 0)
+  end
+  return rep(...)
+end
+
 local replaced = {
   rawset = function(of, key, value)
     if behind[of] then

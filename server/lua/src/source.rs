@@ -8,6 +8,7 @@
 use std::fmt;
 
 use bitflags::bitflags;
+use nuthatch_proto::command_table::{Handler, lookup};
 
 /// The SHA1 of a script's text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -105,6 +106,15 @@ impl Source {
 /// What a script's first line declares, if it has such a line and that is right.
 pub(crate) fn declared(text: &[u8]) -> Option<ScriptFlags> {
     shebang(text).ok().flatten().map(|(_, flags)| flags)
+}
+
+/// Whether a script has the name of a command on the whole keyspace in quotes.
+pub(super) fn names_keyspace_command(text: &[u8]) -> bool {
+    text.split(|byte| matches!(byte, b'\'' | b'"')).any(is_keyspace_command)
+}
+
+pub(super) fn is_keyspace_command(name: &[u8]) -> bool {
+    lookup(name).is_some_and(|spec| matches!(spec.handler, Handler::Keyspace(_)))
 }
 
 fn shebang(text: &[u8]) -> Result<Option<(usize, ScriptFlags)>, String> {

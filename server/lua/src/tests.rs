@@ -13,6 +13,7 @@ use crate::Invocation;
 use crate::Rejected;
 use crate::Source;
 use crate::Vm;
+use crate::cache::Scripts;
 
 /// Answers to a few words as a server would.
 struct Words {
@@ -61,6 +62,7 @@ impl Bench {
         let killed = Rc::new(Cell::new(false));
         let seen = Rc::clone(&killed);
         let vm = Vm::new(move || seen.get()).expect("an interpreter");
+        vm.set_limit(1 << 30);
         Self { vm, killed, protocol: Protocol::Resp2 }
     }
 
@@ -75,7 +77,7 @@ impl Bench {
         let words: OwnedArgs = words.iter().collect();
         let (keys, args) = (words.as_args().take(keys), words.as_args().skip(keys));
         let mut out = Vec::new();
-        let mut reply = ReplyWriter::new(&mut out, self.protocol);
+        let mut reply = ReplyWriter::new(&mut out, self.protocol).fallible(|bytes| bytes < 64 << 20);
         let mut host = Words { killed: Rc::clone(&self.killed) };
         self.vm.run(&Invocation { script: &script, keys, args }, &mut host, &mut reply);
         self.vm.tidy();
@@ -274,4 +276,51 @@ fn any_number_of_scripts_is_kept_compiled() {
     }
     let source = Source::new(Digest::of(b"return 7"), b"return 7").map(Arc::new).expect("a first line");
     assert!(bench.vm.compiled(&source, 0).is_some() && bench.vm.compiled(&source, 1).is_none());
+}
+
+#[test]
+fn small_values_with_huge_serialisations_are_refused() {
+    let bench = Bench::new();
+    bench.vm.set_limit(4 << 20);
+    let values = "local s, many, tree = ('\\0'):rep(800000), {}, {} for i = 1, 5000 do many[i] = s end \
+        for i = 1, 15 do tree = {tree, tree, tree, tree, tree, tree} end";
+    for (expression, error) in [
+        ("tree", "too long"),
+        ("many", "too long"),
+        ("redis.call('count', unpack(many))", "too long"),
+        ("cjson.encode(tree)", "lua-memory-limit"),
+        ("cjson.encode(s)", "lua-memory-limit"),
+        ("cmsgpack.pack(tree)", "lua-memory-limit"),
+        ("cmsgpack.pack(many)", "lua-memory-limit"),
+        ("struct.pack(('s'):rep(5000), unpack(many))", "lua-memory-limit"),
+        ("table.concat(many)", "lua-memory-limit"),
+        ("s:rep(2000000000)", "lua-memory-limit"),
+    ] {
+        let reply = bench.run(&format!("{values} return {expression}"), &[], 0);
+        assert!(reply.starts_with("-ERR") && reply.contains(error), "{expression}: {reply:.200}");
+        bench.check(&format!("{values} return #many"), ":5000");
+    }
+}
+
+#[test]
+fn a_shared_table_is_written_like_its_copies() {
+    let bench = Bench::new();
+    for encode in ["", "cjson.encode", "cmsgpack.pack"] {
+        let [shared, copied] = ["t", "new()"].map(|t| {
+            let new = "local function new() return {1, {map = {k = ('x'):rep(300)}}} end local t = new()";
+            bench.run(&format!("{new} return {encode}({{{{{t}, 2}}, {{{t}, {t}}}, {t}, {t}}})"), &[], 0)
+        });
+        assert!(shared.len() > 1500, "{shared}");
+        assert_eq!(shared, copied);
+    }
+}
+
+#[test]
+fn functions_of_evicted_scripts_leave_the_heap() {
+    let (bench, scripts) = (Bench::new(), Scripts::default());
+    for n in 0..500 {
+        bench.check(&format!("return #'{n:010000}'"), ":10000");
+        bench.vm.reconcile(&scripts);
+    }
+    assert!((1..2 << 20).contains(&scripts.interpreter()), "{}", scripts.interpreter());
 }

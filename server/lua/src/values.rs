@@ -14,6 +14,7 @@ use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use crate::failure::{self, Failure};
+use crate::output::Repeats;
 
 /// How deep tables may be in each other.
 const DEPTH_MAX: usize = 128;
@@ -147,7 +148,7 @@ pub(crate) fn to_reply(
         reply.error_bytes(&failure.text);
         return Ok(failure.counted);
     }
-    Writer { protocol, reply, end }.value(value, 0)?;
+    Writer { protocol, reply, end, repeats: Repeats::default() }.value(value, 0)?;
     Ok(false)
 }
 
@@ -155,6 +156,7 @@ struct Writer<'r, 'w> {
     protocol: Protocol,
     reply: &'r mut ReplyWriter<'w>,
     end: usize,
+    repeats: Repeats,
 }
 
 impl Writer<'_, '_> {
@@ -162,7 +164,7 @@ impl Writer<'_, '_> {
         if depth > DEPTH_MAX {
             return Err(Unfit::Deep);
         }
-        if self.reply.written() > self.end {
+        if self.reply.written() > self.end || self.reply.is_cut() {
             return Err(Unfit::Long);
         }
         match value {
@@ -172,7 +174,17 @@ impl Writer<'_, '_> {
             Value::Integer(number) => self.reply.integer(*number),
             // As C does where it is defined: towards zero.
             Value::Number(number) => self.reply.integer(*number as i64),
-            Value::Table(table) => self.table(table, depth)?,
+            Value::Table(table) => {
+                let start = self.reply.written();
+                match self.repeats.find(table, depth) {
+                    Some(range) if start + range.len() > self.end => return Err(Unfit::Long),
+                    Some(range) => self.reply.repeat(range),
+                    None => {
+                        self.table(table, depth)?;
+                        self.repeats.note(table, depth, start..self.reply.written());
+                    }
+                }
+            }
             _ => self.reply.null(),
         }
         Ok(())
@@ -213,43 +225,40 @@ impl Writer<'_, '_> {
         self.reply.raw(&[&[kind], unbroken(text).as_slice(), b"\r\n"].concat());
     }
 
+    // Elements are counted first: a deferred header would move what `repeats` points to.
     fn array(&mut self, table: &Table, depth: usize) -> Result<(), Unfit> {
-        let header = self.reply.deferred_array();
-        let mut len = 0;
-        loop {
-            let value = table.raw_get(len + 1)?;
-            if let Value::Nil = value {
-                break;
-            }
-            self.value(&value, depth + 1)?;
-            len += 1;
-        }
-        self.reply.finish_array(header, len);
-        Ok(())
+        let len = table.sequence_values::<Value>().count();
+        self.reply.array(len);
+        (1..=len).try_for_each(|index| self.value(&table.raw_get(index)?, depth + 1))
     }
 
     fn map(&mut self, map: &Table, depth: usize) -> Result<(), Unfit> {
-        let header = self.reply.deferred_array();
-        let mut len = 0;
-        for pair in map.pairs::<Value, Value>() {
+        let mut left = map.pairs::<Value, Value>().count();
+        self.reply.map(left);
+        for pair in map.pairs::<Value, Value>().take(left) {
             let (key, value) = pair?;
             self.value(&key, depth + 1)?;
             self.value(&value, depth + 1)?;
-            len += 1;
+            left -= 1;
         }
-        self.reply.finish_map(header, len);
+        self.pad(2 * left);
         Ok(())
     }
 
     fn set(&mut self, set: &Table, depth: usize) -> Result<(), Unfit> {
-        let header = self.reply.deferred_array();
-        let mut len = 0;
-        for pair in set.pairs::<Value, Value>() {
+        let mut left = set.pairs::<Value, Value>().count();
+        self.reply.set(left);
+        for pair in set.pairs::<Value, Value>().take(left) {
             self.value(&pair?.0, depth + 1)?;
-            len += 1;
+            left -= 1;
         }
-        self.reply.finish_set(header, len);
+        self.pad(left);
         Ok(())
+    }
+
+    /// Keeps the reply well formed when a weak table lost elements after they were counted.
+    fn pad(&mut self, missing: usize) {
+        (0..missing).for_each(|_| self.reply.null());
     }
 }
 

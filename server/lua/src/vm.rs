@@ -1,7 +1,7 @@
 //! One thread's Lua interpreter.
 //!
 //! It is made when the thread runs its first script, and kept. Between two scripts nothing of the first is left: what
-//! scripts see is read-only (`prelude.lua`), and `KEYS` and `ARGV` are set anew. Its memory is bounded ([`MEMORY_MAX`]); a
+//! scripts see is read-only (`prelude.lua`), and `KEYS` and `ARGV` are set anew. Its memory is bounded ([`Vm::set_limit`]); a
 //! script that wants more fails.
 //!
 //! Every so many instructions the interpreter looks whether the script is to end ([`crate::Running`]). That ends it wherever it
@@ -21,18 +21,23 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use crate::api;
 use crate::bit;
+use crate::cache::Scripts;
 use crate::cjson;
 use crate::cmsgpack;
 use crate::failure::{self, Failure, Killed, Raised};
+use crate::output::{self, HeapLimit, NO_MEMORY};
 use crate::packing;
-use crate::source::Source;
+use crate::source::{Digest, Source};
 use crate::values;
 
-/// How much memory an interpreter may take: two of the longest strings. Lua makes a long one out of pieces, beside them.
-const MEMORY_MAX: usize = 1024 * 1024 * 1024;
+/// After so many bytes of text were compiled, the functions of evicted scripts are dropped.
+const SWEEP_AFTER: usize = 256 * 1024;
+
+/// The longest name of a chunk that a script loads. Lua shows far less of it.
+const CHUNK_NAME_MAX: usize = 1024;
 
 /// What a script may leave behind for the next one; beyond it is collected when the script is answered.
-const LEFT_MAX: usize = 64 * 1024 * 1024;
+const LEFT_MAX: usize = 16 * 1024 * 1024;
 
 /// How often it is collected at once. The first time takes what is garbage; the buffer in which Lua puts strings together is
 /// only halved each time.
@@ -40,9 +45,6 @@ const COLLECTIONS_MAX: usize = 6;
 
 /// After how many instructions of Lua it is looked whether the script is to end.
 const LOOK_EVERY: u32 = 100_000;
-
-/// How long the arguments of one command may be together.
-const ARGUMENTS_MAX: usize = 512 * 1024 * 1024;
 
 const PRELUDE: &str = include_str!("prelude.lua");
 
@@ -85,6 +87,11 @@ pub struct Vm {
     handler: Function,
     /// What was compiled, by digest. A table of Lua's, because it holds no more than 8,000 values for Rust.
     functions: Table,
+    /// The keys of `functions`, and the bytes of text compiled since they were last compared with the cache.
+    digests: RefCell<Vec<Digest>>,
+    unswept: Cell<usize>,
+    /// The heap's size as last reported.
+    reported: Cell<usize>,
     /// How often all scripts had been forgotten when these were compiled.
     flushed: Cell<u64>,
     /// How much memory was left when it was collected last.
@@ -106,12 +113,12 @@ fn push_argument(args: &mut OwnedArgs, value: &Value) -> Result<(), Error> {
 }
 
 /// The arguments of `redis.call` as those of a command.
-fn arguments(values: &MultiValue) -> Result<OwnedArgs, Error> {
+fn arguments(lua: &Lua, values: &MultiValue) -> Result<OwnedArgs, Error> {
     if values.is_empty() {
         return Err(api::no_arguments());
     }
     let length = |value: &Value| value.as_string().map_or(32, |text| text.as_bytes().len());
-    if values.iter().map(length).sum::<usize>() > ARGUMENTS_MAX {
+    if values.iter().map(length).sum::<usize>() > output::len_max(lua) {
         return Err(failure::raise("the arguments of a command are too long"));
     }
     let mut args = OwnedArgs::default();
@@ -128,7 +135,7 @@ struct Wire<'h> {
 impl Wire<'_> {
     /// `redis.pcall`: what went wrong is a value.
     fn call(&mut self, lua: &Lua, values: &MultiValue, protocol: Protocol) -> Result<Value, Error> {
-        let args = match arguments(values) {
+        let args = match arguments(lua, values) {
             Ok(args) => args,
             Err(error) => return failure::plain(lua, Value::Error(Box::new(error))),
         };
@@ -172,7 +179,6 @@ impl Vm {
         lua.set_global_hook(look, move |_, _| {
             if is_ended() { Err(Error::external(Killed)) } else { Ok(VmState::Continue) }
         })?;
-        lua.set_memory_limit(MEMORY_MAX)?;
         let functions = lua.create_table()?;
         Ok(Self {
             lua,
@@ -182,6 +188,9 @@ impl Vm {
             protected,
             handler,
             functions,
+            digests: RefCell::default(),
+            unswept: Cell::new(0),
+            reported: Cell::new(0),
             floor: Cell::new(0),
             flushed: Cell::new(0),
             protocol,
@@ -191,6 +200,31 @@ impl Vm {
     /// How many bytes it takes.
     pub fn memory(&self) -> usize {
         self.lua.used_memory()
+    }
+
+    /// Limits the heap to so many bytes.
+    pub fn set_limit(&self, bytes: usize) {
+        if output::heap_limit(&self.lua) != bytes {
+            self.lua.set_app_data(HeapLimit(bytes));
+            // Fails only for an interpreter that mlua did not create.
+            self.lua.set_memory_limit(bytes).ok();
+        }
+        if self.memory() > bytes / 2 {
+            // Compiled functions must not crowd out the script; they can be compiled again.
+            self.forget();
+            self.collect();
+        }
+    }
+
+    /// Drops the functions of scripts that the cache has evicted, and reports the heap's size to it.
+    pub fn reconcile(&self, scripts: &Scripts) {
+        if self.unswept.get() > SWEEP_AFTER {
+            self.unswept.set(0);
+            let remove =
+                |digest: &Digest| self.functions.raw_set(self.lua.create_string(digest.bytes())?, Value::Nil);
+            self.digests.borrow_mut().retain(|digest| scripts.knows(*digest) || remove(digest).is_err());
+        }
+        scripts.heap_changed(self.reported.replace(self.memory()), self.memory());
     }
 
     /// A script that was compiled here, unless all have been forgotten since.
@@ -208,6 +242,7 @@ impl Vm {
     fn forget(&self) {
         // It takes no memory, and so cannot fail for the lack of it.
         self.functions.clear().ok();
+        self.digests.take();
     }
 
     /// Compiles a script; an error is a reply.
@@ -223,6 +258,8 @@ impl Vm {
         };
         let kept = compiled.and_then(|function| {
             self.functions.raw_set(self.lua.create_string(source.digest.bytes())?, &function)?;
+            self.digests.borrow_mut().push(source.digest);
+            self.unswept.set(self.unswept.get() + source.bytes());
             Ok(function)
         });
         match kept {
@@ -244,6 +281,10 @@ impl Vm {
         self.protocol.set(Protocol::Resp2);
         let start = reply.mark();
         let outcome = self.call(invocation, host);
+        // The arguments may be large, and would stay until the next script.
+        for name in ["KEYS", "ARGV"] {
+            self.globals.raw_set(name, false).ok();
+        }
         match outcome {
             Ok(Ok(value)) => match values::to_reply(&value, self.protocol.get(), reply) {
                 Ok(counted) => counted,
@@ -253,23 +294,41 @@ impl Vm {
                     false
                 }
             },
-            Ok(Err(failure)) => {
+            Ok(Err(mut failure)) => {
+                failure.text = self.explain(failure.text);
                 reply.error_bytes(&failure.reply(&invocation.script.source.digest.to_string()));
                 failure.counted
             }
             Err(error) => {
-                reply.error(&format!("ERR {}", failure::message(&error)));
+                reply.error_bytes(&self.explain(format!("ERR {}", failure::message(&error)).into_bytes()));
                 false
             }
         }
     }
 
+    /// Adds the limit to an error about memory.
+    fn explain(&self, mut error: Vec<u8>) -> Vec<u8> {
+        if error.ends_with(NO_MEMORY.as_bytes()) {
+            let limit = output::heap_limit(&self.lua);
+            error
+                .extend(format!(" (the Lua heap is limited to {limit} bytes; see lua-memory-limit)").bytes());
+        }
+        error
+    }
+
     /// Collects what a script has left, if that is much; whether it was. To be called after each, because Lua 5.1 does not look
     /// for garbage when there is no more memory to be had, so that the next one would fail.
     pub fn tidy(&self) -> bool {
-        if self.memory() <= self.floor.get() + LEFT_MAX {
-            return false;
+        let is_due = self.memory() > self.floor.get() + LEFT_MAX.min(output::heap_limit(&self.lua) / 8);
+        if is_due {
+            self.collect();
         }
+        is_due
+    }
+
+    fn collect(&self) {
+        // The collector allocates when it shrinks the string table.
+        let limit = self.lua.set_memory_limit(0).unwrap_or(0);
         for _ in 0..COLLECTIONS_MAX {
             let before = self.memory();
             self.lua.gc_collect().ok();
@@ -279,7 +338,7 @@ impl Vm {
         }
         // What is still there are the scripts themselves: nobody is to look for garbage in them after each of them.
         self.floor.set(self.memory());
-        true
+        self.lua.set_memory_limit(limit).ok();
     }
 
     /// Calls a script: what it returned, or what ended it.
@@ -335,12 +394,14 @@ fn server_table(lua: &Lua, is_ended: Rc<impl Fn() -> bool + 'static>, redis: Tab
     server.raw_set("plain", lua.create_function(failure::plain)?)?;
     let ended = move |_: &Lua, ()| if is_ended() { Err(Error::external(Killed)) } else { Ok(()) };
     server.raw_set("ended", lua.create_function(ended)?)?;
+    server.raw_set("heap_limit", lua.create_function(|lua, ()| Ok(output::heap_limit(lua) as f64))?)?;
     let own = server.clone();
     let load_text =
         lua.create_function(move |lua, (text, name): (mlua::LuaString, Option<mlua::LuaString>)| {
             // Compiled code is not taken: it could do anything to the interpreter.
             let bytes = text.as_bytes().to_vec();
-            let name = name.as_ref().unwrap_or(&text).to_string_lossy();
+            let name = name.as_ref().unwrap_or(&text).as_bytes();
+            let name = String::from_utf8_lossy(&name[..name.len().min(CHUNK_NAME_MAX)]);
             let chunk = lua.load(bytes).set_name(name).set_mode(ChunkMode::Text);
             match chunk.set_environment(own.raw_get("environment")?).into_function() {
                 Ok(function) => Ok((Value::Function(function), None)),

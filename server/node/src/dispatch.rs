@@ -24,6 +24,7 @@ pub(crate) mod intake;
 pub(crate) mod ledger;
 mod migrate;
 mod nested;
+mod reply;
 mod route;
 mod script;
 pub(crate) mod script_thread;
@@ -41,7 +42,7 @@ use nuthatch_proto::command_table::{
 };
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::args::OwnedArgs;
-use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
+use nuthatch_proto::resp::{Args, Decoder, Limits, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use self::account::Span;
@@ -122,6 +123,8 @@ pub(crate) struct Batch<'a> {
     short: bool,
     /// Whether there was no room for more data when the script began that runs.
     out_of_memory: bool,
+    /// Whether slots were being handed over when the running script or transaction began. No gate shuts while it runs.
+    in_handover: bool,
     /// How many bytes one reply may have.
     replies_max: usize,
     /// Whether the reply of the command that runs is an error which was counted where it came from.
@@ -163,6 +166,7 @@ impl<'a> Batch<'a> {
             started,
             view,
             out_of_memory: false,
+            in_handover: false,
             copy: thread.node.engine.is_passive(),
             turn,
             busy,
@@ -408,11 +412,13 @@ impl<'a> Batch<'a> {
         replies: &mut Vec<u8>,
     ) -> Flow {
         let (begin, protocol) = (replies.len(), self.session.protocol());
-        let mut reply = ReplyWriter::new(replies, protocol).up_to(begin.saturating_add(self.replies_max));
+        let mut reply = reply::bounded(replies, protocol, self.replies_max);
+        let start = reply.mark();
         if let Some(flow) = self.refused_by_guard(spec, args, &mut reply) {
             return flow;
         }
         let flow = self.data(command, spec, slot, args, &mut reply);
+        let flow = if reply.is_cut() { self.refuse_reply(&mut reply, start, flow) } else { flow };
         self.finish(spec, args, begin, replies, flow)
     }
 
@@ -425,8 +431,8 @@ impl<'a> Batch<'a> {
         replies: &mut Vec<u8>,
     ) -> Flow {
         let begin = replies.len();
-        let mut reply =
-            ReplyWriter::new(replies, self.session.protocol()).up_to(begin.saturating_add(self.replies_max));
+        let mut reply = reply::bounded(replies, self.session.protocol(), self.replies_max);
+        let start = reply.mark();
         self.free &= matches!(spec.handler, Handler::Data(_));
         let flow = match spec.handler {
             Handler::Data(command) if spec.flags.contains(Flags::BLOCKING) => {
@@ -438,7 +444,7 @@ impl<'a> Batch<'a> {
                 Flow::Done
             }
             Handler::Keyspace(command) => match self.keyspace(command, spec, args, &mut reply) {
-                Flow::Done => self.after_keyspace(command, args, begin, replies),
+                Flow::Done => self.after_keyspace(command, args, start, &mut reply),
                 flow @ (Flow::Close | Flow::Block | Flow::Defer(_)) => flow,
             },
             Handler::Node(NodeCommand::Migrate) if self.is_elsewhere(spec, args, &mut reply) => Flow::Done,
@@ -464,6 +470,7 @@ impl<'a> Batch<'a> {
             Handler::Script(command) => self.run_script(command, spec, args, &mut reply),
             Handler::Container => Flow::Done,
         };
+        let flow = if reply.is_cut() { self.refuse_reply(&mut reply, start, flow) } else { flow };
         self.finish(spec, args, begin, replies, flow)
     }
 
@@ -474,18 +481,13 @@ impl<'a> Batch<'a> {
         spec: &CommandSpec,
         args: Args<'_>,
         begin: usize,
-        replies: &mut Vec<u8>,
+        replies: &[u8],
         flow: Flow,
     ) -> Flow {
         self.session.last_command = counters::place(spec.handler);
         if flow == Flow::Defer(Deferral::Paused) {
             // It has not run.
             return flow;
-        }
-        if replies.len().saturating_sub(begin) > self.replies_max {
-            // Some of it may have been left out: nobody may read on behind it.
-            replies.truncate(begin);
-            return Flow::Close;
         }
         self.count(spec, &replies[begin..]);
         self.count_traffic(spec, args, &replies[begin..]);
@@ -640,17 +642,17 @@ impl<'a> Batch<'a> {
         &self,
         command: KeyspaceCommand,
         args: Args<'_>,
-        begin: usize,
-        replies: &mut Vec<u8>,
+        begin: Mark,
+        reply: &mut ReplyWriter<'_>,
     ) -> Flow {
-        if replies.get(begin) == Some(&b'-') {
+        if reply.since(begin).starts_with(b"-") {
             return Flow::Done;
         }
         flush::note(command, self.thread.node.cluster.as_ref());
         if !flush::waits(command, args, &self.engine.settings, &self.thread.node.engine) {
             return Flow::Done;
         }
-        replies.truncate(begin);
+        reply.rewind(begin);
         Flow::Defer(Deferral::Flush)
     }
 

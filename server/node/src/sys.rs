@@ -8,6 +8,7 @@ pub(crate) mod clock;
 pub(crate) mod failpoints;
 pub(crate) mod freeing;
 mod full_memory;
+pub(crate) mod headroom;
 pub(crate) mod huge_pages;
 pub(crate) mod limits;
 mod mappings;

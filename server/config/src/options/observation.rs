@@ -7,7 +7,13 @@ use super::{Kind, OptionSpec, works};
 const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 7] = [
+pub(super) static OPTIONS: [OptionSpec; 8] = [
+    works(
+        "lua-memory-limit",
+        Kind::Memory(1 << 20),
+        "1073741824",
+        "The largest Lua heap. A script that needs more fails. The heap does not count towards `maxmemory`.",
+    ),
     works(
         "busy-reply-threshold",
         COUNT,

@@ -7,9 +7,7 @@ use mlua::{Error, Function, Lua, Result, Table, Value};
 use super::number::write;
 use super::{DEPTH_MAX, Invalid, Settings};
 use crate::arguments::{located, number, type_name};
-
-/// How long the text may get: what the buffer takes is not counted as the interpreter's.
-const TEXT_MAX: usize = 512 * 1024 * 1024;
+use crate::output::{Repeats, reserve};
 
 /// A table that is being written.
 enum Open {
@@ -33,17 +31,26 @@ struct Encoder<'a> {
     next: &'a Function,
     out: Vec<u8>,
     open: Vec<Open>,
+    /// Where in the output each open table begins.
+    starts: Vec<usize>,
+    repeats: Repeats,
 }
 
 /// A value as JSON.
 pub(super) fn encode(lua: &Lua, settings: &Settings, next: &Function, value: &Value) -> Result<Vec<u8>> {
-    let mut encoder = Encoder { lua, settings, next, out: Vec::new(), open: Vec::new() };
+    let mut encoder = Encoder {
+        lua,
+        settings,
+        next,
+        out: Vec::new(),
+        open: Vec::new(),
+        starts: Vec::new(),
+        repeats: Repeats::default(),
+    };
     encoder.value(value)?;
     while let Some(open) = encoder.open.pop() {
+        reserve(lua, &mut encoder.out, 0)?;
         encoder.go_on(open)?;
-        if encoder.out.len() > TEXT_MAX {
-            return Err(Error::MemoryError("not enough memory".to_owned()));
-        }
     }
     Ok(encoder.out)
 }
@@ -56,7 +63,7 @@ impl Encoder<'_> {
     /// Writes a value; a table is only begun.
     fn value(&mut self, value: &Value) -> Result<()> {
         match value {
-            Value::String(string) => quote(&mut self.out, &string.as_bytes()),
+            Value::String(string) => quote(self.lua, &mut self.out, &string.as_bytes())?,
             Value::Integer(_) | Value::Number(_) => self.number(value)?,
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
@@ -94,8 +101,14 @@ impl Encoder<'_> {
         if depth > most {
             return Err(located(self.lua, &format!("Cannot serialise, excessive nesting ({depth})")));
         }
+        if self.repeats.copy(self.lua, &mut self.out, table, self.open.len())? {
+            return Ok(());
+        }
+        self.starts.push(self.out.len());
         let open = match self.array_len(table, value)? {
             Some(last) if last > 0 => {
+                // Each element takes two bytes at least, even in a sparse array.
+                reserve(self.lua, &mut self.out, last.saturating_mul(2))?;
                 self.out.push(b'[');
                 Open::Array { table: table.clone(), next: 1, last }
             }
@@ -106,6 +119,13 @@ impl Encoder<'_> {
         };
         self.open.push(open);
         Ok(())
+    }
+
+    fn end(&mut self, table: &Table, bracket: u8) {
+        self.out.push(bracket);
+        if let Some(start) = self.starts.pop() {
+            self.repeats.note(table, self.open.len(), start..self.out.len());
+        }
     }
 
     /// The length of a table that is an array.
@@ -133,7 +153,7 @@ impl Encoder<'_> {
     /// Writes the next element of a table, or its end.
     fn go_on(&mut self, open: Open) -> Result<()> {
         match open {
-            Open::Array { next, last, .. } if next > last => self.out.push(b']'),
+            Open::Array { table, next, last } if next > last => self.end(&table, b']'),
             Open::Array { table, next, last } => {
                 if next > 1 {
                     self.out.push(b',');
@@ -146,7 +166,7 @@ impl Encoder<'_> {
                 let first = key.is_nil();
                 let (key, value): (Value, Value) = self.next.call((&table, key))?;
                 if key.is_nil() {
-                    self.out.push(b'}');
+                    self.end(&table, b'}');
                     return Ok(());
                 }
                 if !first {
@@ -162,7 +182,7 @@ impl Encoder<'_> {
 
     fn key(&mut self, key: &Value) -> Result<()> {
         match key {
-            Value::String(string) => quote(&mut self.out, &string.as_bytes()),
+            Value::String(string) => quote(self.lua, &mut self.out, &string.as_bytes())?,
             Value::Integer(_) | Value::Number(_) => {
                 self.out.push(b'"');
                 self.number(key)?;
@@ -176,8 +196,13 @@ impl Encoder<'_> {
 }
 
 /// A string between quotes, with escapes for what cannot stand there.
-fn quote(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.reserve(bytes.len() + 2);
+fn quote(lua: &Lua, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
+    let escaped_len = |byte: &u8| match byte {
+        b'"' | b'\\' | b'/' | b'\x08' | b'\t' | b'\n' | b'\x0c' | b'\r' => 2,
+        0..=0x1f | 0x7f => 6,
+        _ => 1,
+    };
+    reserve(lua, out, bytes.iter().map(escaped_len).sum())?;
     out.push(b'"');
     for &byte in bytes {
         let escape = match byte {
@@ -199,4 +224,5 @@ fn quote(out: &mut Vec<u8>, bytes: &[u8]) {
         out.extend_from_slice(&[b'\\', escape]);
     }
     out.push(b'"');
+    Ok(())
 }

@@ -2,13 +2,12 @@
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "the enums of the interpreter are open: others may come")]
 
-use mlua::{Error, Result, Table, Value};
+use mlua::{Lua, Result, Table, Value};
+
+use crate::output::{Repeats, reserve};
 
 /// How deep tables are in each other.
 const DEPTH_MAX: usize = 16;
-
-/// How long the string may get: what it takes is not counted as the interpreter's.
-const LEN_MAX: usize = 512 * 1024 * 1024;
 
 const NIL: u8 = 0xc0;
 const FALSE: u8 = 0xc2;
@@ -17,10 +16,14 @@ const FLOAT: u8 = 0xca;
 const DOUBLE: u8 = 0xcb;
 
 /// Appends a value that is in so many tables.
-pub(super) fn value(out: &mut Vec<u8>, value: &Value, depth: usize) -> Result<()> {
-    if out.len() > LEN_MAX {
-        return Err(Error::MemoryError("not enough memory".to_owned()));
-    }
+pub(super) fn value(
+    lua: &Lua,
+    out: &mut Vec<u8>,
+    repeats: &mut Repeats,
+    value: &Value,
+    depth: usize,
+) -> Result<()> {
+    reserve(lua, out, value.as_string().map_or(0, |string| string.as_bytes().len()))?;
     match value {
         Value::String(string) => {
             let bytes = string.as_bytes();
@@ -32,7 +35,13 @@ pub(super) fn value(out: &mut Vec<u8>, value: &Value, depth: usize) -> Result<()
         Value::Boolean(false) => out.push(FALSE),
         Value::Integer(number) => integer(out, *number),
         Value::Number(number) => self::number(out, *number),
-        Value::Table(table) if depth < DEPTH_MAX => self::table(out, table, depth)?,
+        Value::Table(table) if depth < DEPTH_MAX => {
+            if !repeats.copy(lua, out, table, depth)? {
+                let start = out.len();
+                self::table(lua, out, repeats, table, depth)?;
+                repeats.note(table, depth, start..out.len());
+            }
+        }
         _ => out.push(NIL),
     }
     Ok(())
@@ -82,7 +91,7 @@ fn number(out: &mut Vec<u8>, number: f64) {
     }
 }
 
-fn table(out: &mut Vec<u8>, table: &Table, depth: usize) -> Result<()> {
+fn table(lua: &Lua, out: &mut Vec<u8>, repeats: &mut Repeats, table: &Table, depth: usize) -> Result<()> {
     let (mut count, mut longest, mut is_array) = (0_usize, 0, true);
     for pair in table.pairs::<Value, Value>() {
         let (key, _) = pair?;
@@ -95,15 +104,15 @@ fn table(out: &mut Vec<u8>, table: &Table, depth: usize) -> Result<()> {
     if is_array && longest == count {
         head(out, count, (0x90, 16), None, (0xdc, 0xdd));
         for index in 1..=count {
-            value(out, &table.raw_get(index)?, depth + 1)?;
+            value(lua, out, repeats, &table.raw_get(index)?, depth + 1)?;
         }
         return Ok(());
     }
     head(out, count, (0x80, 16), None, (0xde, 0xdf));
     for pair in table.pairs() {
         let (key, element): (Value, Value) = pair?;
-        value(out, &key, depth + 1)?;
-        value(out, &element, depth + 1)?;
+        value(lua, out, repeats, &key, depth + 1)?;
+        value(lua, out, repeats, &element, depth + 1)?;
     }
     Ok(())
 }

@@ -8,13 +8,16 @@ use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_engine::TouchFlag;
 use nuthatch_proto::command_table::{Handler, commands};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use super::{Call, NO_CLUSTER, NOT_INTEGER, SYNTAX_ERROR, text, wrong_subcommand};
+use crate::clients::pushes;
 use crate::clients::pushes::Class;
 use crate::clients::{Client, Held, NO_COMMAND, TransactionState};
 use crate::state::session::Replies;
+use crate::sys::headroom;
 use crate::telemetry::counters;
 
 /// The name, if it is one: printable and without spaces, because CLIENT LIST separates by them.
@@ -196,7 +199,13 @@ pub(super) fn list(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let mut lines = String::new();
     for client in all {
         let is_caller = client.id == call.session.client.id;
-        lines.push_str(&if is_caller { describe_caller(&call) } else { describe(&client, call.now) });
+        let line = if is_caller { describe_caller(&call) } else { describe(&client, call.now) };
+        // An ID may be named any number of times.
+        let len = lines.len() + line.len();
+        if len > pushes::BYTES_MAX as usize || (len >= lines.capacity() && !headroom::can_allocate(2 * len)) {
+            return reply.error(REPLY_TOO_LARGE);
+        }
+        lines.push_str(&line);
         lines.push('\n');
     }
     reply.verbatim("txt", lines.as_bytes());

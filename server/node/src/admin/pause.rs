@@ -70,7 +70,12 @@ pub(crate) fn is_held(
     let queued =
         session.queue.iter().filter(|_| spec.handler == Handler::Transaction(TransactionCommand::Exec));
     let mut queued = queued.flat_map(|queue| queue.requests());
-    touches(pause, spec, args, concern) || queued.any(|(spec, args)| touches(pause, spec, args, concern))
+    // A script cannot wait once it runs, so one that will need all slots waits before it starts.
+    let waits = |(spec, args): (&CommandSpec, Args<'_>)| {
+        touches(pause, spec, args, concern)
+            || (scripts.names_keyspace_command(spec.handler, args) && pause.holds_slot(None))
+    };
+    waits((spec, args)) || queued.any(waits)
 }
 
 /// Whether a command is about slots that are about to change hands.

@@ -6,6 +6,7 @@ use nuthatch_lua::{Digest, Kill};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::Call;
+use crate::sys::memory;
 
 pub(super) fn exists(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
     let digests = call.args.skip(2);
@@ -22,6 +23,7 @@ pub(super) fn flush(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
         return reply.error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
     call.node.scripts.flush();
+    memory::note_scripts(call.node.scripts.bounded_bytes());
     reply.ok();
 }
 

@@ -23,7 +23,7 @@ use nuthatch_proto::ids::Timestamp;
 use parking_lot::Mutex;
 
 /// No client may hold more than this, whatever the configuration says.
-const BYTES_MAX: u64 = 1 << 30;
+pub(crate) const BYTES_MAX: u64 = 1 << 30;
 
 /// The classes of clients that have limits of their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -90,6 +90,7 @@ impl<'a> Batch<'a> {
             started,
             view: None,
             out_of_memory: false,
+            in_handover: false,
             copy: thread.node.engine.is_passive(),
             turn,
             busy: false,

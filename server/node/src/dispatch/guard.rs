@@ -44,6 +44,7 @@ impl Batch<'_> {
 
     /// Whether there is memory for more data, or was made by evicting keys: whoever brings more makes room for it.
     pub(super) fn has_room(&mut self, args: Args<'_>) -> bool {
+        memory::release_working();
         if !memory::is_over_limit(&self.engine.settings) {
             return true;
         }

@@ -12,11 +12,13 @@ use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::resp::Args;
+use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 
 use super::window::Request;
 use super::{Batch, CUT_OFF};
 use crate::cluster::shard::reign::UNCERTAIN;
 use crate::effects::feed::Feed;
+use crate::sys::memory;
 
 /// What a command did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -184,7 +186,7 @@ impl Held {
 }
 
 /// What the errors begin with that say where a slot is served, or that it is not.
-const ELSEWHERE: [&[u8]; 4] = [b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN "];
+pub(super) const ELSEWHERE: [&[u8]; 4] = [b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN "];
 
 /// What the command did, by its reply; nothing if that says nothing of data. `within`: what those did that it has run.
 #[inline]
@@ -199,7 +201,7 @@ fn deed(
     if let Handler::Transaction(TransactionCommand::Exec) | Handler::Script(_) = spec.handler {
         return within;
     }
-    let failed = reply.first() == Some(&b'-');
+    let failed = reply.first() == Some(&b'-') && !reply[1..].starts_with(REPLY_TOO_LARGE.as_bytes());
     // Who is sent elsewhere has seen no data, and is right to go, whatever became of this node meanwhile.
     if failed && ELSEWHERE.iter().any(|code| reply[1..].starts_with(code)) {
         return None;
@@ -219,6 +221,7 @@ impl Drop for Batch<'_> {
     fn drop(&mut self) {
         // Before the replies are sent, and before anybody else has the turn.
         self.thread.tap.bring_in();
+        memory::release_working();
         self.engine.ledger.settle(|| self.thread.node.feed.log.appended());
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: it never waits, for others stand still or wait for its locks. `transaction` and `script` see to those.
 
 use nuthatch_engine::{HeldBack, Transaction};
-use nuthatch_proto::command_table::{CommandSpec, Handler};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -13,7 +13,10 @@ use super::transaction::NOT_ALLOWED;
 use crate::admin::{self, Call, Deferral, Flow, flush};
 use crate::clients::monitors::Sender;
 use crate::sys::clock;
+use crate::sys::headroom;
 use crate::telemetry::counters;
+
+const NO_MEMORY: &str = "OOM the script or transaction has used up the memory available to the server";
 
 /// A command that runs among others.
 pub(super) struct Nested<'a> {
@@ -39,7 +42,12 @@ impl Batch<'_> {
         let db = self.session.db;
         let keep_expired = self.keeps_expired(spec);
         let mut flow = Flow::Done;
+        let grows_data = spec.flags.contains(Flags::DENYOOM) && !self.engine.sees_expired;
         match spec.handler {
+            // The reply of EXEC is lost already; only its writes still matter.
+            _ if reply.is_cut() && spec.flags.contains(Flags::READONLY) => {}
+            // `maxmemory` is checked only before the first write.
+            _ if grows_data && headroom::is_exhausted() => reply.error(NO_MEMORY),
             Handler::Data(command) => {
                 let mut cx = self.engine.context(self.thread, self.now);
                 cx.hold_back(held);
@@ -56,7 +64,7 @@ impl Batch<'_> {
             }
             Handler::Keyspace(_) if self.lacks_its_shard() => reply.error(super::CUT_OFF),
             // Nothing waits here. What stays would be there again when the slots are served, here or elsewhere. EXEC has waited before it began.
-            Handler::Keyspace(_) if sender == Sender::Script && node.pause.has_it_miss_slots(self.now) => {
+            Handler::Keyspace(_) if sender == Sender::Script && self.in_handover => {
                 reply.error(&Redirect::TryAgain.to_string());
             }
             Handler::Keyspace(command) => {

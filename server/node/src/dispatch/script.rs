@@ -17,7 +17,7 @@ use std::time::Duration;
 use nuthatch_cluster::routing::Access;
 use nuthatch_config::Settings;
 use nuthatch_engine::{HeldBack, Places, Refused, Turn};
-use nuthatch_lua::{Digest, Host, Invocation, Rejected, Script, ScriptFlags, Source, Vm};
+use nuthatch_lua::{Digest, Host, Invocation, Rejected, Retention, Script, ScriptFlags, Source, Vm};
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Handler, ScriptCommand, TransactionCommand, lookup,
 };
@@ -28,6 +28,7 @@ use nuthatch_proto::slot::Slot;
 
 use super::guard::{OUT_OF_MEMORY, TOO_FEW_REPLICAS};
 use super::nested::Nested;
+use super::reply::forbid_retry;
 use super::thread::Thread;
 use super::transaction::first_slot;
 use super::{Batch, REROUTES_MAX, route};
@@ -35,9 +36,13 @@ use crate::admin::{Deferral, Flow, NOT_INTEGER, pubsub};
 use crate::clients::monitors::Sender;
 use crate::state::queue::NO_SLOT;
 use crate::sys::clock;
+use crate::sys::{allocator, headroom, memory};
 
 /// How often a thread that waits for its turn looks whether a script is in the way.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// What scripts may use however short memory is, unless `lua-memory-limit` is lower.
+const HEAP_MIN: usize = 8 << 20;
 
 const NOT_LOCAL: &str = "ERR Script attempted to access a non local key in a cluster node";
 
@@ -112,9 +117,14 @@ impl Batch<'_> {
             self.turn = None;
             // Who has commands held back counts on nothing that begins now: whoever had no turn meanwhile was not waited for.
             let is_held = |batch: &Self| thread.node.pause.is_on(batch.now) && batch.is_held_back(spec, args);
-            let ran = thread.node.engine.stand_still(|| match self.is_overtaken() || is_held(self) {
-                true => Ok(Flow::Defer(Deferral::Paused)),
-                false => self.run_alone_in(slot, &prepared, args, reply),
+            let ran = thread.node.engine.stand_still(|| {
+                self.in_handover = thread.node.pause.has_it_miss_slots(self.now);
+                let misses_slots =
+                    self.in_handover && thread.node.scripts.names_keyspace_command(spec.handler, args);
+                match misses_slots || self.is_overtaken() || is_held(self) {
+                    true => Ok(Flow::Defer(Deferral::Paused)),
+                    false => self.run_alone_in(slot, &prepared, args, reply),
+                }
             });
             self.take_turn_again();
             self.session.asking = false;
@@ -176,7 +186,7 @@ impl Batch<'_> {
                 Ok(prepared) => self.interpret(&prepared, args, held, reply),
                 Err(error) => reply.error_bytes(&error),
             }
-            self.thread.vm.get().map(Vm::tidy);
+            tidy(self.thread);
         }
         let elapsed = clock::since_epoch().saturating_sub(started).as_nanos();
         self.took(spec, args, u64::try_from(elapsed).unwrap_or(u64::MAX));
@@ -190,7 +200,7 @@ impl Batch<'_> {
         let text = args.at(2);
         let digest = Digest::of(text);
         let source = Source::new(digest, text).map_err(String::into_bytes);
-        match source.and_then(|source| compile(self.thread, &Arc::new(source))) {
+        match source.and_then(|source| compile(self.thread, &Arc::new(source), Retention::Pinned)) {
             Ok(_script) => reply.bulk(digest.to_string().as_bytes()),
             Err(error) => reply.error_bytes(&error),
         }
@@ -217,7 +227,9 @@ impl Batch<'_> {
                 (known.ok_or(NO_SCRIPT)?, command == ScriptCommand::EvalShaRo)
             }
         };
-        let script = compile(self.thread, &source)?;
+        // An old Redis primary sends EVALSHA for every text that it has sent once.
+        let retention = if self.engine.sees_expired { Retention::Pinned } else { Retention::Evictable };
+        let script = compile(self.thread, &source, retention)?;
         // While it runs, nothing is evicted: one that begins with enough memory has enough.
         self.out_of_memory = !self.has_room(args);
         if let Some(flags) = source.flags {
@@ -265,23 +277,29 @@ impl Batch<'_> {
             allows_oom: flags.is_some_and(|flags| flags.contains(ScriptFlags::ALLOW_OOM)),
             slot: invocation.keys.get(0).map(Slot::of_key),
             asking,
+            has_effects: false,
             batch: self,
         };
         thread.node.scripts.running.begin(clock::now());
+        let begin = reply.mark();
         let counted = vm.run(&invocation, &mut host, reply);
+        if host.has_effects {
+            forbid_retry(reply, begin);
+        }
         if thread.node.scripts.running.is_stopped() {
             // It may have been cut short.
             thread.node.feed.close();
         }
         thread.node.scripts.running.end();
-        thread.node.scripts.set_interpreter(vm.memory());
+        // Before other threads resume, or they would evict keys for the script's garbage.
+        account(thread, vm);
         self.session.db = db;
         self.error_counted = counted;
     }
 }
 
 /// Compiles a script, unless this thread has done so before, and keeps it.
-fn compile(thread: &Thread, source: &Arc<Source>) -> Result<Script, Vec<u8>> {
+fn compile(thread: &Thread, source: &Arc<Source>, retention: Retention) -> Result<Script, Vec<u8>> {
     let scripts = &thread.node.scripts;
     let vm = match thread.vm.get() {
         Some(vm) => vm,
@@ -292,14 +310,31 @@ fn compile(thread: &Thread, source: &Arc<Source>) -> Result<Script, Vec<u8>> {
             thread.vm.get_or_init(|| vm)
         }
     };
-    if let Some(script) = vm.compiled(source, scripts.flushed())
-        && scripts.knows(source.digest)
-    {
-        return Ok(script);
+    // The interpreter aborts if the allocator fails. Its buffers and the reply each need as much again as the heap.
+    let affordable = (headroom::available().saturating_add(vm.memory()) / 3).max(HEAP_MIN);
+    vm.set_limit(thread.node.config.settings().lua_memory_limit.min(affordable));
+    let script = vm.compiled(source, scripts.flushed()).map_or_else(|| vm.compile(source), Ok);
+    if script.is_ok() {
+        scripts.keep(source, retention);
     }
-    let script = vm.compile(source)?;
-    scripts.keep(source);
-    Ok(script)
+    account(thread, vm);
+    script
+}
+
+/// Exempts what scripts take now from `maxmemory`.
+fn account(thread: &Thread, vm: &Vm) {
+    vm.reconcile(&thread.node.scripts);
+    memory::note_scripts(thread.node.scripts.bounded_bytes());
+}
+
+/// Gives the kernel back what a script took, if that was much.
+pub(super) fn tidy(thread: &Thread) {
+    if let Some(vm) = thread.vm.get()
+        && vm.tidy()
+    {
+        account(thread, vm);
+        allocator::give_back();
+    }
 }
 
 /// How many of a script's arguments are keys.
@@ -325,6 +360,8 @@ struct Commands<'h, 'b, 'a> {
     slot: Option<Slot>,
     /// ASKING was said before it.
     asking: bool,
+    /// It has written or published, so a client must not repeat it.
+    has_effects: bool,
 }
 
 /// The command that a script means; or what is wrong, and the command that it is wrong with.
@@ -410,6 +447,11 @@ impl Commands<'_, '_, '_> {
     }
 }
 
+/// The reply of a command is copied into the Lua heap.
+fn fits_beside_heap(bytes: usize) -> bool {
+    headroom::can_allocate(bytes.saturating_mul(2))
+}
+
 impl Host for Commands<'_, '_, '_> {
     fn call(&mut self, args: Args<'_>, protocol: Protocol, reply: &mut Vec<u8>) -> Result<(), Rejected> {
         let spec = match resolve(args) {
@@ -428,8 +470,17 @@ impl Host for Commands<'_, '_, '_> {
             self.batch.thread.node.scripts.running.writes();
         }
         let nested = Nested { spec, args, slot: slot.unwrap_or(NO_SLOT), sender: Sender::Script };
-        let mut writer = ReplyWriter::new(reply, protocol);
+        let most = self.batch.engine.settings.lua_memory_limit;
+        let mut writer = ReplyWriter::new(reply, protocol).up_to(most).fallible(fits_beside_heap);
+        let begin = writer.mark();
         self.batch.run_nested(nested, None, Some(self.held), &mut writer);
+        let has_run = !writer.since(begin).starts_with(b"-");
+        self.has_effects |= has_run && spec.flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
+        if writer.is_cut() {
+            writer.refuse(begin);
+        } else if self.has_effects {
+            forbid_retry(&mut writer, begin);
+        }
         Ok(())
     }
 }

@@ -18,12 +18,13 @@ use nuthatch_proto::resp::{Args, Decoder};
 use tokio::sync::oneshot;
 
 use super::ledger::Held;
+use super::script::tidy;
 use super::thread::Thread;
 use super::{Batch, Turn};
 use crate::admin::{Deferral, Flow};
 use crate::state::Node;
 use crate::state::session::{Borrowed, Session};
-use crate::sys::{allocator, clock};
+use crate::sys::clock;
 
 /// How long the end of a script is waited for when the node ends, and how often is looked.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -81,16 +82,6 @@ fn serve(jobs: &Receiver<Job>, thread: &Thread) {
     }
 }
 
-/// Gives the kernel back what a script took, if that was much, while nobody waits for it.
-fn tidy(thread: &Thread) {
-    if let Some(vm) = thread.vm.get()
-        && vm.tidy()
-    {
-        allocator::give_back();
-        thread.node.scripts.set_interpreter(vm.memory());
-    }
-}
-
 /// Waits for the thread to end, when all queues are closed and its script was told to end. `None` if it does not: the script
 /// is within one call of Lua's own, which nothing interrupts, and the thread ends with the process.
 pub(crate) fn ended(thread: JoinHandle<()>) -> Option<JoinHandle<()>> {
@@ -121,8 +112,10 @@ pub(crate) async fn wait(
         return Flow::Close;
     }
     match outcome.await {
-        Ok(Done { reply, flow, held: rests_on }) => {
-            replies.extend_from_slice(&reply);
+        Ok(Done { mut reply, flow, held: rests_on }) => {
+            // The reply may be too large to copy.
+            reply.splice(..0, replies.drain(..));
+            *replies = reply;
             *held = rests_on;
             flow
         }

@@ -19,6 +19,7 @@ use super::script_thread::Job;
 use crate::cluster::shard::waiting::Waiting;
 use crate::effects::feed::tap::Tap;
 use crate::state::Node;
+use crate::sys::memory;
 use crate::telemetry::counters::ThreadCounters;
 
 /// What the tasks of one thread share.
@@ -115,6 +116,7 @@ impl EngineSide {
         let now = Timestamp(now.0.saturating_add_signed(self.ahead));
         let mut cx = Context::new(now, &thread.tap, &mut self.stats, &mut self.rng)
             .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
+        cx.can_allocate = memory::admit_working;
         cx.no_touch = no_touch;
         cx.sees_expired = sees_expired;
         cx

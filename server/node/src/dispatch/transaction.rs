@@ -25,6 +25,7 @@ use nuthatch_proto::slot::Slot;
 
 use super::ledger::Deed;
 use super::nested::Nested;
+use super::reply::forbid_retry;
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow, pubsub};
 use crate::clients::monitors::Sender;
@@ -361,7 +362,10 @@ impl Batch<'_> {
         let node = &*thread.node;
         let ran = node.engine.alone(&thread.seat, || {
             // Slots that are not shut now stay open until all has run.
-            if queue.is_about_all_slots() && node.pause.has_it_miss_slots(self.now) {
+            self.in_handover = node.pause.has_it_miss_slots(self.now);
+            let scans =
+                |(spec, args): (&CommandSpec, _)| node.scripts.names_keyspace_command(spec.handler, args);
+            if self.in_handover && (queue.is_about_all_slots() || queue.requests().any(scans)) {
                 return Ok(Flow::Defer(Deferral::Paused));
             }
             let places = queue.places(&node.engine, self.session.db);
@@ -400,9 +404,13 @@ impl Batch<'_> {
         reply: &mut ReplyWriter<'_>,
     ) -> Flow {
         let mut flow = Flow::Done;
+        let writes = queue.flags().intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
         for queued in &queue.commands {
             let begin = reply.mark();
             let next = self.run_queued(queued, transaction.as_deref_mut(), held, reply);
+            if writes {
+                forbid_retry(reply, begin);
+            }
             if flow == Flow::Close {
                 reply.rewind(begin);
             } else {

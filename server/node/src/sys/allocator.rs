@@ -55,6 +55,16 @@ pub(crate) fn allocated() -> u64 {
     u64::try_from(TOLD.load(Relaxed)).unwrap_or(0)
 }
 
+/// Whether a block of that size can be had now. It is neither touched nor counted.
+pub(crate) fn can_provide(bytes: usize) -> bool {
+    // SAFETY: any size may be asked for, and what is freed is null or was just allocated.
+    unsafe {
+        let block = mi_malloc(bytes);
+        mi_free(block);
+        !block.is_null()
+    }
+}
+
 /// Gives memory that is free back to the kernel, at once and on this thread; does nothing if the process uses another
 /// allocator.
 pub(crate) fn give_back() {

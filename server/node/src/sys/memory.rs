@@ -7,12 +7,14 @@
 //! What becomes of a node that has come to `maxmemory` is decided by the policy: `dispatch/eviction` evicts, and commands
 //! that may need memory are refused where there is nothing to evict.
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use nuthatch_config::Settings;
 
 use super::allocator::allocated;
+use super::headroom;
 
 /// The most memory that was used.
 #[derive(Debug, Default)]
@@ -60,6 +62,40 @@ impl Drop for Leaving {
     }
 }
 
+/// Lua heaps and cached EVAL texts, which have limits of their own.
+static SCRIPTS: AtomicU64 = AtomicU64::new(0);
+
+pub(crate) fn note_scripts(bytes: u64) {
+    SCRIPTS.store(bytes, Relaxed);
+}
+
+/// What running commands were admitted for replies and temporary results. They may yet fail, so no key is evicted for it.
+static WORKING: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    /// This thread's part of that.
+    static OWN_WORKING: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Whether the running command may allocate so many bytes. If so, they are exempt until [`release_working`].
+pub(crate) fn admit_working(bytes: usize) -> bool {
+    let fits = headroom::can_allocate(bytes);
+    if fits && bytes >= headroom::LARGE {
+        let more = (bytes as u64).saturating_sub(OWN_WORKING.get());
+        OWN_WORKING.set(OWN_WORKING.get() + more);
+        WORKING.fetch_add(more, Relaxed);
+    }
+    fits
+}
+
+/// This thread's commands are done: what they left counts from now on.
+#[inline]
+pub(crate) fn release_working() {
+    if OWN_WORKING.get() > 0 {
+        WORKING.fetch_sub(OWN_WORKING.take(), Relaxed);
+    }
+}
+
 /// How many bytes are used.
 pub(crate) fn used() -> u64 {
     allocated()
@@ -77,7 +113,11 @@ pub(crate) fn note_followers(bytes: usize) {
 
 /// How many of them do not count towards the limit.
 pub(crate) fn exempted() -> u64 {
-    LOG.load(Relaxed) + FOLLOWERS.load(Relaxed) + LEAVING.load(Relaxed)
+    LOG.load(Relaxed)
+        + FOLLOWERS.load(Relaxed)
+        + LEAVING.load(Relaxed)
+        + SCRIPTS.load(Relaxed)
+        + WORKING.load(Relaxed)
 }
 
 /// How many of them count towards the limit.

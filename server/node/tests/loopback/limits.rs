@@ -116,3 +116,35 @@ fn there_are_no_more_clients_than_the_system_lets_open() {
         .talk(&[("CONFIG SET maxclients 4294967294", refused.as_str()), ("CONFIG SET maxclients 1", "+OK")]);
     server.connect().expect("-ERR max number of clients reached\r\n");
 }
+
+#[test]
+fn the_lua_heap_has_a_limit_that_can_be_changed() {
+    let server = Server::start(&["--lua-memory-limit", "1mb"]);
+    let mut client = server.connect();
+    let script = "EVAL \"local t = {} for i = 1, 30000 do t[i] = {i} end return #t\" 0";
+    client.talk(&[
+        (script, "-ERR not enough memory (the Lua heap is limited to 1048576 bytes; see lua-memory-limit)"),
+        ("EVAL \"return 1\" 0", ":1"),
+        ("CONFIG SET lua-memory-limit 16mb", "+OK"),
+        (script, ":30000"),
+    ]);
+}
+
+#[test]
+fn a_request_that_has_written_is_never_told_to_retry() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    let failed = "-ERR Failed in a script or transaction that writes; its writes stay applied: cause";
+    for code in ["TRYAGAIN", "MOVED", "ASK", "CLUSTERDOWN"] {
+        let script =
+            |command| format!("EVAL \"redis.call('{command}', 'n') return {{err = '{code} cause'}}\" 0");
+        client.talk(&[
+            (&script("get"), &format!("-{code} cause")),
+            (&script("incr"), failed),
+            ("MULTI", "+OK"),
+            ("SET n 1", "+QUEUED"),
+            (&script("get"), "+QUEUED"),
+            ("EXEC", &format!("*2\r\n+OK\r\n{failed}")),
+        ]);
+    }
+}

@@ -39,6 +39,7 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
         ("expire_cycle_cpu_milliseconds", &0),
         ("evicted_keys", &sums.evicted_keys),
         ("evicted_clients", &0),
+        ("evicted_scripts", &call.node.scripts.evicted()),
         ("total_eviction_exceeded_time", &0),
         ("current_eviction_exceeded_time", &0),
         ("keyspace_hits", &sums.keyspace_hits),

@@ -32,6 +32,7 @@ pub(super) fn memory(page: &mut Page, call: &Call<'_>) {
     ]);
     page.bytes("total_system_memory", system::total_memory());
     scripts(page, &call.node.scripts);
+    page.bytes("lua_memory_limit", settings.lua_memory_limit as u64);
     page.bytes("maxmemory", settings.maxmemory);
     page.field("maxmemory_policy", &settings.maxmemory_policy);
     for (ratio, whole, part) in [

@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use super::driver::give_up;
+use crate::clients::pubsub::Pubsub;
 use crate::effects::feed::Feed;
 use crate::sys::clock;
 
@@ -55,6 +56,7 @@ pub(super) struct Applier {
 struct Target {
     engine: Arc<Engine>,
     feed: Arc<Feed>,
+    pubsub: Arc<Pubsub>,
 }
 
 #[derive(Default)]
@@ -88,8 +90,9 @@ struct Work {
 }
 
 impl Applier {
-    pub(super) fn new(engine: &Arc<Engine>, feed: &Arc<Feed>) -> Self {
-        let target = Target { engine: Arc::clone(engine), feed: Arc::clone(feed) };
+    pub(super) fn new(engine: &Arc<Engine>, feed: &Arc<Feed>, pubsub: &Arc<Pubsub>) -> Self {
+        let target =
+            Target { engine: Arc::clone(engine), feed: Arc::clone(feed), pubsub: Arc::clone(pubsub) };
         Self { target, seat: engine.seat(), queue: Arc::default() }
     }
 
@@ -183,7 +186,9 @@ impl Target {
         records: &Bytes,
         apply: impl FnOnce(&mut Context<'_>) -> Result<usize, Unapplied>,
     ) -> Result<usize, Unapplied> {
-        let applied = silently(apply)?;
+        let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
+        let cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+        let applied = apply(&mut cx.with_notices(&*self.pubsub, self.pubsub.classes()))?;
         self.feed.log.extend_shared(&records.slice(..applied));
         Ok(applied)
     }
@@ -270,7 +275,7 @@ mod tests {
 
     fn applier() -> (Arc<Engine>, Applier) {
         let engine = Arc::new(Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 }));
-        let applier = Applier::new(&engine, &Arc::default());
+        let applier = Applier::new(&engine, &Arc::default(), &Arc::default());
         (engine, applier)
     }
 

@@ -156,7 +156,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
     let core = Core {
         seat: engine.seat(),
         staging_seat: engine.hidden_seat(),
-        applier: Applier::new(&engine, &feed),
+        applier: Applier::new(&engine, &feed, &shared.pubsub),
         engine,
         feed: Arc::clone(&feed),
         gates,

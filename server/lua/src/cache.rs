@@ -1,0 +1,212 @@
+//! The script cache, shared by all threads.
+//!
+//! Scripts from SCRIPT LOAD stay until SCRIPT FLUSH. Texts that came only with EVAL are bounded in number and bytes, and the
+//! least recently used one is evicted: some applications generate a new text for every call.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use nuthatch_proto::command_table::{Handler, ScriptCommand};
+use nuthatch_proto::resp::Args;
+use parking_lot::Mutex;
+
+use crate::running::Running;
+use crate::source::{self, Digest, ScriptFlags, Source};
+
+/// How many EVAL texts are cached, as in Valkey.
+const EVAL_COUNT_MAX: usize = 500;
+/// How many bytes they may take. The newest stays whatever its size.
+const EVAL_BYTES_MAX: usize = 16 << 20;
+
+/// How long a script stays in the cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Retention {
+    /// Until SCRIPT FLUSH.
+    Pinned,
+    /// Until newer texts displace it.
+    Evictable,
+}
+
+/// The scripts that the node knows.
+#[derive(Debug, Default)]
+pub struct Scripts {
+    cache: Mutex<Cache>,
+    /// The bytes of all interpreters' heaps.
+    heaps: AtomicU64,
+    /// The script that runs.
+    pub running: Running,
+    /// Whether scripts may run what they may not (DEBUG SET-DISABLE-DENY-SCRIPTS).
+    pub undenied: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Cache {
+    pinned: HashMap<Digest, Arc<Source>>,
+    /// Each with the value of `uses` at its last use.
+    evictable: HashMap<Digest, (Arc<Source>, u64)>,
+    evictable_bytes: usize,
+    uses: u64,
+    evicted: u64,
+    flushed: u64,
+}
+
+impl Cache {
+    fn remove_evictable(&mut self, digest: Digest) {
+        if let Some((source, _)) = self.evictable.remove(&digest) {
+            self.evictable_bytes -= source.bytes();
+        }
+    }
+
+    fn insert_evictable(&mut self, source: &Arc<Source>) {
+        self.uses += 1;
+        if let Some((_, used)) = self.evictable.get_mut(&source.digest) {
+            *used = self.uses;
+            return;
+        }
+        self.evictable_bytes += source.bytes();
+        while (self.evictable.len() >= EVAL_COUNT_MAX || self.evictable_bytes > EVAL_BYTES_MAX)
+            && let Some((&oldest, _)) = self.evictable.iter().min_by_key(|(_, (_, used))| *used)
+        {
+            self.remove_evictable(oldest);
+            self.evicted += 1;
+        }
+        self.evictable.insert(source.digest, (Arc::clone(source), self.uses));
+    }
+}
+
+impl Scripts {
+    /// A script, if it is known.
+    pub fn get(&self, digest: Digest) -> Option<Arc<Source>> {
+        let cache = self.cache.lock();
+        cache.pinned.get(&digest).or_else(|| cache.evictable.get(&digest).map(|(source, _)| source)).cloned()
+    }
+
+    /// What the script declares that a command runs, if it runs one and that declares something.
+    pub fn declared(&self, handler: Handler, args: Args<'_>) -> Option<ScriptFlags> {
+        let Handler::Script(command) = handler else { return None };
+        match command {
+            ScriptCommand::Eval | ScriptCommand::EvalRo => source::declared(args.get(1)?),
+            ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => {
+                self.get(Digest::parse(args.get(1)?)?)?.flags
+            }
+            ScriptCommand::Load => None,
+        }
+    }
+
+    /// Whether a command runs a script whose text or arguments name a command on the whole keyspace, such as SCAN.
+    pub fn names_keyspace_command(&self, handler: Handler, args: Args<'_>) -> bool {
+        let (Handler::Script(command), Some(script)) = (handler, args.get(1)) else { return false };
+        let in_text = match command {
+            ScriptCommand::Eval | ScriptCommand::EvalRo => source::names_keyspace_command(script),
+            ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => Digest::parse(script)
+                .and_then(|digest| self.get(digest))
+                .is_some_and(|source| source::names_keyspace_command(source.lua())),
+            ScriptCommand::Load => return false,
+        };
+        in_text || args.iter().skip(3).any(source::is_keyspace_command)
+    }
+
+    /// Caches a script, or marks it as just used.
+    pub fn keep(&self, source: &Arc<Source>, retention: Retention) {
+        let mut cache = self.cache.lock();
+        match retention {
+            _ if cache.pinned.contains_key(&source.digest) => {}
+            Retention::Pinned => {
+                cache.remove_evictable(source.digest);
+                cache.pinned.insert(source.digest, Arc::clone(source));
+            }
+            Retention::Evictable => cache.insert_evictable(source),
+        }
+    }
+
+    /// Whether a script is known.
+    pub fn knows(&self, digest: Digest) -> bool {
+        self.get(digest).is_some()
+    }
+
+    /// Forgets all of them.
+    pub fn flush(&self) {
+        let mut cache = self.cache.lock();
+        *cache = Cache { evicted: cache.evicted, flushed: cache.flushed + 1, ..Cache::default() };
+    }
+
+    /// How often all were forgotten: interpreters forget what they have compiled by it.
+    pub fn flushed(&self) -> u64 {
+        self.cache.lock().flushed
+    }
+
+    /// How many EVAL texts were evicted.
+    pub fn evicted(&self) -> u64 {
+        self.cache.lock().evicted
+    }
+
+    /// The bytes of all interpreters' heaps, as last reported.
+    pub fn interpreter(&self) -> u64 {
+        self.heaps.load(Relaxed)
+    }
+
+    pub(crate) fn heap_changed(&self, from: usize, to: usize) {
+        self.heaps.fetch_add((to as u64).wrapping_sub(from as u64), Relaxed);
+    }
+
+    /// The bytes that have limits of their own: the heaps and the EVAL texts.
+    pub fn bounded_bytes(&self) -> u64 {
+        self.interpreter() + self.cache.lock().evictable_bytes as u64
+    }
+
+    /// How many there are, and how many bytes they take.
+    pub fn size(&self) -> (usize, usize) {
+        let cache = self.cache.lock();
+        let pinned: usize = cache.pinned.values().map(|source| source.bytes()).sum();
+        (cache.pinned.len() + cache.evictable.len(), pinned + cache.evictable_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nuthatch_proto::resp::args::OwnedArgs;
+
+    use super::*;
+
+    fn keep(scripts: &Scripts, name: &str, len: usize, retention: Retention) -> Digest {
+        let digest = Digest::of(name.as_bytes());
+        scripts.keep(&Arc::new(Source::new(digest, &vec![b' '; len]).unwrap()), retention);
+        digest
+    }
+
+    #[test]
+    fn only_the_least_recently_used_eval_texts_are_evicted() {
+        let scripts = Scripts::default();
+        let [loaded, used, unused] =
+            ["loaded", "used", "unused"].map(|name| keep(&scripts, name, 1, Retention::Evictable));
+        keep(&scripts, "loaded", 1, Retention::Pinned);
+        keep(&scripts, "loaded", 1, Retention::Evictable);
+        for n in 0..600 {
+            keep(&scripts, &n.to_string(), 1, Retention::Evictable);
+            assert!(scripts.knows(used));
+            keep(&scripts, "used", 1, Retention::Evictable);
+        }
+        assert!(scripts.knows(loaded) && !scripts.knows(unused));
+        assert_eq!((scripts.size().0, scripts.evicted()), (501, 102));
+        let huge = keep(&scripts, "huge", EVAL_BYTES_MAX, Retention::Evictable);
+        assert!(scripts.knows(huge) && scripts.size().0 == 2);
+        scripts.flush();
+        assert_eq!((scripts.size(), scripts.bounded_bytes()), ((0, 0), 0));
+    }
+
+    #[test]
+    fn keyspace_commands_are_found_in_literals_and_arguments() {
+        for (text, argument, expected) in [
+            ("redis.call('scan', 0)", "", true),
+            ("redis.call(\"KEYS\", '*')", "", true),
+            ("redis.call(ARGV[1])", "DBSIZE", true),
+            ("redis.call('HSCAN', KEYS[1], t[KEYS[2]])", "", false),
+        ] {
+            let args: OwnedArgs = ["EVAL", text, "0", argument].iter().collect();
+            let found = Scripts::default()
+                .names_keyspace_command(Handler::Script(ScriptCommand::Eval), args.as_args());
+            assert_eq!(found, expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Replies that cannot be sent as they are: those that are too large, and invitations to retry what has already written.
+
+use nuthatch_proto::resp::{Mark, Protocol, ReplyWriter};
+
+use super::Batch;
+use super::ledger::ELSEWHERE;
+use crate::admin::Flow;
+use crate::clients::pushes;
+use crate::sys::memory;
+
+/// A writer for one reply of at most `most` bytes.
+#[inline]
+pub(super) fn bounded(replies: &mut Vec<u8>, protocol: Protocol, most: usize) -> ReplyWriter<'_> {
+    let end = replies.len().saturating_add(most);
+    ReplyWriter::new(replies, protocol).up_to(end).fallible(memory::admit_working)
+}
+
+/// Turns an error after which clients repeat the request into a plain one.
+pub(super) fn forbid_retry(reply: &mut ReplyWriter<'_>, begin: Mark) {
+    if let [b'-', error @ ..] = reply.since(begin)
+        && let Some(cause) = ELSEWHERE.iter().find_map(|code| error.strip_prefix(*code))
+    {
+        // Some clients search the whole text for the code, so it is left out.
+        let error =
+            [b"ERR Failed in a script or transaction that writes; its writes stay applied: ", cause].concat();
+        reply.rewind(begin);
+        reply.error_bytes(&error);
+    }
+}
+
+impl Batch<'_> {
+    /// Drops a reply that was cut. A client that is over a configured limit is disconnected; any other gets an error.
+    #[cold]
+    pub(super) fn refuse_reply(&self, reply: &mut ReplyWriter<'_>, begin: Mark, flow: Flow) -> Flow {
+        let is_configured = (self.replies_max as u64) < pushes::BYTES_MAX;
+        let disconnects = is_configured && reply.since(begin).len() > self.replies_max;
+        reply.refuse(begin);
+        if disconnects {
+            reply.rewind(begin);
+            return Flow::Close;
+        }
+        flow
+    }
+}
