@@ -9,13 +9,14 @@
 //! After each step the promises are checked by name ([`ledger`]); at the end the history that the clients saw is checked
 //! as a whole ([`history`]). When the faults end the world must come to rest: a primary that serves, everybody in sync,
 //! all copies equal. A shard whose in-sync lives are all over must be Offline instead, and stay so until an operator has it
-//! begin from nothing.
+//! begin from nothing. With [`disk`]s it must return by itself, also after all nodes have lost power.
 //!
 //! A simulator that finds nothing proves nothing: each rule of [`Mutation::OF_REPLICATION`] is taken away in turn, and must be missed.
 //!
 //! Rooms: [`world`] events and surroundings, [`node`] driver and data, [`metadata`] the log, [`clients`] who asks for what.
 
 pub mod clients;
+pub mod disk;
 pub mod faults;
 pub mod history;
 pub mod ledger;
@@ -66,6 +67,12 @@ pub struct Report {
     pub handovers: (u64, u64),
     /// Runs in which the shard was offline at the end, until the operator had it begin anew.
     pub offline: u64,
+    /// Returns of the shard from a disk copy.
+    pub recoveries: u64,
+    /// Unsynced records that power failures dropped or tore.
+    pub unsynced_lost: u64,
+    /// Committed effects that were lost with them.
+    pub rolled_back: u64,
     /// Virtual milliseconds from the end of the faults to rest, at most.
     pub healed_ms: u64,
 }
@@ -86,6 +93,9 @@ impl AddAssign for Report {
         self.copies = (self.copies.0 + other.copies.0, self.copies.1 + other.copies.1);
         self.handovers = (self.handovers.0 + other.handovers.0, self.handovers.1 + other.handovers.1);
         self.offline += other.offline;
+        self.recoveries += other.recoveries;
+        self.unsynced_lost += other.unsynced_lost;
+        self.rolled_back += other.rolled_back;
         self.healed_ms = self.healed_ms.max(other.healed_ms);
     }
 }

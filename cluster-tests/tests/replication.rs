@@ -5,11 +5,14 @@
 
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster_tests::shard_sim::Report;
+use nuthatch_cluster_tests::shard_sim::disk::Fsync;
 use nuthatch_cluster_tests::shard_sim::world::{Options, RUNS};
 use nuthatch_cluster_tests::sim::seeds::variable;
 
 /// How many seeds a test run tries.
 const SEEDS: u64 = 300;
+/// How many it tries with each fsync policy.
+const DISK_SEEDS: u64 = 100;
 /// How many seeds it takes to see a stale read where clocks run wild: it needs a failover at the right moment.
 const WILD_SEEDS: u64 = 600;
 /// How many seeds a broken rule has to be noticed in.
@@ -45,6 +48,28 @@ fn a_seed_is_a_run() {
 fn every_rule_is_missed_when_it_is_taken_away() {
     for (name, broken) in Mutation::OF_REPLICATION {
         let options = Options { broken: Some(broken), ..Options::default() };
+        RUNS.check_noticed(BROKEN_SEEDS, name, options);
+    }
+}
+
+#[test]
+fn disks_bring_a_shard_back_after_blackouts() {
+    for fsync in [Fsync::Always, Fsync::EverySecond] {
+        let options = Options { disks: Some(fsync), ..Options::default() };
+        let total = RUNS.check_seeds(variable("NUTHATCH_SIM_SEEDS").unwrap_or(DISK_SEEDS), options);
+        if variable("NUTHATCH_SIM_SEED").is_none() {
+            assert!(total.recoveries > 0 && total.unsynced_lost > 0, "something never happened: {total:?}");
+            assert_eq!((total.offline, total.rolled_back == 0), (0, fsync == Fsync::Always));
+        }
+    }
+}
+
+#[test]
+fn every_rule_for_disks_is_needed() {
+    for (name, broken) in Mutation::OF_RECOVERY {
+        // Under `always` any in-sync copy will do.
+        let fsync = if broken == Mutation::FirstCopy { Fsync::EverySecond } else { Fsync::Always };
+        let options = Options { broken: Some(broken), disks: Some(fsync), ..Options::default() };
         RUNS.check_noticed(BROKEN_SEEDS, name, options);
     }
 }

@@ -4,11 +4,12 @@
 //! The simulator runs the real machines and finds what is likely; this goes through all that can happen to an abstraction
 //! of them, within [`Bound`]. Messages are instant, or do not happen; nodes learn the metadata log as late as they like;
 //! a promise ends whenever it likes, but whoever gave it does not act against it before. A crash empties a node, and
-//! happens only while another life that is in the in-sync set goes on: losing all of them loses data, and no protocol
-//! can help it.
+//! happens only while another life that is in the in-sync set goes on: [`recovery`] models the loss of all of them.
 //!
 //! Each rule can be taken away, and must be missed within the same bound.
 
+#[path = "shard_model/recovery.rs"]
+mod recovery;
 #[path = "shard_model/state.rs"]
 mod state;
 #[path = "shard_model/steps.rs"]

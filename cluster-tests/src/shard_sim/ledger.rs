@@ -43,6 +43,12 @@ pub struct Ledger {
     committers: BTreeMap<u64, Grant>,
     /// The number of the committed log up to each place.
     committed: Vec<u64>,
+    /// When each place was committed.
+    committed_ms: Vec<u64>,
+    /// Up to where a primary has said that the log survives any power failure.
+    pub durable: u64,
+    /// Committed writes were lost within the fsync window, so clients' histories are no register's from then on.
+    rolled_back: bool,
     /// Where each key's last committed write is.
     pub last: [u64; KEYS],
     /// The last epoch of each node's life.
@@ -77,6 +83,29 @@ impl Ledger {
         self.committed.len() as u64
     }
 
+    /// How much of the committed log that data has.
+    pub fn committed_in(&self, data: &Data) -> u64 {
+        self.committed.iter().zip(1..).take_while(|(hash, end)| data.hash_at(*end) == Some(**hash)).count()
+            as u64
+    }
+
+    /// When the effect that starts at that offset was committed, if it was.
+    pub fn committed_at_ms(&self, offset: u64) -> Option<u64> {
+        self.committed_ms.get(offset as usize).copied()
+    }
+
+    /// The shard continues from data that has only the first `kept` committed effects.
+    pub fn roll_back(&mut self, data: &Data, kept: u64) -> Result<(), String> {
+        self.check_histories()?;
+        self.rolled_back = true;
+        self.committed.truncate(kept as usize);
+        self.committed_ms.truncate(kept as usize);
+        self.last = Default::default();
+        data.log.iter().zip(1..=kept).for_each(|(effect, at)| self.last[effect.key] = at);
+        self.loose.clear();
+        Ok(())
+    }
+
     fn holds_committed(&self, process: &Process) -> bool {
         if self.end() == 0 {
             return true;
@@ -102,7 +131,14 @@ impl Ledger {
     }
 
     /// A primary says that its log is committed up to there.
-    pub fn commit(&mut self, nodes: &[Node], place: usize, end: u64, shard: &Shard) -> Result<(), String> {
+    pub fn commit(
+        &mut self,
+        nodes: &[Node],
+        place: usize,
+        end: u64,
+        shard: &Shard,
+        at_ms: u64,
+    ) -> Result<(), String> {
         let process = nodes[place].process.as_ref().ok_or("a dead process commits")?;
         let member = process.member.as_ref().ok_or("an unregistered process commits")?;
         let epoch = member.shard().epoch.0;
@@ -121,6 +157,7 @@ impl Ledger {
         for offset in self.end()..end {
             let effect = process.data.log.get(offset as usize).ok_or("it commits what it does not hold")?;
             self.last[effect.key] = offset + 1;
+            self.committed_ms.push(at_ms);
             self.committed.push(process.data.hash_at(offset + 1).ok_or("it commits what it does not hold")?);
         }
         self.loose.retain(|loose| loose.offset > end || loose.epoch > epoch);
@@ -182,7 +219,7 @@ impl Ledger {
 
     /// What clients saw must be what one register for each key could have shown.
     pub fn check_histories(&self) -> Result<(), String> {
-        self.histories.iter().try_for_each(History::check)
+        self.histories.iter().filter(|_| !self.rolled_back).try_for_each(History::check)
     }
 
     /// The operator has the shard begin from nothing: what was known is over, and was right until then.
@@ -190,6 +227,8 @@ impl Ledger {
         self.check_histories()?;
         (self.histories, self.last) = Default::default();
         self.committed.clear();
+        self.committed_ms.clear();
+        self.durable = 0;
         self.loose.clear();
         Ok(())
     }

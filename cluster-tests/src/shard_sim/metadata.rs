@@ -6,11 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nuthatch_cluster::mutation::{Mutation, Rules};
+use nuthatch_cluster::replication::durability::DURABILITY;
 use nuthatch_cluster::replication::message::Proposed;
 use nuthatch_cluster::replication::timing::Timings;
 use nuthatch_cluster::replication::{Failover, Outcome};
 use nuthatch_cluster::topology::{
-    Address, Grant, GroupId, Joiner, ProcessId, Role, Shard, SlotRange, StorageId, Topology, TopologyChange,
+    Address, ClusterVersion, CopyReport, Grant, GroupId, Joiner, NodeState, ProcessId, Role, Shard,
+    SlotRange, StorageId, Topology, TopologyChange,
 };
 use nuthatch_proto::ids::{Incarnation, LogIndex, NodeId, ShardId};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
@@ -115,7 +117,7 @@ impl Metadata {
         let slot = |number: u16| Slot::new(number).expect("below the count");
         let all = SlotRange::new(slot(0), slot(SLOT_COUNT - 1)).expect("in order");
         let topology = Topology::singleton(GroupId([9; 16]), LogIndex(1), joiner(0, vec![all]));
-        let mut topology = topology.ruled_by(Rules::without(broken));
+        let mut topology = topology.ruled_by(Rules::without(broken)).at_version(ClusterVersion::V2);
         for place in 1..NODES {
             let join = TopologyChange::Join { joiner: joiner(place, Vec::new()), role: Role::Watcher };
             let replicate = TopologyChange::Replicate { node: node_id(place), primary: node_id(0) };
@@ -143,12 +145,28 @@ impl Metadata {
     }
 
     /// A process begins a life; once.
-    pub fn register(&mut self, place: usize, process: u64) -> bool {
+    pub fn register(&mut self, place: usize, process: u64, copy: Option<CopyReport>) -> bool {
         if self.now.registered[place].process >= process {
             return false;
         }
         self.now.registered[place].process = process;
-        self.apply(&registration(place, process))
+        let Some(copy) = copy else { return self.apply(&registration(place, process)) };
+        let (Joiner { id: node, storage, address, .. }, process) =
+            (joiner(place, Vec::new()), process_id(process));
+        self.apply(&TopologyChange::RegisterWithCopy { node, storage, process, address, copy })
+    }
+
+    /// Sets `cluster-durability insync`, under which a replica's disk copy can be complete.
+    pub fn agree_on_insync(&mut self) {
+        self.apply(&TopologyChange::Config { key: DURABILITY.to_owned(), value: Some("insync".to_owned()) });
+    }
+
+    /// Declares a node failed or active. Returns whether that is a change.
+    pub fn set_failed(&mut self, place: usize, failed: bool) -> bool {
+        let Grant { node, incarnation } = self.now.grant(place);
+        let state = if failed { NodeState::Failed } else { NodeState::Active };
+        self.topology.node(node).is_some_and(|known| known.state != state)
+            && self.apply(&TopologyChange::SetState { node, incarnation, state })
     }
 
     /// The operator's word: the shard, whose last copy is lost, begins from nothing at that place.

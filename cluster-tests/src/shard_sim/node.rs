@@ -19,6 +19,7 @@ use nuthatch_cluster::topology::Grant;
 use nuthatch_proto::ids::ReplicationOffset;
 
 use super::clients::{Answer, Ask, Asker, KEYS};
+use super::disk::Disk;
 use super::history::Value;
 use super::metadata::{View, place_of};
 use super::{NODES, keeps_life};
@@ -214,6 +215,8 @@ pub struct Process {
     pub member: Option<Member>,
     /// Its engine.
     pub data: Data,
+    /// Its files, unless it is memory-only.
+    pub disk: Option<Disk>,
     manner: Manner,
     streams: BTreeMap<Grant, (Session, u64)>,
     serves: BTreeMap<Grant, Session>,
@@ -242,16 +245,19 @@ pub struct Node {
     pub process: Option<Process>,
     /// What its dead processes held.
     pub late: Vec<Data>,
+    /// Its files, while no process has them open.
+    pub disk: Option<Disk>,
 }
 
 impl Process {
-    /// A process that has nothing and knows nothing.
-    pub fn new(number: u64, manner: Manner) -> Self {
+    /// A process that has only what is on its disk.
+    pub fn new(number: u64, manner: Manner, disk: Option<Disk>) -> Self {
         Self {
             number,
             view: 0,
             member: None,
-            data: Data::default(),
+            data: disk.as_ref().map(|disk| disk.data.clone()).unwrap_or_default(),
+            disk,
             manner,
             streams: BTreeMap::new(),
             serves: BTreeMap::new(),
@@ -280,9 +286,18 @@ impl Process {
         }
         let rules = Rules::without(broken);
         let settings = Settings { min_insync, rules, ..Settings::default() };
-        let member = Member::new(now, view.grant(place), settings, view.shard.clone(), &mut self.outputs);
-        self.member = Some(member);
+        let (shard, copy) = (view.shard.clone(), self.disk.as_ref().and_then(Disk::copy));
+        self.member =
+            Some(Member::from_disk(now, view.grant(place), settings, shard, copy, &mut self.outputs));
         self.perform(world_ms, now, &[], done);
+        if let Some(disk) = &self.disk {
+            self.step(world_ms, now, Input::Disk(disk.state()), &[], done);
+        }
+    }
+
+    fn apply(&mut self, effect: Effect) {
+        self.data.apply(effect);
+        self.disk.iter_mut().for_each(|disk| disk.append(effect));
     }
 
     /// One step of the machine, and what it asks for.
@@ -360,13 +375,14 @@ impl Process {
             }
             Output::Copy { session, kind } => {
                 done.push(Effected::Copies(kind));
+                self.disk.iter_mut().for_each(Disk::begin_resync);
                 self.copying = Some((session, kind, world_ms));
                 self.want(session, kind, done);
             }
             Output::Apply { start, end } => {
                 let count = usize::try_from(end.0 - start.0).expect("few effects");
                 let missing = &effects[effects.len() - count..];
-                missing.iter().for_each(|effect| self.data.apply(*effect));
+                missing.iter().for_each(|effect| self.apply(*effect));
             }
             Output::Became(role) => {
                 self.streams.clear();
@@ -382,7 +398,15 @@ impl Process {
             Output::Committed(offset) => done.push(Effected::Committed(offset.0)),
             // The replies that wait look at the standing.
             Output::Released(_) => {}
-            Output::Clear => self.data = Data::default(),
+            Output::Clear => {
+                self.disk.iter_mut().for_each(Disk::begin_resync);
+                self.data = Data::default();
+            }
+            Output::Label(label) => {
+                if let Some(disk) = &mut self.disk {
+                    disk.set_label(label, &self.data);
+                }
+            }
             // Writes are refused by the standing.
             Output::Pause => self.pausing = true,
             Output::Resume => self.pausing = false,
@@ -532,7 +556,7 @@ impl Process {
                 None
             }
             Ask::Write(value, durability) => {
-                self.data.apply(Effect { key, value });
+                self.apply(Effect { key, value });
                 let end = self.data.end();
                 self.written[key] = end;
                 let (offset, backlog) = (ReplicationOffset(end), self.manner.backlog);

@@ -3,6 +3,7 @@
 //! While faults last, clients ask and things go wrong. Then the network is healed and every process is started, and
 //! within [`REST_MS_MAX`] all must be at rest; then everything is read once more.
 
+mod disks;
 mod events;
 mod rest;
 
@@ -13,10 +14,11 @@ use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_cluster::replication::message::{Change, Fence, Proposed, SyncKind};
 use nuthatch_cluster::replication::timing::Timings;
 use nuthatch_cluster::replication::{Failover, FailoverInput, FailoverOutput, Outcome};
-use nuthatch_cluster::topology::Grant;
+use nuthatch_cluster::topology::{Grant, Shard};
 use nuthatch_proto::ids::Epoch;
 
 use super::clients::{Answer, Ask, Asker, Client};
+use super::disk::{Disk, Fsync};
 use super::faults::{Character, Fault};
 use super::ledger::Ledger;
 use super::metadata::{Metadata, View, node_id, place_of};
@@ -55,6 +57,8 @@ pub struct Options {
     /// Whether the rates of clocks differ by more than one percent, which no lease bears: reads may be stale then, and
     /// nothing else may go wrong.
     pub wild_clocks: bool,
+    /// The fsync policy of all nodes; none for a memory-only shard.
+    pub disks: Option<Fsync>,
     /// Whether to keep the last events as text.
     pub trace: bool,
 }
@@ -125,6 +129,12 @@ pub struct World {
     waiting: Vec<VecDeque<ToNode>>,
     processes: u64,
     metadata: Metadata,
+    /// The shard before the metadata group's last entry.
+    shard_before: Shard,
+    /// When the metadata group last heard each node.
+    heard_ms: [u64; NODES],
+    /// When each incarnation ended.
+    ended_ms: BTreeMap<Grant, u64>,
     /// Counts the leaders of the metadata group.
     leaders: u64,
     network: Network,
@@ -187,11 +197,15 @@ impl World {
             clock: clock(random),
             life: 1,
             stopped: false,
-            process: Some(Process::new(place as u64 + 1, manner)),
+            process: Some(Process::new(place as u64 + 1, manner, options.disks.map(Disk::new))),
+            disk: None,
             late: Vec::new(),
         };
         let nodes: Vec<_> = (0..NODES).map(|place| node(place, &mut random)).collect();
-        let metadata = Metadata::new(clock(&mut random), Timings::default(), options.broken);
+        let mut metadata = Metadata::new(clock(&mut random), Timings::default(), options.broken);
+        if options.disks.is_some() && random.chance(700) {
+            metadata.agree_on_insync();
+        }
         let clients = (0..2 + random.below(4)).map(|_| Client::draw(&mut random)).collect();
         let (network, character) = (Network::draw(&mut random), Character::draw(&mut random));
         let in_order = random.chance(700);
@@ -205,6 +219,9 @@ impl World {
             nodes,
             waiting: vec![VecDeque::new(); NODES],
             processes: NODES as u64,
+            shard_before: metadata.now.shard.clone(),
+            heard_ms: [0; NODES],
+            ended_ms: BTreeMap::new(),
             metadata,
             leaders: 1,
             network,
@@ -319,7 +336,7 @@ impl World {
                     self.after(ms, Happening::Answer(asker, answer));
                 }
                 Effected::Committed(end) => {
-                    self.ledger.commit(&self.nodes, place, end, &self.metadata.now.shard)?;
+                    self.ledger.commit(&self.nodes, place, end, &self.metadata.now.shard, self.now)?;
                 }
                 Effected::Acknowledged(durability, value, offset) => {
                     let member = self.nodes[place].process.as_ref().and_then(|p| p.member.as_ref());
@@ -391,6 +408,8 @@ impl World {
 
     /// Something was applied: the leader knows, the nodes will.
     fn applied(&mut self) -> Result<(), String> {
+        let before = std::mem::replace(&mut self.shard_before, self.metadata.now.shard.clone());
+        self.check_recovery(&before)?;
         self.ledger.check_metadata(&self.nodes, &self.metadata)?;
         let (shard, primary_lives) = (self.metadata.now.shard.clone(), self.metadata.primary_lives());
         self.say(|| format!("metadata {shard:?}, primary lives: {primary_lives}"));
@@ -495,7 +514,7 @@ impl World {
         self.metadata.failover = Failover::new(now, Timings::default(), shard, lives);
     }
 
-    /// A process dies. What was in memory is gone, so unless the seed is reckless another in-sync life must be left.
+    /// A process dies. What was in memory is gone, so unless there are disks or the seed is reckless another in-sync life must be left.
     fn crash(&mut self, place: Place, ms: u64) {
         let lives = |grant: &Grant| {
             let process = self.nodes[place_of(grant.node)].process.as_ref();
@@ -504,9 +523,14 @@ impl World {
         };
         let others = self.metadata.now.shard.isr.iter().filter(|grant| grant.node != node_id(place));
         let survived = others.copied().any(|grant| lives(&grant));
-        if (survived || self.character.reckless) && self.nodes[place].process.is_some() {
-            let process = self.nodes[place].process.take();
-            self.nodes[place].late.extend(process.map(|process| process.data));
+        let may_die = survived || self.character.reckless || self.options.disks.is_some();
+        if let Some(mut process) = self.nodes[place].process.take_if(|_| may_die) {
+            if let Some(disk) = &mut process.disk {
+                self.report.unsynced_lost += disk.lose_power(&mut self.random);
+            }
+            self.ended_ms.entry(self.metadata.now.grant(place)).or_insert(self.now);
+            self.nodes[place].disk = process.disk;
+            self.nodes[place].late.push(process.data);
             self.nodes[place].stopped = false;
             self.waiting[place].clear();
             self.report.crashes += 1;
@@ -521,7 +545,7 @@ impl World {
             node.life += 1;
             node.stopped = false;
             self.waiting[place].clear();
-            node.process = Some(Process::new(self.processes, self.manner));
+            node.process = Some(Process::new(self.processes, self.manner, node.disk.take()));
             let life = node.life;
             self.after(0, Happening::Tick(place, life));
             self.after(0, Happening::Heartbeat(place, life));

@@ -47,6 +47,14 @@ pub enum Mutation {
     NoLook,
     /// The driver's: a primary goes on taking `async` writes when its replicas do not hear it any more.
     CutOffWrites,
+    /// The driver's: the append log counts as synced when it is only written.
+    NoFsync,
+    /// With `appendfsync always`, members acknowledge what they have not synced.
+    AckUnsynced,
+    /// A replica joins the in-sync set before it has synced what it caught up on.
+    JoinUnsynced,
+    /// A shard returns from the first disk copy that is reported.
+    FirstCopy,
     /// The source gives slots up while commands run on them.
     GrantUnshut,
     /// The source gives slots up before it has passed on what came last.
@@ -110,6 +118,14 @@ impl Mutation {
         ("nocompare", Self::NoCompare),
     ];
 
+    /// Those of recovery from disk.
+    pub const OF_RECOVERY: [(&'static str, Self); 4] = [
+        ("nofsync", Self::NoFsync),
+        ("ackunsynced", Self::AckUnsynced),
+        ("joinunsynced", Self::JoinUnsynced),
+        ("firstcopy", Self::FirstCopy),
+    ];
+
     /// Those of slots that move.
     pub const OF_MIGRATION: [(&'static str, Self); 16] = [
         ("grantunshut", Self::GrantUnshut),
@@ -139,7 +155,11 @@ impl Mutation {
 
     /// The one of that name.
     pub fn named(name: &str) -> Option<Self> {
-        let mut all = Self::OF_REPLICATION.into_iter().chain(Self::OF_MIGRATION).chain(Self::OF_OPERATION);
+        let mut all = Self::OF_REPLICATION
+            .into_iter()
+            .chain(Self::OF_RECOVERY)
+            .chain(Self::OF_MIGRATION)
+            .chain(Self::OF_OPERATION);
         all.find_map(|(known, rule)| (known == name).then_some(rule))
     }
 }
@@ -201,8 +221,11 @@ mod tests {
 
     #[test]
     fn each_rule_has_a_name_of_its_own() {
-        let all =
-            Mutation::OF_REPLICATION.into_iter().chain(Mutation::OF_MIGRATION).chain(Mutation::OF_OPERATION);
+        let all = Mutation::OF_REPLICATION
+            .into_iter()
+            .chain(Mutation::OF_RECOVERY)
+            .chain(Mutation::OF_MIGRATION)
+            .chain(Mutation::OF_OPERATION);
         let strangers: Vec<_> = all.filter(|(name, rule)| Mutation::named(name) != Some(*rule)).collect();
         assert_eq!(strangers, []);
         assert_eq!(Mutation::named("whatever"), None);

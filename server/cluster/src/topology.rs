@@ -41,7 +41,7 @@ pub use node::{Address, GroupId, Joiner, Node, NodeState, ProcessId, RaftId, Rol
 pub use profile::{Priorities, Profile};
 pub use proposal::{Outcome, Proposal, ProposalId};
 pub use rejected::Rejected;
-pub use shard::{Grant, Shard, ShardState};
+pub use shard::{CopyReport, Grant, Restarted, Shard, ShardState};
 pub use slots::SlotRange;
 pub use version::ClusterVersion;
 pub use wire::DecodeError;

@@ -43,7 +43,10 @@ impl World {
                     true => [Fault::Mend, Fault::Usurp][self.random.below(2)],
                     false => self.character.next(&mut self.random),
                 };
-                self.strike(fault);
+                match self.options.disks.is_some() && self.random.chance(150) {
+                    true => self.blackout(),
+                    false => self.strike(fault),
+                }
                 let pause_ms = self.character.pause_ms(&mut self.random);
                 self.after(pause_ms, Happening::Fault);
             }
@@ -164,6 +167,9 @@ impl World {
         match event {
             ToMetadata::Tick => {
                 self.after(TICK_MS, again(event));
+                if self.options.disks.is_some() {
+                    self.tick_disks()?;
+                }
                 if self.metadata.up {
                     self.at_leader(FailoverInput::Tick);
                 }
@@ -196,10 +202,12 @@ impl World {
     }
 
     fn told(&mut self, from: Place, report: Report) -> Result<(), String> {
+        self.heard_ms[from] = self.now;
         match report {
             Report::Register(process) => {
-                let current = self.nodes[from].process.as_ref().is_some_and(|p| p.number == process);
-                if current && self.metadata.register(from, process) {
+                let current = self.nodes[from].process.as_ref().filter(|p| p.number == process);
+                let copy = current.and_then(|p| p.disk.as_ref()?.copy()).map(|copy| copy.report);
+                if current.is_some() && self.metadata.register(from, process, copy) {
                     self.applied()?;
                 }
             }

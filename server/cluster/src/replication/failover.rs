@@ -189,11 +189,13 @@ impl Failover {
 
     /// Who may be promoted.
     fn candidates(&self) -> impl Iterator<Item = Grant> {
-        self.shard.isr.iter().copied().filter(|member| *member != self.shard.primary)
+        self.shard.isr.iter().copied().filter(|member| self.is_candidate(*member))
     }
 
     fn is_candidate(&self, member: Grant) -> bool {
-        member != self.shard.primary && self.shard.is_in_sync(member)
+        member != self.shard.primary
+            && self.shard.is_in_sync(member)
+            && !self.shard.has_restarted(member.node)
     }
 
     /// The candidates that allow automatic promotion, and the one that an operator has named.

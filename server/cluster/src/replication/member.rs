@@ -5,8 +5,8 @@
 //! deposed follows with the log that it has, and a replica that is promoted waits until its own promise to the one
 //! before it is over.
 //!
-//! Nothing is forgotten while the process lives, and all of it when it ends; so a new process begins as a new life with
-//! [`Member::new`], after it has registered and learned the shard's epoch (R8).
+//! Only the data and its [`Label`] can outlast the process. A new process is a new incarnation: it starts with [`Member::new`]
+//! or [`Member::from_disk`], after it has registered and learned the shard's epoch (R8).
 //!
 //! Invariants: the epoch of the view rises, the fence is not below it, the commit offset does not fall while a history
 //! lasts. Inputs that do not fit the role are late and change nothing.
@@ -15,12 +15,13 @@
 
 use nuthatch_proto::ids::{Epoch, NodeId, ReplicationOffset};
 
+use super::disk::{DiskCopy, DiskState, Label, Synced};
 use super::message::{Append, Fence, Fenced, Hello, Message, Proposed, Session, Suspect, Sync, SyncKind};
 use super::position::{History, Log};
 use super::primary::{Primary, Standing};
 use super::replica::Replica;
 use super::timing::{Promise, Time, Timings};
-use crate::mutation::Rules;
+use crate::mutation::{Mutation, Rules};
 use crate::topology::{Grant, Priorities, Shard};
 
 /// What a member is told about its surroundings.
@@ -94,6 +95,10 @@ pub enum Input {
     Leave,
     /// The cluster's setting has changed.
     MinInsync(usize),
+    /// The state of this member's append log has changed.
+    Disk(DiskState),
+    /// To a primary: have every in-sync member sync the log as it is now. [`Member::durable`] shows the progress.
+    SyncLog,
 }
 
 /// Which part a member has.
@@ -156,6 +161,9 @@ pub enum Output {
     },
     /// Drop all that is held: the shard begins from nothing.
     Clear,
+    /// Store this with the data, before any further effect. After [`Output::Copy`] or [`Output::Clear`] it also says that
+    /// the data is whole again.
+    Label(Label),
     /// The role has changed. Who stops being primary answers all writes that wait with `-UNCERTAIN`; who becomes it
     /// appends from the log's end on, but serves only when its [`Standing`] says so.
     Became(Role),
@@ -198,9 +206,46 @@ pub(super) struct Own {
     /// This life is about to end: it is to be in no in-sync set any more.
     pub(super) leaves: bool,
     pub(super) priorities: Priorities,
+    pub(super) disk: DiskState,
+    /// Up to where the primary wants the log synced.
+    pub(super) sync_to: ReplicationOffset,
+    /// How much it acknowledged before its base snapshot was written. The base counts once that much is synced.
+    pub(super) baseless: ReplicationOffset,
+    /// See [`DiskCopy::resumable`].
+    pub(super) resumable: bool,
 }
 
 impl Own {
+    /// How much of the log this member vouches for.
+    pub(super) fn held(&self) -> ReplicationOffset {
+        let strict = self.disk.strict && !self.rules().broken(Mutation::AckUnsynced);
+        match self.disk.synced {
+            Synced::UpTo(synced) if strict => synced.min(self.log.end()),
+            // Waiting for a base snapshot would stall the stream until the backlog overflows.
+            Synced::UpTo(_) | Synced::NoBase | Synced::Unlogged => self.log.end(),
+        }
+    }
+
+    /// The data is about to be replaced, so what was known about it no longer holds.
+    pub(super) fn discard(&mut self) {
+        self.log = Log::blank();
+        (self.commit, self.sync_to, self.baseless) = Default::default();
+        self.resumable = true;
+        if self.disk.synced != Synced::Unlogged {
+            self.disk.synced = Synced::NoBase;
+        }
+    }
+
+    pub(super) fn label(&self) -> Output {
+        Output::Label(Label {
+            shard: self.shard.id,
+            incarnation: self.me.incarnation,
+            history: History(self.shard.history),
+            epochs: self.log.table().to_vec(),
+            resumable: !self.shard.replicas.is_empty(),
+        })
+    }
+
     pub(super) fn timings(&self) -> &Timings {
         &self.settings.timings
     }
@@ -246,7 +291,19 @@ pub struct Member {
 impl Member {
     /// The member that a registered process begins as, with the first view that knows of its registration.
     pub fn new(now: Time, me: Grant, settings: Settings, shard: Shard, out: &mut Vec<Output>) -> Self {
-        let own = Own {
+        Self::from_disk(now, me, settings, shard, None, out)
+    }
+
+    /// The same for a process that may have loaded a copy. One that is not of the shard is treated as none.
+    pub fn from_disk(
+        now: Time,
+        me: Grant,
+        settings: Settings,
+        shard: Shard,
+        copy: Option<DiskCopy>,
+        out: &mut Vec<Output>,
+    ) -> Self {
+        let mut own = Own {
             me,
             settings,
             fence: shard.epoch,
@@ -260,7 +317,19 @@ impl Member {
             proposals: 0,
             leaves: false,
             priorities: Priorities::default(),
+            disk: DiskState::default(),
+            sync_to: ReplicationOffset(0),
+            baseless: ReplicationOffset(0),
+            resumable: true,
         };
+        if let Some(copy) = copy.filter(|copy| copy.is_of(&own.shard)) {
+            let has_peers = !own.shard.replicas.is_empty();
+            (own.log, own.resumable) = (copy.log, copy.resumable && has_peers);
+            if has_peers {
+                // A primary's lease may still rest on a promise of the previous process.
+                own.promise.give(now, Epoch(0), Time(0), &settings.timings);
+            }
+        }
         let mut member = Self { own, part: Part::Replica(Replica::new(now)) };
         member.take_part(now, out);
         member
@@ -283,6 +352,8 @@ impl Member {
             | Input::Decided { .. }
             | Input::HandOver { .. }
             | Input::Paused
+            | Input::Disk(_)
+            | Input::SyncLog
             | Input::Leave => self.input(now, input, out),
             // The next tick makes use of it.
             Input::Answered => self.own.answered = now,
@@ -307,6 +378,12 @@ impl Member {
                 own.leaves = true;
                 part.hand_over(own, now, None, out);
             }
+            (Part::Primary(part), Input::Disk(disk)) => {
+                own.disk = disk;
+                part.advance(own, now, out);
+            }
+            (Part::Primary(part), Input::SyncLog) => part.sync_log(own, now, out),
+            (Part::Replica(part), Input::Disk(disk)) => part.disk(own, now, disk, out),
             (Part::Replica(part), Input::Leave) => part.leave(own, now, out),
             (Part::Replica(part), Input::Tick) => part.tick(own, now, out),
             (Part::Replica(part), Input::Message(Message::Sync(sync))) => part.sync(own, now, sync, out),
@@ -331,6 +408,7 @@ impl Member {
                 | Input::Log { .. }
                 | Input::Decided { .. }
                 | Input::HandOver { .. }
+                | Input::SyncLog
                 | Input::Paused,
             ) => {}
         }
@@ -342,6 +420,7 @@ impl Member {
         if new < known {
             return;
         }
+        let relabel = self.own.shard.replicas.is_empty() != shard.replicas.is_empty();
         self.own.shard = shard;
         self.own.end_fence();
         if new.0 > known.0 {
@@ -349,21 +428,28 @@ impl Member {
             return;
         }
         match &mut self.part {
-            Part::Primary(part) => part.view(&mut self.own, now, out),
+            Part::Primary(part) => {
+                out.extend(relabel.then(|| self.own.label()));
+                part.view(&mut self.own, now, out);
+            }
             Part::Replica(_) => {}
         }
     }
 
     /// Begins the epoch of the view in the part that it gives.
     fn take_part(&mut self, now: Time, out: &mut Vec<Output>) {
+        self.own.sync_to = ReplicationOffset(0);
         // R1: a grant is to a life, and a process that came back is another.
         if self.own.shard.primary == self.own.me {
             if self.own.log.history() != Some(History(self.own.shard.history)) {
-                self.own.commit = ReplicationOffset(0);
+                self.own.discard();
                 out.push(Output::Clear);
             }
-            out.push(Output::Became(Role::Primary));
             self.part = Part::Primary(Primary::new(&mut self.own, now));
+            if !std::mem::replace(&mut self.own.resumable, true) {
+                self.own.log.forget_earlier_epochs();
+            }
+            out.extend([self.own.label(), Output::Became(Role::Primary)]);
         } else {
             if self.role() == Role::Primary {
                 out.push(Output::Became(Role::Replica));
@@ -404,6 +490,28 @@ impl Member {
     /// Up to where it knows the log to be committed.
     pub fn commit(&self) -> ReplicationOffset {
         self.own.commit
+    }
+
+    /// How much of what [`Input::SyncLog`] asked for is committed, and synced by every in-sync member with an append log.
+    pub fn durable(&self) -> ReplicationOffset {
+        match &self.part {
+            Part::Primary(part) => part.durable(),
+            Part::Replica(_) => ReplicationOffset(0),
+        }
+    }
+
+    /// The state of its append log, as it was last told.
+    pub fn disk(&self) -> DiskState {
+        self.own.disk
+    }
+
+    /// Whether the driver is to sync the append log now.
+    pub fn wants_sync(&self) -> bool {
+        let Own { disk, log, sync_to, .. } = &self.own;
+        // On a primary, waiting clients decide when a group commit starts.
+        let wanted =
+            if disk.strict && self.role() == Role::Replica { log.end() } else { log.end().min(*sync_to) };
+        matches!(disk.synced, Synced::UpTo(synced) if synced < wanted)
     }
 
     /// The epoch below which it follows nobody.
@@ -455,7 +563,8 @@ impl Member {
 /// A greeting that begins the next conversation.
 pub(super) fn greeting(own: &mut Own) -> Hello {
     own.session = Session(own.session.0.saturating_add(1));
-    Hello { member: own.me, session: own.session, epoch: own.shard.epoch, log: own.log.clone() }
+    let log = if own.resumable { own.log.clone() } else { Log::blank() };
+    Hello { member: own.me, session: own.session, epoch: own.shard.epoch, log }
 }
 
 /// Whether what a primary says of its log can be so.

@@ -11,6 +11,7 @@ use std::fmt;
 
 use nuthatch_proto::ids::{Epoch, ReplicationOffset, ShardId};
 
+use super::disk::Synced;
 use super::position::{Log, Position};
 use super::timing::Time;
 use crate::topology::{Grant, TopologyChange};
@@ -88,6 +89,8 @@ pub struct Append {
     pub heard: Option<Time>,
     /// The primary serves nothing any more, and frees the replica of its promise.
     pub resigned: bool,
+    /// The replica is to sync its append log up to here without delay, whatever its fsync policy.
+    pub sync_to: ReplicationOffset,
 }
 
 /// What an acknowledgement promises.
@@ -116,6 +119,8 @@ pub struct Ack {
     pub epoch: Epoch,
     /// Up to where it holds the primary's log; none as long as it is no prefix of it.
     pub offset: Option<ReplicationOffset>,
+    /// How much of that is on its disk.
+    pub synced: Synced,
     /// The promise.
     pub pledge: Pledge,
     /// The replica's time.

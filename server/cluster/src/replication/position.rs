@@ -93,6 +93,16 @@ impl Log {
         &self.table[..reached]
     }
 
+    /// All epochs that it knows of, reached or not.
+    pub(super) fn table(&self) -> &[EpochStart] {
+        &self.table
+    }
+
+    /// Forgets all epochs but the last, so that no copy from an earlier one passes for a prefix.
+    pub(super) fn forget_earlier_epochs(&mut self) {
+        self.table.drain(..self.table.len().saturating_sub(1));
+    }
+
     /// Its end as others compare it, unless it is blank.
     pub fn position(&self) -> Option<Position> {
         let last = self.epochs().last()?;

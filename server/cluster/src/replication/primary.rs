@@ -12,6 +12,8 @@
 //!   as late as the others: clients slow down to what the replicas can take, and are not refused.
 //! - A member of the in-sync set that cannot go on from where it is starts anew, and holds nothing meanwhile: it is
 //!   taken out of the set first, and greets again. So is one that says that its life is about to end.
+//! - With `appendfsync always` a member, the primary too, counts as holding only what it has synced. Under any policy a
+//!   replica with an append log syncs before it joins the in-sync set.
 //!
 //! One pass over the members makes each step. Neighbours: `peers` what is known of each member, `handover` the planned
 //! switch; `member` gives the role.
@@ -87,6 +89,7 @@ pub(super) struct Primary {
     not_before: Time,
     serving: bool,
     released: ReplicationOffset,
+    durable: ReplicationOffset,
     marks: Marks,
     pinged: Option<Time>,
     /// Promises sent for up to here do not count: it has resigned since.
@@ -106,6 +109,7 @@ impl Primary {
             not_before: own.promise.until(),
             serving: false,
             released: ReplicationOffset(0),
+            durable: ReplicationOffset(0),
             marks: Marks::default(),
             pinged: None,
             lease_from: None,
@@ -137,6 +141,18 @@ impl Primary {
             in_sync: own.shard.isr.len(),
             paused: self.handover.is_some(),
         }
+    }
+
+    pub(super) fn durable(&self) -> ReplicationOffset {
+        self.durable
+    }
+
+    pub(super) fn sync_log(&mut self, own: &mut Own, now: Time, out: &mut Vec<Output>) {
+        own.sync_to = own.log.end();
+        if self.peers.least_synced(own.sync_to) < own.sync_to {
+            self.ping(out);
+        }
+        self.advance(own, now, out);
     }
 
     pub(super) fn replicas_at(&self, offset: ReplicationOffset) -> usize {
@@ -172,7 +188,18 @@ impl Primary {
         let peer = self.peers.get(to).filter(|peer| peer.session == session && peer.is_talking())?;
         let (epoch, commit) = (own.shard.epoch, own.commit);
         let resigned = self.has_resigned_to(to);
-        Some(Append { epoch, session, start, end, commit, sent: now, heard: peer.heard_sent, resigned })
+        let sync_to = own.sync_to.max(peer.caught_up.unwrap_or_default());
+        Some(Append {
+            epoch,
+            session,
+            start,
+            end,
+            commit,
+            sent: now,
+            heard: peer.heard_sent,
+            resigned,
+            sync_to,
+        })
     }
 
     /// The log has grown. Nothing here depends on how many effects that were.
@@ -256,6 +283,7 @@ impl Primary {
         peer.heard_sent = peer.heard_sent.max(Some(ack.sent));
         if let (Some(offset), Stage::Copying | Stage::Streaming) = (ack.offset, peer.stage) {
             peer.stage = Stage::Streaming;
+            peer.synced = ack.synced;
             peer.acked = peer.acked.max(Some(offset));
             peer.covered = peer.covered.max(peer.acked.and_then(|acked| self.marks.covered(acked)));
         }
@@ -321,10 +349,10 @@ impl Primary {
     }
 
     /// Commit, barrier, and what may be answered.
-    fn advance(&mut self, own: &mut Own, now: Time, out: &mut Vec<Output>) {
+    pub(super) fn advance(&mut self, own: &mut Own, now: Time, out: &mut Vec<Output>) {
         let acked = match own.rules().broken(Mutation::Majority) {
             true => self.peers.majority_acked(own.log.end()),
-            false => self.peers.least_acked(own.log.end()),
+            false => self.peers.least_acked(own.held()),
         };
         let held = match own.rules().broken(Mutation::PendingNotRequired) {
             true => acked,
@@ -334,6 +362,8 @@ impl Primary {
             own.commit = held;
             out.push(Output::Committed(held));
         }
+        let synced = self.peers.least_synced(own.disk.synced.limit(own.commit.min(own.sync_to)));
+        self.durable = self.durable.max(synced);
         let whole = acked >= self.barrier || own.rules().broken(Mutation::NoBarrier);
         if !self.serving && whole && now >= self.not_before {
             self.serving = true;
@@ -360,15 +390,22 @@ impl Primary {
         let may_lose = !own.leaves || own.shard.isr.len() > 2;
         let gone = |peer: &&Peer| {
             let is_late = || hears && may_lose && peer.is_late(now, &kept, &timings);
-            peer.required && (peer.stage == Stage::Leaving || is_late())
+            peer.required
+                && (peer.stage == Stage::Leaving || own.shard.has_restarted(peer.grant.node) || is_late())
         };
-        let change = match self.peers.iter().find(gone) {
-            Some(peer) => Change::Shrink { epoch, isr_version, by, out: peer.grant },
+        let gone = self.peers.iter().find(gone).map(|peer| peer.grant);
+        let change = match gone {
+            Some(out) => Change::Shrink { epoch, isr_version, by, out },
             None if !self.serving || self.handover.is_some() => return,
             None => {
-                let joins = |peer: &&Peer| !peer.required && peer.may_join(now, own.commit, &timings);
-                let Some(peer) = self.peers.iter().find(joins) else { return };
-                Change::Grow { epoch, isr_version, by, member: peer.grant }
+                let joins = |peer: &mut Peer| {
+                    let joins = !peer.required
+                        && peer.may_join(now, own.commit, &timings)
+                        && (peer.has_synced(self.durable) || own.rules().broken(Mutation::JoinUnsynced));
+                    joins.then_some(peer.grant)
+                };
+                let Some(member) = self.peers.iter_mut().find_map(joins) else { return };
+                Change::Grow { epoch, isr_version, by, member }
             }
         };
         self.ask(own, change, out);

@@ -23,6 +23,7 @@
 
 use nuthatch_proto::ids::ReplicationOffset;
 
+use super::disk::{DiskState, Synced};
 use super::member::{self, Output, Own};
 use super::message::{
     Ack, Append, Fence, FenceAnswer, Fenced, Message, Pledge, Session, Suspect, Sync, SyncKind,
@@ -106,7 +107,9 @@ impl Replica {
             Link::Copying { .. } | Link::Streaming => FIRST_WAIT_MS,
         };
         self.link = Link::Greeting { again: now.after(wait_ms), wait_ms };
-        if own.fence <= own.shard.epoch && own.has_member(own.me.node) && !own.leaves {
+        // While the shard may still return from the copy that this node reported, no resync may replace it.
+        let is_reported = own.shard.has_restarted(own.me.node);
+        if own.fence <= own.shard.epoch && own.has_member(own.me.node) && !own.leaves && !is_reported {
             let hello = member::greeting(own);
             out.push(Output::Send { to: own.shard.primary, message: Message::Hello(hello) });
         }
@@ -126,14 +129,14 @@ impl Replica {
                     return;
                 }
                 own.log.follow(&sync.log);
+                out.push(own.label());
                 self.link = Link::Streaming;
             }
             SyncKind::Slots { .. } | SyncKind::Full => {
                 if own.shard.is_in_sync(own.me) && !own.rules().broken(Mutation::CopyInSync) {
                     return;
                 }
-                own.log = Log::blank();
-                own.commit = ReplicationOffset(0);
+                own.discard();
                 self.link = Link::Copying { source: sync.log };
                 out.push(Output::Copy { session: sync.session, kind: sync.kind });
             }
@@ -155,9 +158,19 @@ impl Replica {
         let mut log = source.clone();
         log.grow(end);
         own.log = log.up_to(end);
+        out.push(own.label());
         self.link = Link::Streaming;
         self.heard = now;
         answer(own, now, session, Some(own.log.end()), Pledge::Nothing, out);
+    }
+
+    /// Tells the primary at once of a sync that it is waiting for.
+    pub(super) fn disk(&mut self, own: &mut Own, now: Time, disk: DiskState, out: &mut Vec<Output>) {
+        let is_awaited = own.disk.strict || !own.disk.synced.covers(own.sync_to);
+        own.disk = disk;
+        if is_awaited && matches!(self.link, Link::Streaming) && own.fence <= own.shard.epoch {
+            answer(own, now, own.session, Some(own.held()), Pledge::Nothing, out);
+        }
     }
 
     pub(super) fn link_lost(&mut self, own: &mut Own, now: Time, session: Session, out: &mut Vec<Output>) {
@@ -210,7 +223,8 @@ impl Replica {
             out.push(Output::Apply { start, end: append.end });
         }
         own.commit = own.commit.max(append.commit.min(own.log.end()));
-        own.log.end()
+        own.sync_to = own.sync_to.max(append.sync_to).max(own.baseless);
+        own.held()
     }
 
     pub(super) fn fence(&mut self, own: &mut Own, now: Time, fence: Fence, out: &mut Vec<Output>) {
@@ -248,13 +262,17 @@ impl Replica {
 
 /// Tells the primary what this replica holds. It is called after all else, so that nothing is said before it is so.
 fn answer(
-    own: &Own,
+    own: &mut Own,
     now: Time,
     session: Session,
     offset: Option<ReplicationOffset>,
     pledge: Pledge,
     out: &mut Vec<Output>,
 ) {
-    let ack = Ack { member: own.me, session, epoch: own.shard.epoch, offset, pledge, sent: now };
+    if own.disk.synced == Synced::NoBase {
+        own.baseless = own.log.end();
+    }
+    let synced = if own.disk.synced.covers(own.baseless) { own.disk.synced } else { Synced::NoBase };
+    let ack = Ack { member: own.me, session, epoch: own.shard.epoch, offset, synced, pledge, sent: now };
     out.push(Output::Send { to: own.shard.primary, message: Message::Ack(ack) });
 }

@@ -27,6 +27,7 @@ fn shard(epoch: u64, primary: u8, isr: &[u8], isr_version: u64) -> Shard {
         slot_epoch: LogIndex(1),
         weight: 100,
         drained: Vec::new(),
+        restarted: Vec::new(),
         epoch: Epoch(epoch),
         primary: grant(primary),
         isr: isr.iter().map(|number| grant(*number)).collect(),
@@ -112,7 +113,7 @@ impl Group {
                     let end = self.members[&number].log().end();
                     self.send_range(number, to, session, end, end);
                 }
-                Output::Serve { .. } | Output::Apply { .. } | Output::Clear => {}
+                Output::Serve { .. } | Output::Apply { .. } | Output::Clear | Output::Label(_) => {}
                 Output::Copy { session, .. } => {
                     let end = self.members[&self.shard.primary.node.0[0]].log().end();
                     self.seen.push((number, output));
@@ -273,7 +274,15 @@ fn hear(group: &mut Group, member: u8, offset: u64) {
     for session in (0..100).map(Session) {
         let (offset, sent) = (Some(ReplicationOffset(offset)), Time(group.now));
         let pledge = Pledge::Promise(sent);
-        let ack = Ack { member: grant(member), session, epoch: Epoch(1), offset, pledge, sent };
+        let ack = Ack {
+            member: grant(member),
+            session,
+            epoch: Epoch(1),
+            offset,
+            synced: disk::Synced::Unlogged,
+            pledge,
+            sent,
+        };
         group.step(1, Input::Message(Message::Ack(ack)));
     }
 }
@@ -673,6 +682,7 @@ fn a_primary_that_does_not_hear_its_replica_is_suspected_and_can_be_replaced() {
         let me = &group.members[&2];
         let (epoch, session, end) = (Epoch(1), Session(1), me.log().end());
         let ping = Append {
+            sync_to: ReplicationOffset(0),
             epoch,
             session,
             start: end,
@@ -721,6 +731,7 @@ fn absurd_messages_change_nothing() {
                 let ends = [ReplicationOffset(0), ReplicationOffset(10), offset];
                 for (end, kind) in ends.map(|end| (end, SyncKind::Slots { after: end })) {
                     let ack = Ack {
+                        synced: disk::Synced::Unlogged,
                         member,
                         session: Session(1),
                         epoch,
@@ -734,6 +745,7 @@ fn absurd_messages_change_nothing() {
                     let sync = Sync { epoch, session, log: log.clone(), kind };
                     group.step(number, Input::Message(Message::Sync(sync)));
                     let append = Append {
+                        sync_to: ReplicationOffset(0),
                         epoch,
                         session,
                         start: end,

@@ -4,7 +4,7 @@
 //! decides alike. A change checks its own preconditions at apply, because what its proposer saw may be gone by then.
 //! The match over [`TopologyChange`] is closed; one file per kind does the work:
 //! `membership` (register, join, forget, leave), `slots` (assignment), `replication` (replicas, in-sync sets, promotion),
-//! `migration` (slots that move with their keys), `drain` (members that may go), `settings` (roles, health, configuration).
+//! `recovery` (disk copies), `migration` (slots that move with their keys), `drain` (members that may go), `settings` (roles, health, configuration).
 //!
 //! What a change cannot see, its proposer vouches for: that a slot is empty, that a restart was real.
 
@@ -12,6 +12,7 @@ mod drain;
 mod membership;
 mod migration;
 pub mod rebuild;
+mod recovery;
 mod replication;
 mod settings;
 mod slots;
@@ -23,7 +24,7 @@ use nuthatch_proto::slot::Slot;
 
 use super::migration::{AbortReason, MigrationId};
 use super::node::{Address, Joiner, NodeState, ProcessId, Role, StorageId};
-use super::shard::Grant;
+use super::shard::{CopyReport, Grant};
 use super::slots::SlotRange;
 use super::{ClusterVersion, Profile, Rejected, Topology};
 use crate::rebalance::Order;
@@ -43,6 +44,19 @@ pub enum TopologyChange {
         process: ProcessId,
         /// Where it answers now.
         address: Address,
+    },
+    /// [`Self::Register`] by a process that has loaded a copy of its shard. Cluster version 1 ignores the copy.
+    RegisterWithCopy {
+        /// The member.
+        node: NodeId,
+        /// Its data directory, which must be the one it is known with.
+        storage: StorageId,
+        /// The process.
+        process: ProcessId,
+        /// Where it answers now.
+        address: Address,
+        /// What it has loaded.
+        copy: CopyReport,
     },
     /// A node becomes a member and brings its shard and slots. Repeated for a member, it updates its address.
     Join {
@@ -190,6 +204,15 @@ pub enum TopologyChange {
         /// The member that becomes its primary.
         node: NodeId,
     },
+    /// A shard without a live in-sync member continues from a copy that may lack writes (CLUSTER ACCEPT-COPY).
+    AcceptCopy {
+        /// The shard.
+        shard: ShardId,
+        /// The epoch that ends.
+        epoch: Epoch,
+        /// The new primary. It proposes this, and vouches that it holds a copy.
+        member: Grant,
+    },
     /// Slots begin to move to another shard with their keys.
     StartMigration {
         /// Which, all of them the source's.
@@ -272,6 +295,7 @@ impl Topology {
         let obsolete = Order::ended_by(self, change);
         self.make(index, change)?;
         obsolete.and_then(|key| self.settings.remove(key));
+        self.review_recoveries(index);
         self.review_migrations();
         Ok(())
     }
@@ -279,7 +303,10 @@ impl Topology {
     fn make(&mut self, index: LogIndex, change: &TopologyChange) -> Result<(), Rejected> {
         match change {
             TopologyChange::Register { node, storage, process, address } => {
-                self.register(index, *node, *storage, *process, address)
+                self.register(index, *node, *storage, *process, address, None)
+            }
+            TopologyChange::RegisterWithCopy { node, storage, process, address, copy } => {
+                self.register(index, *node, *storage, *process, address, Some(*copy))
             }
             TopologyChange::Join { joiner, role } => self.join(index, joiner, *role),
             TopologyChange::Forget { node, by } => self.forget(index, *node, *by),
@@ -309,6 +336,9 @@ impl Topology {
                 self.promote(index, *shard, *epoch, *primary, fenced)
             }
             TopologyChange::ForceEmpty { shard, node } => self.force_empty(index, *shard, *node),
+            &TopologyChange::AcceptCopy { shard, epoch, member } => {
+                self.accept_copy(index, shard, epoch, member)
+            }
             TopologyChange::SetWitness { node, witness } => self.set_witness(*node, *witness),
             TopologyChange::StartMigration { slots, from, to } => {
                 self.start_migration(index, slots, *from, *to)

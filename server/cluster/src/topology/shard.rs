@@ -4,17 +4,18 @@
 //! primary, so a message from an earlier primary is known by its epoch alone. Membership of the in-sync set is a grant
 //! too: whoever is in it holds every committed write, and a process that came back empty is in none. Only its members may
 //! be promoted. So the set is never empty: when its last member is lost, the entry stays, by the life that is over, and
-//! the shard is [`ShardState::Offline`] until an operator says that it shall begin from nothing.
+//! the shard is [`ShardState::Offline`] until an operator says that it shall begin from nothing. A member that restarts
+//! with a copy on disk keeps its old entry too, and is listed in [`Shard::restarted`] (`change/recovery.rs`).
 //!
 //! What it is not: the rules by which it changes are in `change/replication.rs`, the data path is elsewhere.
 //!
 //! Invariants, checked by [`Shard::broken_invariant`]: the in-sync set has one life of a member at most and holds the
-//! primary unless that life is over; while the shard is Active its members are registered lives; epoch and version of the
+//! primary unless that life is over; while the shard is Active its members are registered lives or restarted; epoch and version of the
 //! in-sync set never fall.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ShardId};
+use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ReplicationOffset, ShardId};
 
 use super::node::Node;
 use crate::ring::USUAL_WEIGHT;
@@ -26,6 +27,39 @@ pub struct Grant {
     pub node: NodeId,
     /// Which of its lives.
     pub incarnation: Incarnation,
+}
+
+/// What a restarted process reports about the data that it loaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CopyReport {
+    /// The shard that it is a copy of.
+    pub shard: ShardId,
+    /// That shard's [`Shard::history`] at the time.
+    pub history: LogIndex,
+    /// The incarnation that wrote it.
+    pub incarnation: Incarnation,
+    /// The last epoch that it reached.
+    pub epoch: Epoch,
+    /// Where it ends.
+    pub offset: ReplicationOffset,
+    /// It holds all that this incarnation acknowledged: the stop was orderly, or `appendfsync always` was on.
+    pub complete: bool,
+}
+
+impl CopyReport {
+    /// Whether it is a copy of the shard's present data, however old.
+    pub fn is_of(&self, shard: &Shard) -> bool {
+        (self.shard, self.history) == (shard.id, shard.history)
+    }
+}
+
+/// An in-sync member whose node has restarted with a copy on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Restarted {
+    /// Its entry in the in-sync set: the incarnation that has ended.
+    pub member: Grant,
+    /// What the new process loaded.
+    pub copy: CopyReport,
 }
 
 /// Whether a shard can be served.
@@ -66,6 +100,8 @@ pub struct Shard {
     pub weight: u32,
     /// Lives that were told that they may go, one of a node at most.
     pub drained: Vec<Grant>,
+    /// The members of the in-sync set that have restarted with a copy on disk.
+    pub restarted: Vec<Restarted>,
 }
 
 impl Shard {
@@ -84,6 +120,7 @@ impl Shard {
             slot_epoch,
             weight: USUAL_WEIGHT,
             drained: Vec::new(),
+            restarted: Vec::new(),
         }
     }
 
@@ -106,6 +143,16 @@ impl Shard {
     /// Whether that life of that node holds every committed write.
     pub fn is_in_sync(&self, grant: Grant) -> bool {
         self.isr.binary_search(&grant).is_ok()
+    }
+
+    /// Whether that node is in the in-sync set only by the copy on its disk.
+    pub fn has_restarted(&self, node: NodeId) -> bool {
+        self.restarted.iter().any(|known| known.member.node == node)
+    }
+
+    /// The in-sync members that have not reported a disk copy: they are running, or have not come back yet.
+    pub fn unreported(&self) -> impl Iterator<Item = NodeId> {
+        self.isr.iter().map(|member| member.node).filter(|node| !self.has_restarted(*node))
     }
 
     /// Whether that life may be ended at any moment, so that it is the last choice for a primary.
@@ -137,6 +184,7 @@ impl Shard {
             self.take_in(former.node);
         }
         let in_sync: BTreeSet<Grant> = in_sync.iter().copied().chain([primary]).collect();
+        self.restarted.retain(|known| in_sync.contains(&known.member));
         self.isr = in_sync.into_iter().collect();
         self.isr_version += 1;
         self.epoch = Epoch(self.epoch.0 + 1);
@@ -162,6 +210,7 @@ impl Shard {
     pub(super) fn dismiss(&mut self, node: NodeId) {
         self.replicas.retain(|replica| *replica != node);
         self.isr.retain(|member| member.node != node);
+        self.restarted.retain(|known| known.member.node != node);
         self.isr_version += 1;
     }
 
@@ -169,6 +218,7 @@ impl Shard {
     pub(super) fn drop_from_isr(&mut self, node: NodeId) {
         let before = self.isr.len();
         self.isr.retain(|member| member.node != node);
+        self.restarted.retain(|known| known.member.node != node);
         self.isr_version += u64::from(self.isr.len() != before);
     }
 
@@ -195,7 +245,15 @@ impl Shard {
             (self.isr.is_sorted_by(one_life), "the in-sync set is sorted and has one incarnation per node"),
             (self.isr.iter().all(is_member), "the in-sync set consists of members"),
             (!active || self.is_in_sync(self.primary) || !lives(&self.primary), "a live primary is in sync"),
-            (!active || self.isr.iter().all(lives), "the in-sync members of an active shard are live"),
+            (
+                !active || self.isr.iter().all(|member| lives(member) != self.has_restarted(member.node)),
+                "the in-sync members of an active shard are live or have restarted",
+            ),
+            (
+                self.restarted.len() < self.isr.len()
+                    && self.restarted.iter().all(|known| self.is_in_sync(known.member)),
+                "restarted members are in sync, and wait for another member",
+            ),
             (
                 active || (self.isr.len() == 1 && !self.isr.iter().any(lives)),
                 "an offline shard has lost its last copy",

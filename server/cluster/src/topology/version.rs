@@ -39,6 +39,8 @@ impl TopologyChange {
     pub fn min_version(&self) -> ClusterVersion {
         match self {
             Self::Register { .. }
+            // A registration on the wire, whose copy every member ignores at version 1.
+            | Self::RegisterWithCopy { .. }
             | Self::Join { .. }
             | Self::Forget { .. }
             | Self::Leave { .. }
@@ -64,7 +66,7 @@ impl TopologyChange {
             | Self::Drain { .. }
             // A version 1 member skips this one, and while such a member exists the others reject it.
             | Self::RaiseVersion { .. } => ClusterVersion::V1,
-            Self::SetProfile { .. } => ClusterVersion::V2,
+            Self::SetProfile { .. } | Self::AcceptCopy { .. } => ClusterVersion::V2,
         }
     }
 }

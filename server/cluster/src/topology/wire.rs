@@ -9,6 +9,7 @@
 
 mod changes;
 mod migration;
+mod recovery;
 mod replication;
 mod state;
 

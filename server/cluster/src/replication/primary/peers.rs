@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use nuthatch_proto::ids::ReplicationOffset;
 
+use super::super::disk::Synced;
 use super::super::message::{Hello, Session};
 use super::super::timing::{Time, Timings};
 use crate::topology::{Grant, Shard};
@@ -34,6 +35,10 @@ pub(super) struct Peer {
     pub(super) stage: Stage,
     /// What it holds, as it said in this conversation.
     pub(super) acked: Option<ReplicationOffset>,
+    /// How much of that is on its disk.
+    pub(super) synced: Synced,
+    /// Where it had caught up. It joins the in-sync set once that much is synced.
+    pub(super) caught_up: Option<ReplicationOffset>,
     /// The last moment whose whole log it is known to hold.
     pub(super) covered: Option<Time>,
     /// When what it last promised for was sent.
@@ -53,6 +58,8 @@ impl Peer {
             session: Session(0),
             stage: Stage::Unknown,
             acked: None,
+            synced: Synced::NoBase,
+            caught_up: None,
             covered: None,
             promised: None,
             released: None,
@@ -88,6 +95,12 @@ impl Peer {
     /// Whether it has caught up, and goes on doing so.
     pub(super) fn may_join(&self, now: Time, commit: ReplicationOffset, timings: &Timings) -> bool {
         self.keeps_up(now, timings) && self.acked.is_some_and(|acked| acked >= commit)
+    }
+
+    /// Whether it has synced what it caught up on, and `durable`. Those writes are old: a power failure must not take them.
+    pub(super) fn has_synced(&mut self, durable: ReplicationOffset) -> bool {
+        let caught_up = *self.caught_up.get_or_insert(self.acked.unwrap_or_default());
+        self.synced.covers(caught_up.max(durable))
     }
 
     /// Whether it is behind by no more than is on its way.
@@ -132,7 +145,7 @@ impl Peers {
         for peer in &mut self.0 {
             let before = std::mem::replace(&mut peer.required, required(peer.grant));
             if peer.required && !before {
-                peer.heard = now;
+                (peer.heard, peer.caught_up) = (now, None);
             }
         }
         let latest: Vec<Grant> = self.0.iter().map(|peer| peer.grant).collect();
@@ -158,6 +171,7 @@ impl Peers {
         }
         let Some(peer) = self.get_mut(member).filter(|peer| session > peer.session) else { return false };
         (peer.session, peer.stage, peer.acked, peer.heard) = (session, Stage::Unknown, None, now);
+        (peer.synced, peer.caught_up) = (Synced::NoBase, None);
         true
     }
 
@@ -169,6 +183,11 @@ impl Peers {
     /// What every required member holds of a log with that end.
     pub(super) fn least_acked(&self, end: ReplicationOffset) -> ReplicationOffset {
         self.required().map(|peer| peer.acked.unwrap_or_default()).fold(end, ReplicationOffset::min)
+    }
+
+    /// What every required member has synced of a log with that end.
+    pub(super) fn least_synced(&self, end: ReplicationOffset) -> ReplicationOffset {
+        self.required().fold(end, |least, peer| peer.synced.limit(least))
     }
 
     /// What every member holds that keeps up without being required, of what the others hold. It could not join before it has all that

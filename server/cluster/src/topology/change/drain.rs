@@ -14,7 +14,9 @@ impl Topology {
             other.id != node && other.state == NodeState::Active && !self.is_drained(other)
         };
         let members = self.shard_of(node).into_iter().flat_map(|shard| shard.isr.iter().copied());
-        members.filter(move |member| self.node(member.node).is_some_and(stays))
+        members.filter(move |member| {
+            self.registered(member.node) == Some(*member) && self.node(member.node).is_some_and(stays)
+        })
     }
 
     fn is_drained(&self, node: &Node) -> bool {

@@ -9,7 +9,7 @@
 use nuthatch_proto::ids::{Incarnation, LogIndex, NodeId};
 
 use super::super::node::{Address, Joiner, Node, NodeState, ProcessId, RaftId, Role, StorageId};
-use super::super::shard::{Grant, Shard};
+use super::super::shard::{CopyReport, Grant, Shard};
 use super::super::{MAX_NODES, MAX_TOMBSTONES, Profile, Rejected, Topology};
 
 impl Topology {
@@ -20,6 +20,7 @@ impl Topology {
         storage: StorageId,
         process: ProcessId,
         address: &Address,
+        copy: Option<CopyReport>,
     ) -> Result<(), Rejected> {
         if !address.is_valid() {
             return Err(address.refusal());
@@ -37,7 +38,9 @@ impl Topology {
         // The index, unless one entry registers several: no two lives of a node are the same.
         let incarnation = Incarnation(index.0.max(node.incarnation.0 + 1));
         node.incarnation = incarnation;
-        self.note_new_life(index, Grant { node: id, incarnation });
+        if !copy.is_some_and(|copy| self.note_copy(id, copy)) {
+            self.note_new_life(index, Grant { node: id, incarnation });
+        }
         Ok(())
     }
 

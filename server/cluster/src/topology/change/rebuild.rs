@@ -101,6 +101,7 @@ impl Topology {
         for lost in self.nodes.keys().filter(|id| !survivors.contains_key(id)) {
             next.remove(index, *lost);
         }
+        next.review_recoveries(index);
         next.review_migrations();
         Ok(Rebuilt { topology: next, shards })
     }
@@ -180,7 +181,7 @@ impl Topology {
             ShardOutcome::Emptied(node) => {
                 // Registered here, because a later registration would count as the loss of the only copy.
                 let member = self.node(node).cloned().ok_or(Rejected::UnknownNode(node))?;
-                self.register(index, node, member.storage, survivors[&node].process, &member.address)?;
+                self.register(index, node, member.storage, survivors[&node].process, &member.address, None)?;
                 let primary = self.registered(node).ok_or(Rejected::UnknownNode(node))?;
                 self.shard_mut(id)?.begin_anew(index, primary, slot_epoch);
             }

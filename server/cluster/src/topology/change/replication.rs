@@ -84,6 +84,9 @@ impl Topology {
         if registered != member {
             return Err(Rejected::OtherIncarnation(member.node));
         }
+        if shard.has_restarted(member.node) {
+            return Err(Rejected::OtherInSyncSet(shard.id));
+        }
         if let Err(place) = shard.isr.binary_search(&member) {
             shard.isr.insert(place, member);
             shard.isr_version += 1;
@@ -121,7 +124,7 @@ impl Topology {
         node: NodeId,
     ) -> Result<(), Rejected> {
         let found = self.shard(shard).ok_or(Rejected::UnknownShard(shard))?;
-        if !found.is_offline() && !found.isr.iter().all(|member| self.has_failed(member.node)) {
+        if !self.has_no_live_copy(found) {
             return Err(Rejected::NotOffline(shard));
         }
         let primary = self.registered(node).ok_or(Rejected::UnknownNode(node))?;
@@ -239,7 +242,7 @@ impl Topology {
         if !compares {
             return Ok(shard);
         }
-        if shard.primary != seen.by || !shard.is_in_sync(seen.by) {
+        if shard.primary != seen.by || !shard.is_in_sync(seen.by) || shard.has_restarted(seen.by.node) {
             return Err(Rejected::NotItsPrimary { shard: shard.id, node: seen.by.node });
         }
         if shard.isr_version != seen.isr_version {

@@ -10,7 +10,7 @@ use prost::Message;
 use super::super::node::{Joiner, ProcessId, Role};
 use super::super::proposal::{Proposal, ProposalId};
 use super::super::{ClusterVersion, TopologyChange};
-use super::{DecodeError, migration, replication};
+use super::{DecodeError, migration, recovery, replication};
 
 impl Proposal {
     /// The proposal as bytes: the data of a log entry.
@@ -34,13 +34,12 @@ impl Proposal {
 fn to_kind(change: &TopologyChange) -> kinds::Kind {
     match change {
         TopologyChange::Register { node, storage, process, address } => {
-            kinds::Kind::Register(kinds::Register {
-                node: node.0.to_vec().into(),
-                storage: storage.0.to_vec().into(),
-                process: process.0.to_vec().into(),
-                address: Some(super::address_message(address)),
-            })
+            recovery::to_register(*node, *storage, *process, address, None)
         }
+        TopologyChange::RegisterWithCopy { node, storage, process, address, copy } => {
+            recovery::to_register(*node, *storage, *process, address, Some(copy))
+        }
+        &TopologyChange::AcceptCopy { shard, epoch, member } => recovery::to_accept(shard, epoch, member),
         TopologyChange::Join { joiner, role } => kinds::Kind::Join(to_join(joiner, *role)),
         TopologyChange::Forget { node, by } => {
             kinds::Kind::Forget(kinds::Forget { node: node.0.to_vec().into(), by: by.0.to_vec().into() })
@@ -136,12 +135,8 @@ fn to_join(joiner: &Joiner, role: Role) -> kinds::Join {
 
 fn from_kind(kind: kinds::Kind) -> Result<TopologyChange, DecodeError> {
     Ok(match kind {
-        kinds::Kind::Register(message) => TopologyChange::Register {
-            node: super::node_id(&message.node)?,
-            storage: super::storage_id(&message.storage)?,
-            process: super::process_id(&message.process)?,
-            address: super::address(message.address)?,
-        },
+        kinds::Kind::Register(message) => recovery::from_register(message)?,
+        kinds::Kind::AcceptCopy(message) => recovery::from_accept(&message)?,
         kinds::Kind::Join(message) => from_join(message)?,
         kinds::Kind::Forget(message) => {
             TopologyChange::Forget { node: super::node_id(&message.node)?, by: super::node_id(&message.by)? }

@@ -155,6 +155,7 @@ fn shard_message(shard: &Shard, slots: &[SlotRange]) -> rpc::TopologyShard {
         founded: shard.founded.0,
         history: shard.history.0,
         weight: Some(shard.weight),
+        restarted: shard.restarted.iter().map(super::recovery::restarted_message).collect(),
         drained: shard.drained.iter().copied().map(super::grant_message).collect(),
     }
 }
@@ -179,6 +180,7 @@ fn shard(message: &rpc::TopologyShard) -> Result<Shard, DecodeError> {
         history: LogIndex(message.history),
         slot_epoch: LogIndex(super::counter(message.slot_epoch, "an epoch of slots")?),
         weight: message.weight.unwrap_or(USUAL_WEIGHT).min(MAX_WEIGHT),
+        restarted: message.restarted.iter().map(super::recovery::restarted).collect::<Result<_, _>>()?,
         drained: super::grants(&message.drained)?,
     })
 }

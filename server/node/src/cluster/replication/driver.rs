@@ -260,6 +260,8 @@ fn perform(core: &Shares, out: &mut Vec<Output>) {
             Output::Propose(proposed) => propose(core, proposed),
             // `publish` tells those who wait, once for all that happened.
             Output::Committed(_) | Output::Released(_) => {}
+            // Cluster nodes keep no data files.
+            Output::Label(_) => {}
             Output::Pause => switch::make_way(core),
             Output::Resume => {
                 let core = core.borrow();

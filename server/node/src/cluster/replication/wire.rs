@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use nuthatch_cluster::migration::source::Said;
+use nuthatch_cluster::replication::disk::Synced;
 use nuthatch_cluster::replication::message::{
     Ack, Append, Fence, FenceAnswer, Hello, Pledge, Session, Suspect, Sync, SyncKind,
 };
@@ -134,6 +135,7 @@ pub(crate) fn append(append: &rpc::ReplicationAppend) -> Append {
         sent: Time(append.sent),
         heard: append.heard.map(Time),
         resigned: append.resigned,
+        sync_to: ReplicationOffset(append.sync_to),
     }
 }
 
@@ -152,6 +154,7 @@ pub(crate) fn append_out(
         sent: append.sent.0,
         heard: append.heard.map(|time| time.0),
         resigned: append.resigned,
+        sync_to: append.sync_to.0,
         records,
         shard_time: shard_time.0,
         emptied: emptied.0,
@@ -171,6 +174,7 @@ pub(crate) fn ack(ack: rpc::ReplicationAck) -> Read<Ack> {
         session: Session(ack.session),
         epoch: Epoch(ack.epoch),
         offset: ack.offset.map(ReplicationOffset),
+        synced: Synced::new(ack.logging, ack.synced.map(ReplicationOffset)),
         pledge,
         sent: Time(ack.sent),
     })
@@ -189,6 +193,11 @@ pub(crate) fn ack_out(ack: &Ack) -> rpc::ReplicationAck {
         session: ack.session.0,
         epoch: ack.epoch.0,
         offset: ack.offset.map(|offset| offset.0),
+        logging: ack.synced != Synced::Unlogged,
+        synced: match ack.synced {
+            Synced::UpTo(offset) => Some(offset.0),
+            Synced::NoBase | Synced::Unlogged => None,
+        },
         pledge: pledge.into(),
         pledged,
         sent: ack.sent.0,
@@ -348,6 +357,7 @@ mod tests {
         for pledge in timed.into_iter().chain([Pledge::Nothing, Pledge::Refusal, Pledge::Farewell]) {
             for offset in [None, Some(ReplicationOffset(0)), Some(ReplicationOffset(u64::MAX))] {
                 let said = Ack {
+                    synced: Synced::new(pledge != Pledge::Nothing, offset),
                     member: MEMBER,
                     session: Session(1),
                     epoch: Epoch(2),
@@ -359,6 +369,7 @@ mod tests {
             }
         }
         let said = Append {
+            sync_to: ReplicationOffset(2),
             epoch: Epoch(1),
             session: Session(2),
             start: ReplicationOffset(3),
