@@ -115,6 +115,11 @@ impl<'a> ReplyWriter<'a> {
         self.out.len()
     }
 
+    /// How many more bytes [`Self::up_to`] allows.
+    pub fn remaining(&self) -> usize {
+        self.most.saturating_sub(self.out.len())
+    }
+
     /// Whether the reply is incomplete and must not be sent ([`Self::up_to`], [`Self::fallible`]).
     #[inline]
     pub fn is_cut(&self) -> bool {

@@ -91,7 +91,10 @@ impl Draw {
                 distinct(collection, count, rng, |element| write(reply, element));
                 Ok(())
             }
-            Self::Repeated(count) if count > REPLY_MAX / ELEMENT_MIN => Err(OUT_OF_RANGE),
+            // A client with a lower output limit reaches that first, and is disconnected as in Redis.
+            Self::Repeated(count) if count > REPLY_MAX / ELEMENT_MIN && reply.remaining() > REPLY_MAX => {
+                Err(OUT_OF_RANGE)
+            }
             Self::Repeated(count) => {
                 let bound = reply.written().saturating_add(REPLY_MAX);
                 // Finding one in a compact collection is a walk, so one walk serves them all.
