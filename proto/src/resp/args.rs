@@ -112,6 +112,16 @@ impl OwnedArgs {
     }
 }
 
+impl From<Args<'_>> for OwnedArgs {
+    /// Allocates exactly what the arguments need, unlike collecting them.
+    fn from(args: Args<'_>) -> Self {
+        let mut owned =
+            Self { buffer: Vec::with_capacity(args.bytes()), spans: Vec::with_capacity(args.len()) };
+        args.iter().for_each(|argument| owned.push(argument));
+        owned
+    }
+}
+
 impl<T: AsRef<[u8]>> FromIterator<T> for OwnedArgs {
     fn from_iter<I: IntoIterator<Item = T>>(arguments: I) -> Self {
         let mut owned = Self::default();

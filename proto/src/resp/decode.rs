@@ -132,6 +132,11 @@ impl Decoder {
         outcome
     }
 
+    /// The bytes allocated for the argument index of an incomplete request.
+    pub fn allocated(&self) -> usize {
+        if self.spans.is_empty() { 0 } else { self.spans.capacity() * size_of::<Span>() }
+    }
+
     /// Forgets a request that was begun.
     pub fn reset(&mut self) {
         let mut spans = std::mem::take(&mut self.spans);

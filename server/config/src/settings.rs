@@ -198,8 +198,14 @@ pub struct Settings {
     pub pidfile: Option<PathBuf>,
     /// The longest argument (`proto-max-bulk-len`).
     pub max_bulk_len: u64,
-    /// The longest request that is not complete (`client-query-buffer-limit`).
+    /// The most buffered input of one client (`client-query-buffer-limit`).
     pub query_buffer_limit: u64,
+    /// `maxmemory-clients` in bytes; 0 for no limit.
+    pub maxmemory_clients: u64,
+    /// The path of the Unix socket (`unixsocket`).
+    pub unixsocket: Option<PathBuf>,
+    /// Its permissions (`unixsocketperm`); 0 leaves them to the umask.
+    pub unixsocket_mode: u32,
     /// `client-output-buffer-limit` of ordinary clients, of replicas and of subscribers.
     pub output_limits: [OutputLimit; 3],
     /// The classes of keyspace notices that are wanted (`notify-keyspace-events`).

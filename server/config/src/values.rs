@@ -114,10 +114,13 @@ impl Values {
                 .to_owned();
             return Err(ConfigError::Conflict { name: "daemonize", reason });
         }
-        if self.number::<u16>("port") == 0 && !self.text("unixsocket").is_empty() {
-            let reason = "0 is any port that is free here, not none, and there are no Unix sockets: leave unixsocket out, and \
-                          say on which port and which addresses (bind) to listen"
-                .to_owned();
+        if self.number::<u16>("port") == 0
+            && !self.text("unixsocket").is_empty()
+            && self.yes("cluster-enabled")
+        {
+            let reason =
+                "a cluster node needs a TCP port beside its Unix socket, because redirections name one"
+                    .to_owned();
             return Err(ConfigError::Conflict { name: "port", reason });
         }
         let cluster = self.cluster()?;
@@ -150,6 +153,11 @@ impl Values {
             pidfile: self.optional::<String>("pidfile").map(PathBuf::from),
             max_bulk_len: self.number("proto-max-bulk-len"),
             query_buffer_limit: self.number("client-query-buffer-limit"),
+            maxmemory_clients: self.maxmemory_clients(),
+            unixsocket: self
+                .optional::<String>("unixsocket")
+                .map(|path| PathBuf::from(self.text("dir")).join(path)),
+            unixsocket_mode: self.unixsocket_mode()?,
             output_limits: output_limits(self.text("client-output-buffer-limit")),
             debug_command: self.permission("enable-debug-command"),
             protected_configs: self.permission("enable-protected-configs"),
@@ -172,6 +180,23 @@ impl Values {
             save_points: save_points(self.text("save")),
             cluster,
         })
+    }
+
+    fn maxmemory_clients(&self) -> u64 {
+        let bytes = match self.text("maxmemory-clients").strip_suffix('%') {
+            Some(percent) => {
+                self.number::<u64>("maxmemory").saturating_mul(percent.parse().unwrap_or(0)) / 100
+            }
+            None => self.number("maxmemory-clients"),
+        };
+        // A tiny limit would disconnect the operator who comes to correct it.
+        if bytes == 0 { 0 } else { bytes.max(128 * 1024) }
+    }
+
+    fn unixsocket_mode(&self) -> Result<u32, ConfigError> {
+        let mode = u32::from_str_radix(self.text("unixsocketperm"), 8).ok().filter(|&mode| mode <= 0o777);
+        let reason = "expected an octal mode from 0 to 777";
+        mode.ok_or_else(|| ConfigError::Conflict { name: "unixsocketperm", reason: reason.to_owned() })
     }
 
     fn replication(&self) -> Result<ReplicationSettings, ConfigError> {
@@ -470,10 +495,10 @@ mod tests {
     fn port_0_is_no_door_that_is_shut() {
         assert!(values(&["port 0"]).is_ok());
         refused(
-            &["port 0", "unixsocket /run/redis.sock"],
-            "option 'port': 0 is any port that is free here, not none, and there are no Unix sockets: leave unixsocket out, and \
-             say on which port and which addresses (bind) to listen",
+            &["port 0", "unixsocket /run/redis.sock", "cluster-enabled yes"],
+            "option 'port': a cluster node needs a TCP port beside its Unix socket, because redirections name one",
         );
+        refused(&["unixsocketperm 778"], "option 'unixsocketperm': expected an octal mode from 0 to 777");
         refused(&["port 0", "cluster-enabled yes"], "option 'port': a cluster node needs a fixed port");
     }
 

@@ -210,6 +210,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ConfigSet => return config::set(call, reply),
         C::ConfigResetStat => {
             call.node.telemetry.reset();
+            call.node.clients.budget.reset_stats();
             call.node.persistence.forget_changes();
             call.node.engine.reset_freed();
             call.node.cluster.iter().for_each(|cluster| cluster.replication().usage.reset(Slot::all()));

@@ -5,25 +5,31 @@
 //! end: the flag is set and the task is woken. What others have to say to a client they [`Client::push`]; its task is
 //! woken for that too. Both are told by one byte of signals, which costs the task one test.
 
+mod budget;
 pub(crate) mod monitors;
 pub(crate) mod pause;
 pub(crate) mod pubsub;
 pub(crate) mod pushes;
+mod registry;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 
-use dashmap::DashMap;
 use nuthatch_engine::{Outcome, TouchFlag, Waiter};
 use nuthatch_proto::ids::{ReplicationOffset, Timestamp};
 use nuthatch_proto::resp::Protocol;
 use parking_lot::Mutex;
 
+pub(crate) use self::budget::Limit;
+use self::budget::{Account, Buffer};
 use self::pubsub::Subscriptions;
 use self::pushes::{Class, OutputLimits, Pushes, Take};
+pub(crate) use self::registry::Clients;
 use crate::sys::clock;
+use crate::sys::headroom;
+use crate::transport::stream::Address;
 
 /// What a client calls itself.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -42,9 +48,9 @@ pub(crate) struct Client {
     /// Its number, never given twice.
     pub(crate) id: u64,
     /// The peer's address.
-    pub(crate) addr: SocketAddr,
+    pub(crate) addr: Address,
     /// Our end's address.
-    pub(crate) laddr: SocketAddr,
+    pub(crate) laddr: Address,
     /// When it connected.
     pub(crate) created: Timestamp,
     /// Its descriptor's number, for the eye.
@@ -57,12 +63,11 @@ pub(crate) struct Client {
     no_evict: AtomicBool,
     no_touch: AtomicBool,
     authenticated: AtomicBool,
-    pending_output: AtomicUsize,
-    pending_input: AtomicUsize,
-    input_room: AtomicUsize,
-    /// Whether a command of it waits, and how long its arguments are.
+    account: Mutex<Account>,
+    /// The limit that it is disconnected for.
+    exceeded: OnceLock<Limit>,
+    /// Whether a command of it waits.
     waits: AtomicBool,
-    arguments: AtomicUsize,
     readonly: AtomicBool,
     /// In which reign of this node over its shard it last wrote; 0 if in none.
     wrote_in: AtomicU64,
@@ -91,8 +96,6 @@ const UNBLOCKED: u8 = 3;
 
 /// The client is to end.
 const KILLED: u8 = 1;
-/// It is to end because it held too much output.
-const OVER_LIMIT: u8 = 1 << 1;
 /// Something was pushed and not taken yet.
 const PUSHED: u8 = 1 << 2;
 /// It is subscribed to something.
@@ -123,7 +126,7 @@ pub(crate) struct Progress {
 pub(crate) struct TransactionState {
     /// How many commands wait for EXEC, after MULTI.
     pub(crate) queued: Option<usize>,
-    /// How many bytes they hold.
+    /// How many bytes they and the watched keys hold.
     pub(crate) bytes: usize,
     /// How many keys are watched.
     pub(crate) watched: usize,
@@ -145,6 +148,38 @@ pub(crate) struct Held {
 }
 
 impl Client {
+    fn new(clients: &Clients, id: u64, addr: Address, laddr: Address, fd: i32, now: Timestamp) -> Self {
+        Self {
+            id,
+            addr,
+            laddr,
+            created: now,
+            fd,
+            last_active: AtomicU64::new(now.0),
+            db: AtomicUsize::new(0),
+            last_command: AtomicU16::new(NO_COMMAND),
+            protocol: AtomicU8::new(2),
+            no_evict: AtomicBool::new(false),
+            no_touch: AtomicBool::new(false),
+            authenticated: AtomicBool::new(false),
+            account: Mutex::new(Account::new(Arc::clone(&clients.budget))),
+            exceeded: OnceLock::new(),
+            waits: AtomicBool::new(false),
+            readonly: AtomicBool::new(false),
+            wrote_in: AtomicU64::new(0),
+            wrote_to: AtomicU64::new(0),
+            signals: AtomicU8::new(0),
+            transaction: Mutex::default(),
+            blocked: Mutex::new(None),
+            replica_wait: AtomicU8::new(NO_WAIT),
+            waker: Mutex::new(None),
+            labels: Mutex::new(None),
+            pushes: Pushes::default(),
+            subscriptions: Mutex::new(None),
+            limits: Arc::clone(&clients.limits),
+        }
+    }
+
     /// How far its transaction is.
     pub(crate) fn transaction(&self) -> TransactionState {
         self.transaction.lock().clone()
@@ -152,6 +187,7 @@ impl Client {
 
     /// Notes how far its transaction is.
     pub(crate) fn set_transaction(&self, state: TransactionState) {
+        self.charge(Buffer::Transaction, state.bytes);
         *self.transaction.lock() = state;
     }
 
@@ -231,13 +267,27 @@ impl Client {
 
     /// Notes how many bytes it holds of requests that have not run, and how much room there is behind them.
     pub(crate) fn set_pending_input(&self, bytes: usize, room: usize) {
-        self.pending_input.store(bytes, Ordering::Relaxed);
-        self.input_room.store(room, Ordering::Relaxed);
+        self.account.lock().set([(Buffer::Input, bytes), (Buffer::InputSpare, room)]);
+    }
+
+    fn charge(&self, buffer: Buffer, bytes: usize) {
+        self.account.lock().set([(buffer, bytes)]);
+    }
+
+    /// The bytes that count towards `maxmemory-clients`.
+    pub(crate) fn memory(&self) -> usize {
+        self.account.lock().total()
+    }
+
+    /// The bytes that count towards `client-query-buffer-limit`.
+    pub(crate) fn query_bytes(&self) -> usize {
+        let account = self.account.lock();
+        account.get(Buffer::Input) + account.get(Buffer::Transaction)
     }
 
     /// Notes that a command waits, and how long its arguments are.
     pub(crate) fn begin_wait(&self, bytes: usize) {
-        self.arguments.store(bytes, Ordering::Relaxed);
+        self.charge(Buffer::Arguments, bytes);
         self.waits.store(true, Ordering::Relaxed);
     }
 
@@ -245,12 +295,12 @@ impl Client {
     pub(crate) fn end_wait(&self, now: Timestamp) {
         self.set_active(now);
         self.waits.store(false, Ordering::Release);
-        self.arguments.store(0, Ordering::Relaxed);
+        self.charge(Buffer::Arguments, 0);
     }
 
     /// Notes how many bytes it holds of replies that its socket has not taken.
     pub(crate) fn set_pending_output(&self, bytes: usize) {
-        self.pending_output.store(bytes, Ordering::Relaxed);
+        self.charge(Buffer::Output, bytes);
     }
 
     /// Notes that it does something: it takes a reply.
@@ -283,16 +333,13 @@ impl Client {
 
     /// What it has the server hold.
     pub(crate) fn held(&self) -> Held {
+        let account = self.account.lock();
         Held {
-            input: self.pending_input.load(Ordering::Relaxed),
-            input_room: self.input_room.load(Ordering::Relaxed),
-            arguments: self.arguments.load(Ordering::Relaxed),
-            output: self.held_output(),
+            input: account.get(Buffer::Input),
+            input_room: account.get(Buffer::InputSpare),
+            arguments: account.get(Buffer::Arguments),
+            output: account.get(Buffer::Output) + account.get(Buffer::Pushes),
         }
-    }
-
-    fn held_output(&self) -> usize {
-        self.pending_output.load(Ordering::Relaxed).saturating_add(self.pushes.len())
     }
 
     /// The class whose output limits it has.
@@ -377,25 +424,46 @@ impl Client {
 
     /// Ends it if it holds more output than its class may, or has for too long.
     pub(crate) fn end_if_over_limit(&self) {
-        self.end_if_holds(self.held_output());
+        self.end_if_holds(self.held().output);
     }
 
     /// Ends it if so many bytes are more than its class may hold.
     pub(crate) fn end_if_holds(&self, bytes: usize) {
         if self.may_not_hold(bytes) {
-            self.signals.fetch_or(OVER_LIMIT, Ordering::Relaxed);
-            self.pushes.discard();
-            self.kill();
+            self.disconnect(Limit::OutputBuffer);
+        } else if bytes > headroom::LARGE && headroom::available() == 0 {
+            self.disconnect(Limit::ProcessMemory);
+        }
+    }
+
+    /// Closes the connection at once because it exceeded `limit`.
+    pub(crate) fn disconnect(&self, limit: Limit) {
+        self.note_exceeded(limit);
+        self.close();
+        self.wake();
+    }
+
+    /// Records why the connection is about to close, for the log and INFO. The first cause wins.
+    pub(crate) fn note_exceeded(&self, limit: Limit) {
+        let _ = self.exceeded.set(limit);
+    }
+
+    /// Disconnects the client if the process has no memory for its copy of a message.
+    fn make_room(&self, bytes: usize) {
+        if !headroom::can_allocate(bytes) {
+            self.disconnect(Limit::ProcessMemory);
         }
     }
 
     /// Appends bytes that are RESP to what its task writes between two replies, and wakes the task. From any thread.
     pub(crate) fn push(&self, bytes: &[u8]) {
+        self.make_room(bytes.len());
         self.push_with(|out, _| out.extend_from_slice(bytes));
     }
 
     /// The same with an array, which is a push to a client that speaks RESP3.
     pub(crate) fn push_array(&self, array: &[u8]) {
+        self.make_room(array.len());
         self.push_with(|out, protocol| {
             let begin = out.len();
             out.extend_from_slice(array);
@@ -410,12 +478,15 @@ impl Client {
     /// The same with whatever `write` writes in the protocol that the client speaks then.
     pub(crate) fn push_with(&self, write: impl FnOnce(&mut Vec<u8>, Protocol)) {
         let mut before = KILLED;
-        self.pushes.append(|out| {
-            if !self.is_killed() {
-                write(out, self.protocol());
-                before = self.signals.fetch_or(PUSHED, Ordering::Release);
-            }
-        });
+        self.pushes.append(
+            |out| {
+                if !self.is_killed() {
+                    write(out, self.protocol());
+                    before = self.signals.fetch_or(PUSHED, Ordering::Release);
+                }
+            },
+            |len| self.charge(Buffer::Pushes, len),
+        );
         if before & KILLED == 0 {
             self.end_if_over_limit();
         }
@@ -445,8 +516,11 @@ impl Client {
     }
 
     fn take(&self, replies: &mut Vec<u8>, take: Take) {
-        self.pushes.take(replies, take, || {
-            self.signals.fetch_and(!PUSHED, Ordering::Relaxed);
+        self.pushes.take(replies, take, |left| {
+            self.charge(Buffer::Pushes, left);
+            if left == 0 {
+                self.signals.fetch_and(!PUSHED, Ordering::Relaxed);
+            }
         });
     }
 
@@ -539,6 +613,7 @@ impl Client {
     pub(crate) fn close(&self) {
         self.signals.fetch_or(KILLED, Ordering::Release);
         self.pushes.discard();
+        self.charge(Buffer::Pushes, 0);
     }
 
     /// Has its task look around.
@@ -554,126 +629,15 @@ impl Client {
         self.signals.load(Ordering::Acquire) & KILLED != 0
     }
 
-    /// Whether that was because it held too much output.
-    pub(crate) fn is_over_limit(&self) -> bool {
-        self.signals.load(Ordering::Relaxed) & OVER_LIMIT != 0
-    }
-
     /// Keeps the task's waker, so that kills and pushes reach it wherever it waits. A task's waker stays the same.
     pub(crate) fn set_waker(&self, waker: &Waker) {
         *self.waker.lock() = Some(waker.clone());
     }
 }
 
-/// All connections.
-#[derive(Debug, Default)]
-pub(crate) struct Clients {
-    by_id: DashMap<u64, Arc<Client>>,
-    last_id: AtomicU64,
-    /// What they may hold.
-    pub(crate) limits: Arc<OutputLimits>,
-}
-
-impl Clients {
-    /// The client of that number.
-    pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
-        self.by_id.get(&id).map(|client| Arc::clone(&client))
-    }
-
-    /// Registers a connection.
-    pub(crate) fn register(
-        &self,
-        addr: SocketAddr,
-        laddr: SocketAddr,
-        fd: i32,
-        now: Timestamp,
-    ) -> Arc<Client> {
-        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let client = Arc::new(Client {
-            id,
-            addr,
-            laddr,
-            created: now,
-            fd,
-            last_active: AtomicU64::new(now.0),
-            db: AtomicUsize::new(0),
-            last_command: AtomicU16::new(NO_COMMAND),
-            protocol: AtomicU8::new(2),
-            no_evict: AtomicBool::new(false),
-            no_touch: AtomicBool::new(false),
-            authenticated: AtomicBool::new(false),
-            pending_output: AtomicUsize::new(0),
-            pending_input: AtomicUsize::new(0),
-            input_room: AtomicUsize::new(0),
-            waits: AtomicBool::new(false),
-            arguments: AtomicUsize::new(0),
-            readonly: AtomicBool::new(false),
-            wrote_in: AtomicU64::new(0),
-            wrote_to: AtomicU64::new(0),
-            signals: AtomicU8::new(0),
-            transaction: Mutex::default(),
-            blocked: Mutex::new(None),
-            replica_wait: AtomicU8::new(NO_WAIT),
-            waker: Mutex::new(None),
-            labels: Mutex::new(None),
-            pushes: Pushes::default(),
-            subscriptions: Mutex::new(None),
-            limits: Arc::clone(&self.limits),
-        });
-        self.by_id.insert(id, Arc::clone(&client));
-        client
-    }
-
-    /// Ends the waits of all: what they wait for will not come from clients any more.
-    pub(crate) fn end_waits(&self) {
-        for client in &self.by_id {
-            if let Some(waiter) = client.blocked() {
-                waiter.end(Outcome::Demoted);
-            }
-        }
-    }
-
-    /// Forgets a connection that has ended.
-    pub(crate) fn remove(&self, id: u64) {
-        self.by_id.remove(&id);
-    }
-
-    /// How many of them are blocked.
-    pub(crate) fn blocked(&self) -> usize {
-        self.by_id.iter().filter(|client| client.is_blocked()).count()
-    }
-
-    /// How many there are.
-    pub(crate) fn len(&self) -> usize {
-        self.by_id.len()
-    }
-
-    /// All of them, in the order they connected.
-    pub(crate) fn all(&self) -> Vec<Arc<Client>> {
-        let mut all: Vec<_> = self.by_id.iter().map(|entry| Arc::clone(entry.value())).collect();
-        all.sort_unstable_by_key(|client| client.id);
-        all
-    }
-
-    /// Ends those that have held too much output for too long.
-    pub(crate) fn kill_over_limit(&self) {
-        self.by_id.iter().for_each(|client| client.end_if_over_limit());
-    }
-
-    /// Ends those that have been silent for longer than that (`timeout`), unless it is for them to listen.
-    pub(crate) fn kill_idle(&self, now: Timestamp, seconds: u64) {
-        for client in &self.by_id {
-            // In this order: who has just ceased to wait is active.
-            let silent = || now.0.saturating_sub(client.last_active().0) > seconds.saturating_mul(1000);
-            if !client.listens() && silent() {
-                client.kill();
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
     use std::task::Wake;
 
     use nuthatch_config::OutputLimit;
@@ -722,7 +686,10 @@ mod tests {
         client.push(b"12");
         assert!(!client.is_killed());
         client.push(b"3");
-        assert_eq!((client.is_killed(), client.is_over_limit(), client.held().output), (true, true, 3));
+        assert_eq!(
+            (client.is_killed(), client.exceeded.get() == Some(&Limit::OutputBuffer), client.held().output),
+            (true, true, 3)
+        );
         client.push(b"4");
         assert_eq!(client.held().output, 3);
     }
@@ -733,7 +700,7 @@ mod tests {
         client.push(b"x");
         client.close();
         client.push(b"y");
-        assert_eq!((client.held().output, client.is_over_limit()), (0, false));
+        assert_eq!((client.held().output, client.exceeded.get() == Some(&Limit::OutputBuffer)), (0, false));
     }
 
     #[test]

@@ -211,6 +211,7 @@ impl<'a> Batch<'a> {
                 }
             }
         };
+        self.charge_replies(replies);
         self.session.client.report(Progress {
             now: self.now,
             db: self.session.db,
@@ -275,7 +276,7 @@ impl<'a> Batch<'a> {
                 Flow::Done if replies.len() >= REPLIES_MAX => Turn::Flush,
                 Flow::Done => continue,
                 Flow::Close => Turn::Close,
-                Flow::Block => Turn::Block(args.iter().collect()),
+                Flow::Block => Turn::Block(args.into()),
                 Flow::Defer(command) => Turn::Wait(self.defer(command, args)),
             };
             self.account(span, window, buffer);
@@ -298,13 +299,14 @@ impl<'a> Batch<'a> {
             self.took(spec, args, u64::try_from(elapsed).unwrap_or(u64::MAX));
         }
         match flow {
-            Flow::Block => Turn::Block(args.iter().collect()),
+            Flow::Block => Turn::Block(args.into()),
             Flow::Defer(command) => Turn::Wait(self.defer(command, args)),
             flow @ (Flow::Done | Flow::Close) => {
                 self.session.silence(replies, begin);
                 if self.engine.ledger.is_open() {
                     self.enter(&request, args, begin, replies);
                 }
+                self.charge_replies(replies);
                 if flow == Flow::Close { Turn::Close } else { Turn::Flush }
             }
         }
@@ -313,7 +315,7 @@ impl<'a> Batch<'a> {
     #[cold]
     fn defer(&self, command: Deferral, args: Args<'_>) -> Deferred {
         let stake = self.engine.ledger.basis();
-        Deferred { command, args: args.iter().collect(), began: self.started, stake }
+        Deferred { command, args: args.into(), began: self.started, stake }
     }
 
     /// Whether a pause that is on concerns the command.
@@ -524,7 +526,7 @@ impl<'a> Batch<'a> {
 
     #[cold]
     fn occasion(&self, sender: Sender) -> Occasion {
-        let addr = (sender == Sender::Client).then_some(self.session.client.addr);
+        let addr = (sender == Sender::Client).then(|| self.session.client.addr.clone());
         Occasion { time: clock::since_epoch(), db: self.session.db, addr }
     }
 

@@ -4,6 +4,8 @@
 //! lives on one IO thread from its first byte to its last.
 
 pub(crate) mod connection;
+mod input;
 pub(crate) mod io_thread;
 pub(crate) mod listener;
-pub(crate) mod output;
+mod output;
+mod socket;

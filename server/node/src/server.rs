@@ -29,6 +29,7 @@ use crate::dispatch::script_thread;
 use crate::effects::feed::Feed;
 use crate::net::io_thread::IoThread;
 use crate::net::listener;
+use crate::net::listener::Listener;
 use crate::ops::shutdown::{self, Wish};
 use crate::ops::{import, save};
 use crate::redis_link;
@@ -40,6 +41,7 @@ use crate::sys::memory::{self};
 use crate::sys::{huge_pages, limits, start_pages};
 use crate::telemetry::log;
 use crate::transport::bind;
+use crate::transport::unix::UnixSocket;
 
 /// The node could not start. `Display` is one line.
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +97,7 @@ pub struct Prepared {
     node: Arc<Node>,
     control: Option<Control>,
     listeners: Vec<std::net::TcpListener>,
+    unix: Option<UnixSocket>,
 }
 
 impl Prepared {
@@ -108,7 +111,12 @@ impl Prepared {
             log::start(settings.loglevel, None)?;
         }
         huge_pages::set(settings.disable_thp);
-        let listeners = listen(&settings, "port", settings.port)?;
+        let unix = listen_unix(&settings)?;
+        let listeners = if settings.port == 0 && unix.is_some() {
+            Vec::new()
+        } else {
+            listen(&settings, "port", settings.port)?
+        };
         if settings.port == 0
             && let Some(listener) = listeners.first()
         {
@@ -152,7 +160,7 @@ impl Prepared {
         let handle = control.as_ref().map(Control::handle);
         let node = Node::new(config, engine, pubsub, feed, handle, loaded, startup_memory)?;
         node.listening.set(&listeners)?;
-        Ok(Self { node: Arc::new(node), control, listeners })
+        Ok(Self { node: Arc::new(node), control, listeners, unix })
     }
 
     /// What the node's threads share.
@@ -168,7 +176,7 @@ impl Prepared {
 
     /// Serves until the node is asked to end, by a signal, by SHUTDOWN or by [`Node::stop`].
     pub fn run(self) -> Result<(), StartError> {
-        let Self { node, control, listeners } = self;
+        let Self { node, control, listeners, unix } = self;
         let settings = Arc::clone(&node.config.settings());
         if let Some(path) = &settings.pidfile {
             // Redis goes on without it, too: Debian's configuration names a directory that only its service makes.
@@ -187,7 +195,7 @@ impl Prepared {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let threads = Arc::new(threads);
         start_pages::give_back();
-        let served = runtime.block_on(serve(&node, listeners, &threads));
+        let served = runtime.block_on(serve(&node, listeners, unix.as_ref(), &threads));
         // Whoever waits for a script to end would wait for good.
         node.scripts.running.stop();
         served?;
@@ -222,15 +230,25 @@ fn listen(
     if listeners.is_empty() { Err(StartError::Nowhere) } else { Ok(listeners) }
 }
 
+fn listen_unix(settings: &Settings) -> Result<Option<UnixSocket>, StartError> {
+    let Some(path) = &settings.unixsocket else { return Ok(None) };
+    let socket = UnixSocket::bind(path, settings.unixsocket_mode, settings.tcp_backlog)
+        .map_err(|source| StartError::File { option: "unixsocket", path: path.clone(), source })?;
+    tracing::info!(path = %path.display(), "Listening on a Unix socket");
+    Ok(Some(socket))
+}
+
 /// Accepts clients until the tasks are dropped.
 fn accept(
     node: &Arc<Node>,
     listeners: Vec<std::net::TcpListener>,
+    unix: Option<&UnixSocket>,
     threads: &Arc<Vec<IoThread>>,
 ) -> io::Result<JoinSet<()>> {
     let mut tasks = JoinSet::new();
-    for listener in listeners {
-        let listener = TcpListener::from_std(listener)?;
+    let tcp = listeners.into_iter().map(|listener| TcpListener::from_std(listener).map(Listener::Tcp));
+    for listener in tcp.chain(unix.map(|unix| unix.listener().map(Listener::Unix))) {
+        let listener = listener?;
         let (node, threads) = (Arc::clone(node), Arc::clone(threads));
         tasks.spawn(async move { listener::accept(listener, &node.config, &node.telemetry, &threads).await });
     }
@@ -240,12 +258,13 @@ fn accept(
 async fn serve(
     node: &Arc<Node>,
     listeners: Vec<std::net::TcpListener>,
+    unix: Option<&UnixSocket>,
     threads: &Arc<Vec<IoThread>>,
 ) -> io::Result<()> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     // Heard and passed over, as by Redis: the terminal that a node was started from may close.
     let _hangup = signal(SignalKind::hangup())?;
-    let mut accepting = accept(node, listeners, threads)?;
+    let mut accepting = accept(node, listeners, unix, threads)?;
     let mut tasks = JoinSet::new();
     let watched = Arc::clone(node);
     tasks.spawn(async move { upkeep::watch(&watched).await });
@@ -263,7 +282,7 @@ async fn serve(
             () = node.stopped() => break,
             listeners = node.listening.moved() => {
                 // What accepted before ends, and closes its sockets.
-                match listeners.and_then(|listeners| accept(node, listeners, threads)) {
+                match listeners.and_then(|listeners| accept(node, listeners, unix, threads)) {
                     Ok(tasks) => accepting = tasks,
                     Err(error) => tracing::error!(%error, "Not accepting new clients"),
                 }

@@ -92,7 +92,7 @@ impl Node {
             role.follow(Primary { host, port });
         }
         let clients = Clients::default();
-        clients.limits.set(config.settings().output_limits);
+        clients.configure(&config.settings());
         pubsub.set_classes(config.settings().notice_classes);
         // What replicates holds commands back as well.
         let pause = cluster.as_ref().map(|cluster| Arc::clone(&cluster.replication().pause));

@@ -13,3 +13,5 @@ pub(crate) mod listening;
 pub(crate) mod outbox;
 pub(crate) mod peers;
 pub(crate) mod secret;
+pub(crate) mod stream;
+pub(crate) mod unix;

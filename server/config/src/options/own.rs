@@ -6,7 +6,7 @@
 use super::{INT, Kind, OptionSpec, PORT, works};
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 46] = [
+pub(super) static OPTIONS: [OptionSpec; 49] = [
     works("port", PORT, "6379", "Client port. 0: pick a free port, shown in the log and by `CONFIG GET`.")
         .alone(),
     works(
@@ -23,6 +23,8 @@ pub(super) static OPTIONS: [OptionSpec; 46] = [
         "Source IP address for connections to other cluster nodes. Empty: the system chooses.",
     )
     .only_restart(),
+    works("unixsocket", Kind::Text, "", "The path of a Unix socket for clients, absolute or relative to `dir`. With `port 0`, a standalone node then opens no TCP port. Empty: none.").fixed(),
+    works("unixsocketperm", Kind::Text, "0", "The permissions of the Unix socket, in octal. 0: as the umask allows.").fixed(),
     works("tcp-backlog", INT, "511", "Maximum number of connections waiting to be accepted.").fixed(),
     works(
         "tcp-keepalive",
@@ -64,7 +66,7 @@ pub(super) static OPTIONS: [OptionSpec; 46] = [
         "client-query-buffer-limit",
         Kind::Memory(1 << 20),
         "1073741824",
-        "Maximum input buffered for a client before it is disconnected.",
+        "The most input buffered for one client, including a MULTI queue, before it is disconnected.",
     ),
     works(
         "client-output-buffer-limit",
@@ -94,6 +96,7 @@ pub(super) static OPTIONS: [OptionSpec; 46] = [
         "Memory limit. Above it, the node evicts keys by `maxmemory-policy` or refuses commands that \
          need memory. 0: no limit.",
     ),
+    works("maxmemory-clients", Kind::MemoryOrPercent, "0", "The memory for the buffers of all clients, in bytes or as a percentage of `maxmemory`. Above it, the node disconnects the largest clients. 0: no limit."),
     works(
         "maxmemory-policy",
         Kind::Word(&[

@@ -24,7 +24,7 @@ const NO_TLS: &str = "remove the option and put a TLS proxy or tunnel in front o
 const NO_USERS: &str = "remove the option and use requirepass instead of ACL users";
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 109] = [
+pub(super) static OPTIONS: [OptionSpec; 106] = [
     kept("acl-pubsub-default", Kind::Word(&["allchannels", "resetchannels"]), "resetchannels"),
     kept("aclfile", TEXT, "").fixed().withheld(NO_USERS),
     kept("acllog-max-len", COUNT, "128"),
@@ -74,7 +74,6 @@ pub(super) static OPTIONS: [OptionSpec; 109] = [
     kept("list-compress-depth", INT, "0"),
     kept("loadmodule", WORDS, "").fixed().only_in_files(),
     kept("locale-collate", TEXT, ""),
-    kept("maxmemory-clients", Kind::MemoryOrPercent, "0"),
     kept("maxmemory-eviction-tenacity", Kind::Integer(0, 100), "10"),
     kept("no-appendfsync-on-rewrite", BOOL, "no"),
     kept("oom-score-adj-values", Kind::OomScores, "0 200 800"),
@@ -134,8 +133,6 @@ pub(super) static OPTIONS: [OptionSpec; 109] = [
     kept("tls-session-cache-timeout", INT, "300"),
     kept("tls-session-caching", BOOL, "yes"),
     kept("tracking-table-max-keys", COUNT, "1000000"),
-    kept("unixsocketperm", TEXT, "0").fixed(),
-    kept("unixsocket", TEXT, "").fixed(),
     kept("user", WORDS, "").fixed().only_in_files().withheld(NO_USERS),
     kept("use-exit-on-panic", BOOL, "no").hidden(),
     kept("key-load-delay", Kind::Integer(i32::MIN as i64, i32::MAX as u64), "0").hidden(),

@@ -19,6 +19,7 @@ use crate::clients::{Client, Held, NO_COMMAND, TransactionState};
 use crate::state::session::Replies;
 use crate::sys::headroom;
 use crate::telemetry::counters;
+use crate::transport::stream::Address;
 
 /// The name, if it is one: printable and without spaces, because CLIENT LIST separates by them.
 pub(super) fn valid_name(name: &[u8]) -> Result<String, &'static str> {
@@ -239,6 +240,7 @@ fn flags(client: &Client, transaction: &TransactionState) -> String {
         (client.readonly(), 'r'),
         (client.no_evict(), 'e'),
         (client.no_touch(), 'T'),
+        (matches!(client.addr, Address::Unix(_)), 'U'),
     ];
     letters.extend(states.into_iter().filter(|(on, _)| *on).map(|(_, letter)| letter));
     if letters.is_empty() { "N".to_owned() } else { letters }

@@ -93,7 +93,7 @@ fn prepare(node: &Node, old: &Settings, new: &Settings) -> Result<(), SetError> 
 fn apply(node: &Node) {
     let settings = node.config.settings();
     log::set_level(settings.loglevel);
-    node.clients.limits.set(settings.output_limits);
+    node.clients.configure(&settings);
     node.engine.tune(settings.tuning);
     node.pubsub.set_classes(settings.notice_classes);
     if let Some(cluster) = &node.cluster {

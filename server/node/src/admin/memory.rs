@@ -13,7 +13,7 @@ use crate::sys::memory;
 pub(super) struct Overhead {
     /// The node itself, before it had data.
     pub(super) startup: u64,
-    /// Replies that clients have not read.
+    /// Query buffers, transactions and unsent replies.
     pub(super) clients: u64,
     /// What is kept for replicas.
     pub(super) backlog: u64,
@@ -28,7 +28,7 @@ impl Overhead {
         let (first, end) = node.feed.log.span();
         Self {
             startup: node.startup_memory,
-            clients: node.clients.all().iter().map(|client| client.held().output as u64).sum(),
+            clients: node.clients.all().iter().map(|client| client.memory() as u64).sum(),
             backlog: end.0.saturating_sub(first.0),
             tables: (0..node.engine.databases()).map(tables).sum(),
         }

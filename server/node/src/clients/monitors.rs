@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,6 +19,7 @@ use parking_lot::Mutex;
 
 use super::Client;
 use crate::telemetry::redact::is_secret;
+use crate::transport::stream::Address;
 
 /// What stands for a password.
 const REDACTED: &[u8] = b"(redacted)";
@@ -41,14 +41,14 @@ pub(crate) enum Sender {
 }
 
 /// What is said of a command beside its words.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Occasion {
     /// The time since the epoch.
     pub(crate) time: Duration,
     /// The database selected.
     pub(crate) db: usize,
     /// The address it came from; none if a script ran it.
-    pub(crate) addr: Option<SocketAddr>,
+    pub(crate) addr: Option<Address>,
 }
 
 impl Monitors {
@@ -97,7 +97,8 @@ fn line(args: Args<'_>, Occasion { time, db, addr }: Occasion) -> Vec<u8> {
     // Writing to a Vec does not fail.
     let _ = write!(line, "+{}.{:06} [{db} ", time.as_secs(), time.subsec_micros());
     let _ = match addr {
-        Some(addr) => write!(line, "{addr}]"),
+        Some(Address::Tcp(addr)) => write!(line, "{addr}]"),
+        Some(Address::Unix(path)) => write!(line, "unix:{}]", path.display()),
         None => write!(line, "lua]"),
     };
     for (index, arg) in args.iter().enumerate() {
@@ -130,6 +131,8 @@ fn escape(line: &mut Vec<u8>, bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use nuthatch_proto::command_table::lookup;
     use nuthatch_proto::ids::Timestamp;
     use nuthatch_proto::resp::args::OwnedArgs;
@@ -138,7 +141,7 @@ mod tests {
     use crate::clients::Clients;
 
     const OCCASION: Occasion =
-        Occasion { time: Duration::new(1_700_000_000, 1_234_567), db: 3, addr: Some(ADDR) };
+        Occasion { time: Duration::new(1_700_000_000, 1_234_567), db: 3, addr: Some(Address::Tcp(ADDR)) };
 
     const ADDR: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 5000);
 

@@ -91,9 +91,7 @@ impl Chain {
         if self.open.len() >= CHUNK_LEN {
             let mut chunk = mem::take(&mut self.open);
             // A chunk that has just been doubled for its last message is half empty.
-            if chunk.capacity() - chunk.len() > CHUNK_LEN / 4 {
-                chunk.shrink_to_fit();
-            }
+            chunk.shrink_to_fit();
             self.closed.push_back(chunk);
         }
     }
@@ -127,27 +125,23 @@ pub(crate) struct Pushes {
 
 impl Pushes {
     /// Appends what `write` writes; the bytes that `write` is given are those of its chunk. Whatever `write` reads of the
-    /// client is read under the queue's lock.
-    pub(crate) fn append(&self, write: impl FnOnce(&mut Vec<u8>)) {
-        self.queue.lock().append(write);
+    /// client is read under the queue's lock, under which `resized` also gets the new length.
+    pub(crate) fn append(&self, write: impl FnOnce(&mut Vec<u8>), resized: impl FnOnce(usize)) {
+        let mut queue = self.queue.lock();
+        queue.append(write);
+        resized(queue.len);
     }
 
-    /// Moves bytes to the end of `out`; `settle` runs under the queue's lock if none are left.
-    pub(crate) fn take(&self, out: &mut Vec<u8>, take: Take, settle: impl FnOnce()) {
+    /// Moves bytes to the end of `out`; `resized` gets the new length under the queue's lock.
+    pub(crate) fn take(&self, out: &mut Vec<u8>, take: Take, resized: impl FnOnce(usize)) {
         let mut queue = self.queue.lock();
-        if !queue.take(out, take) {
-            settle();
-        }
+        queue.take(out, take);
+        resized(queue.len);
     }
 
     /// Gives the memory back: nobody will read it.
     pub(crate) fn discard(&self) {
         *self.queue.lock() = Chain::default();
-    }
-
-    /// How many bytes wait.
-    pub(crate) fn len(&self) -> usize {
-        self.queue.lock().len
     }
 
     /// Whether a client of that class that holds so many bytes has held too much, or for too long.
@@ -181,29 +175,29 @@ mod tests {
     #[test]
     fn what_was_queued_is_taken_whole_and_in_order() {
         let pushes = Pushes::default();
-        pushes.append(|out| out.extend_from_slice(b"one"));
-        pushes.append(|out| out.extend_from_slice(b"two"));
+        pushes.append(|out| out.extend_from_slice(b"one"), drop);
+        pushes.append(|out| out.extend_from_slice(b"two"), drop);
         let mut out = b"reply".to_vec();
-        pushes.take(&mut out, Take::All, || {});
-        assert_eq!((out.as_slice(), pushes.len()), (&b"replyonetwo"[..], 0));
+        pushes.take(&mut out, Take::All, drop);
+        assert_eq!((out.as_slice(), pushes.queue.lock().len), (&b"replyonetwo"[..], 0));
     }
 
     #[test]
     fn a_long_queue_is_taken_piece_by_piece_and_settled_at_its_end() {
         let pushes = Pushes::default();
         let message = |number: u32| number.to_be_bytes().repeat(700);
-        (0..1000).for_each(|number| pushes.append(|out| out.extend_from_slice(&message(number))));
+        (0..1000).for_each(|number| pushes.append(|out| out.extend_from_slice(&message(number)), drop));
         let all: Vec<u8> = (0..1000).flat_map(message).collect();
-        assert_eq!(pushes.len(), all.len());
+        assert_eq!(pushes.queue.lock().len, all.len());
         let (mut taken, mut settled, mut pieces) = (Vec::new(), false, 0);
         while !settled {
             let mut piece = Vec::new();
-            pushes.take(&mut piece, Take::Piece, || settled = true);
+            pushes.take(&mut piece, Take::Piece, |left| settled = left == 0);
             assert!(piece.len() < PIECE_LEN + 2 * CHUNK_LEN);
             taken.extend(piece);
             pieces += 1;
         }
-        assert_eq!((pieces, taken == all, pushes.len()), (11, true, 0));
+        assert_eq!((pieces, taken == all, pushes.queue.lock().len), (11, true, 0));
     }
 
     #[test]

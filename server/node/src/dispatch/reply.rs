@@ -4,7 +4,9 @@ use nuthatch_proto::resp::{Mark, Protocol, ReplyWriter};
 
 use super::Batch;
 use super::ledger::ELSEWHERE;
+use super::thread::REPLIES_MAX;
 use crate::admin::Flow;
+use crate::clients::Limit;
 use crate::clients::pushes;
 use crate::sys::memory;
 
@@ -29,6 +31,15 @@ pub(super) fn forbid_retry(reply: &mut ReplyWriter<'_>, begin: Mark) {
 }
 
 impl Batch<'_> {
+    /// Charges long replies to the client before the batch ends, and with it their exemption from `maxmemory`.
+    #[inline]
+    pub(super) fn charge_replies(&self, replies: &mut Vec<u8>) {
+        replies.shrink_to(2 * REPLIES_MAX);
+        if replies.len() > REPLIES_MAX {
+            self.session.client.set_pending_output(replies.len());
+        }
+    }
+
     /// Drops a reply that was cut. A client that is over a configured limit is disconnected; any other gets an error.
     #[cold]
     pub(super) fn refuse_reply(&self, reply: &mut ReplyWriter<'_>, begin: Mark, flow: Flow) -> Flow {
@@ -36,6 +47,7 @@ impl Batch<'_> {
         let disconnects = is_configured && reply.since(begin).len() > self.replies_max;
         reply.refuse(begin);
         if disconnects {
+            self.session.client.note_exceeded(Limit::OutputBuffer);
             reply.rewind(begin);
             return Flow::Close;
         }

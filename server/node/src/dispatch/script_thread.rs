@@ -106,7 +106,7 @@ pub(crate) async fn wait(
 ) -> Flow {
     let Some(queue) = &thread.scripts else { return Flow::Done };
     let (done, outcome) = oneshot::channel();
-    let job = Job { args: args.iter().collect(), session: session.lend(), done };
+    let job = Job { args: args.into(), session: session.lend(), done };
     session.asking = false;
     if queue.send(job).is_err() {
         return Flow::Close;

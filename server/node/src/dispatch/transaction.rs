@@ -28,11 +28,13 @@ use super::nested::Nested;
 use super::reply::forbid_retry;
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow, pubsub};
+use crate::clients::Limit;
 use crate::clients::monitors::Sender;
 use crate::cluster::control::MetadataHandle;
 use crate::state::queue::{NO_SLOT, Queue, Queued};
 use crate::state::session::Replies;
 use crate::sys::clock;
+use crate::sys::headroom;
 use crate::telemetry::counters;
 
 const EXEC_ABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
@@ -78,15 +80,13 @@ impl Batch<'_> {
             }
         };
         self.session.last_command = counters::place(spec.handler);
-        let limit = self.thread.node.config.settings().query_buffer_limit;
         let hopeless = self.session.watching.as_ref().is_some_and(|watching| watching.is_touched());
         let Some(queue) = &mut self.session.queue else { return Flow::Done };
         // What will not run need not be kept.
         if !queue.spoilt && !hopeless {
             queue.push(spec, slot, args);
         }
-        if queue.bytes() as u64 > limit {
-            tracing::warn!(client = %self.session.client.id, "Client disconnected: transaction too large");
+        if !self.may_buffer(self.session.queued_bytes()) {
             return Flow::Close;
         }
         self.session.show_transaction();
@@ -181,6 +181,20 @@ impl Batch<'_> {
         flow
     }
 
+    /// Whether the client may keep so many bytes of queued commands or watched keys. If not, it records why.
+    fn may_buffer(&self, bytes: usize) -> bool {
+        let limit = if bytes as u64 > self.engine.settings.query_buffer_limit {
+            Limit::QueryBuffer
+        } else if bytes > headroom::available().max(headroom::LARGE) {
+            // The list grows by doubling.
+            Limit::ProcessMemory
+        } else {
+            return true;
+        };
+        self.session.client.note_exceeded(limit);
+        false
+    }
+
     fn watch(&mut self, spec: &CommandSpec, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         if self.session.queue.is_some() {
             // Who asks the wrong node is told that first, and it spoils the transaction.
@@ -199,8 +213,7 @@ impl Batch<'_> {
                 Ok(()) => {
                     let bytes = self.session.watching.as_ref().map_or(0, |watching| watching.bytes());
                     reply.ok();
-                    let limit = self.thread.node.config.settings().query_buffer_limit;
-                    return if bytes as u64 > limit { Flow::Close } else { Flow::Done };
+                    return if self.may_buffer(bytes) { Flow::Done } else { Flow::Close };
                 }
                 Err(refused) if self.is_leaving(refused.slot) => return Flow::Defer(Deferral::Paused),
                 Err(_refused) => self.look_again(),

@@ -279,9 +279,7 @@ impl Feed {
     }
 
     fn held_for(followers: &[Place]) -> usize {
-        let held = |place: &Place| {
-            place.follower.client.held().output + place.kept.as_ref().map_or(0, Vec::capacity)
-        };
+        let held = |place: &Place| place.kept.as_ref().map_or(0, Vec::capacity);
         followers.iter().map(held).sum()
     }
 

@@ -7,7 +7,6 @@
 //! The thread ends when its queue is closed: its runtime is dropped, and with it every connection.
 
 use std::io;
-use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,11 +26,12 @@ use crate::dispatch::script_thread::Job;
 use crate::dispatch::thread::Thread;
 use crate::state::Node;
 use crate::sys::clock;
+use crate::transport::stream::Accepted;
 
 /// The listener's end of an IO thread.
 pub(crate) struct IoThread {
     /// Bounded by the listener, which counts the connections.
-    queue: UnboundedSender<TcpStream>,
+    queue: UnboundedSender<Accepted>,
     connections: Arc<AtomicUsize>,
 }
 
@@ -72,7 +72,7 @@ impl IoThread {
     }
 
     /// Hands a connection over.
-    pub(crate) fn adopt(&self, stream: TcpStream) {
+    pub(crate) fn adopt(&self, stream: Accepted) {
         self.connections.fetch_add(1, Ordering::Relaxed);
         if self.queue.send(stream).is_err() {
             self.connections.fetch_sub(1, Ordering::Relaxed);
@@ -86,7 +86,7 @@ fn runtime(gather: Arc<Gather>) -> io::Result<LocalRuntime> {
     builder.enable_all().on_thread_park(move || gather.rest()).build_local(LocalOptions::default())
 }
 
-async fn serve(mut incoming: UnboundedReceiver<TcpStream>, thread: Rc<Thread>, count: Arc<AtomicUsize>) {
+async fn serve(mut incoming: UnboundedReceiver<Accepted>, thread: Rc<Thread>, count: Arc<AtomicUsize>) {
     spawn_local(expiry::expire(Rc::clone(&thread)));
     if let Some(cluster) = &thread.node.cluster {
         let (own, handle) = (Rc::clone(&thread), cluster.clone());

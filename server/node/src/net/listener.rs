@@ -5,17 +5,20 @@
 //! When the system has no descriptors left, accepting pauses instead of spinning.
 
 use std::io::{self, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use nuthatch_config::Config;
 use nuthatch_config::Settings;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
+use tokio::net::UnixListener;
 
 use super::io_thread::IoThread;
 use crate::sys::clock;
 use crate::telemetry::Telemetry;
+use crate::transport::stream::Accepted;
 
 /// How long to wait when the system has no descriptor left for another connection.
 const BACK_OFF: Duration = Duration::from_millis(100);
@@ -39,22 +42,33 @@ connections from the outside.\r\n";
 const UNPROTECTED: &str = "-DENIED This node is configured with an unsupported security option, so connections are only \
          accepted from the loopback interface. The log names the option and an alternative.\r\n";
 
+/// A socket that clients connect to.
+pub(crate) enum Listener {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Listener {
+    async fn accept(&self) -> io::Result<(Accepted, IpAddr)> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, peer) = listener.accept().await?;
+                Ok((Accepted::Tcp(stream.into_std()?), peer.ip()))
+            }
+            Self::Unix(listener) => {
+                let (stream, _) = listener.accept().await?;
+                Ok((Accepted::Unix(stream.into_std()?), Ipv4Addr::LOCALHOST.into()))
+            }
+        }
+    }
+}
+
 /// Accepts until the socket is shut or the task dropped.
-pub(crate) async fn accept(
-    listener: TcpListener,
-    config: &Config,
-    telemetry: &Telemetry,
-    threads: &[IoThread],
-) {
+pub(crate) async fn accept(listener: Listener, config: &Config, telemetry: &Telemetry, threads: &[IoThread]) {
     let mut said: Option<Instant> = None;
     loop {
         match listener.accept().await {
-            Ok((stream, peer)) => {
-                // A connection that is gone already needs no telling.
-                if let Ok(stream) = stream.into_std() {
-                    admit(stream, peer, config, telemetry, threads);
-                }
-            }
+            Ok((stream, peer)) => admit(stream, peer, config, telemetry, threads),
             // It was shut: the node listens elsewhere.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
             Err(error) => {
@@ -69,15 +83,9 @@ pub(crate) async fn accept(
     }
 }
 
-fn admit(
-    mut stream: TcpStream,
-    peer: SocketAddr,
-    config: &Config,
-    telemetry: &Telemetry,
-    threads: &[IoThread],
-) {
+fn admit(stream: Accepted, peer: IpAddr, config: &Config, telemetry: &Telemetry, threads: &[IoThread]) {
     let settings = config.settings();
-    let refusal = if let Some(refusal) = denial(&settings, peer.ip()) {
+    let refusal = if let Some(refusal) = denial(&settings, peer) {
         Some(refusal)
     } else if threads.iter().map(IoThread::load).sum::<usize>() >= settings.maxclients {
         Some(TOO_MANY)
@@ -87,7 +95,10 @@ fn admit(
     if let Some(refusal) = refusal {
         telemetry.connection_rejected();
         // As much as the socket takes at once; the client is not waited for.
-        let _ = stream.write(refusal.as_bytes());
+        let _ = match stream {
+            Accepted::Tcp(mut stream) => stream.write(refusal.as_bytes()),
+            Accepted::Unix(mut stream) => stream.write(refusal.as_bytes()),
+        };
         return;
     }
     telemetry.connection_received();
@@ -109,7 +120,8 @@ fn denial(settings: &Settings, peer: IpAddr) -> Option<&'static str> {
     }
 }
 
-fn prepare(stream: &TcpStream, keepalive: u32) -> io::Result<()> {
+fn prepare(stream: &Accepted, keepalive: u32) -> io::Result<()> {
+    let Accepted::Tcp(stream) = stream else { return Ok(()) };
     stream.set_nodelay(true)?;
     if keepalive > 0 {
         let idle = Duration::from_secs(keepalive.into());

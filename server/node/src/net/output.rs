@@ -1,12 +1,12 @@
 //! Replies on their way out: one write per batch, and what the socket does not take is kept until it does.
 //!
-//! While something is kept, the connection does not read: a client that sends and never takes its replies is held back
-//! by its own socket, and costs the server one batch of replies at most. What may be kept is limited together with what
-//! others have to say to the client (`pushes`).
+//! No further request runs while something is kept, so a client that never reads costs one batch of replies at most. That is
+//! limited together with the messages pushed to the client (`pushes`).
 
 use std::io::{self, ErrorKind};
+use std::task::{Context, Poll, ready};
 
-use tokio::net::TcpStream;
+use crate::transport::stream::Stream;
 
 /// Up to so many bytes are copied to be kept.
 const COPIED_MAX: usize = 64 * 1024;
@@ -26,16 +26,16 @@ impl Output {
         self.kept.len() == self.sent
     }
 
-    /// How many bytes are kept.
-    pub(crate) fn len(&self) -> usize {
-        self.kept.len() - self.sent
+    /// The memory held until everything is sent.
+    pub(crate) fn allocated(&self) -> usize {
+        self.kept.capacity()
     }
 
     /// Sends the replies of a batch, or as much of them as the socket takes; keeps the rest and empties `replies`, also when the
     /// client is gone.
     /// Nothing may be kept from before.
     #[inline]
-    pub(crate) fn send(&mut self, stream: &TcpStream, replies: &mut Vec<u8>) -> io::Result<()> {
+    pub(crate) fn send(&mut self, stream: &Stream, replies: &mut Vec<u8>) -> io::Result<()> {
         let sent = match stream.try_write(replies) {
             Ok(sent) => sent,
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
@@ -59,29 +59,30 @@ impl Output {
         } else {
             // Much is not copied: the batch's buffer itself is kept, and the thread gets a fresh one.
             self.kept = std::mem::take(replies);
+            self.kept.shrink_to_fit();
             self.sent = sent;
         }
     }
 
-    /// Waits until the socket has taken everything; `note` hears how much is left.
-    pub(crate) async fn drain(&mut self, stream: &TcpStream, note: impl Fn(usize)) -> io::Result<()> {
-        while !self.is_empty() {
-            stream.writable().await?;
+    /// Ready when the socket has taken some of what is kept.
+    pub(crate) fn poll_write(&mut self, stream: &Stream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.sent += loop {
+            ready!(stream.poll_write_ready(cx))?;
             match stream.try_write(&self.kept[self.sent..]) {
-                Ok(sent) => self.sent += sent,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
+                sent => break sent?,
             }
-            note(self.len());
+        };
+        if self.is_empty() {
+            *self = Self::default();
         }
-        *self = Self::default();
-        Ok(())
+        Poll::Ready(Ok(()))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -91,12 +92,13 @@ mod tests {
         let address = listener.local_addr().expect("an address");
         let peer = TcpStream::connect(address).await.expect("a connection");
         let (stream, _) = listener.accept().await.expect("the other end");
+        let stream = Stream::Tcp(stream);
         drop(peer);
         let (mut output, mut replies) = (Output::default(), Vec::new());
         // The first bytes are refused by the other side, and the next by this one.
         loop {
             replies.extend_from_slice(b"+OK\r\n");
-            stream.writable().await.expect("a socket");
+            std::future::poll_fn(|cx| stream.poll_write_ready(cx)).await.expect("a socket");
             if output.send(&stream, &mut replies).is_err() {
                 break;
             }

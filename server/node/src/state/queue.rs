@@ -53,19 +53,19 @@ impl Queue {
 
     /// How many bytes they hold.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.commands.capacity() * size_of::<Queued>()
     }
 
     /// EXEC is to run none of them.
     pub(crate) fn spoil(&mut self) {
         self.spoilt = true;
         self.scattered |= self.slot().is_err();
-        self.commands.clear();
+        (self.commands, self.bytes) = (Vec::new(), 0);
     }
 
     pub(crate) fn push(&mut self, spec: &'static CommandSpec, slot: Option<Slot>, args: Args<'_>) {
-        self.bytes += size_of::<Queued>() + args.iter().map(|arg| arg.len() + 8).sum::<usize>();
-        self.commands.push(Queued { spec, slot, args: args.iter().collect() });
+        self.bytes += args.iter().map(|arg| arg.len() + 8).sum::<usize>();
+        self.commands.push(Queued { spec, slot, args: args.into() });
     }
 
     /// Whether all of them can run under the locks of their keys' slots: no other one looks at the data.

@@ -211,7 +211,7 @@ impl Session {
     pub(crate) fn show_transaction(&self) {
         self.client.set_transaction(TransactionState {
             queued: self.queue.as_ref().map(|queue| queue.len()),
-            bytes: self.queued_bytes(),
+            bytes: self.queued_bytes() + self.watching.as_ref().map_or(0, |watching| watching.bytes()),
             watched: self.watching.as_ref().map_or(0, |watching| watching.len()),
             touched: self.watching.as_ref().map(|watching| watching.flag()),
         });

@@ -12,7 +12,7 @@ use rustix::process::{Resource, getrlimit};
 use super::allocator;
 
 /// Smaller allocations are always admitted; the reserve covers them.
-pub(super) const LARGE: usize = 1 << 20;
+pub(crate) const LARGE: usize = 1 << 20;
 
 /// Address space taken by code, stacks and the allocator's unused reservations.
 const MAPPINGS: u64 = 768 << 20;

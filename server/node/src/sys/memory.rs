@@ -41,24 +41,31 @@ pub(crate) fn note_arriving(bytes: u64) {
     ARRIVING.store(bytes, Relaxed);
 }
 
-/// Nor does the copy of a long element count that is on its way to another shard: slots may be leaving for lack of memory.
-static LEAVING: AtomicU64 = AtomicU64::new(0);
+/// Buffers of clients, and copies of long elements on their way to another shard: slots may be leaving for lack of memory.
+static EXEMPT: AtomicU64 = AtomicU64::new(0);
 
 /// Has so many bytes not count while it lives.
-#[derive(Debug)]
-pub(crate) struct Leaving(u64);
+#[derive(Debug, Default)]
+pub(crate) struct Exempt(u64);
 
-impl Leaving {
+impl Exempt {
     /// Before they are allocated.
     pub(crate) fn new(bytes: usize) -> Self {
-        LEAVING.fetch_add(bytes as u64, Relaxed);
+        EXEMPT.fetch_add(bytes as u64, Relaxed);
         Self(bytes as u64)
+    }
+
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        if self.0 != bytes as u64 {
+            EXEMPT.fetch_add((bytes as u64).wrapping_sub(self.0), Relaxed);
+            self.0 = bytes as u64;
+        }
     }
 }
 
-impl Drop for Leaving {
+impl Drop for Exempt {
     fn drop(&mut self) {
-        LEAVING.fetch_sub(self.0, Relaxed);
+        self.resize(0);
     }
 }
 
@@ -115,7 +122,7 @@ pub(crate) fn note_followers(bytes: usize) {
 pub(crate) fn exempted() -> u64 {
     LOG.load(Relaxed)
         + FOLLOWERS.load(Relaxed)
-        + LEAVING.load(Relaxed)
+        + EXEMPT.load(Relaxed)
         + SCRIPTS.load(Relaxed)
         + WORKING.load(Relaxed)
 }

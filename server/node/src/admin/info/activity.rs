@@ -5,6 +5,7 @@
 
 use super::{Page, system};
 use crate::admin::Call;
+use crate::clients::Limit;
 use crate::clients::pubsub::Kind;
 use crate::cluster::control::MetadataHandle;
 
@@ -14,6 +15,7 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
     let (received, rejected) = telemetry.connections();
     let dropped = call.node.cluster.as_ref().map_or(0, MetadataHandle::publications_dropped);
     let (full_syncs, partial_syncs) = call.node.feed.syncs();
+    let disconnected = |limit| call.node.clients.budget.disconnections(limit);
     page.section("Stats");
     page.fields(&[
         ("total_connections_received", &received),
@@ -38,7 +40,9 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
         ("expired_time_cap_reached_count", &0),
         ("expire_cycle_cpu_milliseconds", &0),
         ("evicted_keys", &sums.evicted_keys),
-        ("evicted_clients", &0),
+        ("evicted_clients", &(disconnected(Limit::ClientMemory) + disconnected(Limit::ProcessMemory))),
+        ("client_query_buffer_limit_disconnections", &disconnected(Limit::QueryBuffer)),
+        ("client_output_buffer_limit_disconnections", &disconnected(Limit::OutputBuffer)),
         ("evicted_scripts", &call.node.scripts.evicted()),
         ("total_eviction_exceeded_time", &0),
         ("current_eviction_exceeded_time", &0),

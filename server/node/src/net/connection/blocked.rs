@@ -7,10 +7,10 @@
 //! Whoever ends the wait decides: when the time is up, the connection itself does so only if nobody else was faster,
 //! and otherwise an outcome is on its way.
 
-use std::future::{Future, pending, poll_fn};
-use std::pin::{Pin, pin};
+use std::future::{Future, pending};
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{self, Poll};
+use std::task::Poll;
 use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
@@ -19,22 +19,19 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
-use tokio::io::{AsyncRead, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use super::{Connection, End, Input};
-use crate::clients::Client;
+use super::{Closed, Connection};
 use crate::dispatch::ledger::{Deed, Held};
-use crate::dispatch::thread::Thread;
 use crate::dispatch::{Turn, account};
+use crate::net::socket::OnEof;
 use crate::state::blocked::{Blocked, DEMOTED, UNBLOCKED};
 use crate::sys::clock;
 
 impl Connection<'_> {
     /// Waits for what the command asks for, and sends its reply.
     #[cold]
-    pub(super) async fn blocked(&mut self, args: OwnedArgs) -> Result<Turn, End> {
+    pub(super) async fn blocked(&mut self, args: OwnedArgs) -> Result<Turn, Closed> {
         let Some(blocked) = self.session.blocked.take() else { return Ok(Turn::Done { drained: true }) };
         self.session.client.begin_wait(args.as_args().bytes());
         let outcome = self.outcome(&blocked).await;
@@ -83,58 +80,26 @@ impl Connection<'_> {
     }
 
     /// Waits for the end of the wait.
-    async fn outcome(&mut self, blocked: &Blocked) -> Result<(Outcome, Option<Stake>), End> {
+    async fn outcome(&mut self, blocked: &Blocked) -> Result<(Outcome, Option<Stake>), Closed> {
         let mut alarm = pin!(until(blocked.wait.deadline(), self.thread.node.time()));
         let mut rung = false;
         loop {
-            let heard = poll_fn(|cx| {
+            let heard = self.socket.wait(OnEof::Close, |cx| {
                 if !rung && alarm.as_mut().poll(cx).is_ready() {
                     rung = true;
                     blocked.wait.waiter().end(Outcome::TimedOut);
                 }
                 if let Some(outcome) = blocked.letterbox.take() {
-                    return Poll::Ready(Ok(Some(outcome)));
+                    return Poll::Ready(Some(outcome));
                 }
-                if self.session.client.is_killed() {
-                    return Poll::Ready(Err(End::of(&self.session.client)));
-                }
-                if self.session.client.is_pushed() {
-                    return Poll::Ready(Ok(None));
-                }
-                let Self { thread, stream, session, input, .. } = self;
-                poll_keep(thread, stream, &session.client, input, cx).map(Err)
+                if self.session.client.is_pushed() { Poll::Ready(None) } else { Poll::Pending }
             });
-            if let Some(outcome) = heard.await? {
+            // An element that was already popped for the client is still sent.
+            let heard = heard.await.or_else(|closed| blocked.letterbox.take().map(Some).ok_or(closed));
+            if let Some(outcome) = heard? {
                 return Ok(outcome);
             }
             self.send_apart(&mut Vec::new()).await?;
-        }
-    }
-}
-
-/// Keeps what a client sends while it waits. Ready when the connection is at its end.
-pub(super) fn poll_keep(
-    thread: &Thread,
-    stream: &mut TcpStream,
-    client: &Client,
-    input: &mut Input,
-    cx: &mut task::Context<'_>,
-) -> Poll<End> {
-    let mut scratch = thread.scratch.borrow_mut();
-    loop {
-        let mut read = ReadBuf::new(&mut scratch.input);
-        match Pin::new(&mut *stream).poll_read(cx, &mut read) {
-            Poll::Pending => return Poll::Pending,
-            Poll::Ready(Err(error)) => return Poll::Ready(error.into()),
-            Poll::Ready(Ok(())) if read.filled().is_empty() => return Poll::Ready(End::Closed),
-            Poll::Ready(Ok(())) => {}
-        }
-        thread.counters.net_input.add(read.filled().len() as u64);
-        input.bytes.extend_from_slice(read.filled());
-        input.ready = true;
-        client.set_pending_input(input.len(), input.room());
-        if input.len() as u64 > thread.node.config.settings().query_buffer_limit {
-            return Poll::Ready(End::QueryTooLong);
         }
     }
 }

@@ -17,9 +17,10 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{Connection, End, drain};
+use super::{Closed, Connection};
 use crate::dispatch::Turn;
 use crate::effects::feed::Follower;
+use crate::net::socket::OnEof;
 use crate::storage::snapshot::Taken;
 use crate::sys::clock;
 
@@ -32,7 +33,7 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 impl Connection<'_> {
     /// Runs SYNC or PSYNC.
     #[cold]
-    pub(super) async fn follow(&mut self, args: OwnedArgs) -> Result<Turn, End> {
+    pub(super) async fn follow(&mut self, args: OwnedArgs) -> Result<Turn, Closed> {
         let node = Arc::clone(&self.thread.node);
         let introduction = self.session.introduction;
         let spec = args.as_args().get(0).and_then(lookup);
@@ -70,12 +71,12 @@ impl Connection<'_> {
             Err(error) => {
                 tracing::warn!("Cannot take a snapshot for a replica: {error}");
                 self.send_apart_raw(b"-ERR cannot take a snapshot, see the log\r\n".to_vec()).await?;
-                return Err(End::Closed);
+                return Err(Closed);
             }
         }
         // The node may have become a replica after it was asked, and before there was a follower to be sent away.
         if !introduction.rdb_only && node.engine.is_passive() {
-            return Err(End::Closed);
+            return Err(Closed);
         }
         node.feed.bring_online(&follower);
         tracing::info!("Synchronization with replica {} succeeded", follower.client.addr);
@@ -83,21 +84,16 @@ impl Connection<'_> {
     }
 
     /// Waits for something, and lets the replica know each second that we are still here.
-    async fn wait_for<T>(&mut self, what: &mut (impl Future<Output = T> + Unpin)) -> Result<T, End> {
+    async fn wait_for<T>(&mut self, what: &mut (impl Future<Output = T> + Unpin)) -> Result<T, Closed> {
         let mut signs = interval(SIGN_OF_LIFE);
         signs.set_missed_tick_behavior(MissedTickBehavior::Delay);
         signs.tick().await;
         loop {
-            let client = Arc::clone(&self.session.client);
-            let mut what = pin!(&mut *what);
-            let done = std::future::poll_fn(|cx| {
-                if client.is_killed() {
-                    return Poll::Ready(Err(End::of(&client)));
+            let done = self.socket.wait(OnEof::Continue, |cx| {
+                if let Poll::Ready(done) = pin!(&mut *what).poll(cx) {
+                    return Poll::Ready(Some(done));
                 }
-                if let Poll::Ready(done) = what.as_mut().poll(cx) {
-                    return Poll::Ready(Ok(Some(done)));
-                }
-                signs.poll_tick(cx).map(|_| Ok(None))
+                signs.poll_tick(cx).map(|_| None)
             });
             if let Some(done) = done.await? {
                 return Ok(done);
@@ -106,7 +102,7 @@ impl Connection<'_> {
         }
     }
 
-    async fn send_snapshot(&mut self, mut taken: Taken) -> Result<(), End> {
+    async fn send_snapshot(&mut self, mut taken: Taken) -> Result<(), Closed> {
         taken.file.rewind()?;
         self.send_apart_raw(format!("${}\r\n", taken.len).into_bytes()).await?;
         let mut left = taken.len;
@@ -129,10 +125,8 @@ impl Connection<'_> {
     }
 
     /// Sends bytes that are nobody's reply, and waits until they are taken. What is pushed comes later.
-    async fn send_apart_raw(&mut self, mut bytes: Vec<u8>) -> Result<(), End> {
-        let Self { thread, stream, session, output, .. } = self;
-        thread.counters.net_output.add(bytes.len() as u64);
-        output.send(stream, &mut bytes)?;
-        drain(&session.client, output, stream).await
+    async fn send_apart_raw(&mut self, mut bytes: Vec<u8>) -> Result<(), Closed> {
+        self.socket.send(&mut bytes)?;
+        self.socket.flush().await
     }
 }

@@ -1,20 +1,21 @@
 //! Replies that are not sent before replicas have confirmed what they say, or that could not be sent in time.
 //!
-//! The connection reads nothing more meanwhile, and others of its thread go on. What is to become of the replies is decided by
+//! The connection runs nothing more meanwhile, and others of its thread go on. What is to become of the replies is decided by
 //! `nuthatch_cluster::replication::answer`; here they are kept, and replaced by errors if they are not to be given.
 
-use std::future::poll_fn;
-use std::task::Poll;
+use std::mem;
 
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
 
-use super::{Connection, End};
+use super::{Closed, Connection};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::shard::reign::Reign;
 use crate::dispatch::ledger::Held;
+use crate::dispatch::thread::REPLIES_MAX;
+use crate::net::socket::OnEof;
 
-impl Connection<'_> {
-    fn reign(&self) -> Option<&Reign> {
+impl<'a> Connection<'a> {
+    fn reign(&self) -> Option<&'a Reign> {
         self.thread.node.cluster.as_ref().map(MetadataHandle::replication).map(|all| &all.reign)
     }
 
@@ -37,19 +38,25 @@ impl Connection<'_> {
 
     /// Waits until the replies of the turn may be sent, or errors in their place.
     #[cold]
-    pub(super) async fn hold(&mut self) -> Result<(), End> {
+    pub(super) async fn hold(&mut self) -> Result<(), Closed> {
         let (held, mut replies) = {
             let mut scratch = self.thread.scratch.borrow_mut();
             let Some(held) = scratch.engine.ledger.take(self.thread.node.feed.log.end()) else {
                 return Ok(());
             };
-            let replies = scratch.replies.clone();
+            let is_long = scratch.replies.len() > REPLIES_MAX;
+            let replies = if is_long { mem::take(&mut scratch.replies) } else { scratch.replies.clone() };
             scratch.replies.clear();
             (held, replies)
         };
         self.settle(&held, &mut replies).await?;
         // Nobody else's are there: the others have sent theirs before they let this task run.
-        self.thread.scratch.borrow_mut().replies.extend_from_slice(&replies);
+        let buffer = &mut self.thread.scratch.borrow_mut().replies;
+        if replies.len() > buffer.capacity() {
+            *buffer = replies;
+        } else {
+            buffer.extend_from_slice(&replies);
+        }
         Ok(())
     }
 
@@ -59,29 +66,34 @@ impl Connection<'_> {
     }
 
     /// Waits until the reply of a command that ran so may be sent, or an error in its place.
-    pub(super) async fn hold_apart(&self, held: Option<Held>, reply: &mut Vec<u8>) -> Result<(), End> {
+    pub(super) async fn hold_apart(&mut self, held: Option<Held>, reply: &mut Vec<u8>) -> Result<(), Closed> {
         match held {
             Some(held) if !reply.is_empty() => self.settle(&held, reply).await,
             Some(_) | None => Ok(()),
         }
     }
 
-    async fn settle(&self, held: &Held, replies: &mut Vec<u8>) -> Result<(), End> {
+    async fn settle(&mut self, held: &Held, replies: &mut Vec<u8>) -> Result<(), Closed> {
         let Some(reign) = self.reign() else { return Ok(()) };
         let client = &self.session.client;
         if held.stake.wrote {
             client.note_write(held.stake.reign);
         }
-        let verdict = poll_fn(|cx| {
-            if client.is_killed() {
-                return Poll::Ready(Err(End::of(client)));
-            }
-            self.thread.waiting.poll(reign, client.id, &held.stake, cx.waker()).map(Ok)
-        });
-        if verdict.await? == Verdict::Doubt {
+        replies.shrink_to(REPLIES_MAX);
+        client.set_pending_output(replies.len());
+        let waiting = &self.thread.waiting;
+        let verdict = self
+            .socket
+            .wait(OnEof::Continue, |cx| waiting.poll(reign, client.id, &held.stake, cx.waker()))
+            .await?;
+        if verdict == Verdict::Doubt {
             let (doubted, errors) = held.doubt(replies);
             self.thread.counters.error_replies.add(errors as u64);
             *replies = doubted;
+        }
+        // Long replies stay charged until they are sent.
+        if replies.len() <= REPLIES_MAX {
+            client.set_pending_output(0);
         }
         Ok(())
     }
@@ -108,6 +120,7 @@ mod tests {
     use crate::cluster::shard::reign::UNCERTAIN;
     use crate::dispatch::Turn;
     use crate::dispatch::thread::Thread;
+    use crate::transport::stream::Accepted;
 
     use crate::state::Node;
 
@@ -140,7 +153,7 @@ mod tests {
             let client = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
             let (stream, _) = listener.accept().expect("a client");
             stream.set_nonblocking(true).expect("a socket");
-            let connection = Connection::new(stream, thread).expect("a connection");
+            let connection = Connection::new(Accepted::Tcp(stream), thread).expect("a connection");
             Self { connection, client: BufReader::new(client) }
         }
 

@@ -12,7 +12,7 @@ use nuthatch_engine::{Audit, Engine, Seat, Sum, Walk};
 use nuthatch_proto::ids::ReplicationOffset;
 
 use crate::effects::log::{EffectLog, Found};
-use crate::sys::memory::Leaving;
+use crate::sys::memory::Exempt;
 
 /// So many bytes of the log are copied at a time without having been given room.
 const SHORT: usize = 2 * 1024 * 1024;
@@ -58,7 +58,7 @@ pub(super) struct Reading {
 /// Records in memory that no key is evicted for.
 struct Parcel {
     records: Vec<u8>,
-    _exempt: Leaving,
+    _exempt: Exempt,
 }
 
 impl AsRef<[u8]> for Parcel {
@@ -107,7 +107,7 @@ impl Reader {
         let room = lacked.map_or(0, |bytes| 2 * bytes);
         let is_piece = job != Job::Follow && !self.walk.is_whole();
         let records = Vec::with_capacity(if is_piece { room.max(self.guess) } else { room });
-        let mut parcel = Parcel { _exempt: Leaving::new(room), records };
+        let mut parcel = Parcel { _exempt: Exempt::new(room), records };
         let sum = self.fill(job, origin, &mut parcel.records);
         if is_piece {
             self.guess = (2 * parcel.records.len()).min(GUESS_MAX);

@@ -1,0 +1,138 @@
+//! Client connections: pipelines that are written before any reply is read, client memory limits and Unix sockets.
+//!
+//! These need a process of their own, because memory is counted per process.
+
+use std::io::Write;
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+
+use nuthatch_harness::{Connection, Kind, Server, eventually};
+
+use crate::SERVER;
+
+/// With a reply of the same size. A thousand of them overflow the kernel's socket buffers in both directions.
+fn echo() -> (String, String) {
+    let bulk = format!("$50000\r\n{}\r\n", "x".repeat(50_000));
+    (format!("*2\r\n$4\r\nECHO\r\n{bulk}"), bulk)
+}
+
+/// A cache of 11 keys and 10 MB, with room for 20 MB more.
+fn cache(options: &[&str]) -> Server {
+    let server = Server::standalone(SERVER, &[&["--maxmemory-policy", "allkeys-lru"], options].concat());
+    (0..10).for_each(|key| server.ok(&format!("SET {key} value")));
+    assert_eq!(server.connect().say("SETRANGE large 9999999 x"), ":10000000");
+    server.ok(&format!("CONFIG SET maxmemory {}", number(&server, "used_memory") + 20_000_000));
+    server
+}
+
+fn number(server: &Server, field: &str) -> u64 {
+    server.info(field).parse().expect("a number")
+}
+
+#[track_caller]
+fn assert_cache_is_whole(server: &Server) {
+    server.ok("SET 0 other");
+    assert_eq!((server.command("DBSIZE"), number(server, "evicted_keys")), ("11".to_owned(), 0));
+}
+
+/// Sends `request` until the server closes the connection.
+fn flood(client: &Connection, request: &str) {
+    assert!((0..4000).any(|_| client.stream().write_all(request.as_bytes()).is_err()), "still connected");
+}
+
+#[test]
+fn a_pipeline_is_read_while_its_replies_wait() {
+    let (server, (request, reply)) = (cache(&[]), echo());
+    let mut client = server.connect();
+    client.send(request.repeat(1000));
+    client.stream().shutdown(Shutdown::Write).unwrap();
+    assert_cache_is_whole(&server);
+    assert!(number(&server, "client_recent_max_output_buffer") < 1 << 20);
+    (0..1000).for_each(|_| client.expect(&reply));
+    client.expect_closed();
+}
+
+#[test]
+fn a_pipeline_is_read_while_a_command_waits() {
+    let (server, (request, reply)) = (Server::standalone(SERVER, &[]), echo());
+    let mut client = server.connect();
+    let unblock = format!("CLIENT UNBLOCK {}", &client.say("CLIENT ID")[1..]);
+    for (command, release, answer) in [
+        ("BLPOP list 0", unblock.as_str(), "*-1\r\n"),
+        ("WAIT 1 0", &unblock, ":0\r\n"),
+        ("CLIENT PAUSE 600000 WRITE\r\nINCR n", "CLIENT UNPAUSE", "+OK\r\n:1\r\n"),
+    ] {
+        client.send(format!("{command}\r\n{}", request.repeat(1000)));
+        server.command(release);
+        client.expect(answer);
+        (0..1000).for_each(|_| client.expect(&reply));
+    }
+}
+
+#[test]
+fn the_query_buffer_limit_disconnects_logs_and_counts() {
+    let server = Server::standalone(SERVER, &["--client-query-buffer-limit", "2mb"]);
+    for (count, first) in (1..).zip(["PING", "MULTI", "BLPOP list 0", "*1\r\n$500000000"]) {
+        let mut client = server.connect();
+        client.send_line(first);
+        flood(&client, &echo().0);
+        eventually(first, || number(&server, "client_query_buffer_limit_disconnections") == count);
+    }
+    eventually("the log names the limit", || server.log().matches("client-query-buffer-limit").count() == 4);
+    server.ok("CONFIG RESETSTAT");
+    assert_eq!(number(&server, "client_query_buffer_limit_disconnections"), 0);
+}
+
+#[test]
+fn client_memory_evicts_no_key() {
+    let server = cache(&["--client-output-buffer-limit", "pubsub 0 0 0"]);
+    let mut readers = [(); 5].map(|()| server.connect());
+    readers.iter_mut().for_each(|reader| reader.check("GET large\r\n", "$10000000\r\n"));
+    let [mut transaction, mut subscriber, mut publisher] = [(); 3].map(|()| server.connect());
+    transaction.talk(&[("MULTI", "+OK")]);
+    subscriber.ask("SUBSCRIBE channel").unwrap();
+    let (request, bulk) = echo();
+    for _ in 0..1000 {
+        transaction.check(&request, "+QUEUED\r\n");
+        publisher.check(format!("*3\r\n$7\r\nPUBLISH\r\n$7\r\nchannel\r\n{bulk}"), ":1\r\n");
+    }
+    assert!(number(&server, "mem_clients_normal") > 100_000_000);
+    assert_cache_is_whole(&server);
+    drop((readers, transaction, subscriber));
+    eventually("the memory is released", || number(&server, "mem_not_counted_for_evict") < 1 << 20);
+}
+
+#[test]
+fn maxmemory_clients_spares_small_and_protected_clients() {
+    let server = cache(&["--maxmemory-clients", "10%"]);
+    let [mut small, mut protected, mut reader, mut transaction, pipeline] =
+        [(); 5].map(|()| server.connect());
+    protected.check("CLIENT NO-EVICT ON\r\nGET large\r\n", "+OK\r\n$10000000\r\n");
+    reader.send_line("GET large");
+    transaction.send_line("MULTI");
+    flood(&transaction, &echo().0);
+    flood(&pipeline, &echo().0);
+    eventually("three clients are evicted", || number(&server, "evicted_clients") == 3);
+    protected.expect("\0".repeat(9_999_999) + "x\r\n");
+    small.talk(&[("PING", "+PONG")]);
+    assert_cache_is_whole(&server);
+}
+
+#[test]
+fn a_unix_socket_serves_without_a_port_and_after_a_crash() {
+    let mut server =
+        Server::stopped(Kind::Standalone, SERVER, &["--unixsocket", "cache.sock", "--port", "0"]);
+    let path = server.dir().join("cache.sock");
+    for _ in 0..2 {
+        server.kill();
+        server.spawn().unwrap();
+        eventually("the socket accepts", || UnixStream::connect(&path).is_ok());
+        let mut client = Connection::new(UnixStream::connect(&path).unwrap());
+        let info = client.query("CLIENT INFO");
+        assert!(info.contains("cache.sock:0 ") && info.contains("flags=U "), "{info}");
+        assert!(client.query("INFO server").contains("tcp_port:0"));
+    }
+    server.signal("TERM");
+    server.wait();
+    assert!(!path.exists());
+}

@@ -1,0 +1,196 @@
+//! The memory held for clients, and the limits for which a client is disconnected.
+//!
+//! Query buffers, replies, transactions and pushed messages are exempt from `maxmemory`, so they never evict keys.
+//! `maxmemory-clients` bounds their sum instead, by disconnecting the largest clients.
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+
+use super::Client;
+use crate::sys::memory::Exempt;
+
+/// Usage is published in steps of this size, so that small requests write to no shared counter.
+const STEP: usize = 1024;
+
+/// Why a client is disconnected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Limit {
+    QueryBuffer,
+    OutputBuffer,
+    ClientMemory,
+    /// The operating system would not give the process more.
+    ProcessMemory,
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::QueryBuffer => "client-query-buffer-limit",
+            Self::OutputBuffer => "client-output-buffer-limit",
+            Self::ClientMemory => "maxmemory-clients",
+            Self::ProcessMemory => "memory available to the process",
+        })
+    }
+}
+
+/// The memory of all clients of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Budget {
+    /// `maxmemory-clients` in bytes; 0 for no limit.
+    limit: AtomicUsize,
+    used: AtomicUsize,
+    /// What clients that cannot be evicted held at the last scan. Without it, they would cause a scan per request.
+    unevictable: AtomicUsize,
+    /// Two concurrent scans would evict twice for the same excess.
+    scan: Mutex<()>,
+    disconnections: [AtomicU64; 4],
+}
+
+impl Budget {
+    pub(super) fn set_limit(&self, bytes: u64) {
+        self.limit.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn may_be_exceeded(&self) -> bool {
+        let limit = self.limit.load(Relaxed);
+        limit != 0 && self.used.load(Relaxed).saturating_sub(self.unevictable.load(Relaxed)) > limit
+    }
+
+    /// Forgets the result of the last scan.
+    pub(super) fn invalidate(&self) {
+        self.unevictable.store(0, Relaxed);
+    }
+
+    /// Disconnects the largest clients until the others fit.
+    #[cold]
+    pub(super) fn evict(&self, clients: impl Iterator<Item = Arc<Client>>) {
+        let Some(_scan) = self.scan.try_lock() else { return };
+        let (mut candidates, mut used, mut unevictable) = (Vec::new(), 0, 0);
+        for client in clients {
+            let bytes = client.memory();
+            if client.no_evict() || client.is_follower() || client.is_primary() || client.is_killed() {
+                unevictable += bytes;
+            } else if bytes > 0 {
+                used += bytes;
+                candidates.push((bytes, client));
+            }
+        }
+        self.unevictable.store(unevictable, Relaxed);
+        candidates.sort_unstable_by_key(|&(bytes, _)| Reverse(bytes));
+        let limit = self.limit.load(Relaxed);
+        for (bytes, client) in candidates {
+            if limit == 0 || used <= limit {
+                break;
+            }
+            client.disconnect(Limit::ClientMemory);
+            used -= bytes;
+        }
+    }
+
+    pub(super) fn count_disconnection(&self, limit: Limit) {
+        self.disconnections[limit as usize].fetch_add(1, Relaxed);
+    }
+
+    /// How many clients were disconnected for exceeding `limit`.
+    pub(crate) fn disconnections(&self, limit: Limit) -> u64 {
+        self.disconnections[limit as usize].load(Relaxed)
+    }
+
+    pub(crate) fn reset_stats(&self) {
+        self.disconnections.iter().for_each(|count| count.store(0, Relaxed));
+    }
+}
+
+/// What a client's memory is used for.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Buffer {
+    Input,
+    /// Reserved behind the input but untouched, so not resident: exempt, and not charged.
+    InputSpare,
+    /// Of a command that waits.
+    Arguments,
+    Transaction,
+    Output,
+    Pushes,
+}
+
+/// One client's share of the [`Budget`], returned when dropped.
+#[derive(Debug)]
+pub(super) struct Account {
+    budget: Arc<Budget>,
+    sizes: [usize; 6],
+    charged: usize,
+    exempt: Exempt,
+}
+
+impl Account {
+    pub(super) fn new(budget: Arc<Budget>) -> Self {
+        Self { budget, sizes: [0; 6], charged: 0, exempt: Exempt::default() }
+    }
+
+    pub(super) fn get(&self, buffer: Buffer) -> usize {
+        self.sizes[buffer as usize]
+    }
+
+    pub(super) fn total(&self) -> usize {
+        self.sizes.iter().sum::<usize>() - self.get(Buffer::InputSpare)
+    }
+
+    pub(super) fn set<const N: usize>(&mut self, sizes: [(Buffer, usize); N]) {
+        for (buffer, bytes) in sizes {
+            self.sizes[buffer as usize] = bytes;
+        }
+        let charged = self.total() / STEP * STEP;
+        if charged != self.charged {
+            self.budget.used.fetch_add(charged.wrapping_sub(self.charged), Relaxed);
+            self.charged = charged;
+        }
+        self.exempt.resize(charged + self.get(Buffer::InputSpare));
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.budget.used.fetch_sub(self.charged, Relaxed);
+        self.budget.invalidate();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use nuthatch_proto::ids::Timestamp;
+
+    use super::*;
+    use crate::clients::Clients;
+
+    #[test]
+    fn the_largest_evictable_clients_go_first() {
+        let (clients, address) = (Clients::default(), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let all = [900, 800, 70, 60, 50, 40].map(|steps| {
+            let client = clients.register(address, address, 1, Timestamp(1));
+            client.set_pending_output(steps * STEP);
+            client
+        });
+        all[0].set_no_evict(true);
+        all[1].set_follower();
+        clients.enforce_memory_limit();
+        assert!(all.iter().all(|client| !client.is_killed()));
+
+        clients.budget.set_limit(100 * STEP as u64);
+        clients.enforce_memory_limit();
+        clients.enforce_memory_limit();
+        assert_eq!(all.each_ref().map(|client| client.is_killed()), [false, false, true, true, false, false]);
+        assert!(!clients.budget.may_be_exceeded());
+
+        all.into_iter().for_each(|client| clients.remove(client.id));
+        assert_eq!(clients.budget.disconnections(Limit::ClientMemory), 2);
+        assert_eq!(clients.budget.used.load(Relaxed), 0);
+    }
+}

@@ -1,0 +1,115 @@
+//! The registry of a node's client connections.
+//!
+//! It applies the limits that a connection cannot check for itself: idle timeouts, soft output limits and `maxmemory-clients`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use dashmap::DashMap;
+use nuthatch_config::Settings;
+use nuthatch_engine::Outcome;
+use nuthatch_proto::ids::Timestamp;
+
+use super::Client;
+use super::budget::Budget;
+use super::pushes::OutputLimits;
+use crate::transport::stream::Address;
+
+/// All connections.
+#[derive(Debug, Default)]
+pub(crate) struct Clients {
+    by_id: DashMap<u64, Arc<Client>>,
+    last_id: AtomicU64,
+    /// What they may hold.
+    pub(super) limits: Arc<OutputLimits>,
+    pub(crate) budget: Arc<Budget>,
+}
+
+impl Clients {
+    /// Applies the configured limits.
+    pub(crate) fn configure(&self, settings: &Settings) {
+        self.limits.set(settings.output_limits);
+        self.budget.set_limit(settings.maxmemory_clients);
+    }
+
+    /// Disconnects the largest clients while all together exceed `maxmemory-clients`.
+    #[inline]
+    pub(crate) fn enforce_memory_limit(&self) {
+        if self.budget.may_be_exceeded() {
+            self.budget.evict(self.by_id.iter().map(|client| Arc::clone(&client)));
+        }
+    }
+
+    /// The client of that number.
+    pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.by_id.get(&id).map(|client| Arc::clone(&client))
+    }
+
+    /// Registers a connection.
+    pub(crate) fn register(
+        &self,
+        addr: impl Into<Address>,
+        laddr: impl Into<Address>,
+        fd: i32,
+        now: Timestamp,
+    ) -> Arc<Client> {
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let client = Arc::new(Client::new(self, id, addr.into(), laddr.into(), fd, now));
+        self.by_id.insert(id, Arc::clone(&client));
+        client
+    }
+
+    /// Ends the waits of all: what they wait for will not come from clients any more.
+    pub(crate) fn end_waits(&self) {
+        for client in &self.by_id {
+            if let Some(waiter) = client.blocked() {
+                waiter.end(Outcome::Demoted);
+            }
+        }
+    }
+
+    /// Forgets a connection that has ended.
+    pub(crate) fn remove(&self, id: u64) {
+        let Some((_, client)) = self.by_id.remove(&id) else { return };
+        if let Some(&limit) = client.exceeded.get() {
+            self.budget.count_disconnection(limit);
+            let name = client.labels().name;
+            tracing::warn!(id, addr = %client.addr, %name, %limit, "Disconnected a client that exceeded a limit");
+        }
+    }
+
+    /// How many of them are blocked.
+    pub(crate) fn blocked(&self) -> usize {
+        self.by_id.iter().filter(|client| client.is_blocked()).count()
+    }
+
+    /// How many there are.
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// All of them, in the order they connected.
+    pub(crate) fn all(&self) -> Vec<Arc<Client>> {
+        let mut all: Vec<_> = self.by_id.iter().map(|entry| Arc::clone(entry.value())).collect();
+        all.sort_unstable_by_key(|client| client.id);
+        all
+    }
+
+    /// Ends those that have held too much output for too long.
+    pub(crate) fn kill_over_limit(&self) {
+        self.by_id.iter().for_each(|client| client.end_if_over_limit());
+        self.budget.invalidate();
+        self.enforce_memory_limit();
+    }
+
+    /// Ends those that have been silent for longer than that (`timeout`), unless it is for them to listen.
+    pub(crate) fn kill_idle(&self, now: Timestamp, seconds: u64) {
+        for client in &self.by_id {
+            // In this order: who has just ceased to wait is active.
+            let silent = || now.0.saturating_sub(client.last_active().0) > seconds.saturating_mul(1000);
+            if !client.listens() && silent() {
+                client.kill();
+            }
+        }
+    }
+}

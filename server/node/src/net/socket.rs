@@ -1,0 +1,230 @@
+//! A client's socket with its buffers and their limits.
+//!
+//! Many clients write a whole pipeline before they read a reply, so a server that stops reading would deadlock with them.
+//! Every wait of a connection therefore goes through [`Socket::wait`], which keeps reading. The requests are only
+//! buffered: none runs until earlier replies are sent, which keeps the output small.
+
+use std::future::{Future, poll_fn};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::time::sleep;
+
+use super::input::Input;
+use super::output::Output;
+use crate::clients::{Client, Limit};
+use crate::dispatch::thread::Thread;
+use crate::sys::clock;
+use crate::sys::headroom;
+use crate::transport::stream::Stream;
+
+/// Beyond this backlog, a connection reads ahead only after it has waited for [`READ_AHEAD_DELAY`]. Short waits thus still
+/// push back on a bulk loader that writes faster than the node executes, instead of driving it into the limit.
+const READ_AHEAD_AT_ONCE: usize = 1024 * 1024;
+const READ_AHEAD_DELAY: Duration = Duration::from_millis(50);
+
+/// Replies up to this length are sent before anybody asks whether the client may hold so much.
+const LIMIT_CHECKED: usize = 16 * 1024;
+
+/// The connection is over. If a limit was the cause, its [`Client`] has recorded that.
+#[derive(Debug)]
+pub(super) struct Closed;
+
+impl From<io::Error> for Closed {
+    fn from(_: io::Error) -> Self {
+        Self
+    }
+}
+
+/// What a wait does when the client closes its sending side.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnEof {
+    /// The client may still be reading its replies.
+    Continue,
+    /// The wait could last for ever, or hand an element to a client that is gone.
+    Close,
+}
+
+pub(super) struct Socket<'a> {
+    thread: &'a Thread,
+    client: Arc<Client>,
+    stream: Stream,
+    pub(super) input: Input,
+    output: Output,
+    /// Bytes that the decoder holds for an incomplete request.
+    decoded: usize,
+}
+
+impl<'a> Socket<'a> {
+    pub(super) fn new(thread: &'a Thread, client: Arc<Client>, stream: Stream) -> Self {
+        Self { thread, client, stream, input: Input::default(), output: Output::default(), decoded: 0 }
+    }
+
+    /// Waits for bytes, and reads them into the thread's buffer: how many; none if there are only pushes. They are to be taken
+    /// from there before the next await.
+    pub(super) async fn read_fresh(&mut self) -> Result<Option<usize>, Closed> {
+        poll_fn(|cx| {
+            self.check_open()?;
+            let mut scratch = self.thread.scratch.borrow_mut();
+            let mut read = ReadBuf::new(&mut scratch.input);
+            match Pin::new(&mut self.stream).poll_read(cx, &mut read)? {
+                // Others run before the next round of pushes, and more of them gather meanwhile.
+                Poll::Pending if self.client.is_pushed() => Poll::Ready(Ok(None)),
+                Poll::Pending => Poll::Pending,
+                Poll::Ready(()) if read.filled().is_empty() => Poll::Ready(Err(Closed)),
+                Poll::Ready(()) => {
+                    self.count_read(read.filled().len());
+                    Poll::Ready(Ok(Some(read.filled().len())))
+                }
+            }
+        })
+        .await
+    }
+
+    /// Waits for more bytes of an incomplete request; `false` if there are none but pushes.
+    #[cold]
+    pub(super) async fn read_more(&mut self) -> Result<bool, Closed> {
+        poll_fn(|cx| {
+            self.check_open()?;
+            match self.poll_fill(cx)? {
+                Poll::Pending if self.client.is_pushed() => Poll::Ready(Ok(false)),
+                Poll::Pending => Poll::Pending,
+                Poll::Ready(0) => Poll::Ready(Err(Closed)),
+                Poll::Ready(_) => Poll::Ready(Ok(true)),
+            }
+        })
+        .await
+    }
+
+    /// Accounts for the input that a batch has left, and for the decoder's `decoded` bytes.
+    #[cold]
+    pub(super) fn note_input(&mut self, decoded: usize) {
+        self.decoded = decoded;
+        self.charge_input();
+        // Running the request copies its arguments and their index, and those allocations cannot fail gracefully.
+        if self.input.incomplete() + 3 * decoded > headroom::available().max(headroom::LARGE) {
+            self.client.disconnect(Limit::ProcessMemory);
+        }
+    }
+
+    /// Writes as much as the socket takes, keeps the rest for [`Self::flush`], and empties `replies`.
+    #[inline]
+    pub(super) fn send(&mut self, replies: &mut Vec<u8>) -> Result<(), Closed> {
+        if replies.is_empty() {
+            return Ok(());
+        }
+        self.thread.counters.writes.add(1);
+        self.thread.counters.net_output.add(replies.len() as u64);
+
+        // A replica's snapshot passes here in pieces, which are no backlog.
+        if replies.len() > LIMIT_CHECKED
+            && !self.client.is_follower()
+            && self.client.may_not_hold(replies.len())
+        {
+            replies.clear();
+            return Err(self.disconnect(Limit::OutputBuffer));
+        }
+        Ok(self.output.send(&self.stream, replies)?)
+    }
+
+    #[inline]
+    pub(super) fn is_flushed(&self) -> bool {
+        self.output.is_empty()
+    }
+
+    /// Waits until the client has taken its replies. As long as it takes some it is not idle.
+    #[cold]
+    pub(super) async fn flush(&mut self) -> Result<(), Closed> {
+        self.client.set_pending_output(self.output.allocated());
+        if self.is_flushed() {
+            return Ok(());
+        }
+        self.client.end_if_over_limit();
+        while !self.is_flushed() {
+            self.wait_with(OnEof::Continue, |socket, cx| socket.output.poll_write(&socket.stream, cx))
+                .await??;
+            self.client.set_active(clock::now());
+        }
+        self.client.set_pending_output(0);
+        Ok(())
+    }
+
+    /// Waits until `poll` is ready, and buffers what the client sends meanwhile.
+    pub(super) async fn wait<T>(
+        &mut self,
+        on_eof: OnEof,
+        mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> Result<T, Closed> {
+        self.wait_with(on_eof, |_, cx| poll(cx)).await
+    }
+
+    async fn wait_with<T>(
+        &mut self,
+        on_eof: OnEof,
+        mut poll: impl FnMut(&mut Self, &mut Context<'_>) -> Poll<T>,
+    ) -> Result<T, Closed> {
+        self.thread.node.clients.enforce_memory_limit();
+        let mut delay = None;
+        poll_fn(|cx| {
+            self.check_open()?;
+            if let Poll::Ready(done) = poll(self, cx) {
+                return Poll::Ready(Ok(done));
+            }
+            if self.input.len() >= READ_AHEAD_AT_ONCE {
+                ready!(delay.get_or_insert_with(|| Box::pin(sleep(READ_AHEAD_DELAY))).as_mut().poll(cx));
+            }
+            if ready!(self.poll_fill(cx))? > 0 {
+                self.client.set_active(clock::now());
+                // One read at a time, so that other connections run in between.
+                cx.waker().wake_by_ref();
+            } else if on_eof == OnEof::Close {
+                return Poll::Ready(Err(Closed));
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Reads once into the query buffer: how many bytes. A read error counts as the end of the input, so that it does not
+    /// cancel a command halfway.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, Closed>> {
+        ready!(self.stream.poll_read_ready(cx))?;
+        let growth = self.input.reserve().ok_or_else(|| self.disconnect(Limit::ProcessMemory))?;
+        let read = self.input.poll_read(&mut self.stream, cx);
+        self.charge_input();
+        drop(growth);
+        let len = ready!(read).unwrap_or(0);
+        self.count_read(len);
+        let node = &self.thread.node;
+        if self.client.query_bytes() as u64 > node.config.settings().query_buffer_limit {
+            self.client.disconnect(Limit::QueryBuffer);
+        }
+        node.clients.enforce_memory_limit();
+        Poll::Ready(self.check_open().map(|()| len))
+    }
+
+    fn charge_input(&self) {
+        self.client.set_pending_input(self.input.len(), self.input.spare() + self.decoded);
+    }
+
+    #[inline]
+    fn count_read(&self, len: usize) {
+        self.thread.counters.reads.add(1);
+        self.thread.counters.net_input.add(len as u64);
+    }
+
+    #[inline]
+    pub(super) fn check_open(&self) -> Result<(), Closed> {
+        if self.client.is_killed() { Err(Closed) } else { Ok(()) }
+    }
+
+    #[cold]
+    pub(super) fn disconnect(&self, limit: Limit) -> Closed {
+        self.client.disconnect(limit);
+        Closed
+    }
+}
