@@ -387,7 +387,7 @@ fn a_node_that_is_emptied_gives_up_its_migrations() {
     nodes[0].ok("SET a 1");
 }
 
-/// FLUSHALL waits until it is decided whose they are, and a script cannot.
+/// FLUSHALL waits until it is decided whose they are, as does a script that names such a command. A running script cannot.
 #[test]
 fn a_script_does_not_leave_out_slots_that_are_about_to_move() {
     let mut nodes = cluster_of_three();
@@ -412,10 +412,16 @@ fn a_script_does_not_leave_out_slots_that_are_about_to_move() {
     let flush = ["EVAL", "return redis.call('FLUSH' .. 'ALL')", "0"];
     let flushes = || nodes[0].try_command(&flush).expect("it answers");
     assert!(flushes().as_error().is_some_and(|error| error.contains("TRYAGAIN")), "{:?}", flushes());
+    let writes = ["EVAL", "redis.call('INCR', KEYS[1]) return redis.call('DB' .. 'SIZE')", "1", "b"];
+    let failed = nodes[0].try_command(&writes).expect("it answers");
+    assert!(failed.as_error().is_some_and(|error| error.starts_with("ERR Failed")), "{failed:?}");
+    let mut script = nodes[0].connect();
+    script.send_line("EVAL \"local n = redis.call('INCR', KEYS[1]) redis.call('SCAN', 0) return n\" 1 b");
     let mut scans = nodes[0].connect();
     scans.send_line("SCAN 0");
-    eventually("who looks at all keys waits", || nodes[0].info("blocked_clients") == "1");
+    eventually("who looks at all keys waits", || nodes[0].info("blocked_clients") == "2");
     nodes[1..].iter().for_each(|node| node.signal("CONT"));
+    assert_eq!(script.hear(), ":2");
     eventually("it is decided", || flushes().as_error().is_none());
 }
 

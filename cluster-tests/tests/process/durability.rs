@@ -389,3 +389,17 @@ fn a_setting_is_agreed_on_although_it_seems_to_be_so() {
     (0..100).for_each(|_| nodes[0].ok("CONFIG SET cluster-min-insync 2"));
     assert!(agreed(&nodes[0]) >= before + 100);
 }
+
+#[test]
+fn a_replica_publishes_keyspace_events_by_its_own_setting() {
+    let nodes = shard(&[]);
+    nodes[1].ok("CONFIG SET notify-keyspace-events KA");
+    let mut listener = nodes[1].connect();
+    assert_eq!(listener.say("READONLY"), "+OK");
+    eventually("the replica serves reads", || listener.query("GET probe") == "1");
+    listener.ask("SUBSCRIBE __keyspace@0__:cart").expect("a confirmation");
+    nodes[0].converse(&["HSET cart a 1 b 2", "DEL cart"]);
+    for event in ["hset", "del"] {
+        assert_eq!([(); 4].map(|()| listener.reply()), ["*3", "message", "__keyspace@0__:cart", event]);
+    }
+}

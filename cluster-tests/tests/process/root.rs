@@ -8,6 +8,7 @@ mod copies;
 mod dev;
 mod durability;
 mod following_redis;
+mod large_requests;
 mod stopping;
 
 use nuthatch_harness::{Server, eventually};

@@ -135,6 +135,11 @@ impl Unit {
         self.open = Some(Open { verb, key: key.unwrap_or_default().to_vec() });
     }
 
+    /// About how many bytes it holds.
+    pub fn bytes(&self) -> usize {
+        self.words.len() + size_of_val(&*self.commands)
+    }
+
     /// Whether nothing was told.
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()

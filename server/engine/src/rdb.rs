@@ -129,8 +129,17 @@ pub(crate) fn is_widely_read(payload: &[u8]) -> bool {
         .is_some_and(|&[low, high, ..]| u16::from_le_bytes([low, high]) <= Version::Oldest.number())
 }
 
-/// The value of a payload.
+#[cfg(test)]
 pub(crate) fn restore(payload: &[u8], limits: &Limits) -> Result<Value, BadPayload> {
+    restore_within(payload, limits, &|_| true)
+}
+
+/// The value of a payload. A payload that expands further than `admit` allows is reported as malformed.
+pub(crate) fn restore_within(
+    payload: &[u8],
+    limits: &Limits,
+    admit: read::Admit<'_>,
+) -> Result<Value, BadPayload> {
     let at = payload.len().checked_sub(FOOTER).ok_or(BadPayload::Footer)?;
     let (value, footer) = payload.split_at(at);
     let (version, checksum) = footer.split_at(2);
@@ -144,7 +153,7 @@ pub(crate) fn restore(payload: &[u8], limits: &Limits) -> Result<Value, BadPaylo
     if let Some(what) = format.unsupported(kind) {
         return Err(BadPayload::Unsupported(what));
     }
-    load::value(value, limits).map_err(|_| BadPayload::Format)
+    load::whole(read::Reader::admitting(value, admit), limits).map_err(|_| BadPayload::Format)
 }
 
 #[cfg(test)]

@@ -89,4 +89,18 @@ mod tests {
         bench.check_all(&[("SETRANGE big 1000000 x", ":2000000"), ("SETBIT big 15000000 1", ":0")]);
         bench.check("SRANDMEMBER set -2000000000", "-ERR value is out of range");
     }
+
+    #[test]
+    fn a_short_payload_may_not_expand_beyond_the_available_memory() {
+        let mut bench = Bench::new();
+        (0..200).for_each(|_| _ = bench.run_words(&["RPUSH", "list", &"x".repeat(10_000)]));
+        let reply = bench.run_raw(&["DUMP", "list"]);
+        let payload = &reply[reply.iter().position(|&byte| byte == b'\n').unwrap() + 1..reply.len() - 2];
+        assert!(payload.len() < 100_000);
+        let restore = [b"RESTORE".as_slice(), b"new", b"0", payload];
+        bench.can_allocate = |bytes| bytes <= 3 << 20;
+        assert_eq!(bench.run_words(&restore), format!("-{NO_MEMORY}"));
+        bench.can_allocate = |bytes| bytes <= 6 << 20;
+        assert_eq!(bench.run_words(&restore), "+OK");
+    }
 }

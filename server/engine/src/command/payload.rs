@@ -4,10 +4,12 @@
 //!
 //! Source: Redis documentation of DUMP and RESTORE.
 
+use std::cell::{Cell, RefCell};
+
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::allocation::admit;
+use super::allocation::{Meter, NO_MEMORY, admit};
 use super::{CommandError, Handled, args};
 use crate::context::Context;
 use crate::notice::Classes;
@@ -87,7 +89,11 @@ pub(super) fn restore(
         return Err(BUSY);
     }
     let ttl = u64::try_from(args::integer(args.at(2))?).map_err(|_| BAD_TTL)?;
-    let value = rdb::restore(args.at(3), &slots.limits()).map_err(|bad| match bad {
+    admit(cx, args.at(3).len())?;
+    let (meter, is_refused) = (RefCell::new(Meter::default()), Cell::new(false));
+    let expand = |bytes| meter.borrow_mut().add(cx, bytes).inspect_err(|_| is_refused.set(true)).is_ok();
+    let value = rdb::restore_within(args.at(3), &slots.limits(), &expand).map_err(|bad| match bad {
+        BadPayload::Format if is_refused.get() => NO_MEMORY,
         BadPayload::Footer => BAD_FOOTER,
         BadPayload::Format => BAD_FORMAT,
         BadPayload::Unsupported(what) => CommandError::Worded(format!(

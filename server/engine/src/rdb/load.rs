@@ -12,7 +12,11 @@ use nuthatch_proto::ids::Timestamp;
 
 /// The value that a type byte and what follows it stand for.
 pub(super) fn value(bytes: &[u8], limits: &Limits) -> Read<Value> {
-    let mut reader = Reader::new(bytes);
+    whole(Reader::new(bytes), limits)
+}
+
+/// The same of all that a reader has.
+pub(super) fn whole(mut reader: Reader<'_>, limits: &Limits) -> Read<Value> {
     let kind = reader.byte()?;
     let value = of_kind(&mut reader, kind, limits)?;
     if reader.is_at_end() { Ok(value) } else { Err(Malformed) }

@@ -28,15 +28,28 @@ enum Length {
     Special(u8),
 }
 
+/// Decides whether so many more bytes may be made by expanding compressed data.
+pub(crate) type Admit<'a> = &'a dyn Fn(usize) -> bool;
+
 /// What is left to read.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
+    admit: Admit<'a>,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
+        Self::admitting(bytes, &|_| true)
+    }
+
+    pub(super) fn admitting(bytes: &'a [u8], admit: Admit<'a>) -> Self {
+        Self { rest: bytes, admit }
+    }
+
+    /// Fails if so many more bytes may not be made.
+    pub(super) fn expand(&self, bytes: usize) -> Read<()> {
+        if (self.admit)(bytes) { Ok(()) } else { Err(Malformed) }
     }
 
     pub(super) fn is_at_end(&self) -> bool {
@@ -111,6 +124,7 @@ impl<'a> Reader<'a> {
         }
         let bytes = self.take(usize::try_from(packed).map_err(|_| Malformed)?)?;
         let whole = usize::try_from(whole).map_err(|_| Malformed)?;
+        self.expand(whole)?;
         lzf::decompress(bytes, whole).ok().filter(|text| text.len() == whole).ok_or(Malformed)
     }
 

@@ -120,7 +120,7 @@ pub(super) fn load(reader: &mut Reader<'_>, kind: u8, limits: &Limits) -> Read<S
     for _ in 0..reader.length()? {
         let base = StreamId::from_bytes(&reader.string()?).ok_or(Malformed)?;
         let (before, blob) = (reader.left(), reader.string()?);
-        loading.node(base, &blob, (before - reader.left()).saturating_mul(EXPANSION))?;
+        loading.node(reader, base, &blob, (before - reader.left()).saturating_mul(EXPANSION))?;
     }
     let mut tally = Tally { added: reader.length()?, last: id(reader)?, max_deleted: StreamId::MIN };
     require(tally.added == loading.stream.entries().len() as u64)?;
@@ -189,7 +189,7 @@ impl Loading<'_> {
         require(self.stream.apply(change, self.limits))
     }
 
-    fn node(&mut self, base: StreamId, blob: &[u8], mut allowed: usize) -> Read<()> {
+    fn node(&mut self, reader: &Reader<'_>, base: StreamId, blob: &[u8], mut allowed: usize) -> Read<()> {
         let items = &mut packed::listpack_items(blob)?;
         let (count, shared) = (integer(items)?.saturating_add(integer(items)?), integer(items)?);
         let names = *items;
@@ -205,6 +205,7 @@ impl Loading<'_> {
                 Fields::record(&mut record, item(items)?);
             }
             integer(items)?;
+            reader.expand(record.len())?;
             allowed = allowed.checked_sub(record.len()).ok_or(Malformed)?;
             if flags & DELETED == 0 {
                 self.apply(StreamChange::Add { id, fields: Fields::of_record(&record).ok_or(Malformed)? })?;

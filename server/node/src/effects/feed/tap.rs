@@ -18,10 +18,14 @@ use parking_lot::Mutex;
 
 use super::Feed;
 use crate::effects::log::lane::{Lane, Records};
+use crate::sys::headroom;
 use crate::telemetry::counters::ThreadCounters;
 
 /// What changes more than so many bytes of records is not kept together.
 const GATHERED_MAX: usize = 16 * 1024 * 1024;
+
+/// A unit's buffer doubles as it grows, and is then copied into the stream and into a follower's queue.
+const UNIT_COPIES: usize = 4;
 
 /// See the module.
 #[derive(Debug)]
@@ -97,6 +101,14 @@ impl Tap {
         }
         let mut unit = self.unit.lock();
         unit.tell(db, *effect);
+        if !headroom::can_allocate(unit.bytes() * UNIT_COPIES) {
+            tracing::warn!(
+                bytes = unit.bytes(),
+                "Disconnecting Redis replicas: the changes of one request do not fit in memory"
+            );
+            self.feed.dismiss();
+            unit.clear();
+        }
         if !unit.is_running() && !unit.is_empty() {
             self.feed.append(&mut unit);
         }

@@ -1,0 +1,65 @@
+//! Short requests that ask for gigabytes, on a server with 2 GB of address space: it survives and keeps its keys.
+
+use nuthatch_harness::{Server, eventually};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
+use crate::SERVER;
+
+/// A server with a key `big` of 4 MB.
+fn limited() -> Server {
+    let options = ["--maxmemory", "30mb", "--maxmemory-policy", "allkeys-lru", "--io-threads", "2"];
+    let mut server = Server::standalone(SERVER, &options);
+    let (pid, bytes) = (Pid::from_raw(server.process().id().cast_signed()), Some(2_000_000 * 1024));
+    prlimit(pid, Resource::As, Rlimit { current: bytes, maximum: bytes }).expect("limits can be lowered");
+    assert_eq!(server.command("SETRANGE big 3999999 x"), "4000000");
+    server
+}
+
+fn eval(script: &str) -> String {
+    format!("EVAL \"local s = redis.call('GET', 'big') {script}\" 0")
+}
+
+#[test]
+fn huge_replies_and_results_are_refused_and_evict_nothing() {
+    let server = limited();
+    let (mut client, many) = (server.connect(), " big".repeat(1000));
+    client.talk(&[(&format!("RPUSH list{many}"), ":1000")]);
+    for (request, error) in [
+        (format!("MGET{many}"), "-ERR reply too large"),
+        ("SORT list BY nosort GET * STORE new".to_owned(), "-OOM"),
+        (eval("redis.call('SORT', 'list', 'BY', 'nosort', 'GET', '*')"), "-ERR reply too large"),
+        (eval("while true do s = s .. s end"), "-ERR not enough memory"),
+    ] {
+        let reply = client.say(&request);
+        assert!(reply.starts_with(error), "{request:.80}: {reply}");
+        client.talk(&[("SET after 1", "+OK"), ("DBSIZE", ":3")]);
+    }
+    client.talk(&[("MULTI", "+OK"), (&format!("MGET{many}"), "+QUEUED"), ("INCR after", "+QUEUED")]);
+    assert!(client.say("EXEC").starts_with("-ERR reply too large"));
+    assert_eq!(client.query("GET after"), "2");
+}
+
+#[test]
+fn a_script_cannot_write_until_the_process_aborts() {
+    let server = limited();
+    let (mut client, mut replica) = (server.connect(), server.connect());
+    replica.send_line("SYNC");
+    eventually("the replica is attached", || server.info("connected_slaves") == "1");
+    assert_eq!(client.say(&eval("for i = 1, 600 do redis.call('SET', 'same', s) end return 1")), ":1");
+    eventually("the replica is disconnected", || server.info("connected_slaves") == "0");
+    let reply = client.say(&eval("for i = 1, 600 do redis.call('SET', i, s) end"));
+    assert!(reply.starts_with("-OOM"), "{reply}");
+    assert_eq!(client.say("PING"), "+PONG");
+}
+
+#[test]
+fn lua_garbage_evicts_nothing() {
+    let server = limited();
+    let mut client = server.connect();
+    server.ok(&format!(
+        "CONFIG SET maxmemory {}",
+        server.info("used_memory").parse::<u64>().unwrap() + 3_000_000
+    ));
+    client.talk(&[(&eval("return #(s .. 'x')"), ":4000001"), ("SET after 1", "+OK"), ("DBSIZE", ":2")]);
+    assert!(server.info("used_memory_lua").parse::<u64>().unwrap() > 3_000_000);
+}
