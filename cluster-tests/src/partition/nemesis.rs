@@ -25,11 +25,13 @@ mod churn;
 mod disks;
 mod groups;
 mod growth;
+mod leader;
 mod moves;
 mod operator;
 mod pressure;
 mod reshard;
 mod shapes;
+mod steps;
 mod voters;
 mod watched;
 
@@ -135,10 +137,7 @@ impl<'run> Nemesis<'run> {
             Act::Kill => self.kill(&[primary], shard),
             Act::KillTwo => self.kill_two(victims, replicas.len() == 2, hold),
             Act::LoseAll => self.lose(shard, &holders[shard], hold),
-            Act::KillLeader => {
-                let (leader, home) = self.leader_and_other(holders)?;
-                self.kill(&[holders[home].primary, leader], home)
-            }
+            Act::KillLeader => self.kill_leader(holders),
             Act::Rolling => {
                 let node = self.strikes % self.cluster.len();
                 self.kill(&[node], self.cluster.home(node))
@@ -245,12 +244,9 @@ impl<'run> Nemesis<'run> {
         self.random.pick(from)
     }
 
-    /// Kills nodes, 200 ms apart, and starts them again when the shard takes writes.
+    /// Kills nodes, and starts them again when the shard takes writes.
     fn kill(&mut self, nodes: &[usize], shard: usize) -> Result<String, Trouble> {
-        for (turn, &node) in nodes.iter().enumerate() {
-            interruption::sleep(if turn == 0 { Duration::ZERO } else { KILLS_APART });
-            self.down(node);
-        }
+        nodes.iter().for_each(|&node| self.down(node));
         self.await_writes(shard);
         self.wait(0..500);
         nodes.iter().try_for_each(|&node| self.up(node))?;

@@ -255,7 +255,8 @@ fn strikes(
             faults.push(fault);
         }
         holders = became_whole?;
-        if let Act::Move(_) = scenario.act {
+        if let Act::Move(mishap) = scenario.act {
+            nemesis.await_arrival(mishap, shard)?;
             nemesis.bring_home(&holders)?;
         }
         let new = journal.since(seen);

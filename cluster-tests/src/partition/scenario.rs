@@ -119,9 +119,9 @@ impl Shape {
 /// What happens while slots move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mishap {
-    /// The source's primary is killed: at each of its steps in turn.
+    /// The source's primary is killed: at each step in turn.
     KillSource,
-    /// The target's primary is: at each of its steps in turn.
+    /// The target's primary is: at each step in turn.
     KillTarget,
     /// The source's primary stops right after it gave the slots up.
     StopSource,

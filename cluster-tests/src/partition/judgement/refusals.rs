@@ -1,6 +1,6 @@
 //! Answers around a fault that nobody may give: for a shard without a copy, for a single copy, and errors where nodes leave in order.
 
-use crate::partition::history::{Action, Answer, Effect, Fault, History, Micros, Operation};
+use crate::partition::history::{Action, Answer, Effect, Fault, History, Means, Micros, Operation};
 use crate::partition::keys::Key;
 
 /// How long after a fault has begun the processes are certainly gone that it ends.
@@ -49,7 +49,9 @@ pub(super) fn errors(history: &History) -> usize {
         history.faults.iter().any(|fault| {
             // Older histories do not say who it was.
             let is_it = fault.retired.is_none_or(|retired| retired == node);
-            is_it && to >= fault.to && from <= fault.to + STARTING
+            // CLUSTER FAILOVER restarts no node.
+            let restarted = fault.blows.iter().all(|blow| blow.means != Means::Order);
+            restarted && is_it && to >= fault.to && from <= fault.to + STARTING
         })
     };
     let is_error = |&(node, from, to, answer): &(usize, Micros, Micros, Answer)| match answer {

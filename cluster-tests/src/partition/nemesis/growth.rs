@@ -17,8 +17,8 @@ const LIMIT: Duration = Duration::from_secs(300);
 /// How long copies may take to be in sync after a kill.
 const COPY_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long after one kill the next one comes,
-const KILLS_APART: Duration = Duration::from_secs(10);
+/// How long after one kill the next one comes, in even and in odd rounds,
+const KILLS_APART: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(3)];
 
 /// and the first one after slots have begun to move, in milliseconds.
 const FIRST_KILL: std::ops::Range<u64> = 0..1500;
@@ -43,11 +43,21 @@ impl Nemesis<'_> {
         let primaries = (0..shards).map(|_| self.add_shard()).collect::<Result<Vec<_>, _>>()?;
         self.cluster.command(0, "CONFIG SET cluster-auto-rebalance yes")?;
         let out = self.kill_until("all shards have their part of the slots", |nemesis| {
-            let map = health::owners(nemesis.cluster, 0).unwrap_or_default();
-            let has_slots = |shard: usize| map.iter().any(|&owner| nemesis.cluster.home(owner) == shard);
-            (0..2 * shards).all(has_slots) && nemesis.is_in_order()
+            // 2,500 slots each for six shards.
+            (0..2 * shards)
+                .all(|shard| nemesis.share(shard).is_some_and(|slots| slots > 15_000 / (2 * shards)))
+                && nemesis.is_in_order()
         })?;
+        // Every other round empties the shards by weight before it drains them.
+        let by_weight = self.strikes % 2 == 1;
+        for &node in primaries.iter().filter(|_| by_weight) {
+            let id = health::text(self.cluster.ask(node, "CLUSTER MYID"));
+            self.cluster.command(0, &format!("CLUSTER NODE WEIGHT {id} 0"))?;
+        }
         let back = self.kill_until("the shards that came have no slots left", |nemesis| {
+            if by_weight && (shards..2 * shards).any(|shard| nemesis.share(shard) != Some(0)) {
+                return false;
+            }
             // Each has to be told.
             primaries.iter().filter(|&&node| nemesis.is_drained(node)).count() == shards
         })?;
@@ -92,7 +102,7 @@ impl Nemesis<'_> {
                 return Err(Trouble(format!("waited {LIMIT:?} in vain: {what}")));
             }
             if next.is_over() {
-                next = Patience::new(KILLS_APART);
+                next = Patience::new(KILLS_APART[self.strikes % 2]);
                 self.kill_any()?;
                 kills += 1;
             }
@@ -139,6 +149,11 @@ impl Nemesis<'_> {
             interruption::sleep(PAUSE);
         }
         Err(Trouble(format!("waited {COPY_LIMIT:?} in vain for a node that is not a last copy")))
+    }
+
+    /// How many slots a shard has.
+    fn share(&self, shard: usize) -> Option<usize> {
+        Some(self.homes().ok()?.into_iter().filter(|&home| home == shard).count())
     }
 
     /// Which shard has each slot.

@@ -19,10 +19,10 @@ use crate::partition::keys::{MOVING, slots_of};
 use crate::partition::scenario::Mishap;
 
 /// How long a migration may take to come by a place, or to end.
-const LIMIT: Duration = Duration::from_secs(30);
+pub(super) const LIMIT: Duration = Duration::from_secs(30);
 
 /// For how long a primary may stand still without anybody acting on it.
-const STOP_UNNOTICED: Duration = Duration::from_millis(200);
+pub(super) const STOP_UNNOTICED: Duration = Duration::from_millis(200);
 
 /// How many of them may end without coming by: a small one can be over before there was anything to wait for.
 const TRIES: usize = 5;
@@ -59,23 +59,22 @@ impl Nemesis<'_> {
     ) -> Result<Option<String>, Trouble> {
         let next = (shard + 1) % holders.len();
         let (source, target) = (holders[shard].primary, holders[next].primary);
-        let of_side =
-            |name: &str| Place::ALL.into_iter().filter(|place| place.name().starts_with(name)).collect();
-        let at = |name: &str| {
-            let places: Vec<Place> = of_side(name);
-            places[self.strikes % places.len()]
-        };
+        let of_source: Vec<_> =
+            Place::ALL.into_iter().filter(|place| place.name().starts_with("source")).collect();
         let (order, victim) = match mishap {
-            Mishap::KillSource => (Some((at("source"), "kill")), source),
-            Mishap::KillTarget => (Some((at("target"), "kill")), target),
+            Mishap::KillSource | Mishap::KillTarget => {
+                return self.kill_at_step(mishap == Mishap::KillSource, shard, holders);
+            }
             Mishap::KillWinner => (Some((Place::TargetCommitted, "kill")), target),
-            Mishap::StopSource => (Some((Place::SourceGranted, "stop 500")), source),
+            Mishap::StopSource => {
+                (Some((Place::SourceGranted, ["stop 500", "stop 0", "stop 3000"][self.strikes % 3])), source)
+            }
             // Until the links are cut. Every other time all is granted by then, and nothing but the commit is missing.
             Mishap::Quorum if self.strikes.is_multiple_of(2) => {
                 (Some((Place::TargetGranted, "stop 0")), target)
             }
             Mishap::Quorum => (Some((Place::SourceShut, "stop 0")), source),
-            Mishap::Cut => (Some((at("source"), "stop 0")), source),
+            Mishap::Cut => (Some((of_source[self.strikes % of_source.len()], "stop 0")), source),
             Mishap::Bulk => return self.move_bulk(shard, holders).map(Some),
             Mishap::Watch => return self.watch_move(shard, holders).map(Some),
             Mishap::Meddle => (None, source),
@@ -93,11 +92,7 @@ impl Nemesis<'_> {
         // Any primary takes the order. The victim may stand still before it has answered, and then be replaced while it is waited for.
         let spared = if victim == source && order.is_some() { target } else { source };
         let limit = if order.is_some() { STOP_UNNOTICED / 2 } else { LIMIT };
-        let answer = self.cluster.ask_within(limit, spared, &self.words_to_send(shard, target));
-        // There may be none in time where the victim leads the metadata group.
-        if let Some(error) = answer.as_ref().ok().and_then(Frame::as_error) {
-            return Err(Trouble(format!("slots do not begin to move: {error}")));
-        }
+        self.start_move(limit, spared, shard, target)?;
         let Some((place, act)) = order else {
             // Sooner if it was too late before.
             self.wait(0..60 >> attempt);
@@ -116,6 +111,22 @@ impl Nemesis<'_> {
         let more = self.follow_up(mishap, [source, target], victim, then, hold)?;
         let what = more.map_or_else(|| format!("{act} of node {victim}"), str::to_owned);
         Ok(Some(format!("slots move from node {source} to {target}: {what} at {}", place.name())))
+    }
+
+    /// Asks `spared` to start the migration.
+    pub(super) fn start_move(
+        &self,
+        limit: Duration,
+        spared: usize,
+        shard: usize,
+        target: usize,
+    ) -> Result<(), Trouble> {
+        let answer = self.cluster.ask_within(limit, spared, &self.words_to_send(shard, target));
+        // There may be none in time where the victim leads the metadata group.
+        if let Some(error) = answer.as_ref().ok().and_then(Frame::as_error) {
+            return Err(Trouble(format!("slots do not begin to move: {error}")));
+        }
+        Ok(())
     }
 
     /// Does the rest when the victim has ended or stopped itself, as it did then, and mends it; what that was, if it was more.
@@ -167,7 +178,12 @@ impl Nemesis<'_> {
 
     /// Waits until a node carries out its order, which it does when the migration comes by that was asked for at that time; when it
     /// still had the order, unless the migration has ended first.
-    fn await_order(&self, victim: usize, spared: usize, begun: Micros) -> Result<Option<Micros>, Trouble> {
+    pub(super) fn await_order(
+        &self,
+        victim: usize,
+        spared: usize,
+        begun: Micros,
+    ) -> Result<Option<Micros>, Trouble> {
         // It may have stopped before it could answer who asked.
         let mut then = begun;
         let mut over_since = None;
