@@ -11,6 +11,7 @@ import statistics
 import subprocess
 import sys
 
+from harness import info
 from side_by_side import Server, arguments_of
 
 redis_server, ours, *limit = sys.argv[1:]
@@ -20,19 +21,14 @@ SERVERS = arguments_of(redis_server, ours, "--io-threads", "1")
 ROWS = [("redis", "allkeys-lru"), ("ours", "allkeys-lru"), ("ours", "allkeys-s3fifo")]
 
 
-def info(server):
-    text = subprocess.run(["redis-cli", "-p", str(server.port), "INFO", "all"], capture_output=True, text=True, check=True).stdout
-    return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
-
-
 def measured(name, policy):
     """Keys, the most memory used, resident memory, and microseconds of CPU per SET."""
     server = Server([*SERVERS[name], "--maxmemory", f"{LIMIT}mb", "--maxmemory-policy", policy])
     load = ["redis-benchmark", "-p", str(server.port), "-t", "set", "-d", "200", "-P", "16", "-r", "10000000", "-q"]
     subprocess.run([*load, "-n", str(REQUESTS)], stdout=subprocess.DEVNULL, check=True)
     cpu = server.cpu() * 1e6 / REQUESTS
-    fields = info(server)
-    server.stop()
+    fields = info(server.port)
+    server.kill()
     keys = int(fields["db0"].split(",")[0].removeprefix("keys="))
     return keys, int(fields["used_memory_peak"]) / 2**20, int(fields["used_memory_rss"]) / 2**20, cpu
 

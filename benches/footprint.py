@@ -60,7 +60,7 @@ def measured(arguments, make, keys, elements):
                 batch = []
     server.run(batch)
     after = server.resident()
-    server.stop()
+    server.kill()
     return after, after - before
 
 

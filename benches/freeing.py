@@ -17,7 +17,8 @@ import sys
 import threading
 import time
 
-from side_by_side import Server, arguments_of, encoded
+from harness import Connection, encode
+from side_by_side import Server, arguments_of
 
 redis_server, ours, *wanted = sys.argv[1:]
 MANY, RUNS, SECONDS = 1_000_000, 3, 0.5
@@ -42,7 +43,7 @@ VALUES = {
 def requests(value):
     """What makes a value, encoded, and how many requests that are."""
     batches = VALUES[value]()
-    return b"".join(map(encoded, batches)), len(batches)
+    return b"".join(map(encode, batches)), len(batches)
 
 
 ENDS = {
@@ -72,7 +73,7 @@ class Pings(threading.Thread):
     def __init__(self, server):
         super().__init__()
         self.tasks = f"/proc/{server.process.pid}/task"
-        self.connection, self.longest, self.going = server.connect(), 0.0, True
+        self.connection, self.longest, self.going = Connection(server.port, timeout=None).socket, 0.0, True
 
     def serving(self):
         """The thread of the server that serves clients."""
@@ -114,7 +115,7 @@ def measured(arguments, value, commands):
     time.sleep(SECONDS)
     pings.going = False
     pings.join()
-    server.stop()
+    server.kill()
     return pings.longest, took * 1e3
 
 

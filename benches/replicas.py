@@ -8,88 +8,37 @@ three take short turns, forwards and backwards, and each turn is compared with t
 speed by a third within seconds. Each run has new processes, because where their memory happens to lie makes a tenth of their speed. The medians
 of the runs are told, and their range.
 """
-import os
 import re
-import socket
 import statistics
 import subprocess
 import sys
-import tempfile
-import time
+
+from harness import call, start, wait
 
 BINARY = sys.argv[1] if len(sys.argv) > 1 else 'target/release/nuthatch'
 RUNS = int(sys.argv[2]) if len(sys.argv) > 2 else 11
 ROUNDS = int(sys.argv[3]) if len(sys.argv) > 3 else 8
 REQUESTS = 300_000
 MODES = ('alone', 'async', 'insync')
-PRIMARY, REPLICA, ALONE = 17501, 17502, 17503
+PRIMARY, ALONE = 17501, 17503
 
 
-def start(port, directory):
-    os.mkdir(directory)
-    with open(f'{directory}/log', 'w') as log:
-        return subprocess.Popen([BINARY, 'server', '--port', str(port), '--bind', '127.0.0.1', '--cluster-enabled', 'yes',
-                                 '--dir', directory], stdout=log, stderr=subprocess.STDOUT)
-
-
-def ask(port, *words):
-    with socket.create_connection(('127.0.0.1', port), timeout=30) as connection:
-        text = f'*{len(words)}\r\n' + ''.join(f'${len(word)}\r\n{word}\r\n' for word in words)
-        connection.sendall(text.encode())
-        return connection.recv(1 << 20).decode(errors='replace')
-
-
-def until(what, condition):
-    end = time.monotonic() + 60
-    while time.monotonic() < end:
-        try:
-            if condition():
-                return
-        except OSError:
-            pass
-        time.sleep(0.05)
-    sys.exit(f'waited in vain: {what}')
-
-
-def cpu_seconds(process):
-    with open(f'/proc/{process.pid}/stat') as stat:
-        fields = stat.read().rsplit(') ', 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf('SC_CLK_TCK')
-
-
-def load(primary, port=PRIMARY):
+def load(primary):
     """Requests per second, and the primary's CPU in microseconds per request."""
-    before = cpu_seconds(primary)
-    command = ['redis-benchmark', '-p', str(port), '-c', '50', '-P', '16', '-n', str(REQUESTS), '-r', '100000', '-d', '64',
+    before = primary.cpu()
+    command = ['redis-benchmark', '-p', str(primary.port), '-c', '50', '-P', '16', '-n', str(REQUESTS), '-r', '100000', '-d', '64',
                '-t', 'set', '--csv']
     report = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     rate = float(re.findall(r'"SET","([\d.]+)"', report)[0])
-    return rate, (cpu_seconds(primary) - before) / REQUESTS * 1e6
+    return rate, (primary.cpu() - before) / REQUESTS * 1e6
 
 
-def serve(port):
-    """Has a node serve all slots by itself."""
-    until('the primary answers', lambda: 'PONG' in ask(port, 'PING'))
-    ask(port, 'CLUSTER', 'ADDSLOTSRANGE', '0', '16383')
-    until('the primary serves', lambda: 'OK' in ask(port, 'SET', 'x', '1'))
-
-
-def measure(directory, started):
+def measure(primary, alone):
     """Requests per second and CPU by mode, of each round."""
-    for name, port in ('primary', PRIMARY), ('replica', REPLICA), ('alone', ALONE):
-        started.append(start(port, f'{directory}/{name}'))
-    primary, _, alone = started
-    serve(PRIMARY)
-    serve(ALONE)
-    until('the replica answers', lambda: 'PONG' in ask(REPLICA, 'PING'))
-    ask(REPLICA, 'CLUSTER', 'MEET', '127.0.0.1', str(PRIMARY))
-    until('the nodes know each other', lambda: 'cluster_known_nodes:2' in ask(REPLICA, 'CLUSTER', 'INFO'))
-    identity = ask(PRIMARY, 'CLUSTER', 'MYID').split('\r\n')[1]
-    until('the replica follows', lambda: 'OK' in ask(REPLICA, 'CLUSTER', 'REPLICATE', identity))
     # With two members wanted, an insync write is refused until the replica is in sync.
-    ask(PRIMARY, 'CONFIG', 'SET', 'cluster-min-insync', '2')
+    call(PRIMARY, 'CONFIG', 'SET', 'cluster-min-insync', '2')
     load(primary)
-    load(alone, ALONE)
+    load(alone)
     return [take_turns(primary, alone, MODES if number % 2 else MODES[::-1]) for number in range(ROUNDS)]
 
 
@@ -97,24 +46,21 @@ def take_turns(primary, alone, modes):
     seen = {}
     for mode in modes:
         if mode == 'alone':
-            seen[mode] = load(alone, ALONE)
+            seen[mode] = load(alone)
             continue
-        ask(PRIMARY, 'CONFIG', 'SET', 'cluster-durability', 'insync')
-        until('the replica is in sync', lambda: 'OK' in ask(PRIMARY, 'SET', 'x', '1'))
-        ask(PRIMARY, 'CONFIG', 'SET', 'cluster-durability', mode)
+        call(PRIMARY, 'CONFIG', 'SET', 'cluster-durability', 'insync')
+        wait('the replica is in sync', lambda: 'OK' in call(PRIMARY, 'SET', 'x', '1'))
+        call(PRIMARY, 'CONFIG', 'SET', 'cluster-durability', mode)
         seen[mode] = load(primary)
     return seen
 
 
 def run():
-    started = []
-    with tempfile.TemporaryDirectory() as directory:
-        try:
-            return measure(directory, started)
-        finally:
-            for process in started:
-                process.kill()
-                process.wait()
+    nodes = start(BINARY, PRIMARY, primaries=1) + start(BINARY, ALONE, primaries=1, replicas=0)
+    rounds = measure(nodes[0], nodes[-1])
+    for node in nodes:
+        node.kill()
+    return rounds
 
 
 def tell(what, runs, ratio):

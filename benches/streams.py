@@ -33,7 +33,7 @@ def measured(arguments):
         rows[f"`{load}`, us"] = (server.cpu() - cpu) * 1e6 / REQUESTS
         if left:
             rows[f"{left}, bytes"] = (server.resident() - memory) / REQUESTS
-    server.stop()
+    server.kill()
     return rows
 
 

@@ -20,7 +20,7 @@ import sys
 from collections import Counter
 
 import scaling
-from copies import call, is_redis, start
+from harness import call, is_redis, start
 
 PORT = 19101
 HERE = os.path.relpath(os.path.dirname(__file__))
@@ -34,11 +34,6 @@ writes = int(sys.argv[4]) if len(sys.argv) > 4 else 20_000
 
 def errors_of(node):
     return Counter({code: int(count) for code, count in re.findall(r"errorstat_(\w+):count=(\d+)", call(node.port, "INFO", "errorstats"))})
-
-
-def log_of(node):
-    with open(os.path.join(node.dir, "log")) as log:
-        return log.read()
 
 
 class Cluster:
@@ -64,7 +59,7 @@ class Cluster:
 
     def hear(self, node):
         self.errors += errors_of(node)
-        self.logs += log_of(node)
+        self.logs += node.log()
 
 
 def run_clients(cluster):
@@ -75,7 +70,7 @@ def run_clients(cluster):
         os.mkfifo(pipe)
         steps[f"cat {pipe}"] = step, pipe
     # A client that waits for an answer misses its turns, so a twentieth more is asked for than has to be done.
-    words = [f"{HERE}/../../target/release/while-moving", "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(writes * 7 // 6), "--rounds", rounds]
+    words = [f"{HERE}/../target/release/while-moving", "--seed", f"127.0.0.1:{PORT}", "--keys", keys, "--rate", str(writes * 7 // 6), "--rounds", rounds]
     clients = subprocess.Popen([*words, *(f"--run={command}" for command in steps)], stdout=subprocess.PIPE, text=True)
     atexit.register(clients.kill)
     said = ""

@@ -13,7 +13,7 @@ import tempfile
 import time
 from typing import NamedTuple
 
-from copies import wait
+from harness import wait
 
 
 class Turn(NamedTuple):

@@ -17,7 +17,7 @@ import sys
 import time
 from typing import Callable, NamedTuple
 
-from copies import Connection, ReplyError, call, primary_of, start, wait
+from harness import Connection, ReplyError, call, primary_of, start, wait
 from stalls import Stalls
 
 LIMIT_MS, CONNECTIONS, BATCH = 10, 8, 1000

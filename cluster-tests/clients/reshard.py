@@ -15,8 +15,8 @@ import tempfile
 import threading
 import time
 
-import copies
-from copies import Connection, Node, ReplyError, call, wait
+import harness
+from harness import Connection, Node, ReplyError, call, wait
 
 binary = sys.argv[1]
 count = int(sys.argv[2]) if len(sys.argv) > 2 else 20_000
@@ -24,7 +24,7 @@ writers = int(sys.argv[3]) if len(sys.argv) > 3 else 4
 base = int(sys.argv[4]) if len(sys.argv) > 4 else 21701
 wanted = sys.argv[5:]
 
-nodes = copies.start(binary, base)
+nodes = harness.start(binary, base)
 first = f"127.0.0.1:{base}"
 root = tempfile.mkdtemp(prefix="nuthatch-reshard-")
 failures, errors = [], []
@@ -139,15 +139,13 @@ def fix():
 
 def import_keys():
     port = base + 60
-    server = subprocess.Popen(["redis-server", "--port", str(port), "--save", "", "--dir", root], stdout=subprocess.DEVNULL)
+    server = harness.Server("redis-server", root, port, ["--save", ""])
     try:
-        wait("redis-server answers", lambda: call(port, "PING") == "PONG")
         for number in range(1000):
             call(port, "SET", f"imported:{number}", number)
         cli("import", first, "--cluster-from", f"127.0.0.1:{port}", "--cluster-copy", "--cluster-replace")
     finally:
-        server.terminate()
-        server.wait()
+        server.stop()
     client = Client()
     lost = [number for number in range(1000) if client.ask(f"imported:{number}", "GET", f"imported:{number}") != str(number)]
     if lost:

@@ -7,7 +7,6 @@ Of each kind two nodes, one of which has all slots and values of 1 KB in them. H
 MIGRATESLOTS, in Redis with `redis-cli --cluster reshard`, 100 keys in each MIGRATE. Shown are the data that moved, the time, and what CPU
 the nodes (and redis-cli) took for a GiB of it. Exits with 1 if keys are missing afterwards, or the move is not five times as fast as that of Redis.
 """
-import atexit
 import os
 import resource
 import shutil
@@ -16,7 +15,7 @@ import sys
 import tempfile
 import time
 
-from copies import Connection, call, wait
+from harness import Connection, Node, call, wait
 
 ours = os.path.abspath(sys.argv[1])
 redis = sys.argv[2] if len(sys.argv) > 2 else "/usr/bin/redis-server"
@@ -24,27 +23,10 @@ megabytes = int(sys.argv[3]) if len(sys.argv) > 3 else 2048
 VALUE, HALF, BATCH = 1024, 8192, 500
 
 
-def cpu_seconds(process):
-    with open(f"/proc/{process.pid}/stat") as stat:
-        fields = stat.read().rsplit(") ", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def start(command, port, directory):
-    words = [*command, "--port", str(port), "--dir", directory, "--cluster-enabled", "yes", "--save", ""]
-    process = subprocess.Popen(words, stdout=subprocess.DEVNULL, cwd=directory)
-    atexit.register(process.kill)
-    wait(f"port {port} answers", lambda: call(port, "PING") == "PONG")
-    return process
-
-
 def fill(port):
     client = Connection(port)
     for first in range(0, megabytes * 1024 * 1024 // VALUE, BATCH):
-        pairs = ((f"key:{number}".encode(), os.urandom(VALUE // 2).hex().encode()) for number in range(first, first + BATCH))
-        client.socket.sendall(b"".join(b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n" % (len(key), key, VALUE, value) for key, value in pairs))
-        for _ in range(BATCH):
-            client.read()
+        client.pipeline([("SET", f"key:{number}", os.urandom(VALUE // 2).hex()) for number in range(first, first + BATCH)])
     client.close()
 
 
@@ -68,9 +50,9 @@ def move_redis(source, target):
     subprocess.run(words, stdout=subprocess.DEVNULL, check=True)
 
 
-def measure(name, command, move, source, target):
-    directories = [tempfile.mkdtemp() for _ in range(2)]
-    nodes = [start(command, port, directory) for port, directory in zip((source, target), directories)]
+def measure(name, binary, move, source, target):
+    root = tempfile.mkdtemp()
+    nodes = [Node(binary, root, port, ["--save", ""]) for port in (source, target)]
     try:
         call(source, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
         call(source, "CLUSTER", "MEET", "127.0.0.1", str(target))
@@ -82,10 +64,10 @@ def measure(name, command, move, source, target):
         time.sleep(2)
         filled = keys(source)
         helpers = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-        before, began = sum(map(cpu_seconds, nodes)), time.monotonic()
+        before, began = sum(map(Node.cpu, nodes)), time.monotonic()
         move(source, target)
         took = time.monotonic() - began
-        used = sum(map(cpu_seconds, nodes)) - before + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - helpers
+        used = sum(map(Node.cpu, nodes)) - before + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - helpers
         assert keys(source) + keys(target) == filled and keys(target) > filled * 0.49, "keys are missing"
         moved = keys(target) * VALUE / (1 << 30)
         print(f"{name:8} {moved:.2f} GiB in {took:6.1f} s: {moved / took:.3f} GiB/s, {used / moved:5.1f} s of CPU for a GiB", flush=True)
@@ -93,14 +75,12 @@ def measure(name, command, move, source, target):
     finally:
         for node in nodes:
             node.kill()
-            node.wait()
-        for directory in directories:
-            shutil.rmtree(directory)
+        shutil.rmtree(root)
 
 
 speeds = [
-    measure("redis", [redis, "--appendonly", "no"], move_redis, 21801, 21802),
-    measure("nuthatch", [ours, "server"], move_here, 21811, 21812),
+    measure("redis", redis, move_redis, 21801, 21802),
+    measure("nuthatch", ours, move_here, 21811, 21812),
 ]
 print(f"{speeds[1] / speeds[0]:.1f} times as fast")
 sys.exit(speeds[1] < 5 * speeds[0])

@@ -23,7 +23,6 @@ Not compared, or not word for word, because Redis 7.0 and 7.2 differ by design, 
 import random
 import re
 import select
-import socket
 import sys
 import time
 
@@ -32,6 +31,7 @@ import differential_bits  # adds its family to those
 import differential_geography  # and this its own
 import differential_streams
 from differential_commands import Step
+from harness import Connection
 
 redis_port, our_port = int(sys.argv[1]), int(sys.argv[2])
 commands = int(sys.argv[3]) if len(sys.argv) > 3 else 20_000
@@ -49,49 +49,27 @@ TIMES = {"TTL": 300, "EXPIRETIME": 300, "PTTL": 300_000, "PEXPIRETIME": 300_000,
 SCORE = re.compile(rb"-?\d+\.\d+(e[+-]?\d+)?|-?\d+e[+-]?\d+|-?\d{16,}|-?0")
 
 
-class Connection:
-    def __init__(self, port, protocol):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=20)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.reader = self.socket.makefile("rb")
-        if protocol == 3:
-            self.call(["HELLO", "3"])
-        self.id = self.call(["CLIENT", "ID"])[1]
+class Client:
+    """A connection whose replies keep their RESP types."""
 
-    def send(self, words):
-        request = b"*%d\r\n" % len(words)
-        for word in words:
-            word = word if isinstance(word, bytes) else str(word).encode()
-            request += b"$%d\r\n%s\r\n" % (len(word), word)
-        self.socket.sendall(request)
+    def __init__(self, port, protocol):
+        self.connection = Connection(port, 20, protocol=3 if protocol == 3 else None)
+        self.send, self.read = self.connection.send, self.connection.frame
+        self.id = self.call(["CLIENT", "ID"])[1]
 
     def call(self, words):
         self.send(words)
         return self.read()
 
     def has_reply(self):
-        return bool(self.reader.peek(1) if select.select([self.socket], [], [], 0)[0] else False)
-
-    def read(self):
-        line = self.reader.readline()
-        if not line.endswith(b"\r\n"):
-            raise OSError("closed")
-        kind, rest = line[:1].decode(), line[1:-2]
-        if kind in "$=!":
-            length = int(rest)
-            return (kind, None if length < 0 else self.reader.read(length + 2)[:-2])
-        if kind in "*~>":
-            return (kind, None if rest == b"-1" else [self.read() for _ in range(int(rest))])
-        if kind == "%":
-            return (kind, [[self.read(), self.read()] for _ in range(int(rest))])
-        return (kind, rest)
+        return bool(select.select([self.connection.socket], [], [], 0)[0] and self.connection.reader.peek(1))
 
 
 class Server:
     """A server with the connections of one protocol: the first one's commands make the others' wait and end."""
 
     def __init__(self, port, protocol):
-        self.clients = [Connection(port, protocol) for _ in range(4)]
+        self.clients = [Client(port, protocol) for _ in range(4)]
 
     def take(self, step):
         client = self.clients[step.client]

@@ -3,11 +3,10 @@
 Nuthatch's nodes come by `--join` and go by CLUSTER NODE DRAIN and FORGET. For those of Redis, `redis-cli --cluster` does `add-node`,
 `reshard` with 100 keys in each MIGRATE, and `del-node`.
 """
-import atexit
 import os
 import subprocess
 
-from copies import Node, call, is_redis, wait
+from harness import Node, call, is_redis, wait
 
 MOVE_SECONDS = 600
 
@@ -48,8 +47,6 @@ def add_shard(nodes):
     share = 16384 // (len(others) + 1)
     options = seed.options if is_redis(seed.binary) else [*seed.options, "--join", address(seed)]
     primary, replica = (Node(seed.binary, os.path.dirname(seed.dir), port + number, options) for number in range(2))
-    for node in primary, replica:
-        atexit.register(node.process.kill)
     if is_redis(seed.binary):
         assert cli("add-node", address(primary), address(seed)) and cli("add-node", address(replica), address(seed))
     wait("the replica knows its primary", lambda: primary.id in shares(replica), every=0.1)

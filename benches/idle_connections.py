@@ -7,9 +7,10 @@ Each connection says PING once, so that it has been through the whole path. Exit
 needs `--maxclients` above the number, both sides enough file descriptors (`ulimit -n`).
 """
 import resource
-import socket
 import sys
 import time
+
+from harness import Connection, resident
 
 port, pid = int(sys.argv[1]), int(sys.argv[2])
 count = int(sys.argv[3]) if len(sys.argv) > 3 else 10_000
@@ -18,17 +19,12 @@ soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
 resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, count + 100), hard))
 
 
-def resident():
-    with open(f"/proc/{pid}/status") as status:
-        return next(int(line.split()[1]) * 1024 for line in status if line.startswith("VmRSS"))
-
-
 def settled():
     """The resident size once two readings agree."""
-    last = resident()
+    last = resident(pid)
     for _ in range(100):
         time.sleep(0.1)
-        now = resident()
+        now = resident(pid)
         if now == last:
             break
         last = now
@@ -36,9 +32,8 @@ def settled():
 
 
 def open_one():
-    connection = socket.create_connection(("127.0.0.1", port))
-    connection.sendall(b"*1\r\n$4\r\nPING\r\n")
-    assert connection.recv(64) == b"+PONG\r\n"
+    connection = Connection(port)
+    assert connection.call("PING") == "PONG"
     return connection
 
 

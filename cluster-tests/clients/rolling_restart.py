@@ -15,12 +15,12 @@ import time
 
 from redis.cluster import RedisCluster
 
-import copies
-from copies import wait
+import harness
+from harness import wait
 
 binary = sys.argv[1]
 rounds = int(sys.argv[2]) if len(sys.argv) > 2 else 1
-nodes = copies.start(binary, int(sys.argv[3]) if len(sys.argv) > 3 else 21701)
+nodes = harness.start(binary, int(sys.argv[3]) if len(sys.argv) > 3 else 21701)
 smoke = sys.argv[4] if len(sys.argv) > 4 else None
 
 KEYS, WRITERS, PACE = 250, 4, 0.004
@@ -81,7 +81,7 @@ for _ in range(rounds):
     for node in nodes:
         ends.append(node.stop())
         node.start()
-        wait("every copy is in sync", lambda: copies.in_sync(nodes))
+        wait("every copy is in sync", lambda: harness.in_sync(nodes))
 time.sleep(1)
 done.set()
 for writer in writers:

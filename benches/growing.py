@@ -10,8 +10,7 @@ if a key is missing in the end.
 import os
 import sys
 
-from copies import Node, call, start, wait
-from counters import owners, slot_of
+from harness import Node, call, owners, slot_of, start, wait
 
 PORT, KEYS = 18101, 5_000
 

@@ -8,72 +8,12 @@ as ioredis does for it. Both protocols are spoken, one after the other. A comman
 refused in the words after which RedisInsight falls back to another; each of those is named in the output. Exits with 1
 after the first reply of the wrong form.
 """
-import socket
 import sys
 import time
 
+from harness import Connection, ReplyError, Status
+
 port = int(sys.argv[1])
-
-
-class ReplyError(Exception):
-    pass
-
-
-class Connection:
-    """A connection that answers with Python's values: maps are dicts, status replies `Status`."""
-
-    def __init__(self, port, protocol):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=10)
-        self.reader = self.socket.makefile("rb")
-        self.hello = self.call("HELLO", protocol)
-
-    def send(self, *words):
-        request = b"*%d\r\n" % len(words)
-        for word in words:
-            word = word if isinstance(word, bytes) else str(word).encode()
-            request += b"$%d\r\n%s\r\n" % (len(word), word)
-        self.socket.sendall(request)
-
-    def call(self, *words):
-        self.send(*words)
-        return self.read()
-
-    def pipeline(self, commands):
-        for words in commands:
-            self.send(*words)
-        return [self.read() for _ in commands]
-
-    def read(self):
-        line = self.reader.readline()
-        if not line.endswith(b"\r\n"):
-            raise OSError("closed")
-        kind, rest = line[:1], line[1:-2]
-        if kind == b"+":
-            return Status(rest.decode())
-        if kind == b"-":
-            raise ReplyError(rest.decode())
-        if kind == b":":
-            return int(rest)
-        if kind == b",":
-            return float(rest)
-        if kind == b"#":
-            return rest == b"t"
-        if kind == b"_":
-            return None
-        if kind in b"$=":
-            if rest == b"-1":
-                return None
-            body = self.reader.read(int(rest) + 2)[:-2]
-            return (body[4:] if kind == b"=" else body).decode()
-        if kind in b"*~>":
-            return None if rest == b"-1" else [self.read() for _ in range(int(rest))]
-        if kind == b"%":
-            return {self.read(): self.read() for _ in range(int(rest))}
-        sys.exit(f"a reply of an unknown type: {line!r}")
-
-
-class Status(str):
-    pass
 
 
 def check(what, good, got):
@@ -245,7 +185,7 @@ def watch(connection, port, protocol):
         check("SLOWLOG GET", good and isinstance(number, int), (number, at, micros, words, addr, name))
     check("SLOWLOG LEN", connection.call("SLOWLOG", "LEN") > 0, 0)
 
-    profiler = Connection(port, 2)
+    profiler = Connection(port, protocol=2)
     check("MONITOR", profiler.call("MONITOR") == "OK", "no OK")
     connection.call("ECHO", 'a "quoted" word')
     line = profiler.read()
@@ -253,7 +193,7 @@ def watch(connection, port, protocol):
     float(stamp)
     check("MONITOR", rest.startswith("[0 127.0.0.1:") and rest.endswith('] "ECHO" "a \\"quoted\\" word"'), line)
 
-    subscriber = Connection(port, protocol)
+    subscriber = Connection(port, protocol=protocol)
     check("PSUBSCRIBE", subscriber.call("PSUBSCRIBE", "*") == ["psubscribe", "*", 1], "no confirmation")
     # Another connection may publish at the same time.
     connection.call("PUBLISH", "ri:channel", "hello")
@@ -261,7 +201,7 @@ def watch(connection, port, protocol):
 
 
 def session(protocol):
-    connection = Connection(port, protocol)
+    connection = Connection(port, protocol=protocol)
     hello = pairs(connection.hello)
     check("HELLO", hello["proto"] == protocol and hello["role"] == "master", hello)
     in_cluster = hello["mode"] == "cluster"
@@ -278,7 +218,7 @@ def session(protocol):
     version = overview(connection, in_cluster)
     if in_cluster:
         owners = topology(connection, version)
-        nodes = {owner: Connection(owner, protocol) for _, _, owner in owners}
+        nodes = {owner: Connection(owner, protocol=protocol) for _, _, owner in owners}
         browse(lambda key: next(nodes[owner] for first, last, owner in owners if first <= slot(key) <= last))
     else:
         browse(lambda key: connection)

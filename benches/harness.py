@@ -1,0 +1,1 @@
+../cluster-tests/clients/harness.py

@@ -1,0 +1,247 @@
+"""Starts servers and talks RESP to them, for the Python scripts here and in benches/."""
+
+import atexit
+import binascii
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+SLOTS = 16384
+Command = Sequence[object]
+# A reply as it came: its type character, and bytes, None or a list of frames (of pairs of frames, for a map).
+Frame = tuple[str, Any]
+
+
+class ReplyError(Exception):
+    """An error reply."""
+
+
+class Status(str):
+    """A simple string, as opposed to a bulk string."""
+
+
+def encode(command: Command) -> bytes:
+    words = (word if isinstance(word, bytes) else str(word).encode() for word in command)
+    return b"*%d\r\n" % len(command) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+
+
+def decode(frame: Frame) -> Any:
+    """The Python value of a reply. Raises ReplyError for an error."""
+    kind, body = frame
+    if body is None or kind == "_":
+        return None
+    match kind:
+        case "$":
+            return body.decode()
+        case "+":
+            return Status(body.decode())
+        case ":":
+            return int(body)
+        case "-":
+            raise ReplyError(body.decode())
+        case "*" | "~" | ">":
+            return [decode(item) for item in body]
+        case "%":
+            return {decode(key): decode(value) for key, value in body}
+        case "=":
+            return body[len("txt:") :].decode()
+        case ",":
+            return float(body)
+        case "#":
+            return body == b"t"
+    raise ValueError(f"unknown reply type {kind!r}")
+
+
+class Connection:
+    """A loopback connection that never retries or follows a redirection. With `protocol`, it sends HELLO first."""
+
+    def __init__(self, port: int, timeout: float | None = 10, protocol: int | None = None) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=timeout)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.reader = self.socket.makefile("rb")
+        self.hello = self.call("HELLO", protocol) if protocol else None
+
+    def call(self, *words: object) -> Any:
+        self.send(words)
+        return self.read()
+
+    def pipeline(self, commands: Sequence[Command]) -> list[Any]:
+        self.send(*commands)
+        return [self.read() for _ in commands]
+
+    def send(self, *commands: Command) -> None:
+        self.socket.sendall(b"".join(map(encode, commands)))
+
+    def read(self) -> Any:
+        return decode(self.frame())
+
+    def frame(self) -> Frame:
+        line = self.reader.readline()
+        if not line.endswith(b"\r\n"):
+            raise ConnectionError("the server closed the connection")
+        kind, rest = chr(line[0]), line[1:-2]
+        if kind in "$=!":
+            return kind, None if rest == b"-1" else self.reader.read(int(rest) + 2)[:-2]
+        if kind in "*~>":
+            return kind, None if rest == b"-1" else [self.frame() for _ in range(int(rest))]
+        if kind == "%":
+            return kind, [[self.frame(), self.frame()] for _ in range(int(rest))]
+        return kind, rest
+
+    def close(self) -> None:
+        self.reader.close()
+        self.socket.close()
+
+
+def call(port: int, *words: object, timeout: float = 10) -> Any:
+    """Runs one command on a new connection."""
+    connection = Connection(port, timeout)
+    try:
+        return connection.call(*words)
+    finally:
+        connection.close()
+
+
+def info(port: int) -> dict[str, str]:
+    return dict(line.split(":", 1) for line in call(port, "INFO", "all").splitlines() if ":" in line)
+
+
+def wait(what: str, condition: Callable[[], object], seconds: float = 30, every: float = 0.01) -> None:
+    """Waits until the condition holds, or exits. Connection errors and error replies count as false."""
+    end, last_error = time.monotonic() + seconds, ""
+    while time.monotonic() < end:
+        try:
+            if condition():
+                return
+        except (OSError, ReplyError) as error:
+            last_error = f" (last error: {error})"
+        time.sleep(every)
+    sys.exit(f"timed out after {seconds} s: {what}{last_error}")
+
+
+def resident(pid: int) -> int:
+    """The resident memory of a process, in bytes."""
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
+def free_port() -> int:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return int(probe.getsockname()[1])
+
+
+def is_redis(binary: str) -> bool:
+    return os.path.basename(binary) in ("redis-server", "valkey-server")
+
+
+class Server:
+    """Nuthatch, Redis or Valkey, running in `root`/`port` until the script ends."""
+
+    mode: Sequence[str] = ()
+
+    def __init__(self, binary: str, root: str, port: int, options: Sequence[str] = ()) -> None:
+        self.binary, self.port, self.options = binary, port, options
+        self.dir = os.path.join(root, str(port))
+        os.makedirs(self.dir)
+        # By default SIGTERM skips the exit handlers.
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+        self.start()
+
+    def start(self) -> None:
+        program = [self.binary] if is_redis(self.binary) else [self.binary, "server"]
+        place = ["--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.dir]
+        with open(os.path.join(self.dir, "log"), "a") as log:
+            self.process = subprocess.Popen([*program, *place, *self.mode, *self.options], stdout=log, stderr=log)
+        atexit.register(self.process.kill)
+        wait(f"{self.port} answers", self.answers)
+
+    def answers(self) -> bool:
+        if self.process.poll() is not None:
+            sys.exit(f"the server on port {self.port} exited at startup:\n{self.log()}")
+        # A server left by an earlier run may hold the port.
+        return info(self.port)["process_id"] == str(self.process.pid)
+
+    def log(self) -> str:
+        return Path(self.dir, "log").read_text()
+
+    def cpu(self) -> float:
+        """User and system CPU time so far, in seconds."""
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(") ", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def stop(self) -> float:
+        """Sends SIGTERM and expects a clean exit. Returns the seconds it took."""
+        begin = time.monotonic()
+        self.process.terminate()
+        if self.process.wait(timeout=30) != 0:
+            sys.exit(f"{self.port} ended with {self.process.returncode}")
+        return time.monotonic() - begin
+
+
+class Node(Server):
+    """A server in cluster mode."""
+
+    mode = ("--cluster-enabled", "yes")
+
+    def start(self) -> None:
+        super().start()
+        self.id: str = call(self.port, "CLUSTER", "MYID")
+
+    def replicate(self, primary: "Node") -> None:
+        wait("a replica knows its primary", lambda: primary.id in call(self.port, "CLUSTER", "NODES"))
+        call(self.port, "CLUSTER", "REPLICATE", primary.id)
+
+
+def start(binary: str, base: int, primaries: int = 3, replicas: int = 1, options: Sequence[str] = ()) -> list[Node]:
+    """Starts a cluster on consecutive ports, primaries first, and waits until every replica is in sync."""
+    root = tempfile.mkdtemp(prefix="nuthatch-cluster-")
+    nodes = [Node(binary, root, base + number, options) for number in range(primaries * (1 + replicas))]
+    for number, node in enumerate(nodes[:primaries]):
+        first, last = (SLOTS * part // primaries for part in (number, number + 1))
+        call(node.port, "CLUSTER", "ADDSLOTSRANGE", first, last - 1)
+    for node in nodes[1:]:
+        call(node.port, "CLUSTER", "MEET", "127.0.0.1", base)
+    for number, node in enumerate(nodes[primaries:]):
+        node.replicate(nodes[number % primaries])
+    wait("every replica is in sync", lambda: in_sync(nodes))
+    return nodes
+
+
+def in_sync(nodes: Sequence[Node]) -> bool:
+    """Whether every node reports a healthy cluster and lists all nodes in CLUSTER SLOTS."""
+    for node in nodes:
+        listed = {member[2] for slots in call(node.port, "CLUSTER", "SLOTS") for member in slots[2:]}
+        if listed != {node.id for node in nodes} or "cluster_state:ok" not in call(node.port, "CLUSTER", "INFO"):
+            return False
+    return True
+
+
+def slot_of(key: str) -> int:
+    """The slot of a key that has no hash tag."""
+    return binascii.crc_hqx(key.encode(), 0) % SLOTS
+
+
+def owners(node: Node) -> list[str | None]:
+    """The id of each slot's primary, according to this node."""
+    ids: list[str | None] = [None] * SLOTS
+    for first, last, primary, *_ in call(node.port, "CLUSTER", "SLOTS"):
+        assert not any(ids[first : last + 1]), f"{node.port} names two owners within slots {first}-{last}"
+        ids[first : last + 1] = [primary[2]] * (last + 1 - first)
+    return ids
+
+
+def primary_of(nodes: Sequence[Node], slot: int) -> Node | None:
+    """The slot's primary, according to the first node."""
+    owner = owners(nodes[0])[slot]
+    return next((node for node in nodes if node.id == owner), None)

@@ -1,0 +1,44 @@
+// Writes 120,000 keys and scans them with node-redis 4, which keeps a cursor in a double: 53 bits.
+//
+// usage: node node_redis.js PORT      (npm install redis@4)
+//
+// The server may be standalone or in a cluster.
+const assert = require('node:assert/strict');
+const { randomUUID } = require('node:crypto');
+const { createClient, createCluster } = require('redis');
+
+const KEYS = 120_000;
+const BATCH = 1_000;
+
+async function main() {
+  const seed = { url: `redis://127.0.0.1:${process.argv[2]}` };
+  let client = await createClient(seed).connect();
+  let primaries = [client];
+  if ((await client.info('cluster')).includes('cluster_enabled:1')) {
+    await client.disconnect();
+    client = createCluster({ rootNodes: [seed] });
+    await client.connect();
+    primaries = await Promise.all(client.masters.map((node) => client.nodeClient(node)));
+  }
+
+  // Half of the keys share a slot, so that cursors point both between slots and into one.
+  const prefix = randomUUID();
+  const keys = Array.from({ length: KEYS }, (_, n) => `${prefix}:${n % 2 ? '{tag}' : ''}${n}`);
+  for (let first = 0; first < KEYS; first += BATCH) {
+    await Promise.all(keys.slice(first, first + BATCH).map((key) => client.set(key, '1')));
+  }
+
+  const missing = new Set(keys);
+  for (const primary of primaries) {
+    let budget = 2 * (await primary.dbSize());
+    for await (const key of primary.scanIterator()) {
+      missing.delete(key);
+      assert.ok(budget-- > 0, `the scan loops, with ${missing.size} keys unseen`);
+    }
+  }
+  assert.equal(missing.size, 0, `the scan missed ${missing.size} keys`);
+  console.log(`node-redis: scanned ${KEYS} keys on ${primaries.length} node(s)`);
+  await client.disconnect();
+}
+
+main();
