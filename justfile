@@ -8,6 +8,10 @@ dev *arguments:
 test:
     cargo test --workspace
 
+# The tests that need Redis or Valkey.
+test-peers:
+    .ci/peers cargo test --workspace --tests -- --ignored
+
 # What must pass before a change is taken, without the slow half.
 check:
     .ci/run fast

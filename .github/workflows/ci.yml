@@ -15,7 +15,8 @@ concurrency:
 jobs:
   run:
     name: everything
-    runs-on: ubuntu-latest
+    # Its redis-server package is 7.0, and the image has conda for the newer peers.
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
@@ -54,7 +55,7 @@ jobs:
           rustup toolchain install nightly --profile minimal
           cargo install --locked cargo-fuzz
           cd cluster-tests/fuzz
-          for target in request_decode frame_decode effect_record; do
+          for target in $(cargo fuzz list --fuzz-dir .); do
             mkdir -p "corpus/$target"
             cargo +nightly fuzz run --fuzz-dir . "$target" "corpus/$target" "seeds/$target" -- \
               -max_total_time=60 -max_len=1024
