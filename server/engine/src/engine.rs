@@ -464,11 +464,14 @@ impl Engine {
 
     /// Removes all keys of databases but those in slots whose gate is shut; they are freed later.
     pub(crate) fn flush(&self, cx: &mut Context<'_>, databases: Range<usize>) {
+        // A flush runs alone, so its effects can be kept together without holding every lock.
+        cx.effects.join();
         for db in databases.filter(|&db| self.databases.existing(db).is_some()) {
             let remove = |(slot, guard)| flush_locked(cx, &self.hash, Place { db, slot }, guard);
             let tables = self.slots(db).filter_map(remove).map(|removed| removed.table).collect();
             self.hash.reclaim.tables(tables);
         }
+        cx.effects.part();
         self.databases.forget_empty(&self.hash.occupied);
     }
 
@@ -494,6 +497,7 @@ impl Engine {
         keys: &[impl AsRef<[u8]>],
     ) {
         for key in keys {
+            self.preserve_slot(at, slot);
             let bytes = key.as_ref();
             slot.unused(cx, Hashed { bytes, hash: self.hash.of(bytes), hasher: &self.hash }, at);
         }
@@ -527,7 +531,7 @@ impl Engine {
         for db in 0..self.databases.len() {
             let Some(database) = self.databases.existing(db) else { continue };
             let left = budget - handled;
-            handled += database.wheels.expire_due(cx, &self.hash, db, &database.slots, left);
+            handled += database.wheels.expire_due(cx, self, db, &database.slots, left);
         }
         handled
     }

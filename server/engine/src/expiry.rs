@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::context::Context;
-use crate::engine::KeyHash;
+use crate::engine::{Engine, KeyHash};
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::slot::{Gate, Place, SlotCell, SlotData};
 use crate::store::table::Table;
@@ -96,7 +96,7 @@ impl Wheels {
     pub(crate) fn expire_due(
         &self,
         cx: &mut Context<'_>,
-        hasher: &KeyHash,
+        engine: &Engine,
         db: usize,
         slots: &[SlotCell],
         budget: usize,
@@ -105,7 +105,7 @@ impl Wheels {
         let mut handled = 0;
         for number in (0..GROUPS).map(|offset| (start + offset) % GROUPS) {
             let slots = &slots[number << GROUP_BITS..][..1 << GROUP_BITS];
-            self.compare(cx, hasher, number, slots);
+            self.compare(cx, engine.hash(), number, slots);
             while handled < budget {
                 let hints = self.groups[number].lock().poll(cx.now, BATCH.min(budget - handled));
                 if hints.is_empty() {
@@ -113,7 +113,7 @@ impl Wheels {
                 }
                 handled += hints.len();
                 for hint in hints {
-                    self.follow(cx, hasher, db, number, slots, hint);
+                    self.follow(cx, engine, db, number, slots, hint);
                 }
             }
         }
@@ -131,7 +131,7 @@ impl Wheels {
     fn follow(
         &self,
         cx: &mut Context<'_>,
-        hasher: &KeyHash,
+        engine: &Engine,
         db: usize,
         group: usize,
         slots: &[SlotCell],
@@ -143,7 +143,9 @@ impl Wheels {
         let mut data = slots[within].lock();
         match data.gate {
             Gate::Open => {
-                for (hash, call) in data.expire_near(cx, hasher, Place { db, slot }, hint.place, PLACE_BITS) {
+                let place = Place { db, slot };
+                engine.preserve_slot(place, &data);
+                for (hash, call) in data.expire_near(cx, engine.hash(), place, hint.place, PLACE_BITS) {
                     self.push(cx.now, slot, hash, call);
                 }
             }

@@ -5,14 +5,16 @@
 //! copies it first ([`Engine::preserve`]). So no slot is copied twice, none after it has changed, and nobody waits for
 //! more than one slot's keys.
 //!
-//! What expires before its slot is copied is missing in the copy, and is told to those who follow as gone: they delete
-//! what is not there. Databases that come into being after the moment have nothing to copy.
+//! Expiry preserves a slot like any other change, so the effects after the moment apply to the copy exactly.
+//! Databases that come into being after the moment have nothing to copy.
 //!
 //! Commands that change whole databases have all that is left copied at once, and must run alone: FLUSHALL in the midst
 //! of a snapshot takes as long as the rest of it.
 //!
 //! Neighbours: `rdb::file` has the format, the node the file; the effect stream ([`crate::propagation`]) begins at the same
 //! moment where a replica is to follow.
+
+mod load;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,6 +34,11 @@ pub trait SnapshotSink: Send + Sync {
     /// Takes some keys of a database, as a file has them. Called under the lock of their slot: it must not call the
     /// engine.
     fn take(&self, db: usize, keys: &[u8]);
+
+    /// The same, for a sink that needs to know the slot.
+    fn take_from_slot(&self, db: usize, _slot: Slot, keys: &[u8]) {
+        self.take(db, keys);
+    }
 }
 
 /// How many keys a database has.
@@ -84,12 +91,12 @@ impl Snapshot {
         for entry in slot.iter() {
             file::entry(&mut piece, entry, Version::Oldest);
             if piece.len() >= PIECE {
-                self.sink.take(place.db, &piece);
+                self.sink.take_from_slot(place.db, place.slot, &piece);
                 piece.clear();
             }
         }
         if !piece.is_empty() {
-            self.sink.take(place.db, &piece);
+            self.sink.take_from_slot(place.db, place.slot, &piece);
         }
     }
 }

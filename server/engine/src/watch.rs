@@ -118,6 +118,7 @@ impl Engine {
             watching.keys.remove(&(place, key.into()));
             return Err(Refused { slot });
         }
+        self.preserve_slot(place, &data);
         data.unused(cx, Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() }, place);
         watching.bytes += key.len();
         data.attention_mut().watch(key, &watching.watcher);

@@ -31,6 +31,7 @@ impl Engine {
             |db| Slot::all().map(move |slot| (Place { db, slot }, self.databases.slot(db, slot).lock()));
         let mut slots: SmallVec<[(Place, Guard<'_>); 4]> = lock(one).chain(lock(other)).collect();
         let (left, right) = slots.split_at_mut(usize::from(SLOT_COUNT));
+        cx.effects.join();
         for ((place, left), (there, right)) in left.iter_mut().zip(right) {
             if left.len() + right.len() > 0 {
                 self.expire_watched(cx, (*place, left), (*there, right));
@@ -43,6 +44,7 @@ impl Engine {
                 place.emit(cx, Effect::SwapSlot { with: other });
             }
         }
+        cx.effects.part();
         if let (Some(left), Some(right)) = (self.databases.existing(one), self.databases.existing(other)) {
             left.wheels.swap(&right.wheels);
         }
