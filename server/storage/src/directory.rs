@@ -1,0 +1,130 @@
+//! The directory of an append log: a manifest, one base snapshot and the log segments that follow it.
+//!
+//! Replacing the manifest is the only commit point. Files are durable before it names them, and files that it does not
+//! name are garbage. Files of Redis in the same directory are left alone.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Read, Write};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use crate::error::{Error, InFile, Problem};
+use crate::files::{TempFile, remove_unfinished, sync_parent};
+
+const MANIFEST: &str = "nuthatch.manifest";
+const MANIFEST_MAX: u64 = 4096;
+const VERSION: u64 = 1;
+
+/// The files in use: base number `base` and the segments from `base` to `last`. Both are 0 before the first base.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Manifest {
+    pub(crate) base: u32,
+    pub(crate) last: u32,
+}
+
+impl Manifest {
+    pub(crate) fn segments(self) -> RangeInclusive<u32> {
+        self.base..=self.last
+    }
+
+    fn encode(self) -> String {
+        let body = format!("version {VERSION}\nbase {}\nlast {}\n", self.base, self.last);
+        format!("{body}crc32 {}\n", crc32fast::hash(body.as_bytes()))
+    }
+
+    fn decode(text: &str) -> Result<Self, Problem> {
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u32>().ok());
+        if let Some(version) = field("version ").map(u64::from).filter(|&version| version > VERSION) {
+            return Err(Problem::Version(version));
+        }
+        let manifest = field("base ").zip(field("last ")).map(|(base, last)| Self { base, last });
+        manifest
+            .filter(|manifest| manifest.base <= manifest.last && manifest.encode() == text)
+            .ok_or_else(|| Problem::damaged(0, "checksum mismatch"))
+    }
+}
+
+/// An append log's directory, locked against other processes.
+#[derive(Debug)]
+pub struct Directory {
+    path: PathBuf,
+    handle: File,
+}
+
+impl Directory {
+    /// Whether `path` holds an append log with data, intact or not.
+    pub fn has_log(path: &Path) -> bool {
+        !read_manifest(path).is_ok_and(|manifest| manifest.base == 0)
+    }
+
+    /// Locks the directory, creating it if necessary.
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        fs::create_dir_all(path)?;
+        sync_parent(path)?;
+        let handle = File::open(path)?;
+        match handle.try_lock() {
+            Err(TryLockError::WouldBlock) => {
+                Err(io::Error::other("another process is using it; give each node its own `dir`"))
+            }
+            // Some network file systems have no locks.
+            Ok(()) | Err(TryLockError::Error(_)) => Ok(Self { path: path.to_owned(), handle }),
+        }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(crate) fn base(&self, number: u32) -> PathBuf {
+        self.path.join(format!("nuthatch-{number}.rdb"))
+    }
+
+    pub(crate) fn segment(&self, number: u32) -> PathBuf {
+        self.path.join(format!("nuthatch-{number}.log"))
+    }
+
+    /// Read from disk every time: a failed commit may or may not have replaced it.
+    pub(crate) fn manifest(&self) -> Result<Manifest, Error> {
+        read_manifest(&self.path)
+    }
+
+    pub(crate) fn commit(&self, manifest: Manifest) -> io::Result<()> {
+        let mut file = TempFile::create(&self.path)?;
+        file.write_all(manifest.encode().as_bytes())?;
+        file.persist(&self.path.join(MANIFEST))
+    }
+
+    /// Removes the files that the manifest does not name. Failures are left for the next call.
+    pub(crate) fn remove_garbage(&self) {
+        let (Ok(manifest), Ok(())) = (self.manifest(), self.handle.sync_all()) else { return };
+        for (number, path) in data_files(&self.path) {
+            let is_segment = manifest.segments().contains(&number) && path == self.segment(number);
+            if !is_segment && path != self.base(manifest.base) {
+                let _ = fs::remove_file(path);
+            }
+        }
+        remove_unfinished(&self.path);
+    }
+}
+
+fn read_manifest(directory: &Path) -> Result<Manifest, Error> {
+    let path = directory.join(MANIFEST);
+    let is_absent =
+        |error: &io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+    let mut bytes = Vec::new();
+    match File::open(&path).and_then(|file| file.take(MANIFEST_MAX).read_to_end(&mut bytes)) {
+        Ok(_) => Manifest::decode(&String::from_utf8_lossy(&bytes)).in_file(&path),
+        // The manifest is the first file to be created, so data without one means that it was lost.
+        Err(error) if is_absent(&error) && data_files(directory).next().is_none() => Ok(Manifest::default()),
+        Err(error) => Err(error).in_file(&path),
+    }
+}
+
+/// Bases and segments, with their numbers.
+fn data_files(directory: &Path) -> impl Iterator<Item = (u32, PathBuf)> {
+    fs::read_dir(directory).into_iter().flatten().flatten().filter_map(|entry| {
+        let name = entry.file_name();
+        let (number, extension) = name.to_str()?.strip_prefix("nuthatch-")?.split_once('.')?;
+        matches!(extension, "rdb" | "log").then_some((number.parse().ok()?, entry.path()))
+    })
+}

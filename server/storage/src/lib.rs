@@ -1,0 +1,31 @@
+//! Nuthatch's data files: RDB snapshots, and an append log of the effect records that follow a snapshot.
+//!
+//! [`SnapshotWriter`] and [`AppendLog`] write them; [`Loader`] reads them back into an engine on several threads.
+//! The crate knows no sockets, runtime or cluster: the caller decides when to take a snapshot, and describes its
+//! shard in an opaque label. `docs/PERSISTENCE.md` specifies the formats.
+
+mod directory;
+mod error;
+mod files;
+pub mod frame;
+mod load;
+mod log;
+mod snapshot;
+
+pub use directory::Directory;
+pub use error::{Error, Problem};
+pub use files::{TempFile, remove_unfinished, set_aside};
+pub use load::{LoadProgress, Loader, Recovered};
+pub use log::{AppendLog, Durability, Event, Fsync, Rewrite, Status, Ticket};
+pub use snapshot::{Block, Origin, SnapshotReader, SnapshotWriter};
+
+/// Where stored data stands in the history of its shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Position {
+    /// The shard, incarnation and epochs, as the cluster encodes them. Empty on a standalone node.
+    pub label: Vec<u8>,
+    /// The replication offset after the last record that the data includes.
+    pub offset: u64,
+    /// The data includes every write that its process acknowledged.
+    pub complete: bool,
+}

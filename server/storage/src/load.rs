@@ -1,0 +1,176 @@
+//! Loads a snapshot or an append log into an empty engine.
+//!
+//! The calling thread reads and verifies the files while workers insert keys. Blocks of a snapshot are independent, so
+//! they are dealt out in turn. Records only need their order within a slot, so each worker replays its own slots.
+
+mod replay;
+mod workers;
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use nuthatch_engine::{BadPiece, Context, Engine, Loaded, NoEffects, Rng, Stats};
+use nuthatch_proto::ids::Timestamp;
+use parking_lot::Mutex;
+
+use crate::directory::Directory;
+use crate::error::{Error, InFile, Problem};
+use crate::frame::FILE_HEADER_LEN;
+use crate::log::Segment;
+use crate::{Block, Origin, Position, SnapshotReader};
+
+const READ_BUFFER: usize = 256 * 1024;
+
+/// The progress of a load, shared with other threads.
+#[derive(Debug, Default)]
+pub struct LoadProgress {
+    /// The size of the files.
+    pub total: AtomicU64,
+    /// How many bytes have been read.
+    pub read: AtomicU64,
+    /// Set this to make the load fail promptly.
+    pub cancelled: AtomicBool,
+}
+
+impl LoadProgress {
+    /// Opens a buffered file whose reads are counted and can be cancelled.
+    pub fn open(&self, path: &Path) -> io::Result<impl Read + Seek + use<'_>> {
+        Ok(BufReader::with_capacity(READ_BUFFER, Counted { file: File::open(path)?, progress: self }))
+    }
+}
+
+struct Counted<'a> {
+    file: File,
+    progress: &'a LoadProgress,
+}
+
+impl Read for Counted<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.progress.cancelled.load(Relaxed) {
+            return Err(io::Error::other("the server is shutting down"));
+        }
+        self.file.read(out).inspect(|&len| _ = self.progress.read.fetch_add(len as u64, Relaxed))
+    }
+}
+
+impl Seek for Counted<'_> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.file.seek(to)
+    }
+}
+
+/// An append log that has been loaded; [`crate::AppendLog::resume`] continues it.
+#[derive(Debug)]
+pub struct Recovered {
+    /// Where the data stands.
+    pub position: Position,
+    /// What the base held.
+    pub loaded: Loaded,
+    pub(crate) directory: Directory,
+    pub(crate) segment: Segment,
+    pub(crate) base_size: u64,
+    pub(crate) log_size: u64,
+}
+
+/// Loads files into an engine on which nothing else runs, not even expiry.
+pub struct Loader<'a> {
+    /// Where the keys go.
+    pub engine: &'a Engine,
+    /// The current time.
+    pub now: Timestamp,
+    /// How many threads insert keys.
+    pub threads: usize,
+    /// Counts the bytes that are read.
+    pub progress: &'a LoadProgress,
+}
+
+impl Loader<'_> {
+    /// Finds out what wrote an RDB file.
+    pub fn origin(path: &Path) -> Result<Origin, Error> {
+        SnapshotReader::new(BufReader::new(File::open(path).in_file(path)?)).origin().in_file(path)
+    }
+
+    /// Loads a snapshot that has a position. `exact` keeps expired and hidden keys, to which later records may refer.
+    pub fn snapshot(&self, path: &Path, exact: bool) -> Result<(Position, Loaded), Error> {
+        let mut reader = SnapshotReader::new(self.progress.open(path).in_file(path)?);
+        let Origin::Positioned(position) = reader.origin().in_file(path)? else {
+            return Err(Problem::damaged(0, "the header has no position")).in_file(path);
+        };
+        let total = Mutex::new(Loaded::default());
+        let insert = |block: Block| match self
+            .with_context(|cx| self.engine.load_piece(cx, block.db, &block.keys, exact))
+        {
+            Ok(loaded) => {
+                let mut total = total.lock();
+                total.keys += loaded.keys;
+                total.expired += loaded.expired;
+                Ok(())
+            }
+            Err(BadPiece::NoDatabase(db)) => Err(Problem::Database(db)),
+            Err(error) => Err(Problem::damaged(block.at, error)),
+        };
+        workers::run(self.threads, insert, |workers| {
+            while let Some(block) = reader.next_block()? {
+                if exact || !block.hidden {
+                    workers.send_to_next(block)?;
+                }
+            }
+            Ok(())
+        })
+        .in_file(path)?;
+        Ok((position, total.into_inner()))
+    }
+
+    /// Loads the append log in `path`. `replayed` sees the records behind the base in order, with their replication
+    /// offset. A torn tail is cut off if `cut_torn` allows it; no file is changed if loading fails.
+    pub fn log(
+        &self,
+        path: &Path,
+        cut_torn: bool,
+        mut replayed: impl FnMut(u64, &[u8]),
+    ) -> Result<Recovered, Error> {
+        let directory = Directory::open(path).in_file(path)?;
+        let manifest = directory.manifest()?;
+        let size = |path: &Path| fs::metadata(path).map(|metadata| metadata.len()).in_file(path);
+        let base_size = size(&directory.base(manifest.base))?;
+        let sizes = manifest.segments().map(|number| size(&directory.segment(number)));
+        let sizes = sizes.collect::<Result<Vec<_>, _>>()?;
+        let log_size = sizes.iter().sum();
+        self.progress.total.store(base_size + log_size, Relaxed);
+        let (mut position, loaded) = self.snapshot(&directory.base(manifest.base), true)?;
+        let base_offset = position.offset;
+        for (index, number) in manifest.segments().enumerate() {
+            let path = directory.segment(number);
+            // A segment is synced before the next one gets its first frame.
+            let is_tail = sizes[index + 1..].iter().all(|&size| size == FILE_HEADER_LEN);
+            match self.replay(&path, number, base_offset, &mut position, &mut replayed) {
+                Err(Problem::Torn(at)) if !is_tail => Err(Problem::damaged(at, "the file is cut off")),
+                Err(Problem::Torn(at)) if cut_torn => cut(&path, at, sizes[index]).map_err(Problem::Io),
+                result => result,
+            }
+            .in_file(&path)?;
+            // After a crash of the process alone, what was just read may only be in the page cache.
+            File::open(&path).and_then(|file| file.sync_all()).in_file(&path)?;
+        }
+        directory.remove_garbage();
+        let last = directory.segment(manifest.last);
+        let segment = Segment::open(&last).in_file(&last)?;
+        Ok(Recovered { position, loaded, directory, segment, base_size, log_size })
+    }
+
+    fn with_context<R>(&self, work: impl FnOnce(&mut Context<'_>) -> R) -> R {
+        work(&mut Context::new(self.now, &NoEffects, &mut Stats::default(), &mut Rng::new(0)))
+    }
+}
+
+fn cut(path: &Path, offset: u64, len: u64) -> io::Result<()> {
+    tracing::warn!(
+        file = %path.display(),
+        offset,
+        bytes = len - offset,
+        "Truncating a torn write at the end of the append log"
+    );
+    File::options().write(true).open(path)?.set_len(offset)
+}

@@ -1,0 +1,273 @@
+//! The writing side of the append log.
+//!
+//! [`AppendLog::append`] only queues records. Any thread may then write everything queued as one frame, and a background
+//! thread syncs, so concurrent writers share both system calls (group commit). A [`Ticket`] tells when a write has got far
+//! enough to be acknowledged.
+//!
+//! A failed write keeps its frame and is retried. A failed fsync cannot be retried, because the kernel may have dropped
+//! the pages, so the log *detaches*: it stops appending until a [`Rewrite`] has stored a new base. It also detaches when
+//! the data changes without records, as in a full resync. The old files remain a valid, older copy meanwhile.
+//!
+//! Lock order: `directory`, `syncing`, `segment`, `state`. No IO happens under `state`.
+
+mod flush;
+mod rewrite;
+mod segment;
+mod state;
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::{Condvar, Mutex};
+
+use crate::directory::Directory;
+use crate::{Position, Recovered, files};
+pub use rewrite::Rewrite;
+pub(crate) use segment::Segment;
+use state::{Phase, State};
+
+/// When the log is synced (`appendfsync`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Fsync {
+    /// Before a write is acknowledged.
+    Always,
+    /// Once a second.
+    #[default]
+    EverySecond,
+    /// Only on request; otherwise the kernel decides.
+    Never,
+}
+
+/// Stands for everything appended before it was taken.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(u64);
+
+/// What a reply is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Durability {
+    /// Nothing: it may be sent.
+    Reached,
+    /// [`AppendLog::try_write`].
+    NeedsWrite,
+    /// [`AppendLog::request_commit`], then [`Event::Progress`].
+    NeedsSync,
+    /// The disk has failed. The write is in memory, and is stored if the disk recovers.
+    Failed,
+}
+
+/// What the owner of the log is told.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Event {
+    /// More is synced, or the mode or health has changed.
+    Progress,
+    /// The log has detached and needs a [`Rewrite`].
+    NeedsBase,
+}
+
+/// The log's state, for monitoring and for scheduling rewrites.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Status {
+    /// The log is on, and the files do not follow the data until a rewrite completes.
+    pub needs_base: bool,
+    /// The size of the base in bytes.
+    pub base_size: u64,
+    /// The size of the segments in bytes.
+    pub log_size: u64,
+    /// How many bytes are queued in memory.
+    pub queued: usize,
+    /// Some writes are not synced yet.
+    pub has_unsynced: bool,
+    /// How many syncs took longer than two seconds.
+    pub slow_syncs: u64,
+    /// Why writes cannot be stored.
+    pub error: Option<String>,
+}
+
+/// See the module. It starts switched off.
+pub struct AppendLog {
+    directory: Mutex<Option<Directory>>,
+    /// The kernel reports a write-back error to only one of several concurrent syncs.
+    syncing: Mutex<()>,
+    segment: Mutex<Option<Segment>>,
+    state: Mutex<State>,
+    /// Wakes the background thread.
+    work: Condvar,
+    // Copies of `state` for the hot path.
+    on: AtomicBool,
+    strict: AtomicBool,
+    failing: AtomicBool,
+    notify: Box<dyn Fn(Event) + Send + Sync>,
+}
+
+impl std::fmt::Debug for AppendLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AppendLog").field("on", &self.on).finish_non_exhaustive()
+    }
+}
+
+impl AppendLog {
+    /// `notify` must be quick and must not call the log.
+    pub fn new(notify: impl Fn(Event) + Send + Sync + 'static) -> Self {
+        let (directory, syncing, segment, state, work, on, strict, failing) = Default::default();
+        Self { directory, syncing, segment, state, work, on, strict, failing, notify: Box::new(notify) }
+    }
+
+    /// Switches the log on. Nothing is stored or promised until the first [`Rewrite`] completes.
+    pub fn enable(&self) {
+        self.update(|state| {
+            if state.phase == Phase::Off {
+                state.phase = Phase::Detached;
+            }
+        });
+    }
+
+    /// Switches the log on behind what was loaded.
+    pub fn resume(&self, recovered: Recovered) {
+        let Recovered { position, directory, segment, base_size, log_size, .. } = recovered;
+        *self.directory.lock() = Some(directory);
+        *self.segment.lock() = Some(segment);
+        self.inherit(&position);
+        self.update(|state| {
+            state.attach(position.offset);
+            (state.phase, state.established, state.claims_complete) = (Phase::Live, true, position.complete);
+            (state.base_size, state.log_size) = (base_size, log_size);
+        });
+        // Withdraws the mark of an orderly stop. On a full disk the node still starts, and refuses writes.
+        let _ = self.sync();
+    }
+
+    /// Adopts the label of loaded data. Until [`Self::set_label`], files are exactly as complete as that data was.
+    pub fn inherit(&self, position: &Position) {
+        let mut state = self.state.lock();
+        state.label.clone_from(&position.label);
+        state.inherited = (!position.label.is_empty()).then_some(position.complete);
+    }
+
+    /// Syncs what is queued and switches the log off. The files stay, marked as incomplete.
+    pub fn disable(&self) {
+        self.detach();
+        let is_misleading = self.sync().is_err() && self.is_strict() && !self.state.lock().label.is_empty();
+        if is_misleading && let Err(error) = self.set_aside() {
+            tracing::error!(%error, "Cannot mark the append log as outdated. Delete it before the next start.");
+        }
+        *self.segment.lock() = None;
+        self.update(State::switch_off);
+    }
+
+    /// Marks the files as complete and syncs them. Nothing may be acknowledged afterwards.
+    pub fn close(&self) -> io::Result<()> {
+        self.update(|state| {
+            state.closed = true;
+            state.touch();
+        });
+        self.sync()
+    }
+
+    /// Stops appending until the next [`Rewrite`], and fails one that is in progress.
+    pub fn detach(&self) {
+        self.update(State::detach);
+    }
+
+    /// Detaches, and renames the directory so that its files are neither loaded nor overwritten.
+    pub fn set_aside(&self) -> io::Result<()> {
+        let mut directory = self.directory.lock();
+        self.detach();
+        directory.take().map_or(Ok(()), |directory| files::set_aside(directory.path()))
+    }
+
+    /// Changes when the log is synced. Leaving [`Fsync::Always`] takes effect once the files say so.
+    pub fn set_fsync(&self, fsync: Fsync) {
+        self.update(|state| {
+            if std::mem::replace(&mut state.fsync, fsync) != fsync {
+                state.touch();
+            }
+        });
+    }
+
+    /// Sets the label. It reaches the disk no later than any record appended afterwards.
+    pub fn set_label(&self, label: Vec<u8>) {
+        self.update(|state| {
+            if state.inherited.take().is_some() || state.label != label {
+                state.label = label;
+                state.touch();
+            }
+        });
+    }
+
+    /// The position of a snapshot taken now, at `offset`. `is_last`: nothing will be acknowledged after it.
+    pub fn position(&self, offset: u64, is_last: bool) -> Position {
+        let state = self.state.lock();
+        Position { label: state.label.clone(), offset, complete: state.inherited.unwrap_or(is_last) }
+    }
+
+    /// Queues whole records that end at replication offset `end`. They are stored atomically.
+    pub fn append(&self, records: &[u8], end: u64) {
+        let mut state = self.state.lock();
+        if !state.append(records, end) {
+            self.publish(&state);
+        }
+    }
+
+    /// Whether the log is switched on.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.on.load(Ordering::Acquire)
+    }
+
+    /// Whether writes must be synced before they are acknowledged.
+    #[inline]
+    pub fn is_strict(&self) -> bool {
+        self.strict.load(Ordering::Acquire)
+    }
+
+    /// Whether writes cannot be stored at present.
+    #[inline]
+    pub fn is_failing(&self) -> bool {
+        self.failing.load(Ordering::Relaxed)
+    }
+
+    /// A ticket for everything appended so far.
+    pub fn ticket(&self) -> Ticket {
+        self.state.lock().ticket
+    }
+
+    /// What a reply that depends on `ticket` is waiting for. Reads wait only for a sync that is about to succeed.
+    pub fn durability(&self, ticket: Ticket, is_write: bool) -> Durability {
+        self.state.lock().durability(ticket, is_write)
+    }
+
+    /// Whether `ticket` would survive a power failure.
+    pub fn is_synced(&self, ticket: Ticket) -> bool {
+        let state = self.state.lock();
+        state.phase == Phase::Live && state.synced.ticket >= ticket
+    }
+
+    /// The replication offset that would survive a power failure; `None` while the log is off or needs a base.
+    pub fn synced_offset(&self) -> Option<u64> {
+        let state = self.state.lock();
+        (state.phase == Phase::Live).then_some(state.synced.end)
+    }
+
+    /// The current state.
+    pub fn status(&self) -> Status {
+        self.state.lock().status()
+    }
+
+    fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        self.publish(&state);
+        result
+    }
+
+    fn publish(&self, state: &State) {
+        self.on.store(state.phase != Phase::Off, Ordering::Release);
+        self.strict.store(state.is_strict(), Ordering::Release);
+        self.failing.store(state.is_failing(), Ordering::Relaxed);
+        self.work.notify_one();
+        (self.notify)(Event::Progress);
+        if state.phase == Phase::Detached {
+            (self.notify)(Event::NeedsBase);
+        }
+    }
+}

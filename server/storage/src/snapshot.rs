@@ -1,0 +1,106 @@
+//! Snapshots: standard RDB files, with auxiliary fields that Redis and its tools skip.
+//!
+//! One field holds the [`Position`]. Another precedes each block of keys with its length and checksum, so that a loader
+//! can hand blocks to threads without parsing them, and can name the offset of any damage. Keys of slots in migration
+//! that the shard does not own are wrapped in a third field, which hides them from other readers.
+
+mod read;
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use nuthatch_engine::{Outline, RdbWriter};
+
+use crate::Position;
+pub use read::{Block, Origin, SnapshotReader};
+
+const VERSION: u64 = 1;
+const POSITION_FIELD: &[u8] = b"nuthatch-position";
+const BLOCK_FIELD: &[u8] = b"nuthatch-block";
+const HIDDEN_FIELD: &[u8] = b"nuthatch-hidden";
+
+const AUX: u8 = 0xFA;
+const LENGTH_32: u8 = 0x80;
+const LENGTH_64: u8 = 0x81;
+
+/// How many bytes of keys are buffered before they are written as blocks.
+const BLOCK_LEN: usize = 1 << 20;
+
+/// Writes a snapshot from the pieces that the engine hands out.
+#[derive(Debug)]
+pub struct SnapshotWriter<W> {
+    rdb: RdbWriter<W>,
+    has_fields: bool,
+    /// By database, and by whether they are hidden.
+    blocks: BTreeMap<(usize, bool), Vec<u8>>,
+    buffered: usize,
+}
+
+impl<W: Write> SnapshotWriter<W> {
+    /// Starts a file with these header fields. Without a position it is a plain RDB file, as replicas of Redis get.
+    pub fn new(
+        out: W,
+        outline: &Outline,
+        fields: &[(&str, &str)],
+        position: Option<&Position>,
+    ) -> io::Result<Self> {
+        let mut rdb = RdbWriter::new(out, outline, fields)?;
+        if let Some(Position { label, offset, complete }) = position {
+            let label: String = label.iter().map(|byte| format!("{byte:02x}")).collect();
+            rdb.put(
+                0,
+                &field(POSITION_FIELD, &format!("{VERSION} {offset} {} {label}", u8::from(*complete))),
+            )?;
+        }
+        Ok(Self { rdb, has_fields: position.is_some(), blocks: BTreeMap::new(), buffered: 0 })
+    }
+
+    /// Adds keys of a database. Hidden keys are only loaded by a cluster node, and are left out of a plain file.
+    pub fn put(&mut self, db: usize, keys: &[u8], hidden: bool) -> io::Result<()> {
+        if keys.len() >= BLOCK_LEN {
+            return self.write_block(db, keys, hidden);
+        }
+        self.blocks.entry((db, hidden)).or_default().extend_from_slice(keys);
+        self.buffered += keys.len();
+        if self.buffered >= BLOCK_LEN { self.write_buffered() } else { Ok(()) }
+    }
+
+    /// Ends the file; returns the output and the file's length.
+    pub fn finish(mut self) -> io::Result<(W, u64)> {
+        self.write_buffered()?;
+        self.rdb.finish()
+    }
+
+    fn write_buffered(&mut self) -> io::Result<()> {
+        self.buffered = 0;
+        let blocks = std::mem::take(&mut self.blocks);
+        blocks.into_iter().try_for_each(|((db, hidden), keys)| self.write_block(db, &keys, hidden))
+    }
+
+    fn write_block(&mut self, db: usize, keys: &[u8], hidden: bool) -> io::Result<()> {
+        if self.has_fields {
+            let text = format!("{} {} {}", keys.len(), crc32fast::hash(keys), u8::from(hidden));
+            let mut prefix = field(BLOCK_FIELD, &text);
+            if hidden {
+                prefix.extend(field_prefix(HIDDEN_FIELD, keys.len() as u64));
+            }
+            self.rdb.put(db, &prefix)?;
+        } else if hidden {
+            return Ok(());
+        }
+        self.rdb.put(db, keys)
+    }
+}
+
+fn field(name: &[u8], value: &str) -> Vec<u8> {
+    [&field_prefix(name, value.len() as u64), value.as_bytes()].concat()
+}
+
+/// An auxiliary field up to its value. The name is shorter than 64 bytes.
+fn field_prefix(name: &[u8], value_len: u64) -> Vec<u8> {
+    let head = [AUX, name.len() as u8];
+    match u32::try_from(value_len) {
+        Ok(len) => [&head, name, &[LENGTH_32], &len.to_be_bytes()].concat(),
+        Err(_) => [&head, name, &[LENGTH_64], &value_len.to_be_bytes()].concat(),
+    }
+}
