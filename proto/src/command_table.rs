@@ -347,6 +347,7 @@ pub enum NodeCommand {
     XGroupHelp,
     XInfoHelp,
     // Replication and files.
+    BgRewriteAof,
     BgSave,
     LastSave,
     PSync,

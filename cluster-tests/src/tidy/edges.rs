@@ -84,6 +84,12 @@ const ROOMS: &[Room] = &[
         why: "scripts reach keys only through their host",
     },
     Room {
+        name: "nuthatch-storage",
+        ours: &["nuthatch-proto", "nuthatch-engine"],
+        others: None,
+        why: "the data files need no running node and know no cluster",
+    },
+    Room {
         name: "nuthatch-node",
         ours: &[
             "nuthatch-proto",
@@ -91,6 +97,7 @@ const ROOMS: &[Room] = &[
             "nuthatch-cluster",
             "nuthatch-config",
             "nuthatch-lua",
+            "nuthatch-storage",
             "nuthatch-client",
         ],
         others: None,
@@ -117,6 +124,7 @@ const ROOMS: &[Room] = &[
             "nuthatch-config",
             "nuthatch-lua",
             "nuthatch-node",
+            "nuthatch-storage",
         ],
         others: None,
         why: "fuzz targets call the server's parsers",

@@ -9,6 +9,7 @@ mod dev;
 mod durability;
 mod following_redis;
 mod large_requests;
+mod persistence;
 mod stopping;
 
 use nuthatch_harness::{Server, eventually};

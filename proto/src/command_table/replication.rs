@@ -13,6 +13,11 @@ const fn node(name: &'static str, command: NodeCommand, arity: i8) -> CommandSpe
 }
 
 pub(super) const ROWS: &[CommandSpec] = &[
+    node("bgrewriteaof", NodeCommand::BgRewriteAof, 1)
+        .flags(&[ADMIN, NOSCRIPT, NO_ASYNC_LOADING])
+        .since("1.0.0")
+        .cost("O(1)")
+        .about("Starts rewriting the append log in the background."),
     node("bgsave", NodeCommand::BgSave, -1)
         .flags(&[ADMIN, NOSCRIPT, NO_ASYNC_LOADING])
         .since("1.0.0")

@@ -8,6 +8,7 @@ mod classes;
 mod error;
 mod kind;
 mod options;
+mod persistence;
 pub mod reference;
 mod rewrite;
 mod settings;
@@ -28,6 +29,7 @@ pub use self::error::ConfigError;
 pub use self::error::SetError;
 pub use self::kind::parse_memory;
 use self::options::{Change, Effect, OptionId, Shown};
+pub use self::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};
 pub use self::settings::{
     ClusterSettings, LatencySettings, LogLevel, OutputLimit, Permission, ReplicationSettings, Settings,
     SlowlogSettings,

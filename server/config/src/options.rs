@@ -6,6 +6,7 @@
 
 mod observation;
 mod own;
+mod persistence;
 mod redis;
 mod replication;
 mod values;
@@ -141,7 +142,7 @@ impl OptionSpec {
 static ROWS: LazyLock<Vec<&'static OptionSpec>> = LazyLock::new(|| {
     let own =
         own::OPTIONS.iter().chain(&values::OPTIONS).chain(&observation::OPTIONS).chain(&replication::OPTIONS);
-    own.chain(&redis::OPTIONS).collect()
+    own.chain(persistence::OPTIONS).chain(&redis::OPTIONS).collect()
 });
 
 /// The place of an option in the table.

@@ -44,8 +44,12 @@ fn rewritten(text: &str, values: &Values) -> String {
             None => lines.push(original.to_owned()),
         }
     }
+    // An empty `save` turns off the save points that loading a snapshot would turn on.
+    let matters = |id: OptionId| {
+        values.get(id) != id.spec().default || (id.spec().name == "save" && values.is_given(id))
+    };
     let added: Vec<_> = options::all()
-        .filter(|id| !written.contains(id) && values.get(*id) != id.spec().default)
+        .filter(|id| !written.contains(id) && matters(*id))
         .map(|id| line(id, values))
         .collect();
     if !added.is_empty() {

@@ -13,6 +13,8 @@ use nuthatch_engine::{Eviction, Tuning};
 
 use nuthatch_engine::Classes;
 
+use crate::persistence::PersistenceSettings;
+
 /// What a slow reader's connection may hold before it is closed (`client-output-buffer-limit`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OutputLimit {
@@ -246,6 +248,8 @@ pub struct Settings {
     pub dbfilename: String,
     /// After how many seconds it is written if there were so many changes (`save`).
     pub save_points: Vec<(u64, u64)>,
+    /// What concerns the append log, failed saves and shutdown.
+    pub persistence: PersistenceSettings,
     /// What concerns the cluster.
     pub cluster: ClusterSettings,
 }

@@ -25,20 +25,25 @@ use crate::source::Line;
 /// How far the port for nodes is from the port for clients.
 const CLUSTER_PORT_OFFSET: u16 = 10_000;
 
-/// A value for every option.
+/// A value for every option; `None` where it was not given.
 #[derive(Debug, Clone)]
-pub(crate) struct Values(Vec<String>);
+pub(crate) struct Values(Vec<Option<String>>);
 
 impl Default for Values {
     fn default() -> Self {
-        Self(options::all().map(|id| id.spec().default.to_owned()).collect())
+        Self(options::all().map(|_| None).collect())
     }
 }
 
 impl Values {
     /// An option's value.
     pub(crate) fn get(&self, id: OptionId) -> &str {
-        &self.0[id.index()]
+        self.0[id.index()].as_deref().unwrap_or(id.spec().default)
+    }
+
+    /// Whether the option was set, even if to its default.
+    pub(crate) fn is_given(&self, id: OptionId) -> bool {
+        self.0[id.index()].is_some()
     }
 
     /// Sets an option; the error says what is wrong with the value.
@@ -46,7 +51,7 @@ impl Values {
         let value = id.spec().kind.normalize(value, self.get(id))?;
         // Several lines of users or of renamed commands add up: one that protects is not undone by the next.
         if id.spec().shown != Shown::Never || self.mend(id).is_none() {
-            self.0[id.index()] = value;
+            self.0[id.index()] = Some(value);
         }
         Ok(())
     }
@@ -66,7 +71,7 @@ impl Values {
             let path = fs::canonicalize(self.get(id)).ok();
             // One that is no text stays as it was given.
             if let Some(path) = path.and_then(|path| path.into_os_string().into_string().ok()) {
-                self.0[id.index()] = path;
+                self.0[id.index()] = Some(path);
             }
         }
     }
@@ -99,7 +104,7 @@ impl Values {
         self.text(name).parse::<i128>().ok().and_then(|n| n.try_into().ok()).unwrap_or_default()
     }
 
-    fn yes(&self, name: &'static str) -> bool {
+    pub(crate) fn yes(&self, name: &'static str) -> bool {
         self.text(name) == "yes"
     }
 
@@ -177,6 +182,7 @@ impl Values {
             latency: self.latency(),
             replication,
             dbfilename: self.text("dbfilename").to_owned(),
+            persistence: self.persistence()?,
             save_points: save_points(self.text("save")),
             cluster,
         })

@@ -236,6 +236,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::Sync | C::PSync => return replication::sync(&call, reply),
         C::ReplConf => replication::replconf(call, reply),
         C::Save => return persistence::save(&call, reply),
+        C::BgRewriteAof => persistence::bgrewriteaof(&call, reply),
         C::BgSave => persistence::bgsave(&call, reply),
         C::LastSave => persistence::lastsave(&call, reply),
         C::Role => replication::role(call, reply),

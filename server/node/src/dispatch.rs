@@ -121,6 +121,8 @@ pub(crate) struct Batch<'a> {
     insync: bool,
     /// Whether too few replicas are in sync for that.
     short: bool,
+    /// The error for writes while they cannot be stored.
+    disk_error: Option<&'static str>,
     /// Whether there was no room for more data when the script began that runs.
     out_of_memory: bool,
     /// Whether slots were being handed over when the running script or transaction began. No gate shuts while it runs.
@@ -151,11 +153,12 @@ impl<'a> Batch<'a> {
         let view = thread.node.cluster.as_ref().map(MetadataHandle::view);
         let reign = view.as_ref().map(|view| &view.replication.reign);
         let insync = reign.is_some_and(|reign| reign.is_insync(session.durability));
-        engine.ledger.open(reign.and_then(|reign| reign.stake(insync)));
+        engine.ledger.open(reign.and_then(|reign| reign.stake(insync)), thread.node.feed.disk().is_logging());
         let replies_max = pushes::most(&engine.settings.output_limits, session.client.class());
         let limited = is_limited(&thread.node, view.as_deref(), insync);
         Self {
             limited,
+            disk_error: guard::disk_error(&thread.node, &engine.settings),
             insync,
             short: insync && reign.is_some_and(Reign::is_short),
             thread,
@@ -193,7 +196,7 @@ impl<'a> Batch<'a> {
                 .fill(buffer, *start, self.decoder, &limits, |slot, key| engine.prefetch(db, slot, key));
             prefetch(engine, db, buffer, window);
             let feed = &self.thread.node.feed;
-            if feed.is_logged() {
+            if feed.is_recorded() {
                 feed.log.look_ahead(window.requests().iter().map(|request| request.slot));
             }
             if let Some(turn) = self.run_window(buffer, start, window, replies) {
@@ -400,8 +403,7 @@ impl<'a> Batch<'a> {
         args: Args<'_>,
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Flow> {
-        let guarded = self.engine.settings.is_guarded || self.short;
-        (guarded && self.is_guarded_against(spec, args, reply)).then_some(Flow::Done)
+        (self.is_guarded() && self.is_guarded_against(spec, args, reply)).then_some(Flow::Done)
     }
 
     /// Runs a command on data while nothing but a guard can speak against it. What [`Self::run_one`] comes to for one.
@@ -459,6 +461,7 @@ impl<'a> Batch<'a> {
                 self.engine.no_touch = self.session.no_touch;
                 if command == NodeCommand::ConfigSet {
                     self.engine.refresh(node);
+                    self.disk_error = guard::disk_error(node, &self.engine.settings);
                 }
                 self.look_at_shard();
                 flow

@@ -33,8 +33,9 @@ pub mod command_line {
 /// The configuration of a node.
 pub mod config {
     pub use nuthatch_config::{
-        ClusterSettings, Config, ConfigError, LatencySettings, LogLevel, OutputLimit, Permission,
-        ReplicationSettings, Request, Settings, SlowlogSettings, reference,
+        AppendFsync, ClusterSettings, Config, ConfigError, LatencySettings, LogLevel, OutputLimit,
+        Permission, PersistenceSettings, ReplicationSettings, Request, Settings, ShutdownOptions,
+        SlowlogSettings, reference,
     };
 }
 

@@ -6,6 +6,7 @@
 //! Start: sockets first, so that a taken port is known before anything else happens; then the parts; then the threads.
 //! Stop: no more connections, then the IO threads with the connections they have, then the rest.
 
+mod data;
 pub(crate) mod upkeep;
 
 use std::fs;
@@ -13,15 +14,17 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
 use nuthatch_config::{Config, Settings};
-use nuthatch_engine::{Engine, EngineOptions, Loaded};
+use nuthatch_engine::{Engine, EngineOptions};
 use nuthatch_proto::REDIS_VERSION;
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{AbortHandle, JoinSet};
 
+use self::data::Loading;
 use crate::clients::pubsub::Pubsub;
 use crate::cluster::control::settings::control_options;
 use crate::cluster::control::{self, Control, ControlError};
@@ -30,12 +33,11 @@ use crate::effects::feed::Feed;
 use crate::net::io_thread::IoThread;
 use crate::net::listener;
 use crate::net::listener::Listener;
-use crate::ops::shutdown::{self, Wish};
-use crate::ops::{import, save};
+use crate::ops::shutdown;
+use crate::ops::{append_log, import, save};
 use crate::redis_link;
 use crate::state::Node;
-use crate::storage::persistence::{self, CannotLoad};
-use crate::storage::snapshot;
+use crate::storage::load::CannotLoad;
 use crate::sys::clock::{self};
 use crate::sys::memory::{self};
 use crate::sys::{huge_pages, limits, start_pages};
@@ -96,6 +98,7 @@ pub enum StartError {
 pub struct Prepared {
     node: Arc<Node>,
     control: Option<Control>,
+    loading: Loading,
     listeners: Vec<std::net::TcpListener>,
     unix: Option<UnixSocket>,
 }
@@ -149,18 +152,19 @@ impl Prepared {
         } else {
             None
         };
-        snapshot::clear(&settings.dir);
         let startup_memory = memory::used();
-        let loaded = if settings.cluster.enabled {
-            Loaded::default()
-        } else {
-            persistence::load(&engine, &settings.dir.join(&settings.dbfilename))?
-        };
         drop(settings);
         let handle = control.as_ref().map(Control::handle);
-        let node = Node::new(config, engine, pubsub, feed, handle, loaded, startup_memory)?;
+        let node = Arc::new(Node::new(config, engine, pubsub, feed, handle, startup_memory)?);
         node.listening.set(&listeners)?;
-        Ok(Self { node: Arc::new(node), control, listeners, unix })
+        announce(&node.config);
+        match Loading::start(&node) {
+            Ok(loading) => Ok(Self { node, control, loading, listeners, unix }),
+            Err(error) => {
+                control.into_iter().for_each(Control::stop);
+                Err(error)
+            }
+        }
     }
 
     /// What the node's threads share.
@@ -176,7 +180,7 @@ impl Prepared {
 
     /// Serves until the node is asked to end, by a signal, by SHUTDOWN or by [`Node::stop`].
     pub fn run(self) -> Result<(), StartError> {
-        let Self { node, control, listeners, unix } = self;
+        let Self { node, control, loading, listeners, unix } = self;
         let settings = Arc::clone(&node.config.settings());
         if let Some(path) = &settings.pidfile {
             // Redis goes on without it, too: Debian's configuration names a directory that only its service makes.
@@ -185,36 +189,55 @@ impl Prepared {
             }
         }
         let (scripts, script_thread) = script_thread::start(Arc::clone(&node))?;
-        let link = redis_link::start(Arc::clone(&node))?;
+        let feed = Arc::clone(&node.feed);
+        let syncer =
+            thread::Builder::new().name("nuthatch-fsync".to_owned()).spawn(move || feed.disk().log.run())?;
         let started: Vec<_> = (0..settings.io_threads)
             .map(|index| IoThread::start(index, Arc::clone(&node), scripts.clone()))
             .collect::<io::Result<_>>()?;
         drop(scripts);
         let (threads, handles): (Vec<_>, Vec<_>) = started.into_iter().unzip();
-        announce(&node.config);
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let threads = Arc::new(threads);
         start_pages::give_back();
-        let served = runtime.block_on(serve(&node, listeners, unix.as_ref(), &threads));
+        let (served, link) = runtime.block_on(async {
+            tokio::join!(serve(&node, listeners, unix.as_ref(), &threads), become_ready(&node, loading))
+        });
         // Whoever waits for a script to end would wait for good.
         node.scripts.running.stop();
         served?;
         // No more connections are accepted; dropping the threads' queues ends them.
         drop(runtime);
         drop(threads);
-        for handle in handles.into_iter().chain([link]).chain(script_thread::ended(script_thread)) {
+        let (link, started) = link.map_or_else(|error| (None, Err(error)), |link| (link, Ok(())));
+        let script_thread = script_thread::ended(script_thread);
+        let scripts_ended = script_thread.is_some();
+        for handle in handles.into_iter().chain(link).chain(script_thread) {
             if handle.join().is_err() {
                 tracing::error!("An IO thread panicked");
             }
         }
         control.into_iter().for_each(Control::stop);
+        let closed = data::close(&node, scripts_ended);
+        let _ = syncer.join();
         if let Some(path) = &settings.pidfile {
             // Somebody may have removed it.
             let _ = fs::remove_file(path);
         }
+        started.and(closed)?;
         tracing::info!("Nuthatch is now ready to exit, bye bye...");
         Ok(())
     }
+}
+
+/// Waits for the data to load, then starts the link to a primary, which may replace it. Stops the node if either fails.
+async fn become_ready(node: &Arc<Node>, loading: Loading) -> Result<Option<JoinHandle<()>>, StartError> {
+    if !loading.finish(node).await.inspect_err(|_| node.stop())? {
+        return Ok(None);
+    }
+    let link = redis_link::start(Arc::clone(node)).inspect_err(|_| node.stop())?;
+    tracing::info!("Ready to accept connections tcp");
+    Ok(Some(link))
 }
 
 fn listen(
@@ -264,10 +287,13 @@ async fn serve(
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     // Heard and passed over, as by Redis: the terminal that a node was started from may close.
     let _hangup = signal(SignalKind::hangup())?;
+    // A write beyond the limit of file size then fails like one to a full disk, and does not kill the process.
+    let _file_too_large = signal(SignalKind::from_raw(libc::SIGXFSZ))?;
     let mut accepting = accept(node, listeners, unix, threads)?;
     let mut tasks = JoinSet::new();
     let watched = Arc::clone(node);
     tasks.spawn(async move { upkeep::watch(&watched).await });
+    tasks.spawn(append_log::run(Arc::clone(node)));
     tasks.spawn(save::run(Arc::clone(node)));
     if let Some(handle) = &node.cluster {
         let (pubsub, views) = (Arc::clone(&node.pubsub), handle.subscribe());
@@ -276,9 +302,9 @@ async fn serve(
     }
     let mut obeying: Option<AbortHandle> = None;
     loop {
-        let signal = tokio::select! {
-            _ = terminate.recv() => "SIGTERM",
-            _ = interrupt.recv() => "SIGINT",
+        let (signal, wish) = tokio::select! {
+            _ = terminate.recv() => ("SIGTERM", node.config.settings().persistence.on_sigterm),
+            _ = interrupt.recv() => ("SIGINT", node.config.settings().persistence.on_sigint),
             () = node.stopped() => break,
             listeners = node.listening.moved() => {
                 // What accepted before ends, and closes its sockets.
@@ -292,7 +318,7 @@ async fn serve(
         tracing::info!("Received {signal} scheduling shutdown...");
         // Clients are accepted meanwhile: if the data cannot be saved, the node goes on.
         if obeying.as_ref().is_none_or(AbortHandle::is_finished) {
-            let ending = shutdown::end(Arc::clone(node), Wish::default());
+            let ending = shutdown::end(Arc::clone(node), wish);
             obeying = Some(tasks.spawn(async move { _ = ending.await }));
         }
     }
@@ -320,5 +346,4 @@ fn announce(config: &Config) {
     }
     let mode = if settings.cluster.enabled { "cluster" } else { "standalone" };
     tracing::info!(version = env!("CARGO_PKG_VERSION"), redis_version = REDIS_VERSION, %mode, port = settings.port, io_threads = settings.io_threads, "Nuthatch is running");
-    tracing::info!("Ready to accept connections tcp");
 }

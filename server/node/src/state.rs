@@ -13,10 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use nuthatch_config::Config;
-use nuthatch_engine::{Engine, Loaded};
+use nuthatch_engine::Engine;
 use nuthatch_lua::Scripts;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
+use nuthatch_storage::Position;
 use tokio::sync::watch;
 
 use self::role::{Primary, Role};
@@ -28,7 +29,7 @@ use crate::clients::pubsub::Pubsub;
 use crate::cluster::control::MetadataHandle;
 use crate::effects::feed::Feed;
 use crate::storage::persistence::Persistence;
-use crate::storage::snapshot::Snapshots;
+use crate::storage::snapshot::{Contents, Snapshots};
 use crate::sys::clock::{self, random_id};
 use crate::sys::freeing::Freeing;
 use crate::sys::memory::Peak;
@@ -84,7 +85,6 @@ impl Node {
         pubsub: Arc<Pubsub>,
         feed: Arc<Feed>,
         cluster: Option<MetadataHandle>,
-        loaded: Loaded,
         startup_memory: u64,
     ) -> io::Result<Self> {
         let role = Role::new(random_id()?, cluster.is_some());
@@ -113,7 +113,7 @@ impl Node {
             active_expire: AtomicBool::new(true),
             feed,
             role,
-            persistence: Persistence::new(loaded),
+            persistence: Persistence::new(),
             snapshots,
             pause,
             peak: Peak::default(),
@@ -135,10 +135,19 @@ impl Node {
         self.cluster.as_ref().is_none_or(|cluster| cluster.view().standing.serves())
     }
 
-    /// The slots that belong in a snapshot taken now. Copies of other shards' slots may be partial or stale.
-    pub(crate) fn visible_slots(&self) -> impl Fn(Slot) -> bool + use<> {
-        let view = self.cluster.as_ref().map(MetadataHandle::view);
-        move |slot| view.as_ref().is_none_or(|view| view.shows(slot))
+    /// What belongs in a snapshot taken now.
+    pub(crate) fn snapshot_contents(&self, position: Option<Position>) -> Contents {
+        let Some(view) = self.cluster.as_ref().map(MetadataHandle::view) else {
+            return Contents { position, ..Contents::default() };
+        };
+        let hidden = Slot::all().map(|slot| !view.shows(slot)).collect();
+        let served = Slot::all().filter(|&slot| view.served.has(slot) && self.engine.serves(slot));
+        Contents { position, hidden, served: Some(served.collect()) }
+    }
+
+    /// How many changes the data has seen, from clients and from other nodes.
+    pub(crate) fn changes(&self) -> u64 {
+        self.telemetry.sums().effects + self.feed.log.received()
     }
 
     /// The time by which keys expire now.

@@ -2,5 +2,7 @@
 //!
 //! When to save is decided further up, in `ops`.
 
+pub(crate) mod load;
 pub(crate) mod persistence;
+pub(crate) mod rewrites;
 pub(crate) mod snapshot;

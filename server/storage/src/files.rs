@@ -33,11 +33,6 @@ impl TempFile {
         self.0.as_file()
     }
 
-    /// Removes the name and keeps the contents open.
-    pub fn into_file(self) -> File {
-        self.0.into_file()
-    }
-
     /// Atomically and durably replaces `path`, which is in the same directory.
     pub fn persist(self, path: &Path) -> io::Result<()> {
         self.file().sync_all()?;

@@ -35,6 +35,12 @@ pub struct LoadProgress {
 }
 
 impl LoadProgress {
+    /// How many bytes have been read, and how many there are.
+    pub fn bytes(&self) -> (u64, u64) {
+        let total = self.total.load(Relaxed);
+        (self.read.load(Relaxed).min(total), total)
+    }
+
     /// Opens a buffered file whose reads are counted and can be cancelled.
     pub fn open(&self, path: &Path) -> io::Result<impl Read + Seek + use<'_>> {
         Ok(BufReader::with_capacity(READ_BUFFER, Counted { file: File::open(path)?, progress: self }))

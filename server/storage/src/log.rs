@@ -16,6 +16,7 @@ mod segment;
 mod state;
 
 use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Condvar, Mutex};
@@ -173,6 +174,17 @@ impl AppendLog {
         let mut directory = self.directory.lock();
         self.detach();
         directory.take().map_or(Ok(()), |directory| files::set_aside(directory.path()))
+    }
+
+    /// To be called after a snapshot was saved. If the log is off, files in `path` are older than that snapshot, and are set
+    /// aside so that a later start with the log on does not return to them.
+    pub fn retire(&self, path: &Path) -> io::Result<()> {
+        let mut directory = self.directory.lock();
+        if self.is_on() || !Directory::has_log(path) {
+            return Ok(());
+        }
+        *directory = None;
+        files::set_aside(Directory::open(path)?.path())
     }
 
     /// Changes when the log is synced. Leaving [`Fsync::Always`] takes effect once the files say so.

@@ -59,18 +59,18 @@ fn no_more_comes_than_evicting_makes_room_for() {
 fn a_snapshot_has_only_the_keys_that_a_node_serves() {
     let [source, target] = all_and_nothing();
     let saved = |node: &Server| {
-        let mut bytes = 0;
         node.ok("SAVE");
-        node.change_file("dump.rdb", |file| bytes = file.len());
-        bytes
+        let mut reader = Server::stopped(nuthatch_harness::Kind::Standalone, crate::SERVER, &[]);
+        std::fs::copy(node.dir().join("dump.rdb"), reader.dir().join("dump.rdb")).expect("it was saved");
+        reader.restart();
+        reader.command("DBSIZE")
     };
-    let empty = saved(&target);
     send_slowly(&source, &target);
     eventually("a key has come", || target.command("DEBUG HIDDEN-KEYS") != "0");
-    assert!(saved(&target) < empty + 20 && saved(&source) > empty + 1_000);
+    assert!(saved(&target) == "0" && saved(&source) != "0");
     source.ok("CONFIG SET cluster-migration-max-rate 0");
     eventually("it has gone", || source.command("EXISTS a").starts_with("MOVED"));
-    assert!(saved(&source) < empty + 20);
+    assert_eq!(saved(&source), "0");
 }
 
 /// It had the topology before the records, and showed the list as it grew.

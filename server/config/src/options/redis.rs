@@ -14,9 +14,6 @@ const MEMORY: Kind = Kind::Memory(0);
 const TEXT: Kind = Kind::Text;
 const WORDS: Kind = Kind::Words;
 
-/// How a signal shuts the server down.
-const SIGNAL: &[&str] = &["default", "save", "nosave", "now", "force"];
-
 /// What to do without TLS.
 const NO_TLS: &str = "remove the option and put a TLS proxy or tunnel in front of the node";
 
@@ -24,7 +21,7 @@ const NO_TLS: &str = "remove the option and put a TLS proxy or tunnel in front o
 const NO_USERS: &str = "remove the option and use requirepass instead of ACL users";
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 106] = [
+pub(super) static OPTIONS: [OptionSpec; 96] = [
     kept("acl-pubsub-default", Kind::Word(&["allchannels", "resetchannels"]), "resetchannels"),
     kept("aclfile", TEXT, "").fixed().withheld(NO_USERS),
     kept("acllog-max-len", COUNT, "128"),
@@ -38,17 +35,10 @@ pub(super) static OPTIONS: [OptionSpec; 106] = [
     kept("activedefrag", BOOL, "no"),
     kept("activerehashing", BOOL, "yes"),
     kept("aof-disable-auto-gc", BOOL, "no"),
-    kept("aof-load-truncated", BOOL, "yes"),
     kept("aof-rewrite-incremental-fsync", BOOL, "yes"),
     kept("aof-timestamp-enabled", BOOL, "no"),
     kept("aof-use-rdb-preamble", BOOL, "yes"),
     kept("aof_rewrite_cpulist", TEXT, "").fixed(),
-    kept("appenddirname", TEXT, "appendonlydir").fixed(),
-    kept("appendfilename", TEXT, "appendonly.aof").fixed(),
-    kept("appendfsync", Kind::Word(&["everysec", "always", "no"]), "everysec"),
-    kept("appendonly", BOOL, "no"),
-    kept("auto-aof-rewrite-min-size", MEMORY, "67108864"),
-    kept("auto-aof-rewrite-percentage", INT, "100"),
     kept("bgsave_cpulist", TEXT, "").fixed(),
     kept("bio_cpulist", TEXT, "").fixed(),
     kept("cluster-allow-reads-when-down", BOOL, "no"),
@@ -100,10 +90,7 @@ pub(super) static OPTIONS: [OptionSpec; 106] = [
     kept("replica-lazy-flush", BOOL, "no").alias("slave-lazy-flush"),
     kept("sanitize-dump-payload", Kind::Word(&["no", "yes", "clients"]), "no"),
     kept("server_cpulist", TEXT, "").fixed(),
-    kept("shutdown-on-sigint", Kind::Flags(SIGNAL), "default"),
-    kept("shutdown-on-sigterm", Kind::Flags(SIGNAL), "default"),
     kept("socket-mark-id", Kind::Integer(0, 4294967295), "0").fixed(),
-    kept("stop-writes-on-bgsave-error", BOOL, "yes"),
     kept("syslog-enabled", BOOL, "no").fixed(),
     kept(
         "syslog-facility",

@@ -8,15 +8,7 @@ use super::{INT, Kind, OptionSpec, PORT, works};
 const SECONDS: Kind = Kind::Integer(1, i32::MAX as u64);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 26] = [
-    works("dbfilename", Kind::FileName, "dump.rdb", "Name of the snapshot file in `dir`.").protected(),
-    works(
-        "save",
-        Kind::Save,
-        "",
-        "Save points of a standalone node: save after `seconds` if there were at least `changes` \
-         writes. Empty: never.",
-    ),
+pub(super) static OPTIONS: [OptionSpec; 24] = [
     works("repl-ping-replica-period", SECONDS, "10", "Seconds between PINGs to replicas.")
         .alias("repl-ping-slave-period"),
     works(

@@ -13,6 +13,7 @@ use super::{Call, Deferral, Flow, SYNTAX_ERROR, text};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::control::settings::{cluster_announce, cluster_rules};
 use crate::cluster::metadata::announce::InvalidAnnounce;
+use crate::ops::append_log;
 use crate::state::Node;
 use crate::sys::limits;
 use crate::telemetry::log;
@@ -94,6 +95,7 @@ fn apply(node: &Node) {
     let settings = node.config.settings();
     log::set_level(settings.loglevel);
     node.clients.configure(&settings);
+    append_log::reconfigure(node);
     node.engine.tune(settings.tuning);
     node.pubsub.set_classes(settings.notice_classes);
     if let Some(cluster) = &node.cluster {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use nuthatch_config::parse_memory;
 use nuthatch_engine::Engine;
-use nuthatch_engine::{Context, NoEffects, Rng, Stats};
+use nuthatch_engine::{Context, EffectSink, NoEffects, Rng, Stats};
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::glob::{Case, matches};
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 
 use super::cluster::Change;
 use super::{Call, Deferral, Flow, text, wrong_subcommand};
+use crate::state::role::LOADING;
 
 /// Beyond this a sleep is a mistake.
 const SLEEP_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -95,6 +96,7 @@ pub(super) fn run(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
                 "ERR Not allowed on a replica or a node with replicas: this command is not replicated",
             );
         }
+        (b"reload" | b"populate", _) if call.node.role.is_loading() => reply.error(LOADING),
         (b"reload", _) => return super::persistence::reload(&call, reply),
         (b"object", 3..) => object(&call, reply),
         (b"sdslen", 3) => lengths(&call, reply),
@@ -173,9 +175,21 @@ pub(crate) fn sleep_here(args: Args<'_>, reply: &mut ReplyWriter<'_>) {
 
 /// Asks the engine for something about a key, which is no use of the key; its reply in RESP.
 fn ask(call: &Call<'_>, command: DataCommand, words: &[&[u8]], key: &[u8]) -> Vec<u8> {
+    run_on_key(call, &NoEffects, command, words, key)
+}
+
+fn run_on_key(
+    call: &Call<'_>,
+    effects: &dyn EffectSink,
+    command: DataCommand,
+    words: &[&[u8]],
+    key: &[u8],
+) -> Vec<u8> {
     let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-    let mut cx = Context::new(call.now, &NoEffects, &mut stats, &mut rng);
+    let mut cx = Context::new(call.now, effects, &mut stats, &mut rng);
     cx.no_touch = true;
+    // Replicas and the append log would not hear of a removal.
+    cx.keep_expired = !effects.listens();
     let args: OwnedArgs = words.iter().collect();
     let mut out = Vec::new();
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);

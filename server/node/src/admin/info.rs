@@ -9,6 +9,7 @@
 mod activity;
 mod commands;
 mod memory;
+mod persistence;
 mod replication;
 mod state;
 pub(crate) mod system;
@@ -70,7 +71,7 @@ pub(super) fn info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
             Section::Server => state::server(&mut page, &call),
             Section::Clients => state::clients(&mut page, &call),
             Section::Memory => memory::memory(&mut page, &call),
-            Section::Persistence => state::persistence(&mut page, &call),
+            Section::Persistence => persistence::persistence(&mut page, &call),
             Section::Stats => activity::stats(&mut page, &call),
             Section::Replication => replication::replication(&mut page, &call),
             Section::Cpu => activity::cpu(&mut page),

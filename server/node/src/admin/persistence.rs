@@ -1,10 +1,7 @@
-//! SAVE, BGSAVE and LASTSAVE, DEBUG RELOAD, and SHUTDOWN where that takes time.
+//! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE, DEBUG RELOAD, and SHUTDOWN where that takes time.
 //!
 //! What takes long runs on a thread of its own, and only the client that asked for it waits. The right to write the file is
 //! claimed before a command is deferred, so that two never write it at once and the second is told so.
-//!
-//! A node of a cluster writes a file when it is asked to, as a backup of its slots. It loads none when it starts, and so
-//! none is written unasked: after a restart that would put an empty one in the place of the backup.
 //!
 //! Neighbours: `persistence` writes and loads the file, `info` says how that went.
 
@@ -14,10 +11,11 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::task::{spawn_blocking, spawn_local};
 
 use super::{Call, Deferral, Flow, SYNTAX_ERROR};
+use crate::ops::append_log;
 use crate::ops::save::{self, Purpose};
 use crate::ops::shutdown::{self, Wish};
 use crate::state::Node;
-use crate::storage::persistence;
+use crate::storage::load;
 
 const BUSY: &str = "ERR Background save already in progress";
 
@@ -33,8 +31,8 @@ pub(super) fn save(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
 pub(super) async fn saved(node: &Arc<Node>, reply: &mut ReplyWriter<'_>) {
     let saver = Arc::clone(node);
     match spawn_blocking(move || save::save(&saver, Purpose::Command)).await {
-        Ok(true) => reply.ok(),
-        Ok(false) | Err(_) => reply.error("ERR"),
+        Ok(Ok(())) => reply.ok(),
+        Ok(Err(_)) | Err(_) => reply.error("ERR"),
     }
 }
 
@@ -50,6 +48,18 @@ pub(super) fn bgsave(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
         reply.simple("Background saving scheduled");
     } else {
         reply.simple("Background saving started");
+    }
+}
+
+pub(super) fn bgrewriteaof(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
+    if call.node.persistence.rewrites.lock().began.is_some() {
+        return reply.error("ERR Background append only file rewriting already in progress");
+    }
+    append_log::request_rewrite(call.node);
+    if call.session.executing || call.node.persistence.record().began.is_some() {
+        reply.simple("Background append only file rewriting scheduled");
+    } else {
+        reply.simple("Background append only file rewriting started");
     }
 }
 
@@ -88,11 +98,11 @@ fn parse_reload(args: Args<'_>) -> Option<(bool, bool)> {
 pub(super) async fn reloaded(node: &Arc<Node>, save: bool, flush: bool, reply: &mut ReplyWriter<'_>) {
     let node = Arc::clone(node);
     let work = move || {
-        if save && !save::save(&node, Purpose::Command) {
+        if save && save::save(&node, Purpose::Command).is_err() {
             return Err("ERR");
         }
         let settings = Arc::clone(&node.config.settings());
-        persistence::reload(&node.engine, settings.dir.join(&settings.dbfilename), flush).map_err(|error| {
+        load::reload(&node.engine, &node.feed, &settings.dump_path(), flush).map_err(|error| {
             tracing::warn!(%error, "DEBUG RELOAD failed");
             "ERR Error trying to load the RDB dump, check server logs."
         })

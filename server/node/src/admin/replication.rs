@@ -61,6 +61,9 @@ pub(super) fn replconf(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
                 let offset = parse_integer(value).and_then(|offset| u64::try_from(offset).ok());
                 if let (Some(follower), Some(offset)) = (follower, offset) {
                     follower.acknowledge(offset, call.now);
+                    let has_fack = options.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"fack"));
+                    let synced = options.get(3).filter(|_| has_fack).and_then(parse_integer);
+                    *follower.synced.lock() = synced.and_then(|offset| u64::try_from(offset).ok());
                 }
                 return;
             }

@@ -5,8 +5,7 @@
 //! A write of a cluster counts as replicated when every member of the in-sync set has it: then no failover loses it, and before
 //! that one might, however many replicas have it already.
 //!
-//! There is no append-only file, and replicas do not tell of theirs: WAITAOF refuses to wait for this node's, and waits for
-//! those of others until the time is over, or for good.
+//! WAITAOF has the append log synced at once, whatever `appendfsync` says, and counts the replicas that have synced theirs.
 
 use std::future::{Future, pending, poll_fn};
 use std::pin::pin;
@@ -16,6 +15,7 @@ use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_proto::ids::{ReplicationOffset, Timestamp};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
+use nuthatch_storage::Ticket;
 use tokio::time::{Instant, sleep};
 
 use super::{Call, Deferral, Flow};
@@ -35,6 +35,8 @@ const NOT_ON_REPLICAS: &str = "ERR WAIT cannot be used with replica instances. P
 
 const NO_AOF_ON_REPLICAS: &str = "ERR WAITAOF cannot be used with replica instances. Please also note that writes to \
                                   replicas are just local and are not propagated.";
+
+const AOF_IS_OFF: &str = "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
 
 /// Whether the data is another node's, which has replicas of its own to wait for.
 fn is_replica(node: &Node) -> bool {
@@ -57,7 +59,7 @@ fn parse_timeout(word: &[u8], now: Timestamp) -> Result<Option<Duration>, &'stat
 }
 
 /// What WAITAOF asks for, or the error that it asks for nothing.
-fn parse_aof(args: Args<'_>, now: Timestamp) -> Result<(i64, Option<Duration>), &'static str> {
+fn parse_aof(args: Args<'_>, now: Timestamp) -> Result<(bool, i64, Option<Duration>), &'static str> {
     let local = parse_integer(args.at(1)).ok_or("ERR value is not an integer or out of range")?;
     if !(0..=1).contains(&local) {
         return Err("ERR value is out of range, value must between 0 and 1");
@@ -65,10 +67,7 @@ fn parse_aof(args: Args<'_>, now: Timestamp) -> Result<(i64, Option<Duration>), 
     let replicas = parse_integer(args.at(2)).filter(|&replicas| replicas >= 0);
     let replicas = replicas.ok_or("ERR value is out of range, must be positive")?;
     let timeout = parse_timeout(args.at(3), now)?;
-    if local > 0 {
-        return Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
-    }
-    Ok((replicas, timeout))
+    Ok((local == 1, replicas, timeout))
 }
 
 /// A point up to which replicas have everything, or have not: those of Redis by the stream of commands, those of the same
@@ -76,6 +75,7 @@ fn parse_aof(args: Args<'_>, now: Timestamp) -> Result<(i64, Option<Duration>), 
 #[derive(Debug, Clone, Copy)]
 struct Point {
     stream: u64,
+    disk: Ticket,
     log: ReplicationOffset,
     /// What the copies' part rests on, if there are any.
     stake: Option<Stake>,
@@ -88,7 +88,7 @@ impl Point {
         let stake = node.cluster.as_ref().and_then(|cluster| cluster.replication().reign.stake(true));
         let stake = stake.filter(|stake| client.has_written_only_in(stake.reign));
         let stake = stake.map(|stake| Stake { offset: log, ..stake });
-        Self { stream: node.feed.offset(), log, stake }
+        Self { stream: node.feed.offset(), disk: node.feed.disk().log.ticket(), log, stake }
     }
 
     /// How many replicas have everything up to there.
@@ -98,6 +98,22 @@ impl Point {
             true => self.copies(node.cluster.as_ref()).unwrap_or(0),
             false => node.feed.acknowledged(self.stream),
         }
+    }
+
+    /// Whether this node has synced everything up to there to disk, and how many replicas have.
+    fn synced(self, node: &Node) -> (bool, usize) {
+        let replicas = match node.in_cluster() {
+            true => 0,
+            false => node.feed.synced(self.stream),
+        };
+        (node.feed.disk().log.is_synced(self.disk), replicas)
+    }
+
+    fn reply_synced(self, node: &Node, reply: &mut ReplyWriter<'_>) {
+        let (local, replicas) = self.synced(node);
+        reply.array(2);
+        reply.integer(local.into());
+        reply.count(replicas);
     }
 
     fn copies(self, cluster: Option<&MetadataHandle>) -> Option<usize> {
@@ -221,17 +237,16 @@ pub(super) fn begin_aof(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     match parse_aof(call.args, call.now) {
         _ if is_replica(call.node) => reply.error(NO_AOF_ON_REPLICAS),
         Err(error) => reply.error(error),
-        Ok((..=0, _)) => none_in_file(reply),
+        Ok((true, ..)) if !call.node.feed.disk().is_logging() => reply.error(AOF_IS_OFF),
+        Ok((false, 0, _)) => synced_now(call.node, &call.session.client, reply),
         Ok(_) => return Flow::Defer(Deferral::WaitAof),
     }
     Flow::Done
 }
 
-/// WAITAOF's reply: neither this node nor any replica has it in a file.
-pub(crate) fn none_in_file(reply: &mut ReplyWriter<'_>) {
-    reply.array(2);
-    reply.integer(0);
-    reply.integer(0);
+/// WAITAOF's reply without waiting.
+pub(crate) fn synced_now(node: &Node, client: &Client, reply: &mut ReplyWriter<'_>) {
+    Point::of(node, client, None).reply_synced(node, reply);
 }
 
 pub(super) async fn wait_aof(
@@ -242,11 +257,24 @@ pub(super) async fn wait_aof(
 ) -> Flow {
     match parse_aof(args, clock::now()) {
         Err(error) => reply.error(error),
-        Ok((_, timeout)) => {
-            if let Err(ended) = wait_until(node, client, timeout, pending(), || false).await {
+        Ok((local, replicas, timeout)) => {
+            let (disk, point) = (node.feed.disk(), Point::of(node, client, None));
+            if replicas > 0 && node.feed.is_on() {
+                node.feed.say(0, &[b"REPLCONF", b"GETACK", b"*"]);
+            }
+            let is_off = || local && !disk.is_logging();
+            let is_so = || {
+                let (here, there) = point.synced(node);
+                let has_replicas = i64::try_from(there).is_ok_and(|there| there >= replicas)
+                    || Point::is_past(node.cluster.as_ref(), client);
+                is_off() || ((here || !local) && has_replicas)
+            };
+            if let Err(ended) =
+                wait_until(node, client, timeout, async { _ = disk.sync().await }, is_so).await
+            {
                 return ended.tell(reply);
             }
-            none_in_file(reply);
+            if is_off() { reply.error(AOF_IS_OFF) } else { point.reply_synced(node, reply) }
         }
     }
     Flow::Done
@@ -278,12 +306,9 @@ mod tests {
             let args: OwnedArgs = words.split(' ').collect();
             parse_aof(args.as_args(), Timestamp(1000))
         };
-        assert_eq!(ask("WAITAOF 0 2 20"), Ok((2, Some(Duration::from_millis(20)))));
-        assert_eq!(ask("WAITAOF 0 0 0"), Ok((0, None)));
-        assert_eq!(
-            ask("WAITAOF 1 0 0"),
-            Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.")
-        );
+        assert_eq!(ask("WAITAOF 0 2 20"), Ok((false, 2, Some(Duration::from_millis(20)))));
+        assert_eq!(ask("WAITAOF 0 0 0"), Ok((false, 0, None)));
+        assert_eq!(ask("WAITAOF 1 0 0"), Ok((true, 0, None)));
         assert_eq!(ask("WAITAOF 2 0 0"), Err("ERR value is out of range, value must between 0 and 1"));
         assert_eq!(ask("WAITAOF x 0 0"), Err("ERR value is not an integer or out of range"));
         assert_eq!(ask("WAITAOF 0 -1 0"), Err("ERR value is out of range, must be positive"));

@@ -82,6 +82,7 @@ impl<'a> Batch<'a> {
             limited: false,
             insync: false,
             short: false,
+            disk_error: None,
             thread,
             session,
             decoder,

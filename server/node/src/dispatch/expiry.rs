@@ -50,7 +50,7 @@ fn between_commands<R>(thread: &Thread, work: impl FnOnce(&mut EngineSide) -> R)
     // Others are at work, or a script is: there will be another time.
     let _turn = thread.seat.try_turn()?;
     // Who has begun a pause waits for the turns that there were.
-    if node.pause.is_on(clock::now()) {
+    if node.pause.is_on(clock::now()) || !node.feed.disk().is_loaded() {
         return None;
     }
     scratch.engine.refresh(node);

@@ -1,22 +1,43 @@
-//! Commands that are refused because of the state of the server, whatever they are about: there is no memory left, or
-//! fewer replicas than `min-replicas-to-write` asks for, or than `cluster-min-insync` does of those in sync.
+//! Commands that are refused because of the state of the server, whatever they are about: the disk fails, there is no
+//! memory left, or fewer replicas than `min-replicas-to-write` asks for, or than `cluster-min-insync` does of those in sync.
 //!
 //! Without such a limit nothing is looked at. EXEC counts as what it would run; and while there is no memory, nothing more is
 //! queued, because what is queued needs some. The client of a command whose keys are served elsewhere hears where they are
 //! instead. What a transaction runs is not looked at again; what a script runs is, where it calls it.
 
+use nuthatch_config::Settings;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::{Batch, eviction};
+use crate::state::Node;
 use crate::sys::memory;
 
 /// No memory is left.
 pub(super) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 /// There are too few replicas.
-pub(super) const TOO_FEW_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
+const TOO_FEW_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
+
+const LOG_FAILS: &str =
+    "MISCONF Errors writing to the AOF file: writes are refused until the disk recovers. See the server log.";
+const SAVE_FAILS: &str = "MISCONF The last snapshot could not be saved: writes are refused until a save succeeds (stop-writes-on-bgsave-error). See the server log.";
+
+/// The error for writes, if they cannot be stored now.
+#[inline]
+pub(super) fn disk_error(node: &Node, settings: &Settings) -> Option<&'static str> {
+    if node.feed.disk().log.is_failing() {
+        return Some(LOG_FAILS);
+    }
+    (settings.persistence.stop_writes_on_save_error && node.persistence.has_failed()).then_some(SAVE_FAILS)
+}
 
 impl Batch<'_> {
+    /// Whether the state of the server may forbid a command.
+    #[inline]
+    pub(super) fn is_guarded(&self) -> bool {
+        self.engine.settings.is_guarded || self.short || self.disk_error.is_some()
+    }
+
     /// Refuses the command if the state of the server asks for it; whether it did.
     #[cold]
     pub(super) fn is_guarded_against(
@@ -30,9 +51,9 @@ impl Batch<'_> {
         true
     }
 
-    /// Whether fewer replicas follow, or are in sync, than writes ask for.
-    pub(super) fn lacks_replicas(&self) -> bool {
-        self.short || self.lacks_followers()
+    /// Why writes are refused: they cannot be stored, or too few replicas follow or are in sync.
+    pub(super) fn write_refusal(&self) -> Option<&'static str> {
+        self.disk_error.or_else(|| (self.short || self.lacks_followers()).then_some(TOO_FEW_REPLICAS))
     }
 
     fn lacks_followers(&self) -> bool {
@@ -50,7 +71,7 @@ impl Batch<'_> {
         }
         // What a replica has is its primary's to decide; and nothing else may change beside a script or within a transaction.
         let (node, evicts) = (&self.thread.node, self.engine.settings.eviction.is_some());
-        let stands_still = self.busy || self.session.executing;
+        let stands_still = self.busy || self.session.executing || node.role.is_loading();
         if evicts && (stands_still || node.role.is_replica() || node.engine.is_passive()) {
             return true;
         }
@@ -68,7 +89,7 @@ impl Batch<'_> {
         if needs_memory && !self.has_room(args) {
             return Some(OUT_OF_MEMORY.as_bytes());
         }
-        (flags.contains(Flags::WRITE) && self.lacks_replicas()).then_some(TOO_FEW_REPLICAS.as_bytes())
+        flags.contains(Flags::WRITE).then(|| self.write_refusal())?.map(str::as_bytes)
     }
 }
 

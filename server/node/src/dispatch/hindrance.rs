@@ -13,7 +13,7 @@ use crate::admin::{Deferral, Flow, pubsub};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
 use crate::state::Node;
-use crate::state::role::READ_ONLY;
+use crate::state::role::{LOADING, READ_ONLY};
 use crate::telemetry::counters;
 
 impl Batch<'_> {
@@ -30,6 +30,10 @@ impl Batch<'_> {
         }
         if !self.session.authenticated() && !spec.flags.contains(Flags::NO_AUTH) {
             self.reject(Some(spec), b"NOAUTH Authentication required.", reply);
+            return Some(Flow::Done);
+        }
+        if self.limited && !self.thread.node.feed.disk().is_loaded() && !spec.flags.contains(Flags::LOADING) {
+            self.reject(Some(spec), LOADING.as_bytes(), reply);
             return Some(Flow::Done);
         }
         if let Some(flow) = self.refused_by_guard(spec, args, reply) {
@@ -159,11 +163,11 @@ impl Batch<'_> {
     }
 }
 
-/// Whether what the node is may have commands refused: it follows a server, copies another node, is a primary that is cut off, or
+/// Whether what the node is may have commands refused: it is loading, follows a server, copies another node, is a primary that is cut off, or
 /// has no more than a part of an import.
 #[inline]
 pub(super) fn is_limited(node: &Node, view: Option<&View>, insync: bool) -> bool {
-    has_anothers_data(node, view) || is_cut_off(node.cluster.as_ref(), insync)
+    has_anothers_data(node, view) || is_cut_off(node.cluster.as_ref(), insync) || node.role.is_loading()
 }
 
 #[inline]

@@ -2,7 +2,8 @@
 //!
 //! On a primary that has replicas the batch notes where each reply stands, and whether the command wrote; for a connection
 //! that is `insync` also up to where the log tells of what the reply says. The connection sends the replies when that is
-//! covered (`net/connection/hold`). A node without replicas notes nothing, and an `async` connection asks the log nothing.
+//! covered (`net/connection/hold`). With the append log on, replies also wait for the disk. A node with neither
+//! notes nothing, and an `async` connection asks the log nothing.
 //!
 //! Where replies are not to be sent, a write's becomes `-UNCERTAIN`: it was made here, and nobody knows whether it lasts. A
 //! read's becomes `-CLUSTERDOWN`: it can be asked again. What says nothing of the data stays. A transaction or a script is what its
@@ -19,6 +20,8 @@ use super::{Batch, CUT_OFF};
 use crate::cluster::shard::reign::UNCERTAIN;
 use crate::effects::feed::Feed;
 use crate::sys::memory;
+
+const NOT_STORED: &str = "UNCERTAIN The write could not be stored on disk: it may be kept or lost";
 
 /// What a command did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +52,8 @@ struct Part {
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     stake: Option<Stake>,
+    /// The append log is on.
+    on_disk: bool,
     /// One of the replies rests on a change that the thread has not brought into the log yet.
     waits: bool,
     parts: Vec<Part>,
@@ -59,15 +64,16 @@ pub(crate) struct Ledger {
 /// Replies that are not sent yet.
 #[derive(Debug)]
 pub(crate) struct Held {
-    /// What they rest on.
-    pub(crate) stake: Stake,
+    /// What they need from replicas.
+    pub(crate) stake: Option<Stake>,
     parts: Box<[Part]>,
 }
 
 impl Ledger {
     /// Begins with a batch.
     #[inline]
-    pub(super) fn open(&mut self, stake: Option<Stake>) {
+    pub(super) fn open(&mut self, stake: Option<Stake>, on_disk: bool) {
+        self.on_disk = on_disk;
         self.stake = stake;
         self.waits = false;
         self.parts.clear();
@@ -77,13 +83,19 @@ impl Ledger {
     /// The replies are sent: the next ones of the thread are not a batch's, perhaps.
     #[inline]
     pub(crate) fn close(&mut self) {
-        self.stake = None;
+        (self.stake, self.on_disk) = (None, false);
     }
 
     /// Whether anything is noted.
     #[inline]
     pub(super) fn is_open(&self) -> bool {
-        self.stake.is_some()
+        self.stake.is_some() || self.on_disk
+    }
+
+    /// The most that a command with a reply did, if the append log is on.
+    #[inline]
+    pub(crate) fn deed_for_disk(&self) -> Option<Deed> {
+        self.on_disk.then(|| self.parts.iter().map(|part| part.deed).max())?
     }
 
     /// The connection is `insync` from here on: what it has not been answered yet is held to it too.
@@ -122,11 +134,10 @@ impl Ledger {
     /// The replies are held back, if there are any that rest on something, and the ledger is the next batch's. `end`: where the log
     /// ends.
     pub(crate) fn take(&mut self, end: ReplicationOffset) -> Option<Held> {
-        let stake = self.stake.take().filter(|_| !self.parts.is_empty())?;
-        Some(Held {
-            stake: Stake { offset: stake.offset.min(end), ..stake },
-            parts: self.parts.as_slice().into(),
-        })
+        let stake = self.stake.map(|stake| Stake { offset: stake.offset.min(end), ..stake });
+        let holds = self.is_open() && !self.parts.is_empty();
+        self.close();
+        holds.then(|| Held { stake, parts: self.parts.as_slice().into() })
     }
 
     /// The batch is over, and what it changed is in the log. `end`: where that ends.
@@ -148,6 +159,7 @@ impl Ledger {
     /// Notes a reply; `offset`: up to where the log tells of what it says, none if it will when the batch is over.
     #[inline]
     fn note(&mut self, part: Part, offset: impl FnOnce() -> Option<ReplicationOffset>) {
+        self.parts.push(part);
         let Some(stake) = &mut self.stake else { return };
         stake.wrote |= part.deed == Deed::Wrote;
         if stake.insync {
@@ -156,26 +168,38 @@ impl Ledger {
                 None => self.waits = true,
             }
         }
-        self.parts.push(part);
     }
 }
 
 impl Held {
-    /// One reply of a command that ran apart from any batch.
-    pub(crate) fn alone(feed: &Feed, stake: Stake, deed: Deed, reply: &[u8]) -> Self {
-        let (wrote, offset) = (deed == Deed::Wrote, feed.log.end());
-        let part = Part { begin: 0, end: reply.len(), deed };
-        Self { stake: Stake { wrote, offset, ..stake }, parts: [part].into() }
+    /// One reply of a command that ran apart from any batch, if there is anything that it could wait for.
+    pub(crate) fn alone(feed: &Feed, stake: Option<Stake>, deed: Deed, reply: &[u8]) -> Option<Self> {
+        (stake.is_some() || feed.disk().is_logging()).then(|| {
+            let (wrote, offset) = (deed == Deed::Wrote, feed.log.end());
+            let part = Part { begin: 0, end: reply.len(), deed };
+            Self { stake: stake.map(|stake| Stake { wrote, offset, ..stake }), parts: [part].into() }
+        })
+    }
+
+    /// Whether one of the replies is a write's.
+    pub(crate) fn has_write(&self) -> bool {
+        self.parts.iter().any(|part| part.deed == Deed::Wrote)
     }
 
     /// The replies with errors in the place of those that cannot be given; how many there are.
     pub(crate) fn doubt(&self, replies: &[u8]) -> (Vec<u8>, usize) {
+        self.replace(replies, |deed| Some(if deed == Deed::Wrote { UNCERTAIN } else { CUT_OFF }))
+    }
+
+    /// The same after the disk has failed. Reads are still answered.
+    pub(crate) fn doubt_writes(&self, replies: &[u8]) -> (Vec<u8>, usize) {
+        self.replace(replies, |deed| (deed == Deed::Wrote).then_some(NOT_STORED))
+    }
+
+    fn replace(&self, replies: &[u8], error_for: fn(Deed) -> Option<&'static str>) -> (Vec<u8>, usize) {
         let (mut doubted, mut at, mut count) = (Vec::new(), 0, 0);
         for part in &self.parts {
-            let error = match part.deed {
-                Deed::Read => CUT_OFF,
-                Deed::Wrote => UNCERTAIN,
-            };
+            let Some(error) = error_for(part.deed) else { continue };
             doubted.extend_from_slice(&replies[at..part.begin]);
             doubted.extend_from_slice(format!("-{error}\r\n").as_bytes());
             (at, count) = (part.end, count + 1);
@@ -318,21 +342,24 @@ mod tests {
     fn errors_take_the_place_of_replies_and_of_nothing_else() {
         let mut ledger = Ledger::default();
         let stake = Stake { reign: 1, insync: true, wrote: false, offset: ReplicationOffset(0) };
-        ledger.open(Some(stake));
+        ledger.open(Some(stake), false);
         let replies = b"+PONG\r\n:1\r\n$1\r\nx\r\n>1\r\n+m\r\n:2\r\n";
         for (begin, end, deed) in [(7, 11, Deed::Wrote), (11, 18, Deed::Read), (26, 30, Deed::Wrote)] {
             ledger.note(Part { begin, end, deed }, || Some(ReplicationOffset(end as u64)));
         }
         let held = ledger.take(ReplicationOffset(40)).expect("it is open");
-        assert_eq!(held.stake, Stake { wrote: true, offset: ReplicationOffset(30), ..stake });
+        assert_eq!(
+            held.stake.expect("it has one"),
+            Stake { wrote: true, offset: ReplicationOffset(30), ..stake }
+        );
         let (doubted, count) = held.doubt(replies);
         let expected = format!("+PONG\r\n-{UNCERTAIN}\r\n-{CUT_OFF}\r\n>1\r\n+m\r\n-{UNCERTAIN}\r\n");
         assert_eq!((String::from_utf8_lossy(&doubted).into_owned(), count), (expected, 3));
         assert!(!ledger.is_open());
 
-        ledger.open(Some(Stake { insync: false, offset: UNKNOWN, ..stake }));
+        ledger.open(Some(Stake { insync: false, offset: UNKNOWN, ..stake }), false);
         ledger.note(Part { begin: 0, end: 5, deed: Deed::Wrote }, || panic!("the log is asked nothing"));
         let held = ledger.take(ReplicationOffset(40)).expect("it is open");
-        assert_eq!(held.stake.offset, ReplicationOffset(40));
+        assert_eq!(held.stake.expect("it has one").offset, ReplicationOffset(40));
     }
 }

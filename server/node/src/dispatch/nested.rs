@@ -96,7 +96,7 @@ impl Batch<'_> {
             flow = Flow::Done;
         }
         if flow == Flow::Defer(Deferral::WaitAof) {
-            admin::wait::none_in_file(reply);
+            admin::wait::synced_now(&self.thread.node, &self.session.client, reply);
             flow = Flow::Done;
         }
         if let Flow::Defer(_) | Flow::Block = flow {

@@ -26,7 +26,7 @@ use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use super::guard::{OUT_OF_MEMORY, TOO_FEW_REPLICAS};
+use super::guard::OUT_OF_MEMORY;
 use super::nested::Nested;
 use super::reply::forbid_retry;
 use super::thread::Thread;
@@ -425,7 +425,6 @@ impl Commands<'_, '_, '_> {
     /// What the state of the server has against the command; nothing once the script has written.
     fn objection(&self, spec: &CommandSpec) -> Option<&'static str> {
         let scripts = &self.batch.thread.node.scripts;
-        let settings = &self.batch.engine.settings;
         if self.batch.engine.sees_expired {
             // It is the primary's, and has run there.
             return None;
@@ -436,11 +435,13 @@ impl Commands<'_, '_, '_> {
         {
             return Some(refusal);
         }
-        if !(settings.is_guarded || self.batch.short) || scripts.running.has_written() {
+        if !self.batch.is_guarded() || scripts.running.has_written() {
             return None;
         }
-        if spec.flags.contains(Flags::WRITE) && self.batch.lacks_replicas() {
-            return Some(TOO_FEW_REPLICAS);
+        if spec.flags.contains(Flags::WRITE)
+            && let Some(refusal) = self.batch.write_refusal()
+        {
+            return Some(refusal);
         }
         let full = spec.flags.contains(Flags::DENYOOM) && !self.allows_oom && self.batch.out_of_memory;
         full.then_some(OUT_OF_MEMORY)

@@ -30,6 +30,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 
+use super::disk::Disk;
 use super::log::EffectLog;
 use super::log::lane::Lane;
 use crate::clients::Client;
@@ -43,6 +44,9 @@ const LOGGED: u8 = 2;
 
 /// Nobody is to hear of anything any more.
 const CLOSED: u8 = 4;
+
+/// The log of effects is written to disk.
+const STORED: u8 = 8;
 
 /// The buffer of the stream is given back beyond this.
 const ROOM_KEPT: usize = 1 << 20;
@@ -58,6 +62,8 @@ pub(crate) struct Follower {
     /// It has been sent the snapshot.
     online: AtomicBool,
     acknowledged: AtomicU64,
+    /// Up to where it has synced its append-only file, if it has one.
+    pub(crate) synced: Mutex<Option<u64>>,
     heard: AtomicU64,
 }
 
@@ -68,6 +74,7 @@ impl Follower {
             port,
             silent,
             online: AtomicBool::new(false),
+            synced: Mutex::new(None),
             acknowledged: AtomicU64::new(0),
             heard: AtomicU64::new(now.0),
         }
@@ -152,7 +159,7 @@ impl Departures {
 
 impl EffectSink for Departures {
     fn emit(&self, db: usize, slot: Slot, effect: &Effect<'_>) {
-        if self.feed.is_logged() {
+        if self.feed.is_recorded() {
             self.feed.log.push(&self.lane, db, slot, effect);
             self.feed.log.bring_in_from(&self.lane);
         }
@@ -178,7 +185,24 @@ impl Feed {
         self.hearers.load(Ordering::Relaxed) != 0
     }
 
-    /// Whether the log is kept.
+    /// The data on disk.
+    #[inline]
+    pub(crate) fn disk(&self) -> &Disk {
+        &self.log.disk
+    }
+
+    /// Whether changes enter the log, be it for other nodes or for the disk.
+    #[inline]
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.hearers.load(Ordering::Relaxed) & (LOGGED | STORED) != 0
+    }
+
+    /// Has changes enter the log for the disk's sake, or no longer.
+    pub(crate) fn store_log(&self, store: bool) {
+        self.set(STORED, store);
+    }
+
+    /// Whether the log is kept for replicas or a migration.
     pub(crate) fn is_logged(&self) -> bool {
         self.hearers.load(Ordering::Relaxed) & LOGGED != 0
     }
@@ -321,6 +345,14 @@ impl Feed {
     pub(crate) fn acknowledged(&self, offset: u64) -> usize {
         let followers = self.followers();
         followers.iter().filter(|follower| follower.is_online() && follower.acknowledged() >= offset).count()
+    }
+
+    /// How many followers said that they have synced everything up to that offset to disk.
+    pub(crate) fn synced(&self, offset: u64) -> usize {
+        self.followers()
+            .iter()
+            .filter(|follower| follower.is_online() && *follower.synced.lock() >= Some(offset))
+            .count()
     }
 
     /// Whether anybody follows who says what they have.

@@ -31,12 +31,17 @@ use tokio::sync::Notify;
 
 use self::lane::{Lane, Records};
 use self::ring::{CHUNK, LONG, Ring};
+use super::disk::Disk;
 use crate::sys::memory;
 
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct EffectLog {
     ring: Mutex<Ring>,
+    /// Gets every record under the lock of the ring, and so in the same order.
+    pub(super) disk: Disk,
+    /// How many records came from other nodes.
+    received: AtomicU64,
     /// Where that ends, for who does not want to wait for it.
     tip: AtomicU64,
     /// The threads' own.
@@ -65,8 +70,8 @@ pub(crate) enum Found {
 impl Default for EffectLog {
     fn default() -> Self {
         let written = (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect();
-        let (ring, tip, lanes, told, grown, staging) = Default::default();
-        Self { ring, tip, lanes, written, told, grown, staging }
+        let (ring, disk, received, tip, lanes, told, grown, staging) = Default::default();
+        Self { ring, disk, received, tip, lanes, written, told, grown, staging }
     }
 }
 
@@ -87,6 +92,12 @@ impl EffectLog {
     /// Puts records behind the others; where they end.
     fn add(&self, records: &mut Records) -> u64 {
         let mut ring = self.ring.lock();
+        if self.disk.is_logging() {
+            match records.bytes() {
+                Some(bytes) => self.disk.log.append(bytes, ring.end + bytes.len() as u64),
+                None => self.disk.log.detach(),
+            }
+        }
         match records.bytes() {
             Some(bytes) if bytes.len() < LONG => ring.add(bytes),
             Some(_) => {
@@ -119,10 +130,12 @@ impl EffectLog {
 
     fn extend_with(&self, records: &[u8], keep: impl Fn(&[u8]) -> Bytes) {
         let mut ring = self.ring.lock();
-        let mut at = 0;
+        let (mut at, mut count, is_stored) = (0, 0, self.disk.is_logging());
         // They were checked when they were applied. To read one again may take milliseconds, for which writers would wait.
         while let Ok(Some((slot, taken))) = Record::slot_of(&records[at..]) {
             match &records[at..at + taken] {
+                // The disk gets these records in one piece, so nothing may come between them.
+                long if taken >= LONG && is_stored => ring.add_long(keep(long), taken),
                 long if taken >= LONG => {
                     // What clients append meanwhile is about other slots.
                     let long = MutexGuard::unlocked(&mut ring, || keep(long));
@@ -130,10 +143,22 @@ impl EffectLog {
                 }
                 short => ring.add(short),
             }
-            at += taken;
+            (at, count) = (at + taken, count + 1);
             self.written[slot.index()].store(ring.end, Ordering::Relaxed);
         }
+        self.received.fetch_add(count, Ordering::Relaxed);
+        if is_stored && at > 0 {
+            self.disk.log.append(&records[..at], ring.end);
+            if self.disk.is_strict() {
+                self.disk.request_sync();
+            }
+        }
         self.note(&ring);
+    }
+
+    /// How many records came from other nodes.
+    pub(crate) fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
     }
 
     /// A slot was copied at the log's end.

@@ -244,7 +244,7 @@ impl<'a> Connection<'a> {
         account::deferral_ended(thread, &client, &deferred, &replies);
         session.silence(&mut replies, 0);
         let held = held
-            .or_else(|| stake.map(|stake| Held::alone(&self.thread.node.feed, stake, Deed::Wrote, &replies)));
+            .or_else(|| writes.then(|| Held::alone(&self.thread.node.feed, stake, Deed::Wrote, &replies))?);
         self.hold_apart(held, &mut replies).await?;
         self.send_apart(&mut replies).await?;
         match flow {

@@ -2,9 +2,12 @@
 //!
 //! `storage/snapshot` writes the file, and `storage/persistence` keeps the outcome for INFO.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_config::Settings;
+use nuthatch_storage::set_aside;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -28,41 +31,53 @@ pub(crate) enum Purpose {
         /// It ends all the same if it fails.
         force: bool,
     },
+    /// A cluster node has stopped, so the file holds everything that it acknowledged.
+    Exit,
 }
 
-impl Purpose {
-    fn is_last(self) -> bool {
-        match self {
-            Self::End { .. } => true,
-            Self::Command | Self::Background => false,
-        }
-    }
-}
-
-/// Writes the file; whether that succeeded. The caller has claimed the right, has no turn, and may wait.
-pub(crate) fn save(node: &Node, purpose: Purpose) -> bool {
+/// Writes the file. The caller has claimed the right, has no turn, and may wait.
+pub(crate) fn save(node: &Node, purpose: Purpose) -> io::Result<()> {
     let settings = Arc::clone(&node.config.settings());
-    let mut changes = 0;
-    let taken = node.snapshots.take(&settings.dir, || {
-        changes = node.telemetry.sums().effects;
-        if purpose.is_last() && !node.in_cluster() {
-            // What clients wrote from here on nobody would have. No thread has a turn, so none is in the midst of a command.
-            node.pause.hold(Switch::MakingWay, clock::now());
-        }
-        node.visible_slots()
-    });
-    let done = taken.and_then(|taken| node.snapshots.keep_as(taken, &settings.dir, &settings.dbfilename));
-    match &done {
-        Ok(()) => tracing::info!("DB saved on disk"),
+    let saved = write(node, &settings, purpose);
+    match &saved {
+        Ok(_) => tracing::info!("DB saved on disk"),
         Err(error) => {
-            tracing::warn!(path = %settings.dir.join(&settings.dbfilename).display(), %error, "Cannot save the data")
+            tracing::warn!(path = %settings.dump_path().display(), %error, "Cannot save the data")
         }
     }
     if let Purpose::End { force } = purpose {
-        end_or_go_on(node, done.is_ok(), force);
+        end_or_go_on(node, saved.is_ok(), force);
     }
-    node.persistence.finish(done.is_ok(), purpose == Purpose::Background, changes);
-    done.is_ok()
+    // An interruption says nothing about the disk.
+    let is_interrupted = saved.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted);
+    let changes = saved.as_ref().copied().unwrap_or(0);
+    node.persistence.finish(saved.is_ok(), purpose == Purpose::Background && !is_interrupted, changes);
+    saved.map(drop)
+}
+
+/// Returns how many changes the file covers.
+fn write(node: &Node, settings: &Settings, purpose: Purpose) -> io::Result<u64> {
+    let (disk, path, mut changes) = (node.feed.disk(), settings.dump_path(), 0);
+    let taken = node.snapshots.take(&settings.dir, || {
+        changes = node.changes();
+        if matches!(purpose, Purpose::End { .. }) && !node.in_cluster() {
+            // Later writes would be lost. No thread has a turn, so none is in the middle of a command.
+            node.pause.hold(Switch::MakingWay, clock::now());
+        }
+        let position =
+            disk.while_whole(|| Ok(disk.log.position(node.feed.log.end().0, purpose == Purpose::Exit)))?;
+        Ok(node.snapshot_contents(Some(position)))
+    })?;
+    let mut unloaded = node.persistence.unloaded_dump.lock();
+    if unloaded.as_ref() == Some(&path) {
+        set_aside(&path)?;
+        *unloaded = None;
+    }
+    node.snapshots.keep_as(taken, &path)?;
+    if let Err(error) = disk.log.retire(&settings.append_log_path()) {
+        tracing::warn!(%error, "Cannot move the outdated append log aside. Delete it before you enable appendonly.");
+    }
+    Ok(changes)
 }
 
 /// The last save is over. To be called before anybody else may save: that might fail, and would let commands go on.
@@ -82,7 +97,7 @@ fn end_or_go_on(node: &Node, is_saved: bool, force: bool) {
 pub(crate) async fn run(node: Arc<Node>) {
     loop {
         let asked = timeout(LOOK_EVERY, node.persistence.wanted.notified()).await.is_ok();
-        if asked || (!node.in_cluster() && is_due(&node) && node.persistence.claim()) {
+        if asked || (is_due(&node) && node.persistence.claim()) {
             let saver = Arc::clone(&node);
             if spawn_blocking(move || save(&saver, Purpose::Background)).await.is_err() {
                 tracing::error!("The save thread panicked");
@@ -92,14 +107,17 @@ pub(crate) async fn run(node: Arc<Node>) {
 }
 
 fn is_due(node: &Node) -> bool {
+    let disk = node.feed.disk();
     // A part of the data would be saved over all of it.
-    !node.role.is_loading()
-        && node.persistence.is_due(&node.config.settings().save_points, node.telemetry.sums().effects)
+    has_whole_data(node)
+        && node.persistence.record().began.is_none()
+        && (disk.take_save_request()
+            || node.persistence.is_due(&node.config.settings().save_points, node.changes()))
 }
 
-/// Whether a node that is told to end saves unasked: a standalone one with save points, unless it has only a part of the data.
-pub(crate) fn is_saved_at_end(node: &Node) -> bool {
-    !node.in_cluster() && !node.role.is_loading() && !node.config.settings().save_points.is_empty()
+/// Whether no load or full resync is in progress.
+pub(crate) fn has_whole_data(node: &Node) -> bool {
+    !node.role.is_loading() && node.feed.disk().is_whole()
 }
 
 /// Writes the file and asks the node to end; `false` if that failed, and the node goes on, which it does not with `force`.
@@ -108,5 +126,5 @@ pub(crate) async fn save_and_end(node: &Arc<Node>, force: bool) -> bool {
     node.persistence.claim_in_turn().await;
     let saver = Arc::clone(node);
     // That asks the node to end, too: the client that wants it may be gone by then.
-    spawn_blocking(move || save(&saver, Purpose::End { force })).await.unwrap_or(false) || force
+    spawn_blocking(move || save(&saver, Purpose::End { force }).is_ok()).await.unwrap_or(false) || force
 }

@@ -10,6 +10,7 @@
 //! Neighbours: `server` hears the signals and takes the parts down, `admin/server` reads SHUTDOWN.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -25,15 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 const TURNS_WITHIN: Duration = Duration::from_millis(1);
 
 /// How the server is to end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Wish {
-    /// Whether it saves; none: if there are save points.
-    pub(crate) save: Option<bool>,
-    /// Replicas are not waited for.
-    pub(crate) now: bool,
-    /// It ends though it cannot save.
-    pub(crate) force: bool,
-}
+pub(crate) type Wish = nuthatch_config::ShutdownOptions;
 
 /// What became of the wish that the server go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +58,17 @@ pub(crate) fn takes_time(node: &Node, wish: Wish) -> bool {
 
 /// While the data is being replaced there is only a part of it, which is never saved.
 fn saves(node: &Node, wish: Wish) -> bool {
-    wish.save.map_or_else(|| save::is_saved_at_end(node), |save| save && !node.role.is_loading())
+    wish.save.unwrap_or(!node.config.settings().save_points.is_empty()) && save::has_whole_data(node)
+}
+
+/// A cluster node saves after it has stopped, when a failure can no longer keep it running. So it also saves beforehand if it
+/// was told to, if saves are failing, or if its memory is the only copy.
+fn saves_before_stopping(node: &Node, wish: Wish) -> bool {
+    let has_other_copy = node.feed.disk().is_logging()
+        || node.engine.is_passive()
+        || node.replicas_heard_within(1, clock::now()) > 0;
+    saves(node, wish)
+        && (!node.in_cluster() || wish.save.is_some() || node.persistence.has_failed() || !has_other_copy)
 }
 
 /// What a node passes on that it is sent itself, its followers can have from there.
@@ -95,10 +98,12 @@ pub(crate) async fn end(node: Arc<Node>, wish: Wish) -> bool {
         let_catch_up(&node, wish, attempt).await;
     }
     let Some(attempt) = node.ending.advance(attempt, Stage::Final, || ()) else { return false };
-    let ends = !saves(&node, wish) || save::save_and_end(&node, wish.force).await;
+    node.persistence.save_at_exit.store(node.in_cluster() && saves(&node, wish), Ordering::Relaxed);
+    let ends = !saves_before_stopping(&node, wish) || save::save_and_end(&node, wish.force).await;
     if ends {
         node.stop();
     } else if !node.is_ending() {
+        node.persistence.save_at_exit.store(false, Ordering::Relaxed);
         node.ending.advance(attempt, Stage::Over, || node.pause.let_go(Switch::CatchingUp));
     }
     ends

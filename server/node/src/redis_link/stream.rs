@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use nuthatch_proto::resp::{Decoder, encode_request};
 use nuthatch_proto::slot::Slot;
+use nuthatch_storage::Ticket;
 
 use super::handshake::Position;
 use super::pulse::{Beat, Pulse};
@@ -72,6 +73,8 @@ pub(super) fn follow(thread: &Thread, wire: &mut Wire<'_>, place: &mut Place) ->
         decoder: Decoder::default(),
         window: Window::default(),
         open: 0,
+        unsynced: None,
+        synced: 0,
     };
     let over = reading.run();
     reading.session.end(&thread.node.engine);
@@ -88,6 +91,9 @@ struct Reading<'t, 'w, 'r> {
     window: Window,
     /// How many bytes were run that belong to a transaction which is not whole.
     open: u64,
+    /// An offset of the stream that is on its way to the disk, and the last one that has arrived there.
+    unsynced: Option<(Ticket, u64)>,
+    synced: u64,
 }
 
 impl Reading<'_, '_, '_> {
@@ -126,10 +132,29 @@ impl Reading<'_, '_, '_> {
 
     fn acknowledge(&mut self, pulse: &mut Pulse) -> Result<(), Broken> {
         let mut request = Vec::new();
-        encode_request(&mut request, &["REPLCONF", "ACK", &self.place.position.offset.to_string()]);
+        let offset = self.place.position.offset.to_string();
+        match self.synced_offset() {
+            Some(synced) => {
+                encode_request(&mut request, &["REPLCONF", "ACK", &offset, "FACK", &synced.to_string()])
+            }
+            None => encode_request(&mut request, &["REPLCONF", "ACK", &offset]),
+        }
         self.wire.send(&request, self.patience())?;
         pulse.spoke(clock::monotonic());
         Ok(())
+    }
+
+    /// How much of the stream the append log has synced, for WAITAOF on the primary.
+    fn synced_offset(&mut self) -> Option<u64> {
+        let log = &self.thread.node.feed.disk().log;
+        log.synced_offset()?;
+        let latest = (log.ticket(), self.place.position.offset);
+        let mut candidates = [latest].into_iter().chain(self.unsynced);
+        if let Some((_, offset)) = candidates.find(|(ticket, _)| log.is_synced(*ticket)) {
+            (self.synced, self.unsynced) = (offset, None);
+        }
+        self.unsynced.get_or_insert(latest);
+        Some(self.synced)
     }
 
     /// Runs what is there.
@@ -137,7 +162,7 @@ impl Reading<'_, '_, '_> {
         if self.wire.unused().is_empty() {
             return Ok(());
         }
-        let Self { thread, wire, place, session, decoder, window, open } = self;
+        let Self { thread, wire, place, session, decoder, window, open, .. } = self;
         let known_only = thread.node.config.settings().replication.skip_unsupported;
         let (buffer, from) = wire.unused_mut();
         let mut start = from;

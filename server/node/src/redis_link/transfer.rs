@@ -159,6 +159,9 @@ pub(super) fn receive(thread: &Thread, wire: &mut Wire<'_>, wanted: Wanted) -> R
     node.engine.stand_still(|| {
         Resigned::check(&node.engine)?;
         node.role.set_loading(true);
+        if !node.in_cluster() {
+            node.feed.disk().begin_resync();
+        }
         // Whoever follows would miss what comes now.
         node.feed.dismiss();
         clear(thread)
@@ -171,6 +174,9 @@ pub(super) fn receive(thread: &Thread, wire: &mut Wire<'_>, wanted: Wanted) -> R
             let _ = clear(thread);
         }
         node.role.set_loading(false);
+        if !node.in_cluster() {
+            node.feed.disk().end_resync();
+        }
     });
     received
 }

@@ -1,24 +1,19 @@
-//! The file that a node saves its data in: when it is written, how that went, and loading it at the start.
+//! The status of loading, saving and rewriting.
 //!
-//! SAVE, BGSAVE and the save points write the same file in the same way (`snapshot`), on a thread of its own while
-//! commands run. The new file takes the place of the old one only when it is complete and on the disk, so a save that
-//! fails harms nothing. One is written at a time.
-//!
-//! A standalone node loads the file before it listens to anybody. One that cannot be read ends the start: going on without
-//! it would end in its being overwritten. A node of a cluster loads none and writes one only when it is told to.
+//! SAVE, BGSAVE and the save points write the same file, one at a time. The new file replaces the old one only when it is
+//! complete and synced, so a failed save harms nothing.
 
-use std::fs::File;
-use std::io::{self, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nuthatch_engine::{Context, Engine, LoadError, Loaded, NoEffects, Rng, Stats};
-use nuthatch_proto::ids::Timestamp;
+use nuthatch_engine::Loaded;
+use nuthatch_storage::LoadProgress;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::rewrites::Rewrites;
 use crate::sys::clock;
 
 /// How often a save that has to wait for another one looks whether that has ended.
@@ -27,18 +22,13 @@ const CLAIM_EVERY: Duration = Duration::from_millis(20);
 /// After a save has failed, the save points wait so long.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// How much of the file is read at once.
-const READ_AT_ONCE: usize = 1 << 20;
-
 /// How the saves went.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Record {
     /// When the data was last saved, in seconds since the epoch; at the start, when the node started.
     pub(crate) last_save: u64,
     /// How many changes had been made then.
     pub(crate) changes: u64,
-    /// Whether the last one that was asked for in the background succeeded.
-    pub(crate) ok: bool,
     /// How long it took.
     pub(crate) took: Option<Duration>,
     /// When the one that is on began.
@@ -52,39 +42,40 @@ pub(crate) struct Record {
 }
 
 /// See the module.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Persistence {
     record: Mutex<Record>,
     /// The file is being written, or is about to be.
     busy: AtomicBool,
     /// A save in the background is to begin.
     pub(crate) wanted: Notify,
-}
-
-/// A file cannot be loaded. `Display` says what to do about it.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot load {}: {source}; move the file away to start without its data, or put a good copy in its place",
-    path.display()
-)]
-pub struct CannotLoad {
-    path: PathBuf,
-    source: LoadError,
+    failed: AtomicBool,
+    /// A cluster node is to save after it has handed over and stopped.
+    pub(crate) save_at_exit: AtomicBool,
+    /// A snapshot that was not loaded. It is moved aside instead of being overwritten.
+    pub(crate) unloaded_dump: Mutex<Option<PathBuf>>,
+    pub(crate) loading: LoadProgress,
+    pub(crate) rewrites: Mutex<Rewrites>,
+    /// `dir` when the options were last applied; `None` until the files are loaded. Locked while they are applied.
+    pub(crate) applied_dir: Mutex<Option<PathBuf>>,
 }
 
 impl Persistence {
-    pub(crate) fn new(loaded: Loaded) -> Self {
-        let record = Record {
-            last_save: clock::since_epoch().as_secs(),
-            changes: 0,
-            ok: true,
-            took: None,
-            began: None,
-            saves: 0,
-            loaded,
-            ended: None,
-        };
-        Self { record: Mutex::new(record), busy: AtomicBool::new(false), wanted: Notify::new() }
+    pub(crate) fn new() -> Self {
+        let record = Record { last_save: clock::since_epoch().as_secs(), ..Record::default() };
+        Self { record: Mutex::new(record), ..Self::default() }
+    }
+
+    /// Notes what was loaded at the start. The `changes` counted so far are on disk.
+    pub(crate) fn set_loaded(&self, loaded: Loaded, changes: u64) {
+        let mut record = self.record.lock();
+        (record.loaded, record.changes) = (loaded, changes);
+    }
+
+    /// Whether a background save has failed, and no save has succeeded since.
+    #[inline]
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Relaxed)
     }
 
     /// The counters of changes begin anew (`CONFIG RESETSTAT`).
@@ -132,7 +123,7 @@ impl Persistence {
             record.saves += 1;
         }
         if in_background || is_saved {
-            record.ok = is_saved;
+            self.failed.store(!is_saved, Ordering::Relaxed);
         }
         if in_background {
             record.took = began.map(|began| began.elapsed());
@@ -144,50 +135,11 @@ impl Persistence {
     /// Whether a save point asks for a save.
     pub(crate) fn is_due(&self, save_points: &[(u64, u64)], effects: u64) -> bool {
         let record = self.record();
-        let waits = !record.ok && record.ended.is_some_and(|ended| ended.elapsed() < RETRY_AFTER);
+        let waits = self.has_failed() && record.ended.is_some_and(|ended| ended.elapsed() < RETRY_AFTER);
         let changes = effects.saturating_sub(record.changes);
         let age = clock::since_epoch().as_secs().saturating_sub(record.last_save);
         let reached = |&(seconds, number): &(u64, u64)| age >= seconds && changes >= number && changes > 0;
-        !waits && save_points.iter().any(reached)
+        // Writes may be refused after a failure, so the retry cannot wait for more changes.
+        !waits && save_points.iter().any(|point| self.has_failed() || reached(point))
     }
-}
-
-/// Loads the file into an empty engine, if there is one.
-pub(crate) fn load(engine: &Engine, path: &Path) -> Result<Loaded, CannotLoad> {
-    let began = clock::monotonic();
-    let loaded = match File::open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Loaded::default()),
-        Err(error) => Err(LoadError::from(error)),
-        Ok(file) => with_context(|cx| engine.load(cx, BufReader::with_capacity(READ_AT_ONCE, file))),
-    };
-    let loaded = loaded.map_err(|source| CannotLoad { path: path.to_owned(), source })?;
-    tracing::info!(
-        keys = loaded.keys,
-        expired = loaded.expired,
-        elapsed_ms = began.elapsed().as_millis(),
-        "DB loaded from disk"
-    );
-    Ok(loaded)
-}
-
-/// Puts what the file has in place of the data, or beside it (`DEBUG RELOAD`). The caller has no turn, and may wait.
-pub(crate) fn reload(engine: &Engine, path: PathBuf, flush: bool) -> Result<(), CannotLoad> {
-    let loaded = File::open(&path).map_err(LoadError::from).and_then(|file| {
-        engine.stand_still(|| {
-            with_context(|cx| {
-                if flush {
-                    engine.clear(cx);
-                }
-                engine.load(cx, BufReader::with_capacity(READ_AT_ONCE, file))
-            })
-        })
-    });
-    loaded.map(drop).map_err(|source| CannotLoad { path, source })
-}
-
-/// Surroundings in which nobody hears of what changes.
-pub(crate) fn with_context<R>(work: impl FnOnce(&mut Context<'_>) -> R) -> R {
-    let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-    let now: Timestamp = clock::now();
-    work(&mut Context::new(now, &NoEffects, &mut stats, &mut rng))
 }

@@ -1,53 +1,77 @@
-//! Snapshots in files: all keys of one moment in Redis' RDB format, for a replica or for later.
+//! Takes snapshots into temporary files: for dump.rdb, for the base of the append log, and for replicas of Redis.
 //!
-//! The file is written on a thread of its own, slot after slot, while commands run; whoever is about to change a slot that
-//! is not in it yet adds it first ([`nuthatch_engine::Engine::begin_snapshot`]). Both write through one lock straight
-//! into the file, so nothing piles up in memory: a disk that is slower than the writers holds them back.
-//!
-//! A snapshot is first a file of another name, and complete before it gets its own or is sent. One is taken at a time. When the
-//! node is to end it is given up: nobody waits for it any more.
+//! The calling thread copies slot after slot while commands run; a command that is about to change a slot that is not in the
+//! file yet adds it first ([`Engine::begin_snapshot`]). Both write through one lock, so nothing piles up in memory: a slow
+//! disk slows the writers down. One snapshot is taken at a time.
 
-use std::fs::{self, DirEntry, File, Permissions};
-use std::io::{self, BufWriter};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use nuthatch_engine::{Engine, Outline, RdbWriter, SnapshotSink};
+use nuthatch_engine::{Engine, Outline, SnapshotSink};
 use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::slot::Slot;
+use nuthatch_storage::{Position, SnapshotWriter, TempFile};
 use parking_lot::{Mutex, MutexGuard};
-use tempfile::{Builder, TempPath};
 use tokio::sync::watch;
 
 use crate::sys::clock;
 
-/// How much is written to the file at once.
-const WRITTEN_AT_ONCE: usize = 1 << 20;
+/// Files are synced in steps of about this size: one huge sync at the end would stall those of the append log.
+const SYNC_STEP: u64 = 32 << 20;
+const SLOTS_PER_SIZE_CHECK: usize = 64;
 
-/// How files are called that are not complete. Redis, which may use the same directory, has other names.
-const UNFINISHED: (&str, &str) = ("nuthatch-", ".unfinished");
+type Writer = SnapshotWriter<TempFile>;
 
-type Writer = RdbWriter<BufWriter<File>>;
+/// What a snapshot holds, as decided at its moment.
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    /// Set for a file that this node will load again.
+    pub(crate) position: Option<Position>,
+    /// By slot, empty if there are none: it is another shard's, so its keys may be partial or stale.
+    pub(crate) hidden: Vec<bool>,
+    /// The slots that a cluster node serves, in ascending order.
+    pub(crate) served: Option<Vec<Slot>>,
+}
 
-/// The file on its way: what is written to it, or why that failed.
-struct Sink(Mutex<io::Result<Writer>>);
+impl Contents {
+    fn hides(&self, slot: Slot) -> bool {
+        self.hidden.get(slot.index()) == Some(&true)
+    }
+}
 
-impl SnapshotSink for Sink {
-    fn take(&self, db: usize, keys: &[u8]) {
-        let mut writer = self.0.lock();
-        if let Err(error) = writer.as_mut().map_or(Ok(()), |writer| writer.put(db, keys)) {
+struct Sink {
+    /// The writer, or its first error.
+    writer: Mutex<io::Result<Writer>>,
+    contents: Arc<Contents>,
+}
+
+impl Sink {
+    fn put(&self, db: usize, keys: &[u8], hidden: bool) {
+        let mut writer = self.writer.lock();
+        if let Err(error) = writer.as_mut().map_or(Ok(()), |writer| writer.put(db, keys, hidden)) {
             *writer = Err(error);
         }
     }
 }
 
-/// A complete snapshot under a name of its own. The file is removed unless it is taken.
+impl SnapshotSink for Sink {
+    fn take(&self, db: usize, keys: &[u8]) {
+        self.put(db, keys, false);
+    }
+
+    fn take_from_slot(&self, db: usize, slot: Slot, keys: &[u8]) {
+        self.put(db, keys, self.contents.hides(slot));
+    }
+}
+
+/// A complete snapshot. The file is removed unless it is persisted.
 #[derive(Debug)]
 pub(crate) struct Taken {
-    pub(crate) file: File,
+    pub(crate) file: TempFile,
     pub(crate) len: u64,
-    path: TempPath,
 }
 
 /// Takes the snapshots of one engine, one at a time.
@@ -55,12 +79,13 @@ pub(crate) struct Snapshots {
     engine: Arc<Engine>,
     /// Aborts a snapshot when the node stops.
     stopping: watch::Receiver<bool>,
+    has_stopped: AtomicBool,
     running: Mutex<()>,
 }
 
 impl Snapshots {
     pub(crate) fn new(engine: Arc<Engine>, stopping: watch::Receiver<bool>) -> Self {
-        Self { engine, stopping, running: Mutex::new(()) }
+        Self { engine, stopping, has_stopped: AtomicBool::new(false), running: Mutex::new(()) }
     }
 
     /// Waits for the running snapshot, and prevents new ones while the guard lives.
@@ -68,37 +93,53 @@ impl Snapshots {
         self.running.lock()
     }
 
-    /// Takes a snapshot into a file of that directory. `at_the_moment` runs at its moment, while no thread has a turn, and
-    /// returns which slots to include. It takes long: the caller is a thread that may wait, and has no turn.
-    pub(crate) fn take<F: Fn(Slot) -> bool>(
+    /// Allows the last snapshots, after the node's other threads have stopped.
+    pub(crate) fn allow_final(&self) {
+        self.has_stopped.store(true, Ordering::Relaxed);
+    }
+
+    /// Takes a snapshot into a file of that directory. `at_the_moment` runs at its moment, while no thread has a turn. It takes
+    /// long: the caller is a thread that may wait, and has no turn.
+    pub(crate) fn take(
         &self,
         directory: &Path,
-        at_the_moment: impl FnOnce() -> F,
+        at_the_moment: impl FnOnce() -> io::Result<Contents>,
     ) -> io::Result<Taken> {
         let _one = self.running.lock();
-        let (path, file) = create(directory)?;
-        let mut sink = None;
+        let file = TempFile::create(directory)?;
+        let (handle, mut sink) = (file.file().try_clone()?, None);
         self.engine.stand_still(|| {
-            let includes = at_the_moment();
+            let contents = Arc::new(at_the_moment()?);
+            let includes = |slot| contents.position.is_some() || !contents.hides(slot);
             self.engine.begin_snapshot(includes, |outline| {
-                let begun = Arc::new(Sink(Mutex::new(begin(file, outline))));
-                sink = Some(Arc::clone(&begun));
-                begun
-            })
-        });
+                let writer = Mutex::new(begin(file, outline, &contents));
+                sink.insert(Arc::new(Sink { writer, contents: Arc::clone(&contents) })).clone()
+            });
+            io::Result::Ok(())
+        })?;
         let busy = || io::Error::other("another snapshot is being taken");
         let sink = sink.ok_or_else(busy)?;
-        for slot in Slot::all() {
+        let copied = self.copy_slots(&sink, &handle);
+        self.engine.end_snapshot();
+        // A command may still hold the sink for an instant.
+        let writer = std::mem::replace(&mut *sink.writer.lock(), Err(busy()))?;
+        copied.and_then(|()| finish(writer))
+    }
+
+    fn copy_slots(&self, sink: &Sink, file: &File) -> io::Result<()> {
+        let mut synced = 0;
+        for slot in Slot::all().take_while(|_| sink.writer.lock().is_ok()) {
             self.engine.copy_slot(slot);
-            if self.still_wanted().is_err() || sink.0.lock().is_err() {
-                break;
+            self.still_wanted()?;
+            if sink.contents.position.is_some() && slot.index().is_multiple_of(SLOTS_PER_SIZE_CHECK) {
+                let len = file.metadata()?.len();
+                if len >= synced + SYNC_STEP {
+                    file.sync_data()?;
+                    synced = len;
+                }
             }
         }
-        self.engine.end_snapshot();
-        let sink = Arc::into_inner(sink).ok_or_else(busy)?;
-        let writer = sink.0.into_inner()?;
-        self.still_wanted()?;
-        finish(writer, path)
+        Ok(())
     }
 
     /// The same of a data set without keys.
@@ -107,61 +148,40 @@ impl Snapshots {
         directory: &Path,
         at_the_moment: impl FnOnce(),
     ) -> io::Result<Taken> {
-        let (path, file) = create(directory)?;
+        let file = TempFile::create(directory)?;
         self.engine.stand_still(at_the_moment);
-        finish(begin(file, &Outline::default())?, path)
+        finish(begin(file, &Outline::default(), &Contents::default())?)
     }
 
-    /// Gives it that name in its directory, when it is safe on the disk.
-    pub(crate) fn keep_as(&self, taken: Taken, directory: &Path, name: &str) -> io::Result<()> {
-        taken.file.sync_all()?;
+    /// Durably replaces `path`, which is in the snapshot's directory.
+    pub(crate) fn keep_as(&self, taken: Taken, path: &Path) -> io::Result<()> {
+        taken.file.file().sync_all()?;
         self.still_wanted()?;
-        taken.path.persist(directory.join(name))?;
-        File::open(directory)?.sync_all()
+        taken.file.persist(path)
     }
 
-    /// An error once the node is to end.
     fn still_wanted(&self) -> io::Result<()> {
-        if *self.stopping.borrow() { Err(io::Error::other("the server is shutting down")) } else { Ok(()) }
-    }
-}
-
-/// Removes from a directory what servers have left there that were killed before a file was complete. Who is still at one holds it.
-pub(crate) fn clear(directory: &Path) {
-    let is_unfinished = |entry: &DirEntry| {
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        name.starts_with(UNFINISHED.0) && name.ends_with(UNFINISHED.1)
-    };
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten().filter(is_unfinished) {
-        if File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok()) {
-            // What stays all the same takes room, and does no other harm.
-            let _ = fs::remove_file(entry.path());
+        if *self.stopping.borrow() && !self.has_stopped.load(Ordering::Relaxed) {
+            return Err(io::Error::new(io::ErrorKind::Interrupted, "the server is shutting down"));
         }
+        Ok(())
     }
 }
 
-/// A file that is removed when nobody wants it. What a killed server left has another name.
-fn create(directory: &Path) -> io::Result<(TempPath, File)> {
-    // They stay with it when it gets its own name: those of any new file.
-    let permissions = Permissions::from_mode(0o666);
-    let (prefix, suffix) = UNFINISHED;
-    let named =
-        Builder::new().prefix(prefix).suffix(suffix).permissions(permissions).tempfile_in(directory)?;
-    let (file, path) = named.into_parts();
-    // Where the system has no locks nobody gets one, and nothing is removed.
-    let _ = file.lock();
-    Ok((path, file))
+fn finish(writer: Writer) -> io::Result<Taken> {
+    writer.finish().map(|(file, len)| Taken { file, len })
 }
 
-fn finish(writer: Writer, path: TempPath) -> io::Result<Taken> {
-    let (out, len) = writer.finish()?;
-    let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
-    Ok(Taken { file, len, path })
-}
-
-fn begin(file: File, outline: &Outline) -> io::Result<Writer> {
+fn begin(file: TempFile, outline: &Outline, contents: &Contents) -> io::Result<Writer> {
     let created = clock::since_epoch().as_secs().to_string();
-    let words = [("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &created)];
-    RdbWriter::new(BufWriter::with_capacity(WRITTEN_AT_ONCE, file), outline, &words)
+    let served = contents.served.as_deref().map(ranges);
+    let mut fields = vec![("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &created)];
+    fields.extend(served.as_deref().map(|ranges| ("nuthatch-slots", ranges)));
+    SnapshotWriter::new(file, outline, &fields, contents.position.as_ref())
+}
+
+/// For example `0-5460,6000-6000`.
+fn ranges(slots: &[Slot]) -> String {
+    let runs = slots.chunk_by(|slot, next| slot.index() + 1 == next.index());
+    runs.map(|run| format!("{}-{}", run[0], run[run.len() - 1])).collect::<Vec<_>>().join(",")
 }

@@ -3,6 +3,8 @@
 //! HTSTATS says what tests look for: how many elements there are, and how large a table of Redis would be for them. Our
 //! tables are others, one for each slot, with nothing in them that chains could be counted of.
 
+use std::sync::Arc;
+
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
@@ -10,6 +12,7 @@ use nuthatch_proto::slot::Slot;
 
 use super::{ask, second_line};
 use crate::admin::{Call, NOT_INTEGER, text};
+use crate::effects::feed::tap::Tap;
 
 /// Beyond this POPULATE is a mistake.
 const KEYS_MAX: usize = 1 << 30;
@@ -51,6 +54,7 @@ pub(super) fn populate(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
         return reply.error("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     }
     let prefix = args.get(3).unwrap_or(b"key");
+    let tap = Tap::new(Arc::default(), Arc::clone(&call.node.feed));
     for n in 0..keys {
         let key = [prefix, b":", n.to_string().as_bytes()].concat();
         let mut value = format!("value:{n}").into_bytes();
@@ -58,8 +62,9 @@ pub(super) fn populate(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
             value.resize(size, 0);
         }
         // A key whose slot is served elsewhere is not made, nor is one that is there.
-        ask(call, DataCommand::Set, &[b"set", &key, &value, b"nx"], &key);
+        super::run_on_key(call, &tap, DataCommand::Set, &[b"set", &key, &value, b"nx"], &key);
     }
+    tap.bring_in();
     reply.ok();
 }
 

@@ -78,46 +78,6 @@ pub(super) fn clients(page: &mut Page, call: &Call<'_>) {
     ]);
 }
 
-pub(super) fn persistence(page: &mut Page, call: &Call<'_>) {
-    let record = call.node.persistence.record();
-    let seconds =
-        |time: Option<std::time::Duration>| time.map_or(-1, |t| i64::try_from(t.as_secs()).unwrap_or(-1));
-    let changes = call.node.telemetry.sums().effects.saturating_sub(record.changes);
-    page.section("Persistence");
-    page.fields(&[
-        ("loading", &u8::from(call.node.role.is_loading())),
-        ("async_loading", &0),
-        ("current_cow_peak", &0),
-        ("current_cow_size", &0),
-        ("current_cow_size_age", &0),
-        ("current_fork_perc", &"0.00"),
-        ("current_save_keys_processed", &0),
-        ("current_save_keys_total", &0),
-        ("rdb_changes_since_last_save", &changes),
-        ("rdb_bgsave_in_progress", &u8::from(record.began.is_some())),
-        ("rdb_last_save_time", &record.last_save),
-        ("rdb_last_bgsave_status", &if record.ok { "ok" } else { "err" }),
-        ("rdb_last_bgsave_time_sec", &seconds(record.took)),
-        ("rdb_current_bgsave_time_sec", &seconds(record.began.map(|began| began.elapsed()))),
-        ("rdb_saves", &record.saves),
-        ("rdb_last_cow_size", &0),
-        ("rdb_last_load_keys_expired", &record.loaded.expired),
-        ("rdb_last_load_keys_loaded", &record.loaded.keys),
-        ("aof_enabled", &0),
-        ("aof_rewrite_in_progress", &0),
-        ("aof_rewrite_scheduled", &0),
-        ("aof_last_rewrite_time_sec", &-1),
-        ("aof_current_rewrite_time_sec", &-1),
-        ("aof_last_bgrewrite_status", &"ok"),
-        ("aof_rewrites", &0),
-        ("aof_rewrites_consecutive_failures", &0),
-        ("aof_last_write_status", &"ok"),
-        ("aof_last_cow_size", &0),
-        ("module_fork_in_progress", &0),
-        ("module_fork_last_cow_size", &0),
-    ]);
-}
-
 pub(super) fn cluster(page: &mut Page, call: &Call<'_>) {
     page.section("Cluster");
     page.field("cluster_enabled", u8::from(call.node.in_cluster()));

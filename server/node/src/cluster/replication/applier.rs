@@ -220,7 +220,7 @@ impl Target {
         let _apart = self.feed.log.staging.lock();
         let _turn = seat.turn();
         let apply = |cx: &mut Context<'_>| self.engine.apply_prepared(cx, prepared);
-        if self.feed.is_logged() { self.apply(records, apply) } else { silently(apply) }
+        if self.feed.is_recorded() { self.apply(records, apply) } else { silently(apply) }
     }
 }
 
@@ -233,7 +233,7 @@ fn silently<R>(work: impl FnOnce(&mut Context<'_>) -> R) -> R {
 /// [`EffectLog::staging`](crate::effects::log::EffectLog::staging).
 pub(super) fn stage(engine: &Engine, feed: &Feed, records: &[u8]) -> Result<usize, Unapplied> {
     let applied = silently(|cx| engine.apply(cx, records))?;
-    if feed.is_logged() {
+    if feed.is_recorded() {
         feed.log.extend(&records[..applied]);
     }
     Ok(applied)

@@ -24,6 +24,9 @@ use crate::telemetry::counters::ThreadCounters;
 /// What changes more than so many bytes of records is not kept together.
 const GATHERED_MAX: usize = 16 * 1024 * 1024;
 
+/// The same with the append log on, which must not store a part of a transaction. Beyond it the log takes a new base.
+const STORED_GATHERED_MAX: usize = 1 << 30;
+
 /// A unit's buffer doubles as it grows, and is then copied into the stream and into a follower's queue.
 const UNIT_COPIES: usize = 4;
 
@@ -71,7 +74,7 @@ impl Tap {
     /// What the thread has changed goes to the end of the log. To be called when it has nothing more to do, before it answers.
     #[inline]
     pub(crate) fn bring_in(&self) {
-        if self.feed.is_logged() {
+        if self.feed.is_recorded() {
             self.feed.log.bring_in_from(&self.lane);
         }
     }
@@ -82,18 +85,30 @@ impl Tap {
         self.feed.log.seen(&self.lane, slot)
     }
 
+    #[cold]
+    fn spill(&self, gathered: &mut Records) {
+        let disk = self.feed.disk();
+        if disk.is_logging() {
+            if gathered.len() <= STORED_GATHERED_MAX {
+                return;
+            }
+            disk.log.detach();
+        }
+        self.feed.log.push_all(&self.lane, gathered);
+    }
+
     fn tell(&self, db: usize, slot: Slot, effect: &Effect<'_>) {
         if self.feed.is_closed() {
             return;
         }
-        if self.feed.is_logged() && self.joined.load(Ordering::Relaxed) > 0 {
+        if self.feed.is_recorded() && self.joined.load(Ordering::Relaxed) > 0 {
             let mut gathered = self.gathered.lock();
             gathered.push(db, slot, effect);
             self.has_gathered.store(true, Ordering::Relaxed);
             if gathered.len() > GATHERED_MAX {
-                self.feed.log.push_all(&self.lane, &mut gathered);
+                self.spill(&mut gathered);
             }
-        } else if self.feed.is_logged() {
+        } else if self.feed.is_recorded() {
             self.feed.log.push(&self.lane, db, slot, effect);
         }
         if !self.feed.is_on() {

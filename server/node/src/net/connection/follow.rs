@@ -57,7 +57,7 @@ impl Connection<'_> {
                 true => taker.snapshots.take_without_keys(&directory, join),
                 false => taker.snapshots.take(&directory, || {
                     join();
-                    taker.visible_slots()
+                    Ok(taker.snapshot_contents(None))
                 }),
             }
         });
@@ -103,14 +103,14 @@ impl Connection<'_> {
     }
 
     async fn send_snapshot(&mut self, mut taken: Taken) -> Result<(), Closed> {
-        taken.file.rewind()?;
+        taken.file.file().rewind()?;
         self.send_apart_raw(format!("${}\r\n", taken.len).into_bytes()).await?;
         let mut left = taken.len;
         while left > 0 {
             let len = left.min(PIECE as u64);
             let mut reading = spawn_blocking(move || {
                 let mut piece = Vec::new();
-                (&taken.file).take(len).read_to_end(&mut piece).map(|_| (taken, piece))
+                taken.file.file().take(len).read_to_end(&mut piece).map(|_| (taken, piece))
             });
             let read = (&mut reading).await.map_err(io::Error::other)??;
             let piece;

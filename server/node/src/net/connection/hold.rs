@@ -1,17 +1,22 @@
-//! Replies that are not sent before replicas have confirmed what they say, or that could not be sent in time.
+//! Replies that are not sent before replicas and the disk have confirmed what they say, or that could not be sent in time.
 //!
 //! The connection runs nothing more meanwhile, and others of its thread go on. What is to become of the replies is decided by
 //! `nuthatch_cluster::replication::answer`; here they are kept, and replaced by errors if they are not to be given.
 
+use std::future::poll_fn;
 use std::mem;
+use std::pin::pin;
+use std::task::Poll;
 
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
+use nuthatch_storage::Durability;
 
-use super::{Closed, Connection};
+use super::{Closed, Connection, let_others_read};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::shard::reign::Reign;
-use crate::dispatch::ledger::Held;
+use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::thread::REPLIES_MAX;
+use crate::effects::disk::Disk;
 use crate::net::socket::OnEof;
 
 impl<'a> Connection<'a> {
@@ -27,7 +32,13 @@ impl<'a> Connection<'a> {
             self.session.client.note_write(reign);
             self.session.client.note_written(self.thread.node.feed.log.tip());
         }
-        let Some(stake) = scratch.engine.ledger.stake() else { return true };
+        if scratch.engine.ledger.deed_for_disk().is_some_and(|deed| self.waits_for_disk(deed)) {
+            return false;
+        }
+        let Some(stake) = scratch.engine.ledger.stake() else {
+            scratch.engine.ledger.close();
+            return true;
+        };
         let end = self.thread.node.feed.log.tip();
         let may = self.reign().is_none_or(|reign| reign.judge(stake, end) == Verdict::Send);
         if may {
@@ -36,12 +47,25 @@ impl<'a> Connection<'a> {
         may
     }
 
+    /// With `appendfsync always` a read waits too: it may have seen a write that is not synced yet.
+    fn waits_for_disk(&self, deed: Deed) -> bool {
+        let feed = &self.thread.node.feed;
+        let has_unsynced = || {
+            feed.log.end();
+            feed.disk().log.durability(feed.disk().log.ticket(), false) != Durability::Reached
+        };
+        deed == Deed::Wrote || (feed.disk().is_strict() && has_unsynced())
+    }
+
     /// Waits until the replies of the turn may be sent, or errors in their place.
     #[cold]
     pub(super) async fn hold(&mut self) -> Result<(), Closed> {
         let (held, mut replies) = {
             let mut scratch = self.thread.scratch.borrow_mut();
-            let Some(held) = scratch.engine.ledger.take(self.thread.node.feed.log.end()) else {
+            let (feed, ledger) = (&self.thread.node.feed, &mut scratch.engine.ledger);
+            // Waiting only for the file needs none of the records on other threads' lanes.
+            let needs_all = ledger.stake().is_some() || feed.disk().is_strict();
+            let Some(held) = ledger.take(if needs_all { feed.log.end() } else { feed.log.tip() }) else {
                 return Ok(());
             };
             let is_long = scratch.replies.len() > REPLIES_MAX;
@@ -74,20 +98,22 @@ impl<'a> Connection<'a> {
     }
 
     async fn settle(&mut self, held: &Held, replies: &mut Vec<u8>) -> Result<(), Closed> {
-        let Some(reign) = self.reign() else { return Ok(()) };
-        let client = &self.session.client;
-        if held.stake.wrote {
-            client.note_write(held.stake.reign);
+        let (thread, client, replicated) = (self.thread, &self.session.client, self.reign().zip(held.stake));
+        if let Some(stake) = held.stake.filter(|stake| stake.wrote) {
+            client.note_write(stake.reign);
         }
         replies.shrink_to(REPLIES_MAX);
         client.set_pending_output(replies.len());
-        let waiting = &self.thread.waiting;
-        let verdict = self
-            .socket
-            .wait(OnEof::Continue, |cx| waiting.poll(reign, client.id, &held.stake, cx.waker()))
-            .await?;
-        if verdict == Verdict::Doubt {
-            let (doubted, errors) = held.doubt(replies);
+        let confirmed = poll_fn(|cx| match replicated {
+            Some((reign, stake)) => thread.waiting.poll(reign, client.id, &stake, cx.waker()),
+            None => Poll::Ready(Verdict::Send),
+        });
+        let mut both = pin!(async { tokio::join!(confirmed, store(thread.node.feed.disk(), held)) });
+        let doubts = match self.socket.wait(OnEof::Continue, |cx| both.as_mut().poll(cx)).await? {
+            (Verdict::Doubt, _) => Some(held.doubt(replies)),
+            (_, is_stored) => (!is_stored).then(|| held.doubt_writes(replies)),
+        };
+        if let Some((doubted, errors)) = doubts {
             self.thread.counters.error_replies.add(errors as u64);
             *replies = doubted;
         }
@@ -97,6 +123,17 @@ impl<'a> Connection<'a> {
         }
         Ok(())
     }
+}
+
+/// Waits until the disk has what the replies say; `false` if it fails.
+async fn store(disk: &Disk, held: &Held) -> bool {
+    if !disk.is_logging() {
+        return true;
+    }
+    let ticket = disk.log.ticket();
+    // The connections that are ready run their commands first, and share the write.
+    let_others_read().await;
+    disk.commit(ticket, held.has_write()).await
 }
 
 #[cfg(test)]

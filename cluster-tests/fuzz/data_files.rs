@@ -1,0 +1,37 @@
+//! Arbitrary bytes as a segment of the append log and as a snapshot.
+//!
+//! A segment that is cut where its reader stopped must read cleanly to the same length, since that is how a torn tail is
+//! repaired. `effect_record` covers the records and keys inside.
+
+#![cfg_attr(fuzzing, no_main)]
+
+use std::io::Cursor;
+
+use nuthatch_fuzz::fuzz_target;
+use nuthatch_storage::frame::FrameReader;
+use nuthatch_storage::{Origin, SnapshotReader};
+
+/// The length of the valid frames, and whether they are the whole file.
+fn read_segment(data: &[u8]) -> Option<(usize, bool)> {
+    let mut reader = FrameReader::new(Cursor::new(data), 2).ok()?;
+    let is_clean = loop {
+        match reader.next_frame() {
+            Ok(Some(_)) => {}
+            end => break end.is_ok(),
+        }
+    };
+    Some((reader.valid_len() as usize, is_clean))
+}
+
+fuzz_target!(|data: &[u8]| {
+    if let Some((len, is_clean)) = read_segment(data) {
+        assert_eq!(is_clean, len == data.len());
+        assert_eq!(read_segment(&data[..len]), Some((len, true)));
+    }
+    let mut reader = SnapshotReader::new(data);
+    if let Ok(Origin::Positioned(_)) = reader.origin() {
+        while let Ok(Some(block)) = reader.next_block() {
+            assert!(block.at as usize + block.keys.len() < data.len());
+        }
+    }
+});

@@ -1,0 +1,198 @@
+//! The node's data on disk, as the rest of the node sees it: what was loaded, and how much is durable.
+//!
+//! Every record that enters the effect log also goes to the append log, at the same offset. Code that changes data without
+//! records brackets that with [`Disk::begin_resync`] and [`Disk::end_resync`]. `ops` writes the snapshots that this asks for.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use nuthatch_proto::ids::ReplicationOffset;
+use nuthatch_storage::{AppendLog, Durability, Event, Ticket};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, SetOnce, watch};
+use tokio::time::sleep;
+
+/// How soon a write is tried again while another thread has the file.
+const WRITE_RETRY: Duration = Duration::from_millis(1);
+
+/// The copy of a shard that a cluster node loaded at startup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DiskCopy {
+    /// What [`Disk::set_label`] was last given.
+    pub(crate) label: Vec<u8>,
+    /// The engine holds exactly the records up to here.
+    pub(crate) offset: ReplicationOffset,
+    /// It has every write that the labelled incarnation acknowledged.
+    pub(crate) complete: bool,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Disk {
+    pub(crate) log: AppendLog,
+    /// A rewrite of the append log may be due.
+    pub(crate) rewrite_wanted: Arc<Notify>,
+    progress: watch::Sender<()>,
+    loaded: SetOnce<Option<DiskCopy>>,
+    resyncing: Mutex<bool>,
+    dump: Mutex<PathBuf>,
+    has_save_points: AtomicBool,
+    save_requested: AtomicBool,
+}
+
+impl Default for Disk {
+    fn default() -> Self {
+        let (progress, rewrite_wanted) = (watch::Sender::new(()), Arc::new(Notify::new()));
+        let (on_progress, on_detach) = (progress.clone(), Arc::clone(&rewrite_wanted));
+        let log = AppendLog::new(move |event| match event {
+            Event::Progress => on_progress.send_replace(()),
+            Event::NeedsBase => on_detach.notify_one(),
+        });
+        let (loaded, resyncing, dump, has_save_points, save_requested) = Default::default();
+        Self { log, rewrite_wanted, progress, loaded, resyncing, dump, has_save_points, save_requested }
+    }
+}
+
+impl Disk {
+    /// Notes where snapshots go, and whether they are taken automatically.
+    pub(crate) fn set_dump(&self, path: PathBuf, has_save_points: bool) {
+        *self.dump.lock() = path;
+        self.has_save_points.store(has_save_points, Ordering::Relaxed);
+    }
+
+    /// Ends the loading at startup.
+    pub(crate) fn set_loaded(&self, copy: Option<DiskCopy>) {
+        let _ = self.loaded.set(copy);
+    }
+
+    /// Whether the loading at startup has ended.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.loaded.initialized()
+    }
+
+    /// Whether `appendonly` is on.
+    #[inline]
+    pub(crate) fn is_logging(&self) -> bool {
+        self.log.is_on()
+    }
+
+    /// Whether writes must be synced before they are acknowledged (`appendfsync always`).
+    #[inline]
+    pub(crate) fn is_strict(&self) -> bool {
+        self.log.is_strict()
+    }
+
+    /// Fires after each sync, and when the mode or health of the append log changes.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.progress.subscribe()
+    }
+
+    /// Has the append log synced soon, whatever `appendfsync` says.
+    pub(crate) fn request_sync(&self) {
+        self.log.request_sync();
+    }
+
+    /// Waits until everything in the effect log so far is synced; `false` if the disk fails. `true` at once if the log is off.
+    pub(crate) async fn sync(&self) -> bool {
+        let (ticket, mut progress) = (self.log.ticket(), self.subscribe());
+        self.request_sync();
+        while self.is_logging() && !self.log.is_synced(ticket) {
+            if self.log.is_failing() || progress.changed().await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Waits until `appendfsync` allows a reply that depends on `ticket`; `false` if the disk fails first.
+    pub(crate) async fn commit(&self, ticket: Ticket, is_write: bool) -> bool {
+        let mut progress: Option<watch::Receiver<()>> = None;
+        loop {
+            match (self.log.durability(ticket, is_write), &mut progress) {
+                (Durability::Reached, _) => return true,
+                (Durability::Failed, _) => return false,
+                (Durability::NeedsWrite, _) if self.log.try_write() => {}
+                (Durability::NeedsWrite, _) => sleep(WRITE_RETRY).await,
+                (Durability::NeedsSync, Some(progress)) => _ = progress.changed().await,
+                (Durability::NeedsSync, None) => {
+                    progress = Some(self.subscribe());
+                    self.log.request_commit();
+                }
+            }
+        }
+    }
+
+    /// Has a snapshot saved within a second if save points are the only persistence.
+    pub(crate) fn request_save(&self) {
+        if !self.is_logging() && self.has_save_points.load(Ordering::Relaxed) {
+            self.save_requested.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether that was asked for since the last call.
+    pub(crate) fn take_save_request(&self) -> bool {
+        self.save_requested.swap(false, Ordering::Relaxed)
+    }
+
+    /// The data is about to change without records. The files keep the copy that they have, and nothing is saved.
+    pub(crate) fn begin_resync(&self) {
+        *self.resyncing.lock() = true;
+        self.log.detach();
+    }
+
+    /// The data is whole again, at the end of the effect log. A new snapshot replaces the files.
+    pub(crate) fn end_resync(&self) {
+        if std::mem::take(&mut *self.resyncing.lock()) {
+            self.rewrite_wanted.notify_one();
+            self.request_save();
+        }
+    }
+
+    /// Whether memory holds a whole data set: no load or resync is in progress.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.while_whole(|| Ok(())).is_ok()
+    }
+
+    /// Runs `work` if that is so, and lets no resync begin meanwhile.
+    pub(crate) fn while_whole<R>(&self, work: impl FnOnce() -> io::Result<R>) -> io::Result<R> {
+        let resyncing = self.resyncing.lock();
+        if *resyncing || !self.is_loaded() {
+            return Err(io::Error::new(io::ErrorKind::Interrupted, "a load or full resync is in progress"));
+        }
+        work()
+    }
+}
+
+#[expect(dead_code, reason = "the shard's driver does not return from disk copies yet")]
+impl Disk {
+    /// Waits for the loading at startup. Never returns if that fails: the node stops instead.
+    pub(crate) async fn loaded(&self) -> Option<DiskCopy> {
+        self.loaded.wait().await.clone()
+    }
+
+    /// Says which shard, incarnation and epochs the data belongs to. Stored no later than any following record.
+    pub(crate) fn set_label(&self, label: Vec<u8>) {
+        self.log.set_label(label);
+    }
+
+    /// Whether the data is meant to survive a restart.
+    pub(crate) fn is_persistent(&self) -> bool {
+        self.is_logging() || self.has_save_points.load(Ordering::Relaxed)
+    }
+
+    /// Up to where records would survive a power failure; `None` while the append log is off or has no current base.
+    pub(crate) fn durable_offset(&self) -> Option<ReplicationOffset> {
+        self.log.synced_offset().map(ReplicationOffset)
+    }
+
+    /// Renames the files so that they are neither loaded nor overwritten, and begins a resync.
+    pub(crate) fn set_aside(&self) {
+        self.begin_resync();
+        if let Err(error) = self.log.set_aside().and(nuthatch_storage::set_aside(&self.dump.lock())) {
+            tracing::error!(%error, "Cannot move the unused data files aside");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Applies the persistence options, and rewrites the append log when that is due.
+//!
+//! One task performs all rewrites while the node runs; startup and shutdown perform theirs before and after it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_config::AppendFsync;
+use nuthatch_storage::{Fsync, Position, Rewrite};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::state::Node;
+use crate::sys::clock;
+
+/// How often the log's size is checked.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Applies changed options. While the node is loading that is left to [`start`].
+pub(crate) fn reconfigure(node: &Node) {
+    apply(node, false);
+}
+
+/// Applies the options after loading, and stores the first base if the log needs one.
+pub(crate) fn start(node: &Node) -> io::Result<()> {
+    apply(node, true);
+    if !node.feed.disk().log.status().needs_base {
+        return Ok(());
+    }
+    let result = write_base(node, |rewrite| rewrite.mark(node.feed.log.end().0));
+    result.or_else(|error| if error.kind() == io::ErrorKind::Interrupted { Ok(()) } else { Err(error) })
+}
+
+fn apply(node: &Node, is_first: bool) {
+    let mut applied_dir = node.persistence.applied_dir.lock();
+    if applied_dir.is_none() && !is_first {
+        return;
+    }
+    let (settings, disk) = (node.config.settings(), node.feed.disk());
+    let has_moved = applied_dir.replace(settings.dir.clone()).is_some_and(|old| old != settings.dir);
+    disk.set_dump(settings.dump_path(), !settings.save_points.is_empty());
+    disk.log.set_fsync(match settings.persistence.fsync {
+        AppendFsync::Always => Fsync::Always,
+        AppendFsync::EverySec => Fsync::EverySecond,
+        AppendFsync::No => Fsync::Never,
+    });
+    // As in Redis, BGREWRITEAOF works without `appendonly`: the log is on until the rewrite ends.
+    if settings.persistence.appendonly || node.persistence.rewrites.lock().requested {
+        node.feed.store_log(true);
+        disk.log.enable();
+        if has_moved {
+            request_rewrite(node);
+        }
+    } else if disk.is_logging() {
+        node.feed.log.end();
+        disk.log.disable();
+        node.feed.store_log(false);
+        tracing::warn!("The append log is off. Its files no longer follow the data.");
+    }
+}
+
+/// Has the log rewritten as soon as possible.
+pub(crate) fn request_rewrite(node: &Node) {
+    node.persistence.rewrites.lock().requested = true;
+    node.feed.disk().rewrite_wanted.notify_one();
+}
+
+/// Rewrites the log whenever that is due. Runs on the main thread until the node stops.
+pub(crate) async fn run(node: Arc<Node>) {
+    let disk = node.feed.disk();
+    while !node.is_ending() {
+        let rewrites = *node.persistence.rewrites.lock();
+        let is_due =
+            || rewrites.is_due(&disk.log.status(), &node.config.settings().persistence, clock::monotonic());
+        if (disk.is_logging() || rewrites.requested) && disk.is_whole() && is_due() {
+            let node = Arc::clone(&node);
+            let work = move || {
+                reconfigure(&node);
+                // `rewrite` logs and records its outcome.
+                let _ = rewrite(&node);
+                reconfigure(&node);
+            };
+            let _ = spawn_blocking(work).await;
+        }
+        let _ = timeout(CHECK_PERIOD, disk.rewrite_wanted.notified()).await;
+    }
+}
+
+/// Rewrites the log on the calling thread, which has no turn.
+pub(crate) fn rewrite(node: &Node) -> io::Result<()> {
+    let (disk, began) = (node.feed.disk(), clock::monotonic());
+    node.persistence.rewrites.lock().begin(began);
+    let result = write_base(node, |rewrite| disk.while_whole(|| rewrite.mark(node.feed.log.end().0)));
+    node.persistence.rewrites.lock().finish(&result, clock::monotonic());
+    match &result {
+        Ok(()) => {
+            let bytes = disk.log.status().base_size;
+            tracing::info!(bytes, elapsed_ms = began.elapsed().as_millis(), "Rewrote the append log");
+        }
+        Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+        Err(error) => {
+            let directory = node.config.settings().append_log_path();
+            tracing::error!(directory = %directory.display(), %error, "Cannot rewrite the append log");
+        }
+    }
+    result
+}
+
+fn write_base(node: &Node, mark: impl FnOnce(&Rewrite<'_>) -> io::Result<Position>) -> io::Result<()> {
+    let directory = node.config.settings().append_log_path();
+    node.feed.disk().log.rewrite(&directory, |rewrite| {
+        let contents = || Ok(node.snapshot_contents(Some(mark(rewrite)?)));
+        Ok(node.snapshots.take(&directory, contents)?.file)
+    })
+}

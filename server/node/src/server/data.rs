@@ -1,0 +1,161 @@
+//! The node's data at startup and at exit.
+//!
+//! Small files are loaded before the first client is accepted. Larger ones are loaded while clients get `-LOADING`. At exit the
+//! last files are written after every other thread has stopped, so they hold everything that was acknowledged.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::Duration;
+
+use nuthatch_config::Settings;
+use nuthatch_proto::ids::ReplicationOffset;
+use nuthatch_storage::{Loader, Origin, Position, remove_unfinished};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::time::sleep;
+
+use super::StartError;
+use crate::effects::disk::DiskCopy;
+use crate::ops::append_log;
+use crate::ops::save::{self, Purpose};
+use crate::state::Node;
+use crate::storage::load::{self, Source};
+use crate::sys::clock;
+
+/// From this many bytes on, clients are accepted while the files load.
+const BACKGROUND_FROM: u64 = 4 << 20;
+const POLL_PERIOD: Duration = Duration::from_millis(1);
+const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+
+/// The default of `save` in Redis.
+const DEFAULT_SAVE_POINTS: &str = "3600 1 300 100 60 10000";
+
+/// The load at startup; `None` if it has finished.
+pub(super) struct Loading(Option<oneshot::Receiver<Result<(), StartError>>>);
+
+impl Loading {
+    /// Returns when the files are loaded, or have turned out to be large.
+    pub(super) fn start(node: &Arc<Node>) -> Result<Self, StartError> {
+        node.role.set_loading(true);
+        let ((done, mut outcome), loader) = (oneshot::channel(), Arc::clone(node));
+        thread::Builder::new()
+            .name("nuthatch-load".to_owned())
+            .spawn(move || _ = done.send(load(&loader)))?;
+        while node.persistence.loading.total.load(Ordering::Relaxed) < BACKGROUND_FROM {
+            match outcome.try_recv() {
+                Ok(result) => return result.map(|()| Self(None)),
+                Err(TryRecvError::Empty) => thread::sleep(POLL_PERIOD),
+                Err(TryRecvError::Closed) => return Err(panicked()),
+            }
+        }
+        Ok(Self(Some(outcome)))
+    }
+
+    /// Logs progress until the load ends. Returns `false` if the node was stopped first.
+    pub(super) async fn finish(self, node: &Node) -> Result<bool, StartError> {
+        let Some(mut outcome) = self.0 else { return Ok(true) };
+        let progress = &node.persistence.loading;
+        loop {
+            tokio::select! {
+                result = &mut outcome => return result.map_err(|_| panicked())?.map(|()| true),
+                () = node.stopped() => break,
+                () = sleep(PROGRESS_PERIOD) => {
+                    let (bytes, total) = progress.bytes();
+                    tracing::info!(percent = bytes * 100 / total.max(1), bytes, total, "Loading data");
+                }
+            }
+        }
+        progress.cancelled.store(true, Ordering::Relaxed);
+        let _ = outcome.await;
+        Ok(false)
+    }
+}
+
+fn panicked() -> StartError {
+    io::Error::other("the loader thread panicked").into()
+}
+
+fn load(node: &Node) -> Result<(), StartError> {
+    let (settings, began) = (Arc::clone(&node.config.settings()), clock::monotonic());
+    remove_unfinished(&settings.dir);
+    let source = load::load(&node.engine, &node.feed, &settings, &node.persistence.loading)?;
+    if let Some(Source { loaded, .. }) = &source {
+        let elapsed_ms = began.elapsed().as_millis();
+        tracing::info!(keys = loaded.keys, expired = loaded.expired, elapsed_ms, "DB loaded from disk");
+        node.persistence.set_loaded(*loaded, node.changes());
+    }
+    look_after_dump(node, &settings, source.as_ref());
+    announce(&node.config.settings());
+    let failed = |source| StartError::File { option: "appendonly", path: settings.append_log_path(), source };
+    append_log::start(node).map_err(failed)?;
+    let copy = source.and_then(|source| source.position).map(|Position { label, offset, complete }| {
+        DiskCopy { label, offset: ReplicationOffset(offset), complete }
+    });
+    node.engine.stand_still(|| {
+        node.feed.disk().set_loaded(copy);
+        node.role.set_loading(false);
+    });
+    Ok(())
+}
+
+/// Keeps a loaded dump.rdb up to date, and protects one that was not loaded.
+fn look_after_dump(node: &Node, settings: &Settings, source: Option<&Source>) {
+    let path = settings.dump_path();
+    let file = path.display();
+    match source {
+        Some(source) if source.path == path => {
+            // Otherwise every restart would return to this file.
+            if !node.config.settings().persistence.has_save_setting {
+                node.config.note("save", DEFAULT_SAVE_POINTS);
+            }
+            return;
+        }
+        _ if !path.exists() => return,
+        Some(_) if matches!(Loader::origin(&path), Ok(Origin::Positioned(_))) => {
+            return tracing::info!(%file, "Not loading the snapshot because the append log takes precedence");
+        }
+        Some(_) => tracing::warn!(%file, "Not loading the snapshot because the append log takes precedence"),
+        None => tracing::warn!(
+            %file,
+            "Not loading the snapshot because it belongs to no shard. Use `nuthatch restore` to add its keys to a cluster."
+        ),
+    }
+    *node.persistence.unloaded_dump.lock() = Some(path);
+}
+
+fn announce(settings: &Settings) {
+    let points: Vec<_> =
+        settings.save_points.iter().map(|(seconds, changes)| format!("{seconds} {changes}")).collect();
+    let (dir, save) = (settings.dir.display(), points.join(" "));
+    if settings.persistence.appendonly {
+        tracing::info!(appendfsync = settings.persistence.fsync.name(), save, %dir, "Persistence: append log");
+    } else if save.is_empty() {
+        tracing::info!(
+            "Persistence: off, data is in memory only. Set `appendonly yes` or `save` to keep it across restarts."
+        );
+    } else {
+        tracing::info!(save, %dir, "Persistence: snapshots");
+    }
+}
+
+/// Writes the last files and closes the append log. `scripts_ended`: no script is still running.
+pub(super) fn close(node: &Node, scripts_ended: bool) -> Result<(), StartError> {
+    let (disk, settings) = (node.feed.disk(), node.config.settings());
+    node.snapshots.allow_final();
+    // An aborted script has left half of its changes in memory, and none in the log.
+    let may_snapshot = scripts_ended && !node.feed.is_closed() && disk.is_whole();
+    let rewritten =
+        if may_snapshot && disk.log.status().needs_base { append_log::rewrite(node) } else { Ok(()) };
+    node.feed.log.end();
+    let closed = rewritten.and(disk.log.close());
+    if may_snapshot && node.persistence.save_at_exit.load(Ordering::Relaxed) {
+        let failed = |source| StartError::File { option: "save", path: settings.dump_path(), source };
+        save::save(node, Purpose::Exit).map_err(failed)?;
+    }
+    closed.map_err(|source| StartError::File {
+        option: "appendonly",
+        path: settings.append_log_path(),
+        source,
+    })
+}

@@ -1,0 +1,202 @@
+//! Chooses the files to load at startup, and loads them.
+//!
+//! With `appendonly` the append log comes first, then an append-only file of Redis, then dump.rdb. A file that is passed over
+//! is logged. One that cannot be read stops the start, because running without it would end in overwriting it.
+
+use std::fs;
+use std::num::NonZero;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::thread;
+
+use nuthatch_config::Settings;
+use nuthatch_engine::{Context, Engine, Loaded, NoEffects, Rng, Stats};
+use nuthatch_proto::ids::ReplicationOffset;
+use nuthatch_proto::slot::Slot;
+use nuthatch_storage::{Directory, LoadProgress, Loader, Origin, Position, Problem};
+
+use crate::effects::feed::Feed;
+use crate::sys::clock;
+
+/// One thread reads the file, and cannot keep more than about this many busy.
+const THREADS_MAX: usize = 16;
+
+const REPLACE_FILE: &str = "move the file away to start without its data, or put a good copy in its place";
+
+/// A file cannot be loaded. `Display` says what to do about it.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot load {}: {reason}", path.display())]
+pub struct CannotLoad {
+    path: PathBuf,
+    reason: String,
+}
+
+impl CannotLoad {
+    fn dump(path: &Path, error: impl std::fmt::Display) -> Self {
+        Self { path: path.to_owned(), reason: format!("{error}; {REPLACE_FILE}") }
+    }
+
+    fn log(nuthatch_storage::Error { path, problem }: nuthatch_storage::Error) -> Self {
+        let advice = match problem {
+            Problem::Damaged { .. } => {
+                "; restore its directory from a copy, or move the directory away to start without its data"
+            }
+            Problem::Io(_) | Problem::Version(_) | Problem::Database(_) | Problem::Torn(_) => "",
+        };
+        Self { path, reason: format!("{problem}{advice}") }
+    }
+}
+
+/// What was loaded.
+#[derive(Debug)]
+pub(crate) struct Source {
+    pub(crate) path: PathBuf,
+    pub(crate) loaded: Loaded,
+    /// Where a cluster node's copy stands.
+    pub(crate) position: Option<Position>,
+}
+
+/// Loads the node's files into an empty engine, and resumes the append log if that is what it loaded.
+pub(crate) fn load(
+    engine: &Engine,
+    feed: &Feed,
+    settings: &Settings,
+    progress: &LoadProgress,
+) -> Result<Option<Source>, CannotLoad> {
+    let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
+    let loader = Loader { engine, now: clock::now(), threads, progress };
+    let directory = settings.append_log_path();
+    if Directory::has_log(&directory) {
+        if settings.persistence.appendonly {
+            return load_log(&loader, feed, settings);
+        }
+        tracing::warn!(
+            directory = %directory.display(),
+            "Not loading the append log because appendonly is off. Restart with `appendonly yes` to use its data."
+        );
+    }
+    if let Some(path) = redis_aof(settings) {
+        if let Some(reason) = reason_to_skip_redis_aof(settings) {
+            tracing::warn!(file = %path.display(), reason, "Not loading the append-only file of Redis");
+        } else {
+            let reason =
+                "appendonly is on, and Redis wrote this file; run SAVE in Redis and move it away".to_owned();
+            return Err(CannotLoad { path, reason });
+        }
+    }
+    load_dump(&loader, feed, settings)
+}
+
+/// The manifest of Redis 7 and later, or the single file of earlier versions.
+fn redis_aof(settings: &Settings) -> Option<PathBuf> {
+    let name = &settings.persistence.filename;
+    [settings.append_log_path().join(format!("{name}.manifest")), settings.dir.join(name)]
+        .into_iter()
+        .find(|path| path.is_file())
+}
+
+fn reason_to_skip_redis_aof(settings: &Settings) -> Option<&'static str> {
+    if !settings.persistence.appendonly {
+        Some("appendonly is off")
+    } else if settings.cluster.enabled {
+        Some("it belongs to no shard of this cluster")
+    } else {
+        let is_ours = Loader::origin(&settings.dump_path()).is_ok_and(|origin| origin != Origin::Foreign);
+        is_ours.then_some("Nuthatch has saved a snapshot here since")
+    }
+}
+
+fn load_log(loader: &Loader<'_>, feed: &Feed, settings: &Settings) -> Result<Option<Source>, CannotLoad> {
+    let (path, in_cluster) = (settings.append_log_path(), settings.cluster.enabled);
+    tracing::info!(directory = %path.display(), "Loading the append log");
+    let backlog =
+        if in_cluster { usize::try_from(settings.replication.backlog).unwrap_or(usize::MAX) } else { 0 };
+    feed.log.set_capacity(backlog);
+    // A refilled backlog lets replicas resume by partial resync.
+    let refill = |start, records: &[u8]| {
+        if in_cluster {
+            continue_at(feed, start);
+            feed.log.extend(records);
+        }
+    };
+    let recovered =
+        loader.log(&path, settings.persistence.load_truncated, refill).map_err(CannotLoad::log)?;
+    let position = Some(recovered.position.clone()).filter(|position| !position.label.is_empty());
+    if position.is_some() && !in_cluster {
+        let reason = "a cluster node wrote it; start with `cluster-enabled yes`, or move it away".to_owned();
+        return Err(CannotLoad { path, reason });
+    }
+    let keys = count_keys(loader.engine);
+    if position.is_none() && in_cluster && keys > 0 {
+        tracing::warn!(directory = %path.display(), "Not using the append log because it belongs to no shard");
+        with_context(|cx| Slot::all().for_each(|slot| loader.engine.clear_slot(cx, slot)));
+        feed.log.restart(ReplicationOffset(0));
+        return Ok(None);
+    }
+    continue_at(feed, recovered.position.offset);
+    feed.disk().log.resume(recovered);
+    Ok(Some(Source { path, loaded: Loaded { keys, ..Loaded::default() }, position }))
+}
+
+fn load_dump(loader: &Loader<'_>, feed: &Feed, settings: &Settings) -> Result<Option<Source>, CannotLoad> {
+    let (path, in_cluster) = (settings.dump_path(), settings.cluster.enabled);
+    let size = match fs::metadata(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        metadata => metadata.map_err(|error| CannotLoad::dump(&path, error))?.len(),
+    };
+    let failed = |error: nuthatch_storage::Error| CannotLoad::dump(&error.path, error.problem);
+    let position = match Loader::origin(&path) {
+        Ok(Origin::Positioned(position)) => Some(position),
+        Err(error) if in_cluster => return Err(failed(error)),
+        // The engine's reader accepts any RDB file, or says what is wrong with it.
+        Ok(Origin::Plain | Origin::Foreign) | Err(_) => None,
+    };
+    if in_cluster && position.as_ref().is_none_or(|position| position.label.is_empty()) {
+        return Ok(None);
+    }
+    tracing::info!(file = %path.display(), bytes = size, "Loading the snapshot");
+    loader.progress.total.store(size, Ordering::Relaxed);
+    let loaded = if position.is_some() {
+        loader.snapshot(&path, in_cluster).map_err(failed)?.1
+    } else {
+        let file = loader.progress.open(&path).map_err(|error| CannotLoad::dump(&path, error))?;
+        with_context(|cx| loader.engine.load(cx, file)).map_err(|error| CannotLoad::dump(&path, error))?
+    };
+    let position = position.filter(|_| in_cluster);
+    if let Some(position) = &position {
+        continue_at(feed, position.offset);
+        feed.disk().log.inherit(position);
+    }
+    Ok(Some(Source { path, loaded, position }))
+}
+
+fn continue_at(feed: &Feed, offset: u64) {
+    if feed.log.tip().0 != offset {
+        feed.log.restart(ReplicationOffset(offset));
+    }
+}
+
+fn count_keys(engine: &Engine) -> u64 {
+    Slot::all().map(|slot| engine.count_slot(slot, || ()).0 as u64).sum()
+}
+
+/// Puts what the file has in place of the data, or beside it (`DEBUG RELOAD`). The caller has no turn, and may wait.
+pub(crate) fn reload(engine: &Engine, feed: &Feed, path: &Path, flush: bool) -> Result<(), CannotLoad> {
+    let progress = LoadProgress::default();
+    let file = progress.open(path).map_err(|error| CannotLoad::dump(path, error))?;
+    let loaded = engine.stand_still(|| {
+        feed.disk().log.detach();
+        with_context(|cx| {
+            if flush {
+                engine.clear(cx);
+            }
+            engine.load(cx, file)
+        })
+    });
+    loaded.map(drop).map_err(|error| CannotLoad::dump(path, error))
+}
+
+/// A context that emits no effects.
+fn with_context<R>(work: impl FnOnce(&mut Context<'_>) -> R) -> R {
+    work(&mut Context::new(clock::now(), &NoEffects, &mut Stats::default(), &mut Rng::new(0)))
+}
