@@ -374,6 +374,7 @@ pub enum NodeCommand {
     Unsubscribe,
     // Cluster.
     Asking,
+    ClusterAcceptCopy,
     ClusterAddSlots,
     ClusterAddSlotsRange,
     ClusterBumpEpoch,

@@ -10,6 +10,7 @@ mod durability;
 mod following_redis;
 mod large_requests;
 mod persistence;
+mod restarts;
 mod stopping;
 
 use nuthatch_harness::{Server, eventually};

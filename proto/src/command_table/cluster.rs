@@ -42,6 +42,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
 ];
 
 const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
+    node("accept-copy", NodeCommand::ClusterAcceptCopy, 2)
+        .flags(&[ADMIN, STALE, NO_ASYNC_LOADING])
+        .since("7.2.0")
+        .cost("O(1)")
+        .about("Continues a shard that has no live in-sync member from this node's copy, which may lack writes; not in Redis."),
     node("addslots", NodeCommand::ClusterAddSlots, -3)
         .flags(&[ADMIN, STALE, NO_ASYNC_LOADING])
         .since("3.0.0")

@@ -300,6 +300,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ClusterDelSlots => return change(Change::DelSlots, &call, reply),
         C::ClusterDelSlotsRange => return change(Change::DelSlotsRange, &call, reply),
         C::ClusterFlushSlots => return change(Change::FlushSlots, &call, reply),
+        C::ClusterAcceptCopy => return change(Change::AcceptCopy, &call, reply),
         C::ClusterFailover => return change(Change::Failover, &call, reply),
         C::ClusterForceEmpty => return change(Change::ForceEmpty, &call, reply),
         C::ClusterForget => return change(Change::Forget, &call, reply),

@@ -30,6 +30,14 @@ impl Synced {
         if logging { offset.map_or(Self::NoBase, Self::UpTo) } else { Self::Unlogged }
     }
 
+    /// Up to where the log is on disk, if any of it is.
+    pub fn offset(self) -> Option<ReplicationOffset> {
+        match self {
+            Self::UpTo(offset) => Some(offset),
+            Self::NoBase | Self::Unlogged => None,
+        }
+    }
+
     /// Whether a wait for `offset` to be synced is over.
     pub fn covers(self, offset: ReplicationOffset) -> bool {
         match self {

@@ -44,7 +44,8 @@ pub fn info(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>) 
     field("cluster_stats_messages_sent", &view.messages_sent);
     field("cluster_stats_messages_received", &view.messages_received);
     field("total_cluster_links_buffer_limit_exceeded", &0);
-    let offline = topology.shards().iter().filter(|shard| shard.is_offline()).count();
+    let is_offline = |shard: &&Shard| shard.is_offline() || topology.awaits_copies(shard);
+    let offline = topology.shards().iter().filter(is_offline).count();
     // Not Redis's: how many shards wait for an operator because their last copy is lost, who leads the metadata group, how many vote in it, and how far this node has applied its log.
     field("cluster_shards_offline", &offline);
     field("cluster_metadata_leader", &view.leader.map(|leader| leader.to_string()).unwrap_or_default());

@@ -64,6 +64,7 @@ pub(crate) enum Query {
 /// METADATA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
+    AcceptCopy,
     AddSlots,
     AddSlotsRange,
     CancelSlotMigrations,
@@ -127,6 +128,7 @@ pub(crate) async fn change(change: Change, call: Call<'_>, reply: &mut ReplyWrit
         Change::DelSlots => slots::remove(&call, words::slots(words)).await,
         Change::DelSlotsRange => slots::remove(&call, words::slot_ranges(words, "delslotsrange")).await,
         Change::FlushSlots => slots::flush(&call).await,
+        Change::AcceptCopy => membership::accept_copy(&call).await,
         Change::Failover => membership::failover(&call).await,
         Change::ForceEmpty => membership::force_empty(&call).await,
         Change::Forget => membership::forget(&call).await,

@@ -102,9 +102,11 @@ impl Point {
 
     /// Whether this node has synced everything up to there to disk, and how many replicas have.
     fn synced(self, node: &Node) -> (bool, usize) {
-        let replicas = match node.in_cluster() {
-            true => 0,
-            false => node.feed.synced(self.stream),
+        let replicas = match &node.cluster {
+            Some(cluster) => {
+                self.copies(Some(cluster)).map_or(0, |_| cluster.replication().replicas_synced(self.log))
+            }
+            None => node.feed.synced(self.stream),
         };
         (node.feed.disk().log.is_synced(self.disk), replicas)
     }

@@ -153,6 +153,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
         waiting: HashMap::new(),
     };
     converse(&shared, seeds, pending_join);
+    runtime.spawn(register::register(Arc::clone(&shared), Arc::clone(&options.feed)));
     let thread = std::thread::Builder::new().name("nuthatch-metadata".to_owned());
     let thread = thread.spawn(move || driver.run(&events))?;
     let held = replication::driver::Held { engine: options.engine, feed: options.feed, gates };
@@ -209,7 +210,6 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     // Before anybody is answered: a node that seems to look for no cluster is joined, and two that are joined at a time stay
     // two clusters.
     shared.set_will_join(!seeds.is_empty());
-    runtime.spawn(register::register(Arc::clone(shared)));
     runtime.spawn(register::announce(Arc::clone(shared)));
     runtime.spawn(register::be_witness(Arc::clone(shared)));
     runtime.spawn(register::share_policy(Arc::clone(shared)));
@@ -345,7 +345,7 @@ mod tests {
                     policy: Policy::default(),
                 },
                 pubsub: Arc::clone(&self.pubsub),
-                feed: Arc::default(),
+                feed: feed_without_files(),
                 engine: Arc::new(Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 })),
             };
             self.control = Some(start(options).expect("a free directory and port"));
@@ -384,6 +384,12 @@ mod tests {
         fn drop(&mut self) {
             self.stop();
         }
+    }
+
+    fn feed_without_files() -> Arc<Feed> {
+        let feed = Feed::default();
+        feed.disk().set_loaded(None);
+        Arc::new(feed)
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@
 //! locks of the slots by the threads that run commands; [`serve`] sends it, and copies of slots, to the replicas, and [`link`]
 //! takes both on the other side, and [`applier`] changes the data. [`failover`] is what the leader of the metadata group does when a primary is gone, [`switch`] what
 //! is done when it goes in good order. [`migration`] moves slots between shards. [`wire`] is what crosses between them.
+//! [`recovery`] connects the member to the data files.
 //!
 //! What it is not: the feed, which speaks Redis' protocol with servers that are not ours.
 
@@ -14,6 +15,7 @@ pub(crate) mod failover;
 mod link;
 mod migration;
 mod pace;
+mod recovery;
 mod serve;
 pub(crate) mod switch;
 pub(crate) mod wire;

@@ -87,6 +87,8 @@ pub(crate) struct ReplicaReport {
     pub(crate) in_sync: bool,
     /// What it holds.
     pub(crate) acked: ReplicationOffset,
+    /// What it has synced, if it has an append log.
+    pub(crate) synced: Option<ReplicationOffset>,
     /// The lease clock when it was last heard.
     pub(crate) heard: u64,
 }
@@ -98,6 +100,8 @@ pub(crate) struct Report {
     pub(crate) role: Option<Role>,
     /// Where the log ends that it holds.
     pub(crate) offset: ReplicationOffset,
+    /// It holds a whole copy of the shard, however old.
+    pub(crate) has_copy: bool,
     /// To a replica: its copy is whole and it takes appends.
     pub(crate) linked: bool,
     /// To a replica: slots are being copied.
@@ -272,6 +276,12 @@ impl Replication {
         u32::try_from(near).unwrap_or(u32::MAX)
     }
 
+    /// How many in-sync replicas have synced the log up to there.
+    pub(crate) fn replicas_synced(&self, offset: ReplicationOffset) -> usize {
+        let report = self.report.lock();
+        report.replicas.iter().filter(|replica| replica.in_sync && replica.synced >= Some(offset)).count()
+    }
+
     /// How many replicas that can be elected hold the log up to there.
     pub(crate) fn replicas_at(&self, offset: ReplicationOffset) -> usize {
         let report = self.report.lock();
@@ -292,6 +302,7 @@ mod tests {
             online: true,
             in_sync,
             acked: ReplicationOffset(acked),
+            synced: None,
             heard: 0,
         };
         replication.report.lock().replicas =

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use nuthatch_cluster::replication::disk::DiskCopy;
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_storage::{AppendLog, Durability, Event, Ticket};
 use parking_lot::Mutex;
@@ -17,17 +18,6 @@ use tokio::time::sleep;
 
 /// How soon a write is tried again while another thread has the file.
 const WRITE_RETRY: Duration = Duration::from_millis(1);
-
-/// The copy of a shard that a cluster node loaded at startup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DiskCopy {
-    /// What [`Disk::set_label`] was last given.
-    pub(crate) label: Vec<u8>,
-    /// The engine holds exactly the records up to here.
-    pub(crate) offset: ReplicationOffset,
-    /// It has every write that the labelled incarnation acknowledged.
-    pub(crate) complete: bool,
-}
 
 /// See the module.
 #[derive(Debug)]
@@ -164,10 +154,7 @@ impl Disk {
         }
         work()
     }
-}
 
-#[expect(dead_code, reason = "the shard's driver does not return from disk copies yet")]
-impl Disk {
     /// Waits for the loading at startup. Never returns if that fails: the node stops instead.
     pub(crate) async fn loaded(&self) -> Option<DiskCopy> {
         self.loaded.wait().await.clone()
@@ -176,11 +163,6 @@ impl Disk {
     /// Says which shard, incarnation and epochs the data belongs to. Stored no later than any following record.
     pub(crate) fn set_label(&self, label: Vec<u8>) {
         self.log.set_label(label);
-    }
-
-    /// Whether the data is meant to survive a restart.
-    pub(crate) fn is_persistent(&self) -> bool {
-        self.is_logging() || self.has_save_points.load(Ordering::Relaxed)
     }
 
     /// Up to where records would survive a power failure; `None` while the append log is off or has no current base.

@@ -10,13 +10,11 @@ use std::thread;
 use std::time::Duration;
 
 use nuthatch_config::Settings;
-use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_storage::{Loader, Origin, Position, remove_unfinished};
+use nuthatch_storage::{Loader, Origin, remove_unfinished};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::sleep;
 
 use super::StartError;
-use crate::effects::disk::DiskCopy;
 use crate::ops::append_log;
 use crate::ops::save::{self, Purpose};
 use crate::state::Node;
@@ -85,14 +83,14 @@ fn load(node: &Node) -> Result<(), StartError> {
         tracing::info!(keys = loaded.keys, expired = loaded.expired, elapsed_ms, "DB loaded from disk");
         node.persistence.set_loaded(*loaded, node.changes());
     }
+    let copy = source.as_ref().map_or(Ok(None), Source::disk_copy)?;
     look_after_dump(node, &settings, source.as_ref());
     announce(&node.config.settings());
     let failed = |source| StartError::File { option: "appendonly", path: settings.append_log_path(), source };
     append_log::start(node).map_err(failed)?;
-    let copy = source.and_then(|source| source.position).map(|Position { label, offset, complete }| {
-        DiskCopy { label, offset: ReplicationOffset(offset), complete }
-    });
     node.engine.stand_still(|| {
+        // The copy must stay as it is reported until this node has a role in its shard.
+        node.engine.set_passive(copy.is_some());
         node.feed.disk().set_loaded(copy);
         node.role.set_loading(false);
     });

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::thread;
 
+use nuthatch_cluster::replication::disk::DiskCopy;
 use nuthatch_config::Settings;
 use nuthatch_engine::{Context, Engine, Loaded, NoEffects, Rng, Stats};
 use nuthatch_proto::ids::ReplicationOffset;
@@ -54,6 +55,14 @@ pub(crate) struct Source {
     pub(crate) loaded: Loaded,
     /// Where a cluster node's copy stands.
     pub(crate) position: Option<Position>,
+}
+
+impl Source {
+    /// The copy of a shard, on a cluster node.
+    pub(crate) fn disk_copy(&self) -> Result<Option<DiskCopy>, CannotLoad> {
+        let decode = |at: &Position| DiskCopy::decode(&at.label, ReplicationOffset(at.offset), at.complete);
+        self.position.as_ref().map(decode).transpose().map_err(|error| CannotLoad::dump(&self.path, error))
+    }
 }
 
 /// Loads the node's files into an empty engine, and resumes the append log if that is what it loaded.

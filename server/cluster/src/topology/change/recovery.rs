@@ -73,6 +73,11 @@ impl Topology {
         shard.is_offline() || shard.unreported().all(|node| self.has_failed(node))
     }
 
+    /// Whether the shard has a disk copy, but waits for failed members that may have a better one.
+    pub fn awaits_copies(&self, shard: &Shard) -> bool {
+        !shard.restarted.is_empty() && self.has_no_live_copy(shard)
+    }
+
     /// Makes a member the primary with whatever it holds, on an operator's command.
     pub(super) fn accept_copy(
         &mut self,

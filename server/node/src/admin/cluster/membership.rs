@@ -85,6 +85,25 @@ pub(super) async fn failover(call: &Call<'_>) -> Result<(), Refusal> {
     call.handle.take_over(force).await.map_err(|error| error.to_string())
 }
 
+/// ACCEPT-COPY: the shard continues from what this node holds, whatever that lacks.
+pub(super) async fn accept_copy(call: &Call<'_>) -> Result<(), Refusal> {
+    let view = call.handle.view();
+    let report = view.replication.report();
+    let own = view.standing.grant().zip(view.topology.shard_of(view.me)).filter(|_| report.role.is_some());
+    let (member, shard) = own.ok_or(
+        "TRYAGAIN This node has not registered since it started, which needs a majority of the voters",
+    )?;
+    if !report.has_copy {
+        return Err(
+            "ERR This node has no copy of its shard. Try another node of the shard, or CLUSTER FORCE-EMPTY"
+                .into(),
+        );
+    }
+    make(call, TopologyChange::AcceptCopy { shard: shard.id, epoch: shard.epoch, member }).await?;
+    tracing::warn!(shard = %shard.id, offset = report.offset.0, "CLUSTER ACCEPT-COPY: writes that this copy lacks are lost");
+    Ok(())
+}
+
 /// FORCE-EMPTY: the operator's word that the data of a shard is lost. What the node holds of it is deleted.
 pub(super) async fn force_empty(call: &Call<'_>) -> Result<(), Refusal> {
     let view = call.handle.view();

@@ -101,6 +101,7 @@ fn planned(change: Change, view: &View, args: Args<'_>) -> Result<Option<Topolog
         | Change::DebugMetadata
         | Change::Failover
         | Change::FlushSlots
+        | Change::AcceptCopy
         | Change::ForceEmpty
         | Change::Forget
         | Change::GetKeysInSlot

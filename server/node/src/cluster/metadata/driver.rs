@@ -439,7 +439,8 @@ fn tell_losses(before: &Topology, now: &Topology) {
         shard.is_offline() && before.shard(shard.id).is_some_and(|before| !before.is_offline())
     };
     for shard in now.shards().iter().filter(is_news) {
-        tracing::warn!(shard = %shard.id, node = %shard.primary.node, "Shard is offline: all in-sync copies are lost. To restart it empty, run CLUSTER FORCE-EMPTY \
+        tracing::warn!(shard = %shard.id, node = %shard.primary.node, "Shard is offline: all in-sync copies are lost. To use an older copy, run CLUSTER ACCEPT-COPY on its node. \
+         To restart it empty, run CLUSTER FORCE-EMPTY \
          <node> (or set cluster-restart-empty yes)");
     }
 }

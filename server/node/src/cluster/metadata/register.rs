@@ -1,7 +1,7 @@
 //! Telling the group of this run of the process, and where it is reached, until the group knows.
 //!
-//! A node may serve nothing before its process is registered: the registration is what tells the group that it came
-//! back empty. It is repeated until it is applied, however long the group has no leader. A node that the group has
+//! A node may serve nothing before its process is registered: the registration is what tells the group what it came
+//! back with, a disk copy or nothing. It is repeated until it is applied, however long the group has no leader. A node that the group has
 //! forgotten meanwhile learns it here, and begins anew, alone.
 
 use std::net::{IpAddr, UdpSocket};
@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::propose::ProposeError;
 use super::shared::{Event, Shared, View};
+use crate::effects::feed::Feed;
 
 /// How long to wait after a registration that was not answered.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -21,7 +22,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const WITNESS_PAUSE: Duration = Duration::from_secs(5);
 
 /// Registers whenever the group does not know this process, for as long as the process lives.
-pub(crate) async fn register(shared: Arc<Shared>) {
+pub(crate) async fn register(shared: Arc<Shared>, feed: Arc<Feed>) {
+    let copy = feed.disk().loaded().await.map(|copy| copy.report);
     let mut views = shared.subscribe();
     loop {
         let unknown = |view: &Arc<View>| !view.joining && !view.is_registered();
@@ -32,7 +34,10 @@ pub(crate) async fn register(shared: Arc<Shared>) {
             continue;
         };
         let (node, storage, process) = (view.me, view.storage, view.process);
-        let register = TopologyChange::Register { node, storage, process, address };
+        let register = match copy {
+            Some(copy) => TopologyChange::RegisterWithCopy { node, storage, process, address, copy },
+            None => TopologyChange::Register { node, storage, process, address },
+        };
         let changes = word_beforehand(&shared, &view).into_iter().chain([register]).collect();
         match shared.propose(changes).await {
             Ok(_) | Err(ProposeError::OtherGroup) => {}

@@ -42,6 +42,7 @@ fn log_raft(before: &View, now: &View) {
 fn log_topology(before: &Topology, now: &Topology, me: NodeId) {
     if before.group() == now.group() {
         log_members(before, now);
+        now.shards().iter().for_each(|shard| log_recovery(before, now, shard));
     }
     let Some(shard) = now.shard_of(me) else { return };
     let previous = before.shard_of(me).filter(|previous| previous.id == shard.id);
@@ -72,6 +73,22 @@ fn log_members(before: &Topology, now: &Topology) {
     }
     for member in before.nodes().filter(|member| now.node(member.id).is_none()) {
         info!(node = %member.id, address = %member.address, "Node left the cluster");
+    }
+}
+
+fn log_recovery(before: &Topology, now: &Topology, shard: &Shard) {
+    let Some(previous) = before.shard(shard.id).filter(|previous| previous.history == shard.history) else {
+        return;
+    };
+    let primary = shard.primary.node;
+    if now.awaits_copies(shard) && !before.awaits_copies(previous) {
+        let missing = shard.unreported().map(|node| node.to_string()).collect::<Vec<_>>().join(",");
+        warn!(shard = %shard.id, missing, "Shard is waiting for nodes that may have newer data on disk. Start them, or run \
+            CLUSTER ACCEPT-COPY on another of its nodes");
+    } else if shard.epoch.0 == previous.epoch.0 + 1
+        && previous.isr.iter().any(|member| member.node == primary && *member != shard.primary)
+    {
+        info!(shard = %shard.id, %primary, "Shard recovered from a disk copy");
     }
 }
 

@@ -101,7 +101,10 @@ impl Applier {
         let behind = self.queue.waiting.lock().end;
         let end = behind.unwrap_or_else(|| self.target.feed.log.end());
         if end != start {
-            give_up(&format!("the next records start at offset {start}, but the local log ends at {end}"));
+            give_up(
+                &self.target.feed,
+                &format!("the next records start at offset {start}, but the local log ends at {end}"),
+            );
         }
         let last = ReplicationOffset(start.0 + records.len() as u64);
         if behind.is_none()
@@ -111,7 +114,7 @@ impl Applier {
         {
             let applied =
                 self.target.apply(&records, |cx| self.target.engine.apply_within(cx, &records, PATIENCE));
-            let _ = records.split_to(applied.unwrap_or_else(|why| astray(&why)));
+            let _ = records.split_to(applied.unwrap_or_else(|why| astray(&self.target.feed, &why)));
         }
         if !records.is_empty() {
             self.put_off(Work { records, told: None }, last);
@@ -175,8 +178,8 @@ pub(super) fn has_long_runs(mut records: &[u8]) -> bool {
 }
 
 /// Ends the process.
-fn astray(why: &Unapplied) -> ! {
-    give_up(&format!("cannot apply the primary's records: {why}"))
+fn astray(feed: &Feed, why: &Unapplied) -> ! {
+    give_up(feed, &format!("cannot apply the primary's records: {why}"))
 }
 
 impl Target {
@@ -205,8 +208,8 @@ impl Target {
                     let _turn = seat.turn();
                     match self.apply(&records, |cx| self.engine.apply_prepared(cx, prepared)) {
                         Ok(applied) if applied == records.len() => {}
-                        Ok(_) => give_up("the last record of a batch is incomplete"),
-                        Err(why) => astray(&why),
+                        Ok(_) => give_up(&self.feed, "the last record of a batch is incomplete"),
+                        Err(why) => astray(&self.feed, &why),
                     }
                 }
             }

@@ -26,6 +26,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nuthatch_cluster::replication::durability::Policy;
 use nuthatch_cluster::replication::message::{Fenced, Message, Proposed};
+use nuthatch_cluster::replication::position::History;
 use nuthatch_cluster::replication::shard_clock::ShardClock;
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::replication::{FailoverInput, Input, Member, Outcome, Output, Role, Settings};
@@ -43,6 +44,7 @@ use super::failover::{self, Failovers};
 use super::link::Link;
 use super::migration::{self, Migrations};
 use super::pace::Pace;
+use super::recovery::{self, Startup};
 use super::serve::Conversation;
 use super::switch;
 use crate::cluster::metadata::gates::Gates;
@@ -86,9 +88,10 @@ pub(super) struct Core {
     pub(super) applier: Applier,
     pub(super) member: Option<(Place, Member)>,
     /// The view that the machine was last told.
-    told: Option<Shard>,
+    pub(super) told: Option<Shard>,
     /// The engine holds a copy of some shard's data, or did.
-    copied: bool,
+    pub(super) copied: bool,
+    pub(super) startup: Startup,
     /// When the primary was last heard, of a replica whose copy is whole.
     whole_at: Option<u64>,
     pub(super) link: Option<Link>,
@@ -163,6 +166,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         member: None,
         told: None,
         copied: false,
+        startup: Startup::Loading,
         whole_at: None,
         link: None,
         conversations: HashMap::new(),
@@ -183,9 +187,11 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut gathering, mut gathers) = (pin!(sleep(Duration::ZERO)), false);
+    let mut syncs = feed.disk().subscribe();
     see(&core);
     loop {
         let mut is_busy = false;
+        let is_loading = matches!(core.borrow().startup, Startup::Loading);
         tokio::select! {
             _ = ticks.tick() => tick(&core),
             changed = views.changed() => match changed {
@@ -197,9 +203,15 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
                 gathering.as_mut().reset(Instant::now() + GATHER);
                 gathers = true;
             }
+            copy = feed.disk().loaded(), if is_loading => {
+                core.borrow_mut().startup = Startup::Loaded(copy);
+                see(&core);
+            }
+            _ = syncs.changed() => recovery::note_disk(&core),
             () = &mut gathering, if gathers => gathers = false,
             () = replication.reign.hurried() => {}
-            () = replication.stopped() => return,
+            // The last files must have every record that was acknowledged.
+            () = replication.stopped() => return core.borrow().applier.settle(),
             event = events.recv() => {
                 let Some(event) = event else { return };
                 let mut next = Some(event);
@@ -239,7 +251,11 @@ pub(super) fn step(core: &Shares, input: Input) {
         out
     };
     perform(core, &mut out);
-    core.borrow_mut().out = out;
+    let core = &mut *core.borrow_mut();
+    core.out = out;
+    if core.member.as_ref().is_some_and(|(_, member)| member.wants_sync()) {
+        core.feed.disk().request_sync();
+    }
 }
 
 fn perform(core: &Shares, out: &mut Vec<Output>) {
@@ -260,8 +276,7 @@ fn perform(core: &Shares, out: &mut Vec<Output>) {
             Output::Propose(proposed) => propose(core, proposed),
             // `publish` tells those who wait, once for all that happened.
             Output::Committed(_) | Output::Released(_) => {}
-            // Cluster nodes keep no data files.
-            Output::Label(_) => {}
+            Output::Label(label) => core.borrow().store_label(&label),
             Output::Pause => switch::make_way(core),
             Output::Resume => {
                 let core = core.borrow();
@@ -338,6 +353,7 @@ fn tick(core: &Shares) {
     {
         let core = &mut *core.borrow_mut();
         core.miss_the_silent();
+        core.sync_leftovers();
         if !core.engine.is_passive() {
             core.clock.pull(now());
             core.shared.replication.set_ahead(core.clock.ahead_ms());
@@ -353,6 +369,9 @@ fn see(core: &Shares) {
     let view = core.borrow().shared.view();
     failover::see(core, &view);
     agree(core, &view);
+    if matches!(core.borrow().startup, Startup::Loading) {
+        return;
+    }
     let Some((place, shard)) = place_in(&view) else {
         core.borrow_mut().withdraw();
         return;
@@ -363,16 +382,19 @@ fn see(core: &Shares) {
             let core = &mut *core.borrow_mut();
             core.withdraw();
             let mut out = std::mem::take(&mut core.out);
+            let copy = core.take_disk_copy(&shard);
             if shard.primary != place.me {
                 core.become_(Role::Replica);
             }
             let settings = Settings { min_insync: core.policy.min_insync, ..Settings::default() };
-            let member = Member::new(now(), place.me, settings, shard.clone(), &mut out);
+            let member = Member::from_disk(now(), place.me, settings, shard.clone(), copy, &mut out);
             core.member = Some((place, member));
             out
         };
         perform(core, &mut out);
         core.borrow_mut().out = out;
+        recovery::note_disk(core);
+        grown(core);
     } else if core.borrow().told.as_ref() != Some(&shard) {
         if shard.primary != place.me && !core.borrow().engine.is_passive() {
             // What was written until now is in the machine's log before it hears that it follows, and nothing comes after it.
@@ -384,6 +406,7 @@ fn see(core: &Shares) {
     }
     {
         let mut core = core.borrow_mut();
+        core.store_gained_slots(&shard);
         core.migrations.owns_log &= shard.replicas.is_empty();
         if shard.primary == place.me && !shard.replicas.is_empty() {
             core.feed.keep_log(true);
@@ -494,6 +517,7 @@ fn report(core: &mut Core) {
             online,
             in_sync: member.shard().is_in_sync(*grant),
             acked,
+            synced: conversation.synced,
             heard,
         })
     });
@@ -509,7 +533,8 @@ fn report(core: &mut Core) {
         Role::Replica => report.lost,
         Role::Primary => 0,
     };
-    *report = Report { role, offset, linked, copying, heard, lost, replicas };
+    let has_copy = member.log().history() == Some(History(member.shard().history));
+    *report = Report { role, offset, has_copy, linked, copying, heard, lost, replicas };
 }
 
 impl Core {
@@ -582,6 +607,7 @@ impl Core {
     /// The shard begins from nothing.
     fn clear(&mut self) {
         self.applier.settle();
+        self.feed.disk().begin_resync();
         self.feed.log.restart(ReplicationOffset(0));
         if std::mem::take(&mut self.copied) {
             let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
@@ -612,7 +638,9 @@ impl Core {
 }
 
 /// Ends the process: its copy is none.
-pub(super) fn give_up(why: &str) -> ! {
+pub(super) fn give_up(feed: &Feed, why: &str) -> ! {
+    // Otherwise the next start would resume from the same data.
+    feed.disk().set_aside();
     tracing::error!(reason = %why, "Exiting: this replica diverged from its primary. Restart it to resync");
     std::process::exit(1);
 }

@@ -320,6 +320,7 @@ impl Core {
     /// Asks for the slots that are to be copied.
     pub(super) fn begin_copy(&mut self, session: Session, kind: SyncKind) {
         self.applier.settle();
+        self.feed.disk().begin_resync();
         let log = &self.feed.log;
         let Some(link) = self.link.as_mut().filter(|link| link.session == session) else { return };
         let (wanted, placed) = match kind {
@@ -368,7 +369,7 @@ impl Core {
             if copying.held[record.slot.index()]
                 && let Err(why) = self.engine.apply_record(&mut cx, &record)
             {
-                give_up(&format!("cannot apply a record to slot {}: {why}", record.slot));
+                give_up(&self.feed, &format!("cannot apply a record to slot {}: {why}", record.slot));
             }
             at += taken;
         }

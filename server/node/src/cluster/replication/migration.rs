@@ -64,6 +64,8 @@ pub(super) struct Migrations {
     looked: Option<Time>,
     /// The log of effects is kept for those that leave alone: no replica has ever needed it.
     pub(super) owns_log: bool,
+    /// The data came from disk, and has not been swept yet.
+    pub(super) from_disk: bool,
     allowance: Allowance,
     /// What was still to be freed when none came any more.
     leftovers: Option<Debt>,
@@ -240,6 +242,11 @@ impl Core {
         // It is left over still if the slot has lost its owner since.
         due.retain(|slot| matches!(holdings[slot.index()], Holding::Nothing | Holding::Unowned));
         due.extend(changed.into_iter().filter(|slot| holdings[slot.index()] == Holding::Nothing));
+        if std::mem::take(&mut self.migrations.from_disk) {
+            // The files may be older than the removal of a slot that moved away and has lost its owner since.
+            let is_unowned = |slot: &Slot| holdings[slot.index()] == Holding::Unowned;
+            due.extend(Slot::all().filter(is_unowned).filter(|slot| topology.may_have_copy(*slot, shard)));
+        }
         let mut is_unsure = false;
         let is_left_over = |slot: &Slot| {
             let known = self.has_leftovers(*slot, topology);

@@ -85,6 +85,7 @@ pub(super) struct Conversation {
     cursor: ReplicationOffset,
     ready: Queue,
     acked: ReplicationOffset,
+    pub(super) synced: Option<ReplicationOffset>,
     heard: u64,
     /// Another thread copies a slot for it.
     copies: bool,
@@ -325,6 +326,7 @@ impl Core {
             cursor: ReplicationOffset(0),
             ready: Queue::default(),
             acked: ReplicationOffset(0),
+            synced: None,
             heard: clock::lease(),
             copies: false,
             task: None,
@@ -372,6 +374,7 @@ impl Core {
         if let Some(conversation) = conversation.filter(|known| known.session == ack.session) {
             conversation.follow_up(ack.member, &self.feed);
             conversation.heard = clock::lease();
+            conversation.synced = ack.offset.and(ack.synced.offset());
             conversation.acked = conversation.acked.max(ack.offset.unwrap_or_default());
             self.stirred.send_replace(());
         }

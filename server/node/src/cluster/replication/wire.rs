@@ -194,10 +194,7 @@ pub(crate) fn ack_out(ack: &Ack) -> rpc::ReplicationAck {
         epoch: ack.epoch.0,
         offset: ack.offset.map(|offset| offset.0),
         logging: ack.synced != Synced::Unlogged,
-        synced: match ack.synced {
-            Synced::UpTo(offset) => Some(offset.0),
-            Synced::NoBase | Synced::Unlogged => None,
-        },
+        synced: ack.synced.offset().map(|offset| offset.0),
         pledge: pledge.into(),
         pledged,
         sent: ack.sent.0,

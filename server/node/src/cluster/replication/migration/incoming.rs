@@ -1,7 +1,8 @@
 //! The target's side: what the source sends is applied to slots behind their shut gates, and held by the in-sync set.
 //!
 //! The records are appended to this shard's own log as they came, so that its replicas hold the slots in the same way, whether
-//! they follow or copy. What the source is told to be held is what the whole in-sync set has acknowledged.
+//! they follow or copy. What the source is told to be held is what the whole in-sync set has acknowledged and,
+//! with an append log, synced: a power failure after the handover would otherwise take keys of any age.
 //!
 //! A record that does not fit, a gap, another digest: whatever cannot be so if both sides are right ends the migration, and the
 //! source goes on serving the slots.
@@ -15,6 +16,7 @@ use nuthatch_cluster::migration::Limits;
 use nuthatch_cluster::migration::source::Said;
 use nuthatch_cluster::migration::target::{Step, Target};
 use nuthatch_cluster::mutation::Mutation;
+use nuthatch_cluster::replication::Input;
 use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, TopologyChange};
 use nuthatch_engine::Unapplied;
 use nuthatch_engine::effect::record::{RECORD_MAX, Record};
@@ -31,7 +33,7 @@ use super::{PART, give_up, propose};
 use crate::cluster::metadata::migration::progress::{Progress, Stage};
 use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared};
 use crate::cluster::replication::applier::{self, AT_ONCE};
-use crate::cluster::replication::driver::{Core, Shares, grown, now};
+use crate::cluster::replication::driver::{Core, Shares, grown, now, step};
 use crate::cluster::replication::wire;
 use crate::sys::failpoints::Place;
 use crate::sys::mutation::is_broken;
@@ -105,6 +107,14 @@ async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<Migration
         sleep(PAUSE).await;
     }
     let mut stirred = core.borrow().stirred.subscribe();
+    if core.borrow().feed.disk().is_logging() {
+        // Slots that arrive empty bring no record to wait for, and what they held here before must stay deleted.
+        let emptied = core.borrow().feed.log.end();
+        sync_log(&core);
+        while core.borrow().durable() < emptied {
+            let _ = stirred.changed().await;
+        }
+    }
     let mut open = true;
     while core.borrow().migrations.incoming.contains_key(&id) {
         stirred.mark_unchanged();
@@ -127,6 +137,12 @@ async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<Migration
     }
 }
 
+/// Has the in-sync set make the log durable as it is now.
+fn sync_log(core: &Shares) {
+    grown(core);
+    step(core, Input::SyncLog);
+}
+
 async fn take(core: &Shares, id: MigrationId, frame: Frame) {
     match frame {
         Frame::Records(records) => {
@@ -145,7 +161,7 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
                 }
                 core.borrow_mut().note_growth(id, before);
                 // The machine that says what is on the replicas must know of it.
-                grown(core);
+                sync_log(core);
                 core.borrow().migrations.failpoints.reach(Place::TargetTaking);
             }
         }
@@ -164,6 +180,10 @@ fn foresee(shared: &Shared, change: &TopologyChange) {
 }
 
 impl Core {
+    fn durable(&self) -> ReplicationOffset {
+        self.member.as_ref().map(|(_, member)| member.durable()).unwrap_or_default()
+    }
+
     /// Empties the slots that are to come, and tells the source so; `false` if that cannot be done now.
     fn make_place(&self, id: MigrationId) -> bool {
         let Some(incoming) = self.migrations.incoming.get(&id) else { return true };
@@ -272,7 +292,7 @@ impl Core {
             Some(Ok(taken)) if ((records.len() - taken) as u64) <= RECORD_MAX => {
                 // The beginning of a record of which the rest is to come.
                 incoming.rest = records.slice(taken..).into();
-                if self.feed.is_logged() {
+                if self.feed.is_recorded() {
                     incoming.marks.push_back((self.feed.log.end(), incoming.machine.taken()));
                 }
             }
@@ -318,13 +338,13 @@ impl Core {
 
     /// Does what the machine says next; whether there may be more.
     fn act(&mut self, id: MigrationId) -> bool {
-        let commit = self.member.as_ref().map(|(_, member)| member.commit()).unwrap_or_default();
+        let durable = self.durable();
         let (shared, is_full) = (Arc::clone(&self.shared), self.lacks_room(0));
         let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return false };
         if is_full && incoming.machine.taken() > 0 {
             incoming.machine.fail(AbortReason::TargetFull);
         }
-        while let Some(&(_, taken)) = incoming.marks.front().filter(|(end, _)| *end <= commit) {
+        while let Some(&(_, taken)) = incoming.marks.front().filter(|(end, _)| *end <= durable) {
             incoming.held = taken;
             incoming.marks.pop_front();
         }

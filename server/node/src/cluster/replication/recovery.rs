@@ -1,0 +1,93 @@
+//! Connects this node's shard member to its data files.
+//!
+//! The first member of a process starts from the copy that was loaded. From then on the files get the member's labels, and
+//! the member is told how much is synced. The rules are in `nuthatch_cluster::replication`.
+
+use nuthatch_cluster::replication::disk::{DiskCopy, DiskState, Label, Synced};
+use nuthatch_cluster::replication::{Input, Role};
+use nuthatch_cluster::topology::Shard;
+
+use super::driver::{Core, Shares, step};
+
+/// What became of the files at startup.
+#[derive(Debug)]
+pub(super) enum Startup {
+    /// They are still being read, so there is no member yet.
+    Loading,
+    /// The copy that they held, until a member takes it.
+    Loaded(Option<DiskCopy>),
+}
+
+/// Tells the member of a change in the state of the append log.
+pub(super) fn note_disk(core: &Shares) {
+    let state = core.borrow().changed_disk_state();
+    if let Some(state) = state {
+        step(core, Input::Disk(state));
+        core.borrow().stirred.send_replace(());
+    }
+}
+
+impl Core {
+    fn changed_disk_state(&self) -> Option<DiskState> {
+        let ((_, member), disk) = (self.member.as_ref()?, self.feed.disk());
+        let synced = match (Synced::new(disk.is_logging(), disk.durable_offset()), member.disk().synced) {
+            // The log has detached without a resync. Its files still end where they did.
+            (Synced::NoBase, known @ Synced::UpTo(_)) => known,
+            (synced, _) => synced,
+        };
+        // A primary with a failing disk acknowledges no write, and reads must not wait for that disk.
+        let strict = disk.is_strict() && !(member.role() == Role::Primary && disk.log.is_failing());
+        Some(DiskState { synced, strict }).filter(|state| *state != member.disk())
+    }
+
+    /// Under `appendfsync always`, syncs records that no client waits for, such as expirations: they hold up the commit offset.
+    pub(super) fn sync_leftovers(&self) {
+        let Some((_, member)) = self.member.as_ref().filter(|_| self.feed.is_logged()) else { return };
+        if member.disk().strict && !member.disk().synced.covers(member.log().end()) {
+            self.feed.disk().request_sync();
+        }
+    }
+
+    /// The loaded copy, if it is of that shard. The files of any other are set aside.
+    pub(super) fn take_disk_copy(&mut self, shard: &Shard) -> Option<DiskCopy> {
+        let Startup::Loaded(copy) = &mut self.startup else { return None };
+        let copy = copy.take()?;
+        let (id, epoch, offset) = (copy.report.shard, copy.report.epoch.0, copy.report.offset.0);
+        if !copy.is_of(shard) {
+            tracing::warn!(shard = %id, "Discarding the loaded data: its shard was emptied, or this node has left it");
+            self.feed.disk().set_aside();
+            self.copied = true;
+            return None;
+        }
+        tracing::info!(shard = %id, epoch, offset, complete = copy.report.complete, "Found a disk copy of the shard");
+        self.copied = !shard.replicas.is_empty();
+        self.migrations.from_disk = true;
+        Some(copy)
+    }
+
+    pub(super) fn store_label(&self, label: &Label) {
+        // With replicas the label says that offsets count every write, so the log must be on first.
+        let is_followed = |shard: &Shard| !shard.replicas.is_empty();
+        if self
+            .member
+            .as_ref()
+            .is_some_and(|(_, own)| own.role() == Role::Primary && is_followed(own.shard()))
+        {
+            self.feed.keep_log(true);
+        }
+        self.feed.disk().set_label(label.encode());
+        self.feed.disk().end_resync();
+    }
+
+    /// Stores slots that the shard has gained, so that a crash does not return to what they held before.
+    pub(super) fn store_gained_slots(&self, shard: &Shard) {
+        if self
+            .told
+            .as_ref()
+            .is_some_and(|told| told.epoch == shard.epoch && told.slot_epoch != shard.slot_epoch)
+        {
+            self.feed.disk().request_sync();
+            self.feed.disk().request_save();
+        }
+    }
+}
