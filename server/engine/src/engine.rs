@@ -485,7 +485,9 @@ impl Engine {
     /// is left to the caller.
     pub fn flush_slot(&self, cx: &mut Context<'_>, db: usize, slot: Slot) -> Option<Removed> {
         let database = self.databases.existing(db)?;
-        flush_locked(cx, &self.hash, Place { db, slot }, database.slots[slot.index()].lock())
+        let (place, guard) = (Place { db, slot }, database.slots[slot.index()].lock());
+        self.preserve_slot(place, &guard);
+        flush_locked(cx, &self.hash, place, guard)
     }
 
     /// Removes keys of a slot that somebody has seen to be past their deadline.

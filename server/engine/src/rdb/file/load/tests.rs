@@ -115,6 +115,14 @@ fn what_was_saved_is_loaded() {
 }
 
 #[test]
+fn a_slot_that_migrates_away_stays_in_the_snapshot() {
+    let mut bench = Bench::new();
+    bench.run("SET foo kept");
+    let file = saved(&mut bench, |bench| assert_eq!(bench.flush_slot(Slot::of_key(b"foo")), 1));
+    loaded(&file).0.check("EXISTS foo", ":1");
+}
+
+#[test]
 fn a_snapshot_is_of_its_moment() {
     let mut bench = filled();
     let before = contents(&mut bench);
