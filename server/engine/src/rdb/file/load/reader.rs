@@ -2,6 +2,8 @@
 //!
 //! The reader never consumes a byte past the checksum, so a command stream may follow the file in the same input.
 
+mod copy;
+
 use std::io::Read;
 
 use nuthatch_proto::ids::Timestamp;
@@ -51,6 +53,11 @@ impl RdbKey<'_> {
     /// The value as a payload for `RESTORE`.
     pub fn payload(&self) -> Vec<u8> {
         rdb::with_footer(self.value.to_vec(), self.format.version())
+    }
+
+    /// The length of [`Self::payload`].
+    pub fn payload_len(&self) -> usize {
+        self.value.len() + rdb::FOOTER
     }
 
     pub(super) fn decode(&self, limits: &Limits) -> Result<Value, LoadError> {
