@@ -10,7 +10,6 @@ mod children;
 mod form;
 mod grow;
 mod parts;
-mod probe;
 mod table;
 
 use std::collections::VecDeque;

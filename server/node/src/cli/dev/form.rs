@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use nuthatch_client::{Client, Error, ErrorKind};
 use nuthatch_cluster::ring::{Member, fill};
 use nuthatch_cluster::topology::SlotRange;
 use nuthatch_proto::ids::ShardId;
@@ -14,23 +15,23 @@ use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use tokio::time::sleep;
 
 use super::parts::{Member as Part, copies, members};
-use super::probe::{Probe, ProbeError};
 use super::table;
 
 /// How long to wait before a node is asked again.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// How long a node may take to answer. It may be busy with a script, or paused to try a failover.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The nodes did not become a cluster.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FormError {
-    /// A node did not answer as it should.
-    #[error("the node at port {port}: {source}")]
-    Probe {
-        /// Which.
-        port: u16,
-        /// What went wrong.
-        source: ProbeError,
-    },
+    /// A node did not answer, or refused a command.
+    #[error(transparent)]
+    Node(#[from] Error),
+    /// A node's reply makes no sense.
+    #[error("the node at port {0} sent an invalid shard ID")]
+    ShardId(u16),
     /// Slots belong to a node that is not started with the others, and does not answer.
     #[error(
         "{slots} slots belong to a node at port {port} that was added in an earlier run and is gone: choose another --dir"
@@ -70,44 +71,42 @@ pub(super) async fn form(
     primaries: usize,
     password: Option<&str>,
 ) -> Result<Vec<FormedNode>, FormError> {
-    let mut probes = Vec::new();
+    let mut clients = Vec::new();
     for &port in ports {
-        let probe = connected(port, password).await;
-        probes.push((port, probe.map_err(|source| FormError::Probe { port, source })?));
+        clients.push((port, connected(port, password).await?));
     }
-    for (port, probe) in &mut probes {
-        let failed = |source| FormError::Probe { port: *port, source };
-        while seen(probe).await.map_err(failed)?.len() < ports.len() {
+    for (_, client) in &clients {
+        while seen(client).await?.len() < ports.len() {
             sleep(PAUSE).await;
         }
     }
-    copy(&mut probes, primaries).await?;
-    assign(&mut probes, password).await?;
+    copy(&clients, primaries).await?;
+    assign(&clients, password).await?;
     let mut nodes = Vec::new();
     // All in turn: a replica of an earlier run may wait for a primary that comes behind it.
-    while !probes.is_empty() {
+    while !clients.is_empty() {
         let mut waiting = Vec::new();
-        for (port, mut probe) in probes {
-            match look(port, &mut probe).await.map_err(|source| FormError::Probe { port, source })? {
+        for (port, client) in clients {
+            match look(port, &client).await? {
                 Found::Ready(node) => nodes.push(node),
                 // Whatever there was ended with the earlier run: that is no news.
-                Found::NotYet | Found::BeganEmpty => waiting.push((port, probe)),
+                Found::NotYet | Found::BeganEmpty => waiting.push((port, client)),
             }
         }
         if !waiting.is_empty() {
             sleep(PAUSE).await;
         }
-        probes = waiting;
+        clients = waiting;
     }
     nodes.sort_by_key(|node| node.port);
     Ok(nodes)
 }
 
 /// Waits until a node that was started again does its part.
-pub(super) async fn returned(port: u16, password: Option<&str>) -> Result<(), ProbeError> {
-    let mut probe = connected(port, password).await?;
+pub(super) async fn returned(port: u16, password: Option<&str>) -> Result<(), Error> {
+    let client = connected(port, password).await?;
     loop {
-        match look(port, &mut probe).await? {
+        match look(port, &client).await? {
             Found::Ready(_) => return Ok(()),
             Found::NotYet => {}
             Found::BeganEmpty => table::say(&format!(
@@ -118,56 +117,73 @@ pub(super) async fn returned(port: u16, password: Option<&str>) -> Result<(), Pr
     }
 }
 
+/// A client of the local node at that port alone.
+pub(super) async fn connect(port: u16, password: Option<&str>) -> Result<Client, Error> {
+    let mut builder = Client::builder([format!("127.0.0.1:{port}")]).direct();
+    if let Some(password) = password {
+        builder = builder.password(password);
+    }
+    builder
+        .deadline(REPLY_TIMEOUT)
+        .connect_timeout(REPLY_TIMEOUT)
+        .stall_timeout(REPLY_TIMEOUT)
+        .connect()
+        .await
+}
+
+/// Whether the node was reached and answered with an error.
+pub(super) fn is_refusal(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Server(_) | ErrorKind::Handshake(_))
+}
+
+/// Runs a command whose reply is text.
+pub(super) async fn text(client: &Client, command: &[&str]) -> Result<String, Error> {
+    Ok(client.command(command).await?.as_text().unwrap_or_default().to_owned())
+}
+
 /// A connection to a node that has just been started. One that does not answer yet is asked again, one that refuses is not.
-pub(super) async fn connected(port: u16, password: Option<&str>) -> Result<Probe, ProbeError> {
+pub(super) async fn connected(port: u16, password: Option<&str>) -> Result<Client, Error> {
     loop {
-        match Probe::connect(port, password).await {
-            Err(ProbeError::Io(_)) => sleep(PAUSE).await,
+        match connect(port, password).await {
+            Err(error) if !is_refusal(&error) => sleep(PAUSE).await,
             answered => return answered,
         }
     }
 }
 
 /// The cluster as that node sees it.
-pub(super) async fn seen(probe: &mut Probe) -> Result<Vec<Part>, ProbeError> {
-    Ok(members(&probe.ask_text(&["CLUSTER", "NODES"]).await?))
+pub(super) async fn seen(client: &Client) -> Result<Vec<Part>, Error> {
+    Ok(members(&text(client, &["CLUSTER", "NODES"]).await?))
 }
 
 /// Has the nodes that are no primaries copy one.
-async fn copy(probes: &mut [(u16, Probe)], primaries: usize) -> Result<(), FormError> {
+async fn copy(clients: &[(u16, Client)], primaries: usize) -> Result<(), FormError> {
     let mut ids = Vec::new();
     let mut known = Vec::new();
-    for (port, probe) in probes.iter_mut() {
-        let failed = |source| FormError::Probe { port: *port, source };
-        ids.push(probe.ask_text(&["CLUSTER", "MYID"]).await.map_err(failed)?);
-        known = seen(probe).await.map_err(failed)?;
+    for (_, client) in clients {
+        ids.push(text(client, &["CLUSTER", "MYID"]).await?);
+        known = seen(client).await?;
     }
     for (place, primary) in copies(&known, &ids, primaries) {
-        let (port, probe) = &mut probes[place];
-        let copied = probe.ask(&["CLUSTER", "REPLICATE", &primary]).await;
-        copied.map_err(|source| FormError::Probe { port: *port, source })?;
+        let (_, client) = &clients[place];
+        client.command(&["CLUSTER", "REPLICATE", &primary]).await?;
     }
     Ok(())
 }
 
 /// Gives the slots that nobody owns to the nodes, as the ring says. An owner that is none of these nodes must be there.
-async fn assign(probes: &mut [(u16, Probe)], password: Option<&str>) -> Result<(), FormError> {
+async fn assign(clients: &[(u16, Client)], password: Option<&str>) -> Result<(), FormError> {
     let mut shards = Vec::new();
-    let ports: Vec<u16> = probes.iter().map(|(port, _)| *port).collect();
+    let ports: Vec<u16> = clients.iter().map(|(port, _)| *port).collect();
     let mut map: Vec<Option<ShardId>> = vec![None; usize::from(SLOT_COUNT)];
-    for (port, probe) in probes.iter_mut() {
-        let failed = |source| FormError::Probe { port: *port, source };
-        let request = ["CLUSTER", "MYSHARDID"];
-        let shard: ShardId = probe
-            .ask_text(&request)
-            .await
-            .and_then(|text| text.parse().map_err(|_| ProbeError::Unexpected { request: request.join(" ") }))
-            .map_err(failed)?;
-        let id = probe.ask_text(&["CLUSTER", "MYID"]).await.map_err(failed)?;
+    for (port, client) in clients {
+        let shard = text(client, &["CLUSTER", "MYSHARDID"]).await?;
+        let shard: ShardId = shard.parse().map_err(|_| FormError::ShardId(*port))?;
+        let id = text(client, &["CLUSTER", "MYID"]).await?;
         // Who is no child of this run owns its slots still: they are nobody's to give.
-        for member in seen(probe).await.map_err(failed)? {
+        for member in seen(client).await? {
             let is_stranger = member.slots() > 0 && !ports.contains(&member.port);
-            if is_stranger && Probe::connect(member.port, password).await.is_err() {
+            if is_stranger && connect(member.port, password).await.is_err() {
                 return Err(FormError::Gone { port: member.port, slots: member.slots() });
             }
             let known = if member.id == id { shard } else { ShardId([0; 20]) };
@@ -182,16 +198,13 @@ async fn assign(probes: &mut [(u16, Probe)], password: Option<&str>) -> Result<(
     let primaries = shards.iter().filter(|(_, is_primary)| *is_primary);
     let members: Vec<_> = primaries.map(|&(shard, _)| Member::new(shard)).collect();
     let plan = fill(&members, |slot| map[slot.index()]);
-    for ((port, probe), (shard, _)) in
-        probes.iter_mut().zip(shards).filter(|(_, (_, is_primary))| *is_primary)
-    {
+    for ((_, client), (shard, _)) in clients.iter().zip(shards).filter(|(_, (_, is_primary))| *is_primary) {
         let mut request = vec!["CLUSTER".to_owned(), "ADDSLOTSRANGE".to_owned()];
         for step in plan.moves.iter().filter(|step| step.to == shard) {
             request.extend([step.slots.first().to_string(), step.slots.last().to_string()]);
         }
         if request.len() > 2 {
-            let words: Vec<_> = request.iter().map(String::as_str).collect();
-            probe.ask(&words).await.map_err(|source| FormError::Probe { port: *port, source })?;
+            client.command(&request).await?;
         }
     }
     Ok(())
@@ -199,26 +212,26 @@ async fn assign(probes: &mut [(u16, Probe)], password: Option<&str>) -> Result<(
 
 /// The node, if it does its part: a primary takes a write in every slot that it owns, a replica is in sync, and each knows an
 /// owner of every slot. One whose shard has lost its last copy is told to begin from nothing.
-async fn look(port: u16, probe: &mut Probe) -> Result<Found, ProbeError> {
-    let id = probe.ask_text(&["CLUSTER", "MYID"]).await?;
-    let info = probe.ask_text(&["CLUSTER", "INFO"]).await?;
-    let all = seen(probe).await?;
+async fn look(port: u16, client: &Client) -> Result<Found, Error> {
+    let id = text(client, &["CLUSTER", "MYID"]).await?;
+    let info = text(client, &["CLUSTER", "INFO"]).await?;
+    let all = seen(client).await?;
     let owned: usize = all.iter().map(Part::slots).sum();
     let whole = info.contains("cluster_state:ok") && owned == usize::from(SLOT_COUNT);
     let mine = all.into_iter().find(|member| member.id == id);
     let (primary, ranges) = mine.map(|member| (member.primary, member.ranges)).unwrap_or_default();
     let does_its_part = match primary {
-        Some(_) => mentions(&probe.ask(&["CLUSTER", "SLOTS"]).await?, &id),
-        None => takes_writes(probe, &ranges).await?,
+        Some(_) => mentions(&client.command(&["CLUSTER", "SLOTS"]).await?, &id),
+        None => takes_writes(client, &ranges).await?,
     };
     if whole && does_its_part {
         return Ok(Found::Ready(FormedNode { port, id, primary, ranges }));
     }
     if primary.is_none() && !info.contains("cluster_shards_offline:0") {
         // Refused unless it is this node's shard that is lost.
-        match probe.ask(&["CLUSTER", "FORCE-EMPTY", &id]).await {
+        match client.command(&["CLUSTER", "FORCE-EMPTY", &id]).await {
             Ok(_) => return Ok(Found::BeganEmpty),
-            Err(ProbeError::Refused { .. }) => {}
+            Err(error) if is_refusal(&error) => {}
             Err(error) => return Err(error),
         }
     }
@@ -234,19 +247,23 @@ fn mentions(reply: &Frame, text: &str) -> bool {
 }
 
 /// Whether a write in each of these slots is taken: the deletion of a key that is not there.
-async fn takes_writes(probe: &mut Probe, ranges: &[SlotRange]) -> Result<bool, ProbeError> {
+async fn takes_writes(client: &Client, ranges: &[SlotRange]) -> Result<bool, Error> {
     let mut wanted = vec![false; usize::from(SLOT_COUNT)];
     ranges.iter().flat_map(|range| range.slots()).for_each(|slot| wanted[slot.index()] = true);
     let mut left = wanted.iter().filter(|&&wanted| wanted).count();
-    let mut requests = Vec::with_capacity(left);
+    let mut requests = client.pipeline();
     let mut number = 0u64;
     while left > 0 {
         let key = format!("nuthatch-dev:{number}");
         number += 1;
         if std::mem::take(&mut wanted[Slot::of_key(key.as_bytes()).index()]) {
-            requests.push(vec!["DEL".to_owned(), key]);
+            requests.command(&["DEL", &key]);
             left -= 1;
         }
     }
-    Ok(probe.ask_all(&requests).await?.iter().all(|reply| reply.as_integer().is_some()))
+    match requests.run().await.into_iter().find_map(Result::err) {
+        None => Ok(true),
+        Some(error) if is_refusal(&error) => Ok(false),
+        Some(error) => Err(error),
+    }
 }

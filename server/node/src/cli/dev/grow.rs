@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use nuthatch_client::{Client, Error};
 use nuthatch_proto::resp::Frame;
 use tokio::time::{sleep, timeout};
 
 use super::children::{Child, Children};
-use super::form::{FormError, connected, seen};
+use super::form::{FormError, connect, connected, is_refusal, seen, text};
 use super::parts::Member;
-use super::probe::{Probe, ProbeError};
 use super::table::say;
 use super::{CLUSTER_PORT_OFFSET, DevError, FORM_WITHIN, Home, Signals, stay};
 use crate::sys::clock;
@@ -52,12 +52,12 @@ pub(super) fn start(arguments: &Arguments) -> Result<(), DevError> {
 }
 
 async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Result<(), DevError> {
-    let no_cluster = |source| match matches!(source, ProbeError::Refused { .. }) {
-        true => FormError::Probe { port: arguments.port, source }.into(),
+    let no_cluster = |source| match is_refusal(&source) {
+        true => FormError::Node(source).into(),
         false => DevError::NoCluster { port: arguments.port },
     };
-    let mut probe = Probe::connect(arguments.port, password).await.map_err(no_cluster)?;
-    let members = seen(&mut probe).await.map_err(no_cluster)?;
+    let client = connect(arguments.port, password).await.map_err(no_cluster)?;
+    let members = seen(&client).await.map_err(no_cluster)?;
     let replicas = arguments.replicas.map_or_else(|| usual_replicas(&members), usize::from);
     let old: Vec<u16> = members.iter().map(|member| member.port).collect();
     let new = free_ports(old.iter().max().copied().unwrap_or(arguments.port), 1 + replicas);
@@ -78,7 +78,7 @@ async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Resul
         () = signals.first() => return children.stop().await.map_err(DevError::from),
     };
     let shown = async {
-        if let Err(error) = shard.show_arrival(&mut probe).await {
+        if let Err(error) = shard.show_arrival(&client).await {
             say(&format!("\nCannot read migration progress from port {}: {error}\n", arguments.port));
         }
         pending().await
@@ -89,7 +89,7 @@ async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Resul
     }
     say("Draining the node. Press Ctrl-C again to stop it immediately.\n");
     let left = tokio::select! {
-        left = shard.leave(arguments.port, password) => left.map_err(|source| FormError::Probe { port: arguments.port, source }),
+        left = shard.leave(arguments.port, password) => left.map_err(FormError::Node),
         () = signals.first() => Ok(()),
     };
     children.stop().await?;
@@ -120,37 +120,34 @@ struct Shard {
 
 /// Waits until all nodes are members, and has the first be copied by the others.
 async fn join(ports: &[u16], members: usize, password: Option<&str>) -> Result<Shard, FormError> {
-    let mut probes = Vec::new();
+    let mut clients = Vec::new();
     for &port in ports {
-        let failed = |source| FormError::Probe { port, source };
-        let mut probe = connected(port, password).await.map_err(failed)?;
-        while seen(&mut probe).await.map_err(failed)?.len() < members {
+        let client = connected(port, password).await?;
+        while seen(&client).await?.len() < members {
             sleep(PAUSE).await;
         }
-        let id = probe.ask_text(&["CLUSTER", "MYID"]).await.map_err(failed)?;
-        probes.push((port, probe, id));
+        let id = text(&client, &["CLUSTER", "MYID"]).await?;
+        clients.push((port, client, id));
     }
-    let ids: Vec<String> = probes.iter().map(|(_, _, id)| id.clone()).collect();
-    for (port, probe, _) in &mut probes[1..] {
-        let copied = probe.ask(&["CLUSTER", "REPLICATE", &ids[0]]).await;
-        copied.map_err(|source| FormError::Probe { port: *port, source })?;
+    let ids: Vec<String> = clients.iter().map(|(_, _, id)| id.clone()).collect();
+    for (_, client, _) in &clients[1..] {
+        client.command(&["CLUSTER", "REPLICATE", &ids[0]]).await?;
     }
-    let (port, mut probe, _) = probes.swap_remove(0);
+    let (port, client, _) = clients.swap_remove(0);
     // It is so by itself, unless somebody has said that slots stay.
-    let asked = probe.ask(&["CLUSTER", "REBALANCE"]).await;
-    asked.map_err(|source| FormError::Probe { port, source })?;
+    client.command(&["CLUSTER", "REBALANCE"]).await?;
     Ok(Shard { port, ids })
 }
 
 impl Shard {
-    /// Shows how slots come, until the ring is in order. `probe` is of a node that was there before: the new ones may be killed.
-    async fn show_arrival(&self, probe: &mut Probe) -> Result<(), ProbeError> {
+    /// Shows how slots come, until the ring is in order. `client` is of a node that was there before: the new ones may be killed.
+    async fn show_arrival(&self, client: &Client) -> Result<(), Error> {
         let (port, began) = (self.port, clock::monotonic());
         say(&format!("A node at port {port} has joined, with {} replicas.\n", self.ids.len() - 1));
         loop {
-            let planned = probe.ask(&["CLUSTER", "REBALANCE", "DRYRUN"]).await?;
-            let info = probe.ask_text(&["INFO", "cluster"]).await?;
-            let members = seen(probe).await?;
+            let planned = client.command(&["CLUSTER", "REBALANCE", "DRYRUN"]).await?;
+            let info = text(client, &["INFO", "cluster"]).await?;
+            let members = seen(client).await?;
             let here = members
                 .iter()
                 .filter(|member| self.ids.contains(&member.id))
@@ -168,10 +165,10 @@ impl Shard {
     }
 
     /// Gives the slots back, and has the cluster forget the nodes. `port` is of one that stays.
-    async fn leave(&self, port: u16, password: Option<&str>) -> Result<(), ProbeError> {
-        let mut other = Probe::connect(port, password).await?;
+    async fn leave(&self, port: u16, password: Option<&str>) -> Result<(), Error> {
+        let other = connect(port, password).await?;
         loop {
-            let left = other.ask_text(&["CLUSTER", "NODE", "DRAIN", &self.ids[0], "SHARD"]).await?;
+            let left = text(&other, &["CLUSTER", "NODE", "DRAIN", &self.ids[0], "SHARD"]).await?;
             if left == "OK" {
                 break;
             }
@@ -180,7 +177,7 @@ impl Shard {
         }
         say("\nThe node is drained.\n");
         for id in self.ids.iter().rev() {
-            other.ask(&["CLUSTER", "FORGET", id]).await?;
+            other.command(&["CLUSTER", "FORGET", id]).await?;
         }
         Ok(())
     }
