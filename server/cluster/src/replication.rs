@@ -43,4 +43,4 @@ pub mod timing;
 
 pub use failover::{Failover, FailoverInput, FailoverOutput};
 pub use member::{Input, Member, Outcome, Output, Role, Settings};
-pub use primary::Standing;
+pub use primary::{HandoverBlocker, Standing};

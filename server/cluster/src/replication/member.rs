@@ -18,7 +18,7 @@ use nuthatch_proto::ids::{Epoch, NodeId, ReplicationOffset};
 use super::disk::{DiskCopy, DiskState, Label, Synced};
 use super::message::{Append, Fence, Fenced, Hello, Message, Proposed, Session, Suspect, Sync, SyncKind};
 use super::position::{History, Log};
-use super::primary::{Primary, Standing};
+use super::primary::{HandoverBlocker, Primary, Standing};
 use super::replica::Replica;
 use super::timing::{Promise, Time, Timings};
 use crate::mutation::{Mutation, Rules};
@@ -517,6 +517,14 @@ impl Member {
     /// The epoch below which it follows nobody.
     pub fn fence(&self) -> Epoch {
         self.own.fence
+    }
+
+    /// What stands in the way of a planned failover to that node; none if one can begin now.
+    pub fn handover_blocker(&self, now: Time, to: NodeId) -> Option<HandoverBlocker> {
+        match &self.part {
+            Part::Primary(part) => part.handover_blocker(&self.own, now, to),
+            Part::Replica(_) => Some(HandoverBlocker::NotPrimary),
+        }
     }
 
     /// What a primary may serve; none for a replica.

@@ -30,6 +30,7 @@ use super::timing::{Marks, Time};
 use crate::mutation::Mutation;
 use crate::topology::{Grant, ShardState};
 use handover::Handover;
+pub use handover::HandoverBlocker;
 use peers::{Peer, Peers, Stage};
 
 /// What a primary may do, for the path of every command: a driver publishes it after each step.

@@ -14,6 +14,7 @@ use super::*;
 use crate::topology::{Grant, Shard, ShardState};
 
 mod failover;
+mod handover;
 
 fn grant(number: u8) -> Grant {
     Grant { node: NodeId([number; 20]), incarnation: Incarnation(u64::from(number)) }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nuthatch_cluster::replication::message::{Fence, FenceAnswer, Fenced, Hello, Suspect};
-use nuthatch_cluster::replication::{Outcome, Role};
+use nuthatch_cluster::replication::{HandoverBlocker, Outcome, Role};
 use nuthatch_cluster::topology::GroupId;
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ReplicationOffset, ShardId, Timestamp};
 use nuthatch_proto::rpc::{MigrationAnswer, MigrationFrame, MigrationGreeting};
@@ -61,7 +61,7 @@ pub(crate) enum Event {
     /// To the leader: its proposal for that shard is decided.
     PromotionDecided(ShardId, u64, Outcome),
     /// To a primary: that replica wants to take over; whether this one has made way.
-    HandOver(ShardId, NodeId, oneshot::Sender<bool>),
+    HandOver(ShardId, NodeId, oneshot::Sender<Result<(), HandoverBlocker>>),
     /// To the leader: an operator wants that node to be the shard's primary, whether the present one agrees or not.
     Order(ShardId, NodeId),
     /// Slots of another shard are to come.
@@ -185,15 +185,20 @@ impl Replication {
         answer.await.ok().flatten()
     }
 
-    /// Has this node let that one take over, or, if `force`, have it made the primary; whether that has begun.
-    pub(crate) async fn hand_over(&self, shard: ShardId, to: NodeId, force: bool) -> bool {
+    /// Has this node let that one take over, or, if `force`, have it made the primary.
+    pub(crate) async fn hand_over(
+        &self,
+        shard: ShardId,
+        to: NodeId,
+        force: bool,
+    ) -> Result<(), HandoverBlocker> {
         if force {
             self.tell(Event::Order(shard, to)).await;
-            return true;
+            return Ok(());
         }
         let (sender, answer) = oneshot::channel();
         self.tell(Event::HandOver(shard, to, sender)).await;
-        answer.await.unwrap_or(false)
+        answer.await.unwrap_or(Err(HandoverBlocker::NotPrimary))
     }
 
     /// Waits until writes here go by what was agreed on for them in that change of the cluster.

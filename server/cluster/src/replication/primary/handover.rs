@@ -31,7 +31,66 @@ pub(super) enum Handover {
     Proposed { to: Grant },
 }
 
+/// Why a planned failover cannot begin, or what it is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HandoverBlocker {
+    /// The member is a replica, or has not seen its promotion yet.
+    #[error("it is not acting as the primary of this shard")]
+    NotPrimary,
+    /// The primary waits for its in-sync replicas, or for the previous lease to end.
+    #[error("it was just promoted and is not serving yet")]
+    NotServing,
+    /// The successor is outside the in-sync set.
+    #[error("the replica is not in sync")]
+    NotInSync,
+    /// The successor is not streaming from the primary.
+    #[error("the replica is not connected to it")]
+    NotConnected,
+    /// The metadata group has not answered recently.
+    #[error("it cannot reach a majority of the cluster's voters")]
+    NoMajority,
+    /// Another member is taking over.
+    #[error("a failover to another replica is in progress")]
+    OtherSuccessor,
+    /// A command that began before the pause has not ended.
+    #[error("it is running a long command or script")]
+    CommandRunning,
+    /// The successor has not acknowledged the end of the log.
+    #[error("the replica has not acknowledged the latest writes")]
+    ReplicaBehind,
+    /// The promotion, or a change of the in-sync set before it, is proposed.
+    #[error("the cluster's voters have not accepted the change")]
+    NotCommitted,
+}
+
 impl Primary {
+    pub(in super::super) fn handover_blocker(
+        &self,
+        own: &Own,
+        now: Time,
+        node: NodeId,
+    ) -> Option<HandoverBlocker> {
+        let is_in_sync = own.shard.isr.iter().any(|grant| grant.node == node);
+        Some(match self.handover {
+            Some(
+                Handover::Pausing { to, .. }
+                | Handover::Draining { to, .. }
+                | Handover::Resigned { to, .. }
+                | Handover::Proposed { to },
+            ) if to.node != node => HandoverBlocker::OtherSuccessor,
+            _ if !is_in_sync => HandoverBlocker::NotInSync,
+            Some(Handover::Pausing { .. }) => HandoverBlocker::CommandRunning,
+            Some(Handover::Draining { .. }) => HandoverBlocker::ReplicaBehind,
+            _ if !own.hears_group(now) => HandoverBlocker::NoMajority,
+            Some(Handover::Resigned { .. }) if self.pending.is_none() => HandoverBlocker::ReplicaBehind,
+            Some(Handover::Resigned { .. } | Handover::Proposed { .. }) => HandoverBlocker::NotCommitted,
+            None if !self.serving => HandoverBlocker::NotServing,
+            None if self.successor(own, Some(node)).is_none() => HandoverBlocker::NotConnected,
+            None => return None,
+        })
+    }
+
     pub(super) fn has_resigned(&self) -> bool {
         match self.handover {
             None | Some(Handover::Pausing { .. } | Handover::Draining { .. }) => false,

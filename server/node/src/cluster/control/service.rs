@@ -240,7 +240,7 @@ impl Cluster for Service {
         self.same_group(&group_id)?;
         let node = wire::node(&node).map_err(unsound)?;
         self.shared.replication.tell(shard::Event::Heard(node)).await;
-        Ok(Response::new(BeatResponse {}))
+        Ok(Response::new(BeatResponse { leaderless: self.shared.view().leader.is_none() }))
     }
 
     async fn suspect(&self, request: Request<SuspectRequest>) -> Result<Response<SuspectResponse>, Status> {
@@ -267,8 +267,9 @@ impl Cluster for Service {
         let HandOverRequest { group_id, shard, node, force } = request.into_inner();
         self.same_group(&group_id)?;
         let (shard, node) = (wire::shard(&shard).map_err(unsound)?, wire::node(&node).map_err(unsound)?);
-        let begun = self.shared.replication.hand_over(shard, node, force).await;
-        Ok(Response::new(HandOverResponse { begun }))
+        let blocker = self.shared.replication.hand_over(shard, node, force).await.err();
+        let refusal = blocker.map(|blocker| blocker.to_string()).unwrap_or_default();
+        Ok(Response::new(HandOverResponse { begun: blocker.is_none(), refusal }))
     }
 
     type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;

@@ -197,7 +197,7 @@ pub(crate) async fn beat(shared: Arc<Shared>) {
     }
 }
 
-/// That node again, if it has answered.
+/// That node again, if it has answered and knows a leader.
 async fn beat_once(
     shared: Arc<Shared>,
     node: NodeId,
@@ -205,7 +205,10 @@ async fn beat_once(
     request: BeatRequest,
 ) -> Option<NodeId> {
     let call = shared.peers.call(&at, BEAT_WITHIN, |mut client| async move { client.beat(request).await });
-    call.await.inspect_err(|error| tracing::debug!(%error, "Cannot send a heartbeat")).ok()?;
+    let response = call.await.inspect_err(|error| tracing::debug!(%error, "Cannot send a heartbeat")).ok()?;
+    if response.leaderless {
+        return None;
+    }
     shared.replication.tell(Event::Answered).await;
     Some(node)
 }

@@ -10,14 +10,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::replication::{Input, Member};
+use nuthatch_cluster::replication::{HandoverBlocker, Input};
 use nuthatch_cluster::topology::{Grant, Node, Shard};
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
 use nuthatch_proto::rpc::HandOverRequest;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::driver::{Core, Place, Shares, grown, step};
+use super::driver::{Core, Shares, grown, now, step};
 use crate::clients::pause::Switch;
 use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared, View};
 use crate::cluster::shard::Event;
@@ -26,11 +26,19 @@ use crate::sys::clock;
 /// How long a switch may take that an operator asked for: a failover, and some more.
 const SWITCH_WITHIN: Duration = Duration::from_secs(5);
 
+/// How long a refused failover is retried. A healthy cluster refuses for a moment when a replica has just joined, after
+/// another failover, and during an election of the metadata leader.
+const RETRY_WINDOW: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// An attempt that fails after this long has paused the shard's clients, and is not repeated.
+const SLOW_ATTEMPT: Duration = Duration::from_secs(1);
+
 /// How long a call may take.
 const CALL_WITHIN: Duration = Duration::from_millis(500);
 
 /// How long a primary may take to answer that it has made way: longer than anybody waits for that.
-const WAY_WITHIN: Duration = Duration::from_secs(6);
+const WAY_WITHIN: Duration = Duration::from_secs(9);
 
 /// How long the thread of replication waits for commands to end before it sees to something else, and for how long it does.
 const TURNS_WITHIN: Duration = Duration::from_millis(1);
@@ -60,12 +68,9 @@ pub(crate) enum SwitchError {
     /// The shard has lost its last copy.
     #[error("ERR No copy of this shard's data is left. CLUSTER FORCE-EMPTY <node-id> restarts it empty")]
     Offline,
-    /// The primary does not make way now.
-    #[error(
-        "ERR The master does not hand over at the moment: a command takes too long there or at this replica, it does not serve yet, \
-         or it does not reach a majority of the cluster's voters"
-    )]
-    Refused,
+    /// The primary refused, for that reason.
+    #[error("ERR The master does not hand over at the moment: {0}")]
+    Refused(String),
     /// Somebody else was faster.
     #[error("ERR Node {0} has become the master")]
     Other(NodeId),
@@ -104,7 +109,7 @@ impl Asked {
 /// Makes this replica the primary of its shard; afterwards it serves as that. With `force` the metadata group replaces the
 /// primary if that does not answer.
 pub(crate) async fn take_over(shared: &Arc<Shared>, force: bool) -> Result<(), SwitchError> {
-    let asked = Asked::new(&shared.view())?;
+    let asked = retry(|| async { Asked::new(&shared.view()) }).await?;
     replace(shared, &asked, force).await?;
     timeout(SWITCH_WITHIN, installed(shared, &asked)).await.map_err(|_| SwitchError::TooSlow)
 }
@@ -123,20 +128,49 @@ async fn installed(shared: &Shared, asked: &Asked) {
 
 /// Has this node put in its primary's place, with or without that one's help.
 async fn replace(shared: &Arc<Shared>, asked: &Asked, force: bool) -> Result<(), SwitchError> {
-    // Who can do without its help does not wait for it.
-    let within = if force { CALL_WITHIN } else { WAY_WITHIN };
-    let begun = tokio::select! {
-        begun = ask(shared, asked, (&asked.primary, false), within) => begun,
-        // The primary has been replaced meanwhile, whether it heard this or not.
-        switched = await_switch(shared, asked) => return switched,
+    let request = async {
+        if !force {
+            return retry(|| ask(shared, asked, (&asked.primary, false), WAY_WITHIN)).await;
+        }
+        // Who can do without its help does not wait for it.
+        if ask(shared, asked, (&asked.primary, false), CALL_WITHIN).await.is_err() {
+            order(shared, asked).await;
+        }
+        Ok(())
     };
-    match begun {
-        Some(true) => {}
-        Some(false) if !force => return Err(SwitchError::Refused),
-        None if !force => return Err(SwitchError::PrimaryGone),
-        Some(false) | None => order(shared, asked).await,
+    switch(shared, asked, request).await
+}
+
+/// Repeats an attempt while it fails for a reason that may pass.
+async fn retry<T, F>(attempt: impl Fn() -> F) -> Result<T, SwitchError>
+where
+    F: Future<Output = Result<T, SwitchError>>,
+{
+    let first = clock::monotonic();
+    loop {
+        let latest = clock::monotonic();
+        match attempt().await {
+            Err(SwitchError::NotInSync | SwitchError::Refused(_))
+                if first.elapsed() < RETRY_WINDOW && latest.elapsed() < SLOW_ATTEMPT => {}
+            result => return result,
+        }
+        sleep(RETRY_PAUSE).await;
     }
-    await_switch(shared, asked).await
+}
+
+/// Makes the request and waits for the decision.
+async fn switch(
+    shared: &Shared,
+    asked: &Asked,
+    request: impl Future<Output = Result<(), SwitchError>>,
+) -> Result<(), SwitchError> {
+    tokio::select! {
+        biased;
+        // The primary has been replaced meanwhile, whether it heard this or not.
+        switched = await_switch(shared, asked, RETRY_WINDOW + SWITCH_WITHIN) => return switched,
+        requested = request => requested?,
+    }
+    await_switch(shared, asked, SWITCH_WITHIN).await
 }
 
 /// Makes that replica the primary of its shard, on the word of whichever node; afterwards that is applied here.
@@ -144,22 +178,21 @@ pub(crate) async fn promote(shared: &Arc<Shared>, shard: &Shard, replica: Grant)
     let view = shared.view();
     let primary = view.topology.node(shard.primary.node).ok_or(SwitchError::PrimaryGone)?;
     let asked = Asked { me: replica, shard: shard.id, epoch: shard.epoch, primary: primary.clone() };
-    let begun = match primary.id == view.me {
-        true => Some(shared.replication.hand_over(shard.id, replica.node, false).await),
-        false => ask(shared, &asked, (primary, false), WAY_WITHIN).await,
-    };
-    match begun {
-        Some(true) => await_switch(shared, &asked).await,
-        Some(false) => Err(SwitchError::Refused),
-        None => Err(SwitchError::PrimaryGone),
-    }
+    let request = retry(|| async {
+        if primary.id != view.me {
+            return ask(shared, &asked, (primary, false), WAY_WITHIN).await;
+        }
+        let handed_over = shared.replication.hand_over(shard.id, replica.node, false).await;
+        handed_over.map_err(|blocker| SwitchError::Refused(blocker.to_string()))
+    });
+    switch(shared, &asked, request).await
 }
 
 /// Waits until it is decided who the primary is.
-async fn await_switch(shared: &Shared, asked: &Asked) -> Result<(), SwitchError> {
+async fn await_switch(shared: &Shared, asked: &Asked, within: Duration) -> Result<(), SwitchError> {
     let decided = |view: &Arc<View>| view.topology.shard(asked.shard).is_none_or(|s| s.epoch > asked.epoch);
     let mut views = shared.subscribe();
-    let view = timeout(SWITCH_WITHIN, views.wait_for(decided)).await.map_err(|_| SwitchError::TooSlow)?;
+    let view = timeout(within, views.wait_for(decided)).await.map_err(|_| SwitchError::TooSlow)?;
     // An error means that the node is ending.
     let view = view.map_err(|_| SwitchError::TooSlow)?;
     match view.topology.shard(asked.shard) {
@@ -169,8 +202,13 @@ async fn await_switch(shared: &Shared, asked: &Asked) -> Result<(), SwitchError>
     }
 }
 
-/// Asks a node to let this one take over; none if it does not answer within that time.
-async fn ask(shared: &Shared, asked: &Asked, (node, force): (&Node, bool), within: Duration) -> Option<bool> {
+/// Asks a node to let this one take over, and waits that long for its answer.
+async fn ask(
+    shared: &Shared,
+    asked: &Asked,
+    (node, force): (&Node, bool),
+    within: Duration,
+) -> Result<(), SwitchError> {
     let request = HandOverRequest {
         group_id: shared.view().topology.group().0.to_vec().into(),
         shard: asked.shard.0.to_vec().into(),
@@ -181,10 +219,14 @@ async fn ask(shared: &Shared, asked: &Asked, (node, force): (&Node, bool), withi
     let call =
         shared.peers.call(&address, within, |mut client| async move { client.hand_over(request).await });
     match call.await {
-        Ok(response) => Some(response.begun),
+        Ok(response) if response.begun => Ok(()),
+        Ok(response) if response.refusal.is_empty() => {
+            Err(SwitchError::Refused("it runs an older release, which gives no reason".to_owned()))
+        }
+        Ok(response) => Err(SwitchError::Refused(response.refusal)),
         Err(error) => {
             tracing::debug!(primary = %address, %error, "Cannot request a planned failover");
-            None
+            Err(SwitchError::PrimaryGone)
         }
     }
 }
@@ -195,7 +237,8 @@ async fn order(shared: &Shared, asked: &Asked) {
     if view.leads {
         shared.replication.tell(Event::Order(asked.shard, asked.me.node)).await;
     } else if let Some(leader) = view.other_leader() {
-        ask(shared, asked, (leader, true), CALL_WITHIN).await;
+        // The topology shows whether the order was followed.
+        let _ = ask(shared, asked, (leader, true), CALL_WITHIN).await;
     }
 }
 
@@ -240,22 +283,39 @@ async fn patience(shared: &Shared) {
     let _ = timeout(BUSY_WITHIN, busy).await;
 }
 
-/// A replica wants to take over. It is answered when the switch is over: whether this node has made way.
-pub(super) fn hand_over(core: &Shares, shard: ShardId, to: NodeId, answer: oneshot::Sender<bool>) {
-    let leads = |(place, member): &(Place, Member)| place.shard == shard && member.standing().is_some();
-    let leads = core.borrow().member.as_ref().is_some_and(leads);
-    if leads {
-        step(core, Input::HandOver { to: Some(to) });
-    }
+/// A replica wants to take over. It is answered when this node has handed over, or with what prevented that.
+pub(super) fn hand_over(
+    core: &Shares,
+    shard: ShardId,
+    to: NodeId,
+    answer: oneshot::Sender<Result<(), HandoverBlocker>>,
+) {
     let core = core.clone();
     tokio::task::spawn_local(async move {
-        while is_paused(&core) {
-            sleep(PAUSE).await;
-        }
-        let follows = core.borrow().member.as_ref().is_some_and(|(_, member)| member.standing().is_none());
         // Who asked and is gone learns it from the topology.
-        let _ = answer.send(leads && follows);
+        let _ = answer.send(lead_handover(&core, shard, to).await);
     });
+}
+
+async fn lead_handover(core: &Shares, shard: ShardId, to: NodeId) -> Result<(), HandoverBlocker> {
+    let blocker = || match &core.borrow().member {
+        Some((place, member)) if place.shard == shard => member.handover_blocker(now(), to),
+        Some(_) | None => Some(HandoverBlocker::NotPrimary),
+    };
+    let mut last = blocker();
+    if last == Some(HandoverBlocker::NotPrimary) {
+        return Err(HandoverBlocker::NotPrimary);
+    }
+    step(core, Input::HandOver { to: Some(to) });
+    while is_paused(core) {
+        last = blocker();
+        sleep(PAUSE).await;
+    }
+    match blocker() {
+        Some(HandoverBlocker::NotPrimary) => Ok(()),
+        Some(HandoverBlocker::NotInSync) => Err(HandoverBlocker::NotInSync),
+        current => Err(last.or(current).unwrap_or(HandoverBlocker::NotCommitted)),
+    }
 }
 
 /// Holds commands back, and tells the machine when the last one has ended that had begun before. This thread goes on meanwhile:
