@@ -17,6 +17,7 @@ use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
+use crate::endpoint::EndpointType;
 use crate::topology::{Address, Grant, ProcessId, Topology};
 
 /// Whether this node hears the metadata group.
@@ -136,9 +137,17 @@ pub enum Route<'a> {
 impl Route<'_> {
     /// The reply for a command that is not served here.
     pub fn refusal(self) -> Option<Redirect> {
+        self.refusal_with(EndpointType::Ip)
+    }
+
+    /// Like [`Self::refusal`], naming the other node by that type of endpoint.
+    pub fn refusal_with(self, preferred: EndpointType) -> Option<Redirect> {
         match self {
             Self::Serve => None,
-            Self::Moved { slot, to } => Some(Redirect::Moved { slot, endpoint: to.to_string() }),
+            Self::Moved { slot, to } => {
+                let endpoint = format!("{}:{}", preferred.host(to).unwrap_or_default(), to.port);
+                Some(Redirect::Moved { slot, endpoint })
+            }
             Self::SlotNotServed => Some(Redirect::SlotNotServed),
             Self::ClusterDown => Some(Redirect::ClusterDown),
         }

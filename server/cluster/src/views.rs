@@ -4,7 +4,8 @@
 //! [`ReplyWriter`] in the exact shape that redis-cli and the cluster clients parse. It decides nothing.
 //!
 //! What must hold: every node prints a shard's ranges merged and ascending, because redis-cli compares that text between
-//! nodes; members come ascending by id; no host is ever empty, because clients skip or misread such nodes.
+//! nodes; members come ascending by id; no host is empty unless `unknown-endpoint` is preferred, because
+//! clients skip or misread such nodes.
 //!
 //! Source: the Redis documentation of each command, and what redis-server 7.0.15 answers.
 
@@ -23,8 +24,8 @@ use crate::topology::{Grant, Node, NodeState, Shard, SlotRange, Topology};
 
 pub use info::info;
 pub use nodes::{nodes, replicas};
-pub use shards::shards;
-pub use slots::slots;
+pub use shards::{shards, shards_with};
+pub use slots::{slots, slots_with};
 
 /// What this node observes of the others and of itself.
 #[derive(Debug, Clone)]
@@ -177,6 +178,7 @@ mod tests {
     use nuthatch_proto::resp::Protocol;
 
     use super::*;
+    use crate::endpoint::EndpointType;
     use crate::topology::arbitrary::{address, alone, copied, joiner, node_id};
     use crate::topology::{Address, Joiner, ProcessId, Role, TopologyChange};
 
@@ -236,6 +238,36 @@ mod tests {
              *3 :10 :16383 *4 $3 ::1 :7002 $40 TWO *2 $8 hostname $11 two.example ",
             "*3 *3 :5 :7 *4 $8 10.0.0.1 :7001 $40 ONE %0 *3 :9 :9 *4 $8 10.0.0.1 :7001 $40 ONE %0 \
              *3 :10 :16383 *4 $3 ::1 :7002 $40 TWO %1 $8 hostname $11 two.example ",
+        );
+    }
+
+    #[test]
+    fn the_preferred_endpoint_comes_first_and_the_others_are_metadata() {
+        let (topology, view) = world();
+        let has = |preferred, parts: [&str; 4]| {
+            let text = shown(Protocol::Resp3, |reply| {
+                slots_with(&topology, preferred, reply);
+                shards_with(&topology, &view, preferred, reply);
+            });
+            parts.iter().for_each(|part| assert!(text.contains(part), "{part} in {text}"));
+        };
+        has(
+            EndpointType::Hostname,
+            [
+                "*4 $1 ? :7001 $40 ONE %1 $2 ip $8 10.0.0.1 ",
+                "*4 $11 two.example :7002 $40 TWO %1 $2 ip $3 ::1 ",
+                "10.0.0.1 $8 endpoint $1 ? ",
+                "::1 $8 endpoint $11 two.example ",
+            ],
+        );
+        has(
+            EndpointType::Unknown,
+            [
+                "*4 _ :7001 $40 ONE %1 $2 ip $8 10.0.0.1 ",
+                "*4 _ :7002 $40 TWO %2 $2 ip $3 ::1 $8 hostname $11 two.example ",
+                "10.0.0.1 $8 endpoint $0  ",
+                "::1 $8 endpoint $0  ",
+            ],
         );
     }
 

@@ -142,7 +142,7 @@ impl OptionSpec {
 static ROWS: LazyLock<Vec<&'static OptionSpec>> = LazyLock::new(|| {
     let own =
         own::OPTIONS.iter().chain(&values::OPTIONS).chain(&observation::OPTIONS).chain(&replication::OPTIONS);
-    own.chain(persistence::OPTIONS).chain(&redis::OPTIONS).collect()
+    own.chain(persistence::OPTIONS).chain(redis::OPTIONS).collect()
 });
 
 /// The place of an option in the table.

@@ -8,6 +8,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use nuthatch_cluster::endpoint::EndpointType;
 use nuthatch_cluster::replication::durability::Policy;
 use nuthatch_engine::{Eviction, Tuning};
 
@@ -84,6 +85,8 @@ pub struct ClusterSettings {
     pub announce_bus_port: u16,
     /// The host name that others should use (`cluster-announce-hostname`); may be empty.
     pub announce_hostname: String,
+    /// How nodes are named to clients (`cluster-preferred-endpoint-type`).
+    pub endpoint_type: EndpointType,
     /// After how many milliseconds of silence a node counts as failed (`cluster-node-timeout`).
     pub node_timeout: u64,
     /// Whether nothing is served unless every slot is (`cluster-require-full-coverage`).

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
+use nuthatch_cluster::endpoint::EndpointType;
 use nuthatch_cluster::replication::durability::{Durability, Policy};
 
 use crate::classes;
@@ -345,6 +346,11 @@ impl Values {
             announce_port: self.number("cluster-announce-port"),
             announce_bus_port: self.number("cluster-announce-bus-port"),
             announce_hostname: self.text("cluster-announce-hostname").to_owned(),
+            endpoint_type: match self.text("cluster-preferred-endpoint-type") {
+                "hostname" => EndpointType::Hostname,
+                "unknown-endpoint" => EndpointType::Unknown,
+                _ => EndpointType::Ip,
+            },
             node_timeout: self.number("cluster-node-timeout"),
             require_full_coverage: self.yes("cluster-require-full-coverage"),
             shard_channels_when_down: self.yes("cluster-allow-pubsubshard-when-down"),

@@ -7,10 +7,21 @@ use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::{Health, LocalView};
+use crate::endpoint::EndpointType;
 use crate::topology::{Node, Shard, Topology};
 
 /// CLUSTER SHARDS.
 pub fn shards(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>) {
+    shards_with(topology, view, EndpointType::Ip, reply);
+}
+
+/// CLUSTER SHARDS with that type of endpoint.
+pub fn shards_with(
+    topology: &Topology,
+    view: &LocalView,
+    preferred: EndpointType,
+    reply: &mut ReplyWriter<'_>,
+) {
     let by_shard = super::ranges_by_shard(topology);
     reply.array(by_shard.len());
     for (shard, ranges) in by_shard {
@@ -24,11 +35,17 @@ pub fn shards(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>
         reply.bulk(b"nodes");
         let members = super::members(topology, shard);
         reply.array(members.clone().count());
-        members.for_each(|node| member(view, shard, node, reply));
+        members.for_each(|node| member(view, shard, node, preferred, reply));
     }
 }
 
-fn member(view: &LocalView, shard: &Shard, node: &Node, reply: &mut ReplyWriter<'_>) {
+fn member(
+    view: &LocalView,
+    shard: &Shard,
+    node: &Node,
+    preferred: EndpointType,
+    reply: &mut ReplyWriter<'_>,
+) {
     let address = &node.address;
     let zone = &node.profile.zone;
     reply.map(7 + usize::from(!address.hostname.is_empty()) + usize::from(!zone.is_empty()));
@@ -36,10 +53,10 @@ fn member(view: &LocalView, shard: &Shard, node: &Node, reply: &mut ReplyWriter<
     reply.bulk(node.id.to_string().as_bytes());
     reply.bulk(b"port");
     reply.integer(address.port.into());
-    for field in ["ip", "endpoint"] {
-        reply.bulk(field.as_bytes());
-        reply.bulk(address.host.as_bytes());
-    }
+    reply.bulk(b"ip");
+    reply.bulk(address.host.as_bytes());
+    reply.bulk(b"endpoint");
+    reply.bulk(preferred.host(address).unwrap_or_default().as_bytes());
     if !address.hostname.is_empty() {
         reply.bulk(b"hostname");
         reply.bulk(address.hostname.as_bytes());

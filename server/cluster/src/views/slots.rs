@@ -2,15 +2,21 @@
 //!
 //! Clients read from the replicas that they find here, so those that are not in sync, or are declared dead, are left out.
 //!
-//! A node is `[host, port, id, metadata]`. The metadata is a map that holds the host name where one is announced, and is
-//! empty otherwise: an empty map in RESP3, an empty array in RESP2.
+//! A node is `[endpoint, port, id, metadata]`. The metadata is a map of the IP address and the announced host name,
+//! without the one that is the endpoint.
 
 use nuthatch_proto::resp::ReplyWriter;
 
+use crate::endpoint::EndpointType;
 use crate::topology::{Node, NodeState, Shard, Topology};
 
 /// CLUSTER SLOTS.
 pub fn slots(topology: &Topology, reply: &mut ReplyWriter<'_>) {
+    slots_with(topology, EndpointType::Ip, reply);
+}
+
+/// CLUSTER SLOTS with that type of endpoint.
+pub fn slots_with(topology: &Topology, preferred: EndpointType, reply: &mut ReplyWriter<'_>) {
     let ranges = topology.ranges();
     reply.array(ranges.len());
     for (range, shard) in ranges {
@@ -18,7 +24,7 @@ pub fn slots(topology: &Topology, reply: &mut ReplyWriter<'_>) {
         reply.array(2 + members.clone().count());
         reply.integer(range.first().number().into());
         reply.integer(range.last().number().into());
-        members.for_each(|node| endpoint(node, reply));
+        members.for_each(|node| endpoint(node, preferred, reply));
     }
 }
 
@@ -26,17 +32,21 @@ fn is_shown(shard: &Shard, node: &Node) -> bool {
     shard.primary.node == node.id || (node.state == NodeState::Active && super::is_in_sync(shard, node))
 }
 
-fn endpoint(node: &Node, reply: &mut ReplyWriter<'_>) {
+fn endpoint(node: &Node, preferred: EndpointType, reply: &mut ReplyWriter<'_>) {
     let address = &node.address;
     reply.array(4);
-    reply.bulk(address.host.as_bytes());
+    match preferred.host(address) {
+        Some(host) => reply.bulk(host.as_bytes()),
+        None => reply.null(),
+    }
     reply.integer(address.port.into());
     reply.bulk(node.id.to_string().as_bytes());
-    if address.hostname.is_empty() {
-        reply.map(0);
-    } else {
-        reply.map(1);
-        reply.bulk(b"hostname");
-        reply.bulk(address.hostname.as_bytes());
+    let fields =
+        [(EndpointType::Ip, "ip", &address.host), (EndpointType::Hostname, "hostname", &address.hostname)];
+    let metadata = fields.iter().filter(|(kind, _, value)| *kind != preferred && !value.is_empty());
+    reply.map(metadata.clone().count());
+    for (_, name, value) in metadata {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
     }
 }

@@ -6,7 +6,7 @@
 use super::{INT, Kind, OptionSpec, PORT, works};
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 49] = [
+pub(super) static OPTIONS: &[OptionSpec] = &[
     works("port", PORT, "6379", "Client port. 0: pick a free port, shown in the log and by `CONFIG GET`.")
         .alone(),
     works(
@@ -178,6 +178,12 @@ pub(super) static OPTIONS: [OptionSpec; 49] = [
     works("cluster-announce-bus-port", PORT, "0", "Advertised cluster port. 0: `cluster-port`."),
     works("cluster-announce-tls-port", PORT, "0", "Ignored: TLS is not supported."),
     works("cluster-announce-hostname", Kind::Text, "", "Advertised host name. Empty: none."),
+    works(
+        "cluster-preferred-endpoint-type",
+        Kind::Word(&["ip", "hostname", "unknown-endpoint"]),
+        "ip",
+        "How redirections, CLUSTER SLOTS and CLUSTER SHARDS name nodes.",
+    ),
     works(
         "cluster-require-full-coverage",
         Kind::Bool,

@@ -21,7 +21,7 @@ const NO_TLS: &str = "remove the option and put a TLS proxy or tunnel in front o
 const NO_USERS: &str = "remove the option and use requirepass instead of ACL users";
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 96] = [
+pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("acl-pubsub-default", Kind::Word(&["allchannels", "resetchannels"]), "resetchannels"),
     kept("aclfile", TEXT, "").fixed().withheld(NO_USERS),
     kept("acllog-max-len", COUNT, "128"),
@@ -46,7 +46,6 @@ pub(super) static OPTIONS: [OptionSpec; 96] = [
     kept("cluster-announce-human-nodename", TEXT, ""),
     kept("cluster-link-sendbuf-limit", MEMORY, "0"),
     kept("cluster-migration-barrier", INT, "1"),
-    kept("cluster-preferred-endpoint-type", Kind::Word(&["ip", "hostname", "unknown-endpoint"]), "ip"),
     kept("cluster-replica-no-failover", BOOL, "no").alias("cluster-slave-no-failover"),
     kept("cluster-replica-validity-factor", INT, "10").alias("cluster-slave-validity-factor"),
     kept("crash-log-enabled", BOOL, "yes"),

@@ -92,6 +92,7 @@ pub(crate) fn read(query: Query, call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let view = call.handle.view();
     let (topology, args) = (&view.topology, call.args);
     let observed = || call.handle.observed(&view);
+    let endpoint_type = || call.node.config.settings().cluster.endpoint_type;
     let answer = match query {
         Query::BumpEpoch => membership::bump_epoch(&view, reply),
         Query::CountFailureReports => membership::failure_reports(&call, &view, reply),
@@ -109,8 +110,8 @@ pub(crate) fn read(query: Query, call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         Query::Replicas => return views::replicas(topology, &observed(), args.at(2), reply),
         // What was agreed is on the disk before anybody hears of it.
         Query::SaveConfig => return reply.ok(),
-        Query::Shards => return views::shards(topology, &observed(), reply),
-        Query::Slots => return views::slots(topology, reply),
+        Query::Shards => return views::shards_with(topology, &observed(), endpoint_type(), reply),
+        Query::Slots => return views::slots_with(topology, endpoint_type(), reply),
     };
     if let Err(refusal) = answer {
         reply.error(&refusal);

@@ -67,7 +67,8 @@ pub(crate) fn served(
     let standing = if when_down { view.standing.whatever_is_covered() } else { view.standing };
     // As in Redis, a replica has the channels of its shard without READONLY.
     let access = Access { write: false, readonly: true, asking: session.asking };
-    route(&view.topology, &standing, slot, access).refusal().map_or(Ok(()), Err)
+    let endpoint_type = config.settings().cluster.endpoint_type;
+    route(&view.topology, &standing, slot, access).refusal_with(endpoint_type).map_or(Ok(()), Err)
 }
 
 /// Confirms a change. A client that wants no replies (`CLIENT REPLY OFF`) is told all the same, as of a message.

@@ -3,7 +3,8 @@
 //! The control plane's [`View`] is read once per batch. All keys of a command must be in one slot; then
 //! `nuthatch_cluster` says where that slot belongs.
 
-use nuthatch_cluster::routing::{Access, route};
+use nuthatch_cluster::routing::{Access, Route, route};
+use nuthatch_config::Config;
 use nuthatch_proto::command_table::{CommandSpec, Flags, keys};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Args;
@@ -26,6 +27,7 @@ pub(crate) fn access(spec: &CommandSpec, session: &Session) -> Access {
 #[inline]
 pub(crate) fn check(
     view: &View,
+    config: &Config,
     spec: &CommandSpec,
     args: Args<'_>,
     slot: Slot,
@@ -42,12 +44,12 @@ pub(crate) fn check(
             Placement::Several => return Err(Redirect::CrossSlot),
         }
     }
-    check_slot(view, slot, access)
+    check_slot(view, config, slot, access)
 }
 
 /// Whether the slot is served here.
 #[inline]
-pub(super) fn check_slot(view: &View, slot: Slot, access: Access) -> Result<(), Redirect> {
+pub(super) fn check_slot(view: &View, config: &Config, slot: Slot, access: Access) -> Result<(), Redirect> {
     if view.served.has(slot) {
         return Ok(());
     }
@@ -59,17 +61,20 @@ pub(super) fn check_slot(view: &View, slot: Slot, access: Access) -> Result<(), 
     };
     let readonly = access.readonly && !view.has_part && is_readable();
     let access = Access { readonly, ..access };
-    match route(&view.topology, &view.standing, slot, access).refusal() {
-        None => Ok(()),
-        Some(redirect) => Err(redirect),
+    match route(&view.topology, &view.standing, slot, access) {
+        Route::Serve => Ok(()),
+        refused @ (Route::Moved { .. } | Route::SlotNotServed | Route::ClusterDown) => {
+            refused.refusal_with(config.settings().cluster.endpoint_type).map_or(Ok(()), Err)
+        }
     }
 }
 
 /// What is said while the slot's gate is shut and the topology does not say so yet, or any more. A replica has a primary to send to,
 /// where commands wait for that moment.
 #[cold]
-pub(super) fn while_shut(view: Option<&View>, slot: Slot) -> Redirect {
-    view.and_then(|view| check_slot(view, slot, Access::default()).err()).unwrap_or(Redirect::TryAgain)
+pub(super) fn while_shut(view: Option<&View>, config: &Config, slot: Slot) -> Redirect {
+    view.and_then(|view| check_slot(view, config, slot, Access::default()).err())
+        .unwrap_or(Redirect::TryAgain)
 }
 
 /// In how many slots a command's keys are.

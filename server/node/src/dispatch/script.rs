@@ -136,7 +136,8 @@ impl Batch<'_> {
                 Err(_refused) => self.look_again(),
             }
         }
-        let redirect = first_slot(spec, args).map(|slot| route::while_shut(self.view.as_deref(), slot));
+        let redirect = first_slot(spec, args)
+            .map(|slot| route::while_shut(self.view.as_deref(), &self.thread.node.config, slot));
         reply.error(&redirect.unwrap_or(Redirect::TryAgain).to_string());
         Flow::Done
     }
@@ -411,7 +412,7 @@ impl Commands<'_, '_, '_> {
             readonly: self.batch.session.readonly,
             asking: self.asking,
         };
-        if route::check(view, spec, args, slot, access).is_err() {
+        if route::check(view, &self.batch.thread.node.config, spec, args, slot, access).is_err() {
             return Err(NOT_LOCAL);
         }
         if !self.crosses && *self.slot.get_or_insert(slot) != slot {
