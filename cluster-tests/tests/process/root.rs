@@ -7,9 +7,11 @@ mod connections;
 mod copies;
 mod dev;
 mod durability;
+mod endpoints;
 mod following_redis;
 mod large_requests;
 mod persistence;
+mod planned_failover;
 mod restarts;
 mod stopping;
 
