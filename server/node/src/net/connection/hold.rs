@@ -174,7 +174,7 @@ mod tests {
         let (pubsub, feed) = Default::default();
         let options = control_options(&config.settings(), vec![socket], &engine, &pubsub, &feed);
         let control = options.and_then(control::start).expect("the control plane starts");
-        let node = Node::new(*config, engine, pubsub, feed, Some(control.handle()), Default::default(), 0);
+        let node = Node::new(*config, engine, pubsub, feed, Some(control.handle()), Default::default());
         (Arc::new(node.expect("a node")), control)
     }
 
