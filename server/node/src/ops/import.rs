@@ -189,11 +189,11 @@ pub(crate) async fn stop(node: &Node, cluster: &MetadataHandle) -> Result<&'stat
 /// Has the node follow that server from now on; `false` if it does already.
 pub(crate) fn follow(node: &Node, primary: Primary) -> bool {
     let was_replica = node.role.is_replica();
-    let words = format!("Replication from {}:{} enabled", primary.host, primary.port);
+    let (host, port) = (primary.host.clone(), primary.port);
     if !node.role.follow(primary) {
         return false;
     }
-    tracing::info!("{words}");
+    tracing::info!(%host, port, "Replication from a primary enabled");
     if !was_replica {
         node.clients.end_waits();
     }

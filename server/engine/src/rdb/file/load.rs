@@ -56,7 +56,7 @@ pub enum LoadError {
     #[error("it cannot be read: {0}")]
     Unreadable(#[from] io::Error),
     /// It does not begin as such a file does.
-    #[error("it is no RDB file")]
+    #[error("it is not an RDB file")]
     NotRdb,
     /// A later version of Redis wrote it.
     #[error(
@@ -75,12 +75,10 @@ pub enum LoadError {
         key: String,
     },
     /// It is not what was written.
-    #[error("its checksum does not fit: it is damaged somewhere")]
+    #[error("it is damaged: its checksum does not match")]
     Checksum,
     /// It has something in it that does not exist here.
-    #[error(
-        "it contains {what} ({place}), which this server does not have; delete that where the file comes from"
-    )]
+    #[error("it contains {what} ({place}), which this server does not have; delete it on the source server")]
     Unknown {
         /// What.
         what: &'static str,

@@ -287,7 +287,7 @@ fn sweep(engine: &Engine, departures: &dyn EffectSink, reclaimer: &Reclaimer<Rem
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use nuthatch_cluster::topology::{
         Address, Grant, GroupId, Joiner, ProcessId, Role, StorageId, TopologyChange,
     };
@@ -313,13 +313,13 @@ mod tests {
     }
 
     /// Node 1 with all slots, and node 2 with none.
-    pub(super) fn two_nodes() -> Topology {
+    pub(crate) fn two_nodes() -> Topology {
         let one = Topology::singleton(GroupId([1; 16]), LogIndex(1), joiner(1, vec![SlotRange::ALL]));
         let join = TopologyChange::Join { joiner: joiner(2, Vec::new()), role: Role::Watcher };
         one.apply(LogIndex(2), &join).expect("it is new")
     }
 
-    pub(super) fn after(topology: &Topology, change: TopologyChange) -> Topology {
+    pub(crate) fn after(topology: &Topology, change: TopologyChange) -> Topology {
         topology.apply(LogIndex(topology.applied().0 + 1), &change).expect("it is legal")
     }
 

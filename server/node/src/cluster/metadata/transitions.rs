@@ -40,12 +40,13 @@ fn log_raft(before: &View, now: &View) {
 }
 
 fn log_topology(before: &Topology, now: &Topology, me: NodeId) {
-    if before.group() == now.group() {
+    let same_group = before.group() == now.group();
+    if same_group {
         log_members(before, now);
         now.shards().iter().for_each(|shard| log_recovery(before, now, shard));
     }
     let Some(shard) = now.shard_of(me) else { return };
-    let previous = before.shard_of(me).filter(|previous| previous.id == shard.id);
+    let previous = before.shard_of(me).filter(|previous| same_group && previous.id == shard.id);
     if previous.is_none_or(|previous| previous.primary != shard.primary) {
         let (id, epoch, primary) = (shard.id, shard.epoch.0, shard.primary.node);
         match primary == me {
@@ -114,6 +115,58 @@ fn log_migrations(before: &Topology, now: &Topology, shard: &Shard) {
             }
             MigrationState::Aborted(reason) => {
                 warn!(migration, slots, %from, %to, %reason, "Migration aborted")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nuthatch_cluster::topology::{AbortReason, SlotRange, TopologyChange};
+
+    use super::super::gates::tests::{after, two_nodes};
+    use super::*;
+    use crate::telemetry::log::capture;
+
+    const ONE: NodeId = NodeId([1; 20]);
+    const TWO: NodeId = NodeId([2; 20]);
+
+    /// Asserts that node `me` logs exactly one line for each expected prefix.
+    #[track_caller]
+    fn check(before: &Topology, now: &Topology, me: NodeId, expected: &[&str]) {
+        let lines = capture(|| log_topology(before, now, me));
+        assert_eq!(lines.len(), expected.len(), "{lines:?}");
+        assert!(lines.iter().zip(expected).all(|(line, prefix)| line.starts_with(prefix)), "{lines:?}");
+    }
+
+    #[test]
+    fn a_role_change_is_logged_by_the_node_it_concerns() {
+        let apart = two_nodes();
+        let paired = after(&apart, TopologyChange::Replicate { node: TWO, primary: ONE });
+        check(&apart, &paired, TWO, &["notice This node is now a replica"]);
+        check(&apart, &paired, ONE, &[]);
+        check(&paired, &apart, TWO, &["notice This node is now the primary"]);
+    }
+
+    #[test]
+    fn both_sides_log_a_migration_outcome_once() {
+        let idle = two_nodes();
+        let started =
+            after(&idle, TopologyChange::StartMigration { slots: vec![SlotRange::ALL], from: ONE, to: TWO });
+        let migration = &started.migrations()[0];
+        let (id, from_epoch, to_epoch) = (migration.id, migration.from_epoch, migration.to_epoch);
+        for (change, expected) in [
+            (TopologyChange::CommitMigration { id, from_epoch, to_epoch }, "notice Migration committed"),
+            (
+                TopologyChange::AbortMigration { id, reason: AbortReason::LinkLost },
+                "warning Migration aborted",
+            ),
+        ] {
+            let ended = after(&started, change);
+            for me in [ONE, TWO] {
+                check(&started, &ended, me, &[expected]);
+                check(&idle, &ended, me, &[expected]);
+                check(&ended, &ended, me, &[]);
             }
         }
     }

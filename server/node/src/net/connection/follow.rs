@@ -69,7 +69,7 @@ impl Connection<'_> {
         match taken.map_err(io::Error::other).and_then(|taken| taken) {
             Ok(taken) => self.send_snapshot(taken).await?,
             Err(error) => {
-                tracing::warn!("Cannot take a snapshot for a replica: {error}");
+                tracing::warn!(%error, "Cannot take a snapshot for a replica");
                 self.send_apart_raw(b"-ERR cannot take a snapshot, see the log\r\n".to_vec()).await?;
                 return Err(Closed);
             }

@@ -161,7 +161,7 @@ fn files_that_are_none_say_why() {
     let file = saved(&mut filled(), |_| {});
     let why = |file: &[u8]| loaded(file).1.expect_err("no file").to_string();
     assert_eq!(why(b""), "it is cut off after 0 bytes");
-    assert_eq!(why(b"REDIS00x1"), "it is no RDB file");
+    assert_eq!(why(b"REDIS00x1"), "it is not an RDB file");
     assert_eq!(
         why(b"REDIS0099"),
         "it has RDB version 99; this server reads versions up to 14 (Redis 8.8) and 80 (Valkey 9)"
@@ -170,7 +170,7 @@ fn files_that_are_none_say_why() {
     let mut other = file.clone();
     let last = other.len() - 1;
     other[last] ^= 1;
-    assert_eq!(why(&other), "its checksum does not fit: it is damaged somewhere");
+    assert_eq!(why(&other), "it is damaged: its checksum does not match");
     other.truncate(last - 7);
     other.extend([0; 8]);
     assert_eq!(loaded(&other).1.expect("a file without a checksum").keys, 1000);
