@@ -42,7 +42,7 @@ pub enum Mutation {
     KeepSuffix,
     /// A request that is tried again is a new proposal.
     FreshProposalIds,
-    /// A wiped node comes back under its old number.
+    /// A wiped node comes back under its old number, and the leader ignores its reports of lost entries.
     KeepRaftId,
     /// Whoever believes to lead answers reads without asking a majority.
     UnconfirmedReads,

@@ -17,7 +17,7 @@ use nuthatch_cluster::topology::{
     Topology,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId, ShardId};
-use nuthatch_proto::rpc::{MetadataHardState, RaftMessage};
+use nuthatch_proto::rpc::{MetadataHardState, RaftMessage, RaftMessageKind};
 use prost::Message as _;
 
 use super::Mutation;
@@ -295,7 +295,14 @@ impl Process {
         match input {
             Input::Tick => self.machine.tick(),
             // A refused message is a lost one.
-            Input::Raft(message) => _ = self.machine.step(*message),
+            Input::Raft(mut message) => {
+                if mutation == Some(Mutation::KeepRaftId)
+                    && message.kind() == RaftMessageKind::HeartbeatResponse
+                {
+                    message.reject = false;
+                }
+                _ = self.machine.step(*message);
+            }
             Input::Request(asker, group, _) if group != self.machine.status().group => {
                 effects.push(Effect::Answer(asker, Answer::NotLeader(None)));
             }
