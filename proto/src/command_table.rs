@@ -401,6 +401,7 @@ pub enum NodeCommand {
     ClusterNode,
     ClusterNodes,
     ClusterRebalance,
+    ClusterRecover,
     ClusterReplicas,
     ClusterReplicate,
     ClusterReset,

@@ -113,7 +113,7 @@ fn broken_rule_of(
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_cluster::topology::{Address, ProcessId, Role, SlotRange, StorageId};
+    use nuthatch_cluster::topology::{Address, GroupId, Joiner, ProcessId, Role, SlotRange, StorageId};
     use nuthatch_proto::ids::{NodeId, ShardId};
 
     use super::*;

@@ -6,14 +6,17 @@ mod cluster;
 mod connections;
 mod copies;
 mod dev;
+mod disaster;
 mod durability;
 mod endpoints;
 mod following_redis;
 mod large_requests;
 mod persistence;
+mod placement;
 mod planned_failover;
 mod restarts;
 mod stopping;
+mod versions;
 
 use nuthatch_harness::{Server, eventually};
 

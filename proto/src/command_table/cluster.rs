@@ -202,6 +202,12 @@ const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
         .cost("O(N), N the number of slots")
         .syntax("[DRYRUN]")
         .about("Has slots move until every shard has its part, or says which would; not in Redis."),
+    node("recover", NodeCommand::ClusterRecover, -3)
+        .flags(&[ADMIN, STALE, NO_ASYNC_LOADING])
+        .since("7.2.0")
+        .cost("O(N), N the number of nodes")
+        .syntax("<PLAN | APPLY plan-id>")
+        .about("Plans or applies a forced recovery after most voters are lost; not in Redis."),
     node("replicas", NodeCommand::ClusterReplicas, 3)
         .flags(&[ADMIN, STALE])
         .since("5.0.0")

@@ -4,7 +4,7 @@
 //! so the swaps come to an end. Both replicas need a full resync, so one swap runs at a time, and only while every
 //! copy in the cluster is in sync and no slots move.
 
-use crate::topology::{Migration, Node, Shard, Topology, TopologyChange};
+use crate::topology::{Grant, Migration, Node, Shard, Topology, TopologyChange};
 
 /// Two replicas that should trade shards.
 #[derive(Debug, Clone, Copy)]
@@ -54,11 +54,7 @@ pub fn next_swap<'a>(topology: &'a Topology, min_copies: usize) -> Option<Swap<'
 
 fn is_settled(topology: &Topology) -> bool {
     let is_whole = |shard: &Shard| {
-        let is_live = |copy: &&crate::topology::Grant| {
-            let is_current =
-                topology.node(copy.node).is_some_and(|node| node.incarnation == copy.incarnation);
-            is_current && !topology.has_failed(copy.node) && !shard.is_drained(**copy)
-        };
+        let is_live = |copy: &&Grant| topology.is_running(**copy) && !shard.is_drained(**copy);
         shard.isr.iter().filter(is_live).count() == shard.members().count() || !topology.has_slots(shard.id)
     };
     topology.shards().iter().all(is_whole) && topology.migrations().iter().all(Migration::has_ended)

@@ -38,6 +38,7 @@ pub struct Standing {
     grant: Option<Grant>,
     /// Whether keys are served at all.
     serves: bool,
+    require_full_coverage: bool,
 }
 
 impl Standing {
@@ -50,6 +51,7 @@ impl Standing {
             me,
             grant: registered.map(|node| Grant { node: me, incarnation: node.incarnation }),
             serves: registered.is_some() && (covered || !require_full_coverage),
+            require_full_coverage,
         }
     }
 
@@ -74,7 +76,17 @@ impl Standing {
         Self { serves: self.grant.is_some(), ..self }
     }
 
-    /// What CLUSTER INFO calls `cluster_state:ok`.
+    /// What CLUSTER INFO calls `cluster_state:ok`: [`Self::is_ok`], and all shards with slots have a running primary.
+    /// Without `require_full_coverage`, one such shard is enough.
+    pub fn is_cluster_ok(&self, topology: &Topology, contact: MetadataContact) -> bool {
+        let any_shard = |running: bool| {
+            let mut shards = topology.shards().iter();
+            shards.any(|shard| topology.is_running(shard.primary) == running && topology.has_slots(shard.id))
+        };
+        self.is_ok(contact) && (!any_shard(false) || (!self.require_full_coverage && any_shard(true)))
+    }
+
+    /// Whether this node may serve keys and hears the metadata group.
     pub fn is_ok(&self, contact: MetadataContact) -> bool {
         self.serves && contact == MetadataContact::Valid
     }

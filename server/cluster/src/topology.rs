@@ -155,6 +155,12 @@ impl Topology {
         self.nodes.get(&id)
     }
 
+    /// Whether that incarnation is its node's current one, and not declared failed.
+    pub fn is_running(&self, grant: Grant) -> bool {
+        self.node(grant.node)
+            .is_some_and(|node| node.incarnation == grant.incarnation && node.state == NodeState::Active)
+    }
+
     /// A member by its Raft id.
     pub fn node_by_raft_id(&self, id: RaftId) -> Option<&Node> {
         self.nodes.values().find(|node| node.raft_id == id)

@@ -4,6 +4,8 @@
 
 use std::fs;
 
+use nuthatch_cluster::topology::Profile;
+
 use crate::classes;
 use crate::settings::OutputLimit;
 
@@ -22,6 +24,8 @@ pub(crate) enum Kind {
     Word(&'static [&'static str]),
     /// Any text.
     Text,
+    /// A short text without control characters.
+    Label,
     /// The name of a file, without a directory.
     FileName,
     /// A directory that exists.
@@ -75,7 +79,7 @@ impl Kind {
             Self::Words | Self::Addresses | Self::Save | Self::OutputLimits => true,
             Self::Flags(_) | Self::Percentiles | Self::OomScores => true,
             Self::Bool | Self::Integer(..) | Self::Hertz | Self::Memory(_) | Self::MemoryOrPercent => false,
-            Self::Word(_) | Self::Text | Self::FileName | Self::Directory => false,
+            Self::Word(_) | Self::Text | Self::Label | Self::FileName | Self::Directory => false,
             Self::NoticeClasses | Self::Title => false,
         }
     }
@@ -95,7 +99,11 @@ impl Kind {
                 .find(|word| word.eq_ignore_ascii_case(value))
                 .map(|&word| word.to_owned())
                 .ok_or_else(|| none_of(words)),
-            Self::Text => Ok(value.to_owned()),
+            Self::Label if !Profile::is_valid_zone(value) => Err(format!(
+                "argument must be at most {} bytes, without control characters",
+                Profile::MAX_ZONE
+            )),
+            Self::Text | Self::Label => Ok(value.to_owned()),
             Self::FileName if value.is_empty() || value.contains('/') || value == ".." || value == "." => {
                 Err("dbfilename can't be a path, just a filename".to_owned())
             }

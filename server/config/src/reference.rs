@@ -33,7 +33,7 @@ pub(crate) fn values(kind: Kind) -> String {
         Kind::Integer(min, max) => format!("a number, {min} to {max}"),
         Kind::Memory(_) => "bytes, with `kb`, `mb`, `gb`".to_owned(),
         Kind::Word(words) => in_quotes(words),
-        Kind::Text => "text".to_owned(),
+        Kind::Text | Kind::Label => "text".to_owned(),
         Kind::FileName => "a file name".to_owned(),
         Kind::Directory => "an existing directory".to_owned(),
         Kind::Words => "words".to_owned(),

@@ -75,6 +75,14 @@ pub struct ClusterSettings {
     pub join: Vec<String>,
     /// Whether the node is there for its vote alone (`witness`).
     pub witness: bool,
+    /// The node's zone, or empty (`availability-zone`).
+    pub zone: String,
+    /// Whether this replica may be moved to another shard (`cluster-allow-replica-migration`).
+    pub allow_replica_migration: bool,
+    /// Whether only an operator promotes this replica (`cluster-replica-no-failover`).
+    pub no_failover: bool,
+    /// The highest cluster version to agree to, or 0 for no limit (`cluster-max-version`).
+    pub max_version: u32,
     /// Whether its cluster is to move slots by itself (`cluster-auto-rebalance`); none: if the node founds it by `join`.
     pub auto_rebalance: Option<bool>,
     /// The address that others should use (`cluster-announce-ip`); empty: found out.
@@ -140,7 +148,7 @@ pub struct ReplicationSettings {
     pub announce_ip: Option<String>,
     /// The port that it should show (`replica-announce-port`); 0: `port`.
     pub announce_port: u16,
-    /// What INFO says for tools that choose among replicas (`replica-priority`).
+    /// Lower is promoted first, and 0 never automatically (`replica-priority`).
     pub priority: u32,
     /// Whether what does not exist here is left out of what the primary sends (`replica-skip-unsupported`).
     pub skip_unsupported: bool,

@@ -339,6 +339,10 @@ impl Values {
             secret: self.optional("cluster-secret"),
             join,
             witness: self.yes("witness"),
+            zone: self.text("availability-zone").to_owned(),
+            allow_replica_migration: self.yes("cluster-allow-replica-migration"),
+            no_failover: self.yes("cluster-replica-no-failover"),
+            max_version: self.number("cluster-max-version"),
             auto_rebalance: Some(self.text("cluster-auto-rebalance"))
                 .filter(|word| *word != "if-joined")
                 .map(|word| word == "yes"),

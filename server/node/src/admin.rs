@@ -307,6 +307,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ClusterMeet => return change(Change::Meet, &call, reply),
         C::ClusterMigrateSlots => return change(Change::MigrateSlots, &call, reply),
         C::ClusterNode => return change(Change::Node, &call, reply),
+        C::ClusterRecover => return change(Change::Recover, &call, reply),
         C::ClusterRebalance => return change(Change::Rebalance, &call, reply),
         C::ClusterReplicate => return change(Change::Replicate, &call, reply),
         C::ClusterReset => return change(Change::Reset, &call, reply),

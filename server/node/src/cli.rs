@@ -5,6 +5,7 @@
 //! option or a file, so that the binary can stand in for redis-server's.
 
 mod dev;
+mod recover;
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -34,6 +35,8 @@ enum Command {
     Server(RawArguments),
     /// Run a local cluster until Ctrl-C
     Dev(dev::Arguments),
+    /// Rebuild a cluster that has lost most of its voters for good
+    Recover(recover::Arguments),
     /// A child process of `dev`: its parent's process ID, then the arguments of `server`
     #[command(hide = true)]
     DevNode(RawArguments),
@@ -65,6 +68,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     match command {
         Command::Server(raw) => server(&raw.arguments),
         Command::Dev(arguments) => finish("dev", dev::run(&arguments)),
+        Command::Recover(arguments) => finish("recover", recover::run(&arguments)),
         Command::DevNode(raw) => dev::run_as_child(&raw.arguments).map_or(ExitCode::FAILURE, server),
     }
 }

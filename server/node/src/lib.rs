@@ -47,6 +47,7 @@ pub mod driver {
     pub use crate::cluster::metadata::announce::{Announce, InvalidAnnounce};
     pub use crate::cluster::metadata::driver::Fatal;
     pub use crate::cluster::metadata::join::MeetError;
+    pub use crate::cluster::metadata::majority::NoMajority;
     pub use crate::cluster::metadata::propose::{GiveError, ProposeError};
     pub use crate::cluster::metadata::shared::{Rules, View};
 }

@@ -15,3 +15,4 @@ pub(crate) mod peers;
 pub(crate) mod secret;
 pub(crate) mod stream;
 pub(crate) mod unix;
+pub(crate) mod version;

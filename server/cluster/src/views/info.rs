@@ -1,7 +1,6 @@
 //! CLUSTER INFO: what this node knows of the cluster, field by field.
 //!
-//! `cluster_state` is `ok` while this node hears the metadata group and may serve keys, even if other shards are down:
-//! some clients refuse a node for any other text.
+//! `cluster_state` follows `Standing::is_cluster_ok`.
 
 use std::fmt::Write;
 
@@ -25,7 +24,7 @@ pub fn info(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>) 
             Health::Failed => &mut failed,
         } += count;
     }
-    let state = if view.standing.is_ok(view.contact) { "ok" } else { "fail" };
+    let state = if view.standing.is_cluster_ok(topology, view.contact) { "ok" } else { "fail" };
     let mine = topology.shard_of(view.standing.me()).map(Shard::shown_epoch).unwrap_or_default();
     let mut text = String::new();
     let mut field = |name: &str, value: &dyn std::fmt::Display| {
@@ -51,5 +50,6 @@ pub fn info(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>) 
     field("cluster_metadata_leader", &view.leader.map(|leader| leader.to_string()).unwrap_or_default());
     field("cluster_metadata_voters", &topology.nodes_in_role(Role::Voter).count());
     field("cluster_metadata_applied", &topology.applied());
+    field("cluster_version", &topology.version());
     reply.verbatim("txt", text.as_bytes());
 }

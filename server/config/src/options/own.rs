@@ -167,6 +167,31 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
          `host:port@cluster-port` for a non-default cluster port.",
     )
     .only_restart(),
+    works(
+        "availability-zone",
+        Kind::Label,
+        "",
+        "The node's zone, shown in INFO and HELLO. A cluster spreads its voters and each shard's copies over zones.",
+    ),
+    works(
+        "cluster-allow-replica-migration",
+        Kind::Bool,
+        "yes",
+        "Whether this replica may be moved to another shard to spread copies over zones.",
+    ),
+    works(
+        "cluster-replica-no-failover",
+        Kind::Bool,
+        "no",
+        "Whether this replica is promoted only by CLUSTER FAILOVER.",
+    )
+    .alias("cluster-slave-no-failover"),
+    works(
+        "cluster-max-version",
+        Kind::Integer(0, 65535),
+        "0",
+        "Keeps the cluster version from rising above this, so that an upgrade can be rolled back. 0: no limit.",
+    ),
     works("witness", Kind::Bool, "no", "Vote in the metadata group without owning or replicating slots."),
     works(
         "cluster-announce-ip",

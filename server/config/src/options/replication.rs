@@ -129,8 +129,13 @@ pub(super) static OPTIONS: [OptionSpec; 24] = [
     .alias("slave-announce-ip"),
     works("replica-announce-port", PORT, "0", "Port reported to the REPLICAOF primary. 0: `port`.")
         .alias("slave-announce-port"),
-    works("replica-priority", INT, "100", "Priority reported in INFO for external failover tools.")
-        .alias("slave-priority"),
+    works(
+        "replica-priority",
+        INT,
+        "100",
+        "Among equally current replicas, the lowest is promoted. 0: only by CLUSTER FAILOVER.",
+    )
+    .alias("slave-priority"),
     works(
         "replica-skip-unsupported",
         Kind::Bool,

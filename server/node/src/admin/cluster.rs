@@ -10,6 +10,7 @@
 mod membership;
 mod metadata;
 mod migrations;
+mod recover;
 pub(crate) mod settings;
 mod shares;
 mod slot_stats;
@@ -82,6 +83,7 @@ pub(crate) enum Change {
     MigrateSlots,
     Node,
     Rebalance,
+    Recover,
     Replicate,
     Reset,
     SetSlot,
@@ -138,6 +140,7 @@ pub(crate) async fn change(change: Change, call: Call<'_>, reply: &mut ReplyWrit
         Change::GetKeysInSlot => return say(slots::get_keys_left(&call, reply).await, reply),
         Change::Node => return say(shares::node(&call, reply).await, reply),
         Change::Rebalance => return say(shares::rebalance(&call, reply).await, reply),
+        Change::Recover => return say(recover::recover(&call, reply).await, reply),
         Change::Meet => membership::meet(&call).await,
         Change::MigrateSlots => migrations::migrate(&call).await,
         Change::Replicate => membership::replicate(&call).await,

@@ -11,7 +11,7 @@ use nuthatch_proto::resp::ReplyWriter;
 use super::cluster::Change;
 use super::{Call, Deferral, Flow, SYNTAX_ERROR, text};
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::control::settings::{cluster_announce, cluster_rules};
+use crate::cluster::control::settings::{cluster_announce, cluster_rules, member_options};
 use crate::cluster::metadata::announce::InvalidAnnounce;
 use crate::ops::append_log;
 use crate::state::Node;
@@ -100,6 +100,7 @@ fn apply(node: &Node) {
     node.pubsub.set_classes(settings.notice_classes);
     if let Some(cluster) = &node.cluster {
         cluster.set_announce(cluster_announce(&settings));
+        cluster.set_options(member_options(&settings));
         cluster.set_rules(cluster_rules(&settings));
     }
 }

@@ -111,7 +111,9 @@ pub(super) fn hello(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
 }
 
 fn greet(node: &Node, id: u64, protocol: Protocol, reply: &mut ReplyWriter<'_>) {
-    reply.map(7);
+    let settings = node.config.settings();
+    let zone = &settings.cluster.zone;
+    reply.map(7 + usize::from(!zone.is_empty()));
     reply.bulk(b"server");
     reply.bulk(b"redis");
     reply.bulk(b"version");
@@ -127,6 +129,10 @@ fn greet(node: &Node, id: u64, protocol: Protocol, reply: &mut ReplyWriter<'_>) 
     reply.bulk(if follows { b"replica" } else { b"master" });
     reply.bulk(b"modules");
     reply.array(0);
+    if !zone.is_empty() {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 pub(super) fn reset(call: Call<'_>, reply: &mut ReplyWriter<'_>) {

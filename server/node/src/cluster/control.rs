@@ -10,6 +10,7 @@
 mod departure;
 mod handle;
 mod migrate;
+mod recover;
 mod replicate;
 mod service;
 pub(crate) mod settings;
@@ -23,7 +24,7 @@ use std::thread::JoinHandle;
 
 use nuthatch_cluster::metadata::Machine;
 use nuthatch_cluster::routing::{Served, Standing};
-use nuthatch_cluster::topology::{ProcessId, Topology};
+use nuthatch_cluster::topology::{ClusterVersion, ProcessId, Topology};
 use nuthatch_engine::Engine;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
@@ -34,8 +35,11 @@ use super::metadata::announce::{Announce, Announced, InvalidAnnounce, LOOPBACK};
 use super::metadata::driver::{self, Driver, Fatal};
 use super::metadata::migration::{planner, progress};
 use super::metadata::raft_log::{NodeIdentity, RaftLog, RaftLogError, Stored};
-use super::metadata::shared::{EVENTS_MAX, Event, Rules, Shared, Surroundings, View};
-use super::metadata::{broadcast, follow, gates, health, identity, import_marks, presence, register, seeds};
+use super::metadata::shared::{EVENTS_MAX, Event, MemberOptions, Rules, Shared, Surroundings, View};
+use super::metadata::{
+    broadcast, follow, gates, health, identity, import_marks, majority, placement, presence, register, seeds,
+    upgrade,
+};
 use super::replication;
 use super::shard::Replication;
 use crate::clients::pubsub::Pubsub;
@@ -64,6 +68,8 @@ pub struct ControlOptions {
     pub join: Vec<String>,
     /// What may change later.
     pub rules: Rules,
+    /// What the node tells the others about itself.
+    pub(crate) member: MemberOptions,
     /// The data, whose gates follow the topology.
     pub engine: Arc<Engine>,
     /// The subscribers, who hear what is published at other nodes.
@@ -115,7 +121,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let announce = Announced::new(options.announce, bound_host(&options.sockets));
     let process = identity::process_id()?;
     let log = RaftLog::open(&options.directory)?;
-    let stored = load_or_found(&log, process, &announce)?;
+    let stored = load_or_found(&log, process, &announce, options.member.max_version)?;
     let (identity, pending_join) = (stored.identity, stored.pending_join.clone());
     let (machine, followed) = driver::restore(&log, stored).map_err(ControlError::Start)?;
     let topology =
@@ -134,6 +140,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
         runtime: runtime.handle().clone(),
         announce,
         rules: options.rules,
+        options: options.member,
         pubsub: options.pubsub,
         replication: Arc::clone(&replication),
     };
@@ -151,6 +158,8 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
         outbox: Outbox::new(runtime.handle().clone(), Arc::clone(&shared.peers), Arc::clone(&shared) as _),
         gates: Arc::clone(&gates),
         waiting: HashMap::new(),
+        reservation: None,
+        lost_entries: false,
     };
     converse(&shared, seeds, pending_join);
     runtime.spawn(register::register(Arc::clone(&shared), Arc::clone(&options.feed)));
@@ -163,7 +172,12 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
     Ok(Control { handle: MetadataHandle { shared }, thread, copies, runtime })
 }
 
-fn load_or_found(log: &RaftLog, process: ProcessId, announce: &Announced) -> Result<Stored, ControlError> {
+fn load_or_found(
+    log: &RaftLog,
+    process: ProcessId,
+    announce: &Announced,
+    version: ClusterVersion,
+) -> Result<Stored, ControlError> {
     if let Some(stored) = log.load()? {
         return Ok(stored);
     }
@@ -172,7 +186,13 @@ fn load_or_found(log: &RaftLog, process: ProcessId, announce: &Announced) -> Res
         storage: identity::storage_id()?,
         shard: identity::shard_id()?,
     };
-    log.found(&identity, process, identity::group_id()?, announce.address(|| LOOPBACK.to_owned()))?;
+    log.found_at(
+        version,
+        &identity,
+        process,
+        identity::group_id()?,
+        announce.address(|| LOOPBACK.to_owned()),
+    )?;
     Ok(log.load()?.ok_or_else(|| log.damaged("the file is empty after initialisation"))?)
 }
 
@@ -217,6 +237,10 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(follow::follow(Arc::clone(shared)));
     runtime.spawn(follow::follow_leader(Arc::clone(shared)));
     runtime.spawn(presence::look(Arc::clone(shared)));
+    runtime.spawn(majority::log_losses(Arc::clone(shared)));
+    runtime.spawn(upgrade::raise_version(Arc::clone(shared)));
+    runtime.spawn(placement::publish_profile(Arc::clone(shared)));
+    runtime.spawn(placement::spread_replicas(Arc::clone(shared)));
     runtime.spawn(health::declare(Arc::clone(shared)));
     runtime.spawn(broadcast::carry(Arc::clone(shared)));
     runtime.spawn(progress::watch(Arc::clone(shared)));
@@ -317,6 +341,7 @@ mod tests {
             let socket = TcpListener::bind(("127.0.0.1", self.cluster_port)).expect("a free port");
             self.cluster_port = socket.local_addr().expect("bound").port();
             let options = ControlOptions {
+                member: MemberOptions { profile: Default::default(), max_version: ClusterVersion::LATEST },
                 directory: self.directory.path().to_owned(),
                 sockets: vec![socket],
                 announce: Announce {

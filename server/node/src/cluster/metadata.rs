@@ -5,6 +5,7 @@
 
 pub(crate) mod announce;
 pub(crate) mod broadcast;
+mod discovery;
 pub(crate) mod driver;
 pub(crate) mod follow;
 pub(crate) mod gates;
@@ -12,8 +13,10 @@ pub(crate) mod health;
 pub(crate) mod identity;
 pub(crate) mod import_marks;
 pub(crate) mod join;
+pub(crate) mod majority;
 pub(crate) mod migration;
 mod numbers;
+pub(crate) mod placement;
 pub(crate) mod presence;
 pub(crate) mod propose;
 pub(crate) mod raft_log;
@@ -21,4 +24,6 @@ mod reclaim;
 pub(crate) mod register;
 pub(crate) mod seeds;
 pub(crate) mod shared;
+mod succession;
 mod transitions;
+pub(crate) mod upgrade;

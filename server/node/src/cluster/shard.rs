@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nuthatch_cluster::replication::message::{Fence, FenceAnswer, Fenced, Hello, Suspect};
+use nuthatch_cluster::replication::position::Log;
 use nuthatch_cluster::replication::{HandoverBlocker, Outcome, Role};
 use nuthatch_cluster::topology::GroupId;
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ReplicationOffset, ShardId, Timestamp};
@@ -73,6 +74,8 @@ pub(crate) enum Event {
         /// Where the answers go. Dropped, it ends the conversation.
         out: mpsc::UnboundedSender<MigrationAnswer>,
     },
+    /// Asks which shard this node has a copy of, and how far it goes. `None` while that is not known yet.
+    Inspect(oneshot::Sender<Option<(ShardId, Log)>>),
     /// This node is about to end; whether it has to wait for others to take over.
     Leave(oneshot::Sender<bool>),
 }

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nuthatch_cluster::topology::RaftId;
-use nuthatch_proto::rpc::{NodeAddress, RaftMessage, RaftMessageKind, RaftRequest};
+use nuthatch_proto::rpc::{RaftMessage, RaftMessageKind, RaftRequest};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
@@ -44,8 +44,8 @@ const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) trait Reports: Send + Sync + 'static {
     /// Where that member is reached, as far as is known.
     fn address(&self, receiver: RaftId) -> Option<PeerAddress>;
-    /// What to call ourselves, so that the receiver can answer.
-    fn sender(&self) -> NodeAddress;
+    /// The request that carries these messages and tells the receiver where to answer.
+    fn request(&self, messages: Vec<RaftMessage>) -> RaftRequest;
     /// Messages to it were lost.
     fn unreachable(&self, receiver: RaftId);
     /// A snapshot to it arrived, or did not.
@@ -172,7 +172,7 @@ impl Courier {
                 break;
             }
             let snapshots = messages.iter().filter(|message| is_snapshot(message)).count();
-            let request = RaftRequest { sender: Some(self.reports.sender()), messages };
+            let request = self.reports.request(messages);
             let is_sent = match self.reports.address(self.receiver) {
                 None => false,
                 Some(address) if snapshots > 0 => self.call(&address, request).await,
@@ -265,8 +265,8 @@ mod tests {
         fn address(&self, _: RaftId) -> Option<PeerAddress> {
             self.2.clone()
         }
-        fn sender(&self) -> NodeAddress {
-            NodeAddress::default()
+        fn request(&self, messages: Vec<RaftMessage>) -> RaftRequest {
+            RaftRequest { messages, ..RaftRequest::default() }
         }
         fn unreachable(&self, receiver: RaftId) {
             self.note(format!("{receiver} unreachable"));

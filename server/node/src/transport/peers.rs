@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_cluster::topology::Address;
+use nuthatch_proto::rpc::NodeAddress;
 use nuthatch_proto::rpc::cluster_client::ClusterClient;
 use parking_lot::Mutex;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
@@ -62,12 +63,24 @@ impl PeerAddress {
         Self { host: host.into(), port }
     }
 
+    /// The address in a message, if it is a possible one.
+    pub(crate) fn from_message(NodeAddress { host, cluster_port }: NodeAddress) -> Option<Self> {
+        let port = u16::try_from(cluster_port).ok().filter(|&port| port != 0)?;
+        (1..=Address::MAX_HOST).contains(&host.len()).then_some(Self { host, port })
+    }
+
     /// `host:port`, a host with colons in brackets.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (host, port) = text.rsplit_once(':')?;
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let port = port.parse().ok().filter(|&port| port != 0)?;
         (!host.is_empty()).then(|| Self::new(host, port))
+    }
+}
+
+impl From<PeerAddress> for NodeAddress {
+    fn from(address: PeerAddress) -> Self {
+        Self { host: address.host, cluster_port: address.port.into() }
     }
 }
 

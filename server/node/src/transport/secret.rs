@@ -71,12 +71,13 @@ impl Secret {
     }
 }
 
-/// Adds the secret to each call that goes out.
+/// Adds the secret and the supported version to each call that goes out.
 #[derive(Debug, Clone)]
 pub(crate) struct Show(pub(crate) Secret);
 
 impl Interceptor for Show {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        super::version::announce(&mut request);
         if let Some(secret) = &self.0.0 {
             request.metadata_mut().insert(HEADER, secret.clone());
         }

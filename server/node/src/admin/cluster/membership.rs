@@ -82,7 +82,10 @@ pub(super) async fn replicate(call: &Call<'_>) -> Result<(), Refusal> {
 /// FAILOVER. There is no taking over without the others' consent, so TAKEOVER is FORCE.
 pub(super) async fn failover(call: &Call<'_>) -> Result<(), Refusal> {
     let force = words::failover(call.args)?;
-    call.handle.take_over(force).await.map_err(|error| error.to_string())
+    call.handle.take_over(force).await.map_err(|error| match call.handle.missing_majority() {
+        Some(missing) => format!("{error}. {missing}"),
+        None => error.to_string(),
+    })
 }
 
 /// ACCEPT-COPY: the shard continues from what this node holds, whatever that lacks.

@@ -185,7 +185,20 @@ async fn release(call: &Call<'_>, shard: &Shard, node: NodeId) -> Result<(), Ref
 
 /// Another member that stays and answers now: that one is gone the cluster knows only later.
 async fn heir(call: &Call<'_>, node: NodeId) -> Result<Grant, Refusal> {
-    let staying: Vec<_> = call.handle.topology().staying(node).collect();
+    let topology = call.handle.topology();
+    let mut staying: Vec<_> = topology.staying(node).collect();
+    if let Some(shard) =
+        topology.shard_of(node).filter(|shard| shard.primary.node == node && !staying.is_empty())
+    {
+        let priorities = topology.priorities(shard);
+        staying.retain(|member| priorities.rank(member.node).is_some());
+        staying.sort_by_key(|member| std::cmp::Reverse(priorities.rank(member.node)));
+        if staying.is_empty() {
+            return Err(format!(
+                "ERR No in-sync replica of node {node} allows automatic failover. Send CLUSTER FAILOVER to one first"
+            ));
+        }
+    }
     for member in staying {
         if call.handle.answers(member.node).await {
             return Ok(member);

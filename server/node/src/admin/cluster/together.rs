@@ -109,6 +109,7 @@ fn planned(change: Change, view: &View, args: Args<'_>) -> Result<Option<Topolog
         | Change::MigrateSlots
         | Change::Node
         | Change::Rebalance
+        | Change::Recover
         | Change::Replicate
         | Change::Reset
         | Change::SetSlot => return Err(NOT_ALLOWED.to_owned()),

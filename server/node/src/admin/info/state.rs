@@ -49,6 +49,7 @@ pub(super) fn server(page: &mut Page, call: &Call<'_>) {
         ("executable", &executable.display()),
         ("config_file", &file),
         ("io_threads_active", &u8::from(settings.io_threads > 1)),
+        ("availability_zone", &settings.cluster.zone),
     ]);
 }
 

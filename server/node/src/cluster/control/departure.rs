@@ -41,7 +41,10 @@ async fn is_any_needed(shared: &Shared, before: &Topology) -> bool {
     for &voter in topology.departing() {
         let known = before.node_by_raft_id(voter).map(|node| shared.address_of(node));
         let Some(address) = known.or_else(|| shared.address(voter)) else { continue };
-        if shared.probe(&address).await.is_ok_and(|answer| answer.group_id[..] == topology.group().0) {
+        let Ok(answer) = shared.probe(&address).await else { continue };
+        // A replacement may have joined at the same address.
+        let is_member = topology.nodes().any(|node| answer.node_id[..] == node.id.0);
+        if answer.group_id[..] == topology.group().0 && !is_member {
             return true;
         }
     }

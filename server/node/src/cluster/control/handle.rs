@@ -16,11 +16,12 @@ use tokio::sync::watch;
 
 use crate::cluster::metadata::announce::Announce;
 use crate::cluster::metadata::join::MeetError;
+use crate::cluster::metadata::majority::NoMajority;
 use crate::cluster::metadata::migration::moving::MoveError;
 use crate::cluster::metadata::migration::progress::Migrations;
 use crate::cluster::metadata::presence::ask;
 use crate::cluster::metadata::propose::{GiveError, ProposeError};
-use crate::cluster::metadata::shared::{Rules, Shared, View};
+use crate::cluster::metadata::shared::{MemberOptions, Rules, Shared, View};
 use crate::cluster::replication::switch::{self, SwitchError};
 use crate::cluster::shard::Replication;
 use crate::sys::clock;
@@ -134,6 +135,16 @@ impl MetadataHandle {
     /// Has this node go by other rules from now on.
     pub(crate) fn set_rules(&self, rules: Rules) {
         self.shared.set_rules(rules);
+    }
+
+    /// Changes what this node tells the others about itself.
+    pub(crate) fn set_options(&self, options: MemberOptions) {
+        *self.shared.options.lock() = options;
+    }
+
+    /// Whether too few voters are reachable for any change to be committed.
+    pub(crate) fn missing_majority(&self) -> Option<NoMajority> {
+        self.shared.missing_majority()
     }
 
     /// Whether this node hears the metadata group.

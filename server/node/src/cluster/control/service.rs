@@ -15,15 +15,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::topology::{GroupId, Outcome, Proposal, TopologyChange};
-use nuthatch_proto::ids::NodeId;
+use nuthatch_cluster::topology::{ClusterVersion, GroupId, Outcome, Proposal, TopologyChange};
+use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::rpc::cluster_server::{Cluster, ClusterServer};
 use nuthatch_proto::rpc::{
     BeatRequest, BeatResponse, FenceRequest, FenceResponse, HandOverRequest, HandOverResponse, InviteRequest,
     InviteResponse, JoinRequest, JoinResponse, MigrationFrame, ProbeRequest, ProbeResponse, ProposeRequest,
     ProposeResponse, PublishRequest, PublishResponse, PublishedMessage, RaftRequest, RaftResponse, Rejection,
-    SuspectRequest, SuspectResponse, WatchRequest, WatchResponse, invite_response, join_response,
-    propose_response,
+    SurveyRequest, SurveyResponse, SuspectRequest, SuspectResponse, WatchRequest, WatchResponse,
+    invite_response, join_response, propose_response,
 };
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::ReceiverStream;
@@ -42,6 +42,7 @@ use crate::transport::callers::Caller;
 use crate::transport::incoming::{self, Connections, Sorted};
 use crate::transport::peers::{MESSAGE_MAX, PeerAddress};
 use crate::transport::secret::{Demand, Secret};
+use crate::transport::version;
 
 /// How long a call may take that this node answers.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
@@ -130,17 +131,26 @@ impl Cluster for Service {
             caller.introduce(NodeId(node));
         }
         let view = self.shared.view();
+        let max_version = self.shared.options.lock().max_version;
         Ok(Response::new(ProbeResponse {
             node_id: view.me.0.to_vec().into(),
             group_id: view.topology.group().0.to_vec().into(),
             known_nodes: u32::try_from(view.topology.nodes().len()).unwrap_or(u32::MAX),
             will_join: self.shared.will_join(),
             replication_offset: self.shared.replication.offset().0,
+            max_version: Some(max_version.0),
+            process: view.process.0.to_vec().into(),
+            generation: view.topology.generation(),
+            found: self.shared.exchange_addresses(request.into_inner()),
         }))
     }
 
+    async fn survey(&self, request: Request<SurveyRequest>) -> Result<Response<SurveyResponse>, Status> {
+        super::recover::report(&self.shared, request.into_inner()).await.map(Response::new)
+    }
+
     async fn raft(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
-        self.take_raft(request.into_inner())?;
+        self.take_raft(version::of_caller(&request), request.into_inner())?;
         Ok(Response::new(RaftResponse {}))
     }
 
@@ -148,21 +158,26 @@ impl Cluster for Service {
         &self,
         request: Request<Streaming<RaftRequest>>,
     ) -> Result<Response<RaftResponse>, Status> {
+        let supported = version::of_caller(&request);
         let mut requests = request.into_inner();
         while let Some(request) = requests.message().await? {
-            self.take_raft(request)?;
+            self.take_raft(supported, request)?;
         }
         Ok(Response::new(RaftResponse {}))
     }
 
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
-        let request = request.into_inner();
+        let (supported, request) = (version::of_caller(&request), request.into_inner());
         self.same_group(&request.group_id)?;
         let proposal = decode_proposal(&request.proposal)?;
         if request.hops > HOPS_MAX {
             return Err(Status::unavailable("the leader is not known here"));
         }
         let decided = async {
+            // As a rejection, because an old node logs the text of those.
+            if let Err(error) = self.check_version(supported) {
+                return Ok((Outcome::Rejected { index: LogIndex(0), error }, Bytes::new()));
+            }
             let outcome = self.shared.submit(&proposal, request.hops).await?;
             let topology = self.topology_with(&outcome, request.after).await;
             Ok::<_, Unanswered>((outcome, topology))
@@ -176,12 +191,23 @@ impl Cluster for Service {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        let supported = version::of_caller(&request);
         let met_at = request.extensions().get::<Arc<Caller>>().and_then(|caller| caller.local);
         let proposal = decode_proposal(&request.into_inner().proposal)?;
         let [TopologyChange::Join { joiner, .. }] = &proposal.changes[..] else {
             return Err(Status::invalid_argument("expected a single Join proposal"));
         };
-        let outcome = match self.shared.admit(joiner, met_at.map(|address| address.ip())).await {
+        let admitted = async {
+            self.check_version(supported).map_err(JoinError::Refused)?;
+            let topology = self.shared.admit(joiner, met_at.map(|address| address.ip())).await?;
+            if let Err(refusal) = self.check_version(supported) {
+                // The version rose just before the join was committed.
+                let _ = self.shared.propose(vec![TopologyChange::Leave { node: joiner.id }]).await;
+                return Err(JoinError::Refused(refusal));
+            }
+            Ok(topology)
+        };
+        let outcome = match admitted.await {
             Ok(topology) => join_response::Outcome::Topology(topology.encode().into()),
             Err(JoinError::Refused(text)) => join_response::Outcome::Refused(text),
             Err(JoinError::Busy) => join_response::Outcome::Busy("about to join another group".to_owned()),
@@ -275,6 +301,7 @@ impl Cluster for Service {
     type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        self.check_version(version::of_caller(&request)).map_err(Status::failed_precondition)?;
         let WatchRequest { group_id, after, takes_proposals } = request.into_inner();
         self.same_group(&group_id)?;
         Ok(Response::new(follow::lead(&self.shared, after, takes_proposals)))
@@ -283,17 +310,28 @@ impl Cluster for Service {
 
 impl Service {
     /// Queues messages for the metadata thread.
-    fn take_raft(&self, RaftRequest { sender, messages }: RaftRequest) -> Result<(), Status> {
+    fn take_raft(&self, supported: ClusterVersion, request: RaftRequest) -> Result<(), Status> {
+        self.check_version(supported).map_err(Status::failed_precondition)?;
+        let RaftRequest { sender, mut messages, gated_messages } = request;
+        messages.extend(gated_messages);
         if messages.len() > RAFT_MESSAGES_MAX {
             return Err(Status::invalid_argument("too many messages"));
         }
-        let sender = sender.and_then(|sender| {
-            let port = u16::try_from(sender.cluster_port).ok().filter(|&port| port != 0)?;
-            (!sender.host.is_empty()).then(|| PeerAddress::new(sender.host, port))
-        });
+        let sender = sender.and_then(PeerAddress::from_message);
         self.shared
             .receive_raft(sender, messages)
             .map_err(|full| Status::resource_exhausted(full.to_string()))
+    }
+
+    /// Refuses a caller whose release is too old for this cluster. The text is for the caller's operator.
+    fn check_version(&self, supported: ClusterVersion) -> Result<(), String> {
+        let current = self.shared.view().topology.version();
+        if supported >= current {
+            return Ok(());
+        }
+        Err(format!(
+            "ERR The cluster is at version {current}, and the node supports only version {supported}. Upgrade the node"
+        ))
     }
 
     fn same_group(&self, group_id: &[u8]) -> Result<(), Status> {

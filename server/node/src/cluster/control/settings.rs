@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::mutation::Mutation;
+use nuthatch_cluster::topology::{ClusterVersion, Profile};
 use nuthatch_config::Settings;
 use nuthatch_engine::Engine;
 
 use super::{ControlError, ControlOptions};
 use crate::clients::pubsub::Pubsub;
 use crate::cluster::metadata::announce::Announce;
-use crate::cluster::metadata::shared::Rules;
+use crate::cluster::metadata::shared::{MemberOptions, Rules};
 use crate::effects::feed::Feed;
 use crate::sys::memory;
 use crate::sys::mutation::is_broken;
@@ -51,6 +52,19 @@ pub(crate) fn cluster_rules(settings: &Settings) -> Rules {
     }
 }
 
+/// What the node tells the others about itself.
+pub(crate) fn member_options(settings: &Settings) -> MemberOptions {
+    let cluster = &settings.cluster;
+    let priority = if cluster.no_failover { 0 } else { settings.replication.priority };
+    MemberOptions {
+        profile: Profile { zone: cluster.zone.clone(), priority, pinned: !cluster.allow_replica_migration },
+        max_version: match cluster.max_version {
+            0 => ClusterVersion::LATEST,
+            limit => ClusterVersion(limit).min(ClusterVersion::LATEST),
+        },
+    }
+}
+
 /// What the control plane starts with. `sockets` are those of the cluster port.
 pub(crate) fn control_options(
     settings: &Settings,
@@ -68,6 +82,7 @@ pub(crate) fn control_options(
         secret: Secret::new(cluster.secret.as_deref().unwrap_or_default())?,
         join: cluster.join.clone(),
         rules: cluster_rules(settings),
+        member: member_options(settings),
         engine: Arc::clone(engine),
         pubsub: Arc::clone(pubsub),
         feed: Arc::clone(feed),

@@ -11,6 +11,8 @@
 //! aborts it, because its memory is not to be trusted; after a pause of the process, time is made up for up to
 //! [`CATCH_UP_TICKS_MAX`] ticks only.
 
+mod rebuild;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -56,6 +58,9 @@ pub enum Fatal {
     /// What the disk holds is no start for a machine.
     #[error(transparent)]
     Start(#[from] metadata::StartError),
+    /// The log has an entry of a later release.
+    #[error(transparent)]
+    Halted(#[from] metadata::Halt),
     /// The system gives no random numbers.
     #[error("cannot get random numbers from the system")]
     Entropy(#[from] std::io::Error),
@@ -76,6 +81,9 @@ pub(crate) struct Driver {
     /// The thread that replicates shuts those of slots that are about to leave.
     pub(crate) gates: Arc<Mutex<Gates>>,
     pub(crate) waiting: HashMap<ProposalId, Vec<Answer>>,
+    pub(crate) reservation: Option<rebuild::Reservation>,
+    /// A rollback of the log has been logged, and its repair has not.
+    pub(crate) lost_entries: bool,
 }
 
 /// The machine that goes on from what the disk held, and the topology that was followed beside it.
@@ -88,6 +96,12 @@ pub(crate) fn restore(log: &RaftLog, stored: Stored) -> Result<(Machine, Option<
     while let Some(ready) = machine.ready() {
         log.write(&ready.persist)?;
         let _ = machine.persisted(ready.after);
+    }
+    if let Some(halt) = machine.halt() {
+        return Err(halt.clone().into());
+    }
+    if let Some(topology) = newest(&machine, followed.as_ref()) {
+        log.raise_format(topology.version())?;
     }
     Ok((machine, followed))
 }
@@ -116,12 +130,14 @@ impl Driver {
 
     fn turns(&mut self, events: &Receiver<Event>) -> Result<(), Fatal> {
         let mut next_tick = clock::monotonic();
+        let mut checkpoint = rebuild::Checkpoint::default();
         loop {
             self.rounds()?;
             self.publish(false);
             if self.machine.take_majority() {
                 self.shared.replication.answered();
             }
+            checkpoint.update(&self.log, &self.shared.view())?;
             let wait = next_tick.saturating_duration_since(clock::monotonic());
             match events.recv_timeout(wait) {
                 Ok(event) => {
@@ -155,6 +171,8 @@ impl Driver {
 
     fn handle(&mut self, event: Event) -> Result<(), Fatal> {
         match event {
+            Event::Raft { bytes, .. } if self.reserved_by().is_some() => self.shared.forget_bytes(bytes),
+            Event::Followed(_) if self.reserved_by().is_some() => {}
             Event::Raft { messages, bytes } => {
                 self.shared.forget_bytes(bytes);
                 for message in messages {
@@ -195,6 +213,10 @@ impl Driver {
                 self.begin_anew(hard)?;
                 let _ = done.send(());
             }
+            Event::Reserve(coordinator, answer) => _ = answer.send(self.reserve(coordinator)?),
+            Event::Rebuild(topology, answer) => _ = answer.send(self.found_rebuilt(&topology)?),
+            Event::Recovered(topology) => self.follow_rebuilt(&topology)?,
+            Event::TooNew(halt) => return Err(halt.into()),
             // The view that is published next goes by them.
             Event::RulesChanged => {}
             Event::PartTaken => {
@@ -232,7 +254,8 @@ impl Driver {
             self.send(ready.messages);
             self.log.write(&ready.persist)?;
             let Persisted { messages, topology, events } = self.machine.persisted(ready.after);
-            if topology.is_some() {
+            if let Some(topology) = topology {
+                self.adopt_version(&topology)?;
                 self.publish(false);
             }
             self.send(messages);
@@ -240,7 +263,31 @@ impl Driver {
                 self.answer(event);
             }
         }
+        self.log_rollback();
+        self.machine.halt().map_or(Ok(()), |halt| Err(halt.clone().into()))
+    }
+
+    /// Locks older releases out of the file before this node acts on a higher version.
+    fn adopt_version(&self, topology: &Topology) -> Result<(), Fatal> {
+        let version = topology.version();
+        if version > self.shared.view().topology.version() {
+            self.log.raise_format(version)?;
+            tracing::info!(%version, "Cluster version raised; older releases can no longer run in this cluster");
+        }
         Ok(())
+    }
+
+    fn log_rollback(&mut self) {
+        let lost = self.machine.lost_entries();
+        match (std::mem::replace(&mut self.lost_entries, lost.is_some()), lost) {
+            (false, Some(index)) => tracing::warn!(
+                %index,
+                "The metadata file lacks entries that this node had confirmed, as after a restore from backup. Fetching \
+                 them from the leader; a leader on a version 1 release must be restarted first"
+            ),
+            (true, None) => tracing::info!("The metadata log has caught up"),
+            (false, None) | (true, Some(_)) => {}
+        }
     }
 
     fn send(&mut self, messages: Vec<RaftMessage>) {
@@ -303,6 +350,10 @@ impl Driver {
             has_part: import_marks::has_part(&topology, me),
             replication: Arc::clone(&self.shared.replication),
         };
+        if before.applies_log() && view.is_watcher() {
+            // Bridges the time until its stream of topologies begins.
+            self.shared.note_leader_alive();
+        }
         let gates_concerned = always || !same_topology;
         if gates_concerned {
             // Whoever came between the shutting and the news would be told to try again.
@@ -335,6 +386,12 @@ impl Driver {
         for node in before.nodes().filter(is_gone) {
             self.shared.note_address(node.raft_id, PeerAddress::from(&node.address));
         }
+        // A newly registered address replaces one that was found earlier.
+        for node in
+            now.nodes().filter(|node| before.node(node.id).is_some_and(|old| old.address != node.address))
+        {
+            self.shared.note_address(node.raft_id, PeerAddress::from(&node.address));
+        }
     }
 
     /// Lets commands go on that wait for this node to serve, unless it does not yet.
@@ -360,8 +417,10 @@ impl Driver {
         {
             return Ok(());
         }
-        // It is kept so that a restart knows whom to ask, and for nothing else.
-        if !topology.nodes().eq(current.topology.nodes()) {
+        self.adopt_version(&topology)?;
+        // A restart must know whom to ask, and at which version.
+        if !topology.nodes().eq(current.topology.nodes()) || topology.version() != current.topology.version()
+        {
             self.log.set_followed(&topology)?;
         }
         self.followed = Some(Arc::new(topology));
@@ -414,7 +473,8 @@ impl Driver {
         let node = if hard { identity::node_id()? } else { self.identity.node };
         let identity = NodeIdentity { node, storage: identity::storage_id()?, shard: identity::shard_id()? };
         let address = self.shared.own_address(None);
-        self.log.found(&identity, self.process, identity::group_id()?, address)?;
+        let version = self.shared.options.lock().max_version;
+        self.log.found_at(version, &identity, self.process, identity::group_id()?, address)?;
         self.identity = identity;
         self.start_over()
     }
@@ -422,11 +482,16 @@ impl Driver {
     /// Goes on from what the disk holds, in a group that is another one now.
     fn start_over(&mut self) -> Result<(), Fatal> {
         self.outbox.clear();
-        self.shared.forget_addresses();
+        self.reservation = None;
         self.waiting.clear();
         self.pending_join = None;
         let stored = self.log.load()?.ok_or_else(|| self.log.damaged("it is empty"))?;
         (self.machine, self.followed) = restore(&self.log, stored)?;
+        // A forced recovery keeps Raft ids, and the addresses found for them.
+        let origin = newest(&self.machine, self.followed.as_ref()).map(|topology| topology.origin());
+        if origin != Some(self.shared.view().topology.origin()) {
+            self.shared.forget_addresses();
+        }
         self.rounds()?;
         self.publish(true);
         Ok(())

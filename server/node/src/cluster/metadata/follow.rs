@@ -16,12 +16,11 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::metadata::Trail;
-use nuthatch_cluster::topology::{GroupId, RaftId, Role, Topology};
+use nuthatch_cluster::metadata::{Halt, Trail};
+use nuthatch_cluster::topology::{DecodeError, GroupId, RaftId, Topology};
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::rpc::{WatchRequest, WatchResponse};
 use tokio::sync::{mpsc, watch};
@@ -100,9 +99,15 @@ fn leader_out(view: &View) -> u64 {
 }
 
 /// The topology that is told of so, after the `last` one.
-fn read_news(response: &WatchResponse, last: Option<Topology>) -> Result<Topology, Status> {
+fn read_news(shared: &Shared, response: &WatchResponse, last: Option<Topology>) -> Result<Topology, Status> {
     if response.proposals.is_empty() {
-        return Topology::decode(&response.topology).map_err(|error| Status::data_loss(error.to_string()));
+        return Topology::decode(&response.topology).map_err(|cause| {
+            let status = Status::data_loss(cause.to_string());
+            if matches!(cause, DecodeError::TooNew(_)) {
+                let _ = shared.tell(Event::TooNew(Halt { index: LogIndex(response.index), cause }));
+            }
+            status
+        });
     }
     let follow = |last| response.proposals.iter().try_fold(last, |so_far, next| Trail::follow(&so_far, next));
     let topology = last.and_then(follow).filter(|topology| topology.applied().0 == response.index);
@@ -129,8 +134,12 @@ async fn next_view(views: &mut watch::Receiver<Arc<View>>, after: u64) -> Option
 pub(crate) async fn follow(shared: Arc<Shared>) {
     let mut views = shared.subscribe();
     let note_leader = |response: Result<WatchResponse, Status>| {
-        response
-            .inspect(|said| *shared.said_to_lead.lock() = (said.leader != 0).then_some(RaftId(said.leader)))
+        response.inspect(|said| {
+            *shared.said_to_lead.lock() = (said.leader != 0).then_some(RaftId(said.leader));
+            if said.leader != 0 {
+                shared.note_leader_alive();
+            }
+        })
     };
     for turn in 0_usize.. {
         if !must_follow(&mut views).await {
@@ -142,7 +151,6 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
             continue;
         };
         let begun = begin(&shared, &view, &source).await;
-        shared.follows.store(begun.is_ok(), Ordering::Relaxed);
         let ended = match begun {
             Ok(stream) => take_all(&shared, view.topology.group(), stream.map(note_leader)).await,
             Err(status) => Err(status),
@@ -206,7 +214,7 @@ async fn must_follow(views: &mut watch::Receiver<Arc<View>>) -> bool {
 
 /// Whom to follow at this turn: the voters, one after the other; each follower begins with another.
 fn source(shared: &Shared, view: &View, turn: usize) -> Option<PeerAddress> {
-    let voters = view.topology.nodes_in_role(Role::Voter).filter(|node| node.id != view.me);
+    let voters = view.other_voters();
     let count = voters.clone().count();
     let offset = usize::from(view.me.0[0]);
     let chosen = voters.clone().nth((turn + offset).checked_rem(count)?)?;
@@ -245,7 +253,7 @@ async fn take_all(
         if response.topology.is_empty() && response.proposals.is_empty() {
             continue;
         }
-        let topology = read_news(&response, last.take())?;
+        let topology = read_news(shared, &response, last.take())?;
         last = Some(topology.clone());
         if shared.tell(Event::Followed(Box::new(topology))).is_err() {
             return Err(Status::resource_exhausted("the metadata thread is busy"));

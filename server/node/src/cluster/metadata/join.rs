@@ -2,7 +2,7 @@
 //!
 //! Every blank node is a group of its own. Two groups never merge: a node that is alone gives up its own and becomes a
 //! member of the other, with the slots it was given while alone. `CLUSTER MEET` at a node that is alone joins the node
-//! it names; at a member it invites that node, if it is alone, to come.
+//! it names; at a member it invites that node, if it is alone, to come. Between members it repairs addresses (`discovery`).
 //!
 //! A Join that was sent may have been committed although no answer came. So the intent is on disk before it is sent,
 //! what the node agreed alone is frozen from then on, and the same Join is repeated, across restarts, until the answer
@@ -13,7 +13,6 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nuthatch_cluster::topology::{
@@ -21,7 +20,7 @@ use nuthatch_cluster::topology::{
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::rpc::{
-    InviteRequest, JoinRequest, NodeAddress, ProbeRequest, ProbeResponse, invite_response, join_response,
+    InviteRequest, JoinRequest, NodeAddress, ProbeResponse, invite_response, join_response,
 };
 use tokio::time::{sleep, timeout};
 
@@ -134,6 +133,7 @@ impl Shared {
             return Ok(Err(MeetError::Joining));
         }
         if probe.node_id[..] == view.me.0 || probe.group_id[..] == view.topology.group().0 {
+            self.confirm_address(target, &probe);
             return Ok(Ok(()));
         }
         if view.is_alone() {
@@ -151,7 +151,7 @@ impl Shared {
 
     /// Asks who is at that address.
     pub(crate) async fn probe(&self, target: &PeerAddress) -> Result<ProbeResponse, CallError> {
-        let request = ProbeRequest { node_id: self.view().me.0.to_vec().into() };
+        let request = self.probe_request(target);
         let call = |mut client: Client| async move { client.probe(request).await };
         self.peers.call(target, PROBE_DEADLINE, call).await
     }
@@ -204,7 +204,7 @@ impl Shared {
         match outcome {
             Ok(topology) => {
                 // The answer is as good as the first topology of a stream.
-                self.follows.store(true, Ordering::Relaxed);
+                self.note_leader_alive();
                 let taken = self.ask(|done| Event::Joined(Box::new(topology), done)).await;
                 taken.map_err(|error| JoinError::Unknown(error.to_string()))
             }
@@ -308,6 +308,7 @@ impl Shared {
             Err(ProposeError::Rejected(text)) => Err(JoinError::Refused(text)),
             Err(
                 error @ (ProposeError::Unavailable
+                | ProposeError::NoMajority(_)
                 | ProposeError::OtherGroup
                 | ProposeError::Busy
                 | ProposeError::NoSuccessor
@@ -320,7 +321,7 @@ impl Shared {
     /// The address of this node, if it did not know a better one than the loopback until somebody met it elsewhere.
     fn better_address(&self, met_at: IpAddr) -> Option<Address> {
         let view = self.view();
-        let known = &view.topology.node(view.me)?.address;
+        let known = &view.topology.node(view.me).filter(|_| view.is_registered())?.address;
         let is_loopback = known.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         let better = self.announce.is_without_host() && is_loopback && !met_at.is_loopback();
         better.then(|| self.announce.address(|| met_at.to_canonical().to_string()))

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::Node;
+use nuthatch_cluster::topology::{ClusterVersion, Node, ProcessId};
 use nuthatch_cluster::views::{Link, PeerView};
 use nuthatch_proto::ids::{NodeId, ReplicationOffset, Timestamp};
 use nuthatch_proto::rpc::ProbeResponse;
@@ -23,7 +23,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::shared::{Event, Shared};
+use super::{discovery, succession};
 use crate::sys::clock;
+use crate::transport::peers::PeerAddress;
 
 /// Over how long the questions of a turn are spread: asked at once, they take from clients the cores of a machine with several nodes.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -44,7 +46,7 @@ const OVERDUE: u64 = 500;
 #[derive(Debug, Default)]
 pub(crate) struct Presence(Mutex<HashMap<NodeId, Note>>);
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Note {
     /// When it was last asked without an answer yet; 0 if it has answered.
     asked: Timestamp,
@@ -56,11 +58,23 @@ struct Note {
     failures: u32,
     /// Where the log of its shard ended when it last answered.
     offset: ReplicationOffset,
+    /// The process that last answered, and the highest cluster version that it agrees to.
+    version: Option<(ProcessId, ClusterVersion)>,
+    /// Another address at which it is said to be.
+    suggested: Option<PeerAddress>,
 }
 
 impl Note {
     fn new(now: Timestamp) -> Self {
-        Self { asked: Timestamp(0), answered: now, since: now, failures: 0, offset: ReplicationOffset(0) }
+        Self {
+            asked: Timestamp(0),
+            answered: now,
+            since: now,
+            failures: 0,
+            offset: ReplicationOffset(0),
+            version: None,
+            suggested: None,
+        }
     }
 
     /// Whether it owes an answer that should have come by now, and was silent for so many milliseconds. The turns in which it was not
@@ -98,6 +112,29 @@ impl Presence {
         }
     }
 
+    /// Whether its last probe failed.
+    pub(super) fn is_missing(&self, node: NodeId) -> bool {
+        self.0.lock().get(&node).is_some_and(|note| note.failures > 0)
+    }
+
+    /// Whether it has answered the last probe that was sent.
+    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
+        !self.is_in_doubt(node)
+    }
+
+    pub(super) fn suggest(&self, node: NodeId, address: PeerAddress) {
+        self.0.lock().entry(node).and_modify(|note| note.suggested = Some(address));
+    }
+
+    pub(super) fn take_suggestion(&self, node: NodeId) -> Option<PeerAddress> {
+        self.0.lock().get_mut(&node)?.suggested.take()
+    }
+
+    /// The cluster versions that the reachable processes agree to.
+    pub(super) fn versions(&self) -> HashMap<ProcessId, ClusterVersion> {
+        self.0.lock().values().filter(|note| note.failures == 0).filter_map(|note| note.version).collect()
+    }
+
     /// Whether it was never asked, or has not answered since it was.
     fn is_in_doubt(&self, node: NodeId) -> bool {
         self.0.lock().get(&node).is_none_or(|note| note.asked != Timestamp(0))
@@ -128,7 +165,7 @@ impl Presence {
         let notes = self.0.lock();
         let patience = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
         let seen = |node: &Node| {
-            let note = notes.get(&node.id).copied().unwrap_or(Note::new(now));
+            let note = notes.get(&node.id).cloned().unwrap_or(Note::new(now));
             let connected = note.is_connected();
             let link =
                 Link { outgoing: true, created: note.since, send_buffer_allocated: 0, send_buffer_used: 0 };
@@ -151,6 +188,7 @@ pub(crate) async fn look(shared: Arc<Shared>) {
     let (mut views, mut next) = (shared.subscribe(), 0);
     // Nobody's turn waits for one that is silent, and that one has one question open at a time.
     let mut open: HashMap<NodeId, JoinHandle<bool>> = HashMap::new();
+    let mut searches: HashMap<NodeId, JoinHandle<()>> = HashMap::new();
     while let Ok(view) = views.wait_for(|view| !view.is_alone()).await.map(|view| Arc::clone(&view)) {
         shared.presence.retain(|id| view.topology.node(id).is_some());
         let others: Vec<_> = view.topology.nodes().map(|node| node.id).filter(|id| *id != view.me).collect();
@@ -160,19 +198,41 @@ pub(crate) async fn look(shared: Arc<Shared>) {
             sleep_until(began + INTERVAL * place / chosen.len() as u32).await;
             open.retain(|_, question| !question.is_finished());
             open.entry(node.id).or_insert_with(|| tokio::spawn(ask(Arc::clone(&shared), node.clone())));
+            searches.retain(|_, search| !search.is_finished());
+            if shared.presence.is_missing(node.id) {
+                let search = || tokio::spawn(discovery::search(Arc::clone(&shared), node.clone()));
+                searches.entry(node.id).or_insert_with(search);
+            }
         }
         sleep_until(began + INTERVAL).await;
     }
 }
 
+/// The process that answered a probe. A version 1 node does not say.
+pub(super) fn process_of(answer: &ProbeResponse) -> Option<ProcessId> {
+    answer.process[..].try_into().ok().map(ProcessId)
+}
+
 /// Whether it answers.
 pub(crate) async fn ask(shared: Arc<Shared>, node: Node) -> bool {
-    let group = shared.view().topology.group();
+    let address = shared.address_of(&node);
     shared.presence.ask(node.id, clock::now());
-    let answer = shared.probe(&shared.address_of(&node)).await;
-    let meant = |answer: &ProbeResponse| answer.node_id[..] == node.id.0 && answer.group_id[..] == group.0;
-    let offset = answer.ok().filter(meant).map(|answer| ReplicationOffset(answer.replication_offset));
+    let answer = shared.probe(&address).await.ok().filter(|answer| answer.node_id[..] == node.id.0);
+    if let Some(answer) = &answer {
+        succession::follow(&shared, &address, answer).await;
+    }
+    let topology = &shared.view().topology;
+    // A version 1 node is shut out of a later cluster but keeps running, and must not look healthy.
+    let is_supported =
+        |answer: &ProbeResponse| answer.max_version.is_some() || topology.version() == ClusterVersion::V1;
+    let answer = answer.filter(|answer| answer.group_id[..] == topology.group().0 && is_supported(answer));
+    let offset = answer.as_ref().map(|answer| ReplicationOffset(answer.replication_offset));
     shared.presence.answer(node.id, clock::now(), offset);
+    if let Some(answer) = answer {
+        let version = process_of(&answer).zip(answer.max_version.map(ClusterVersion));
+        shared.presence.0.lock().entry(node.id).and_modify(|note| note.version = version);
+        answer.found.into_iter().for_each(|found| shared.note_candidate(&found.node_id, found.address));
+    }
     if offset.is_some() && shared.view().leads {
         // A full queue drops the news; the next turn brings it again.
         let _ = shared.tell(Event::HeardFrom(node.raft_id));
@@ -193,7 +253,7 @@ mod tests {
         let presence = Presence::default();
         let id = NodeId([1; 20]);
         let seen = || {
-            let note = presence.0.lock()[&id];
+            let note = presence.0.lock()[&id].clone();
             (note.is_connected(), note.answered.0, note.asked.0, note.since.0)
         };
         presence.ask(id, Timestamp(1000));

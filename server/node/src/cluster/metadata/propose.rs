@@ -21,6 +21,7 @@ use nuthatch_proto::slot::Slot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::majority::NoMajority;
 use super::numbers::TooMany;
 use super::shared::{Event, NotTaken, Shared, View};
 use crate::sys::clock;
@@ -52,6 +53,9 @@ pub enum ProposeError {
         "CLUSTERDOWN The metadata group has no leader or did not answer in time; the change may still be made"
     )]
     Unavailable,
+    /// The same, because too few voters are reachable.
+    #[error("CLUSTERDOWN {0}. The change may still be applied later")]
+    NoMajority(NoMajority),
     /// The node became a member of another group, or left this one, before the change was known to be committed.
     #[error("ERR This node has joined or left a cluster in the meantime; the change may not have been made")]
     OtherGroup,
@@ -118,7 +122,11 @@ impl Shared {
             self.await_applied(outcome.index()).await;
             verdict(outcome)
         };
-        timeout(DEADLINE, applied).await.unwrap_or(Err(ProposeError::Unavailable))
+        timeout(DEADLINE, applied).await.unwrap_or_else(|_| Err(self.timed_out()))
+    }
+
+    fn timed_out(&self) -> ProposeError {
+        self.missing_majority().map_or(ProposeError::Unavailable, ProposeError::NoMajority)
     }
 
     /// Makes these changes and waits for the leader's word only: this node may never apply them.
@@ -127,14 +135,32 @@ impl Shared {
         changes: Vec<TopologyChange>,
     ) -> Result<LogIndex, ProposeError> {
         let decided = async { verdict(self.decide_in_turn(changes).await?) };
-        timeout(DEADLINE, decided).await.unwrap_or(Err(ProposeError::Unavailable))
+        timeout(DEADLINE, decided).await.unwrap_or_else(|_| Err(self.timed_out()))
     }
 
     /// Proposes under a number of its own, which is given back when the outcome is known, or nobody waits for it.
     async fn decide_in_turn(&self, changes: Vec<TopologyChange>) -> Result<Outcome, ProposeError> {
         let turn = self.numbers.take().await.map_err(|TooMany| ProposeError::Busy)?;
         let id = ProposalId { node: self.view().me, seq: turn.number() };
-        self.decide(&Proposal { id, changes }).await
+        let leaves = changes.contains(&TopologyChange::Leave { node: id.node });
+        let proposal = Proposal { id, changes };
+        loop {
+            let before = self.view();
+            let outcome = self.decide(&proposal).await?;
+            if leaves || !self.is_in_doubt(&before, &outcome).await {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Waits for an applied change to arrive here. If a forced recovery comes first, the change may have been lost.
+    async fn is_in_doubt(&self, before: &View, outcome: &Outcome) -> bool {
+        let &Outcome::Applied(index) = outcome else { return false };
+        let mut views = self.subscribe();
+        let (group, origin) = (before.topology.group(), before.topology.origin());
+        let arrived =
+            views.wait_for(|view| view.topology.applied() >= index || view.topology.group() != group).await;
+        arrived.is_ok_and(|view| view.topology.group() != group && view.topology.origin() == origin)
     }
 
     /// Has a change of the in-sync set decided, however long that takes; in a group that this node has left, nothing is.
@@ -246,13 +272,14 @@ impl Shared {
         let _ = self.subscribe().wait_for(|view| view.topology.applied() >= index).await;
     }
 
-    /// Repeats the proposal until its outcome is known, in the group in which it was made.
+    /// Repeats the proposal until its outcome is known, in the cluster in which it was made.
     async fn decide(&self, proposal: &Proposal) -> Result<Outcome, ProposeError> {
         let mut views = self.subscribe();
-        let group = views.borrow().topology.group();
+        let origin = views.borrow().topology.origin();
         loop {
             let view = Arc::clone(&views.borrow_and_update());
-            if view.topology.group() != group {
+            let group = view.topology.group();
+            if view.topology.origin() != origin {
                 return Err(ProposeError::OtherGroup);
             }
             if let Some(outcome) = view.topology.outcome(proposal.id) {
@@ -314,8 +341,8 @@ impl Shared {
     /// asked first may be gone, or wait for a leader that is, so nobody's answer is waited for before the next is asked.
     async fn ask_voters(&self, view: &View, request: &ProposeRequest) -> Result<Outcome, Unanswered> {
         let first = self.presumed_leader(view);
-        let is_further = |node: &&Node| node.id != view.me && first.is_none_or(|first| first.id != node.id);
-        let voters = first.into_iter().chain(view.topology.nodes_in_role(Role::Voter).filter(is_further));
+        let is_further = |node: &&Node| first.is_none_or(|first| first.id != node.id);
+        let voters = first.into_iter().chain(view.other_voters().filter(is_further));
         let voters: Vec<PeerAddress> = voters.map(|node| self.address_of(node)).collect();
         let mut asked = JoinSet::new();
         for voter in voters.iter().cycle() {

@@ -21,7 +21,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use nuthatch_cluster::metadata::{PersistBatch, Restored, ValueKey};
-use nuthatch_cluster::topology::{Address, GroupId, Joiner, ProcessId, RaftId, StorageId, Topology};
+use nuthatch_cluster::topology::{
+    Address, ClusterVersion, GroupId, Joiner, ProcessId, RaftId, StorageId, Topology,
+};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 
@@ -30,8 +32,12 @@ use crate::sys::panics::caught;
 /// The file's name inside the node's directory.
 pub const FILE_NAME: &str = "metadata.redb";
 
-/// Rises when an older program could no longer read the file.
-const FORMAT: u64 = 1;
+/// The highest format that this build reads. A file's format is its cluster's version, so an older release can open it
+/// until that version rises.
+const FORMAT: u64 = ClusterVersion::LATEST.0 as u64;
+
+/// How redb reports a file that a later redb has written.
+const NEWER_REDB: &str = "Expected file format version";
 
 /// The topology and a few log entries are all there is to read: redb's default of 1 GiB is for databases.
 const CACHE_BYTES: usize = 1024 * 1024;
@@ -45,6 +51,7 @@ const KEY_NODE: &str = "node_id";
 const KEY_STORAGE: &str = "storage_id";
 const KEY_SHARD: &str = "shard_id";
 const KEY_FOLLOWED: &str = "followed_topology";
+const KEY_EXCLUDED: &str = "excluded";
 const KEY_PENDING_JOIN: &str = "pending_join";
 
 /// Why the metadata file cannot be used. The text names the file.
@@ -80,6 +87,20 @@ pub enum RaftLogError {
         path: PathBuf,
         /// The format it has.
         found: u64,
+    },
+    /// A newer version of the storage library wrote the file.
+    #[error("{path} was written by a newer release ({what}). Keep the file and start that release", path = path.display())]
+    NewerStorage {
+        /// The file.
+        path: PathBuf,
+        /// What redb says.
+        what: String,
+    },
+    /// A forced recovery went on without this node.
+    #[error("this node was removed from its cluster by `nuthatch recover`, so {path} and its data are out of date. To add it again, start it with an empty directory", path = path.display())]
+    Excluded {
+        /// The file.
+        path: PathBuf,
     },
     /// The disk or the file system refused.
     #[error("{path} cannot be read or written: {why}", path = path.display())]
@@ -132,7 +153,13 @@ impl RaftLog {
         let path = directory.join(FILE_NAME);
         // Some damage the library takes for a fault of its own, and panics.
         match caught(|| open_if_sound(&path)) {
-            Ok(Ok(Some(database))) => return Ok(Self { database, path }),
+            Ok(Ok(Some(database))) => {
+                // A commit does not make the name of a new file durable.
+                File::open(directory)
+                    .and_then(|directory| directory.sync_all())
+                    .map_err(|error| fault(&path, error))?;
+                return Ok(Self { database, path });
+            }
             Ok(Err(error)) => {
                 let error = fault(&path, error);
                 if !matches!(error, RaftLogError::Damaged { .. }) || !is_unfinished(&path) {
@@ -160,6 +187,9 @@ impl RaftLog {
         let read = |key: &str| -> Result<Option<Vec<u8>>, RaftLogError> {
             Ok(values.get(key).map_err(|e| self.fault(e))?.map(|bytes| bytes.value().to_vec()))
         };
+        if read(KEY_EXCLUDED)?.is_some() {
+            return Err(RaftLogError::Excluded { path: self.path.clone() });
+        }
         let format = u64::from_be_bytes(self.array(KEY_FORMAT, read(KEY_FORMAT)?)?);
         if format > FORMAT {
             return Err(RaftLogError::TooNew { path: self.path.clone(), found: format });
@@ -218,15 +248,27 @@ impl RaftLog {
         group: GroupId,
         address: Address,
     ) -> Result<(), RaftLogError> {
+        self.found_at(ClusterVersion::LATEST, identity, process, group, address)
+    }
+
+    /// Like [`Self::found`], at a chosen cluster version.
+    pub(crate) fn found_at(
+        &self,
+        version: ClusterVersion,
+        identity: &NodeIdentity,
+        process: ProcessId,
+        group: GroupId,
+        address: Address,
+    ) -> Result<(), RaftLogError> {
         let &NodeIdentity { node, storage, shard } = identity;
         let founder = Joiner { id: node, shard, storage, process, address, slots: Vec::new() };
-        let batch = PersistBatch::found(group, founder);
+        let batch = PersistBatch::found_at(group, founder, version);
         self.transact(|transaction| {
             {
                 let mut values = transaction.open_table(VALUES)?;
                 values.remove(KEY_FOLLOWED)?;
                 values.remove(KEY_PENDING_JOIN)?;
-                values.insert(KEY_FORMAT, FORMAT.to_be_bytes().as_slice())?;
+                values.insert(KEY_FORMAT, format_of(version).as_slice())?;
                 values.insert(KEY_NODE, node.0.as_slice())?;
                 values.insert(KEY_STORAGE, storage.0.as_slice())?;
                 values.insert(KEY_SHARD, shard.0.as_slice())?;
@@ -240,13 +282,46 @@ impl RaftLog {
     /// # Errors
     /// If it is not certainly on the disk: the node must stop.
     pub fn join(&self, group: GroupId, id: RaftId, topology: &Topology) -> Result<(), RaftLogError> {
+        self.change_group(topology, &PersistBatch::join(group, id))
+    }
+
+    /// Makes the node the only voter of a recovered group.
+    pub(crate) fn bootstrap(&self, id: RaftId, topology: &Topology) -> Result<(), RaftLogError> {
+        self.change_group(topology, &PersistBatch::bootstrap(topology, id))
+    }
+
+    fn change_group(&self, topology: &Topology, batch: &PersistBatch) -> Result<(), RaftLogError> {
         self.transact(|transaction| {
             {
                 let mut values = transaction.open_table(VALUES)?;
+                values.insert(KEY_FORMAT, format_of(topology.version()).as_slice())?;
                 values.remove(KEY_PENDING_JOIN)?;
                 values.insert(KEY_FOLLOWED, topology.encode().as_slice())?;
             }
-            put_batch(transaction, &PersistBatch::join(group, id))
+            put_batch(transaction, batch)
+        })
+    }
+
+    /// Keeps releases that lack `version` from opening the file.
+    pub(crate) fn raise_format(&self, version: ClusterVersion) -> Result<(), RaftLogError> {
+        let format = format_of(version);
+        let is_lower = || -> Result<bool, redb::Error> {
+            let values = self.database.begin_read()?.open_table(VALUES)?;
+            Ok(values.get(KEY_FORMAT)?.is_none_or(|stored| stored.value() < format.as_slice()))
+        };
+        if is_lower().map_err(|error| self.fault(error))? { self.put(KEY_FORMAT, &format) } else { Ok(()) }
+    }
+
+    /// Marks the file as a former member's, so that it never loads again. Returns the error to exit with.
+    pub(crate) fn exclude(&self) -> RaftLogError {
+        let marked = self.raise_format(ClusterVersion::V2).and_then(|()| self.put(KEY_EXCLUDED, &[]));
+        marked.err().unwrap_or_else(|| RaftLogError::Excluded { path: self.path.clone() })
+    }
+
+    fn put(&self, key: &str, value: &[u8]) -> Result<(), RaftLogError> {
+        self.transact(|transaction| {
+            transaction.open_table(VALUES)?.insert(key, value)?;
+            Ok(())
         })
     }
 
@@ -255,10 +330,7 @@ impl RaftLog {
     /// # Errors
     /// If it is not certainly on the disk: the node must stop.
     pub fn set_followed(&self, topology: &Topology) -> Result<(), RaftLogError> {
-        self.transact(|transaction| {
-            transaction.open_table(VALUES)?.insert(KEY_FOLLOWED, topology.encode().as_slice())?;
-            Ok(())
-        })
+        self.put(KEY_FOLLOWED, &topology.encode())
     }
 
     /// Remembers which group the node is about to join, or that it no longer is.
@@ -304,6 +376,10 @@ impl RaftLog {
     }
 }
 
+fn format_of(version: ClusterVersion) -> [u8; 8] {
+    u64::from(version.0).to_be_bytes()
+}
+
 /// Bits that a disk gave back wrong are noticed by nobody else: a page's checksum is not looked at when it is read.
 fn open_if_sound(path: &Path) -> Result<Option<Database>, redb::Error> {
     let mut database = Database::builder().set_cache_size(CACHE_BYTES).create(path)?;
@@ -342,6 +418,9 @@ fn fault(path: &Path, source: impl Into<redb::Error>) -> RaftLogError {
         return RaftLogError::InUse { path };
     }
     if let redb::Error::Corrupted(what) = source {
+        if what.starts_with(NEWER_REDB) {
+            return RaftLogError::NewerStorage { path, what };
+        }
         return RaftLogError::Damaged { path, what };
     }
     if let redb::Error::Io(error) = &source
@@ -490,6 +569,24 @@ mod tests {
         assert!(matches!(refused, RaftLogError::Damaged { .. }), "{refused}");
         assert!(refused.to_string().contains(&path.display().to_string()), "{refused}");
         assert_eq!(std::fs::read(&path).expect("readable"), vec![0xA5; 8192]);
+    }
+
+    #[test]
+    fn a_newer_file_is_not_called_damaged() {
+        let directory = directory();
+        let log = open(&directory);
+        found(&log);
+        log.raise_format(ClusterVersion(ClusterVersion::LATEST.0 + 1)).unwrap();
+        assert!(matches!(log.load(), Err(RaftLogError::TooNew { .. })));
+        drop(log);
+
+        // redb's own format version is the first byte of each of its two commit slots.
+        let path = directory.path().join(FILE_NAME);
+        let mut bytes = std::fs::read(&path).unwrap();
+        (bytes[64], bytes[192]) = (bytes[64] + 1, bytes[192] + 1);
+        std::fs::write(&path, &bytes).unwrap();
+        assert!(matches!(RaftLog::open(directory.path()), Err(RaftLogError::NewerStorage { .. })));
+        assert_eq!(std::fs::read(&path).unwrap(), bytes);
     }
 
     /// A supervisor would start it in vain for ever.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::topology::{Address, GroupId, RESTART_EMPTY, Rejected, TopologyChange};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::propose::ProposeError;
 use super::shared::{Event, Shared, View};
@@ -20,6 +20,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// How long to wait after the group has refused to have this node as a witness.
 const WITNESS_PAUSE: Duration = Duration::from_secs(5);
+
+/// How often the registered address is compared with the actual one.
+const ADDRESS_CHECK: Duration = Duration::from_secs(2);
 
 /// Registers whenever the group does not know this process, for as long as the process lives.
 pub(crate) async fn register(shared: Arc<Shared>, feed: Arc<Feed>) {
@@ -61,7 +64,8 @@ fn word_beforehand(shared: &Shared, view: &View) -> Option<TopologyChange> {
 /// Tells the group where this node is reached whenever the configuration says something else, for as long as the process lives.
 pub(crate) async fn announce(shared: Arc<Shared>) {
     loop {
-        shared.announce.changed().await;
+        // The machine's own address may change too.
+        let _ = timeout(ADDRESS_CHECK, shared.announce.changed()).await;
         while !is_announced(&shared).await {
             sleep(PAUSE).await;
         }
@@ -117,11 +121,10 @@ pub(crate) async fn be_witness(shared: Arc<Shared>) {
 }
 
 /// The address to register with: configured, or the one the group knows if this machine still has it, or the one towards
-/// the leader. `None`: the group does not know the node at all.
+/// a peer. `None`: the group does not know the node at all.
 fn address(shared: &Shared, view: &View) -> Option<Address> {
     let known = &view.topology.node(view.me)?.address.host;
-    let leader = || view.other_leader().and_then(|leader| leader.address.host.parse().ok());
-    let found = || if is_local(known) { known.clone() } else { shared.own_address(leader()).host };
+    let found = || if is_local(known) { known.clone() } else { shared.own_address(shared.peer_ip()).host };
     Some(shared.announce.address(found))
 }
 

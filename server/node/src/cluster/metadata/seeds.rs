@@ -23,6 +23,7 @@ use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{Instant, sleep};
 
 use super::shared::{Shared, View};
+use super::succession;
 use crate::transport::peers::PeerAddress;
 
 /// How long looking nodes wait for seeds that do not answer.
@@ -57,12 +58,8 @@ pub(crate) async fn use_seeds(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
         let hears = shared.contact(&shared.view()) == MetadataContact::Valid;
         let answers = if hears { Vec::new() } else { ask_all(&shared, &seeds).await };
         for (address, answer) in answers {
-            let view = shared.view();
-            let is_member = answer.group_id[..] == view.topology.group().0;
-            let member = view.topology.nodes().find(|node| node.id.0 == answer.node_id[..]);
-            if let Some(member) = member.filter(|node| is_member && node.id != view.me) {
-                shared.note_address(member.raft_id, address);
-            }
+            succession::follow(&shared, &address, &answer).await;
+            shared.confirm_address(&address, &answer);
         }
         sleep(MEMBER_PAUSE).await;
     }
@@ -72,7 +69,8 @@ pub(crate) async fn use_seeds(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
 async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
     let begun = Instant::now();
     let mut logged = false;
-    while shared.view().is_alone() {
+    // The sole survivor of a forced recovery is a cluster, and its seeds may be former members.
+    while shared.view().is_alone() && shared.view().topology.generation() == 0 {
         if !shared.view().joining {
             let answers = ask_all(shared, seeds).await;
             if answers.is_empty() && !logged {

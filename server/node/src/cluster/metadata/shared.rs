@@ -18,15 +18,15 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use nuthatch_cluster::metadata::Trail;
+use nuthatch_cluster::metadata::{Halt, Trail};
 use nuthatch_cluster::replication::durability::Policy;
 use nuthatch_cluster::routing::{MetadataContact, Served, Standing};
 use nuthatch_cluster::topology::{
-    Address, GroupId, Joiner, MigrationId, Node, Outcome, ProcessId, Proposal, RaftId, Role, StorageId,
-    Topology,
+    Address, ClusterVersion, GroupId, Joiner, MAX_NODES, MigrationId, Node, Outcome, ProcessId, Profile,
+    Proposal, RaftId, Role, StorageId, Topology,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::rpc::{NodeAddress, RaftMessage};
+use nuthatch_proto::rpc::{RaftMessage, RaftRequest};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -56,7 +56,7 @@ const RAFT_BYTES_MAX: usize = 64 * 1024 * 1024;
 const LEADERLESS_PATIENCE: Duration = Duration::from_secs(3);
 
 /// How many addresses are remembered that the topology does not have (yet).
-const HINTS_MAX: usize = 64;
+const HINTS_MAX: usize = 2 * MAX_NODES;
 
 /// This node and the cluster around it, at one moment.
 #[derive(Debug, Clone)]
@@ -136,6 +136,12 @@ impl View {
         self.topology.owner(slot).is_none_or(|shard| Some(shard.id) == mine)
     }
 
+    /// The voters to ask. A dead one whose address this node has taken over is left out, like this node itself.
+    pub(crate) fn other_voters(&self) -> impl Iterator<Item = &Node> + Clone {
+        let own = self.topology.node(self.me).map(|node| &node.address);
+        self.topology.nodes_in_role(Role::Voter).filter(move |node| Some(&node.address) != own)
+    }
+
     /// The leader, when it is another node.
     pub(crate) fn other_leader(&self) -> Option<&Node> {
         self.topology.node_by_raft_id(self.leader?).filter(|node| node.id != self.me)
@@ -197,6 +203,14 @@ pub(crate) enum Event {
     Release(Slot, oneshot::Sender<()>),
     /// Begin anew, alone; if `true` under another id.
     Reset(bool, oneshot::Sender<()>),
+    /// Hold still for a recovery that this node coordinates; whether no other node does.
+    Reserve(NodeId, oneshot::Sender<bool>),
+    /// Found a recovered group from this topology; whether that was done.
+    Rebuild(Box<Topology>, oneshot::Sender<bool>),
+    /// A member is in a recovered group, with this topology.
+    Recovered(Box<Topology>),
+    /// The node that is followed has sent a topology of a version that this build lacks.
+    TooNew(Halt),
     /// This node's own rules are others now.
     RulesChanged,
     /// This node has taken its part in its shard: gates may be opened.
@@ -214,12 +228,21 @@ pub(crate) struct Counts {
     pub(crate) received: AtomicU64,
 }
 
+/// The options that this node tells the others about.
+#[derive(Debug, Clone)]
+pub(crate) struct MemberOptions {
+    pub(crate) profile: Profile,
+    /// The highest cluster version that it agrees to.
+    pub(crate) max_version: ClusterVersion,
+}
+
 /// What does not change while the process lives.
 pub(crate) struct Surroundings {
     pub(crate) peers: Arc<Peers>,
     pub(crate) runtime: Handle,
     pub(crate) announce: Announced,
     pub(crate) rules: Rules,
+    pub(crate) options: MemberOptions,
     pub(crate) pubsub: Arc<Pubsub>,
     pub(crate) replication: Arc<Replication>,
 }
@@ -265,6 +288,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     pub(crate) announce: Announced,
     rules: Mutex<Rules>,
+    pub(crate) options: Mutex<MemberOptions>,
     /// What the thread that replicates is told, and says.
     pub(crate) replication: Arc<Replication>,
     /// Who is subscribed here.
@@ -284,8 +308,8 @@ pub(crate) struct Shared {
     pub(crate) promises: Promises,
     /// Migrations that are to be given up because this node was emptied, and are not decided yet.
     pub(crate) emptied: Mutex<BTreeSet<MigrationId>>,
-    /// For a node outside the Raft group: a stream of topologies stands, or will in a moment.
-    pub(crate) follows: AtomicBool,
+    /// For a node outside the Raft group: when its stream of topologies last named a leader.
+    leader_reported: Mutex<Option<Instant>>,
     /// Who leads the group by what that stream said last.
     pub(crate) said_to_lead: Mutex<Option<RaftId>>,
     events: SyncSender<Event>,
@@ -306,7 +330,7 @@ impl Shared {
 
     /// `first_seq` must be random: no two runs of a node may use the same numbers for proposals.
     pub(crate) fn new(view: View, events: SyncSender<Event>, around: Surroundings, first_seq: u64) -> Self {
-        let Surroundings { peers, runtime, announce, rules, pubsub, replication } = around;
+        let Surroundings { peers, runtime, announce, rules, options, pubsub, replication } = around;
         let view = Arc::new(view);
         Self {
             current: ArcSwap::new(Arc::clone(&view)),
@@ -315,6 +339,7 @@ impl Shared {
             runtime,
             announce,
             rules: Mutex::new(rules),
+            options: Mutex::new(options),
             replication,
             pubsub,
             broadcast: Broadcast::default(),
@@ -326,7 +351,7 @@ impl Shared {
             migrations: Arc::default(),
             promises: Promises::default(),
             emptied: Mutex::default(),
-            follows: AtomicBool::new(false),
+            leader_reported: Mutex::default(),
             said_to_lead: Mutex::default(),
             events,
             raft_bytes: AtomicUsize::new(0),
@@ -348,8 +373,17 @@ impl Shared {
     /// Whether this node hears the metadata group, or did so a moment ago.
     pub(crate) fn contact(&self, view: &View) -> MetadataContact {
         let leader = view.leaderless_since.is_none_or(|since| since.elapsed() < LEADERLESS_PATIENCE);
-        let hears = if view.is_watcher() { self.follows.load(Ordering::Relaxed) } else { leader };
+        let hears = if view.is_watcher() {
+            self.leader_reported.lock().is_some_and(|at| at.elapsed() < LEADERLESS_PATIENCE)
+        } else {
+            leader
+        };
         if hears { MetadataContact::Valid } else { MetadataContact::Lost }
+    }
+
+    /// Notes evidence that the group has a leader.
+    pub(super) fn note_leader_alive(&self) {
+        *self.leader_reported.lock() = Some(clock::monotonic());
     }
 
     /// The voter that is said to lead, for a node outside the Raft group. That is hearsay: if it does not answer, the other voters are to be tried.
@@ -423,7 +457,14 @@ impl Shared {
         sender: Option<PeerAddress>,
         messages: Vec<RaftMessage>,
     ) -> Result<(), NotTaken> {
-        if let (Some(sender), Some(first)) = (sender, messages.first()) {
+        let topology = &self.view().topology;
+        // A sender that has moved without noticing repeats its registered address, which must not replace a found one.
+        if let (Some(sender), Some(first)) = (sender, messages.first())
+            && first.group_id[..] == topology.group().0
+            && topology
+                .node_by_raft_id(RaftId(first.from))
+                .is_none_or(|node| PeerAddress::from(&node.address) != sender)
+        {
             self.note_address(RaftId(first.from), sender);
         }
         self.counts.received.fetch_add(messages.len() as u64, Ordering::Relaxed);
@@ -494,9 +535,12 @@ impl Reports for Shared {
         }
     }
 
-    fn sender(&self) -> NodeAddress {
-        let address = self.own_address(None);
-        NodeAddress { host: address.host, cluster_port: address.bus_port.into() }
+    fn request(&self, messages: Vec<RaftMessage>) -> RaftRequest {
+        let sender = Some(PeerAddress::from(&self.own_address(None)).into());
+        match self.view().topology.version() {
+            ClusterVersion::V1 => RaftRequest { sender, messages, gated_messages: Vec::new() },
+            _ => RaftRequest { sender, messages: Vec::new(), gated_messages: messages },
+        }
     }
 
     fn unreachable(&self, receiver: RaftId) {

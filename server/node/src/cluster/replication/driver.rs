@@ -71,6 +71,7 @@ const EVENTS_PER_TURN: usize = 64;
 /// Which member a machine is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place {
+    /// The founding group, so that the member and its data outlast a forced recovery.
     pub(super) group: GroupId,
     pub(super) shard: ShardId,
     pub(super) me: Grant,
@@ -328,6 +329,7 @@ fn hear(core: &Shares, event: Event) {
         Event::Arriving { greeting, frames, out } => {
             migration::incoming::greeted(core, &greeting, frames, out)
         }
+        Event::Inspect(answer) => _ = answer.send(core.borrow().held_log()),
         Event::Leave(answer) => {
             let _ = answer.send(switch::begin_to_leave(core));
         }
@@ -411,6 +413,9 @@ fn see(core: &Shares) {
         if shard.primary == place.me && !shard.replicas.is_empty() {
             core.feed.keep_log(true);
         }
+        if let Some((_, member)) = &mut core.member {
+            member.set_priorities(view.topology.priorities(&shard));
+        }
         core.told = Some(shard);
     }
     migration::see(core, &view);
@@ -432,7 +437,7 @@ fn agree(core: &Shares, view: &View) {
 fn place_in(view: &View) -> Option<(Place, Shard)> {
     let me = view.standing.grant()?;
     let shard = view.topology.shard_of(view.me)?;
-    Some((Place { group: view.topology.group(), shard: shard.id, me }, shard.clone()))
+    Some((Place { group: view.topology.origin(), shard: shard.id, me }, shard.clone()))
 }
 
 /// Has the metadata group decide a change of the in-sync set.

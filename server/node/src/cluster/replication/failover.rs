@@ -59,7 +59,8 @@ pub(super) fn see(core: &Shares, view: &View) {
             .failovers
             .0
             .entry(id)
-            .or_insert_with(|| Failover::new(now(), Timings::default(), shard.clone(), primary_lives));
+            .or_insert_with(|| Failover::new(now(), Timings::default(), shard.clone(), primary_lives))
+            .set_priorities(view.topology.priorities(&shard));
         step(core, id, FailoverInput::View { shard, primary_lives });
     }
 }

@@ -4,8 +4,10 @@
 //! the member is told how much is synced. The rules are in `nuthatch_cluster::replication`.
 
 use nuthatch_cluster::replication::disk::{DiskCopy, DiskState, Label, Synced};
+use nuthatch_cluster::replication::position::Log;
 use nuthatch_cluster::replication::{Input, Role};
 use nuthatch_cluster::topology::Shard;
+use nuthatch_proto::ids::ShardId;
 
 use super::driver::{Core, Shares, step};
 
@@ -45,6 +47,16 @@ impl Core {
         let Some((_, member)) = self.member.as_ref().filter(|_| self.feed.is_logged()) else { return };
         if member.disk().strict && !member.disk().synced.covers(member.log().end()) {
             self.feed.disk().request_sync();
+        }
+    }
+
+    /// The shard that this node has a copy of, and its log, which is blank if there is no copy. `None` while loading.
+    pub(super) fn held_log(&self) -> Option<(ShardId, Log)> {
+        match (&self.member, &self.startup) {
+            (Some((place, member)), _) => Some((place.shard, member.log().clone())),
+            (None, Startup::Loaded(Some(copy))) => Some((copy.report.shard, copy.log.clone())),
+            (None, Startup::Loaded(None)) => Some((ShardId([0; 20]), Log::blank())),
+            (None, Startup::Loading) => None,
         }
     }
 

@@ -236,7 +236,7 @@ async fn order(shared: &Shared, asked: &Asked) {
     let view = shared.view();
     if view.leads {
         shared.replication.tell(Event::Order(asked.shard, asked.me.node)).await;
-    } else if let Some(leader) = view.other_leader() {
+    } else if let Some(leader) = view.other_leader().or_else(|| shared.presumed_leader(&view)) {
         // The topology shows whether the order was followed.
         let _ = ask(shared, asked, (leader, true), CALL_WITHIN).await;
     }
@@ -273,7 +273,10 @@ pub(crate) async fn leave(shared: &Arc<Shared>) {
 /// Waits for as long as a node that ends waits for others to take over its shard.
 async fn patience(shared: &Shared) {
     sleep(LEAVE_WITHIN).await;
-    let has_replicas = || !shared.replication.report.lock().replicas.is_empty();
+    let view = shared.view();
+    let may_take_over = |id| view.topology.node(id).is_some_and(|node| node.profile.priority != 0);
+    let has_replicas =
+        || shared.replication.report.lock().replicas.iter().any(|replica| may_take_over(replica.node));
     let busy = async {
         while has_replicas() {
             sleep(LEAVE_WITHIN / 20).await;

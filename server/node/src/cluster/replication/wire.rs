@@ -51,7 +51,7 @@ pub(crate) fn grant_out(grant: Grant) -> Option<rpc::TopologyGrant> {
     Some(rpc::TopologyGrant { node: grant.node.0.to_vec().into(), incarnation: grant.incarnation.0 })
 }
 
-fn log(log: Option<rpc::ReplicationLog>) -> Read<Log> {
+pub(crate) fn log(log: Option<rpc::ReplicationLog>) -> Read<Log> {
     let log = log.ok_or(Unsound("log"))?;
     let entry = |entry: rpc::ReplicationEpoch| EpochStart {
         epoch: Epoch(entry.epoch),
@@ -62,7 +62,7 @@ fn log(log: Option<rpc::ReplicationLog>) -> Read<Log> {
     Log::from_parts(history, table, ReplicationOffset(log.end)).ok_or(Unsound("log"))
 }
 
-fn log_out(log: &Log) -> Option<rpc::ReplicationLog> {
+pub(crate) fn log_out(log: &Log) -> Option<rpc::ReplicationLog> {
     let entry = |entry: &EpochStart| rpc::ReplicationEpoch { epoch: entry.epoch.0, start: entry.start.0 };
     Some(rpc::ReplicationLog {
         history: log.history().map(|history| history.0.0),

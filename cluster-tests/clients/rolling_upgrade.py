@@ -1,0 +1,109 @@
+#!/usr/bin/env python3
+"""Upgrades 3 primaries and 3 replicas from cluster version 1 under load, then checks that the old release is shut out.
+
+usage: rolling_upgrade.py OLD_BINARY NEW_BINARY [BASE_PORT]      (pip install redis)
+
+Every write goes to a key of its own, so a later write cannot hide a lost one.
+"""
+
+import shutil
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from redis.cluster import RedisCluster
+from redis.exceptions import RedisError
+
+import harness
+from harness import Node, ReplyError, call, wait
+
+REFUSAL = "the node supports only version 1"
+
+
+def write(port: int, done: threading.Event) -> list[str]:
+    """Returns the acknowledged keys, and prints each error that the client does not retry by default."""
+    client = RedisCluster(host="127.0.0.1", port=port)
+    keys: list[str] = []
+    while not done.wait(0.002):
+        key = f"{port}:{len(keys)}"
+        try:
+            client.set(key, key)
+            keys.append(key)
+        except RedisError as error:
+            print(f"not acknowledged: {error}")
+    return keys
+
+
+def is_upgraded(node: Node) -> bool:
+    fields = dict(line.split(":") for line in call(node.port, "CLUSTER", "INFO").split())
+    return int(fields.get("cluster_version", 1)) > 1
+
+
+def restart(nodes: list[Node], node: Node, binary: str) -> None:
+    node.stop()
+    node.binary = binary
+    node.start()
+    wait("every copy is in sync", lambda: harness.in_sync(nodes), every=0.1)
+
+
+def roll(nodes: list[Node], old: str, new: str) -> None:
+    """Upgrades every node. The first one is also rolled back once, and its old metadata file is kept."""
+    first = nodes[0]
+    restart(nodes, first, new)
+    restart(nodes, first, old)
+    first.stop()
+    shutil.copy(Path(first.dir, "metadata.redb"), Path(first.dir, "metadata.old"))
+    for node in nodes:
+        assert not any(map(is_upgraded, nodes[1:])), "the version rose while an old node was a member"
+        restart(nodes, node, new)
+    wait("the version rises", lambda: all(map(is_upgraded, nodes)))
+
+
+def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str) -> None:
+    first = nodes[0]
+    stranger = Node(old, str(Path(first.dir).parent), nodes[-1].port + 1)
+    for asked, other in ((stranger, first), (first, stranger)):
+        try:
+            reply = call(asked.port, "CLUSTER", "MEET", "127.0.0.1", other.port)
+        except ReplyError as error:
+            reply = str(error)
+        assert REFUSAL in reply, reply
+
+    first.stop()
+    command = [old, "server", *first.mode, "--bind", "127.0.0.1", "--port", str(first.port), "--dir", first.dir]
+    refused = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    assert refused.returncode == 1 and "has format" in refused.stderr, refused
+
+    shutil.copy(Path(first.dir, "metadata.old"), Path(first.dir, "metadata.redb"))
+    first.binary = old
+    first.start()
+    wait("the old node logs why it is refused", lambda: REFUSAL in first.log())
+    assert "cluster_state:fail" in call(first.port, "CLUSTER", "INFO")
+    restart(nodes, first, new)
+    assert is_upgraded(first)
+
+
+def main(old: str, new: str, base_port: str = "21801") -> None:
+    nodes = harness.start(old, int(base_port))
+    done = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        writers = [pool.submit(write, node.port, done) for node in nodes[3:]]
+        try:
+            roll(nodes, old, new)
+        finally:
+            done.set()
+    keys = [key for writer in writers for key in writer.result()]
+    client = RedisCluster(host="127.0.0.1", port=nodes[0].port, decode_responses=True)
+    lost = [key for key in keys if client.get(key) != key]
+    print(f"{len(keys)} writes acknowledged, {len(lost)} lost")
+    assert keys and not lost, lost[:10]
+    check_old_release_is_shut_out(nodes, old, new)
+    print("the old release is shut out")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) not in (3, 4):
+        sys.exit(__doc__)
+    main(*sys.argv[1:])

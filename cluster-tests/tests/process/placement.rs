@@ -1,0 +1,43 @@
+//! Zones, and the options by which a replica influences failover.
+
+use nuthatch_harness::{Server, eventually};
+
+use crate::{SERVER, join, shard};
+
+#[test]
+fn replicas_trade_shards_to_leave_the_zone_of_their_primary() {
+    let nodes = join([(); 4].map(|()| Server::start(SERVER, &[])));
+    let [north, north_replica, south, south_replica] = &nodes;
+    north.ok(&format!("CLUSTER SETSLOT 0 NODE {}", south.id()));
+    north.ok("SET key value");
+    north_replica.replicate(north);
+    south_replica.replicate(south);
+    for (node, zone) in nodes.iter().zip(["north", "north", "south", "south"]) {
+        node.ok(&format!("CONFIG SET availability-zone {zone}"));
+        assert_eq!(node.info("availability_zone"), zone);
+    }
+    let copies = |replica: &Server, primary: &Server| {
+        ["CLUSTER MYSHARDID", "DBSIZE"].iter().all(|line| replica.command(line) == primary.command(line))
+    };
+    eventually("the replicas have traded", || copies(north_replica, south) && copies(south_replica, north));
+    assert_eq!(north.command("GET key"), "value");
+    assert!(
+        north.try_command(&["CONFIG", "SET", "availability-zone", "a\r\nb"]).unwrap().as_error().is_some()
+    );
+}
+
+#[test]
+fn a_no_failover_replica_waits_for_the_operator() {
+    let options = ["--cluster-replica-no-failover", "yes", "--cluster-node-timeout", "1500"];
+    let [mut primary, replica, other] = shard(&options);
+    assert_eq!(primary.converse(&["SET key value", "WAIT 1 0"]), ["+OK", ":1"]);
+    eventually("the option is published", || primary.command("CLUSTER NODES").contains("nofailover"));
+    assert!(primary.command(&format!("CLUSTER NODE DRAIN {}", primary.id())).contains("CLUSTER FAILOVER"));
+
+    primary.signal("TERM");
+    primary.wait();
+    eventually("the primary is declared failed", || other.cluster_info("cluster_slots_fail") == "16384");
+    assert_eq!([replica.info("role"), other.cluster_info("cluster_state")], ["slave", "fail"]);
+    replica.ok("CLUSTER FAILOVER FORCE");
+    assert_eq!(replica.command("GET key"), "value");
+}

@@ -1,0 +1,63 @@
+//! `nuthatch recover`: shows the plan of a forced recovery, asks, and has a surviving node carry it out.
+
+use std::error::Error;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use nuthatch_client::{Client, Frame};
+
+/// Longer than the node takes to survey the cluster twice and to wait for the new group.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const RISK: &str = "\
+Risk of split brain: a removed node that is only cut off keeps serving the clients that reach it,
+and their writes will be lost. Make sure that every removed node is off. It cannot return with its data.
+Writes and cluster changes that only removed nodes had are lost too.";
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// Any surviving node
+    #[arg(value_name = "HOST:PORT")]
+    address: String,
+    /// The node's password
+    #[arg(long, short = 'a')]
+    password: Option<String>,
+    /// Apply the plan without asking
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let plan = runtime.block_on(call(arguments, &["CLUSTER", "RECOVER", "PLAN"]))?;
+    let mut lines = plan.as_elements().unwrap_or_default().iter().filter_map(Frame::as_text);
+    let id = lines.next().ok_or("the node's reply is not a recovery plan")?;
+
+    let mut out = io::stdout();
+    writeln!(out, "The metadata group has lost its majority. Recovery plan:\n")?;
+    lines.try_for_each(|line| writeln!(out, "  {line}"))?;
+    writeln!(out, "\n{RISK}\n")?;
+    if !arguments.yes && !confirm(&mut out)? {
+        return Err("not confirmed, so nothing was changed. In a script, pass --yes".into());
+    }
+    runtime.block_on(call(arguments, &["CLUSTER", "RECOVER", "APPLY", id]))?;
+    writeln!(out, "The cluster is recovered. Add new nodes to restore its redundancy.")?;
+    Ok(())
+}
+
+fn confirm(out: &mut impl Write) -> io::Result<bool> {
+    write!(out, "Type 'yes' to apply this plan: ")?;
+    out.flush()?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim() == "yes")
+}
+
+/// Connects for each call, because the operator may take a long time in between.
+async fn call(arguments: &Arguments, command: &[&str]) -> Result<Frame, nuthatch_client::Error> {
+    let mut builder = Client::builder([&arguments.address]).direct().deadline(TIMEOUT).stall_timeout(TIMEOUT);
+    if let Some(password) = &arguments.password {
+        builder = builder.password(password);
+    }
+    builder.connect().await?.command(command).await
+}

@@ -1,0 +1,92 @@
+//! Finds members that no longer answer at the address in the topology.
+//!
+//! A node normally registers its new address through the log. When most voters have moved at once there is no leader
+//! to register with, so probes carry addresses too: a node without a leader says where it is and which members it
+//! misses, and the receiver answers with those that it reaches. One `CLUSTER MEET` per node is therefore enough.
+//!
+//! Such an address, or an announced host name, is used only after the member has answered a probe there.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use nuthatch_cluster::routing::MetadataContact;
+use nuthatch_cluster::topology::{MAX_NODES, Node, Topology};
+use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::rpc::{MemberAddress, NodeAddress, ProbeRequest, ProbeResponse};
+
+use super::shared::Shared;
+use super::succession;
+use crate::transport::peers::PeerAddress;
+
+fn member<'a>(topology: &'a Topology, id: &[u8]) -> Option<&'a Node> {
+    topology.node(NodeId(id.try_into().ok()?))
+}
+
+impl Shared {
+    /// The probe to send to `target`.
+    pub(super) fn probe_request(&self, target: &PeerAddress) -> ProbeRequest {
+        let view = self.view();
+        let mut request = ProbeRequest { node_id: view.me.0.to_vec().into(), ..ProbeRequest::default() };
+        if !view.is_registered() || self.contact(&view) == MetadataContact::Lost {
+            let missing = view.topology.nodes().filter(|node| self.presence.is_missing(node.id));
+            request.missing = missing.map(|node| node.id.0.to_vec().into()).collect();
+            request.address = Some(PeerAddress::from(&self.own_address(target.host.parse().ok())).into());
+        }
+        request
+    }
+
+    /// Notes where the sender of a probe is, and returns the addresses that it asks for.
+    pub(crate) fn exchange_addresses(&self, request: ProbeRequest) -> Vec<MemberAddress> {
+        let view = self.view();
+        self.note_candidate(&request.node_id, request.address);
+        let asked = request.missing.iter().take(MAX_NODES).filter_map(|id| member(&view.topology, id));
+        let address = |node: &Node| MemberAddress {
+            node_id: node.id.0.to_vec().into(),
+            address: Some(self.address_of(node).into()),
+        };
+        asked.filter(|node| self.presence.is_reachable(node.id)).map(address).collect()
+    }
+
+    pub(super) fn note_candidate(&self, node: &[u8], address: Option<NodeAddress>) {
+        if let (Ok(node), Some(address)) = (node.try_into(), address.and_then(PeerAddress::from_message)) {
+            self.presence.suggest(NodeId(node), address);
+        }
+    }
+
+    /// Uses `address` from now on, if the probe there was answered by another member.
+    pub(super) fn confirm_address(&self, address: &PeerAddress, answer: &ProbeResponse) {
+        let view = self.view();
+        if answer.group_id[..] == view.topology.group().0
+            && let Some(node) = member(&view.topology, &answer.node_id)
+            && node.id != view.me
+            && self.address_of(node) != *address
+        {
+            tracing::info!(node = %node.id, %address, "Found a member at a new address");
+            self.note_address(node.raft_id, address.clone());
+        }
+    }
+
+    /// The IP address of another member, by preference one that answers. The route to it gives this node's own.
+    pub(super) fn peer_ip(&self) -> Option<IpAddr> {
+        let view = self.view();
+        let ip = |node: &Node| self.address_of(node).host.parse().or_else(|_| node.address.host.parse()).ok();
+        let others = view.topology.nodes().filter(|node| node.id != view.me);
+        others.clone().filter(|node| self.presence.is_reachable(node.id)).chain(others).find_map(ip)
+    }
+}
+
+/// Probes the other addresses at which a missing member may be.
+pub(super) async fn search(shared: Arc<Shared>, node: Node) {
+    let (failing, known) = (shared.address_of(&node), &node.address);
+    let by_name =
+        (!known.hostname.is_empty()).then(|| PeerAddress::new(known.hostname.clone(), known.bus_port));
+    let candidates = [shared.presence.take_suggestion(node.id), Some(PeerAddress::from(known)), by_name];
+    for address in candidates.into_iter().flatten().filter(|address| *address != failing) {
+        if let Ok(answer) = shared.probe(&address).await
+            && answer.node_id[..] == node.id.0
+        {
+            succession::follow(&shared, &address, &answer).await;
+            return shared.confirm_address(&address, &answer);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Notices that most voters are out of reach, so that errors and the log can name the cause and the remedy.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::routing::MetadataContact;
+use nuthatch_cluster::topology::Role;
+use tokio::time::sleep;
+
+use super::shared::Shared;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+const REMEDY: &str = "Start the missing nodes, use CLUSTER MEET if their addresses changed, or run `nuthatch recover` if \
+                      they are lost for good";
+
+/// This node reaches too few voters for the metadata group to decide anything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("The metadata group has no majority: {reachable} of {voters} voters are reachable. {REMEDY}")]
+pub struct NoMajority {
+    reachable: usize,
+    voters: usize,
+}
+
+impl Shared {
+    /// Whether this node has no leader because too few voters answer its probes.
+    pub(crate) fn missing_majority(&self) -> Option<NoMajority> {
+        let view = self.view();
+        let members = view.topology.nodes_in_role(Role::Voter);
+        let voters = members.clone().count() + view.topology.departing().len();
+        let reachable = members.filter(|node| !self.presence.is_missing(node.id)).count();
+        (self.contact(&view) == MetadataContact::Lost && reachable <= voters / 2)
+            .then_some(NoMajority { reachable, voters })
+    }
+}
+
+/// Logs each loss of the majority.
+pub(crate) async fn log_losses(shared: Arc<Shared>) {
+    let mut logged = None;
+    loop {
+        sleep(INTERVAL).await;
+        let missing = shared.missing_majority();
+        if let Some(NoMajority { reachable, voters }) = missing.filter(|_| missing != logged) {
+            tracing::warn!(reachable, voters, "The metadata group has no majority. {REMEDY}");
+        }
+        logged = missing;
+    }
+}

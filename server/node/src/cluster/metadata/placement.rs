@@ -1,0 +1,70 @@
+//! Publishes this node's zone and failover options, and on the leader spreads replicas over the zones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::placement::{self, Swap};
+use nuthatch_cluster::topology::TopologyChange;
+use tokio::time::sleep;
+
+use super::presence;
+use super::shared::Shared;
+
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long the topology must be unchanged before a swap, so that tools which assign replicas can finish.
+const QUIET: Duration = Duration::from_secs(3);
+
+/// Keeps this node's profile in the topology equal to its configuration.
+pub(crate) async fn publish_profile(shared: Arc<Shared>) {
+    loop {
+        sleep(PUBLISH_INTERVAL).await;
+        let (view, profile) = (shared.view(), shared.options.lock().profile.clone());
+        let differs = view.topology.node(view.me).is_some_and(|node| node.profile != profile);
+        let change = TopologyChange::SetProfile { node: view.me, profile };
+        let may_publish =
+            view.is_registered() && !view.joining && view.topology.check_version(&change).is_ok();
+        if differs
+            && may_publish
+            && let Err(error) = shared.propose(vec![change]).await
+        {
+            tracing::debug!(%error, "Zone and failover options not published yet");
+        }
+    }
+}
+
+/// Runs on every node and acts on the metadata leader.
+pub(crate) async fn spread_replicas(shared: Arc<Shared>) {
+    loop {
+        let changed = shared.view().topology.changed();
+        sleep(QUIET).await;
+        let view = shared.view();
+        if !view.leads {
+            continue;
+        }
+        let min_copies = shared.rules().policy.agreed(&view.topology).min_insync;
+        let Some(swap) = placement::next_swap(&view.topology, min_copies) else { continue };
+        if !primaries_answer(&shared, swap).await || shared.view().topology.changed() != changed {
+            continue;
+        }
+        let [first, second] = swap.replicas.map(|(replica, _)| replica.id);
+        match shared.propose(swap.changes()).await {
+            Ok(_) => {
+                tracing::info!(%first, %second, "Swapped two replicas to spread their shards over zones")
+            }
+            Err(error) => tracing::debug!(%first, %second, %error, "Replicas not swapped"),
+        }
+    }
+}
+
+/// The topology shows a failure only after a timeout, and the replica of a dead primary must keep its data.
+async fn primaries_answer(shared: &Arc<Shared>, swap: Swap<'_>) -> bool {
+    for (_, shard) in swap.replicas {
+        let Some(primary) = shared.view().topology.node(shard.primary.node).cloned() else { return false };
+        let answer = shared.probe(&shared.address_of(&primary)).await;
+        if !answer.is_ok_and(|answer| presence::process_of(&answer) == Some(primary.process)) {
+            return false;
+        }
+    }
+    true
+}

@@ -1,0 +1,28 @@
+//! Raises the cluster version once every member has reported support for it in a probe.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::shared::Shared;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs on every node and acts on the metadata leader.
+pub(crate) async fn raise_version(shared: Arc<Shared>) {
+    loop {
+        sleep(INTERVAL).await;
+        let (view, own) = (shared.view(), shared.options.lock().max_version);
+        if !view.leads || view.joining || view.topology.version() >= own {
+            continue;
+        }
+        let mut supported = shared.presence.versions();
+        supported.insert(view.process, own);
+        if let Some(raise) = view.topology.next_version(|process| supported.get(&process).copied())
+            && let Err(error) = shared.propose(vec![raise]).await
+        {
+            tracing::debug!(%error, "Cluster version not raised yet");
+        }
+    }
+}
