@@ -66,7 +66,7 @@ impl LocalCluster {
 /// To kill a primary is what many try first.
 #[test]
 fn a_node_of_a_local_cluster_that_ended_is_started_again() {
-    let cluster = LocalCluster::start(&["--primaries", "1", "--replicas", "1"]);
+    let cluster = LocalCluster::start(&["--primaries", "1", "--replicas", "1", "--", "--appendonly", "no"]);
     let kill = |node| {
         let killed = cluster.process(node).expect("it answers");
         kill_process(Pid::from_raw(killed).expect("an id"), Signal::KILL).expect("killed");
@@ -91,6 +91,22 @@ fn a_local_cluster_starts_again_after_a_failover() {
     assert_eq!(ordered, Frame::Simple("OK".into()));
     cluster.restart(&arguments);
     assert!(cluster.first_line.starts_with("A cluster of 4 nodes is ready"), "{}", cluster.first_line);
+}
+
+#[test]
+fn a_local_cluster_keeps_its_data_in_its_directory() {
+    for replicas in [0, 1] {
+        let arguments = ["--primaries", "1", "--replicas", &replicas.to_string()];
+        let mut cluster = LocalCluster::start(&arguments);
+        // Large enough to be loaded in the background.
+        assert_eq!(
+            cluster.ask(0, &format!("APPEND a {}", "x".repeat(5_000_000))),
+            Some(Frame::Integer(5_000_000))
+        );
+        cluster.restart(&arguments);
+        let length = (0..=replicas).find_map(|node| cluster.ask(node, "STRLEN a")?.as_integer());
+        assert_eq!(length, Some(5_000_000), "{}", cluster.first_line);
+    }
 }
 
 #[test]

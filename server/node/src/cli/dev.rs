@@ -55,7 +55,7 @@ pub(super) struct Arguments {
     /// Client port of the first node; the others count up. Cluster ports are 10000 higher.
     #[arg(long, default_value_t = 7001)]
     port: u16,
-    /// Directory for the nodes' files, kept between runs [default: a temporary directory].
+    /// Directory that keeps the cluster and its data between runs [default: a temporary directory].
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Further options for every node, as for `nuthatch server`.
@@ -176,7 +176,9 @@ fn start(arguments: &Arguments) -> Result<(), DevError> {
 fn options(arguments: &Arguments) -> Vec<String> {
     let beforehand = ["--cluster-restart-empty", "yes"].map(str::to_owned);
     let beforehand = beforehand.into_iter().filter(|_| arguments.replicas == 0);
-    beforehand.chain(arguments.options.iter().cloned()).collect()
+    let persistence =
+        ["--appendonly", "yes"].map(str::to_owned).into_iter().filter(|_| arguments.dir.is_some());
+    beforehand.chain(persistence).chain(arguments.options.iter().cloned()).collect()
 }
 
 /// The ports for clients; an error if they or those for nodes are in use.

@@ -2,7 +2,7 @@
 //! every copy is in sync.
 //!
 //! Nodes that already are a cluster (from an earlier run in the same directory) keep their parts and slots; only what nobody
-//! has is given out. Their data ended with that run, so a shard that has lost its last copy is told to begin from nothing.
+//! has is given out. A shard that has no copy left, in memory or on disk, is told to restart empty.
 
 use std::time::Duration;
 
@@ -141,11 +141,15 @@ pub(super) async fn text(client: &Client, command: &[&str]) -> Result<String, Er
     Ok(client.command(command).await?.as_text().unwrap_or_default().to_owned())
 }
 
-/// A connection to a node that has just been started. One that does not answer yet is asked again, one that refuses is not.
+/// A connection to a node that has just been started. One that does not answer yet or is loading is asked again, one that
+/// refuses is not.
 pub(super) async fn connected(port: u16, password: Option<&str>) -> Result<Client, Error> {
     loop {
         match connect(port, password).await {
             Err(error) if !is_refusal(&error) => sleep(PAUSE).await,
+            Ok(client) if text(&client, &["INFO", "persistence"]).await?.contains("\nloading:1") => {
+                sleep(PAUSE).await
+            }
             answered => return answered,
         }
     }
@@ -218,6 +222,9 @@ async fn look(port: u16, client: &Client) -> Result<Found, Error> {
     let all = seen(client).await?;
     let owned: usize = all.iter().map(Part::slots).sum();
     let whole = info.contains("cluster_state:ok") && owned == usize::from(SLOT_COUNT);
+    // A failed member is about to be restarted, and may bring the shard's data back from disk.
+    let awaits_member =
+        all.iter().any(|member| member.has_failed && *member.primary.as_ref().unwrap_or(&member.id) == id);
     let mine = all.into_iter().find(|member| member.id == id);
     let (primary, ranges) = mine.map(|member| (member.primary, member.ranges)).unwrap_or_default();
     let does_its_part = match primary {
@@ -227,7 +234,7 @@ async fn look(port: u16, client: &Client) -> Result<Found, Error> {
     if whole && does_its_part {
         return Ok(Found::Ready(FormedNode { port, id, primary, ranges }));
     }
-    if primary.is_none() && !info.contains("cluster_shards_offline:0") {
+    if primary.is_none() && !awaits_member && !info.contains("cluster_shards_offline:0") {
         // Refused unless it is this node's shard that is lost.
         match client.command(&["CLUSTER", "FORCE-EMPTY", &id]).await {
             Ok(_) => return Ok(Found::BeganEmpty),

@@ -205,6 +205,7 @@ mod tests {
             id: String::new(),
             port: 7001,
             primary: primary.map(str::to_owned),
+            has_failed: false,
             ranges: Vec::new(),
         };
         assert_eq!(usual_replicas(&[member(None), member(None), member(Some("a")), member(Some("b"))]), 1);

@@ -12,6 +12,8 @@ pub(super) struct Member {
     pub(super) port: u16,
     /// The id of the node that it copies, if it is a replica.
     pub(super) primary: Option<String>,
+    /// The cluster has declared it failed.
+    pub(super) has_failed: bool,
     /// The slots it owns.
     pub(super) ranges: Vec<SlotRange>,
 }
@@ -36,8 +38,9 @@ pub(super) fn members(nodes: &str) -> Vec<Member> {
         let id = words.next()?.to_owned();
         let (address, _) = words.next()?.split_once('@')?;
         let port = address.rsplit_once(':')?.1.parse().ok()?;
-        let primary = words.nth(1).filter(|primary| *primary != "-").map(str::to_owned);
-        Some(Member { id, port, primary, ranges: words.skip(4).filter_map(range).collect() })
+        let has_failed = words.next()?.split(',').any(|flag| flag == "fail");
+        let primary = words.next().filter(|primary| *primary != "-").map(str::to_owned);
+        Some(Member { id, port, primary, has_failed, ranges: words.skip(4).filter_map(range).collect() })
     };
     nodes.lines().filter_map(member).collect()
 }
@@ -80,9 +83,16 @@ mod tests {
                 id: "aa".to_owned(),
                 port: 7001,
                 primary: None,
+                has_failed: false,
                 ranges: vec![range(0, 99), range(101, 101)],
             },
-            Member { id: "bb".to_owned(), port: 7002, primary: Some("aa".to_owned()), ranges: vec![] },
+            Member {
+                id: "bb".to_owned(),
+                port: 7002,
+                primary: Some("aa".to_owned()),
+                has_failed: false,
+                ranges: vec![],
+            },
         ];
         assert_eq!(members(nodes), expected);
     }
@@ -94,6 +104,7 @@ mod tests {
             id: id.to_owned(),
             port: 7001,
             primary: (!matches!(part, "slots" | "-")).then(|| part.to_owned()),
+            has_failed: false,
             ranges: if part == "slots" { vec![range(0, 9)] } else { vec![] },
         };
         let members: Vec<_> = known.iter().map(member).collect();
