@@ -97,6 +97,30 @@ fn a_full_disk_refuses_writes_and_loses_nothing() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_failed_fsync_is_not_acknowledged_and_is_repaired_by_a_new_base() {
+    let mut server = logging(&["--appendfsync", "always"]);
+    let (library, fault) = (server.dir().join("disk.so"), server.dir().join("fault"));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/src/partition/disk.c");
+    let built = std::process::Command::new("cc")
+        .args(["-shared", "-fPIC", source, "-ldl", "-o"])
+        .arg(&library)
+        .status();
+    assert!(built.unwrap().success());
+    server.restart_with("LD_PRELOAD", library.to_str().unwrap());
+    server.restart_with("DISK_FAULT", fault.to_str().unwrap());
+    server.ok("SET kept 1");
+    fs::write(&fault, "sync").unwrap();
+    assert!(server.command("SET uncertain 1").contains("UNCERTAIN"));
+    assert!(server.command("SET refused 1").contains("MISCONF"));
+    fs::remove_file(&fault).unwrap();
+    eventually("writes resume", || server.command("SET later 1") == "OK");
+    crash_and_restart(&mut server);
+    assert!(!server.dir().join(SEGMENT).exists());
+    assert_eq!(server.command("EXISTS kept uncertain later"), "3");
+}
+
 #[test]
 fn the_log_is_switched_at_runtime_and_rewrites_itself() {
     let mut server = Server::standalone(SERVER, &[]);

@@ -63,6 +63,8 @@ pub enum Event {
     Progress,
     /// The log has detached and needs a [`Rewrite`].
     NeedsBase,
+    /// The buffers now take this many bytes.
+    Memory(usize),
 }
 
 /// The log's state, for monitoring and for scheduling rewrites.
@@ -215,6 +217,8 @@ impl AppendLog {
     /// Queues whole records that end at replication offset `end`. They are stored atomically.
     pub fn append(&self, records: &[u8], end: u64) {
         let mut state = self.state.lock();
+        // Reported before it is allocated, so that it never counts as data.
+        self.report_memory(&mut state, records.len());
         if !state.append(records, end) {
             self.publish(&state);
         }
@@ -268,8 +272,17 @@ impl AppendLog {
     fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.state.lock();
         let result = change(&mut state);
+        self.report_memory(&mut state, 0);
         self.publish(&state);
         result
+    }
+
+    /// `additional` bytes are about to be queued.
+    fn report_memory(&self, state: &mut State, additional: usize) {
+        let memory = state.memory_with(additional);
+        if std::mem::replace(&mut state.reported_memory, memory) != memory {
+            (self.notify)(Event::Memory(memory));
+        }
     }
 
     fn publish(&self, state: &State) {

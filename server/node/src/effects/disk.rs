@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, watch};
 use tokio::time::sleep;
 
+use crate::sys::memory::Exempt;
+
 /// How soon a write is tried again while another thread has the file.
 const WRITE_RETRY: Duration = Duration::from_millis(1);
 
@@ -37,8 +39,11 @@ impl Default for Disk {
     fn default() -> Self {
         let (progress, rewrite_wanted) = (watch::Sender::new(()), Arc::new(Notify::new()));
         let (on_progress, on_detach) = (progress.clone(), Arc::clone(&rewrite_wanted));
+        // Evicting keys for these buffers would only add records to them.
+        let buffers = Mutex::new(Exempt::default());
         let log = AppendLog::new(move |event| match event {
             Event::Progress => on_progress.send_replace(()),
+            Event::Memory(bytes) => buffers.lock().resize(bytes),
             Event::NeedsBase => on_detach.notify_one(),
         });
         let (loaded, resyncing, dump, has_save_points, save_requested) = Default::default();

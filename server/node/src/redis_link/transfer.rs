@@ -174,7 +174,8 @@ pub(super) fn receive(thread: &Thread, wire: &mut Wire<'_>, wanted: Wanted) -> R
             let _ = clear(thread);
         }
         node.role.set_loading(false);
-        if !node.in_cluster() {
+        // A transfer that shutdown interrupted leaves the files with the previous data.
+        if !node.in_cluster() && (received.is_ok() || !node.is_ending()) {
             node.feed.disk().end_resync();
         }
     });

@@ -108,6 +108,8 @@ impl AppendLog {
         let result = segment.write_queue(&self.state);
         let mut state = self.state.lock();
         state.log_size += segment.len - before;
+        state.frame_capacity = segment.frame.capacity();
+        self.report_memory(&mut state, 0);
         let is_live = state.phase == Phase::Live;
         if is_live {
             state.written = state.written.max(segment.written.ticket);

@@ -26,7 +26,7 @@ pub(crate) struct Segment {
     pub(super) synced_len: u64,
     /// The last frame in the file.
     pub(super) written: Mark,
-    frame: Vec<u8>,
+    pub(super) frame: Vec<u8>,
     /// Set while `frame` waits to be written.
     unwritten: Option<Mark>,
 }

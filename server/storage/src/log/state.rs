@@ -61,6 +61,9 @@ pub(super) struct State {
     pub(super) waiters: usize,
     pub(super) expected_waiters: usize,
 
+    /// The capacity of the buffer that the segment writes from.
+    pub(super) frame_capacity: usize,
+    pub(super) reported_memory: usize,
     pub(super) base_size: u64,
     pub(super) log_size: u64,
     pub(super) slow_syncs: u64,
@@ -97,6 +100,13 @@ impl State {
         false
     }
 
+    /// About how much memory the buffers take once `additional` bytes are queued.
+    pub(super) fn memory_with(&self, additional: usize) -> usize {
+        let needed = if self.is_attached() { self.queue.len() + additional } else { 0 };
+        let capacity = self.queue.capacity();
+        self.frame_capacity + if needed > capacity { needed.max(2 * capacity) } else { capacity }
+    }
+
     fn begin_frame(&mut self) {
         if self.queue.is_empty() {
             self.queue.resize(HEADER_LEN, 0);
@@ -121,6 +131,7 @@ impl State {
         std::mem::swap(&mut self.queue, frame);
         let label_len = self.queued_label.len();
         frame.append(&mut self.queued_label);
+        self.frame_capacity = frame.capacity();
         let holds_all = self.inherited.unwrap_or(self.closed || self.fsync == Fsync::Always);
         let complete = holds_all && self.established && self.is_attached();
         self.claims_complete |= complete;
@@ -129,7 +140,7 @@ impl State {
     }
 
     pub(super) fn discard_queue(&mut self) {
-        (self.queue, self.queued_label) = Default::default();
+        (self.queue, self.queued_label, self.frame_capacity) = Default::default();
     }
 
     pub(super) fn attach(&mut self, offset: u64) {

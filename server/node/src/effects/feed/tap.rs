@@ -89,7 +89,7 @@ impl Tap {
     fn spill(&self, gathered: &mut Records) {
         let disk = self.feed.disk();
         if disk.is_logging() {
-            if gathered.len() <= STORED_GATHERED_MAX {
+            if gathered.len() <= STORED_GATHERED_MAX && headroom::can_allocate(gathered.len() * UNIT_COPIES) {
                 return;
             }
             disk.log.detach();
