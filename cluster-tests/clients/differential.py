@@ -18,6 +18,7 @@ Not compared, or not word for word, because Redis 7.0 and 7.2 differ by design, 
 - commands that 7.0 has not: deadlines of hash fields, ZRANK WITHSCORE, HSCAN NOVALUES, CLIENT NO-TOUCH and SETINFO;
 - the order of SMEMBERS, HGETALL, KEYS, SCAN and their kind, and which element a random one is (of those, how many);
 - what PFADD wrote before it found that the value is damaged: Redis keeps that (and tells no replica), this server nothing;
+- the lag of consumer groups, which this server computes as Valkey 9.1 does;
 - what is left of a deadline, and how long a key was idle, up to five minutes.
 """
 import random
