@@ -30,6 +30,18 @@ pub struct Parcel {
 }
 
 impl Engine {
+    /// Whether there is memory to [`pack`](Self::pack) a key and to build a request from it.
+    pub fn can_pack(&self, cx: &mut Context<'_>, db: usize, slot: Slot, key: &[u8]) -> bool {
+        let args: OwnedArgs = [b"GET".as_slice(), key].iter().collect();
+        let mut places = Places::default();
+        self.add_places(&mut places, db, DataCommand::Get, args.as_args(), slot);
+        // Packing reports a slot that is not served.
+        let Ok(Some(mut transaction)) = self.begin(cx, &places, None) else { return true };
+        let bytes = transaction.memory_bytes(cx, db, key);
+        transaction.end(cx);
+        (cx.can_allocate)(bytes.saturating_mul(3))
+    }
+
     /// Copies a key that is in that slot; `None` if it is not there.
     pub fn pack(
         &self,

@@ -116,6 +116,11 @@ impl Transaction<'_> {
         cx.touched.append_to(&mut self.held);
     }
 
+    /// The memory that a key takes; 0 if it is absent.
+    pub(crate) fn memory_bytes(&mut self, cx: &mut Context<'_>, db: usize, key: &[u8]) -> usize {
+        self.slots.entry_in(cx, db, key).map_or(0, |entry| entry.memory_bytes())
+    }
+
     /// A key's value as a payload, and its deadline; nothing if it is not there.
     pub(crate) fn copy(
         &mut self,

@@ -63,6 +63,7 @@ mod tests {
         ]);
         bench.check(&format!("RPUSH list{}", " part".repeat(50)), ":50");
         bench.run_words(&["SADD", "set", &"m".repeat(2_000_000)]);
+        bench.run_words(&["GEOADD", "places", "1", "1", &"m".repeat(2_000_000)]);
         bench.effects();
         bench.can_allocate = |bytes| bytes <= 3 << 20;
         for command in [
@@ -82,6 +83,8 @@ mod tests {
             "SORT set ALPHA",
             "SUNIONSTORE new set",
             "SUNION set",
+            "ZRANGESTORE new places 0 -1",
+            "GEOSEARCHSTORE new places FROMLONLAT 1 1 BYRADIUS 1 km",
         ] {
             bench.check(command, &format!("-{NO_MEMORY}"));
             assert!(bench.effects().is_empty(), "{command}");

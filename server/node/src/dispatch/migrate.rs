@@ -20,6 +20,8 @@ use super::thread::Thread;
 use crate::admin::{NOT_INTEGER, SYNTAX_ERROR, text};
 use crate::state::session::Session;
 use crate::sys::clock;
+use crate::sys::headroom;
+use crate::sys::memory::Exempt;
 
 /// How often a key that changes meanwhile is sent.
 const ATTEMPTS: usize = 16;
@@ -163,6 +165,7 @@ impl Target {
         let mut request = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
             request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+            request.reserve(word.len() + 32);
             request.extend_from_slice(word);
             request.extend_from_slice(b"\r\n");
         }
@@ -266,6 +269,10 @@ fn pack<'a>(thread: &'a Thread, session: &Session, key: &[u8]) -> Result<Option<
     let _turn = turn_as_primary(thread)?;
     let mut scratch = thread.scratch.borrow_mut();
     let mut cx = scratch.engine.context(thread, clock::now());
+    cx.can_allocate = headroom::can_allocate;
+    if !thread.node.engine.can_pack(&mut cx, session.db, slot, key) {
+        return Err(Failure::Bad("OOM the key is too large to copy in the memory available to the server"));
+    }
     let packed = thread.node.engine.pack(&mut cx, session.db, slot, key);
     let parcel = packed.map_err(|refused: Refused| Failure::NotHere(format!("ERR {refused}")))?;
     Ok(parcel.map(|parcel| Packed { engine: &thread.node.engine, parcel: Some(parcel) }))
@@ -278,6 +285,7 @@ async fn send(
     parcel: &Parcel,
     replace: bool,
 ) -> Result<(), Failure> {
+    let _copies = Exempt::new(parcel.payload.capacity() + parcel.payload.len());
     let now = thread.node.time();
     let left = parcel.deadline.map_or(0, |deadline| deadline.0.saturating_sub(now.0).max(1)).to_string();
     let command: &[u8] = if thread.node.in_cluster() { b"RESTORE-ASKING" } else { b"RESTORE" };

@@ -9,6 +9,7 @@ use std::cmp::Ordering;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
+use super::super::allocation::{Meter, PER_ELEMENT};
 use super::super::elements::bulk;
 use super::super::sorted_set::collect;
 use super::super::{CommandError, Handled};
@@ -20,7 +21,7 @@ use super::{write_distance, write_position};
 use crate::context::Context;
 use crate::notice::Classes;
 use crate::store::locked::LockedSlots;
-use crate::value::{Item, SortedSet};
+use crate::value::{IntegerText, Item, SortedSet};
 
 /// A member of the area.
 #[derive(Debug, Clone, Copy)]
@@ -44,8 +45,13 @@ impl Found<'_> {
     }
 }
 
-/// The members of a set that are in a shape, at most so many.
-fn members_within<'a>(set: &'a SortedSet, shape: &Shape, limit: usize) -> Vec<Found<'a>> {
+/// The members of a set that are in a shape, at most so many. `admit` is asked for the memory of each.
+fn members_within<'a>(
+    set: &'a SortedSet,
+    shape: &Shape,
+    limit: usize,
+    mut admit: impl FnMut() -> Handled,
+) -> Result<Vec<Found<'a>>, CommandError> {
     let (mut found, mut last) = (Vec::new(), None);
     let cells = cover::cells(shape).into_iter().enumerate();
     for (index, cell) in cells.filter_map(|(index, cell)| Some((index, cell?))) {
@@ -58,22 +64,24 @@ fn members_within<'a>(set: &'a SortedSet, shape: &Shape, limit: usize) -> Vec<Fo
         }
         for (member, score) in set.range(set.ranks_by_score(&cell.scores())) {
             if found.len() >= limit {
-                return found;
+                return Ok(found);
             }
             if let Some(distance) = shape.distance_within(Position::of_score(score)) {
+                admit()?;
                 found.push(Found { member, score, distance, before: found.len() });
             }
         }
     }
-    found
+    Ok(found)
 }
 
 impl Query<'_> {
     /// The members of a set that are asked for, in their order.
-    fn find<'a>(&self, set: &'a SortedSet) -> Vec<Found<'a>> {
+    fn find<'a>(&self, cx: &Context<'_>, set: &'a SortedSet) -> Result<Vec<Found<'a>>, CommandError> {
         let count = self.count.unwrap_or(usize::MAX);
         let limit = if self.any { count } else { usize::MAX };
-        let mut found = members_within(set, &self.shape, limit);
+        let mut meter = Meter::default();
+        let mut found = members_within(set, &self.shape, limit, || meter.add(cx, size_of::<Found<'_>>()))?;
         let nearest = (self.count.is_some() && !self.any).then_some(Order::Ascending);
         if let Some(order) = self.order.or(nearest) {
             if count < found.len() {
@@ -82,7 +90,7 @@ impl Query<'_> {
             }
             found.sort_unstable_by(|one, other| one.compare(other, order));
         }
-        found
+        Ok(found)
     }
 
     fn write(&self, found: &[Found<'_>], reply: &mut ReplyWriter<'_>) {
@@ -124,7 +132,7 @@ pub(in super::super) fn search(
     if in_cluster && query.destination.is_some_and(is_elsewhere) {
         return Err(CommandError::Other("CROSSSLOT Keys in request don't hash to the same slot"));
     }
-    let found = set.map_or_else(Vec::new, |set| query.find(set));
+    let found = set.map_or(Ok(Vec::new()), |set| query.find(cx, set))?;
     let Some(destination) = query.destination else {
         query.write(&found, reply);
         return Ok(());
@@ -132,6 +140,8 @@ pub(in super::super) fn search(
     let score = |found: &Found<'_>| {
         if query.stores_distances { found.distance / query.shape.unit } else { found.score }
     };
+    let (mut meter, mut text) = (Meter::default(), IntegerText::new());
+    found.iter().try_for_each(|found| meter.add(cx, found.member.bytes(&mut text).len() + PER_ELEMENT))?;
     let members: Vec<_> = found.iter().map(|found| (found.member, score(found))).collect();
     let stored = collect(&members, &limits);
     reply.count(stored.len());
@@ -291,8 +301,8 @@ mod tests {
             let is_in = |score: f64| shape.distance_within(Position::of_score(score)).is_some();
             let scanned: Vec<_> = set.iter().filter(|&(_, score)| is_in(score)).map(|(member, _)| member).collect();
             let mut found: Vec<_> =
-                members_within(&set, &shape, usize::MAX).into_iter().map(|found| found.member).collect();
-            let some = members_within(&set, &shape, limit);
+                members_within(&set, &shape, usize::MAX, || Ok(())).unwrap().into_iter().map(|found| found.member).collect();
+            let some = members_within(&set, &shape, limit, || Ok(())).unwrap();
             prop_assert_eq!(some.len(), limit.min(found.len()));
             prop_assert!(some.iter().zip(&found).all(|(one, other)| one.member == *other));
             let in_order = |one: &Item<'_>, other: &Item<'_>| one.cmp_bytes(*other);

@@ -7,6 +7,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use super::super::Handled;
 use super::query::{Borders, By, Form, Query};
 use super::write_members;
+use crate::command::allocation::{Meter, PER_ELEMENT};
 use crate::context::Context;
 use crate::effect::Effect;
 use crate::notice::Classes;
@@ -47,8 +48,11 @@ pub(in super::super) fn zrangestore(
     let mut stored = SortedSet::new();
     if let Some(set) = slots.read::<SortedSet>(cx, args.at(2))? {
         let (mut room, ranks) = (IntegerText::new(), query.ranks(set));
+        let mut meter = Meter::default();
         for (member, score) in set.range(ranks) {
-            stored.upsert(member.bytes(&mut room), &limits, |_| Some(score));
+            let member = member.bytes(&mut room);
+            meter.add(cx, member.len() + PER_ELEMENT)?;
+            stored.upsert(member, &limits, |_| Some(score));
         }
     }
     reply.count(stored.len());
