@@ -36,3 +36,8 @@ pub use error::{Effect, Error, ErrorKind};
 pub use nuthatch_proto::resp::Frame;
 pub use nuthatch_proto::slot::Slot;
 pub use snapshot::Snapshot;
+
+/// What [`Builder::tls`] needs.
+pub mod tls {
+    pub use nuthatch_tls::{Connector, Error, Identity, Pem, Roots, Versions};
+}

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use nuthatch_proto::resp::encode_request;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use nuthatch_tls::Stream;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::client::builder::Options;
@@ -23,7 +23,7 @@ const LINE_MAX: u64 = 4096;
 #[derive(Debug)]
 pub struct Snapshot {
     address: Arc<str>,
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Stream>,
     stall_timeout: Duration,
     size: u64,
     remaining: u64,
@@ -40,7 +40,7 @@ impl Snapshot {
         let mut stream = BufReader::new(session.into_stream());
         let mut request = Vec::new();
         encode_request(&mut request, &["SYNC"]);
-        stream.write_all(&request).await.map_err(|error| lost(&error))?;
+        stream.get_mut().send(&request).await.map_err(|error| lost(&error))?;
         let size = read_size(&mut stream, stall_timeout).await?;
         Ok(Self { address: Arc::clone(address), stream, stall_timeout, size, remaining: size })
     }
@@ -65,7 +65,7 @@ impl Snapshot {
     }
 }
 
-async fn read_size(stream: &mut BufReader<TcpStream>, stall_timeout: Duration) -> Result<u64, ErrorKind> {
+async fn read_size(stream: &mut BufReader<Stream>, stall_timeout: Duration) -> Result<u64, ErrorKind> {
     loop {
         let mut line = Vec::new();
         let read = timeout(stall_timeout, stream.take(LINE_MAX).read_until(b'\n', &mut line)).await;

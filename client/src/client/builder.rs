@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_tls::Connector;
+
 use super::Client;
 use crate::error::Error;
 use crate::topology::Cluster;
@@ -24,6 +26,7 @@ pub(crate) struct Options {
     pub(crate) queue: usize,
     pub(crate) database: usize,
     pub(crate) direct: bool,
+    pub(crate) tls: Option<Connector>,
 }
 
 impl std::fmt::Debug for Options {
@@ -54,6 +57,7 @@ impl Builder {
                 queue: 1024,
                 database: 0,
                 direct: false,
+                tls: None,
             },
         }
     }
@@ -67,6 +71,25 @@ impl Builder {
     /// The user to authenticate as; `default` otherwise.
     pub fn username(mut self, username: impl Into<String>) -> Self {
         self.options.username = Some(username.into());
+        self
+    }
+
+    /// Connects to every node with TLS.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// use nuthatch_client::Client;
+    /// use nuthatch_client::tls::{Connector, Identity, Pem, Roots};
+    ///
+    /// let roots = Roots::new(&[Pem::read("ca.crt")?])?;
+    /// let identity = Identity::new(&Pem::read("tls.crt")?, &Pem::read("tls.key")?)?;
+    /// let tls = Connector::new(&roots, Some(&identity))?;
+    /// let client = Client::builder(["cache.example:6379"]).tls(tls).connect().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn tls(mut self, connector: impl Into<Option<Connector>>) -> Self {
+        self.options.tls = connector.into();
         self
     }
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
 use nuthatch_proto::resp::{Frame, FrameDecoder, encode_request};
+use nuthatch_tls::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -39,18 +39,17 @@ pub(super) async fn run(address: Arc<str>, options: Arc<Options>, mut queue: mps
 }
 
 /// Connects and completes the handshake within the connect timeout.
-pub(crate) async fn open(address: &str, options: &Options) -> Result<Session<TcpStream>, ErrorKind> {
+pub(crate) async fn open(address: &str, options: &Options) -> Result<Session<Stream>, ErrorKind> {
     let connected = timeout(options.connect_timeout, connect(address, options)).await;
     connected.map_err(|_| ErrorKind::Connect("timed out".into()))?
 }
 
-async fn connect(address: &str, options: &Options) -> Result<Session<TcpStream>, ErrorKind> {
+async fn connect(address: &str, options: &Options) -> Result<Session<Stream>, ErrorKind> {
     let failed = |error: std::io::Error| ErrorKind::Connect(error.to_string());
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
     let port = port.parse().map_err(|_| ErrorKind::Connect(format!("invalid port {port}")))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
-    stream.set_nodelay(true).map_err(failed)?;
+    let stream = Stream::connect(host, port, options.tls.as_ref()).await.map_err(failed)?;
     let mut session = Session::new(stream);
     session.introduce(options).await?;
     if options.database != 0
@@ -127,6 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         let mut request = Vec::new();
         encode_request(&mut request, arguments);
         self.stream.write_all(&request).await.map_err(|error| lost(&error))?;
+        self.stream.flush().await.map_err(|error| lost(&error))?;
         loop {
             match self.next_frame()? {
                 Some(Frame::Push(_)) => {}
@@ -171,6 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     ) -> Result<(), ErrorKind> {
         let mut batch = Vec::new();
         let mut used = true;
+        let mut needs_flush = false;
         let mut watch = pin!(sleep_until(Instant::now() + options.stall_timeout));
         while used || !self.waiting.is_empty() {
             let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
@@ -179,8 +180,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                     ended(read)?;
                     self.hand_out()?;
                 }
-                wrote = writer.write(&self.output), if !self.output.is_empty() => {
-                    let wrote = ended(wrote)?;
+                wrote = write_or_flush(&mut writer, &self.output), if needs_flush || !self.output.is_empty() => {
+                    let wrote = wrote?;
+                    needs_flush = wrote > 0 && options.tls.is_some();
                     self.output.advance(wrote);
                     self.written += wrote as u64;
                 }
@@ -238,6 +240,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         }
         Ok(())
     }
+}
+
+/// Writes some of the output. If there is none, sends what TLS still holds and returns 0.
+async fn write_or_flush(writer: &mut (impl AsyncWrite + Unpin), output: &[u8]) -> Result<usize, ErrorKind> {
+    if output.is_empty() {
+        return writer.flush().await.map(|()| 0).map_err(|error| lost(&error));
+    }
+    ended(writer.write(output).await)
 }
 
 pub(crate) fn stalled() -> ErrorKind {

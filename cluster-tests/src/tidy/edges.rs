@@ -92,6 +92,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "nuthatch-node",
         ours: &[
+            "nuthatch-tls",
             "nuthatch-proto",
             "nuthatch-engine",
             "nuthatch-cluster",
@@ -103,9 +104,10 @@ const ROOMS: &[Room] = &[
         others: None,
         why: "the node uses neither the tests nor the benches",
     },
+    Room { name: "nuthatch-tls", ours: &[], others: None, why: "the client and the server share it" },
     Room {
         name: "nuthatch-client",
-        ours: &["nuthatch-proto"],
+        ours: &["nuthatch-tls", "nuthatch-proto"],
         others: None,
         why: "the client knows the protocol and nothing of the server",
     },
@@ -132,6 +134,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "nuthatch-cluster-tests",
         ours: &[
+            "nuthatch-tls",
             "nuthatch-proto",
             "nuthatch-engine",
             "nuthatch-cluster",

@@ -116,6 +116,20 @@ fn a_local_cluster_with_a_password_becomes_ready() {
     assert!(first.starts_with("A cluster of 1 nodes is ready"), "{first}");
 }
 
+#[test]
+fn a_local_cluster_with_tls_prints_flags_that_work() {
+    let cluster = LocalCluster::start(&["--tls", "--primaries", "1", "--replicas", "1"]);
+    assert!(cluster.first_line.starts_with("A cluster of 2 nodes is ready"), "{}", cluster.first_line);
+    assert_eq!(cluster.ask(0, "PING"), None);
+    eventually("it has printed everything", || cluster.dev.log().contains("Ctrl-C"));
+    let log = cluster.dev.log();
+    let flags = log.lines().find_map(|line| line.find("--tls").map(|at| &line[at..])).expect("a command");
+    let mut recover = Command::new(SERVER);
+    recover.args(["recover", &format!("127.0.0.1:{}", cluster.port)]).args(flags.split(' '));
+    let answer = String::from_utf8(recover.output().expect("it runs").stderr).expect("text");
+    assert!(answer.contains("Nothing to recover"), "{answer}");
+}
+
 /// Each was joined by others before it had said that it looked for a cluster itself: one start in five became two clusters.
 #[test]
 fn nodes_that_start_at_once_become_one_cluster() {

@@ -2,6 +2,7 @@
 //!
 //! The node's manifest declares this target, so that it tests the `nuthatch` binary and builds no simulator.
 
+mod admission;
 mod cluster;
 mod connections;
 mod copies;
@@ -16,6 +17,7 @@ mod placement;
 mod planned_failover;
 mod restarts;
 mod stopping;
+mod tls;
 mod versions;
 
 use nuthatch_harness::{Server, eventually};

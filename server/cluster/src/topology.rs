@@ -130,6 +130,12 @@ impl Topology {
         self.generation
     }
 
+    /// What members prove their membership with: the id of the cluster's first metadata group. It is random, survives
+    /// forced recovery, and must never be logged or shown to clients.
+    pub fn member_key(&self) -> GroupId {
+        self.origin
+    }
+
     /// The last index of the metadata log that this value includes, whether or not that entry changed anything.
     pub fn applied(&self) -> LogIndex {
         self.applied

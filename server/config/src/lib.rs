@@ -13,6 +13,7 @@ pub mod reference;
 mod rewrite;
 mod settings;
 mod source;
+mod tls;
 mod tuning;
 mod values;
 mod words;
@@ -34,6 +35,7 @@ pub use self::settings::{
     ClusterSettings, LatencySettings, LogLevel, OutputLimit, Permission, ReplicationSettings, Settings,
     SlowlogSettings,
 };
+pub use self::tls::{AuthClients, TlsSettings, UserField};
 use self::values::Values;
 
 /// What the arguments of `nuthatch server` ask for.

@@ -9,6 +9,7 @@ mod own;
 mod persistence;
 mod redis;
 mod replication;
+mod tls;
 mod values;
 
 use std::sync::LazyLock;
@@ -142,7 +143,7 @@ impl OptionSpec {
 static ROWS: LazyLock<Vec<&'static OptionSpec>> = LazyLock::new(|| {
     let own =
         own::OPTIONS.iter().chain(&values::OPTIONS).chain(&observation::OPTIONS).chain(&replication::OPTIONS);
-    own.chain(persistence::OPTIONS).chain(redis::OPTIONS).collect()
+    own.chain(persistence::OPTIONS).chain(tls::OPTIONS).chain(redis::OPTIONS).collect()
 });
 
 /// The place of an option in the table.

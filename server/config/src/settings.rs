@@ -15,6 +15,7 @@ use nuthatch_engine::{Eviction, Tuning};
 use nuthatch_engine::Classes;
 
 use crate::persistence::PersistenceSettings;
+use crate::tls::TlsSettings;
 
 /// What a slow reader's connection may hold before it is closed (`client-output-buffer-limit`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -71,6 +72,8 @@ pub struct ClusterSettings {
     pub source: Option<IpAddr>,
     /// What peers must know to be let in (`cluster-secret`).
     pub secret: Option<String>,
+    /// `cluster-secret-alternate`.
+    pub alternate_secret: Option<String>,
     /// Members to join through, as `host:port` of their ports for clients (`join`).
     pub join: Vec<String>,
     /// Whether the node is there for its vote alone (`witness`).
@@ -261,6 +264,8 @@ pub struct Settings {
     pub save_points: Vec<(u64, u64)>,
     /// What concerns the append log, failed saves and shutdown.
     pub persistence: PersistenceSettings,
+    /// What concerns TLS.
+    pub tls: TlsSettings,
     /// What concerns the cluster.
     pub cluster: ClusterSettings,
 }

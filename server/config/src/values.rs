@@ -109,7 +109,7 @@ impl Values {
         self.text(name) == "yes"
     }
 
-    fn optional<T: for<'a> From<&'a str>>(&self, name: &'static str) -> Option<T> {
+    pub(crate) fn optional<T: for<'a> From<&'a str>>(&self, name: &'static str) -> Option<T> {
         Some(self.text(name)).filter(|text| !text.is_empty()).map(T::from)
     }
 
@@ -120,7 +120,9 @@ impl Values {
                 .to_owned();
             return Err(ConfigError::Conflict { name: "daemonize", reason });
         }
+        let tls = self.tls()?;
         if self.number::<u16>("port") == 0
+            && tls.port == 0
             && !self.text("unixsocket").is_empty()
             && self.yes("cluster-enabled")
         {
@@ -184,6 +186,7 @@ impl Values {
             replication,
             dbfilename: self.text("dbfilename").to_owned(),
             persistence: self.persistence()?,
+            tls,
             save_points: save_points(self.text("save")),
             cluster,
         })
@@ -307,7 +310,8 @@ impl Values {
 
     fn cluster(&self) -> Result<ClusterSettings, ConfigError> {
         let enabled = self.yes("cluster-enabled");
-        let clients: u16 = self.number("port");
+        let uses_tls_port = self.yes("tls-cluster") && self.number::<u16>("tls-port") != 0;
+        let clients: u16 = self.number(if uses_tls_port { "tls-port" } else { "port" });
         if enabled && clients == 0 {
             let reason = "a cluster node needs a fixed port".to_owned();
             return Err(ConfigError::Conflict { name: "port", reason });
@@ -337,6 +341,7 @@ impl Values {
             port,
             source: self.source()?,
             secret: self.optional("cluster-secret"),
+            alternate_secret: self.optional("cluster-secret-alternate"),
             join,
             witness: self.yes("witness"),
             zone: self.text("availability-zone").to_owned(),
@@ -485,9 +490,6 @@ mod tests {
             ("user alice on nopass ~* &* +@all", "requirepass"),
             ("aclfile /etc/users.acl", "requirepass"),
             ("rename-command CONFIG ", "remove the option"),
-            ("tls-port 6380", "tunnel"),
-            ("tls-cluster yes", "tunnel"),
-            ("tls-replication yes", "tunnel"),
         ] {
             let id = options::find(line.split(' ').next().expect("a name")).expect("an option");
             // The user of a Redis without a password, which stands in every file that it rewrites.

@@ -367,8 +367,9 @@ pub(crate) async fn wait(
 fn read(query: Query, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     match &call.node.cluster {
         Some(handle) => {
+            let is_tls = call.session.client.addr.is_tls();
             let call = cluster::Call { handle, node: call.node, args: call.args };
-            cluster::read(query, call, reply);
+            cluster::read(query, call, is_tls, reply);
         }
         None => reply.error(NO_CLUSTER),
     }

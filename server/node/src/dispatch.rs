@@ -567,8 +567,7 @@ impl<'a> Batch<'a> {
             if let Some(view) = &self.view {
                 let access = route::access(spec, self.session);
                 self.session.asking = false;
-                if let Err(redirect) = route::check(view, &self.thread.node.config, spec, args, slot, access)
-                {
+                if let Err(redirect) = route::check(view, self.redirector(), spec, args, slot, access) {
                     reply.error(&redirect.to_string());
                     return Flow::Done;
                 }
@@ -582,7 +581,7 @@ impl<'a> Batch<'a> {
                 Err(_refused) => self.view = self.thread.node.cluster.as_ref().map(MetadataHandle::view),
             }
         }
-        reply.error(&route::while_shut(self.view.as_deref(), &self.thread.node.config, slot).to_string());
+        reply.error(&route::while_shut(self.view.as_deref(), self.redirector(), slot).to_string());
         Flow::Done
     }
 

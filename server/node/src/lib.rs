@@ -33,9 +33,9 @@ pub mod command_line {
 /// The configuration of a node.
 pub mod config {
     pub use nuthatch_config::{
-        AppendFsync, ClusterSettings, Config, ConfigError, LatencySettings, LogLevel, OutputLimit,
-        Permission, PersistenceSettings, ReplicationSettings, Request, Settings, ShutdownOptions,
-        SlowlogSettings, reference,
+        AppendFsync, AuthClients, ClusterSettings, Config, ConfigError, LatencySettings, LogLevel,
+        OutputLimit, Permission, PersistenceSettings, ReplicationSettings, Request, Settings,
+        ShutdownOptions, SlowlogSettings, TlsSettings, UserField, reference,
     };
 }
 

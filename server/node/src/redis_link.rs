@@ -247,7 +247,13 @@ impl Link {
         node.role.note(Phase::Connecting, |_| {});
         tracing::info!(host = %primary.host, port = primary.port, "Connecting to the primary");
         let duty = Duty::new(&self.orders, number);
-        let mut wire = Wire::connect(&self.runtime, duty, primary, CONNECT_LIMIT)?;
+        let mut wire = Wire::connect(
+            &self.runtime,
+            duty,
+            primary,
+            node.tls.replication_connector().as_ref(),
+            CONNECT_LIMIT,
+        )?;
         let seed = self.seed;
         let thread = self.thread.get_or_init(|| Thread::new(Arc::clone(&node), seed));
         node.role.note(Phase::Handshake, |_| {});
@@ -288,7 +294,11 @@ fn introduce(node: &Node, wire: &mut Wire<'_>, place: Option<&Place>) -> Result<
     let introduction = Introduction {
         user: replication.user.clone(),
         password: replication.password.clone(),
-        port: if replication.announce_port == 0 { settings.port } else { replication.announce_port },
+        port: if replication.announce_port == 0 {
+            settings.client_port(settings.tls.replication)
+        } else {
+            replication.announce_port
+        },
         address: replication.announce_ip.clone(),
         position: place.map(|place| place.position.clone()),
     };

@@ -43,6 +43,8 @@ use crate::sys::memory::{self};
 use crate::sys::{huge_pages, limits, start_pages};
 use crate::telemetry::log;
 use crate::transport::bind;
+use crate::transport::listening::Sockets;
+use crate::transport::tls::{self, Tls};
 use crate::transport::unix::UnixSocket;
 
 /// The node could not start. `Display` is one line.
@@ -89,6 +91,9 @@ pub enum StartError {
     /// The data that was saved.
     #[error(transparent)]
     Data(#[from] CannotLoad),
+    /// The TLS certificates.
+    #[error("cannot set up TLS: {0}")]
+    Tls(nuthatch_tls::Error),
     /// The system refuses something: a thread, entropy, a signal.
     #[error("system error: {0}")]
     System(#[from] io::Error),
@@ -99,7 +104,7 @@ pub struct Prepared {
     node: Arc<Node>,
     control: Option<Control>,
     loading: Loading,
-    listeners: Vec<std::net::TcpListener>,
+    listeners: Sockets,
     unix: Option<UnixSocket>,
 }
 
@@ -114,14 +119,12 @@ impl Prepared {
             log::start(settings.loglevel, None)?;
         }
         huge_pages::set(settings.disable_thp);
+        let tls = Arc::new(Tls::default());
+        tls.install(tls::Context::load(&settings.tls).map_err(StartError::Tls)?);
         let unix = listen_unix(&settings)?;
-        let listeners = if settings.port == 0 && unix.is_some() {
-            Vec::new()
-        } else {
-            listen(&settings, "port", settings.port)?
-        };
+        let listeners = listen_for_clients(&settings)?;
         if settings.port == 0
-            && let Some(listener) = listeners.first()
+            && let Some(listener) = listeners.plain.first()
         {
             config.note("port", &listener.local_addr()?.port().to_string());
         }
@@ -148,14 +151,14 @@ impl Prepared {
         let (pubsub, feed) = (Arc::new(Pubsub::default()), Arc::new(Feed::default()));
         let control = if settings.cluster.enabled {
             let sockets = listen(&settings, "cluster-port", settings.cluster.port)?;
-            Some(control::start(control_options(&settings, sockets, &engine, &pubsub, &feed)?)?)
+            Some(control::start(control_options(&settings, sockets, &engine, &pubsub, &feed, &tls)?)?)
         } else {
             None
         };
         let startup_memory = memory::used();
         drop(settings);
         let handle = control.as_ref().map(Control::handle);
-        let node = Arc::new(Node::new(config, engine, pubsub, feed, handle, startup_memory)?);
+        let node = Arc::new(Node::new(config, engine, pubsub, feed, handle, tls, startup_memory)?);
         node.listening.set(&listeners)?;
         announce(&node.config);
         match Loading::start(&node) {
@@ -253,6 +256,19 @@ fn listen(
     if listeners.is_empty() { Err(StartError::Nowhere) } else { Ok(listeners) }
 }
 
+/// `port 0` picks a free port only if clients have no other way in.
+fn listen_for_clients(settings: &Settings) -> Result<Sockets, StartError> {
+    let mut sockets = Sockets::default();
+    if settings.tls.port != 0 {
+        sockets.tls = listen(settings, "tls-port", settings.tls.port)?;
+        tracing::info!(port = settings.tls.port, "Listening for TLS");
+    }
+    if settings.port != 0 || (sockets.tls.is_empty() && settings.unixsocket.is_none()) {
+        sockets.plain = listen(settings, "port", settings.port)?;
+    }
+    Ok(sockets)
+}
+
 fn listen_unix(settings: &Settings) -> Result<Option<UnixSocket>, StartError> {
     let Some(path) = &settings.unixsocket else { return Ok(None) };
     let socket = UnixSocket::bind(path, settings.unixsocket_mode, settings.tcp_backlog)
@@ -264,23 +280,26 @@ fn listen_unix(settings: &Settings) -> Result<Option<UnixSocket>, StartError> {
 /// Accepts clients until the tasks are dropped.
 fn accept(
     node: &Arc<Node>,
-    listeners: Vec<std::net::TcpListener>,
+    listeners: Sockets,
     unix: Option<&UnixSocket>,
     threads: &Arc<Vec<IoThread>>,
 ) -> io::Result<JoinSet<()>> {
     let mut tasks = JoinSet::new();
-    let tcp = listeners.into_iter().map(|listener| TcpListener::from_std(listener).map(Listener::Tcp));
-    for listener in tcp.chain(unix.map(|unix| unix.listener().map(Listener::Unix))) {
+    let tls = listeners.tls.into_iter().map(|listener| TcpListener::from_std(listener).map(Listener::Tls));
+    let tcp = listeners.plain.into_iter().map(|listener| TcpListener::from_std(listener).map(Listener::Tcp));
+    for listener in tcp.chain(tls).chain(unix.map(|unix| unix.listener().map(Listener::Unix))) {
         let listener = listener?;
         let (node, threads) = (Arc::clone(node), Arc::clone(threads));
-        tasks.spawn(async move { listener::accept(listener, &node.config, &node.telemetry, &threads).await });
+        tasks.spawn(async move {
+            listener::accept(listener, &node.tls, &node.config, &node.telemetry, &threads).await
+        });
     }
     Ok(tasks)
 }
 
 async fn serve(
     node: &Arc<Node>,
-    listeners: Vec<std::net::TcpListener>,
+    listeners: Sockets,
     unix: Option<&UnixSocket>,
     threads: &Arc<Vec<IoThread>>,
 ) -> io::Result<()> {
@@ -294,6 +313,7 @@ async fn serve(
     let watched = Arc::clone(node);
     tasks.spawn(async move { upkeep::watch(&watched).await });
     tasks.spawn(append_log::run(Arc::clone(node)));
+    tasks.spawn(Arc::clone(&node.tls).watch());
     tasks.spawn(save::run(Arc::clone(node)));
     if let Some(handle) = &node.cluster {
         let (pubsub, views) = (Arc::clone(&node.pubsub), handle.subscribe());

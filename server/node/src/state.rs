@@ -4,6 +4,7 @@
 
 pub(crate) mod blocked;
 pub(crate) mod queue;
+pub(crate) mod redirect;
 pub(crate) mod role;
 pub(crate) mod session;
 pub(crate) mod shutdown;
@@ -35,6 +36,7 @@ use crate::sys::freeing::Freeing;
 use crate::sys::memory::Peak;
 use crate::telemetry::Telemetry;
 use crate::transport::listening::Listening;
+use crate::transport::tls::Tls;
 
 /// What all threads of a node share.
 pub struct Node {
@@ -73,6 +75,7 @@ pub struct Node {
     pub(crate) scripts: Scripts,
     /// Where clients find it.
     pub(crate) listening: Listening,
+    pub(crate) tls: Arc<Tls>,
     /// Whether it was told to end.
     pub(crate) ending: Ending,
     stopping: watch::Sender<bool>,
@@ -85,6 +88,7 @@ impl Node {
         pubsub: Arc<Pubsub>,
         feed: Arc<Feed>,
         cluster: Option<MetadataHandle>,
+        tls: Arc<Tls>,
         startup_memory: u64,
     ) -> io::Result<Self> {
         let role = Role::new(random_id()?, cluster.is_some());
@@ -120,6 +124,7 @@ impl Node {
             startup_memory,
             scripts: Scripts::default(),
             listening: Listening::default(),
+            tls,
             ending: Ending::default(),
             stopping,
         })

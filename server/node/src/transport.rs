@@ -1,12 +1,15 @@
 //! Sockets and connections between nodes, without what is said on them.
 //!
-//! [`bind`] and [`listening`] open listening sockets. [`incoming`] accepts peers and [`secret`] authenticates them. [`peers`] dials
-//! them, [`outbox`] queues Raft messages, and [`direct`] frames the replication stream. Whatever a peer sends is bounded in
+//! [`bind`] and [`listening`] open listening sockets. [`incoming`] accepts peers, [`peers`] dials them with
+//! [`credentials`], and [`tls`] encrypts both directions.
+//! [`outbox`] queues Raft messages, and [`direct`] frames the replication stream. Whatever a peer sends is bounded in
 //! size, number and time.
 
 mod announced;
 pub(crate) mod bind;
 pub(crate) mod callers;
+pub(crate) mod credentials;
+mod dial;
 pub(crate) mod direct;
 pub(crate) mod incoming;
 pub(crate) mod listening;
@@ -14,5 +17,6 @@ pub(crate) mod outbox;
 pub(crate) mod peers;
 pub(crate) mod secret;
 pub(crate) mod stream;
+pub(crate) mod tls;
 pub(crate) mod unix;
 pub(crate) mod version;

@@ -154,7 +154,7 @@ pub(crate) fn any_change() -> impl Strategy<Value = TopologyChange> {
             supporters: (1..24).map(|number| ProcessId([number; 16])).collect(),
         }),
         1 => (any_node(), "[ab\n]?", 0..3u32, any::<bool>()).prop_map(|(node, zone, priority, pinned)| {
-            TopologyChange::SetProfile { node, profile: Profile { zone, priority, pinned } }
+            TopologyChange::SetProfile { node, profile: Profile { zone, priority, pinned, tls_port: std::num::NonZeroU16::new(priority as u16) } }
         }),
         2 => any_change_of_copies(),
         2 => any_change_of_migrations(),

@@ -2,12 +2,14 @@
 //!
 //! Each node publishes its own profile through the log, so a new metadata leader knows all of them at once.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 
 use nuthatch_proto::ids::NodeId;
 
-use super::{Rejected, Shard, Topology};
+use super::{Node, Rejected, Shard, Topology};
 
 /// A member's published options.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,6 +20,8 @@ pub struct Profile {
     pub priority: u32,
     /// It is never moved to another shard automatically.
     pub pinned: bool,
+    /// Its client port for TLS. A node with no plaintext port has the same number in its address.
+    pub tls_port: Option<NonZeroU16>,
 }
 
 impl Profile {
@@ -33,7 +37,7 @@ impl Profile {
 
 impl Default for Profile {
     fn default() -> Self {
-        Self { zone: String::new(), priority: Self::DEFAULT_PRIORITY, pinned: false }
+        Self { zone: String::new(), priority: Self::DEFAULT_PRIORITY, pinned: false, tls_port: None }
     }
 }
 
@@ -55,7 +59,23 @@ impl FromIterator<(NodeId, u32)> for Priorities {
     }
 }
 
+impl Node {
+    /// The port to name to a client, which depends on whether it came in over TLS.
+    pub fn client_port(&self, tls: bool) -> u16 {
+        self.profile.tls_port.filter(|_| tls).map_or(self.address.port, NonZeroU16::get)
+    }
+}
+
 impl Topology {
+    /// The topology to show to a client: each address has the node's [`Node::client_port`].
+    pub fn with_client_ports(&self, tls: bool) -> Cow<'_, Self> {
+        let mut shown = Cow::Borrowed(self);
+        if self.nodes().any(|node| node.client_port(tls) != node.address.port) {
+            shown.to_mut().nodes.values_mut().for_each(|node| node.address.port = node.client_port(tls));
+        }
+        shown
+    }
+
     /// The failover priorities of the shard's members.
     pub fn priorities(&self, shard: &Shard) -> Priorities {
         shard.members().filter_map(|id| Some((id, self.node(id)?.profile.priority))).collect()

@@ -105,13 +105,17 @@ fn address_message(address: &Address) -> rpc::TopologyAddress {
 }
 
 fn profile(message: Option<rpc::TopologyProfile>) -> Profile {
-    let read = |rpc::TopologyProfile { zone, priority, pinned }| Profile { zone, priority, pinned };
+    let read = |rpc::TopologyProfile { zone, priority, pinned, tls_port }| {
+        let tls_port = u16::try_from(tls_port).ok().and_then(std::num::NonZeroU16::new);
+        Profile { zone, priority, pinned, tls_port }
+    };
     message.map(read).unwrap_or_default()
 }
 
 fn profile_message(profile: &Profile) -> Option<rpc::TopologyProfile> {
-    let Profile { zone, priority, pinned } = profile.clone();
-    (*profile != Profile::default()).then_some(rpc::TopologyProfile { zone, priority, pinned })
+    let Profile { zone, priority, pinned, tls_port } = profile.clone();
+    let tls_port = tls_port.map_or(0, |port| port.get().into());
+    (*profile != Profile::default()).then_some(rpc::TopologyProfile { zone, priority, pinned, tls_port })
 }
 
 fn role(number: i32) -> Result<Role, DecodeError> {

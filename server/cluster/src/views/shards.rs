@@ -48,11 +48,18 @@ fn member(
 ) {
     let address = &node.address;
     let zone = &node.profile.zone;
-    reply.map(7 + usize::from(!address.hostname.is_empty()) + usize::from(!zone.is_empty()));
+    let tls_port = node.profile.tls_port.map(u16::from);
+    let ports = [("port", Some(address.port).filter(|&port| Some(port) != tls_port)), ("tls-port", tls_port)];
+    let ports = ports.into_iter().filter_map(|(name, port)| Some((name, port?)));
+    reply.map(
+        6 + ports.clone().count() + usize::from(!address.hostname.is_empty()) + usize::from(!zone.is_empty()),
+    );
     reply.bulk(b"id");
     reply.bulk(node.id.to_string().as_bytes());
-    reply.bulk(b"port");
-    reply.integer(address.port.into());
+    for (name, port) in ports {
+        reply.bulk(name.as_bytes());
+        reply.integer(port.into());
+    }
     reply.bulk(b"ip");
     reply.bulk(address.host.as_bytes());
     reply.bulk(b"endpoint");

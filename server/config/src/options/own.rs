@@ -7,7 +7,7 @@ use super::{INT, Kind, OptionSpec, PORT, works};
 
 /// The rows.
 pub(super) static OPTIONS: &[OptionSpec] = &[
-    works("port", PORT, "6379", "Client port. 0: pick a free port, shown in the log and by `CONFIG GET`.")
+    works("port", PORT, "6379", "Client port. 0: none if `tls-port` is set, otherwise a free port, shown in the log and by `CONFIG GET`.")
         .alone(),
     works(
         "bind",
@@ -34,7 +34,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     ),
     works("timeout", INT, "0", "Idle seconds before a client is disconnected. 0: never."),
     works("maxclients", Kind::Integer(1, u32::MAX as u64), "10000", "Maximum number of connected clients."),
-    works("protected-mode", Kind::Bool, "yes", "Accept only local clients while no password is set."),
+    works("protected-mode", Kind::Bool, "yes", "Accept only local clients and joining nodes while no password is set."),
     works("requirepass", Kind::Text, "", "Password that clients must send with AUTH. Empty: none."),
     works("databases", Kind::Integer(1, 10_000), "16", "Number of databases. A cluster always has 1.")
         .fixed(),
@@ -149,16 +149,16 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
         "cluster-port",
         PORT,
         "0",
-        "Port for traffic between nodes, on the `bind` addresses. 0: `port` + 10000.",
+        "Port for traffic between nodes, on the `bind` addresses. 0: `port` + 10000, or with `tls-cluster`, `tls-port` + 10000.",
     )
     .fixed(),
     works(
         "cluster-secret",
         Kind::Text,
         "",
-        "Shared secret that other nodes must present on the cluster port. Empty: accept any peer.",
-    )
-    .only_restart(),
+        "Shared secret that other nodes must present on the cluster port. Empty: joining needs what a client needs.",
+    ),
+    works("cluster-secret-alternate", Kind::Text, "", "A second secret to present and accept while `cluster-secret` changes."),
     works(
         "join",
         Kind::Addresses,
@@ -201,7 +201,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     ),
     works("cluster-announce-port", PORT, "0", "Advertised client port. 0: `port`."),
     works("cluster-announce-bus-port", PORT, "0", "Advertised cluster port. 0: `cluster-port`."),
-    works("cluster-announce-tls-port", PORT, "0", "Ignored: TLS is not supported."),
+    works("cluster-announce-tls-port", PORT, "0", "Advertised TLS port. 0: `tls-port`."),
     works("cluster-announce-hostname", Kind::Text, "", "Advertised host name. Empty: none."),
     works(
         "cluster-preferred-endpoint-type",

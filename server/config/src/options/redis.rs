@@ -6,16 +6,13 @@
 //! Names, ranges and defaults are those of Redis's own table. An option that begins to work moves from here to the file
 //! of what it concerns.
 
-use super::{INT, Kind, OptionSpec, PORT, kept};
+use super::{INT, Kind, OptionSpec, kept};
 
 const BOOL: Kind = Kind::Bool;
 const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
 const MEMORY: Kind = Kind::Memory(0);
 const TEXT: Kind = Kind::Text;
 const WORDS: Kind = Kind::Words;
-
-/// What to do without TLS.
-const NO_TLS: &str = "remove the option and put a TLS proxy or tunnel in front of the node";
 
 /// What to do without users.
 const NO_USERS: &str = "remove the option and use requirepass instead of ACL users";
@@ -96,23 +93,12 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     )
     .fixed(),
     kept("syslog-ident", TEXT, "redis").fixed(),
-    kept("tls-auth-clients", Kind::Word(&["no", "yes", "optional"]), "yes"),
-    kept("tls-ca-cert-dir", TEXT, ""),
-    kept("tls-ca-cert-file", TEXT, ""),
-    kept("tls-cert-file", TEXT, ""),
     kept("tls-ciphersuites", TEXT, ""),
     kept("tls-ciphers", TEXT, ""),
-    kept("tls-client-cert-file", TEXT, ""),
     kept("tls-client-key-file-pass", TEXT, ""),
-    kept("tls-client-key-file", TEXT, ""),
-    kept("tls-cluster", BOOL, "no").withheld(NO_TLS),
     kept("tls-dh-params-file", TEXT, ""),
     kept("tls-key-file-pass", TEXT, ""),
-    kept("tls-key-file", TEXT, ""),
-    kept("tls-port", PORT, "0").withheld(NO_TLS),
     kept("tls-prefer-server-ciphers", BOOL, "no"),
-    kept("tls-protocols", WORDS, ""),
-    kept("tls-replication", BOOL, "no").withheld(NO_TLS),
     kept("tls-session-cache-size", INT, "20480"),
     kept("tls-session-cache-timeout", INT, "300"),
     kept("tls-session-caching", BOOL, "yes"),

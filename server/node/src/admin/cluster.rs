@@ -90,10 +90,11 @@ pub(crate) enum Change {
 }
 
 /// Answers at once.
-pub(crate) fn read(query: Query, call: Call<'_>, reply: &mut ReplyWriter<'_>) {
+pub(crate) fn read(query: Query, call: Call<'_>, is_tls: bool, reply: &mut ReplyWriter<'_>) {
     let view = call.handle.view();
     let (topology, args) = (&view.topology, call.args);
     let observed = || call.handle.observed(&view);
+    let shown = || topology.with_client_ports(is_tls);
     let endpoint_type = || call.node.config.settings().cluster.endpoint_type;
     let answer = match query {
         Query::BumpEpoch => membership::bump_epoch(&view, reply),
@@ -108,12 +109,12 @@ pub(crate) fn read(query: Query, call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         Query::Links => return views::links(topology, &observed(), reply),
         Query::MyId => return views::my_id(&observed(), reply),
         Query::MyShardId => return views::my_shard_id(topology, &observed(), reply),
-        Query::Nodes => return views::nodes(topology, &observed(), reply),
-        Query::Replicas => return views::replicas(topology, &observed(), args.at(2), reply),
+        Query::Nodes => return views::nodes(&shown(), &observed(), reply),
+        Query::Replicas => return views::replicas(&shown(), &observed(), args.at(2), reply),
         // What was agreed is on the disk before anybody hears of it.
         Query::SaveConfig => return reply.ok(),
         Query::Shards => return views::shards_with(topology, &observed(), endpoint_type(), reply),
-        Query::Slots => return views::slots_with(topology, endpoint_type(), reply),
+        Query::Slots => return views::slots_with(&shown(), endpoint_type(), reply),
     };
     if let Err(refusal) = answer {
         reply.error(&refusal);

@@ -17,6 +17,8 @@ use crate::ops::append_log;
 use crate::state::Node;
 use crate::sys::limits;
 use crate::telemetry::log;
+use crate::transport::credentials::AuthOptions;
+use crate::transport::tls;
 
 pub(super) fn get(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let patterns: Vec<_> = call.args.skip(2).iter().collect();
@@ -54,7 +56,10 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     }
     let permission = call.node.config.settings().protected_configs;
     let protected = permission.is_given_to(call.session.client.addr.ip());
-    match call.node.config.set(&pairs, protected, |old, new| prepare(call.node, old, new)) {
+    // Setting a TLS option to its current value reloads the files, as in Redis.
+    let tls_option =
+        pairs.iter().map(|(name, _)| name.as_str()).find(|name| name.to_lowercase().starts_with("tls-"));
+    match call.node.config.set(&pairs, protected, |old, new| prepare(call.node, old, new, tls_option)) {
         Ok(()) => {
             apply(call.node);
             reply.ok();
@@ -71,7 +76,7 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
 }
 
 /// Does what the system may refuse.
-fn prepare(node: &Node, old: &Settings, new: &Settings) -> Result<(), SetError> {
+fn prepare(node: &Node, old: &Settings, new: &Settings, tls_option: Option<&str>) -> Result<(), SetError> {
     if new.maxclients != old.maxclients {
         let refused = |reason| SetError::Refused { name: "maxclients".to_owned(), reason };
         limits::check_clients(new).map_err(refused)?;
@@ -84,8 +89,23 @@ fn prepare(node: &Node, old: &Settings, new: &Settings) -> Result<(), SetError> 
         };
         announce.check().map_err(refused)?;
     }
-    if (new.port, &new.bind) != (old.port, &old.bind) {
+    let refused = |name: &str, reason| SetError::Refused { name: name.to_owned(), reason };
+    let auth = node.in_cluster().then(|| AuthOptions::new(new)).transpose();
+    let auth = auth.map_err(|error| refused("cluster-secret", error.to_string()))?;
+    let load = |name| {
+        tls::Context::load(&new.tls)
+            .map_err(|error| refused(name, format!("Unable to update TLS configuration: {error}")))
+    };
+    let certificates = tls_option.map(load).transpose()?;
+    if (new.port, new.tls.port, &new.bind) != (old.port, old.tls.port, &old.bind) {
         node.listening.move_to(old, new)?;
+    }
+    // Nothing may fail from here on.
+    if let Some(context) = certificates {
+        node.tls.install(context);
+    }
+    if let Some((cluster, auth)) = node.cluster.as_ref().zip(auth) {
+        cluster.set_auth(auth);
     }
     Ok(())
 }

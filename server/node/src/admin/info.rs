@@ -23,6 +23,7 @@ use crate::telemetry::escape::Escaped;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Section {
     Server,
+    Tls,
     Clients,
     Memory,
     Persistence,
@@ -38,8 +39,9 @@ enum Section {
 }
 
 /// All sections with their names, in the order they are printed, and whether INFO alone prints them.
-const SECTIONS: [(Section, &str, bool); 13] = [
+const SECTIONS: [(Section, &str, bool); 14] = [
     (Section::Server, "server", true),
+    (Section::Tls, "tls", true),
     (Section::Clients, "clients", true),
     (Section::Memory, "memory", true),
     (Section::Persistence, "persistence", true),
@@ -69,6 +71,7 @@ pub(super) fn info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     for section in wanted(call.args.skip(1)) {
         match section {
             Section::Server => state::server(&mut page, &call),
+            Section::Tls => state::tls(&mut page, &call),
             Section::Clients => state::clients(&mut page, &call),
             Section::Memory => memory::memory(&mut page, &call),
             Section::Persistence => persistence::persistence(&mut page, &call),
@@ -143,8 +146,8 @@ mod tests {
         check(&["keyspace", "SERVER", "nonsense"], &[Section::Server, Section::Keyspace]);
         check(&["nonsense"], &[]);
         let names = |names: &[&str]| wanted(names.iter().collect::<OwnedArgs>().as_args());
-        assert_eq!(names(&[]).len(), 11);
-        assert_eq!(names(&["default", "commandstats"]).len(), 12);
+        assert_eq!(names(&[]).len(), 12);
+        assert_eq!(names(&["default", "commandstats"]).len(), 13);
         assert_eq!(names(&["everything"]).len(), SECTIONS.len());
     }
 

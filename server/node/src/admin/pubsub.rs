@@ -17,6 +17,7 @@ use nuthatch_proto::slot::Slot;
 use super::Call;
 use crate::clients::pubsub::{Kind, confirm};
 use crate::cluster::control::MetadataHandle;
+use crate::state::redirect::Redirector;
 use crate::state::session::{Replies, Session};
 
 /// Whether a RESP2 client that is subscribed to something may say this.
@@ -67,8 +68,8 @@ pub(crate) fn served(
     let standing = if when_down { view.standing.whatever_is_covered() } else { view.standing };
     // As in Redis, a replica has the channels of its shard without READONLY.
     let access = Access { write: false, readonly: true, asking: session.asking };
-    let endpoint_type = config.settings().cluster.endpoint_type;
-    route(&view.topology, &standing, slot, access).refusal_with(endpoint_type).map_or(Ok(()), Err)
+    let route = route(&view.topology, &standing, slot, access);
+    Redirector { config, session }.refusal(&view.topology, route).map_or(Ok(()), Err)
 }
 
 /// Confirms a change. A client that wants no replies (`CLIENT REPLY OFF`) is told all the same, as of a message.

@@ -6,6 +6,7 @@
 //!
 //! Children end with this process, however it ends ([`children`]). Without `--dir` the nodes' files are temporary.
 
+mod access;
 mod children;
 mod form;
 mod grow;
@@ -19,13 +20,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use nuthatch_config::{Config, ConfigError, Request};
+use nuthatch_config::ConfigError;
+use nuthatch_tls::authority::Authority;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::access::Access;
 pub(crate) use self::children::run_as_child;
 use self::children::{Child, ChildError, Children};
 use self::form::FormError;
@@ -58,6 +61,9 @@ pub(super) struct Arguments {
     /// Directory that keeps the cluster and its data between runs [default: a temporary directory].
     #[arg(long)]
     dir: Option<PathBuf>,
+    /// Use only mutual TLS, with certificates that are generated at each start.
+    #[arg(long)]
+    tls: bool,
     /// Further options for every node, as for `nuthatch server`.
     #[arg(last = true)]
     options: Vec<String>,
@@ -114,6 +120,9 @@ enum DevError {
     /// The options for the nodes.
     #[error("invalid node options after --: {0}")]
     Options(#[from] ConfigError),
+    /// The certificates.
+    #[error("cannot set up TLS: {0}")]
+    Tls(#[from] nuthatch_tls::Error),
     /// A child.
     #[error(transparent)]
     Child(#[from] ChildError),
@@ -146,7 +155,9 @@ impl DevError {
             Self::Child(ChildError::Died { .. }) | Self::TooSlow { .. } => true,
             Self::Child(ChildError::Start { .. } | ChildError::Watch { .. }) => false,
             Self::Ports { .. } | Self::Taken { .. } | Self::Dir { .. } | Self::NoCluster { .. } => false,
-            Self::OtherCluster { .. } | Self::Options(_) | Self::Form(_) | Self::System(_) => false,
+            Self::OtherCluster { .. } | Self::Options(_) | Self::Tls(_) | Self::Form(_) | Self::System(_) => {
+                false
+            }
         }
     }
 }
@@ -164,10 +175,14 @@ fn start(arguments: &Arguments) -> Result<(), DevError> {
     let ports = ports(arguments.port, arguments.primaries * (1 + arguments.replicas))?;
     let mut home = Home::new(arguments.dir.as_deref(), arguments.port)?;
     home.check(&ports)?;
-    let password = password(&ports, &home.path, &arguments.options)?;
+    let certificates = arguments.tls.then(|| home.path.join("tls"));
+    if let Some(directory) = &certificates {
+        Authority::generate()?.issue("nuthatch-dev")?.write(directory)?;
+    }
+    let access = Access::new(arguments.port, &home.path, certificates, &arguments.options)?;
     // One thread: children are told to end when the thread that started them does.
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let ended = runtime.block_on(run_cluster(&ports, primaries, &home.path, &options(arguments), password));
+    let ended = runtime.block_on(run_cluster(&ports, primaries, &home.path, &options(arguments), &access));
     home.keep_named_logs(&ended);
     ended
 }
@@ -192,18 +207,6 @@ fn ports(first: u16, nodes: u16) -> Result<Vec<u16>, DevError> {
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|_| DevError::Taken { port })?;
     }
     Ok(ports)
-}
-
-/// The password that the nodes will ask for; an error if their options are wrong.
-fn password(ports: &[u16], dir: &Path, options: &[String]) -> Result<Option<String>, ConfigError> {
-    let mut words: Vec<_> = ["--port", &ports[0].to_string()].map(str::to_owned).to_vec();
-    words.extend(["--cluster-enabled", "yes", "--dir"].map(str::to_owned));
-    words.push(dir.to_string_lossy().into_owned());
-    words.extend(options.iter().cloned());
-    Ok(match Config::from_arguments(&words)? {
-        Request::Run(config) => config.settings().requirepass.clone(),
-        Request::Version | Request::Help => None,
-    })
 }
 
 /// The directory of the nodes' directories.
@@ -277,17 +280,17 @@ async fn run_cluster(
     primaries: usize,
     dir: &Path,
     options: &[String],
-    password: Option<String>,
+    access: &Access,
 ) -> Result<(), DevError> {
     let began = clock::monotonic();
     // From the first child on, a signal must end the children in good order.
     let mut signals = Signals::new()?;
     let mut children = Children::default();
     for &port in ports {
-        children.add(Child::start(port, ports, dir, options)?);
+        children.add(Child::start(port, ports, dir, access, options)?);
     }
     let formed = tokio::select! {
-        formed = timeout(FORM_WITHIN, form::form(ports, primaries, password.as_deref())) => match formed {
+        formed = timeout(FORM_WITHIN, form::form(ports, primaries, access)) => match formed {
             Ok(formed) => formed.map_err(DevError::from),
             Err(_) => Err(DevError::TooSlow { dir: dir.to_owned() }),
         },
@@ -301,9 +304,9 @@ async fn run_cluster(
             return Err(error);
         }
     };
-    table::print(&nodes, password.is_some(), dir, clock::monotonic() - began);
-    let start = |port| Child::start(port, ports, dir, options);
-    let ended = stay(&mut children, start, password.as_deref(), &mut signals).await;
+    table::print(&nodes, &access.cli_flags(), dir, clock::monotonic() - began);
+    let start = |port| Child::start(port, ports, dir, access, options);
+    let ended = stay(&mut children, start, access, &mut signals).await;
     children.stop().await?;
     ended
 }
@@ -312,7 +315,7 @@ async fn run_cluster(
 async fn stay(
     children: &mut Children,
     start: impl Fn(u16) -> Result<Child, ChildError>,
-    password: Option<&str>,
+    access: &Access,
     signals: &mut Signals,
 ) -> Result<(), DevError> {
     let mut ended: VecDeque<(u16, Instant)> = VecDeque::new();
@@ -332,8 +335,8 @@ async fn stay(
             () = sleep_until(next.map_or_else(Instant::now, |(_, at)| at)), if next.is_some() => {
                 let Some((port, _)) = ended.pop_front() else { continue };
                 children.add(start(port)?);
-                let password = password.map(str::to_owned);
-                returning.spawn(async move { (port, form::returned(port, password.as_deref()).await) });
+                let access = access.clone();
+                returning.spawn(async move { (port, form::returned(port, &access).await) });
             }
             Some(returned) = returning.join_next() => {
                 // One that ended again meanwhile is reported as such.
@@ -381,7 +384,9 @@ mod tests {
     fn the_options_of_the_nodes_are_read_before_they_start() {
         let read = |options: &[&str]| {
             let options: Vec<_> = options.iter().map(|&word| word.to_owned()).collect();
-            password(&[7001], &std::env::temp_dir(), &options).map_err(|error| error.to_string())
+            Access::new(7001, &std::env::temp_dir(), None, &options)
+                .map(|access| access.password)
+                .map_err(|error| error.to_string())
         };
         assert_eq!(read(&[]), Ok(None));
         assert_eq!(read(&["--requirepass", "foo"]), Ok(Some("foo".to_owned())));

@@ -22,6 +22,8 @@ pub(super) struct Arguments {
     /// The node's password
     #[arg(long, short = 'a')]
     password: Option<String>,
+    #[command(flatten)]
+    tls: nuthatch_tls::Flags,
     /// Apply the plan without asking
     #[arg(long)]
     yes: bool,
@@ -54,10 +56,10 @@ fn confirm(out: &mut impl Write) -> io::Result<bool> {
 }
 
 /// Connects for each call, because the operator may take a long time in between.
-async fn call(arguments: &Arguments, command: &[&str]) -> Result<Frame, nuthatch_client::Error> {
+async fn call(arguments: &Arguments, command: &[&str]) -> Result<Frame, Box<dyn Error>> {
     let mut builder = Client::builder([&arguments.address]).direct().deadline(TIMEOUT).stall_timeout(TIMEOUT);
     if let Some(password) = &arguments.password {
         builder = builder.password(password);
     }
-    builder.connect().await?.command(command).await
+    Ok(builder.tls(arguments.tls.connector()?).connect().await?.command(command).await?)
 }

@@ -97,7 +97,7 @@ fn line(args: Args<'_>, Occasion { time, db, addr }: Occasion) -> Vec<u8> {
     // Writing to a Vec does not fail.
     let _ = write!(line, "+{}.{:06} [{db} ", time.as_secs(), time.subsec_micros());
     let _ = match addr {
-        Some(Address::Tcp(addr)) => write!(line, "{addr}]"),
+        Some(Address::Tcp(addr) | Address::Tls(addr)) => write!(line, "{addr}]"),
         Some(Address::Unix(path)) => write!(line, "unix:{}]", path.display()),
         None => write!(line, "lua]"),
     };

@@ -7,6 +7,7 @@
 //!
 //! In standalone mode none of this runs.
 
+mod admission;
 mod departure;
 mod handle;
 mod migrate;
@@ -45,9 +46,11 @@ use super::shard::Replication;
 use crate::clients::pubsub::Pubsub;
 use crate::effects::feed::Feed;
 use crate::sys::clock;
+use crate::transport::credentials::AuthOptions;
 use crate::transport::outbox::Outbox;
 use crate::transport::peers::{PeerAddress, Peers};
 use crate::transport::secret::{InvalidSecret, Secret};
+use crate::transport::tls::Tls;
 
 /// The cluster port is so far above the port for clients, unless configured.
 pub const CLUSTER_PORT_OFFSET: u16 = 10_000;
@@ -64,6 +67,9 @@ pub struct ControlOptions {
     pub source: Option<IpAddr>,
     /// What every peer must show.
     pub secret: Secret,
+    /// The other credentials.
+    pub(crate) auth: AuthOptions,
+    pub(crate) tls: Arc<Tls>,
     /// Addresses of clients' ports, `host:port`, of nodes to look for a cluster at.
     pub join: Vec<String>,
     /// What may change later.
@@ -129,7 +135,9 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
 
     let runtime =
         Builder::new_multi_thread().worker_threads(1).thread_name("nuthatch-rpc").enable_all().build()?;
-    let peers = Arc::new(Peers::new(options.secret.clone(), options.source));
+    let peers = Arc::new(Peers::new(Arc::clone(&options.tls), options.source));
+    peers.credentials.set_options(AuthOptions { secret: options.secret, ..options.auth });
+    peers.credentials.set_member_key(topology.member_key());
     let (sender, events) = mpsc::sync_channel(EVENTS_MAX);
     let (replication, replication_events) = Replication::new();
     let replication = Arc::new(replication);
@@ -166,7 +174,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let thread = std::thread::Builder::new().name("nuthatch-metadata".to_owned());
     let thread = thread.spawn(move || driver.run(&events))?;
     let held = replication::driver::Held { engine: options.engine, feed: options.feed, gates };
-    let port = ClusterPort { sockets: options.sockets, secret: options.secret }.open(&shared)?;
+    let port = ClusterPort { sockets: options.sockets, tls: options.tls }.open(&shared)?;
     let serve_port = port.serve(Arc::clone(&shared));
     let copies = replication::driver::start(Arc::clone(&shared), held, serve_port, replication_events)?;
     Ok(Control { handle: MetadataHandle { shared }, thread, copies, runtime })
@@ -351,6 +359,8 @@ mod tests {
                     hostname: String::new(),
                 },
                 source: None,
+                auth: AuthOptions::default(),
+                tls: Arc::default(),
                 secret: Secret::new(secret).expect("a valid secret"),
                 join,
                 rules: Rules {

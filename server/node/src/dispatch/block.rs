@@ -51,7 +51,7 @@ impl Batch<'_> {
                 Err(_refused) => self.look_again(),
             }
         }
-        reply.error(&route::while_shut(self.view.as_deref(), &self.thread.node.config, slot).to_string());
+        reply.error(&route::while_shut(self.view.as_deref(), self.redirector(), slot).to_string());
         Flow::Done
     }
 }

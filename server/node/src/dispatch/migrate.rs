@@ -12,8 +12,8 @@ use std::time::Duration;
 use nuthatch_engine::{Engine, Parcel, Refused, Turn};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use nuthatch_tls::{Connector, Stream};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::timeout;
 
 use super::thread::Thread;
@@ -138,14 +138,14 @@ fn port(text: &[u8]) -> Option<u16> {
 
 /// The other server.
 struct Target {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Stream>,
     limit: Duration,
 }
 
 impl Target {
-    async fn connect(order: &Order<'_>) -> Result<Self, Failure> {
+    async fn connect(order: &Order<'_>, tls: Option<Connector>) -> Result<Self, Failure> {
         let port = order.port.ok_or(Failure::Connecting)?;
-        let connecting = timeout(order.limit, TcpStream::connect((order.host.as_str(), port)));
+        let connecting = timeout(order.limit, Stream::connect(&order.host, port, tls.as_ref()));
         let connected = connecting.await.map_err(|_elapsed| Failure::Connecting)?;
         let stream = connected.map_err(|error| Failure::of_connecting(error.kind()))?;
         let mut target = Self { stream: BufReader::new(stream), limit: order.limit };
@@ -169,7 +169,7 @@ impl Target {
             request.extend_from_slice(word);
             request.extend_from_slice(b"\r\n");
         }
-        let writing = timeout(self.limit, self.stream.get_mut().write_all(&request)).await;
+        let writing = timeout(self.limit, self.stream.get_mut().send(&request)).await;
         writing.ok().and_then(Result::ok).ok_or(Failure::Writing)?;
         let mut line = Vec::new();
         let mut limited = (&mut self.stream).take(LINE_MAX);
@@ -223,7 +223,7 @@ async fn move_key(
         };
         let connected = match target {
             Some(connected) => connected,
-            None => target.insert(Target::connect(order).await?),
+            None => target.insert(Target::connect(order, thread.node.tls.cluster_connector()).await?),
         };
         send(thread, connected, key, parcel, replace).await?;
         if order.copy {

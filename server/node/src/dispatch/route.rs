@@ -4,14 +4,22 @@
 //! `nuthatch_cluster` says where that slot belongs.
 
 use nuthatch_cluster::routing::{Access, Route, route};
-use nuthatch_config::Config;
 use nuthatch_proto::command_table::{CommandSpec, Flags, keys};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
+use super::Batch;
 use crate::cluster::metadata::shared::View;
+use crate::state::redirect::Redirector;
 use crate::state::session::Session;
+
+impl Batch<'_> {
+    #[inline]
+    pub(super) fn redirector(&self) -> Redirector<'_> {
+        Redirector { config: &self.thread.node.config, session: self.session }
+    }
+}
 
 /// What the command asks of its slot.
 #[inline]
@@ -27,7 +35,7 @@ pub(crate) fn access(spec: &CommandSpec, session: &Session) -> Access {
 #[inline]
 pub(crate) fn check(
     view: &View,
-    config: &Config,
+    redirector: Redirector<'_>,
     spec: &CommandSpec,
     args: Args<'_>,
     slot: Slot,
@@ -44,12 +52,17 @@ pub(crate) fn check(
             Placement::Several => return Err(Redirect::CrossSlot),
         }
     }
-    check_slot(view, config, slot, access)
+    check_slot(view, redirector, slot, access)
 }
 
 /// Whether the slot is served here.
 #[inline]
-pub(super) fn check_slot(view: &View, config: &Config, slot: Slot, access: Access) -> Result<(), Redirect> {
+pub(super) fn check_slot(
+    view: &View,
+    redirector: Redirector<'_>,
+    slot: Slot,
+    access: Access,
+) -> Result<(), Redirect> {
     if view.served.has(slot) {
         return Ok(());
     }
@@ -64,7 +77,7 @@ pub(super) fn check_slot(view: &View, config: &Config, slot: Slot, access: Acces
     match route(&view.topology, &view.standing, slot, access) {
         Route::Serve => Ok(()),
         refused @ (Route::Moved { .. } | Route::SlotNotServed | Route::ClusterDown) => {
-            refused.refusal_with(config.settings().cluster.endpoint_type).map_or(Ok(()), Err)
+            redirector.refusal(&view.topology, refused).map_or(Ok(()), Err)
         }
     }
 }
@@ -72,8 +85,8 @@ pub(super) fn check_slot(view: &View, config: &Config, slot: Slot, access: Acces
 /// What is said while the slot's gate is shut and the topology does not say so yet, or any more. A replica has a primary to send to,
 /// where commands wait for that moment.
 #[cold]
-pub(super) fn while_shut(view: Option<&View>, config: &Config, slot: Slot) -> Redirect {
-    view.and_then(|view| check_slot(view, config, slot, Access::default()).err())
+pub(super) fn while_shut(view: Option<&View>, redirector: Redirector<'_>, slot: Slot) -> Redirect {
+    view.and_then(|view| check_slot(view, redirector, slot, Access::default()).err())
         .unwrap_or(Redirect::TryAgain)
 }
 

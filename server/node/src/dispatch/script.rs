@@ -137,7 +137,7 @@ impl Batch<'_> {
             }
         }
         let redirect = first_slot(spec, args)
-            .map(|slot| route::while_shut(self.view.as_deref(), &self.thread.node.config, slot));
+            .map(|slot| route::while_shut(self.view.as_deref(), self.redirector(), slot));
         reply.error(&redirect.unwrap_or(Redirect::TryAgain).to_string());
         Flow::Done
     }
@@ -412,7 +412,7 @@ impl Commands<'_, '_, '_> {
             readonly: self.batch.session.readonly,
             asking: self.asking,
         };
-        if route::check(view, &self.batch.thread.node.config, spec, args, slot, access).is_err() {
+        if route::check(view, self.batch.redirector(), spec, args, slot, access).is_err() {
             return Err(NOT_LOCAL);
         }
         if !self.crosses && *self.slot.get_or_insert(slot) != slot {

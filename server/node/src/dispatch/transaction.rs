@@ -122,7 +122,7 @@ impl Batch<'_> {
         let Some(view) = &self.view else { return Ok(()) };
         let access = route::access(spec, self.session);
         self.session.asking = false;
-        route::check(view, &self.thread.node.config, spec, args, slot, access)
+        route::check(view, self.redirector(), spec, args, slot, access)
     }
 
     /// Whether the keys of a command that the node runs itself are served elsewhere, which is the reply then.
@@ -220,8 +220,7 @@ impl Batch<'_> {
             }
         }
         reply.error(
-            &route::while_shut(self.view.as_deref(), &self.thread.node.config, Slot::of_key(args.at(1)))
-                .to_string(),
+            &route::while_shut(self.view.as_deref(), self.redirector(), Slot::of_key(args.at(1))).to_string(),
         );
         Flow::Done
     }
@@ -303,11 +302,8 @@ impl Batch<'_> {
                         Err(refused) if self.is_leaving(refused.slot) => Ok(Flow::Defer(Deferral::Paused)),
                         Err(refused) => {
                             self.look_again();
-                            done = Err(route::while_shut(
-                                self.view.as_deref(),
-                                &self.thread.node.config,
-                                refused.slot,
-                            ));
+                            done =
+                                Err(route::while_shut(self.view.as_deref(), self.redirector(), refused.slot));
                             continue;
                         }
                     }
@@ -328,7 +324,7 @@ impl Batch<'_> {
             readonly: self.session.readonly,
             asking: mem::take(&mut self.session.asking),
         };
-        super::route::check_slot(view, &self.thread.node.config, slot, access)
+        super::route::check_slot(view, self.redirector(), slot, access)
     }
 
     /// Begins the reply of EXEC. From here on each command decides whether what it writes is sent (`CLIENT REPLY`).

@@ -48,6 +48,7 @@ struct Connection<'a> {
 
 /// Serves the connection until either side closes it.
 pub(crate) async fn run(stream: Accepted, thread: &Thread) {
+    let Ok(stream) = Stream::open(stream, &thread.node.tls).await else { return };
     let Ok(mut connection) = Connection::new(stream, thread) else { return };
     let client = connection.session.client.clone();
     let _ = connection.serve().await;
@@ -60,8 +61,7 @@ pub(crate) async fn run(stream: Accepted, thread: &Thread) {
 }
 
 impl<'a> Connection<'a> {
-    fn new(stream: Accepted, thread: &'a Thread) -> io::Result<Self> {
-        let stream = Stream::register(stream)?;
+    fn new(stream: Stream, thread: &'a Thread) -> io::Result<Self> {
         let (addr, laddr) = stream.addresses()?;
         let client = thread.node.clients.register(addr, laddr, stream.as_raw_fd(), clock::now());
         let open = thread.node.config.settings().requirepass.is_none();

@@ -7,24 +7,30 @@
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nuthatch_config::Config;
 use nuthatch_config::Settings;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpListener;
 use tokio::net::UnixListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 
 use super::io_thread::IoThread;
 use crate::sys::clock;
 use crate::telemetry::Telemetry;
 use crate::transport::stream::Accepted;
+use crate::transport::tls::Tls;
 
 /// How long to wait when the system has no descriptor left for another connection.
 const BACK_OFF: Duration = Duration::from_millis(100);
 
 /// How long to keep silent about it after that was said.
 const SAY_AGAIN: Duration = Duration::from_secs(60);
+
+/// How many refused TLS clients may be in the handshake that their error needs. Further ones are just closed.
+const TLS_REFUSALS_MAX: usize = 4;
 
 const TOO_MANY: &str = "-ERR max number of clients reached\r\n";
 
@@ -45,6 +51,7 @@ const UNPROTECTED: &str = "-DENIED This node is configured with an unsupported s
 /// A socket that clients connect to.
 pub(crate) enum Listener {
     Tcp(TcpListener),
+    Tls(TcpListener),
     Unix(UnixListener),
 }
 
@@ -55,6 +62,10 @@ impl Listener {
                 let (stream, peer) = listener.accept().await?;
                 Ok((Accepted::Tcp(stream.into_std()?), peer.ip()))
             }
+            Self::Tls(listener) => {
+                let (stream, peer) = listener.accept().await?;
+                Ok((Accepted::Tls(stream.into_std()?), peer.ip()))
+            }
             Self::Unix(listener) => {
                 let (stream, _) = listener.accept().await?;
                 Ok((Accepted::Unix(stream.into_std()?), Ipv4Addr::LOCALHOST.into()))
@@ -64,11 +75,22 @@ impl Listener {
 }
 
 /// Accepts until the socket is shut or the task dropped.
-pub(crate) async fn accept(listener: Listener, config: &Config, telemetry: &Telemetry, threads: &[IoThread]) {
+pub(crate) async fn accept(
+    listener: Listener,
+    tls: &Arc<Tls>,
+    config: &Config,
+    telemetry: &Telemetry,
+    threads: &[IoThread],
+) {
+    let mut refusals = JoinSet::new();
     let mut said: Option<Instant> = None;
     loop {
         match listener.accept().await {
-            Ok((stream, peer)) => admit(stream, peer, config, telemetry, threads),
+            Ok((stream, peer)) => {
+                if let Some((stream, error)) = admit(stream, peer, config, telemetry, threads) {
+                    refuse(stream, error, tls, &mut refusals);
+                }
+            }
             // It was shut: the node listens elsewhere.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return,
             Err(error) => {
@@ -83,7 +105,14 @@ pub(crate) async fn accept(listener: Listener, config: &Config, telemetry: &Tele
     }
 }
 
-fn admit(stream: Accepted, peer: IpAddr, config: &Config, telemetry: &Telemetry, threads: &[IoThread]) {
+/// Hands the connection to a thread, or returns it with the error to refuse it with.
+fn admit(
+    stream: Accepted,
+    peer: IpAddr,
+    config: &Config,
+    telemetry: &Telemetry,
+    threads: &[IoThread],
+) -> Option<(Accepted, &'static str)> {
     let settings = config.settings();
     let refusal = if let Some(refusal) = denial(&settings, peer) {
         Some(refusal)
@@ -94,18 +123,31 @@ fn admit(stream: Accepted, peer: IpAddr, config: &Config, telemetry: &Telemetry,
     };
     if let Some(refusal) = refusal {
         telemetry.connection_rejected();
-        // As much as the socket takes at once; the client is not waited for.
-        let _ = match stream {
-            Accepted::Tcp(mut stream) => stream.write(refusal.as_bytes()),
-            Accepted::Unix(mut stream) => stream.write(refusal.as_bytes()),
-        };
-        return;
+        return Some((stream, refusal));
     }
     telemetry.connection_received();
     if prepare(&stream, settings.tcp_keepalive).is_ok()
         && let Some(thread) = threads.iter().min_by_key(|thread| thread.load())
     {
         thread.adopt(stream);
+    }
+    None
+}
+
+/// Writes as much of the error as the socket takes at once.
+fn refuse(stream: Accepted, error: &'static str, tls: &Arc<Tls>, refusals: &mut JoinSet<io::Result<usize>>) {
+    while refusals.try_join_next().is_some() {}
+    match stream {
+        Accepted::Tcp(mut stream) => _ = stream.write(error.as_bytes()),
+        Accepted::Unix(mut stream) => _ = stream.write(error.as_bytes()),
+        Accepted::Tls(_) if refusals.len() >= TLS_REFUSALS_MAX => {}
+        Accepted::Tls(stream) => {
+            let tls = Arc::clone(tls);
+            refusals.spawn(async move {
+                stream.set_nodelay(true)?;
+                tls.accept_client(TcpStream::from_std(stream)?).await?.try_write(error.as_bytes())
+            });
+        }
     }
 }
 
@@ -121,7 +163,7 @@ fn denial(settings: &Settings, peer: IpAddr) -> Option<&'static str> {
 }
 
 fn prepare(stream: &Accepted, keepalive: u32) -> io::Result<()> {
-    let Accepted::Tcp(stream) = stream else { return Ok(()) };
+    let (Accepted::Tcp(stream) | Accepted::Tls(stream)) = stream else { return Ok(()) };
     stream.set_nodelay(true)?;
     if keepalive > 0 {
         let idle = Duration::from_secs(keepalive.into());

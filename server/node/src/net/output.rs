@@ -35,7 +35,7 @@ impl Output {
     /// client is gone.
     /// Nothing may be kept from before.
     #[inline]
-    pub(crate) fn send(&mut self, stream: &Stream, replies: &mut Vec<u8>) -> io::Result<()> {
+    pub(crate) fn send(&mut self, stream: &mut Stream, replies: &mut Vec<u8>) -> io::Result<()> {
         let sent = match stream.try_write(replies) {
             Ok(sent) => sent,
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
@@ -65,7 +65,7 @@ impl Output {
     }
 
     /// Ready when the socket has taken some of what is kept.
-    pub(crate) fn poll_write(&mut self, stream: &Stream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_write(&mut self, stream: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.sent += loop {
             ready!(stream.poll_write_ready(cx))?;
             match stream.try_write(&self.kept[self.sent..]) {
@@ -92,14 +92,14 @@ mod tests {
         let address = listener.local_addr().expect("an address");
         let peer = TcpStream::connect(address).await.expect("a connection");
         let (stream, _) = listener.accept().await.expect("the other end");
-        let stream = Stream::Tcp(stream);
+        let mut stream = Stream::Tcp(stream);
         drop(peer);
         let (mut output, mut replies) = (Output::default(), Vec::new());
         // The first bytes are refused by the other side, and the next by this one.
         loop {
             replies.extend_from_slice(b"+OK\r\n");
             std::future::poll_fn(|cx| stream.poll_write_ready(cx)).await.expect("a socket");
-            if output.send(&stream, &mut replies).is_err() {
+            if output.send(&mut stream, &mut replies).is_err() {
                 break;
             }
         }

@@ -128,12 +128,12 @@ impl<'a> Socket<'a> {
             replies.clear();
             return Err(self.disconnect(Limit::OutputBuffer));
         }
-        Ok(self.output.send(&self.stream, replies)?)
+        Ok(self.output.send(&mut self.stream, replies)?)
     }
 
     #[inline]
     pub(super) fn is_flushed(&self) -> bool {
-        self.output.is_empty()
+        self.output.is_empty() && !self.stream.has_unsent()
     }
 
     /// Waits until the client has taken its replies. As long as it takes some it is not idle.
@@ -145,7 +145,7 @@ impl<'a> Socket<'a> {
         }
         self.client.end_if_over_limit();
         while !self.is_flushed() {
-            self.wait_with(OnEof::Continue, |socket, cx| socket.output.poll_write(&socket.stream, cx))
+            self.wait_with(OnEof::Continue, |socket, cx| socket.output.poll_write(&mut socket.stream, cx))
                 .await??;
             self.client.set_active(clock::now());
         }

@@ -10,7 +10,8 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use nuthatch_tls::{Connector, Stream};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -95,7 +96,7 @@ impl Duty {
 pub(super) struct Wire<'r> {
     runtime: &'r Runtime,
     duty: Duty,
-    stream: TcpStream,
+    stream: Stream,
     /// What was read; used up to `start`.
     input: Vec<u8>,
     start: usize,
@@ -107,15 +108,11 @@ impl<'r> Wire<'r> {
         runtime: &'r Runtime,
         mut duty: Duty,
         primary: &Primary,
+        tls: Option<&Connector>,
         patience: Duration,
     ) -> Result<Self, Broken> {
-        let address = (primary.host.as_str(), primary.port);
-        let connecting = async {
-            let stream = timeout(patience, TcpStream::connect(address)).await;
-            let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-            stream.set_nodelay(true)?;
-            Ok::<_, io::Error>(stream)
-        };
+        let connecting =
+            async { timeout(patience, Stream::connect(&primary.host, primary.port, tls)).await? };
         let stream = duty.during(runtime, connecting)??;
         Ok(Self { runtime, duty, stream, input: Vec::new(), start: 0 })
     }
@@ -133,13 +130,13 @@ impl<'r> Wire<'r> {
 
     /// The primary's and our address.
     pub(super) fn stream(&self) -> &TcpStream {
-        &self.stream
+        self.stream.socket()
     }
 
     /// Sends bytes, of which the primary may take some time.
     pub(super) fn send(&mut self, bytes: &[u8], patience: Duration) -> Result<(), Broken> {
         let Self { runtime, duty, stream, .. } = self;
-        let sent = duty.during(runtime, async { timeout(patience, stream.write_all(bytes)).await })?;
+        let sent = duty.during(runtime, async { timeout(patience, stream.send(bytes)).await })?;
         Ok(sent.map_err(|_| Broken::Silent(patience))??)
     }
 

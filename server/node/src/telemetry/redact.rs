@@ -6,11 +6,12 @@
 use nuthatch_proto::resp::Args;
 
 /// The options whose values are secrets.
-const SECRET_OPTIONS: [&str; 6] = [
+const SECRET_OPTIONS: [&str; 7] = [
     "requirepass",
     "masterauth",
     "masteruser",
     "cluster-secret",
+    "cluster-secret-alternate",
     "tls-key-file-pass",
     "tls-client-key-file-pass",
 ];

@@ -15,10 +15,9 @@ use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use nuthatch_proto::framing::{self, Laden};
+use nuthatch_tls::Stream;
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadHalf, WriteHalf};
 
 use super::callers::Caller;
 use super::incoming::{Incoming, Place};
@@ -46,7 +45,7 @@ const UNSENT_MAX: u32 = 256 * 1024;
 
 /// What comes.
 #[derive(Debug)]
-pub(crate) struct Reader<R = OwnedReadHalf> {
+pub(crate) struct Reader<R = ReadHalf<Stream>> {
     source: R,
     come: BytesMut,
     /// How long a message may be.
@@ -55,11 +54,13 @@ pub(crate) struct Reader<R = OwnedReadHalf> {
 
 /// What goes.
 #[derive(Debug)]
-pub(crate) struct Writer<W = OwnedWriteHalf> {
+pub(crate) struct Writer<W = WriteHalf<Stream>> {
     sink: W,
     /// What is to go first, and then the load of the last message in it.
     waiting: BytesMut,
     load: Bytes,
+    /// TLS may hold bytes that it has reported as written.
+    needs_flush: bool,
 }
 
 /// A replica's connection to this node, which holds its place among those that others have opened.
@@ -86,16 +87,16 @@ impl Line {
 }
 
 /// Begins a connection to a primary.
-pub(super) fn begin(stream: TcpStream) -> (Reader, Writer) {
+pub(super) fn begin(stream: Stream) -> (Reader, Writer) {
     let (source, mut writer) = split(stream);
     writer.waiting.extend_from_slice(PREFACE);
     (Reader { source, come: BytesMut::new(), most: TOLD_MAX }, writer)
 }
 
-fn split(stream: TcpStream) -> (OwnedReadHalf, Writer) {
+fn split(stream: Stream) -> (ReadHalf<Stream>, Writer) {
     // Where the system refuses that, pings are later.
-    let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_MAX);
-    let (source, sink) = stream.into_split();
+    let _ = SockRef::from(stream.socket()).set_tcp_notsent_lowat(UNSENT_MAX);
+    let (source, sink) = tokio::io::split(stream);
     (source, Writer::new(sink))
 }
 
@@ -131,12 +132,12 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 
 impl<W: AsyncWrite + Unpin> Writer<W> {
     fn new(sink: W) -> Self {
-        Self { sink, waiting: BytesMut::new(), load: Bytes::new() }
+        Self { sink, waiting: BytesMut::new(), load: Bytes::new(), needs_flush: false }
     }
 
     /// Whether all is on its way.
     pub(crate) fn is_clear(&self) -> bool {
-        !self.waiting.has_remaining() && !self.load.has_remaining()
+        !self.waiting.has_remaining() && !self.load.has_remaining() && !self.needs_flush
     }
 
     /// Puts a message behind the others, of which none has a load that waits.
@@ -165,7 +166,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     }
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.is_clear() {
+        while self.waiting.has_remaining() || self.load.has_remaining() {
+            self.needs_flush = true;
             let parts = [IoSlice::new(&self.waiting), IoSlice::new(&self.load)];
             let mut written = ready!(Pin::new(&mut self.sink).poll_write_vectored(cx, &parts))?;
             if written == 0 {
@@ -178,6 +180,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         }
         // Not to keep what it was a part of.
         self.load = Bytes::new();
+        ready!(Pin::new(&mut self.sink).poll_flush(cx))?;
+        self.needs_flush = false;
         Poll::Ready(Ok(()))
     }
 }

@@ -11,16 +11,18 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use nuthatch_tls::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt};
 use tonic::transport::server::Connected;
 
 use super::announced::{HEAD_MAX, Purpose, purpose};
 use super::callers::{Caller, Callers};
+use super::tls::Tls;
 use crate::sys::clock;
 
 /// Each member of the largest cluster may have one, and one that it has not closed yet; beside them the few replicas have room.
@@ -29,16 +31,8 @@ const CONNECTIONS_MAX: usize = 2048;
 /// How long to wait after a failed accept.
 const BACK_OFF: Duration = Duration::from_millis(100);
 
-/// How long the first bytes of a connection may take to come.
+/// How long the TLS handshake and the first bytes of a connection may take.
 const HEAD_DEADLINE: Duration = Duration::from_secs(5);
-
-/// A connection that no runtime has yet.
-#[derive(Debug)]
-struct Accepted {
-    stream: std::net::TcpStream,
-    head: Bytes,
-    place: Place,
-}
 
 /// One among the connections that others have opened, while it lasts.
 #[derive(Debug)]
@@ -49,14 +43,14 @@ pub(crate) struct Place {
 
 /// The connections that are for one purpose.
 #[derive(Debug)]
-pub(crate) struct Connections(mpsc::Receiver<Accepted>);
+pub(crate) struct Connections(mpsc::Receiver<Incoming>);
 
 /// A connection that holds its place.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     /// What has been read of it.
     head: Bytes,
-    stream: TcpStream,
+    stream: Stream,
     place: Place,
 }
 
@@ -69,12 +63,18 @@ pub(crate) struct Sorted {
 }
 
 /// The connections that these sockets accept. To be called within a runtime.
-pub(crate) fn accept(sockets: Vec<TcpListener>, callers: &Arc<Callers>) -> Sorted {
+pub(crate) fn accept(sockets: Vec<TcpListener>, callers: &Arc<Callers>, tls: &Arc<Tls>) -> Sorted {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let [(calls, for_calls), (data, for_data), (copies, for_copies)] = [(); 3].map(|()| mpsc::channel(1));
     let ways = Ways { calls, data, copies };
     for socket in sockets {
-        tokio::spawn(accept_at(socket, Arc::clone(&places), Arc::clone(callers), ways.clone()));
+        tokio::spawn(accept_at(
+            socket,
+            Arc::clone(&places),
+            Arc::clone(callers),
+            Arc::clone(tls),
+            ways.clone(),
+        ));
     }
     Sorted { calls: Connections(for_calls), data: Connections(for_data), copies: Connections(for_copies) }
 }
@@ -82,12 +82,18 @@ pub(crate) fn accept(sockets: Vec<TcpListener>, callers: &Arc<Callers>) -> Sorte
 /// To those who serve connections.
 #[derive(Debug, Clone)]
 struct Ways {
-    calls: mpsc::Sender<Accepted>,
-    data: mpsc::Sender<Accepted>,
-    copies: mpsc::Sender<Accepted>,
+    calls: mpsc::Sender<Incoming>,
+    data: mpsc::Sender<Incoming>,
+    copies: mpsc::Sender<Incoming>,
 }
 
-async fn accept_at(socket: TcpListener, places: Arc<Semaphore>, callers: Arc<Callers>, ways: Ways) {
+async fn accept_at(
+    socket: TcpListener,
+    places: Arc<Semaphore>,
+    callers: Arc<Callers>,
+    tls: Arc<Tls>,
+    ways: Ways,
+) {
     while !ways.calls.is_closed() {
         let stream = match socket.accept().await {
             Ok((stream, _)) => stream,
@@ -101,16 +107,19 @@ async fn accept_at(socket: TcpListener, places: Arc<Semaphore>, callers: Arc<Cal
         // Raft's messages are small and waited for. Where the option is refused, they are only later.
         let _ = stream.set_nodelay(true);
         let caller = callers.enter(clock::now(), stream.local_addr().ok(), stream.peer_addr().ok());
-        tokio::spawn(sort(stream, Place { caller, _held: held }, ways.clone()));
+        tokio::spawn(sort(stream, Place { caller, _held: held }, Arc::clone(&tls), ways.clone()));
     }
 }
 
 /// Hands a connection to who serves its kind, when it has said which that is.
-async fn sort(mut stream: TcpStream, place: Place, ways: Ways) {
+async fn sort(socket: TcpStream, place: Place, tls: Arc<Tls>, ways: Ways) {
+    let opening = async {
+        let mut stream = tls.accept_peer(socket).await?;
+        let (purpose, head) = read_head(&mut stream).await?;
+        io::Result::Ok((purpose, Incoming { head, stream, place }))
+    };
     // Whoever says nothing, or goes, is of no kind.
-    let Ok(Ok((purpose, head))) = timeout(HEAD_DEADLINE, read_head(&mut stream)).await else { return };
-    let Ok(stream) = stream.into_std() else { return };
-    let accepted = Accepted { stream, head, place };
+    let Ok(Ok((purpose, accepted))) = timeout(HEAD_DEADLINE, opening).await else { return };
     let way = match purpose {
         Purpose::Calls => ways.calls,
         Purpose::Data => ways.data,
@@ -120,7 +129,7 @@ async fn sort(mut stream: TcpStream, place: Place, ways: Ways) {
     let _ = way.send(accepted).await;
 }
 
-async fn read_head(stream: &mut TcpStream) -> io::Result<(Purpose, Bytes)> {
+async fn read_head(stream: &mut Stream) -> io::Result<(Purpose, Bytes)> {
     let mut head = BytesMut::with_capacity(HEAD_MAX);
     loop {
         if stream.read_buf(&mut head).await? == 0 {
@@ -134,17 +143,15 @@ async fn read_head(stream: &mut TcpStream) -> io::Result<(Purpose, Bytes)> {
 
 impl Connections {
     /// What the runtime that this is polled in is to serve.
-    pub(crate) fn served(self) -> impl Stream<Item = io::Result<Incoming>> {
-        ReceiverStream::new(self.0).map(|accepted| {
-            let Accepted { stream, head, place } = accepted;
-            Ok(Incoming { head, stream: TcpStream::from_std(stream)?, place })
-        })
+    pub(crate) fn served(self) -> impl tokio_stream::Stream<Item = io::Result<Incoming>> {
+        ReceiverStream::new(self.0)
+            .map(|incoming| Ok(Incoming { stream: incoming.stream.move_to_current_runtime()?, ..incoming }))
     }
 }
 
 impl Incoming {
     /// What has been read of it, the rest, and what it holds.
-    pub(crate) fn into_parts(self) -> (Bytes, TcpStream, Place) {
+    pub(crate) fn into_parts(self) -> (Bytes, Stream, Place) {
         (self.head, self.stream, self.place)
     }
 }

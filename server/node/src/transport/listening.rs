@@ -1,4 +1,4 @@
-//! Where the node listens for clients, and how it comes to listen elsewhere while it runs: CONFIG SET of `port` and `bind`.
+//! Where the node listens for clients, and how it comes to listen elsewhere while it runs: CONFIG SET of a port or `bind`.
 //!
 //! Who changes them opens the new sockets, and so hears at once what does not work; the main thread then accepts from these.
 //! Two sockets cannot listen on one port at addresses that overlap, so with the same port the old ones are shut first, and
@@ -16,77 +16,100 @@ use tokio::sync::Notify;
 
 use super::bind;
 
+const PORT_REFUSED: &str = "Unable to listen on this port. Check server logs.";
+
+/// The sockets of `port` and of `tls-port`.
+#[derive(Debug, Default)]
+pub(crate) struct Sockets {
+    pub(crate) plain: Vec<TcpListener>,
+    pub(crate) tls: Vec<TcpListener>,
+}
+
+impl Sockets {
+    fn open(settings: &Settings) -> Option<Self> {
+        let listen = |port| match port {
+            0 => Some(Vec::new()),
+            _ => bind::listen(settings, port)
+                .inspect_err(
+                    |(address, error)| tracing::warn!(%address, %error, "Cannot listen on the address"),
+                )
+                .ok()
+                .filter(|sockets| !sockets.is_empty()),
+        };
+        Some(Self { plain: listen(settings.port)?, tls: listen(settings.tls.port)? })
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &TcpListener> {
+        self.plain.iter().chain(&self.tls)
+    }
+
+    /// Nobody can connect there from now on.
+    fn shut(&self) {
+        for socket in self.iter() {
+            // One that is shut already does not listen either.
+            let _ = SockRef::from(socket).shutdown(Shutdown::Both);
+        }
+    }
+
+    fn try_clone(&self) -> io::Result<Self> {
+        let copies =
+            |sockets: &[TcpListener]| sockets.iter().map(TcpListener::try_clone).collect::<io::Result<_>>();
+        Ok(Self { plain: copies(&self.plain)?, tls: copies(&self.tls)? })
+    }
+}
+
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Listening {
     /// Copies of the sockets that clients are accepted from.
-    open: Mutex<Vec<TcpListener>>,
+    open: Mutex<Sockets>,
     moved: Notify,
 }
 
 impl Listening {
     /// Clients are accepted from these sockets.
-    pub(crate) fn set(&self, sockets: &[TcpListener]) -> io::Result<()> {
-        *self.open.lock() = copies(sockets)?;
+    pub(crate) fn set(&self, sockets: &Sockets) -> io::Result<()> {
+        *self.open.lock() = sockets.try_clone()?;
         Ok(())
     }
 
     /// Listens where the new settings say, or goes on where the old ones do.
     pub(crate) fn move_to(&self, old: &Settings, new: &Settings) -> Result<(), SetError> {
-        let (name, reason) = match old.port == new.port {
-            true => ("bind", "Failed to bind to specified addresses."),
-            false => ("port", "Unable to listen on this port. Check server logs."),
+        let (name, reason) = match (old.port == new.port, old.tls.port == new.tls.port) {
+            (true, true) => ("bind", "Failed to bind to specified addresses."),
+            (true, false) => ("tls-port", PORT_REFUSED),
+            (false, _) => ("port", PORT_REFUSED),
         };
         let refused = |reason: &str| SetError::Refused { name: name.to_owned(), reason: reason.to_owned() };
-        if new.port == 0 {
+        if new.port == 0 && new.tls.port == 0 {
             return Err(refused("port 0 is only allowed at startup"));
         }
         let mut open = self.open.lock();
-        if old.port == new.port {
-            shut(&open);
+        let keeps_a_port = [old.port, old.tls.port]
+            .iter()
+            .any(|&port| port != 0 && [new.port, new.tls.port].contains(&port));
+        if keeps_a_port {
+            open.shut();
         }
-        let opened = bind::listen(new, new.port).map_err(|(address, error)| {
-            tracing::warn!(%address, %error, "Cannot listen on the new address");
-        });
-        let moved = match opened {
-            Ok(sockets) if !sockets.is_empty() => Ok(sockets),
-            Ok(_) | Err(()) => Err(refused(reason)),
+        let Some(sockets) = Sockets::open(new) else {
+            if keeps_a_port {
+                *open = Sockets::open(old).unwrap_or_else(|| {
+                    tracing::error!("Not accepting new clients: cannot listen on the previous address again");
+                    Sockets::default()
+                });
+                self.moved.notify_one();
+            }
+            return Err(refused(reason));
         };
-        match moved {
-            Ok(sockets) => {
-                shut(&open);
-                *open = sockets;
-            }
-            Err(refused) => {
-                if old.port == new.port {
-                    *open = bind::listen(old, old.port).unwrap_or_else(|(address, error)| {
-                        tracing::error!(%address, %error, "Not accepting new clients: cannot listen on the previous address again");
-                        Vec::new()
-                    });
-                    self.moved.notify_one();
-                }
-                return Err(refused);
-            }
-        }
+        open.shut();
+        *open = sockets;
         self.moved.notify_one();
         Ok(())
     }
 
     /// Waits until the node listens elsewhere: the new sockets.
-    pub(crate) async fn moved(&self) -> io::Result<Vec<TcpListener>> {
+    pub(crate) async fn moved(&self) -> io::Result<Sockets> {
         self.moved.notified().await;
-        copies(&self.open.lock())
+        self.open.lock().try_clone()
     }
-}
-
-/// Nobody can connect there from now on.
-fn shut(sockets: &[TcpListener]) {
-    for socket in sockets {
-        // One that is shut already does not listen either.
-        let _ = SockRef::from(socket).shutdown(Shutdown::Both);
-    }
-}
-
-fn copies(sockets: &[TcpListener]) -> io::Result<Vec<TcpListener>> {
-    sockets.iter().map(TcpListener::try_clone).collect()
 }

@@ -279,7 +279,7 @@ mod tests {
     #[tokio::test]
     async fn what_cannot_be_delivered_is_reported() {
         let heard = Arc::new(Heard::default());
-        let peers = Arc::new(Peers::new(super::super::secret::Secret::default(), None));
+        let peers = Arc::new(Peers::new(Arc::default(), None));
         let mut outbox = Outbox::new(Handle::current(), peers, Arc::clone(&heard) as Arc<dyn Reports>);
         outbox.send(RaftMessage { kind: RaftMessageKind::Snapshot.into(), ..message(1) });
         while heard.0.lock().len() < 2 {
@@ -291,7 +291,7 @@ mod tests {
     #[tokio::test]
     async fn what_waits_for_a_member_that_is_removed_is_sent() {
         let heard = Arc::new(Heard::default());
-        let peers = Arc::new(Peers::new(super::super::secret::Secret::default(), None));
+        let peers = Arc::new(Peers::new(Arc::default(), None));
         let mut outbox = Outbox::new(Handle::current(), peers, Arc::clone(&heard) as Arc<dyn Reports>);
         outbox.send(message(1));
         outbox.retain(|_| false);
@@ -309,7 +309,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = PeerAddress::new("127.0.0.1", listener.local_addr().expect("it is bound").port());
         let heard = Arc::new(Heard(Mutex::default(), Notify::new(), Some(address)));
-        let peers = Arc::new(Peers::new(super::super::secret::Secret::default(), None));
+        let peers = Arc::new(Peers::new(Arc::default(), None));
         let mut outbox = Outbox::new(Handle::current(), peers, Arc::clone(&heard) as Arc<dyn Reports>);
         let hang_up = async { while listener.accept().await.is_ok() {} };
         let send_twice = async {

@@ -11,22 +11,24 @@ use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use hyper_util::rt::TokioIo;
 use nuthatch_cluster::topology::Address;
 use nuthatch_proto::rpc::NodeAddress;
 use nuthatch_proto::rpc::cluster_client::ClusterClient;
 use parking_lot::Mutex;
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::timeout;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Response, Status};
 
+use super::credentials::Credentials;
+use super::dial::Dialer;
 use super::direct::{self, Reader, Writer};
-use super::secret::{Secret, Show};
+use super::tls::Tls;
 
 /// The largest message that is read: the topology of the largest cluster is far below, a batch of Raft messages too.
 pub(crate) const MESSAGE_MAX: usize = 16 * 1024 * 1024;
@@ -40,14 +42,11 @@ const BULK_FRAME: u32 = 1024 * 1024;
 /// More than a cluster has members.
 const CONNECTIONS_MAX: usize = 2048;
 
-/// On a network where a node takes longer to accept, Raft would not work either.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// How often a connection with a call under way is checked, and how long its answer may take.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
 /// The stub that all calls go through.
-pub(crate) type Client = ClusterClient<InterceptedService<Channel, Show>>;
+pub(crate) type Client = ClusterClient<InterceptedService<Channel, Credentials>>;
 
 /// The node-to-node address of some node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -129,6 +128,11 @@ impl CallError {
         }
     }
 
+    /// Whether the peer's password or protected mode keeps this node out.
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self, Self::Status { status, .. } if status.code() == tonic::Code::PermissionDenied)
+    }
+
     /// Whether the peer demands another cluster secret.
     pub(crate) fn is_unauthenticated(&self) -> bool {
         matches!(self, Self::Status { status, .. } if status.code() == tonic::Code::Unauthenticated)
@@ -147,23 +151,17 @@ fn reason(status: &Status) -> String {
     innermost.unwrap_or_else(|| status.message().to_owned())
 }
 
-fn endpoint(address: &PeerAddress, source: Option<IpAddr>) -> Result<Endpoint, CallError> {
+fn endpoint(address: &PeerAddress) -> Result<Endpoint, CallError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     let endpoint = endpoint.map_err(|_| CallError::Address(address.clone()))?;
-    Ok(endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
-        .local_address(source)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(2 * KEEPALIVE))
+    Ok(endpoint.http2_keep_alive_interval(KEEPALIVE).keep_alive_timeout(2 * KEEPALIVE))
 }
 
 /// The connections of this node to others.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    secret: Secret,
-    /// The address that they come from; none: the system chooses.
-    source: Option<IpAddr>,
+    pub(crate) credentials: Credentials,
+    dialer: Dialer,
     channels: Mutex<Channels>,
     /// To where slots move.
     bulk: Mutex<Option<(PeerAddress, Channel)>>,
@@ -176,8 +174,13 @@ struct Channels {
 }
 
 impl Peers {
-    pub(crate) fn new(secret: Secret, source: Option<IpAddr>) -> Self {
-        Self { secret, source, channels: Mutex::default(), bulk: Mutex::default() }
+    pub(crate) fn new(tls: Arc<Tls>, source: Option<IpAddr>) -> Self {
+        Self {
+            credentials: Credentials::default(),
+            dialer: Dialer { source, tls },
+            channels: Mutex::default(),
+            bulk: Mutex::default(),
+        }
     }
 
     /// A stub for that address. It connects with the first call; must be asked for within a tokio runtime.
@@ -192,11 +195,11 @@ impl Peers {
         if let Some((_, channel)) = bulk.as_ref().filter(|(to, _)| to == address) {
             return Ok(self.stub(channel.clone()));
         }
-        let channel = endpoint(address, self.source)?
+        let endpoint = endpoint(address)?
             .initial_stream_window_size(BULK_WINDOW)
             .initial_connection_window_size(2 * BULK_WINDOW)
-            .max_frame_size(BULK_FRAME)
-            .connect_lazy();
+            .max_frame_size(BULK_FRAME);
+        let channel = self.connect_lazy(&endpoint, address);
         *bulk = Some((address.clone(), channel.clone()));
         Ok(self.stub(channel))
     }
@@ -206,36 +209,19 @@ impl Peers {
     /// # Errors
     /// If it does not come about in time.
     pub(crate) async fn call_primary(&self, address: &PeerAddress) -> io::Result<(Reader, Writer)> {
-        let connecting = async {
-            let mut last = io::ErrorKind::NotFound.into();
-            for address in lookup_host((&*address.host, address.port)).await? {
-                match self.connect(address).await {
-                    Ok(stream) => return Ok(direct::begin(stream)),
-                    Err(error) => last = error,
-                }
-            }
-            Err(last)
-        };
-        timeout(CONNECT_TIMEOUT, connecting).await?
+        self.dialer.dial(&address.host, address.port).await.map(direct::begin)
     }
 
-    async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        if let Some(source) = self.source {
-            socket.bind((source, 0).into())?;
-        }
-        let stream = socket.connect(address).await?;
-        stream.set_nodelay(true)?;
-        Ok(stream)
-    }
-
-    /// What is shown to who demands the secret.
-    pub(crate) fn secret(&self) -> Bytes {
-        self.secret.shown()
+    fn connect_lazy(&self, endpoint: &Endpoint, address: &PeerAddress) -> Channel {
+        let (dialer, address) = (self.dialer.clone(), address.clone());
+        endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
+            let (dialer, address) = (dialer.clone(), address.clone());
+            async move { dialer.dial(&address.host, address.port).await.map(TokioIo::new) }
+        }))
     }
 
     fn stub(&self, channel: Channel) -> Client {
-        let client = ClusterClient::with_interceptor(channel, Show(self.secret.clone()));
+        let client = ClusterClient::with_interceptor(channel, self.credentials.clone());
         client.max_decoding_message_size(MESSAGE_MAX).max_encoding_message_size(MESSAGE_MAX)
     }
 
@@ -247,12 +233,12 @@ impl Peers {
             *used = now;
             return Ok(channel.clone());
         }
-        let endpoint = endpoint(address, self.source)?;
+        let endpoint = endpoint(address)?;
         if channels.open.len() >= CONNECTIONS_MAX {
             let oldest = channels.open.iter().min_by_key(|(_, (_, used))| *used).map(|(key, _)| key.clone());
             oldest.and_then(|key| channels.open.remove(&key));
         }
-        let channel = endpoint.connect_lazy();
+        let channel = self.connect_lazy(&endpoint, address);
         channels.open.insert(address.clone(), (channel.clone(), now));
         Ok(channel)
     }
@@ -306,7 +292,7 @@ mod tests {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = PeerAddress::new("127.0.0.1", socket.local_addr().unwrap().port());
         drop(socket);
-        let peers = Peers::new(Secret::default(), None);
+        let peers = Peers::new(Arc::default(), None);
         let request = nuthatch_proto::rpc::ProbeRequest::default();
         let call = peers
             .call(&address, Duration::from_secs(5), |mut client| async move { client.probe(request).await });
@@ -321,7 +307,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = PeerAddress::new("127.0.0.1", listener.local_addr().unwrap().port());
         let source = IpAddr::from([127, 0, 0, 9]);
-        let peers = Peers::new(Secret::default(), Some(source));
+        let peers = Peers::new(Arc::default(), Some(source));
         let request = nuthatch_proto::rpc::ProbeRequest::default();
         let call = peers
             .call(&address, Duration::from_secs(20), |mut client| async move { client.probe(request).await });

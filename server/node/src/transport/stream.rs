@@ -1,4 +1,4 @@
-//! A connected socket and its addresses, over TCP or a Unix domain socket.
+//! A connected socket and its addresses, over TCP, TLS or a Unix domain socket.
 //!
 //! An enum instead of a trait object, so that reads and writes are direct calls.
 
@@ -11,22 +11,31 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use nuthatch_config::UserField;
+use nuthatch_tls::Encrypted;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
+
+use super::tls::Tls;
 
 /// One end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Address {
     Tcp(SocketAddr),
+    Tls(SocketAddr),
     /// Both ends have the path of the listening socket.
     Unix(Arc<Path>),
 }
 
 impl Address {
+    pub(crate) fn is_tls(&self) -> bool {
+        matches!(self, Self::Tls(_))
+    }
+
     /// A Unix socket counts as loopback: its peer is on this machine.
     pub(crate) fn ip(&self) -> IpAddr {
         match self {
-            Self::Tcp(address) => address.ip(),
+            Self::Tcp(address) | Self::Tls(address) => address.ip(),
             Self::Unix(_) => Ipv4Addr::LOCALHOST.into(),
         }
     }
@@ -41,7 +50,7 @@ impl From<SocketAddr> for Address {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tcp(address) => address.fmt(f),
+            Self::Tcp(address) | Self::Tls(address) => address.fmt(f),
             Self::Unix(path) => write!(f, "{}:0", path.display()),
         }
     }
@@ -51,6 +60,8 @@ impl fmt::Display for Address {
 #[derive(Debug)]
 pub(crate) enum Accepted {
     Tcp(std::net::TcpStream),
+    /// Before its handshake.
+    Tls(std::net::TcpStream),
     Unix(std::os::unix::net::UnixStream),
 }
 
@@ -58,13 +69,19 @@ pub(crate) enum Accepted {
 #[derive(Debug)]
 pub(crate) enum Stream {
     Tcp(TcpStream),
+    Tls(Encrypted),
     Unix(UnixStream),
 }
 
 impl Stream {
-    pub(crate) fn register(accepted: Accepted) -> io::Result<Self> {
+    /// Registers the socket, and runs the handshake if it is for TLS.
+    pub(crate) async fn open(accepted: Accepted, tls: &Tls) -> io::Result<Self> {
         match accepted {
             Accepted::Tcp(stream) => TcpStream::from_std(stream).map(Self::Tcp),
+            // Boxed, or the task of every connection would have room for a handshake.
+            Accepted::Tls(stream) => {
+                Box::pin(tls.accept_client(TcpStream::from_std(stream)?)).await.map(Self::Tls)
+            }
             Accepted::Unix(stream) => UnixStream::from_std(stream).map(Self::Unix),
         }
     }
@@ -73,6 +90,9 @@ impl Stream {
     pub(crate) fn addresses(&self) -> io::Result<(Address, Address)> {
         match self {
             Self::Tcp(stream) => Ok((stream.peer_addr()?.into(), stream.local_addr()?.into())),
+            Self::Tls(stream) => {
+                Ok((Address::Tls(stream.socket().peer_addr()?), Address::Tls(stream.socket().local_addr()?)))
+            }
             Self::Unix(stream) => {
                 let path = Address::Unix(stream.local_addr()?.as_pathname().unwrap_or(Path::new("")).into());
                 Ok((path.clone(), path))
@@ -80,10 +100,27 @@ impl Stream {
         }
     }
 
+    /// The user names in that field of the client's verified certificate.
+    #[expect(dead_code, reason = "there is only the default user")]
+    pub(crate) fn certificate_users(&self, field: Option<UserField>) -> Vec<String> {
+        let (Self::Tls(stream), Some(field)) = (self, field) else { return Vec::new() };
+        stream.peer_certificate().map_or_else(Vec::new, |certificate| match field {
+            UserField::CommonName => certificate.common_name.into_iter().collect(),
+            UserField::Uri => certificate.uris,
+        })
+    }
+
+    /// Whether bytes that were written still wait for the socket. Any later write sends them first.
     #[inline]
-    pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn has_unsent(&self) -> bool {
+        matches!(self, Self::Tls(stream) if stream.has_unsent())
+    }
+
+    #[inline]
+    pub(crate) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.try_write(bytes),
+            Self::Tls(stream) => stream.try_write(bytes),
             Self::Unix(stream) => stream.try_write(bytes),
         }
     }
@@ -91,6 +128,7 @@ impl Stream {
     pub(crate) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(stream) => stream.poll_read_ready(cx),
+            Self::Tls(stream) => stream.poll_read_ready(cx),
             Self::Unix(stream) => stream.poll_read_ready(cx),
         }
     }
@@ -98,6 +136,7 @@ impl Stream {
     pub(crate) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(stream) => stream.poll_write_ready(cx),
+            Self::Tls(stream) => stream.socket().poll_write_ready(cx),
             Self::Unix(stream) => stream.poll_write_ready(cx),
         }
     }
@@ -112,6 +151,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
             Self::Unix(stream) => Pin::new(stream).poll_read(cx, buffer),
         }
     }
@@ -121,6 +161,7 @@ impl AsRawFd for Stream {
     fn as_raw_fd(&self) -> RawFd {
         match self {
             Self::Tcp(stream) => stream.as_raw_fd(),
+            Self::Tls(stream) => stream.socket().as_raw_fd(),
             Self::Unix(stream) => stream.as_raw_fd(),
         }
     }

@@ -39,7 +39,7 @@ pub(super) fn server(page: &mut Page, call: &Call<'_>) {
         ("process_id", &std::process::id()),
         ("process_supervised", &"no"),
         ("run_id", &call.node.run_id),
-        ("tcp_port", &settings.port),
+        ("tcp_port", &settings.client_port(false)),
         ("server_time_usec", &now.as_micros()),
         ("uptime_in_seconds", &uptime),
         ("uptime_in_days", &(uptime / SECONDS_PER_DAY)),
@@ -51,6 +51,23 @@ pub(super) fn server(page: &mut Page, call: &Call<'_>) {
         ("io_threads_active", &u8::from(settings.io_threads > 1)),
         ("availability_zone", &settings.cluster.zone),
     ]);
+}
+
+/// Absent while nothing uses TLS. The certificates' fields are Valkey's.
+pub(super) fn tls(page: &mut Page, call: &Call<'_>) {
+    let (settings, tls) = (call.node.config.settings(), &call.node.tls);
+    if !settings.tls.is_enabled() {
+        return;
+    }
+    page.section("TLS");
+    page.field("tls_port", settings.tls.port);
+    for (role, certificate) in tls.certificates() {
+        let (serial, left) = certificate.as_ref().map_or(("none", 0), |one| (&one.serial, one.expires_in()));
+        page.field(&format!("tls_{role}_cert_serial"), serial);
+        page.field(&format!("tls_{role}_cert_expires_in_seconds"), left.max(0));
+    }
+    page.field("tls_last_reload_status", if tls.has_reload_error() { "err" } else { "ok" });
+    page.field("tls_failed_handshakes", tls.failed_handshakes());
 }
 
 pub(super) fn clients(page: &mut Page, call: &Call<'_>) {

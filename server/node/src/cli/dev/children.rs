@@ -14,6 +14,8 @@ use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_dea
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use super::access::Access;
+
 /// How long a child may take to end in good order.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
@@ -62,7 +64,13 @@ pub(super) struct Child {
 
 impl Child {
     /// Starts the node of that port as a member of the cluster of all these ports.
-    pub(super) fn start(port: u16, all: &[u16], dir: &Path, options: &[String]) -> Result<Self, ChildError> {
+    pub(super) fn start(
+        port: u16,
+        all: &[u16],
+        dir: &Path,
+        access: &Access,
+        options: &[String],
+    ) -> Result<Self, ChildError> {
         let failed = |source| ChildError::Start { port, source };
         let dir = dir.join(port.to_string());
         fs::create_dir_all(&dir).map_err(failed)?;
@@ -70,7 +78,7 @@ impl Child {
         // One that is started again writes behind what it wrote before it ended.
         let output = File::options().create(true).append(true).open(&log).map_err(failed)?;
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-        command.args(["dev-node", &std::process::id().to_string(), "--port", &port.to_string()]);
+        command.args(["dev-node", &std::process::id().to_string()]).args(access.listen_options(port));
         command.args(["--bind", "127.0.0.1", "--cluster-enabled", "yes", "--dir"]).arg(&dir);
         let others = all.iter().filter(|&&other| other != port).map(|other| format!("127.0.0.1:{other}"));
         let others: Vec<_> = others.collect();

@@ -14,6 +14,7 @@ use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use tokio::time::sleep;
 
+use super::access::Access;
 use super::parts::{Member as Part, copies, members};
 use super::table;
 
@@ -69,11 +70,11 @@ enum Found {
 pub(super) async fn form(
     ports: &[u16],
     primaries: usize,
-    password: Option<&str>,
+    access: &Access,
 ) -> Result<Vec<FormedNode>, FormError> {
     let mut clients = Vec::new();
     for &port in ports {
-        clients.push((port, connected(port, password).await?));
+        clients.push((port, connected(port, access).await?));
     }
     for (_, client) in &clients {
         while seen(client).await?.len() < ports.len() {
@@ -81,7 +82,7 @@ pub(super) async fn form(
         }
     }
     copy(&clients, primaries).await?;
-    assign(&clients, password).await?;
+    assign(&clients, access).await?;
     let mut nodes = Vec::new();
     // All in turn: a replica of an earlier run may wait for a primary that comes behind it.
     while !clients.is_empty() {
@@ -103,8 +104,8 @@ pub(super) async fn form(
 }
 
 /// Waits until a node that was started again does its part.
-pub(super) async fn returned(port: u16, password: Option<&str>) -> Result<(), Error> {
-    let client = connected(port, password).await?;
+pub(super) async fn returned(port: u16, access: &Access) -> Result<(), Error> {
+    let client = connected(port, access).await?;
     loop {
         match look(port, &client).await? {
             Found::Ready(_) => return Ok(()),
@@ -118,12 +119,9 @@ pub(super) async fn returned(port: u16, password: Option<&str>) -> Result<(), Er
 }
 
 /// A client of the local node at that port alone.
-pub(super) async fn connect(port: u16, password: Option<&str>) -> Result<Client, Error> {
-    let mut builder = Client::builder([format!("127.0.0.1:{port}")]).direct();
-    if let Some(password) = password {
-        builder = builder.password(password);
-    }
-    builder
+pub(super) async fn connect(port: u16, access: &Access) -> Result<Client, Error> {
+    access
+        .configure(Client::builder([format!("127.0.0.1:{port}")]).direct())
         .deadline(REPLY_TIMEOUT)
         .connect_timeout(REPLY_TIMEOUT)
         .stall_timeout(REPLY_TIMEOUT)
@@ -143,9 +141,9 @@ pub(super) async fn text(client: &Client, command: &[&str]) -> Result<String, Er
 
 /// A connection to a node that has just been started. One that does not answer yet or is loading is asked again, one that
 /// refuses is not.
-pub(super) async fn connected(port: u16, password: Option<&str>) -> Result<Client, Error> {
+pub(super) async fn connected(port: u16, access: &Access) -> Result<Client, Error> {
     loop {
-        match connect(port, password).await {
+        match connect(port, access).await {
             Err(error) if !is_refusal(&error) => sleep(PAUSE).await,
             Ok(client) if text(&client, &["INFO", "persistence"]).await?.contains("\nloading:1") => {
                 sleep(PAUSE).await
@@ -176,7 +174,7 @@ async fn copy(clients: &[(u16, Client)], primaries: usize) -> Result<(), FormErr
 }
 
 /// Gives the slots that nobody owns to the nodes, as the ring says. An owner that is none of these nodes must be there.
-async fn assign(clients: &[(u16, Client)], password: Option<&str>) -> Result<(), FormError> {
+async fn assign(clients: &[(u16, Client)], access: &Access) -> Result<(), FormError> {
     let mut shards = Vec::new();
     let ports: Vec<u16> = clients.iter().map(|(port, _)| *port).collect();
     let mut map: Vec<Option<ShardId>> = vec![None; usize::from(SLOT_COUNT)];
@@ -187,7 +185,7 @@ async fn assign(clients: &[(u16, Client)], password: Option<&str>) -> Result<(),
         // Who is no child of this run owns its slots still: they are nobody's to give.
         for member in seen(client).await? {
             let is_stranger = member.slots() > 0 && !ports.contains(&member.port);
-            if is_stranger && connect(member.port, password).await.is_err() {
+            if is_stranger && connect(member.port, access).await.is_err() {
                 return Err(FormError::Gone { port: member.port, slots: member.slots() });
             }
             let known = if member.id == id { shard } else { ShardId([0; 20]) };

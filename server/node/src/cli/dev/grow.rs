@@ -13,6 +13,7 @@ use nuthatch_client::{Client, Error};
 use nuthatch_proto::resp::Frame;
 use tokio::time::{sleep, timeout};
 
+use super::access::Access;
 use super::children::{Child, Children};
 use super::form::{FormError, connect, connected, is_refusal, seen, text};
 use super::parts::Member;
@@ -35,6 +36,9 @@ pub(super) struct Arguments {
     /// Directory for the nodes' files [default: a temporary directory].
     #[arg(long)]
     dir: Option<PathBuf>,
+    /// The directory of the certificates that `nuthatch dev --tls` has printed.
+    #[arg(long, value_name = "DIR")]
+    tls: Option<PathBuf>,
     /// Further options for the nodes, as they were given to `nuthatch dev`.
     #[arg(last = true)]
     options: Vec<String>,
@@ -43,20 +47,21 @@ pub(super) struct Arguments {
 /// Runs until Ctrl-C.
 pub(super) fn start(arguments: &Arguments) -> Result<(), DevError> {
     let mut home = Home::new(arguments.dir.as_deref(), arguments.port)?;
-    let password = super::password(&[arguments.port], &home.path, &arguments.options)?;
+    let certificates = arguments.tls.as_ref().map(std::path::absolute).transpose()?;
+    let access = Access::new(arguments.port, &home.path, certificates, &arguments.options)?;
     // One thread: children are told to end when the thread that started them does.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let ended = runtime.block_on(run(arguments, &home.path, password.as_deref()));
+    let ended = runtime.block_on(run(arguments, &home.path, &access));
     home.keep_named_logs(&ended);
     ended
 }
 
-async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Result<(), DevError> {
+async fn run(arguments: &Arguments, dir: &Path, access: &Access) -> Result<(), DevError> {
     let no_cluster = |source| match is_refusal(&source) {
         true => FormError::Node(source).into(),
         false => DevError::NoCluster { port: arguments.port },
     };
-    let client = connect(arguments.port, password).await.map_err(no_cluster)?;
+    let client = connect(arguments.port, access).await.map_err(no_cluster)?;
     let members = seen(&client).await.map_err(no_cluster)?;
     let replicas = arguments.replicas.map_or_else(|| usual_replicas(&members), usize::from);
     let old: Vec<u16> = members.iter().map(|member| member.port).collect();
@@ -65,12 +70,12 @@ async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Resul
 
     let mut signals = Signals::new()?;
     let mut children = Children::default();
-    let start = |port| Child::start(port, &all, dir, &arguments.options);
+    let start = |port| Child::start(port, &all, dir, access, &arguments.options);
     for &port in &new {
         children.add(start(port)?);
     }
     let shard = tokio::select! {
-        joined = timeout(FORM_WITHIN, join(&new, all.len(), password)) => match joined {
+        joined = timeout(FORM_WITHIN, join(&new, all.len(), access)) => match joined {
             Ok(joined) => joined?,
             Err(_) => return Err(DevError::TooSlow { dir: dir.to_owned() }),
         },
@@ -84,12 +89,12 @@ async fn run(arguments: &Arguments, dir: &Path, password: Option<&str>) -> Resul
         pending().await
     };
     tokio::select! {
-        ended = stay(&mut children, start, password, &mut signals) => ended?,
+        ended = stay(&mut children, start, access, &mut signals) => ended?,
         () = shown => {}
     }
     say("Draining the node. Press Ctrl-C again to stop it immediately.\n");
     let left = tokio::select! {
-        left = shard.leave(arguments.port, password) => left.map_err(FormError::Node),
+        left = shard.leave(arguments.port, access) => left.map_err(FormError::Node),
         () = signals.first() => Ok(()),
     };
     children.stop().await?;
@@ -119,10 +124,10 @@ struct Shard {
 }
 
 /// Waits until all nodes are members, and has the first be copied by the others.
-async fn join(ports: &[u16], members: usize, password: Option<&str>) -> Result<Shard, FormError> {
+async fn join(ports: &[u16], members: usize, access: &Access) -> Result<Shard, FormError> {
     let mut clients = Vec::new();
     for &port in ports {
-        let client = connected(port, password).await?;
+        let client = connected(port, access).await?;
         while seen(&client).await?.len() < members {
             sleep(PAUSE).await;
         }
@@ -165,8 +170,8 @@ impl Shard {
     }
 
     /// Gives the slots back, and has the cluster forget the nodes. `port` is of one that stays.
-    async fn leave(&self, port: u16, password: Option<&str>) -> Result<(), Error> {
-        let other = connect(port, password).await?;
+    async fn leave(&self, port: u16, access: &Access) -> Result<(), Error> {
+        let other = connect(port, access).await?;
         loop {
             let left = text(&other, &["CLUSTER", "NODE", "DRAIN", &self.ids[0], "SHARD"]).await?;
             if left == "OK" {

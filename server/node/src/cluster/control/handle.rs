@@ -25,6 +25,7 @@ use crate::cluster::metadata::shared::{MemberOptions, Rules, Shared, View};
 use crate::cluster::replication::switch::{self, SwitchError};
 use crate::cluster::shard::Replication;
 use crate::sys::clock;
+use crate::transport::credentials::AuthOptions;
 use crate::transport::peers::PeerAddress;
 
 /// What the node sees of the control plane; cheap to clone.
@@ -135,6 +136,11 @@ impl MetadataHandle {
     /// Has this node go by other rules from now on.
     pub(crate) fn set_rules(&self, rules: Rules) {
         self.shared.set_rules(rules);
+    }
+
+    /// Changes what this node presents to other nodes and demands of them.
+    pub(crate) fn set_auth(&self, options: AuthOptions) {
+        self.shared.peers.credentials.set_options(options);
     }
 
     /// Changes what this node tells the others about itself.
@@ -256,10 +262,15 @@ impl MetadataHandle {
     pub(crate) async fn is_member_at(&self, host: &str, port: u16) -> bool {
         let (shared, topology, host) = (Arc::clone(&self.shared), self.topology(), host.to_owned());
         let found = async move {
-            let alike = || topology.nodes().map(|node| &node.address).filter(|known| known.port == port);
+            let alike = || {
+                topology
+                    .nodes()
+                    .filter(|node| [node.address.port, node.client_port(true)].contains(&port))
+                    .map(|node| &node.address)
+            };
             let cluster_ports: BTreeSet<u16> = alike().map(|known| known.bus_port).collect();
             for port in cluster_ports {
-                let answer = shared.probe(&PeerAddress::new(host.clone(), port)).await;
+                let answer = shared.probe_member(&PeerAddress::new(host.clone(), port)).await;
                 if answer.is_ok_and(|answer| answer.group_id[..] == topology.group().0) {
                     return true;
                 }

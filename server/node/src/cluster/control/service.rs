@@ -8,7 +8,7 @@
 //! under way on each; every call but the streams (Raft messages, Watch, Migrate) ends within [`CALL_DEADLINE`]; a Watch ends when this node has had no leader for a while, so that a
 //! follower does not stay with a node that is cut off itself.
 //!
-//! Neighbours: `metadata` answers, `secret` stands before.
+//! Neighbours: `metadata` answers, `admission` stands before.
 
 use std::io;
 use std::sync::Arc;
@@ -31,6 +31,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::admission::Admission;
 use super::{migrate, replicate};
 use crate::cluster::metadata::follow;
 use crate::cluster::metadata::join::JoinError;
@@ -41,7 +42,7 @@ use crate::cluster::shard;
 use crate::transport::callers::Caller;
 use crate::transport::incoming::{self, Connections, Sorted};
 use crate::transport::peers::{MESSAGE_MAX, PeerAddress};
-use crate::transport::secret::{Demand, Secret};
+use crate::transport::tls::Tls;
 use crate::transport::version;
 
 /// How long a call may take that this node answers.
@@ -64,8 +65,7 @@ const HOPS_MAX: u32 = 2;
 pub(crate) struct ClusterPort {
     /// Bound, at each address.
     pub(crate) sockets: Vec<std::net::TcpListener>,
-    /// What callers must know.
-    pub(crate) secret: Secret,
+    pub(crate) tls: Arc<Tls>,
 }
 
 impl ClusterPort {
@@ -81,30 +81,29 @@ impl ClusterPort {
             TcpListener::from_std(socket)
         };
         let listeners = self.sockets.into_iter().map(listener).collect::<io::Result<Vec<_>>>()?;
-        let Sorted { calls, data, copies } = incoming::accept(listeners, &shared.callers);
-        let demand = Demand::new(self.secret);
-        tokio::spawn(serve(calls, demand.clone(), Arc::clone(shared)));
-        Ok(DataPort { data, copies, demand })
+        let Sorted { calls, data, copies } = incoming::accept(listeners, &shared.callers, &self.tls);
+        let admission = Admission::new(Arc::clone(shared));
+        tokio::spawn(serve(calls, admission.clone(), Arc::clone(shared)));
+        Ok(DataPort { data, copies, admission })
     }
 }
 
 /// The connections to the cluster port that bring data or ask for it.
-#[derive(Debug)]
 pub(crate) struct DataPort {
     data: Connections,
     copies: Connections,
-    demand: Demand,
+    admission: Admission,
 }
 
 impl DataPort {
     /// Serves them until it is dropped.
     pub(crate) async fn serve(self, shared: Arc<Shared>) {
-        let replicas = replicate::serve(self.copies, self.demand.clone(), Arc::clone(&shared));
-        tokio::join!(replicas, serve(self.data, self.demand, shared));
+        let replicas = replicate::serve(self.copies, self.admission.clone(), Arc::clone(&shared));
+        tokio::join!(replicas, serve(self.data, self.admission, shared));
     }
 }
 
-async fn serve(connections: Connections, demand: Demand, shared: Arc<Shared>) {
+async fn serve(connections: Connections, admission: Admission, shared: Arc<Shared>) {
     let service = ClusterServer::new(Service { shared })
         .max_decoding_message_size(MESSAGE_MAX)
         .max_encoding_message_size(MESSAGE_MAX);
@@ -113,7 +112,7 @@ async fn serve(connections: Connections, demand: Demand, shared: Arc<Shared>) {
         .http2_keepalive_timeout(Some(Duration::from_secs(5)))
         .max_concurrent_streams(CALLS_PER_CONNECTION)
         .http2_max_pending_accept_reset_streams(Some(ABANDONED_MAX))
-        .add_service(InterceptedService::new(service, demand));
+        .add_service(InterceptedService::new(service, admission));
     if let Err(error) = server.serve_with_incoming(connections.served()).await {
         tracing::error!(%error, "Stopped serving the cluster port");
     }

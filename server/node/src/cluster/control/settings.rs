@@ -3,6 +3,7 @@
 //! It is derived at startup and again after each CONFIG SET.
 
 use std::net::TcpListener;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use crate::cluster::metadata::shared::{MemberOptions, Rules};
 use crate::effects::feed::Feed;
 use crate::sys::memory;
 use crate::sys::mutation::is_broken;
-use crate::transport::secret::Secret;
+use crate::transport::credentials::AuthOptions;
+use crate::transport::tls::Tls;
 
 /// Where others are told to reach this node.
 pub(crate) fn cluster_announce(settings: &Settings) -> Announce {
@@ -26,10 +28,20 @@ pub(crate) fn cluster_announce(settings: &Settings) -> Announce {
     let announced = |port: u16, else_port: u16| if port == 0 { else_port } else { port };
     Announce {
         host: Some(cluster.announce_ip.clone()).filter(|ip| !ip.is_empty()),
-        port: announced(cluster.announce_port, settings.port),
+        port: match announced_tls_port(settings) {
+            Some(port) if settings.port == 0 => port.get(),
+            Some(_) | None => announced(cluster.announce_port, settings.port),
+        },
         bus_port: announced(cluster.announce_bus_port, cluster.port),
         hostname: cluster.announce_hostname.clone(),
     }
+}
+
+/// On a node with only a TLS port, `cluster-announce-port` stands for that one.
+fn announced_tls_port(settings: &Settings) -> Option<NonZeroU16> {
+    let listening = NonZeroU16::new(settings.tls.port)?;
+    let general = NonZeroU16::new(settings.cluster.announce_port).filter(|_| settings.port == 0);
+    Some(NonZeroU16::new(settings.tls.announce_port).or(general).unwrap_or(listening))
 }
 
 /// What of the configuration the control plane takes over whenever it changes.
@@ -57,7 +69,12 @@ pub(crate) fn member_options(settings: &Settings) -> MemberOptions {
     let cluster = &settings.cluster;
     let priority = if cluster.no_failover { 0 } else { settings.replication.priority };
     MemberOptions {
-        profile: Profile { zone: cluster.zone.clone(), priority, pinned: !cluster.allow_replica_migration },
+        profile: Profile {
+            zone: cluster.zone.clone(),
+            priority,
+            pinned: !cluster.allow_replica_migration,
+            tls_port: announced_tls_port(settings),
+        },
         max_version: match cluster.max_version {
             0 => ClusterVersion::LATEST,
             limit => ClusterVersion(limit).min(ClusterVersion::LATEST),
@@ -72,14 +89,18 @@ pub(crate) fn control_options(
     engine: &Arc<Engine>,
     pubsub: &Arc<Pubsub>,
     feed: &Arc<Feed>,
+    tls: &Arc<Tls>,
 ) -> Result<ControlOptions, ControlError> {
     let cluster = &settings.cluster;
+    let auth = AuthOptions::new(settings)?;
     Ok(ControlOptions {
         directory: settings.dir.clone(),
         sockets,
         announce: cluster_announce(settings),
         source: cluster.source,
-        secret: Secret::new(cluster.secret.as_deref().unwrap_or_default())?,
+        secret: auth.secret.clone(),
+        auth,
+        tls: Arc::clone(tls),
         join: cluster.join.clone(),
         rules: cluster_rules(settings),
         member: member_options(settings),

@@ -82,7 +82,7 @@ pub(super) async fn search(shared: Arc<Shared>, node: Node) {
         (!known.hostname.is_empty()).then(|| PeerAddress::new(known.hostname.clone(), known.bus_port));
     let candidates = [shared.presence.take_suggestion(node.id), Some(PeerAddress::from(known)), by_name];
     for address in candidates.into_iter().flatten().filter(|address| *address != failing) {
-        if let Ok(answer) = shared.probe(&address).await
+        if let Ok(answer) = shared.probe_member(&address).await
             && answer.node_id[..] == node.id.0
         {
             succession::follow(&shared, &address, &answer).await;

@@ -20,12 +20,14 @@ use nuthatch_cluster::topology::{
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::rpc::{
-    InviteRequest, JoinRequest, NodeAddress, ProbeResponse, invite_response, join_response,
+    InviteRequest, JoinRequest, NodeAddress, ProbeRequest, ProbeResponse, invite_response, join_response,
 };
 use tokio::time::{sleep, timeout};
+use tonic::Request;
 
 use super::propose::ProposeError;
 use super::shared::{Event, NotTaken, Shared};
+use crate::transport::credentials::with_logins;
 use crate::transport::peers::{CallError, Client, PeerAddress};
 
 /// How long CLUSTER MEET may take.
@@ -126,6 +128,7 @@ impl Shared {
             Err(error) if error.is_unauthenticated() => {
                 return Ok(Err(MeetError::OtherSecret(target.to_string())));
             }
+            Err(error) if error.is_denied() => return Err(denied(target, &error)),
             Err(error) => return Ok(Err(MeetError::Unreachable(target.to_string(), error.cause()))),
         };
         let view = self.view();
@@ -151,7 +154,19 @@ impl Shared {
 
     /// Asks who is at that address.
     pub(crate) async fn probe(&self, target: &PeerAddress) -> Result<ProbeResponse, CallError> {
-        let request = self.probe_request(target);
+        self.send_probe(target, with_logins(self.probe_request(target))).await
+    }
+
+    /// Like [`Self::probe`] where only a member's answer matters, so no password is sent.
+    pub(crate) async fn probe_member(&self, target: &PeerAddress) -> Result<ProbeResponse, CallError> {
+        self.send_probe(target, Request::new(self.probe_request(target))).await
+    }
+
+    async fn send_probe(
+        &self,
+        target: &PeerAddress,
+        request: Request<ProbeRequest>,
+    ) -> Result<ProbeResponse, CallError> {
         let call = |mut client: Client| async move { client.probe(request).await };
         self.peers.call(target, PROBE_DEADLINE, call).await
     }
@@ -222,12 +237,13 @@ impl Shared {
         // Only the change is read: the member that admits the node proposes it under a number of its own.
         let proposal = Proposal { id: ProposalId { node: me, seq: 0 }, changes };
         let request = JoinRequest { proposal: proposal.encode().into() };
-        let call = |mut client: Client| async move { client.join(request).await };
+        let call = |mut client: Client| async move { client.join(with_logins(request)).await };
         let response = match self.peers.call(target, JOIN_DEADLINE, call).await {
             Ok(response) => response,
             Err(error) if error.is_unauthenticated() => {
                 return Err(JoinError::Refused(MeetError::OtherSecret(target.to_string()).to_string()));
             }
+            Err(error) if error.is_denied() => return Err(denied(target, &error)),
             Err(error) => return Err(JoinError::Unknown(error.cause())),
         };
         match response.outcome {
@@ -253,7 +269,7 @@ impl Shared {
             group_id: self.view().topology.group().0.to_vec().into(),
             address: Some(NodeAddress { host: address.host, cluster_port: address.bus_port.into() }),
         };
-        let call = |mut client: Client| async move { client.invite(request).await };
+        let call = |mut client: Client| async move { client.invite(with_logins(request)).await };
         let response = self.peers.call(target, INVITE_DEADLINE, call).await;
         match response.map_err(|error| JoinError::Unknown(error.cause()))?.outcome {
             Some(invite_response::Outcome::Joined(index)) => {
@@ -326,6 +342,10 @@ impl Shared {
         let better = self.announce.is_without_host() && is_loopback && !met_at.is_loopback();
         better.then(|| self.announce.address(|| met_at.to_canonical().to_string()))
     }
+}
+
+fn denied(target: &PeerAddress, error: &CallError) -> JoinError {
+    JoinError::Refused(format!("ERR The node at {target} refused the request: {}", error.cause()))
 }
 
 /// How long to wait before meeting a busy node again.

@@ -61,7 +61,7 @@ pub(crate) async fn spread_replicas(shared: Arc<Shared>) {
 async fn primaries_answer(shared: &Arc<Shared>, swap: Swap<'_>) -> bool {
     for (_, shard) in swap.replicas {
         let Some(primary) = shared.view().topology.node(shard.primary.node).cloned() else { return false };
-        let answer = shared.probe(&shared.address_of(&primary)).await;
+        let answer = shared.probe_member(&shared.address_of(&primary)).await;
         if !answer.is_ok_and(|answer| presence::process_of(&answer) == Some(primary.process)) {
             return false;
         }

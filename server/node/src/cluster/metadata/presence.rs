@@ -217,7 +217,7 @@ pub(super) fn process_of(answer: &ProbeResponse) -> Option<ProcessId> {
 pub(crate) async fn ask(shared: Arc<Shared>, node: Node) -> bool {
     let address = shared.address_of(&node);
     shared.presence.ask(node.id, clock::now());
-    let answer = shared.probe(&address).await.ok().filter(|answer| answer.node_id[..] == node.id.0);
+    let answer = shared.probe_member(&address).await.ok().filter(|answer| answer.node_id[..] == node.id.0);
     if let Some(answer) = &answer {
         succession::follow(&shared, &address, answer).await;
     }

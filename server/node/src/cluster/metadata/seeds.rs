@@ -77,7 +77,7 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
                 let asked: Vec<_> = seeds.iter().map(ToString::to_string).collect();
                 tracing::warn!(
                     seeds = asked.join(","),
-                    "No seed is responding; retrying. Check that they run and share this cluster-secret, and use \
+                    "No seed is responding; retrying. Check that they run and share these credentials and tls-cluster, and use \
          host:port@cluster-port for a non-default cluster-port"
                 );
                 logged = true;

@@ -408,6 +408,7 @@ impl Shared {
 
     /// For the metadata thread only.
     pub(crate) fn publish(&self, view: View) {
+        self.peers.credentials.set_member_key(view.topology.member_key());
         let view = Arc::new(view);
         self.current.store(Arc::clone(&view));
         self.published.send_replace(view);

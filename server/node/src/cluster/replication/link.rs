@@ -103,7 +103,12 @@ impl Link {
             let view = borrowed.shared.view();
             let Some(node) = view.topology.node(to.node) else { return };
             let address = borrowed.shared.address_of(node);
-            let greeting = wire::hello_out(place.group, place.shard, &hello, borrowed.shared.peers.secret());
+            let greeting = wire::hello_out(
+                place.group,
+                place.shard,
+                &hello,
+                borrowed.shared.peers.credentials.presented(),
+            );
             let task = tokio::task::spawn_local(converse(Rc::clone(core), address, greeting, session));
             let (out, copying, whole, expects, heard) = (None, None, false, false, 0);
             Self { session, out, copying, whole, expects, heard, task: task.abort_handle() }

@@ -20,6 +20,8 @@ use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ReplicationOffse
 use nuthatch_proto::rpc::{self, ReplicationPledge, ReplicationSyncKind};
 use nuthatch_proto::slot::Slot;
 
+use crate::transport::credentials::Presented;
+
 /// How many spans of slots one request may have: every other slot.
 const SPANS_MAX: usize = 8192;
 
@@ -86,7 +88,7 @@ pub(crate) fn hello_out(
     group: GroupId,
     shard: ShardId,
     hello: &Hello,
-    secret: Bytes,
+    presented: Presented,
 ) -> rpc::ReplicationHello {
     rpc::ReplicationHello {
         group_id: group.0.to_vec().into(),
@@ -95,7 +97,8 @@ pub(crate) fn hello_out(
         session: hello.session.0,
         epoch: hello.epoch.0,
         log: log_out(&hello.log),
-        secret,
+        secret: presented.secret,
+        credentials: Some(presented.rest),
     }
 }
 
@@ -343,7 +346,7 @@ mod tests {
     fn what_is_said_is_heard() {
         for log in [sample_log(), Log::blank()] {
             let said = Hello { member: MEMBER, session: Session(4), epoch: Epoch(5), log };
-            let heard = hello(hello_out(GroupId([1; 16]), ShardId([2; 20]), &said, Bytes::new()));
+            let heard = hello(hello_out(GroupId([1; 16]), ShardId([2; 20]), &said, Presented::default()));
             assert_eq!(heard, Ok((GroupId([1; 16]), ShardId([2; 20]), said)));
         }
         for kind in [SyncKind::Partial, SyncKind::Full, SyncKind::Slots { after: ReplicationOffset(6) }] {
@@ -418,7 +421,7 @@ mod tests {
             GroupId([1; 16]),
             ShardId([2; 20]),
             &Hello { member: MEMBER, session: Session(4), epoch: Epoch(5), log: sample_log() },
-            Bytes::new(),
+            Presented::default(),
         );
         let broken = |change: &dyn Fn(&mut rpc::ReplicationHello)| {
             let mut broken = sound.clone();

@@ -1,0 +1,64 @@
+//! Who may use the cluster port, and changing its credentials in a running cluster.
+
+use nuthatch_harness::{Server, eventually};
+
+use crate::{SERVER, shard};
+
+fn try_meet(node: &Server, member: &Server) -> String {
+    node.command(&format!("CLUSTER MEET 127.0.0.1 {}", member.port))
+}
+
+#[test]
+fn joining_needs_the_password() {
+    let (member, stranger) = (Server::start(SERVER, &["--requirepass", "pw"]), Server::start(SERVER, &[]));
+    assert!(try_meet(&stranger, &member).contains("joining needs a password"));
+    stranger.ok("CONFIG SET masterauth wrong");
+    assert!(try_meet(&stranger, &member).contains("joining needs a password"));
+    stranger.ok("CONFIG SET masterauth pw");
+    stranger.meet(&member);
+
+    let invited = Server::start(SERVER, &["--requirepass", "pw"]);
+    let invite = format!("CLUSTER MEET 127.0.0.1 {}", invited.port);
+    assert_eq!(member.converse(&["AUTH pw", &invite]), ["+OK"; 2]);
+}
+
+#[test]
+fn members_stay_together_while_their_passwords_differ() {
+    let [primary, mut replica] = shard(&[]);
+    primary.ok("CONFIG SET requirepass old");
+    replica.set_options(&["--requirepass", "new"]);
+    replica.restart();
+    let write = || primary.converse(&["AUTH old", "SET key value", "WAIT 1 100"]);
+    eventually("the replica is back", || write() == ["+OK", "+OK", ":1"]);
+}
+
+#[test]
+fn version_1_only_warns() {
+    let member = Server::start(SERVER, &["--requirepass", "pw", "--cluster-max-version", "1"]);
+    let early = Server::start(SERVER, &[]);
+    early.meet(&member);
+    eventually("it warns", || member.log().contains("the cluster port is open"));
+    assert_eq!(member.converse(&["AUTH pw", "CONFIG SET cluster-max-version 0"]), ["+OK"; 2]);
+    eventually("the version rises", || early.cluster_info("cluster_version") != "1");
+    assert!(try_meet(&Server::start(SERVER, &[]), &member).contains("joining needs a password"));
+}
+
+#[test]
+fn a_secret_is_introduced_and_replaced_node_by_node() {
+    let nodes: [Server; 2] = shard(&[]);
+    for secret in ["first", "second"] {
+        for (option, alternate) in [(None, secret), (Some(secret), "")] {
+            for node in &nodes {
+                let mut words = vec!["CONFIG", "SET", "cluster-secret-alternate", alternate];
+                words.extend(option.into_iter().flat_map(|secret| ["cluster-secret", secret]));
+                assert_eq!(node.try_command(&words).unwrap().as_text(), Some("OK"));
+                // Between members, MEET is one authenticated call.
+                nodes[0].meet(&nodes[1]);
+                nodes[1].meet(&nodes[0]);
+            }
+        }
+    }
+    assert!(nodes.iter().all(|node| !node.log().contains("Refusing a peer")));
+    let outdated = Server::start(SERVER, &["--cluster-secret", "first"]);
+    assert!(try_meet(&outdated, &nodes[0]).contains("different cluster-secret"));
+}

@@ -1,0 +1,88 @@
+//! TLS for Nuthatch's server, client and tools, on rustls with ring.
+//!
+//! An [`Identity`] and [`Roots`] are loaded from PEM files. They make an [`Acceptor`] or a [`Connector`], and those make
+//! [`Stream`]s. Sessions are never resumed, so every connection is checked against the current roots and time.
+
+#![forbid(unsafe_code)]
+
+mod acceptor;
+#[cfg(feature = "authority")]
+pub mod authority;
+mod certificate;
+mod connector;
+#[cfg(feature = "flags")]
+mod flags;
+mod pem;
+mod stream;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::SupportedProtocolVersion;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::version::{TLS12, TLS13};
+
+pub use self::acceptor::{Acceptor, ClientAuth};
+pub use self::certificate::Certificate;
+pub use self::connector::Connector;
+#[cfg(feature = "flags")]
+pub use self::flags::Flags;
+pub use self::pem::{Identity, Pem, Roots};
+pub use self::stream::{Encrypted, Stream};
+
+/// TLS cannot be set up.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A file cannot be read.
+    #[error("cannot read {}: {source}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// A file has the wrong content.
+    #[error("{}: {reason}", path.display())]
+    Invalid {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// Nothing could be verified.
+    #[error("no CA certificate was found")]
+    NoRoots,
+    /// rustls refuses the configuration.
+    #[error(transparent)]
+    Rustls(#[from] rustls::Error),
+}
+
+/// The protocol versions to allow.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Versions {
+    /// TLS 1.2 and 1.3.
+    #[default]
+    All,
+    /// Only TLS 1.2.
+    Tls12,
+    /// Only TLS 1.3.
+    Tls13,
+}
+
+impl Versions {
+    fn list(self) -> Vec<&'static SupportedProtocolVersion> {
+        match self {
+            Self::All => vec![&TLS13, &TLS12],
+            Self::Tls12 => vec![&TLS12],
+            Self::Tls13 => vec![&TLS13],
+        }
+    }
+}
+
+/// Named explicitly, because a program that embeds the client may install another default.
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but builds with only a C compiler")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}

@@ -1,0 +1,154 @@
+//! Certificates and private keys in PEM files. Every error names its file.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use rustls::RootCertStore;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+use crate::{Certificate, Error, provider};
+
+/// Many times the size of a system's CA bundle.
+const FILE_MAX: u64 = 4 << 20;
+
+/// The content of a PEM file.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Pem {
+    path: PathBuf,
+    bytes: Vec<u8>,
+}
+
+impl fmt::Debug for Pem {
+    /// Leaves out the content, which may be a key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Pem").field(&self.path).finish()
+    }
+}
+
+impl Pem {
+    /// Content from elsewhere than a file. `name` stands for it in errors.
+    pub fn new(name: impl Into<PathBuf>, bytes: impl Into<Vec<u8>>) -> Self {
+        Self { path: name.into(), bytes: bytes.into() }
+    }
+
+    /// Reads a file.
+    pub fn read(path: impl Into<PathBuf>) -> Result<Self, Error> {
+        let (path, mut bytes) = (path.into(), Vec::new());
+        let read = fs::metadata(&path).and_then(|file| {
+            // Opening a pipe would block.
+            if !file.is_file() || file.len() > FILE_MAX {
+                return Err(io::Error::other("it is not a regular file of at most 4 MiB"));
+            }
+            File::open(&path)?.take(FILE_MAX).read_to_end(&mut bytes)
+        });
+        match read {
+            Ok(_) => Ok(Self { path, bytes }),
+            Err(source) => Err(Error::Read { path, source }),
+        }
+    }
+
+    /// Reads the readable files of a directory that contain a certificate, sorted by name.
+    pub fn read_dir(path: impl Into<PathBuf>) -> Result<Vec<Self>, Error> {
+        let path = path.into();
+        let entries = fs::read_dir(&path).map_err(|source| Error::Read { path, source })?;
+        let files = entries.flatten().filter_map(|entry| Self::read(entry.path()).ok());
+        let mut files: Vec<_> = files.filter(|file| file.contains("BEGIN CERTIFICATE-")).collect();
+        files.sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(files)
+    }
+
+    /// An error about this file.
+    pub fn invalid(&self, reason: impl Into<String>) -> Error {
+        Error::Invalid { path: self.path.clone(), reason: reason.into() }
+    }
+
+    fn contains(&self, text: &str) -> bool {
+        String::from_utf8_lossy(&self.bytes).contains(text)
+    }
+
+    /// At least one certificate.
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
+        match CertificateDer::pem_slice_iter(&self.bytes).collect::<Result<Vec<_>, _>>() {
+            Ok(found) if found.is_empty() => Err(self.invalid("it contains no PEM certificate")),
+            Ok(found) => Ok(found),
+            Err(_) => Err(self.invalid("a PEM section is damaged or incomplete")),
+        }
+    }
+
+    fn private_key(&self) -> Result<PrivateKeyDer<'static>, Error> {
+        PrivateKeyDer::from_pem_slice(&self.bytes).map_err(|_| match self.contains("ENCRYPTED") {
+            true => self.invalid("the key is encrypted; decrypt it with `openssl pkey`"),
+            false => self.invalid("it contains no PKCS#1, PKCS#8 or SEC1 private key"),
+        })
+    }
+}
+
+/// A certificate chain and its private key.
+#[derive(Debug, Clone)]
+pub struct Identity {
+    pub(crate) resolver: Arc<SingleCertAndKey>,
+    certificate: Certificate,
+}
+
+impl Identity {
+    /// Checks that the key belongs to the first certificate of the chain.
+    pub fn new(chain: &Pem, key: &Pem) -> Result<Self, Error> {
+        let certificates = chain.certificates()?;
+        let certificate = Certificate::parse(&certificates[0])
+            .ok_or_else(|| chain.invalid("the certificate is damaged"))?;
+        if webpki::EndEntityCert::try_from(&certificates[0]).is_err() {
+            return Err(chain.invalid(
+                "the certificate is not X.509 version 3, or has an unsupported critical extension; \
+                 issue it with a subjectAltName",
+            ));
+        }
+        let signer = provider().key_provider.load_private_key(key.private_key()?).map_err(|_| {
+            key.invalid("the key must be RSA of 2048 to 4096 bits, ECDSA on P-256 or P-384, or Ed25519")
+        })?;
+        let pair = CertifiedKey::new(certificates, signer);
+        if pair.keys_match().is_err() {
+            return Err(key.invalid(format!("the key does not match {}", chain.path.display())));
+        }
+        Ok(Self { resolver: Arc::new(pair.into()), certificate })
+    }
+
+    /// The first certificate of the chain.
+    pub fn certificate(&self) -> &Certificate {
+        &self.certificate
+    }
+}
+
+/// The certificate authorities to trust.
+#[derive(Debug, Clone)]
+pub struct Roots {
+    pub(crate) store: Arc<RootCertStore>,
+    first_to_expire: Option<Certificate>,
+}
+
+impl Roots {
+    /// Trusts every certificate in these files.
+    pub fn new(files: &[Pem]) -> Result<Self, Error> {
+        let (mut store, mut parsed) = (RootCertStore::empty(), Vec::new());
+        for file in files {
+            for der in file.certificates()? {
+                parsed.extend(Certificate::parse(&der));
+                store.add(der).map_err(|_| file.invalid("a CA certificate is damaged"))?;
+            }
+        }
+        if store.is_empty() {
+            return Err(Error::NoRoots);
+        }
+        let first_to_expire = parsed.into_iter().min_by_key(|certificate| certificate.not_after);
+        Ok(Self { store: Arc::new(store), first_to_expire })
+    }
+
+    /// The certificate that expires first.
+    pub fn first_to_expire(&self) -> Option<&Certificate> {
+        self.first_to_expire.as_ref()
+    }
+}

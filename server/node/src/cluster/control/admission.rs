@@ -1,0 +1,125 @@
+//! Who may use the cluster port.
+//!
+//! With `cluster-secret`, only peers that present it. Without one, the cluster's members, and any other peer that could
+//! run `CLUSTER MEET` on the client port. Members present [`Topology::member_key`] instead of a password, so changing
+//! passwords never splits a cluster. The first release presents neither, so at version 1 the second rule only warns.
+//!
+//! A call is checked before its body is decoded, and a stream when it opens.
+//!
+//! [`Topology::member_key`]: nuthatch_cluster::topology::Topology::member_key
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use nuthatch_cluster::topology::{ClusterVersion, GroupId};
+use nuthatch_proto::rpc::PeerLogin;
+use parking_lot::Mutex;
+use subtle::ConstantTimeEq;
+use tonic::service::Interceptor;
+use tonic::{Request, Status};
+
+use crate::cluster::metadata::shared::Shared;
+use crate::transport::callers::Caller;
+use crate::transport::credentials::{AuthOptions, LOGINS_MAX, Presented};
+
+/// How many warnings are remembered so that they are not repeated.
+const LOGGED_MAX: usize = 1024;
+
+/// Why a peer is refused. The peer's operator sees the text too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("cluster-secret is missing or wrong")]
+    Secret,
+    #[error(
+        "joining needs a password; set masterauth (and masteruser), or the same cluster-secret on all nodes"
+    )]
+    Password,
+    #[error("protected mode admits only local nodes; set a password or cluster-secret")]
+    ProtectedMode,
+}
+
+/// The peer, the reason, and whether the peer was refused.
+type Warning = (Option<IpAddr>, Refusal, bool);
+
+#[derive(Clone)]
+pub(super) struct Admission {
+    shared: Arc<Shared>,
+    logged: Arc<Mutex<BTreeSet<Warning>>>,
+}
+
+impl Admission {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, logged: Arc::default() }
+    }
+
+    pub(super) fn check(&self, presented: &Presented, caller: Option<&Caller>) -> Result<(), Refusal> {
+        let peer = caller.and_then(|caller| caller.remote).map(|address| address.ip().to_canonical());
+        let (options, view) = (self.shared.peers.credentials.options(), self.shared.view());
+        let Err(refusal) = decide(&options, view.topology.member_key(), presented, peer) else {
+            return Ok(());
+        };
+        let is_enforced = refusal == Refusal::Secret || view.topology.version() >= ClusterVersion::V2;
+        self.warn_once((peer, refusal, is_enforced));
+        if is_enforced { Err(refusal) } else { Ok(()) }
+    }
+
+    fn warn_once(&self, warning @ (peer, reason, is_enforced): Warning) {
+        let mut logged = self.logged.lock();
+        if logged.len() >= LOGGED_MAX {
+            logged.clear();
+        }
+        if !logged.insert(warning) {
+            return;
+        }
+        let peer = peer.map_or_else(|| "unknown".to_owned(), |ip| ip.to_string());
+        if is_enforced {
+            tracing::warn!(%peer, %reason, "Refusing a peer on the cluster port");
+        } else {
+            tracing::warn!(%peer, "Admitting a peer without credentials: the cluster port is open until the cluster reaches version 2");
+        }
+    }
+}
+
+impl Interceptor for Admission {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        let caller = request.extensions().get::<Arc<Caller>>().map(Arc::as_ref);
+        match self.check(&Presented::from_headers(request.metadata()), caller) {
+            Ok(()) => Ok(request),
+            Err(refusal @ Refusal::Secret) => Err(Status::unauthenticated(refusal.to_string())),
+            Err(refusal) => Err(Status::permission_denied(refusal.to_string())),
+        }
+    }
+}
+
+fn decide(
+    options: &AuthOptions,
+    member_key: GroupId,
+    presented: &Presented,
+    peer: Option<IpAddr>,
+) -> Result<(), Refusal> {
+    let is_known = |secret: &[u8]| options.secret.matches(secret) || options.alternate_secret.matches(secret);
+    if is_known(&presented.secret) || is_known(&presented.rest.alternate_secret) {
+        return Ok(());
+    }
+    // A peer with a secret that this node lacks would refuse the calls in the other direction.
+    if options.secret.is_set() || !presented.secret.is_empty() {
+        return Err(Refusal::Secret);
+    }
+    if presented.rest.member_key.ct_eq(&member_key.0).into() {
+        return Ok(());
+    }
+    may_join(options, &presented.rest.logins, peer)
+}
+
+/// Applies the rules of the client port.
+fn may_join(options: &AuthOptions, logins: &[PeerLogin], peer: Option<IpAddr>) -> Result<(), Refusal> {
+    let Some(password) = &options.requirepass else {
+        let is_local = peer.is_some_and(|ip| ip.is_loopback());
+        return if options.protected_mode && !is_local { Err(Refusal::ProtectedMode) } else { Ok(()) };
+    };
+    let is_valid = |login: &PeerLogin| {
+        login.user == "default" && login.password.as_bytes().ct_eq(password.as_bytes()).into()
+    };
+    if logins.iter().take(LOGINS_MAX).any(is_valid) { Ok(()) } else { Err(Refusal::Password) }
+}

@@ -1,0 +1,144 @@
+//! What this node presents to other nodes. `cluster/control/admission` decides what is enough.
+//!
+//! `cluster-secret` has a header of its own, which every release reads. The rest is one [`PeerCredentials`] message.
+//! Passwords go only with calls to nodes that may not be members. Without TLS, all of it travels in the clear.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nuthatch_cluster::topology::GroupId;
+use nuthatch_config::Settings;
+use nuthatch_proto::rpc::{PeerCredentials, PeerLogin};
+use parking_lot::RwLock;
+use prost::Message;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::{Request, Status};
+
+use super::secret::{InvalidSecret, Secret};
+
+const SECRET_HEADER: &str = "nuthatch-secret";
+const CREDENTIALS_HEADER: &str = "nuthatch-credentials-bin";
+
+/// `masterauth` and `requirepass`.
+pub(crate) const LOGINS_MAX: usize = 2;
+
+/// The options that decide what this node presents and demands.
+#[derive(Clone, Default)]
+pub(crate) struct AuthOptions {
+    pub(crate) secret: Secret,
+    pub(crate) alternate_secret: Secret,
+    pub(crate) logins: Vec<PeerLogin>,
+    pub(crate) requirepass: Option<String>,
+    pub(crate) protected_mode: bool,
+}
+
+impl AuthOptions {
+    pub(crate) fn new(settings: &Settings) -> Result<Self, InvalidSecret> {
+        let secret = |value: &Option<String>| Secret::new(value.as_deref().unwrap_or_default());
+        let login = |(user, password): (Option<&str>, &Option<String>)| {
+            Some(PeerLogin { user: user.unwrap_or("default").to_owned(), password: password.clone()? })
+        };
+        let logins: [_; LOGINS_MAX] = [
+            (settings.replication.user.as_deref(), &settings.replication.password),
+            (None, &settings.requirepass),
+        ];
+        Ok(Self {
+            secret: secret(&settings.cluster.secret)?,
+            alternate_secret: secret(&settings.cluster.alternate_secret)?,
+            logins: logins.into_iter().filter_map(login).collect(),
+            requirepass: settings.requirepass.clone(),
+            protected_mode: settings.protected_mode,
+        })
+    }
+}
+
+/// What a node presents with a call or a replica's handshake.
+#[derive(Default)]
+pub(crate) struct Presented {
+    pub(crate) secret: Bytes,
+    pub(crate) rest: PeerCredentials,
+}
+
+impl Presented {
+    /// A header that cannot be decoded counts as absent.
+    pub(crate) fn from_headers(headers: &MetadataMap) -> Self {
+        let secret = headers.get(SECRET_HEADER).map(|value| Bytes::copy_from_slice(value.as_bytes()));
+        let rest = headers.get_bin(CREDENTIALS_HEADER).and_then(|value| value.to_bytes().ok());
+        let rest = rest.and_then(|bytes| PeerCredentials::decode(bytes).ok());
+        Self { secret: secret.unwrap_or_default(), rest: rest.unwrap_or_default() }
+    }
+
+    fn into_headers(self, headers: &mut MetadataMap) {
+        if !self.secret.is_empty()
+            && let Ok(mut secret) = MetadataValue::try_from(self.secret)
+        {
+            secret.set_sensitive(true);
+            headers.insert(SECRET_HEADER, secret);
+        }
+        let mut rest = MetadataValue::from_bytes(&self.rest.encode_to_vec());
+        rest.set_sensitive(true);
+        headers.insert_bin(CREDENTIALS_HEADER, rest);
+    }
+}
+
+#[derive(Clone)]
+struct WithLogins;
+
+/// A request that also carries this node's passwords, for a node that may not know it as a member.
+pub(crate) fn with_logins<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.extensions_mut().insert(WithLogins);
+    request
+}
+
+/// This node's current credentials. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Credentials(Arc<RwLock<Current>>);
+
+#[derive(Default)]
+struct Current {
+    options: Arc<AuthOptions>,
+    member_key: Bytes,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
+    }
+}
+
+impl Credentials {
+    pub(crate) fn options(&self) -> Arc<AuthOptions> {
+        Arc::clone(&self.0.read().options)
+    }
+
+    pub(crate) fn set_options(&self, options: AuthOptions) {
+        self.0.write().options = Arc::new(options);
+    }
+
+    pub(crate) fn set_member_key(&self, key: GroupId) {
+        self.0.write().member_key = Bytes::copy_from_slice(&key.0);
+    }
+
+    /// What members are shown.
+    pub(crate) fn presented(&self) -> Presented {
+        let Current { options, member_key } = &*self.0.read();
+        let alternate_secret = options.alternate_secret.shown();
+        let rest = PeerCredentials { alternate_secret, member_key: member_key.clone(), logins: Vec::new() };
+        Presented { secret: options.secret.shown(), rest }
+    }
+}
+
+impl Interceptor for Credentials {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        super::version::announce(&mut request);
+        let mut presented = self.presented();
+        if presented.secret.is_empty() && request.extensions().get::<WithLogins>().is_some() {
+            presented.rest.logins.clone_from(&self.options().logins);
+        }
+        presented.into_headers(request.metadata_mut());
+        Ok(request)
+    }
+}
