@@ -47,7 +47,7 @@ const FIELD_EXPIRY: Transcript = &[("HPEXPIRETIME hash FIELDS 2 a b", "[:4102444
 const CONDITIONAL: Transcript = &[
     ("MGET x y", "[3 nil]"),
     ("PEXPIRETIME x", ":4102444800000"),
-    ("HPEXPIRETIME fields FIELDS 3 a b c", "[:4102444800000 :-1 :-2]"),
+    ("HPEXPIRETIME session FIELDS 3 a b c", "[:4102444800000 :-1 :-2]"),
 ];
 const STREAM_POLICIES: Transcript =
     &[("XLEN stream", ":2"), ("XACK stream group 2 3", ":0"), ("XLEN once", ":1")];
