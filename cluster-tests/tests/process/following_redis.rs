@@ -419,6 +419,7 @@ fn an_import_that_is_stopped_before_it_was_whole_leaves_nothing() {
     assert_eq!(node.command("GET own"), "1");
     node.ok("CLUSTER IMPORT STOP");
     assert_eq!(node.command("GET own"), "1", "nothing has come");
+    node.ok("CONFIG SET repl-diskless-load flushdb");
     node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
     eventually("data comes", || node.command("GET own") == LOADING);
     redis.kill();

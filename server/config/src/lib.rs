@@ -13,6 +13,7 @@ pub mod reference;
 mod rewrite;
 mod settings;
 mod source;
+mod text;
 mod tls;
 mod tuning;
 mod values;

@@ -6,6 +6,7 @@
 
 mod observation;
 mod own;
+mod peers;
 mod persistence;
 mod redis;
 mod replication;
@@ -61,7 +62,7 @@ pub(crate) enum Shown {
 pub(crate) struct OptionSpec {
     /// Its name.
     pub name: &'static str,
-    /// Another name for it, from earlier versions of Redis.
+    /// Another name for it, from Valkey or earlier versions of Redis.
     pub alias: Option<&'static str>,
     /// Its values.
     pub kind: Kind,
@@ -143,7 +144,7 @@ impl OptionSpec {
 static ROWS: LazyLock<Vec<&'static OptionSpec>> = LazyLock::new(|| {
     let own =
         own::OPTIONS.iter().chain(&values::OPTIONS).chain(&observation::OPTIONS).chain(&replication::OPTIONS);
-    own.chain(persistence::OPTIONS).chain(tls::OPTIONS).chain(redis::OPTIONS).collect()
+    own.chain(persistence::OPTIONS).chain(tls::OPTIONS).chain(redis::OPTIONS).chain(peers::OPTIONS).collect()
 });
 
 /// The place of an option in the table.

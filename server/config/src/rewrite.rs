@@ -16,7 +16,7 @@ use crate::words::{quote, split};
 
 /// Rewrites the file.
 pub(crate) fn rewrite(path: &Path, values: &Values) -> io::Result<()> {
-    let text = rewritten(&fs::read_to_string(path)?, values);
+    let text = rewritten(&String::from_utf8_lossy(&crate::text::normalize(&fs::read(path)?)), values);
     let fresh = path.with_extension("nuthatch-rewrite");
     fs::write(&fresh, text)?;
     fs::rename(&fresh, path)

@@ -155,6 +155,8 @@ pub struct ReplicationSettings {
     pub priority: u32,
     /// Whether what does not exist here is left out of what the primary sends (`replica-skip-unsupported`).
     pub skip_unsupported: bool,
+    /// Whether a primary's snapshot is loaded without staging it first (`repl-diskless-load`).
+    pub flush_before_load: bool,
     /// How many bytes of changes are kept for replicas of this cluster (`repl-backlog-size`).
     pub backlog: u64,
     /// For how many milliseconds a replica of a cluster answers reads without hearing its primary (`replica-max-lag`).

@@ -111,7 +111,7 @@ fn read(
     depth: usize,
     lines: &mut Vec<Line>,
 ) -> Result<(), ConfigError> {
-    for (number, text) in text.split(|&byte| byte == b'\n').enumerate() {
+    for (number, text) in crate::text::normalize(text).split(|&byte| byte == b'\n').enumerate() {
         let place = place(number + 1);
         let text = text.trim_ascii();
         if text.is_empty() || text.starts_with(b"#") {

@@ -235,6 +235,7 @@ impl Values {
             announce_ip: self.optional("replica-announce-ip"),
             announce_port: self.number("replica-announce-port"),
             priority: self.number("replica-priority"),
+            flush_before_load: self.text("repl-diskless-load").starts_with("flush"),
             skip_unsupported: self.yes("replica-skip-unsupported"),
         })
     }
@@ -395,8 +396,18 @@ fn is_as_without(name: &str, value: &str) -> bool {
     let words: Vec<_> = value.split(' ').collect();
     let [user, rules @ ..] = &words[..] else { return false };
     let has = |names: &[&str]| rules.iter().any(|rule| names.contains(rule));
-    let open =
-        ["on", "nopass", "sanitize-payload", "~*", "allkeys", "&*", "allchannels", "+@all", "allcommands"];
+    let open = [
+        "on",
+        "nopass",
+        "sanitize-payload",
+        "~*",
+        "allkeys",
+        "&*",
+        "allchannels",
+        "alldbs",
+        "+@all",
+        "allcommands",
+    ];
     name == "user"
         && *user == "default"
         && rules.iter().all(|rule| open.contains(rule))

@@ -36,6 +36,8 @@ pub(crate) fn split(line: &str) -> Result<Vec<String>, Unbalanced> {
 }
 
 fn quoted(rest: &mut impl Iterator<Item = char>, word: &mut String) -> Result<(), Unbalanced> {
+    // Where the current run of `\x` escapes starts in the word, and its bytes.
+    let (mut run_start, mut run) = (word.len(), Vec::new());
     loop {
         match rest.next().ok_or(Unbalanced)? {
             '"' => return Ok(()),
@@ -49,11 +51,20 @@ fn quoted(rest: &mut impl Iterator<Item = char>, word: &mut String) -> Result<()
                     let digits: String = rest.take(2).collect();
                     let byte = u8::from_str_radix(&digits, 16).map_err(|_| Unbalanced)?;
                     word.push(char::from(byte));
+                    run.push(byte);
+                    // Redis's CONFIG REWRITE writes non-ASCII text as escaped UTF-8 bytes.
+                    match std::str::from_utf8(&run) {
+                        Ok(text) => word.replace_range(run_start.., text),
+                        Err(error) if error.error_len().is_none() => continue,
+                        Err(_) => {}
+                    }
                 }
                 c => word.push(c),
             },
             c => word.push(c),
         }
+        run_start = word.len();
+        run.clear();
     }
 }
 
@@ -111,6 +122,14 @@ mod tests {
     fn check(line: &str, expected: Result<&[&str], Unbalanced>) {
         let expected = expected.map(|words| words.iter().map(|&w| w.to_owned()).collect::<Vec<_>>());
         assert_eq!(split(line), expected, "{line}");
+    }
+
+    #[test]
+    fn escaped_bytes_are_utf8() {
+        assert_eq!(
+            split(r#""s\xc3\xa9\xe2\x82\xac!" "\xe9a""#),
+            Ok(vec!["sé€!".to_owned(), "éa".to_owned()])
+        );
     }
 
     #[test]

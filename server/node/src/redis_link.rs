@@ -17,6 +17,7 @@
 mod framing;
 mod handshake;
 mod pulse;
+mod staging;
 mod stream;
 mod transfer;
 mod wire;
@@ -48,6 +49,10 @@ use crate::sys::clock::{self, random_id};
 /// The pause before the next attempt: at first, and at most.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The same after a failed snapshot transfer, since every attempt makes the primary fork.
+const RESYNC_PAUSE_MIN: Duration = Duration::from_secs(2);
+const RESYNC_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// How long the primary may take to accept a connection.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
@@ -98,6 +103,14 @@ enum Next {
 }
 
 impl Ended {
+    fn clamp_pause(&self, pause: Duration) -> Duration {
+        if matches!(self, Self::Failed(_)) {
+            pause.clamp(RESYNC_PAUSE_MIN, RESYNC_PAUSE_MAX)
+        } else {
+            pause.min(PAUSE_MAX)
+        }
+    }
+
     fn next(&self) -> Next {
         match self {
             Self::Broken(broken)
@@ -112,7 +125,9 @@ impl Ended {
             Self::Unwilling(_)
             | Self::Resigned(_)
             | Self::NoPlace
-            | Self::Failed(Failed::NoData(_) | Failed::Resigned(_) | Failed::Undecided(_)) => Next::Again,
+            | Self::Failed(
+                Failed::NoData(_) | Failed::Staging(_) | Failed::Resigned(_) | Failed::Undecided(_),
+            ) => Next::Again,
             Self::Failed(Failed::Data(error)) => match error {
                 LoadError::Unknown { .. } | LoadError::TooNew(_) | LoadError::NoDatabase(_) => Next::Halt,
                 LoadError::Unreadable(_)
@@ -215,10 +230,11 @@ impl Link {
             if self.node.role.standing().applied != applied {
                 pause = PAUSE_MIN;
             }
+            pause = ended.clamp_pause(pause);
             if duty.during(&self.runtime, async { sleep(pause).await }).is_err() {
                 return;
             }
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause *= 2;
         }
     }
 

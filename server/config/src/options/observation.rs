@@ -32,8 +32,10 @@ pub(super) static OPTIONS: [OptionSpec; 8] = [
         Kind::Integer(-1, i64::MAX as u64),
         "10000",
         "Minimum duration, in microseconds, of commands that SLOWLOG records. 0: all; -1: none.",
-    ),
-    works("slowlog-max-len", COUNT, "128", "Maximum number of SLOWLOG entries."),
+    )
+    .alias("commandlog-execution-slower-than"),
+    works("slowlog-max-len", COUNT, "128", "Maximum number of SLOWLOG entries.")
+        .alias("commandlog-slow-execution-max-len"),
     works(
         "latency-monitor-threshold",
         COUNT,

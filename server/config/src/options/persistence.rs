@@ -4,7 +4,7 @@
 
 use super::{INT, Kind, OptionSpec, works};
 
-const SIGNAL: Kind = Kind::Flags(&["default", "save", "nosave", "now", "force"]);
+const SIGNAL: Kind = Kind::Flags(&["default", "save", "nosave", "now", "force", "safe", "failover"]);
 
 /// The rows.
 #[rustfmt::skip]
@@ -19,6 +19,6 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     works("aof-load-truncated", Kind::Bool, "yes", "Cut off a torn write at the end of the append log. With `no` it stops the start."),
     works("auto-aof-rewrite-percentage", INT, "100", "Rewrite the append log when it has grown by this percentage of its base. 0: never."),
     works("auto-aof-rewrite-min-size", Kind::Memory(0), "67108864", "Do not rewrite the append log automatically while it is smaller than this."),
-    works("shutdown-on-sigint", SIGNAL, "default", "The options of SHUTDOWN that apply to SIGINT."),
-    works("shutdown-on-sigterm", SIGNAL, "default", "The options of SHUTDOWN that apply to SIGTERM."),
+    works("shutdown-on-sigint", SIGNAL, "default", "The options of SHUTDOWN that apply to SIGINT. Valkey's `safe` and `failover` are ignored."),
+    works("shutdown-on-sigterm", SIGNAL, "default", "The options of SHUTDOWN that apply to SIGTERM. Valkey's `safe` and `failover` are ignored."),
 ];

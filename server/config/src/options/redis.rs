@@ -74,7 +74,6 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
         .withheld("remove the option and admit only clients that may use every command"),
     kept("repl-backlog-ttl", COUNT, "3600"),
     kept("repl-disable-tcp-nodelay", BOOL, "no"),
-    kept("repl-diskless-load", Kind::Word(&["disabled", "on-empty-db", "swapdb"]), "disabled"),
     kept("repl-diskless-sync-delay", INT, "5"),
     kept("repl-diskless-sync-max-replicas", INT, "0"),
     kept("repl-diskless-sync", BOOL, "yes"),
@@ -108,5 +107,5 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("key-load-delay", Kind::Integer(i32::MIN as i64, i32::MAX as u64), "0").hidden(),
     kept("watchdog-period", INT, "0").hidden(),
     kept("loading-process-events-interval-bytes", Kind::Integer(1024, i32::MAX as u64), "2097152").hidden(),
-    kept("lua-enable-deprecated-api", BOOL, "no").hidden().fixed(),
+    kept("lua-enable-deprecated-api", BOOL, "no").hidden().fixed().alias("lua-enable-insecure-api"),
 ];

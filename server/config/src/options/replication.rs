@@ -8,7 +8,7 @@ use super::{INT, Kind, OptionSpec, PORT, works};
 const SECONDS: Kind = Kind::Integer(1, i32::MAX as u64);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 24] = [
+pub(super) static OPTIONS: [OptionSpec; 25] = [
     works("repl-ping-replica-period", SECONDS, "10", "Seconds between PINGs to replicas.")
         .alias("repl-ping-slave-period"),
     works(
@@ -118,8 +118,9 @@ pub(super) static OPTIONS: [OptionSpec; 24] = [
     )
     .alias("slaveof")
     .fixed(),
-    works("masterauth", Kind::Text, "", "Password for the REPLICAOF primary."),
-    works("masteruser", Kind::Text, "", "User name for the REPLICAOF primary. Empty: the default user."),
+    works("masterauth", Kind::Text, "", "Password for the REPLICAOF primary.").alias("primaryauth"),
+    works("masteruser", Kind::Text, "", "User name for the REPLICAOF primary. Empty: the default user.")
+        .alias("primaryuser"),
     works(
         "replica-announce-ip",
         Kind::Text,
@@ -142,5 +143,12 @@ pub(super) static OPTIONS: [OptionSpec; 24] = [
         "no",
         "Skip unsupported data (functions, modules) and failing commands from the REPLICAOF primary, \
          instead of stopping replication.",
+    ),
+    works(
+        "repl-diskless-load",
+        Kind::Word(&["disabled", "on-empty-db", "swapdb", "flushdb", "flush-before-load"]),
+        "disabled",
+        "A node that has keys verifies a Redis primary's snapshot on disk before it deletes them. With `flushdb` or \
+         `flush-before-load` it deletes them first and needs no disk.",
     ),
 ];

@@ -8,7 +8,7 @@
 //! Keys are there for these commands until they are deleted, whatever their deadlines
 //! ([`nuthatch_engine::Context::sees_expired`]): the primary says when they go.
 
-use nuthatch_engine::Engine;
+use nuthatch_engine::{Engine, aof};
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Handler, NodeCommand, TransactionCommand, keys,
 };
@@ -156,7 +156,7 @@ impl<'a> Batch<'a> {
         args: Args<'_>,
         replies: &mut Vec<u8>,
     ) -> Result<bool, Unapplied> {
-        if removes_functions(args) {
+        if aof::is_inert(args) {
             return Ok(false);
         }
         let spec =
@@ -176,7 +176,9 @@ impl<'a> Batch<'a> {
                 Share::None => return Ok(false),
                 Share::Some(words) => {
                     own = words;
-                    (own.as_args(), Slot::of_key(own.as_args().get(1).unwrap_or_default()))
+                    let first =
+                        keys(spec, own.as_args()).ok().and_then(|mut keys| own.as_args().get(keys.next()?));
+                    (own.as_args(), Slot::of_key(first.unwrap_or_default()))
                 }
             }
         } else {
@@ -233,7 +235,8 @@ fn share(engine: &Engine, spec: &CommandSpec, args: Args<'_>) -> Result<Share, &
     let ours = places.iter().filter(is_ours).count();
     let width = match spec.handler {
         Handler::Data(DataCommand::Del | DataCommand::Unlink) => 1,
-        Handler::Data(DataCommand::MSet) => 2,
+        // A primary replicates the conditional forms only if the condition held for every key.
+        Handler::Data(DataCommand::MSet | DataCommand::MSetNx | DataCommand::MSetEx) => 2,
         Handler::Data(_)
         | Handler::Keyspace(_)
         | Handler::Node(_)
@@ -249,14 +252,14 @@ fn share(engine: &Engine, spec: &CommandSpec, args: Args<'_>) -> Result<Share, &
         Err(b"its keys belong to several shards")
     } else {
         let words = places.iter().filter(is_ours).flat_map(|&place| args.skip(place).take(width).iter());
-        Ok(Share::Some(args.take(1).iter().chain(words).collect()))
+        let mut own: OwnedArgs = args.take(1).iter().collect();
+        if spec.handler == Handler::Data(DataCommand::MSetEx) {
+            own.push(ours.to_string().as_bytes());
+        }
+        let options = args.iter().skip(places.last().map_or(0, |last| last + width));
+        words.chain(options).for_each(|word| own.push(word));
+        Ok(Share::Some(own))
     }
-}
-
-/// Whether it is FUNCTION FLUSH: there are none here, so that is done.
-fn removes_functions(args: Args<'_>) -> bool {
-    let is = |at, word: &[u8]| args.get(at).is_some_and(|given| given.eq_ignore_ascii_case(word));
-    is(0, b"function") && is(1, b"flush")
 }
 
 /// Whether a primary sends such commands: those that change something, and what is said around them. None of them waits.

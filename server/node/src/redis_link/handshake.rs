@@ -18,6 +18,9 @@ use nuthatch_proto::resp::encode_request;
 /// How long a replication id is.
 pub(crate) const REPLID_LEN: usize = 40;
 
+/// The newest Valkey whose snapshots this node reads. Unless told, Valkey 9 sends RDB 11, which fails on hash field expiry.
+const VALKEY_VERSION: &str = "9.1.0";
+
 /// How much of a primary's words is repeated in an error.
 const ECHO_MAX: usize = 160;
 
@@ -128,6 +131,7 @@ impl Handshake {
             say(Stage::ReplConf, &["REPLCONF", "ip-address", address]);
         }
         say(Stage::ReplConf, &["REPLCONF", "capa", "eof", "capa", "psync2"]);
+        say(Stage::ReplConf, &["REPLCONF", "version", VALKEY_VERSION]);
         match &introduction.position {
             // The offset asked for is that of the first byte that is missing, and they are counted from one on.
             Some(Position { replid, offset }) => {
@@ -241,9 +245,14 @@ mod tests {
     fn a_replica_introduces_itself_step_by_step() {
         let introduction = Introduction { port: 7000, ..Introduction::default() };
         let resync = format!("+FULLRESYNC {REPLID} 14");
-        let (said, heard) = conversation(&introduction, &["+PONG", "+OK", "+OK", "", &resync]);
-        let expected =
-            ["PING", "REPLCONF listening-port 7000", "REPLCONF capa eof capa psync2", "PSYNC ? -1"];
+        let (said, heard) = conversation(&introduction, &["+PONG", "+OK", "+OK", "+OK", "", &resync]);
+        let expected = [
+            "PING",
+            "REPLCONF listening-port 7000",
+            "REPLCONF capa eof capa psync2",
+            "REPLCONF version 9.1.0",
+            "PSYNC ? -1",
+        ];
         assert_eq!(said, expected.map(request));
         assert_eq!(heard, Ok(Heard::Everything(Position { replid: REPLID.to_owned(), offset: 14 })));
     }
@@ -259,7 +268,7 @@ mod tests {
         };
         let wants = "-NOAUTH Authentication required.";
         // An old primary does not know all that it is told.
-        let answers = [wants, "+OK", "+OK", "-ERR Unrecognized", "+OK", "", "+CONTINUE"];
+        let answers = [wants, "+OK", "+OK", "-ERR Unrecognized", "+OK", "-ERR Unrecognized", "", "+CONTINUE"];
         let (said, heard) = conversation(&introduction, &answers);
         let psync = format!("PSYNC {REPLID} 42");
         let expected = [
@@ -268,12 +277,13 @@ mod tests {
             "REPLCONF listening-port 1",
             "REPLCONF ip-address 10.0.0.9",
             "REPLCONF capa eof capa psync2",
+            "REPLCONF version 9.1.0",
             &psync,
         ];
         assert_eq!(said, expected.map(request));
         assert_eq!(heard, Ok(Heard::Rest(None)));
         let other = format!("+CONTINUE {REPLID}");
-        let (_, heard) = conversation(&Introduction::default(), &["+PONG", "+OK", "+OK", &other]);
+        let (_, heard) = conversation(&Introduction::default(), &["+PONG", "+OK", "+OK", "+OK", &other]);
         assert_eq!(heard, Ok(Heard::Rest(Some(REPLID.to_owned()))));
     }
 
@@ -299,17 +309,17 @@ mod tests {
         );
         check_refusal(
             &open,
-            &["+PONG", "+OK", "+OK", "-NOMASTERLINK Can't SYNC"],
+            &["+PONG", "+OK", "+OK", "+OK", "-NOMASTERLINK Can't SYNC"],
             "the primary refused to sync: -NOMASTERLINK Can't SYNC",
         );
         check_refusal(&open, &["HTTP/1.1"], "unexpected reply to PING from the primary: HTTP/1.1");
         for answer in ["+FULLRESYNC", "+FULLRESYNC x 1", "+CONTINUE x", "$5", "+OK"] {
             let expected = format!("unexpected reply to PSYNC from the primary: {answer}");
-            check_refusal(&open, &["+PONG", "+OK", "+OK", answer], &expected);
+            check_refusal(&open, &["+PONG", "+OK", "+OK", "+OK", answer], &expected);
         }
         let far = format!("+FULLRESYNC {REPLID} 9223372036854775808");
         let expected = format!("unexpected reply to PSYNC from the primary: {far}");
-        check_refusal(&open, &["+PONG", "+OK", "+OK", &far], &expected);
+        check_refusal(&open, &["+PONG", "+OK", "+OK", "+OK", &far], &expected);
     }
 
     proptest! {

@@ -1,15 +1,16 @@
 //! All data of the primary: it comes in, is decoded as it comes, and replaces what was here.
 //!
-//! Memory holds one key of it at a time. The old data goes when the new data begins to come, and clients are answered
-//! LOADING from then until all of it is there. An attempt that fails leaves nothing behind: a part of the data would be
-//! taken for all of it.
+//! Memory holds one key of it at a time. A node that has keys keeps them until the snapshot is verified ([`super::staging`]).
+//! Clients are answered LOADING from the deletion until all new data is there. A load that fails leaves nothing behind: a part
+//! of the data would be taken for all of it.
 //!
 //! In a cluster this node may have replicas of its own. They are told key by key, as of any change. One of them may become the
 //! primary meanwhile, so the cluster agrees first that the shard has a part only (`import`).
 //!
 //! The primary hears of us each second meanwhile, or it would take us for gone while we are at work.
 
-use std::io::{self, Read};
+use std::fs::File;
+use std::io::{self, BufReader, Read};
 use std::time::Duration;
 
 use nuthatch_engine::{Context, EffectSink, LoadError, Loaded, NoEffects, Rng, Stats, Wanted};
@@ -17,6 +18,7 @@ use nuthatch_engine::{Context, EffectSink, LoadError, Loaded, NoEffects, Rng, St
 use super::Resigned;
 use super::framing::{Extent, NoData};
 use super::pulse::{Beat, Pulse};
+use super::staging::{CannotStage, Staging};
 use super::wire::{Broken, Wire};
 use crate::cluster::metadata::propose::ProposeError;
 use crate::dispatch::thread::Thread;
@@ -37,6 +39,8 @@ pub(super) enum Failed {
     /// The data itself.
     #[error("cannot load the primary's snapshot: {0}")]
     Data(#[from] LoadError),
+    #[error(transparent)]
+    Staging(#[from] CannotStage),
     /// This node takes nothing in any more.
     #[error(transparent)]
     Resigned(#[from] Resigned),
@@ -118,6 +122,29 @@ impl Read for Incoming<'_, '_> {
     }
 }
 
+/// A staged snapshot. Reading it keeps the link alive.
+struct Staged<'w, 'r> {
+    node: &'w Node,
+    wire: &'w mut Wire<'r>,
+    file: File,
+    pulse: Pulse,
+}
+
+impl Read for Staged<'_, '_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        Resigned::check(&self.node.engine).map_err(io::Error::other)?;
+        if self.node.is_ending() {
+            return Err(io::Error::other("the node is shutting down"));
+        }
+        if self.pulse.beat(clock::monotonic(), Duration::MAX) == Beat::Speak {
+            // The old data is gone by now, so a broken link must not stop the load.
+            let _ = self.wire.send(b"\n", Duration::from_secs(1));
+            self.pulse.spoke(clock::monotonic());
+        }
+        self.file.read(out)
+    }
+}
+
 /// Changes data. In a cluster the node's own replicas hear of it.
 fn change<R>(thread: &Thread, work: impl FnOnce(&mut Context<'_>) -> R) -> R {
     let heard: &dyn EffectSink = if thread.node.in_cluster() { &thread.tap } else { &NoEffects };
@@ -153,6 +180,33 @@ pub(super) fn receive(thread: &Thread, wire: &mut Wire<'_>, wanted: Wanted) -> R
             break extent;
         }
     };
+    let engine = &node.engine;
+    let Some(mut staging) = Staging::if_needed(engine, &node.config.settings()) else {
+        return replace(thread, wire, |wire| {
+            download(node, wire, extent, patience, |input| {
+                change(thread, |cx| engine.load_some(cx, input, wanted))
+            })
+        });
+    };
+    let verified = download(node, wire, extent, patience, |input| staging.fill(engine, input, wanted));
+    // A disk error comes first: it also fails the verification.
+    let file = staging.into_file()?;
+    verified?;
+    replace(thread, wire, |wire| {
+        let input = BufReader::new(Staged { node, wire, file, pulse: Pulse::new(clock::monotonic()) });
+        let loaded = change(thread, |cx| engine.load_some(cx, input, wanted));
+        Resigned::check(engine)?;
+        Ok(loaded?)
+    })
+}
+
+/// Deletes the node's data and runs `load`, while clients are answered LOADING.
+fn replace(
+    thread: &Thread,
+    wire: &mut Wire<'_>,
+    load: impl FnOnce(&mut Wire<'_>) -> Result<Loaded, Failed>,
+) -> Result<Loaded, Failed> {
+    let node = &*thread.node;
     wire.finish(import::begin_with_part(node.cluster.as_ref()))??;
     // A snapshot of the old data ends first, and none is taken of a part of the new.
     let _none = node.snapshots.lock();
@@ -167,7 +221,7 @@ pub(super) fn receive(thread: &Thread, wire: &mut Wire<'_>, wanted: Wanted) -> R
         clear(thread)
     })?;
     node.freeing.wake();
-    let received = load(thread, wire, extent, patience, wanted);
+    let received = load(wire);
     node.engine.stand_still(|| {
         if received.is_err() {
             // A node that has resigned keeps what it has.
@@ -182,17 +236,18 @@ pub(super) fn receive(thread: &Thread, wire: &mut Wire<'_>, wanted: Wanted) -> R
     received
 }
 
-fn load(
-    thread: &Thread,
+/// Lets `parse` read the snapshot from the socket, and checks that it ends where announced.
+fn download<T>(
+    node: &Node,
     wire: &mut Wire<'_>,
     extent: Extent,
     patience: Duration,
-    wanted: Wanted,
-) -> Result<Loaded, Failed> {
-    let (node, pulse) = (&*thread.node, Pulse::new(clock::monotonic()));
+    parse: impl FnOnce(&mut Incoming<'_, '_>) -> Result<T, LoadError>,
+) -> Result<T, Failed> {
+    let pulse = Pulse::new(clock::monotonic());
     let mut incoming = Incoming { node, wire, extent, read: 0, pulse, patience, broken: None };
     incoming.note();
-    let loaded = change(thread, |cx| node.engine.load_some(cx, &mut incoming, wanted));
+    let loaded = parse(&mut incoming);
     Resigned::check(&node.engine)?;
     if let Some(broken) = incoming.broken.take() {
         return Err(broken.into());

@@ -6,10 +6,12 @@
 use nuthatch_proto::resp::Args;
 
 /// The options whose values are secrets.
-const SECRET_OPTIONS: [&str; 7] = [
+const SECRET_OPTIONS: [&str; 9] = [
     "requirepass",
     "masterauth",
     "masteruser",
+    "primaryauth",
+    "primaryuser",
     "cluster-secret",
     "cluster-secret-alternate",
     "tls-key-file-pass",
@@ -52,6 +54,7 @@ mod tests {
             ("acl setuser a +get", "acl setuser * *"),
             ("config set timeout 1 requirepass p", "config set timeout 1 requirepass *"),
             ("config set slowlog-max-len requirepass", "config set slowlog-max-len requirepass"),
+            ("config set primaryauth p", "config set primaryauth *"),
             ("set auth b", "set auth b"),
         ] {
             let args: OwnedArgs = request.split(' ').collect();

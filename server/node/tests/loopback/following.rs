@@ -43,6 +43,8 @@ impl Primary {
         link.say("+OK\r\n");
         assert_eq!(link.request(), "REPLCONF capa eof capa psync2");
         link.say("+OK\r\n");
+        assert_eq!(link.request(), "REPLCONF version 9.1.0");
+        link.say("-ERR Unrecognized REPLCONF option: version\r\n");
         let asked = link.request();
         (link, asked)
     }
@@ -182,9 +184,16 @@ fn a_primary_that_makes_no_sense_harms_nothing() {
         let nonsense = format!("+FULLRESYNC {REPLID} 1\r\n{nonsense}");
         attempt(nonsense.as_bytes(), |primary| primary.welcome().0);
     }
-    for nonsense in [&b"$30\r\nREDIS0011\xfe"[..], b"$9\r\nREDIS9999", b"$5\r\nREDIS0011\xff"] {
+    // A snapshot that is truncated, too new, damaged or unsupported replaces nothing.
+    for nonsense in [
+        &b"$30\r\nREDIS0011\xfe"[..],
+        b"$9\r\nREDIS9999",
+        b"$5\r\nREDIS0011\xff",
+        b"$18\r\nREDIS0011\xffchecksum",
+        b"$17\r\nREDIS0014\x00\x01a\x011\x1c\x01b",
+    ] {
         let nonsense = [format!("+FULLRESYNC {REPLID} 1\r\n").as_bytes(), nonsense].concat();
-        assert_eq!(attempt(&nonsense, |primary| primary.welcome().0), ":0");
+        assert_eq!(attempt(&nonsense, |primary| primary.welcome().0), ":1");
     }
     for nonsense in ["*1\r\n$-7\r\n", "*99999999999\r\n", "\"unbalanced\r\n"] {
         let head = format!("+FULLRESYNC {REPLID} 1\r\n${}\r\n", DATA.len());

@@ -1,0 +1,75 @@
+//! Holds a primary's snapshot in a temporary file until it is known to load, so that a refused snapshot costs no data.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Read, Seek, Write};
+
+use nuthatch_config::Settings;
+use nuthatch_engine::{Engine, LoadError, Wanted};
+
+use crate::sys::clock;
+
+/// The temporary file cannot be written.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot stage the primary's snapshot on disk: {0}; free some space, or set repl-diskless-load flushdb to delete this \
+     node's data first"
+)]
+pub(super) struct CannotStage(#[from] io::Error);
+
+/// An unnamed file, which disappears with the process.
+pub(super) struct Staging {
+    file: BufWriter<File>,
+    write_error: Option<io::Error>,
+}
+
+impl Staging {
+    /// `None` if the snapshot is to be loaded straight from the socket.
+    pub(super) fn if_needed(engine: &Engine, settings: &Settings) -> Option<Self> {
+        let is_empty = (0..engine.databases()).all(|db| engine.database_stats(db, clock::now()).keys == 0);
+        if is_empty || settings.replication.flush_before_load {
+            return None;
+        }
+        match tempfile::tempfile_in(&settings.dir).or_else(|_| tempfile::tempfile()) {
+            Ok(file) => Some(Self { file: BufWriter::new(file), write_error: None }),
+            // A memory-only node on a read-only file system must still be able to resync.
+            Err(error) => {
+                tracing::warn!(%error, "No writable directory to stage the snapshot in; deleting this node's data first");
+                None
+            }
+        }
+    }
+
+    /// Copies one RDB file from `input`, and checks that the engine can load it.
+    pub(super) fn fill(
+        &mut self,
+        engine: &Engine,
+        input: impl Read,
+        wanted: Wanted,
+    ) -> Result<(), LoadError> {
+        engine.verify_rdb(Tee { input, staging: self }, wanted)
+    }
+
+    /// The copy, positioned at its start.
+    pub(super) fn into_file(self) -> Result<File, CannotStage> {
+        self.write_error.map_or(Ok(()), Err)?;
+        let mut file = self.file.into_inner().map_err(io::IntoInnerError::into_error)?;
+        file.rewind()?;
+        Ok(file)
+    }
+}
+
+struct Tee<'a, R> {
+    input: R,
+    staging: &'a mut Staging,
+}
+
+impl<R: Read> Read for Tee<'_, R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let len = self.input.read(out)?;
+        self.staging
+            .file
+            .write_all(&out[..len])
+            .map_err(|error| self.staging.write_error.insert(error).kind())?;
+        Ok(len)
+    }
+}
