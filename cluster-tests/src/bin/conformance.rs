@@ -47,6 +47,7 @@ Nuthatch answers as Redis 7.2 does. Where it goes with a newer one, no program f
 - Fields of hashes have deadlines of their own (`HEXPIRE` and its kin), and `HSCAN` has `NOVALUES`, as in 7.4.
 - A set that one `SPOP` has nearly emptied stays a `hashtable`; Redis puts what is left into a new set, which may be a `listpack`.
 - `BITOP` has the operations `DIFF`, `DIFF1`, `ANDOR` and `ONE`, as in 8.2.
+- `HSETEX`, `HGETEX`, `HGETDEL`, `MSETEX` and `SET ... IFEQ` take the options of both Redis 8.8 and Valkey 9.1, with the errors of Redis.
 - `LREM` refuses a count of -9223372036854775808, as 7.4 does.
 
 `BITFIELD` refuses an offset that is no number of 64 bits, such as `#2305843009213693952` of a `u8`; with Redis that is the string's

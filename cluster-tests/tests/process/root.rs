@@ -12,6 +12,7 @@ mod durability;
 mod endpoints;
 mod following_redis;
 mod large_requests;
+mod moving_in;
 mod persistence;
 mod placement;
 mod planned_failover;

@@ -35,7 +35,9 @@ pub enum ReplayError {
     #[error("it ends within the command or transaction at byte {0}")]
     Truncated(u64),
     /// A command is unsupported or failed.
-    #[error("cannot apply {command} at byte {offset}: {reason}")]
+    #[error(
+        "cannot apply {command} at byte {offset}: {reason}; BGREWRITEAOF at the source replaces the logged commands by a snapshot"
+    )]
     Command {
         /// Its name and key.
         command: String,
@@ -121,7 +123,7 @@ impl Replayer<'_> {
     fn select(&mut self, number: &[u8]) -> Result<(), String> {
         let db = parse_integer(number).and_then(|db| usize::try_from(db).ok());
         self.db =
-            db.filter(|&db| db < self.engine.databases()).ok_or("no such database; raise `databases`")?;
+            db.filter(|&db| db < self.engine.databases()).ok_or("no such database (see `databases`)")?;
         Ok(())
     }
 
@@ -144,10 +146,7 @@ impl Replayer<'_> {
                 self.engine.execute_keyspace(cx, self.db, command, args, reply)
             }
             _ => {
-                return Err(
-                    "unsupported command; remove unsupported data at the source and run BGREWRITEAOF there"
-                        .to_owned(),
-                );
+                return Err("unsupported command".to_owned());
             }
         }
         self.reply.strip_prefix(b"-").map_or(Ok(()), |error| Err(printable(error.trim_ascii_end())))

@@ -42,7 +42,7 @@ impl LoadProgress {
     }
 
     /// Opens a buffered file whose reads are counted and can be cancelled.
-    pub fn open(&self, path: &Path) -> io::Result<impl Read + Seek + use<'_>> {
+    pub fn open(&self, path: &Path) -> io::Result<impl io::BufRead + Seek + use<'_>> {
         Ok(BufReader::with_capacity(READ_BUFFER, Counted { file: File::open(path)?, progress: self }))
     }
 }

@@ -3,6 +3,8 @@
 //! With `appendonly` the append log comes first, then an append-only file of Redis, then dump.rdb. A file that is passed over
 //! is logged. One that cannot be read stops the start, because running without it would end in overwriting it.
 
+mod redis_aof;
+
 use std::fs;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
@@ -16,6 +18,7 @@ use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::{Directory, LoadProgress, Loader, Origin, Position, Problem};
 
+use self::redis_aof::RedisAof;
 use crate::effects::feed::Feed;
 use crate::sys::clock;
 
@@ -84,24 +87,16 @@ pub(crate) fn load(
             "Not loading the append log because appendonly is off. Restart with `appendonly yes` to use its data."
         );
     }
-    if let Some(path) = redis_aof(settings) {
+    if let Some(aof) = RedisAof::find(settings) {
         if let Some(reason) = reason_to_skip_redis_aof(settings) {
-            tracing::warn!(file = %path.display(), reason, "Not loading the append-only file of Redis");
+            tracing::warn!(file = %aof.path.display(), reason, "Not loading the append-only file of Redis");
         } else {
-            let reason =
-                "appendonly is on, and Redis wrote this file; run SAVE in Redis and move it away".to_owned();
-            return Err(CannotLoad { path, reason });
+            aof.load(&loader, settings.persistence.load_truncated)?;
+            let loaded = Loaded { keys: count_keys(engine), ..Loaded::default() };
+            return Ok(Some(Source { path: aof.path, loaded, position: None }));
         }
     }
     load_dump(&loader, feed, settings)
-}
-
-/// The manifest of Redis 7 and later, or the single file of earlier versions.
-fn redis_aof(settings: &Settings) -> Option<PathBuf> {
-    let name = &settings.persistence.filename;
-    [settings.append_log_path().join(format!("{name}.manifest")), settings.dir.join(name)]
-        .into_iter()
-        .find(|path| path.is_file())
 }
 
 fn reason_to_skip_redis_aof(settings: &Settings) -> Option<&'static str> {

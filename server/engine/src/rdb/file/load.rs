@@ -104,16 +104,7 @@ impl Engine {
         input: impl Read,
         wanted: Wanted,
     ) -> Result<Loaded, LoadError> {
-        self.load_from(cx, RdbReader::new(input)?, wanted)
-    }
-
-    /// The same for a file whose header has been read.
-    pub fn load_from(
-        &self,
-        cx: &mut Context<'_>,
-        mut reader: RdbReader<impl Read>,
-        wanted: Wanted,
-    ) -> Result<Loaded, LoadError> {
+        let mut reader = RdbReader::new(input)?;
         self.preserve_all();
         reader.skip_unsupported(wanted.known_only);
         let mut loaded = Loaded::default();

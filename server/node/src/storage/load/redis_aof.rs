@@ -1,0 +1,88 @@
+//! Finds and imports the append-only files that a Redis or Valkey left in the data directory. They are never modified.
+//!
+//! Redis 7 and later keep a directory with a manifest; Redis 6.2 keeps a single file.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+
+use nuthatch_config::Settings;
+use nuthatch_engine::aof::{self, ReplayError};
+use nuthatch_storage::Loader;
+
+use super::{CannotLoad, with_context};
+
+/// An append-only log written by Redis or Valkey.
+#[derive(Debug)]
+pub(super) struct RedisAof {
+    /// The manifest, or the single file.
+    pub(super) path: PathBuf,
+    is_manifest: bool,
+}
+
+impl RedisAof {
+    pub(super) fn find(settings: &Settings) -> Option<Self> {
+        let (directory, name) = (settings.append_log_path(), &settings.persistence.filename);
+        let manifest = directory.join(format!("{name}.manifest"));
+        // Parts that lost their manifest must stop the start, not be passed over.
+        if manifest.is_file() || has_parts(&directory, name) {
+            return Some(Self { path: manifest, is_manifest: true });
+        }
+        let path = settings.dir.join(name);
+        path.is_file().then_some(Self { path, is_manifest: false })
+    }
+
+    /// Replays the log into an empty engine. Nothing may expire or be evicted meanwhile.
+    pub(super) fn load(&self, loader: &Loader<'_>, allow_truncated: bool) -> Result<(), CannotLoad> {
+        let files = self.files()?;
+        let size = |path: &PathBuf| Ok(fs::metadata(path).map_err(|error| failure(path, error))?.len());
+        let bytes = files.iter().map(size).sum::<Result<u64, CannotLoad>>()?;
+        tracing::info!(file = %self.path.display(), bytes, "Importing the append-only file of Redis");
+        loader.progress.total.store(bytes, Ordering::Relaxed);
+        for (index, path) in files.iter().enumerate() {
+            let input = loader.progress.open(path).map_err(|error| failure(path, error))?;
+            match with_context(|cx| aof::replay(loader.engine, cx, input)) {
+                Ok(()) => {}
+                // A crash can tear only the last file.
+                Err(error @ ReplayError::Truncated(offset)) if index + 1 == files.len() => {
+                    if !allow_truncated {
+                        return Err(failure(
+                            path,
+                            format!("{error}; set `aof-load-truncated yes` to load the rest"),
+                        ));
+                    }
+                    let bytes = size(path)?.saturating_sub(offset);
+                    tracing::warn!(file = %path.display(), offset, bytes, "Ignoring the torn end of the file");
+                }
+                Err(error) => return Err(failure(path, error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// The files to replay, in order.
+    fn files(&self) -> Result<Vec<PathBuf>, CannotLoad> {
+        if !self.is_manifest {
+            return Ok(vec![self.path.clone()]);
+        }
+        let text = fs::read(&self.path).map_err(|error| failure(&self.path, error))?;
+        let names = aof::parse_manifest(&text).map_err(|error| failure(&self.path, error))?;
+        Ok(names.iter().map(|name| self.path.with_file_name(OsStr::from_bytes(name))).collect())
+    }
+}
+
+fn failure(path: &Path, reason: impl ToString) -> CannotLoad {
+    CannotLoad { path: path.to_owned(), reason: reason.to_string() }
+}
+
+/// Whether the directory has base or incremental files of that log.
+fn has_parts(directory: &Path, log_name: &str) -> bool {
+    fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        name.starts_with(log_name)
+            && [".base.rdb", ".base.aof", ".incr.aof"].iter().any(|end| name.ends_with(end))
+    })
+}
