@@ -31,7 +31,7 @@ async function main() {
   const missing = new Set(keys);
   for (const primary of primaries) {
     let budget = 2 * (await primary.dbSize());
-    for await (const key of primary.scanIterator()) {
+    for await (const key of primary.scanIterator({ COUNT: 100 })) {
       missing.delete(key);
       assert.ok(budget-- > 0, `the scan loops, with ${missing.size} keys unseen`);
     }
