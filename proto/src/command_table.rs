@@ -9,6 +9,7 @@
 //!
 //! Source of the rows' facts: the Redis 7.2 command documentation.
 
+mod acl;
 mod bitmap;
 mod blocking;
 mod cluster;
@@ -37,7 +38,9 @@ mod syntax;
 mod transaction;
 
 pub use flags::{Acl, Flags};
-pub use key_spec::{BeginSearch, FindKeys, KeyError, KeyFlags, KeyPositions, KeySpec, keys, stream_keys};
+pub use key_spec::{
+    BeginSearch, FindKeys, KeyError, KeyFlags, KeyPositions, KeySpec, actual_flags, keys, stream_keys,
+};
 pub use lookup::{commands, lookup};
 pub use markdown::markdown;
 
@@ -301,6 +304,20 @@ pub enum NodeCommand {
     Quit,
     Reset,
     Select,
+    // Users.
+    AclCat,
+    AclDelUser,
+    AclDryRun,
+    AclGenPass,
+    AclGetUser,
+    AclHelp,
+    AclList,
+    AclLoad,
+    AclLog,
+    AclSave,
+    AclSetUser,
+    AclUsers,
+    AclWhoAmI,
     // Server.
     Command,
     CommandCount,
@@ -462,6 +479,25 @@ pub enum Handler {
     Script(ScriptCommand),
     /// Nobody: a container whose subcommands are commands (`CLUSTER`).
     Container,
+}
+
+impl Handler {
+    /// An upper bound of [`Self::index`], for tables with an entry per command.
+    pub const INDEXES: u16 = 640;
+
+    /// A number that is unique among commands and subcommands. Containers share one. Not stable between releases.
+    #[inline]
+    pub fn index(self) -> u16 {
+        let index = match self {
+            Self::Data(command) => command as u16,
+            Self::Keyspace(command) => 320 + command as u16,
+            Self::Transaction(command) => 352 + command as u16,
+            Self::Script(command) => 368 + command as u16,
+            Self::Node(command) => 384 + command as u16,
+            Self::Container => Self::INDEXES - 1,
+        };
+        index.min(Self::INDEXES - 1)
+    }
 }
 
 /// The group a command belongs to in the documentation.

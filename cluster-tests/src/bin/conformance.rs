@@ -38,7 +38,7 @@ cargo build --release && cargo run --release -p nuthatch-cluster-tests --bin con
 For the Tcl suites, which are those of 7.0.15, Nuthatch runs with `compatibility-version 7.0`: they expect OBJECT ENCODING's names of
 7.0, where every list is a `quicklist` and a set of a few strings a `hashtable`.
 
-Of redis-rs' tests the cases about users are left out on both sides: Nuthatch has no access lists yet.
+They also expect the wording of ACL in 7.0. [Users and permissions](ACL.md#differences-from-redis-72) lists where ACL differs.
 
 Nuthatch answers as Redis 7.2 does. Where it goes with a newer one, no program for 7.2 depends on the difference:
 
@@ -114,7 +114,9 @@ fn run(words: &[String]) -> Result<bool, Trouble> {
 fn run_tcl(setup: &Setup, cluster: bool, chosen: &[String]) -> Result<(), Trouble> {
     let source = debian::redis_source(setup)?;
     let setup = &Setup { options: &tcl::OPTIONS, ..setup.clone() };
-    run_units(setup, tcl::suite(cluster), &tcl::UNITS, chosen, |unit, side| {
+    let units: Vec<_> =
+        tcl::UNITS.into_iter().filter(|unit| !(cluster && tcl::SELF_LAUNCHING.contains(unit))).collect();
+    run_units(setup, tcl::suite(cluster), &units, chosen, |unit, side| {
         tcl::run(setup, &source, unit, side, cluster, servers::free_ports()?)
     })
 }

@@ -72,10 +72,9 @@ pub const FILES: [&str; 32] = [
     "test_asyncio/test_pubsub.py",
 ];
 
-/// How the names of cases begin that are about commands that do not exist here: access lists, arrays, sketches,
+/// How the names of cases begin that are about commands that do not exist here: arrays, sketches,
 /// scripts, modules, replication, digests and the like of later versions.
-const LEFT_OUT: [&str; 26] = [
-    "test_acl",
+const LEFT_OUT: [&str; 25] = [
     "test_array",
     "test_ar",
     "test_pf",

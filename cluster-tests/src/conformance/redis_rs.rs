@@ -5,7 +5,7 @@
 //! of tests is a unit; one test runs at a time, because they share what they do on a panic.
 //!
 //! **The selection**, all of it here: [`FILES`] are the files that talk to a server about what exists here, which leaves
-//! out access lists, caching on the client's side, places on the globe, scripts, sentinel, modules and TLS;
+//! out caching on the client's side, places on the globe, scripts, sentinel, modules and TLS;
 //! [`LEFT_OUT`] are parts of the names of cases about commands that do not exist, or that need replicas.
 
 use std::fs;
@@ -33,11 +33,9 @@ pub const FILES: [&str; 7] = [
     "test_cluster_async",
 ];
 
-/// Parts of the names of cases about access lists, caching on the client's side, digests, modules,
+/// Parts of the names of cases about caching on the client's side, digests, modules,
 /// scripts and vector sets, and of those that read from replicas.
-const LEFT_OUT: [&str; 17] = [
-    "acl",
-    "username_and_password",
+const LEFT_OUT: [&str; 15] = [
     "client_tracking",
     "push_manager",
     "push_after_timeout",

@@ -1,21 +1,26 @@
-//! Redis' own Tcl suite, unit by unit, in its external mode.
+//! Redis' own Tcl suite, unit by unit, in its external mode wherever a unit allows that.
 //!
 //! Each unit runs against a fresh server, alone. The suite prints a line per case; a unit that ends early, hangs or takes
 //! the server with it counts its missing cases as failed, because they are looked up among those the other side ran.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use super::programs::{Printed, run_within};
+use tempfile::TempDir;
+
+use super::programs::{self, Printed, run_within};
 use super::servers::{self, Reference};
 use super::{Case, Outcome, Setup, Side, Trouble};
 
 /// The units of the commands that exist here.
-pub const UNITS: [&str; 40] = [
+pub const UNITS: [&str; 42] = [
     "unit/dump",
     "unit/auth",
+    "unit/acl",
+    "unit/acl-v2",
     "unit/protocol",
     "unit/keyspace",
     "unit/scan",
@@ -59,12 +64,8 @@ pub const UNITS: [&str; 40] = [
 /// What this server is started with: the suite is that of Redis 7.0, and expects its names of encodings.
 pub const OPTIONS: [&str; 2] = ["--compatibility-version", "7.0"];
 
-/// Cases that this server is not asked, because what they need does not exist and they take those behind them with them.
-/// They count as not passed.
-const LEFT_OUT: [&str; 1] = [
-    // Commands keep their names: the case finds none under the new one.
-    "CONFIG REWRITE handles rename-command properly",
-];
+/// Units that the suite skips against an external server. It starts standalone servers for them itself.
+pub const SELF_LAUNCHING: [&str; 2] = ["unit/acl", "unit/acl-v2"];
 
 /// How long a unit may take.
 const UNIT_LIMIT: Duration = Duration::from_secs(300);
@@ -98,9 +99,13 @@ pub fn run(
     let stem = format!("{}-{}-{}", suite(cluster), unit.replace('/', "_"), side.name());
     let logs = setup.work.join("logs");
     fs::create_dir_all(&logs).map_err(Trouble::when("making the folder of logs"))?;
-    let mut server = Reference::start(setup, side, cluster, port, &logs.join(format!("{stem}.server")))?;
-    let Printed { text: output, finished } = run_suite(source, unit, side, cluster, port)?;
-    let ending = match (server.has_crashed(), finished) {
+    let (Printed { text: output, finished }, crashed) = if SELF_LAUNCHING.contains(&unit) {
+        (run_suite(launching_copy(setup, source, side)?.path(), unit, cluster, None)?, false)
+    } else {
+        let mut server = Reference::start(setup, side, cluster, port, &logs.join(format!("{stem}.server")))?;
+        (run_suite(source, unit, cluster, Some(port))?, server.has_crashed())
+    };
+    let ending = match (crashed, finished) {
         (true, _) => Ending::Crashed,
         (false, false) => Ending::Hung,
         (false, true) if output.contains("The End") => Ending::Whole,
@@ -129,17 +134,37 @@ pub fn run(
     Ok(cases)
 }
 
-/// What the suite printed, and whether it ended in time.
-fn run_suite(source: &Path, unit: &str, side: Side, cluster: bool, port: u16) -> Result<Printed, Trouble> {
+/// A copy of the suite in which `src/redis-server` starts that side's server.
+fn launching_copy(setup: &Setup, source: &Path, side: Side) -> Result<TempDir, Trouble> {
+    let copy = TempDir::with_prefix_in("suite-", &setup.work).map_err(Trouble::when("copying the suite"))?;
+    programs::run(
+        Command::new("cp").arg("-R").args([source.join("runtest"), source.join("tests")]).arg(copy.path()),
+    )?;
+    let server = match side {
+        Side::Redis => "redis-server \"$@\"".to_owned(),
+        Side::Nuthatch => format!("'{}' server \"$@\" {}", setup.nuthatch.display(), setup.options.join(" ")),
+    };
+    // The suite waits for the process id in Redis's logo, and names a system-wide pidfile.
+    let script = format!("#!/bin/sh\necho \" PID: $$\"\nexec {server} --pidfile ''\n");
+    let path = copy.path().join("src/redis-server");
+    fs::create_dir(copy.path().join("src"))
+        .and_then(|()| fs::write(&path, script))
+        .and_then(|()| fs::set_permissions(&path, PermissionsExt::from_mode(0o755)))
+        .map_err(Trouble::when("writing the launcher"))?;
+    Ok(copy)
+}
+
+/// What the suite printed, and whether it ended in time. Without a port, it starts its own servers.
+fn run_suite(source: &Path, unit: &str, cluster: bool, port: Option<u16>) -> Result<Printed, Trouble> {
     let mut command = Command::new("./runtest");
-    command.args(["--host", "127.0.0.1", "--port", &port.to_string(), "--tags", "-slow", "--verbose"]);
+    if let Some(port) = port {
+        command.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
+    }
+    command.args(["--tags", "-slow", "--verbose"]);
     // A case that raises an error ends alone, instead of ending its unit.
     command.args(["--single", unit, "--clients", "1", "--durable"]);
     // The suite's own processes meet on a port below this one.
     command.args(["--baseport", &servers::free_range(OWN_PORTS)?.to_string()]);
-    if side == Side::Nuthatch {
-        command.args(LEFT_OUT.iter().flat_map(|case| ["--skiptest", case]));
-    }
     if cluster {
         command.arg("--cluster-mode");
     }

@@ -19,6 +19,7 @@ mod planned_failover;
 mod restarts;
 mod stopping;
 mod tls;
+mod users;
 mod versions;
 
 use nuthatch_harness::{Server, eventually};

@@ -153,6 +153,35 @@ pub fn keys<'a>(spec: &CommandSpec, args: Args<'a>) -> Result<KeyPositions<'a>, 
     Ok(KeyPositions { specs: spec.keys, args, run: Run::EMPTY })
 }
 
+/// What this request does to its key, where the specification says that it depends.
+pub fn actual_flags(spec: &CommandSpec, flags: KeyFlags, request: Args<'_>) -> KeyFlags {
+    if spec.handler == Handler::Data(DataCommand::Set) {
+        let returns = request.skip(3).iter().any(|option| option.eq_ignore_ascii_case(b"get"));
+        return if returns { flags - KeyFlags::VARIABLE_FLAGS } else { KeyFlags::OW | KeyFlags::UPDATE };
+    }
+    if spec.handler == Handler::Data(DataCommand::BitField) {
+        let reads = only_gets(request.skip(2));
+        return if reads { KeyFlags::RO | KeyFlags::ACCESS } else { flags - KeyFlags::VARIABLE_FLAGS };
+    }
+    flags
+}
+
+/// Whether all that BITFIELD is told is to GET. What makes no sense might be a write.
+fn only_gets(mut operations: Args<'_>) -> bool {
+    while let Some(word) = operations.get(0) {
+        let words = match word {
+            _ if word.eq_ignore_ascii_case(b"get") => 3,
+            _ if word.eq_ignore_ascii_case(b"overflow") => 2,
+            _ => return false,
+        };
+        if operations.len() < words {
+            return false;
+        }
+        operations = operations.skip(words);
+    }
+    true
+}
+
 /// Where the keys of XREAD or XREADGROUP stand; none if its arguments are not right. A group may be called `STREAMS`, which a
 /// specification cannot say.
 pub fn stream_keys(args: Args<'_>) -> Option<Range<usize>> {

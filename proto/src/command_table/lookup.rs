@@ -7,11 +7,11 @@
 //! The order by names is also the order in which COMMAND and docs/COMMANDS.md list them.
 
 use super::{
-    CommandSpec, bitmap, blocking, cluster, connection, generic, geo, hash, hyperloglog, list, monitoring,
-    pubsub, replication, scripting, server, set, sorted_set, stream, string, transaction,
+    CommandSpec, acl, bitmap, blocking, cluster, connection, generic, geo, hash, hyperloglog, list,
+    monitoring, pubsub, replication, scripting, server, set, sorted_set, stream, string, transaction,
 };
 
-const FAMILIES: [&[CommandSpec]; 19] = [
+const FAMILIES: [&[CommandSpec]; 20] = [
     string::ROWS,
     bitmap::ROWS,
     hyperloglog::ROWS,
@@ -26,6 +26,7 @@ const FAMILIES: [&[CommandSpec]; 19] = [
     pubsub::ROWS,
     connection::ROWS,
     server::ROWS,
+    acl::ROWS,
     monitoring::ROWS,
     replication::ROWS,
     scripting::ROWS,

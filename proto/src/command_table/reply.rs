@@ -9,7 +9,7 @@ mod docs;
 pub use docs::docs;
 
 use super::{
-    Acl, BeginSearch, CommandSpec, DataCommand, FindKeys, Flags, Handler, KeyError, KeyFlags, KeySpec,
+    Acl, BeginSearch, CommandSpec, FindKeys, Flags, Handler, KeyError, KeyFlags, KeySpec, actual_flags,
     commands, keys, lookup,
 };
 use crate::glob::{self, Case};
@@ -158,35 +158,6 @@ fn write_keys(
         count += 1;
     }
     reply.finish_array(header, count);
-}
-
-/// What this request does to its key, where the specification says that it depends.
-fn actual_flags(spec: &CommandSpec, flags: KeyFlags, request: Args<'_>) -> KeyFlags {
-    if spec.handler == Handler::Data(DataCommand::Set) {
-        let returns = request.skip(3).iter().any(|option| option.eq_ignore_ascii_case(b"get"));
-        return if returns { flags - KeyFlags::VARIABLE_FLAGS } else { KeyFlags::OW | KeyFlags::UPDATE };
-    }
-    if spec.handler == Handler::Data(DataCommand::BitField) {
-        let reads = only_gets(request.skip(2));
-        return if reads { KeyFlags::RO | KeyFlags::ACCESS } else { flags - KeyFlags::VARIABLE_FLAGS };
-    }
-    flags
-}
-
-/// Whether all that BITFIELD is told is to GET. What makes no sense might be a write.
-fn only_gets(mut operations: Args<'_>) -> bool {
-    while let Some(word) = operations.get(0) {
-        let words = match word.to_ascii_lowercase().as_slice() {
-            b"get" => 3,
-            b"overflow" => 2,
-            _ => return false,
-        };
-        if operations.len() < words {
-            return false;
-        }
-        operations = operations.skip(words);
-    }
-    true
 }
 
 /// Which names COMMAND LIST gives.

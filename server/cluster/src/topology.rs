@@ -12,7 +12,7 @@
 //! - who is primary was in sync by incarnation, and a shard whose last copy is lost is served by nobody (`shard`);
 //! - incarnations, epochs, versions of in-sync sets and the applied index never fall;
 //! - slots that move are their source's until the move is committed (`migration`);
-//! - tombstones, remembered outcomes, settings, migrations and members are bounded in number.
+//! - tombstones, remembered outcomes, settings, users, migrations and members are bounded in number.
 //!
 //! Neighbours: the metadata machine applies and persists it, `routing` reads one slot of it per command, `views` draws it.
 
@@ -26,6 +26,7 @@ pub mod proposal;
 pub mod rejected;
 pub mod shard;
 pub mod slots;
+mod users;
 mod version;
 pub mod wire;
 
@@ -43,6 +44,7 @@ pub use proposal::{Outcome, Proposal, ProposalId};
 pub use rejected::Rejected;
 pub use shard::{CopyReport, Grant, Restarted, Shard, ShardState};
 pub use slots::SlotRange;
+pub use users::{UserRecord, UserRecords, UserUpdate};
 pub use version::ClusterVersion;
 pub use wire::DecodeError;
 
@@ -77,6 +79,7 @@ pub struct Topology {
     departing: BTreeSet<RaftId>,
     outcomes: Outcomes,
     settings: BTreeMap<String, String>,
+    users: Arc<UserRecords>,
     /// Ascending by id.
     migrations: Vec<Migration>,
     /// What tests break.
@@ -102,6 +105,7 @@ impl Topology {
             departing: BTreeSet::new(),
             outcomes: Outcomes::default(),
             settings: BTreeMap::new(),
+            users: Arc::default(),
             migrations: Vec::new(),
             rules: Rules::default(),
         };
@@ -278,6 +282,7 @@ impl Topology {
             (self.nodes.len() <= MAX_NODES, "members are bounded"),
             (self.tombstones.len() <= MAX_TOMBSTONES, "tombstones are bounded"),
             (self.settings.len() <= MAX_SETTINGS, "settings are bounded"),
+            (users::fit(&self.users), "users are bounded"),
             (
                 self.tombstones.keys().all(|id| !self.nodes.contains_key(id)),
                 "forgotten nodes are not members",

@@ -34,6 +34,8 @@ pub(crate) enum Kind {
     Words,
     /// Host names and addresses.
     Addresses,
+    /// Pairs of a user name and a number.
+    PerUser,
     /// Points of `seconds changes`.
     Save,
     /// One or more of these words, the first of which stands alone and means none of the others.
@@ -77,7 +79,7 @@ impl Kind {
     pub(crate) fn has_words(self) -> bool {
         match self {
             Self::Words | Self::Addresses | Self::Save | Self::OutputLimits => true,
-            Self::Flags(_) | Self::Percentiles | Self::OomScores => true,
+            Self::Flags(_) | Self::Percentiles | Self::PerUser | Self::OomScores => true,
             Self::Bool | Self::Integer(..) | Self::Hertz | Self::Memory(_) | Self::MemoryOrPercent => false,
             Self::Word(_) | Self::Text | Self::Label | Self::FileName | Self::Directory => false,
             Self::NoticeClasses | Self::Title => false,
@@ -110,6 +112,9 @@ impl Kind {
             Self::FileName => Ok(value.to_owned()),
             Self::Directory => directory(value),
             Self::Words | Self::Addresses => Ok(value.split_whitespace().collect::<Vec<_>>().join(" ")),
+            Self::PerUser => value
+                .parse::<crate::PerUser>()
+                .map(|_| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ")),
             Self::Save => save_points(value),
             Self::Flags(words) => flags(value, words),
             Self::MemoryOrPercent => memory_or_percent(value),

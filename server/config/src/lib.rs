@@ -4,6 +4,7 @@
 //! option (`values`, checked by the option's `kind`), and [`Settings`], typed, which is all that the rest of the node
 //! reads. [`Config`] holds the last two and publishes new settings when CONFIG SET changes something.
 
+mod acl;
 mod classes;
 mod error;
 mod kind;
@@ -24,14 +25,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
+use nuthatch_acl::{DEFAULT_USER, User, Users};
 use nuthatch_proto::glob::{Case, matches};
 use parking_lot::Mutex;
 
+pub use self::acl::{AclSettings, Declared, PerUser, read_acl_file};
 pub use self::error::ConfigError;
 pub use self::error::SetError;
 pub use self::kind::parse_memory;
 use self::options::{Change, Effect, OptionId, Shown};
 pub use self::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};
+pub use self::rewrite::replace_private_file;
 pub use self::settings::{
     ClusterSettings, LatencySettings, LogLevel, OutputLimit, Permission, ReplicationSettings, Settings,
     SlowlogSettings,
@@ -56,6 +60,7 @@ pub struct Config {
     /// The file it was read from.
     file: Option<PathBuf>,
     values: Mutex<Values>,
+    declared: Declared,
     settings: ArcSwap<Settings>,
 }
 
@@ -76,6 +81,7 @@ impl Config {
         Ok(Request::Run(Box::new(Self {
             file,
             values: Mutex::new(values),
+            declared: Declared::read(&lines, &settings.acl)?,
             settings: ArcSwap::from_pointee(settings),
         })))
     }
@@ -137,9 +143,6 @@ impl Config {
         for (&id, (name, value)) in seen.iter().zip(pairs) {
             let refused = |reason| SetError::Refused { name: name.clone(), reason };
             changed.set(id, value).map_err(refused)?;
-            if let Some(mend) = changed.mend(id) {
-                return Err(refused(format!("this security option is not supported: {mend}")));
-            }
         }
         let old = self.settings();
         let stays = |id: &OptionId| match id.spec().change {
@@ -190,19 +193,34 @@ impl Config {
 
     /// Writes the values into the file they came from (`CONFIG REWRITE`).
     pub fn rewrite(&self) -> Result<(), SetError> {
+        self.write(None)
+    }
+
+    /// Like [`Self::rewrite`], and replaces the `user` lines unless there is an ACL file.
+    pub fn rewrite_with_users(&self, mut users: Users) -> Result<(), SetError> {
+        let settings = self.settings();
+        // A line that only repeats `requirepass` would override a later edit of that option.
+        let implied = User::unrestricted(settings.requirepass.as_deref(), settings.acl.options);
+        users.retain(|name, user| {
+            name != DEFAULT_USER || **user != implied || self.declared.users.contains_key(name)
+        });
+        self.write(settings.acl.file.is_none().then_some(&users))
+    }
+
+    fn write(&self, users: Option<&Users>) -> Result<(), SetError> {
         let Some(file) = &self.file else { return Err(SetError::NoFile) };
-        rewrite::rewrite(file, &self.values.lock()).map_err(|source| SetError::Rewrite { source })
+        rewrite::rewrite(file, &self.values.lock(), users).map_err(|source| SetError::Rewrite { source })
+    }
+
+    /// The users and renamed commands as they were at startup.
+    #[inline]
+    pub fn declared(&self) -> &Declared {
+        &self.declared
     }
 
     /// The file it was read from.
     pub fn file(&self) -> Option<&PathBuf> {
         self.file.as_ref()
-    }
-
-    /// The options that would protect a Redis, and do not protect this node, each with what to do instead.
-    pub fn without_protection(&self) -> Vec<(&'static str, &'static str)> {
-        let values = self.values.lock();
-        options::all().filter_map(|id| Some((id.spec().name, values.mend(id)?))).collect()
     }
 
     /// The options that were given, differ from their default, and do nothing here.
@@ -242,6 +260,26 @@ mod tests {
             _ => Ok(()),
         };
         config.set(&pairs, false, prepare).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_rewrite_stores_users_and_keeps_the_mode() {
+        use std::fs;
+        use std::os::unix::fs::PermissionsExt;
+
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node.conf");
+        fs::write(&path, "requirepass a\nuser gone on\n").unwrap();
+        fs::set_permissions(&path, PermissionsExt::from_mode(0o640)).unwrap();
+        let start = || config(&format!("{} --user app on >secret ~it's (+get ~\"a\")", path.display()));
+        let mut users = start().declared().users.clone();
+        users.remove("gone");
+        let default = (DEFAULT_USER.to_owned(), Arc::new(User::unrestricted(Some("a"), Default::default())));
+        start().rewrite_with_users(users.clone().into_iter().chain([default]).collect()).unwrap();
+        assert_eq!(start().declared().users, users);
+        assert_eq!(config(&path.display().to_string()).declared().users, users);
+        assert!(!fs::read_to_string(&path).unwrap().contains("secret"));
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! Redis that have no meaning here yet are in [`redis`]: they are taken, kept and shown, because tools set and read
 //! them, and the node says once that they do nothing.
 
+mod acl;
 mod observation;
 mod own;
 mod peers;
@@ -41,9 +42,6 @@ pub(crate) enum Effect {
     Works,
     /// Nothing; it is kept for tools that know it from Redis.
     Kept,
-    /// Nothing, and who sets it relies on it: as long as it has a value that would protect, only clients of the same machine are
-    /// let in. The text says what to do instead.
-    Withheld(&'static str),
 }
 
 /// When CONFIG GET shows an option.
@@ -94,11 +92,6 @@ const fn kept(name: &'static str, kind: Kind, default: &'static str) -> OptionSp
 }
 
 impl OptionSpec {
-    /// That protects in Redis, and would leave the node open here; `mend` says what to do instead.
-    const fn withheld(self, mend: &'static str) -> Self {
-        Self { effect: Effect::Withheld(mend), ..self }
-    }
-
     /// With another name.
     const fn alias(self, alias: &'static str) -> Self {
         Self { alias: Some(alias), ..self }
@@ -144,7 +137,8 @@ impl OptionSpec {
 static ROWS: LazyLock<Vec<&'static OptionSpec>> = LazyLock::new(|| {
     let own =
         own::OPTIONS.iter().chain(&values::OPTIONS).chain(&observation::OPTIONS).chain(&replication::OPTIONS);
-    own.chain(persistence::OPTIONS).chain(tls::OPTIONS).chain(redis::OPTIONS).chain(peers::OPTIONS).collect()
+    let own = own.chain(persistence::OPTIONS).chain(tls::OPTIONS).chain(acl::OPTIONS);
+    own.chain(redis::OPTIONS).chain(peers::OPTIONS).collect()
 });
 
 /// The place of an option in the table.

@@ -42,6 +42,7 @@ pub(crate) fn values(kind: Kind) -> String {
         Kind::MemoryOrPercent => "bytes, or a percentage".to_owned(),
         Kind::Percentiles => "numbers, 0 to 100".to_owned(),
         Kind::OomScores => "three numbers, -2000 to 2000".to_owned(),
+        Kind::PerUser => "`user number` ...".to_owned(),
         Kind::Save => "`seconds changes` ...".to_owned(),
         Kind::NoticeClasses => "letters".to_owned(),
         Kind::OutputLimits => "`class hard soft seconds` ...".to_owned(),
@@ -70,20 +71,12 @@ pub fn markdown() -> String {
         let (name, values, doc) = (spec.name, values(spec.kind), spec.doc);
         text.push_str(&format!("| `{name}` | {values} | {default} | {change} | {doc} |\n"));
     }
-    let names = |is: fn(Effect) -> bool| {
-        let named = options::all().map(OptionId::spec).filter(|spec| is(spec.effect));
-        named.map(|spec| format!("`{}`", spec.name)).collect::<Vec<_>>().join(", ")
-    };
     text.push_str(
         "\n## Redis options without effect\n\nThe node accepts these, returns them from `CONFIG GET` \
          and logs a warning when they are set: ",
     );
-    text.push_str(&names(|effect| effect == Effect::Kept));
-    text.push_str(
-        ".\n\n## Unsupported security options\n\nA node started with a non-default value for one of \
-         these accepts local clients only, and logs an alternative. `CONFIG SET` refuses them: ",
-    );
-    text.push_str(&names(|effect| matches!(effect, Effect::Withheld(_))));
+    let kept = options::all().map(OptionId::spec).filter(|spec| !works(spec));
+    text.push_str(&in_quotes(&kept.map(|spec| spec.name).collect::<Vec<_>>()));
     text.push_str(".\n");
     text
 }

@@ -2,24 +2,58 @@
 //!
 //! A line of an option is replaced by the option's value where the option first stands; further lines of the same
 //! option go; options that differ from their default and stood nowhere are added at the end. The new file is written
-//! beside the old one and renamed over it, so that there is a whole file at any time. What CONFIG does not know (users, renamed
-//! commands) stays as it stands.
+//! beside the old one and renamed over it, so that there is a whole file at any time. `rename-command` lines stay as they are.
 
 use std::collections::HashSet;
 use std::fs;
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
+
+use nuthatch_acl::{Users, file};
+use tempfile::NamedTempFile;
 
 use crate::options::{self, OptionId, Shown};
 use crate::values::Values;
 use crate::words::{quote, split};
 
-/// Rewrites the file.
-pub(crate) fn rewrite(path: &Path, values: &Values) -> io::Result<()> {
+/// Rewrites the file, and its `user` lines if `users` are given.
+pub(crate) fn rewrite(path: &Path, values: &Values, users: Option<&Users>) -> io::Result<()> {
     let text = rewritten(&String::from_utf8_lossy(&crate::text::normalize(&fs::read(path)?)), values);
-    let fresh = path.with_extension("nuthatch-rewrite");
-    fs::write(&fresh, text)?;
-    fs::rename(&fresh, path)
+    let text = users.map(|users| with_users(&text, users)).unwrap_or(text);
+    replace_private_file(path, &text)
+}
+
+/// Atomically and durably replaces a file that holds secrets, following symbolic links. An existing file keeps its
+/// mode, and a new one gets 0600.
+pub fn replace_private_file(path: &Path, text: &str) -> io::Result<()> {
+    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+    let directory = path.parent().ok_or(io::ErrorKind::IsADirectory)?;
+    let mut fresh = NamedTempFile::new_in(directory)?;
+    fresh.write_all(text.as_bytes())?;
+    if let Ok(old) = fs::metadata(&path) {
+        // Only root can give a file away, but others may still be able to keep its group.
+        let _ = fchown(&fresh, Some(old.uid()), None);
+        let _ = fchown(&fresh, None, Some(old.gid()));
+        fresh.as_file().set_permissions(old.permissions())?;
+    }
+    fresh.as_file().sync_all()?;
+    fresh.persist(&path)?;
+    fs::File::open(directory)?.sync_all()
+}
+
+/// Users go last, so that they override those of included files.
+fn with_users(text: &str, users: &Users) -> String {
+    let is_user = |line: &str| {
+        split(line).is_ok_and(|words| words.first().is_some_and(|word| word.eq_ignore_ascii_case("user")))
+    };
+    let word = |word: &str| match word.strip_prefix('#') {
+        Some(hash) if hash.bytes().all(|byte| byte.is_ascii_hexdigit()) => word.to_owned(),
+        _ => quote(word),
+    };
+    let declarations = file::lines(users).map(|line| line.split(' ').map(word).collect::<Vec<_>>().join(" "));
+    let others = text.lines().filter(|line| !is_user(line)).map(str::to_owned);
+    others.chain(declarations).map(|line| line + "\n").collect()
 }
 
 fn line(id: OptionId, values: &Values) -> String {
@@ -49,7 +83,7 @@ fn rewritten(text: &str, values: &Values) -> String {
         values.get(id) != id.spec().default || (id.spec().name == "save" && values.is_given(id))
     };
     let added: Vec<_> = options::all()
-        .filter(|id| !written.contains(id) && matters(*id))
+        .filter(|id| !written.contains(id) && id.spec().shown != Shown::Never && matters(*id))
         .map(|id| line(id, values))
         .collect();
     if !added.is_empty() {

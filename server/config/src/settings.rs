@@ -198,10 +198,12 @@ pub struct Settings {
     pub maxclients: usize,
     /// Whether strangers are kept out as long as there is no password (`protected-mode`).
     pub protected_mode: bool,
-    /// Whether an option is set that would protect a Redis, and does not protect this node: strangers are kept out then too.
+    /// Always false. Kept for programs written against the first release.
     pub is_unprotected: bool,
     /// The password (`requirepass`).
     pub requirepass: Option<String>,
+    /// Users, their limits and the audit log.
+    pub acl: crate::AclSettings,
     /// How many databases there are (`databases`); one in cluster mode.
     pub databases: usize,
     /// How many threads serve connections (`io-threads`).

@@ -16,7 +16,7 @@ use nuthatch_cluster::replication::durability::{Durability, Policy};
 use crate::classes;
 use crate::error::ConfigError;
 use crate::kind::{Kind, output_limits};
-use crate::options::{self, Effect, OptionId, Shown};
+use crate::options::{self, OptionId};
 use crate::reference::values as expected;
 use crate::settings::{
     ClusterSettings, LatencySettings, LogLevel, Permission, ReplicationSettings, Settings, SlowlogSettings,
@@ -50,20 +50,8 @@ impl Values {
     /// Sets an option; the error says what is wrong with the value.
     pub(crate) fn set(&mut self, id: OptionId, value: &str) -> Result<(), String> {
         let value = id.spec().kind.normalize(value, self.get(id))?;
-        // Several lines of users or of renamed commands add up: one that protects is not undone by the next.
-        if id.spec().shown != Shown::Never || self.mend(id).is_none() {
-            self.0[id.index()] = Some(value);
-        }
+        self.0[id.index()] = Some(value);
         Ok(())
-    }
-
-    /// What to do instead of relying on that option, if it has a value that would protect a Redis and does not protect this node.
-    pub(crate) fn mend(&self, id: OptionId) -> Option<&'static str> {
-        let (spec, value) = (id.spec(), self.get(id));
-        match spec.effect {
-            Effect::Withheld(mend) if value != spec.default && !is_as_without(spec.name, value) => Some(mend),
-            Effect::Withheld(_) | Effect::Works | Effect::Kept => None,
-        }
     }
 
     /// Writes directories from the root on, as Redis does: nobody who asks needs to know where the process was started.
@@ -86,6 +74,7 @@ impl Values {
         let value = match &words[..] {
             // Several lines of `save` add up.
             words if kind == Kind::Save => save_line(self.get(id), words),
+            words if kind == Kind::PerUser => format!("{} {}", self.get(id), words.join(" ")),
             words if kind.has_words() => words.join(" "),
             [value] => value.clone(),
             _ => return Err(ConfigError::Words { name: name.clone(), place: place.clone() }),
@@ -151,8 +140,9 @@ impl Values {
             timeout: self.number("timeout"),
             maxclients: self.number("maxclients"),
             protected_mode: self.yes("protected-mode"),
-            is_unprotected: options::all().any(|id| self.mend(id).is_some()),
+            is_unprotected: false,
             requirepass: self.optional("requirepass"),
+            acl: self.acl(),
             databases: if cluster.enabled { 1 } else { self.number("databases") },
             io_threads,
             dir: PathBuf::from(self.text("dir")),
@@ -390,34 +380,6 @@ fn is_seed(text: &str) -> bool {
         && text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && is_port(port))
 }
 
-/// Whether a value of an option that has no effect asks for nothing else than what is the case: the user whom a Redis without
-/// a password has, which its CONFIG REWRITE writes into the file.
-fn is_as_without(name: &str, value: &str) -> bool {
-    let words: Vec<_> = value.split(' ').collect();
-    let [user, rules @ ..] = &words[..] else { return false };
-    let has = |names: &[&str]| rules.iter().any(|rule| names.contains(rule));
-    let open = [
-        "on",
-        "nopass",
-        "sanitize-payload",
-        "~*",
-        "allkeys",
-        "&*",
-        "allchannels",
-        "alldbs",
-        "+@all",
-        "allcommands",
-    ];
-    name == "user"
-        && *user == "default"
-        && rules.iter().all(|rule| open.contains(rule))
-        && has(&["on"])
-        && has(&["nopass"])
-        && has(&["~*", "allkeys"])
-        && has(&["&*", "allchannels"])
-        && has(&["+@all", "allcommands"])
-}
-
 fn save_line(current: &str, words: &[String]) -> String {
     let added = words.join(" ");
     if added.trim().is_empty() || current.is_empty() { added } else { format!("{current} {added}") }
@@ -490,34 +452,6 @@ mod tests {
             &["cluster-enabled yes", "port 60000"],
             "option 'port': the default cluster port, 60000 + 10000, exceeds 65535; set cluster-port",
         );
-    }
-
-    #[test]
-    fn what_would_leave_the_node_open_is_known() {
-        for (line, mend) in [
-            ("user default off", "requirepass"),
-            ("user default on nopass", "requirepass"),
-            ("user default on #1234 ~* &* +@all", "requirepass"),
-            ("user alice on nopass ~* &* +@all", "requirepass"),
-            ("aclfile /etc/users.acl", "requirepass"),
-            ("rename-command CONFIG ", "remove the option"),
-        ] {
-            let id = options::find(line.split(' ').next().expect("a name")).expect("an option");
-            // The user of a Redis without a password, which stands in every file that it rewrites.
-            let open = "user default on nopass ~* &* +@all";
-            for lines in [&[line][..], &[open, line, open]] {
-                let values = values(lines).expect("taken");
-                assert!(values.mend(id).is_some_and(|text| text.contains(mend)), "{lines:?}");
-                assert!(values.settings().expect("settings").is_unprotected, "{lines:?}");
-            }
-        }
-        for line in ["tls-port 0", "tls-cluster no", "aclfile ", "tls-cert-file x", "unixsocket x"] {
-            let settings =
-                values(&[line]).and_then(|values| values.settings().map_err(|error| error.to_string()));
-            assert!(settings.is_ok_and(|settings| !settings.is_unprotected), "{line}");
-        }
-        let undone = values(&["tls-port 6380", "tls-port 0"]).expect("taken").settings();
-        assert!(undone.is_ok_and(|settings| !settings.is_unprotected));
     }
 
     #[test]

@@ -54,6 +54,11 @@ pub trait Mailbox: Send + Sync {
 
     /// Whether the command would be refused if it came now. Then its wait ends before anything is taken.
     fn is_refused(&self) -> bool;
+
+    /// Whether the client has lost the permission for the command. Then its wait ends before anything is read.
+    fn is_revoked(&self) -> bool {
+        false
+    }
 }
 
 /// A client that waits.
@@ -301,7 +306,7 @@ fn serve_readers(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Place
 
 /// Ends the wait of one who has left the key's queue with what the key has for it.
 fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key: &[u8]) {
-    if waiter.writes() && waiter.mailbox.is_refused() {
+    if (waiter.writes() && waiter.mailbox.is_refused()) || waiter.mailbox.is_revoked() {
         waiter.end(Outcome::Moved);
     }
     if !waiter.mailbox.is_open() || !waiter.claim() {

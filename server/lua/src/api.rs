@@ -1,4 +1,4 @@
-//! The functions that scripts have beside Lua's: the table `redis`, but for `call` and `pcall`, which belong to a run.
+//! The functions that scripts have beside Lua's: the table `redis`, but for `call`, `pcall` and `acl_check_cmd`, which belong to a run.
 //!
 //! Texts, constants and the treatment of wrong arguments are Redis's. Debugging and the choice of what is replicated do
 //! not exist here; the functions are there because scripts call them.
@@ -10,7 +10,6 @@ use std::rc::Rc;
 
 use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 use nuthatch_proto::REDIS_VERSION;
-use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::Protocol;
 
 use crate::failure::{self, raise};
@@ -52,7 +51,6 @@ pub(crate) fn table(lua: &Lua, protocol: &Rc<Cell<Protocol>>) -> Result<Table> {
     redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
     redis.raw_set("breakpoint", lua.create_function(|_, ()| Ok(false))?)?;
     redis.raw_set("debug", lua.create_function(|_, _: MultiValue| Ok(()))?)?;
-    redis.raw_set("acl_check_cmd", lua.create_function(|_, arguments| acl_check(&arguments))?)?;
     Ok(redis)
 }
 
@@ -156,15 +154,6 @@ fn set_repl(arguments: &MultiValue) -> Result<()> {
     match number(arguments.front()) {
         Some(0..=REPL_ALL) => Ok(()),
         _ => Err(raise("Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")),
-    }
-}
-
-/// Every client may run every command.
-fn acl_check(arguments: &MultiValue) -> Result<bool> {
-    let name = arguments.front().and_then(Value::as_string).ok_or_else(no_arguments)?;
-    match lookup(&name.as_bytes()) {
-        Some(_) => Ok(true),
-        None => Err(raise("Invalid command passed to redis.acl_check_cmd()")),
     }
 }
 

@@ -22,6 +22,10 @@ struct Words {
 }
 
 impl Host for Words {
+    fn is_permitted(&self, _: Args<'_>) -> Option<bool> {
+        Some(true)
+    }
+
     fn call(&mut self, args: Args<'_>, protocol: Protocol, reply: &mut Vec<u8>) -> Result<(), Rejected> {
         let mut writer = ReplyWriter::new(reply, protocol);
         match args.at(0) {

@@ -55,6 +55,9 @@ pub struct Rejected(pub Vec<u8>);
 pub trait Host {
     /// Runs a command and appends its reply, in that protocol.
     fn call(&mut self, args: Args<'_>, protocol: Protocol, reply: &mut Vec<u8>) -> Result<(), Rejected>;
+
+    /// Whether the script's user may run a command; none if it is not a valid command.
+    fn is_permitted(&self, args: Args<'_>) -> Option<bool>;
 }
 
 /// A script that can be run.
@@ -358,6 +361,12 @@ impl Vm {
             let pcall = scope.create_function(|lua, values: MultiValue| {
                 wire.try_borrow_mut().map_err(Error::external)?.call(lua, &values, protocol.get())
             })?;
+            let acl_check = scope.create_function(|lua, values: MultiValue| {
+                let args = arguments(lua, &values)?;
+                let permitted = wire.try_borrow().map_err(Error::external)?.host.is_permitted(args.as_args());
+                permitted.ok_or_else(|| failure::raise("Invalid command passed to redis.acl_check_cmd()"))
+            })?;
+            self.redis.raw_set("acl_check_cmd", acl_check)?;
             self.redis.raw_set("call", call)?;
             self.redis.raw_set("pcall", pcall)?;
             self.protected.call((&invocation.script.function, &self.handler))

@@ -3,6 +3,8 @@
 //! Most are answered at once ([`run`]). Those that wait for something (a commit of the metadata group, a time) are
 //! deferred: the connection keeps the arguments, lets other connections run, and comes back with [`wait`].
 
+mod acl;
+pub(crate) mod audit;
 pub(crate) mod client;
 mod cluster;
 mod config;
@@ -32,6 +34,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
+use self::acl::edit;
 use self::cluster::{Change, Query};
 use crate::clients::pubsub::Kind;
 use crate::cluster::shard::waiting::Waiting;
@@ -89,6 +92,10 @@ pub(crate) enum Deferral {
     Paused,
     /// A script, which runs on a thread of its own.
     Script,
+    /// A command under the name from `rename-command`: it is still to be run, under its original name.
+    Renamed,
+    /// A change of the cluster's users.
+    Users(edit::Command),
     /// A change of the cluster.
     Cluster(Change),
     /// EXEC of commands that are all about the cluster.
@@ -107,10 +114,15 @@ impl Deferral {
             | Self::ShutDown(_)
             | Self::Promotion
             | Self::Import
+            | Self::Users(_)
             | Self::Cluster(_) => true,
-            Self::Wait | Self::WaitAof | Self::Follow | Self::Paused | Self::Script | Self::ClusterExec => {
-                false
-            }
+            Self::Wait
+            | Self::WaitAof
+            | Self::Follow
+            | Self::Paused
+            | Self::Renamed
+            | Self::Script
+            | Self::ClusterExec => false,
         }
     }
 }
@@ -165,6 +177,19 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::Select => connection::select(call, reply),
         C::Asking | C::ReadOnly | C::ReadWrite => connection::cluster_mode(command, call, reply),
 
+        C::AclCat => acl::cat(args, reply),
+        C::AclDelUser => return edit::run(edit::Command::DelUser, &call, reply),
+        C::AclDryRun => acl::dry_run(&call, reply),
+        C::AclGenPass => acl::gen_pass(args, reply),
+        C::AclGetUser => acl::get_user(&call, reply),
+        C::AclList => acl::list(&call, reply),
+        C::AclLoad => return edit::run(edit::Command::Load, &call, reply),
+        C::AclLog => acl::log(&call, reply),
+        C::AclSave => acl::save(&call, reply),
+        C::AclSetUser => return edit::run(edit::Command::SetUser, &call, reply),
+        C::AclUsers => acl::users(&call, reply),
+        C::AclWhoAmI => reply.bulk(call.session.user_name().as_bytes()),
+
         C::Subscribe => pubsub::subscribe(Kind::Channel, call, reply),
         C::PSubscribe => pubsub::subscribe(Kind::Pattern, call, reply),
         C::SSubscribe => pubsub::subscribe(Kind::ShardChannel, call, reply),
@@ -210,6 +235,8 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ConfigSet => return config::set(call, reply),
         C::ConfigResetStat => {
             call.node.telemetry.reset();
+            call.node.acl_log.reset_stats();
+            call.node.users.states().iter().for_each(|user| user.reset_stats());
             call.node.clients.budget.reset_stats();
             call.node.persistence.forget_changes();
             call.node.engine.reset_freed();
@@ -218,7 +245,8 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         }
         C::ConfigRewrite => config::rewrite(call, reply),
 
-        C::ClientHelp
+        C::AclHelp
+        | C::ClientHelp
         | C::CommandHelp
         | C::ConfigHelp
         | C::LatencyHelp
@@ -333,6 +361,10 @@ pub(crate) async fn wait(
     match command {
         Deferral::Paused => pause::wait(&node.pause, &node.scripts, session, args).await,
         Deferral::Follow => {}
+        Deferral::Renamed => return Flow::Defer(Deferral::Paused),
+        Deferral::Users(command) => {
+            return edit::run_in_cluster(command, node, &session.client, args, &mut reply).await;
+        }
         Deferral::Promotion => {
             node.role.settled().await;
             reply.ok();

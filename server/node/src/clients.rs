@@ -11,6 +11,7 @@ pub(crate) mod pause;
 pub(crate) mod pubsub;
 pub(crate) mod pushes;
 mod registry;
+pub(crate) mod users;
 
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -62,7 +63,7 @@ pub(crate) struct Client {
     protocol: AtomicU8,
     no_evict: AtomicBool,
     no_touch: AtomicBool,
-    authenticated: AtomicBool,
+    identity: Mutex<users::Identity>,
     account: Mutex<Account>,
     /// The limit that it is disconnected for.
     exceeded: OnceLock<Limit>,
@@ -161,7 +162,7 @@ impl Client {
             protocol: AtomicU8::new(2),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
-            authenticated: AtomicBool::new(false),
+            identity: Mutex::default(),
             account: Mutex::new(Account::new(Arc::clone(&clients.budget))),
             exceeded: OnceLock::new(),
             waits: AtomicBool::new(false),
@@ -576,16 +577,6 @@ impl Client {
         }
         let ended = if with_error { UNBLOCKED } else { WAITED };
         self.replica_wait.compare_exchange(WAITS, ended, Ordering::Relaxed, Ordering::Relaxed).is_ok()
-    }
-
-    /// Whether it may run commands.
-    pub(crate) fn authenticated(&self) -> bool {
-        self.authenticated.load(Ordering::Relaxed)
-    }
-
-    /// Notes whether it may run commands.
-    pub(crate) fn set_authenticated(&self, yes: bool) {
-        self.authenticated.store(yes, Ordering::Relaxed);
     }
 
     /// What it calls itself.

@@ -13,6 +13,7 @@
 pub(crate) mod account;
 pub(crate) mod applied;
 mod asked;
+mod authorize;
 mod block;
 pub(crate) mod deferred;
 mod eviction;
@@ -36,6 +37,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_acl::Resolved;
 use nuthatch_engine::Engine;
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Handler, KeyspaceCommand, NodeCommand, TransactionCommand,
@@ -51,7 +53,7 @@ use self::hindrance::is_limited;
 use self::thread::{EngineSide, REPLIES_MAX, Thread};
 pub(crate) use self::window::Window;
 use self::window::{Filled, Request};
-use crate::admin::{self, Call, Deferral, Flow, flush, pause, refuse};
+use crate::admin::{self, Call, Deferral, Flow, audit, flush, pause, refuse};
 use crate::clients::monitors::{Occasion, Sender};
 use crate::clients::{NO_COMMAND, Progress, pushes};
 use crate::cluster::control::MetadataHandle;
@@ -237,6 +239,7 @@ impl<'a> Batch<'a> {
         window: &Window,
         replies: &mut Vec<u8>,
     ) -> Option<Turn> {
+        self.session.refresh_login();
         self.free = self.is_free();
         // The requests that ran and are not accounted for: where they begin, and a bit for each that was counted.
         let mut span = Span { first: 0, counted: 0 };
@@ -251,7 +254,7 @@ impl<'a> Batch<'a> {
             self.counted = false;
             let begin = replies.len();
             let flow = match (request.spec, request.plain) {
-                (Some(spec), Some(command)) if self.free => {
+                (Some(spec), Some(command)) if self.free && self.try_authorize(spec, args) => {
                     self.run_plain((spec, command), request.slot, args, replies)
                 }
                 _ => self.run_one(request, args, replies),
@@ -291,6 +294,7 @@ impl<'a> Batch<'a> {
 
     /// Runs a request that was held back, or that has to be routed again.
     pub(crate) fn run_again(&mut self, args: &OwnedArgs, replies: &mut Vec<u8>) -> Turn {
+        self.session.refresh_login();
         let request = Request::alone(args.as_args());
         let (begin, args) = (replies.len(), args.as_args());
         self.counted = false;
@@ -318,7 +322,16 @@ impl<'a> Batch<'a> {
     #[cold]
     fn defer(&self, command: Deferral, args: Args<'_>) -> Deferred {
         let stake = self.engine.ledger.basis();
-        Deferred { command, args: args.into(), began: self.started, stake }
+        let original = (command == Deferral::Renamed).then(|| self.unalias(args)).flatten();
+        Deferred { command, args: original.unwrap_or_else(|| args.into()), began: self.started, stake }
+    }
+
+    /// The request under its command's original name, if it uses one from `rename-command`.
+    fn unalias(&self, args: Args<'_>) -> Option<OwnedArgs> {
+        match self.thread.node.config.declared().renames.resolve(args) {
+            Resolved::Alias(original) => Some(original),
+            Resolved::Unchanged | Resolved::Removed => None,
+        }
     }
 
     /// Whether a pause that is on concerns the command.
@@ -364,6 +377,9 @@ impl<'a> Batch<'a> {
         let mut reply = ReplyWriter::new(replies, self.session.protocol());
         let spec = match refuse::resolve(request.spec, args) {
             Ok(spec) => spec,
+            Err(_) if request.spec.is_none() && self.unalias(args).is_some() => {
+                return Flow::Defer(Deferral::Renamed);
+            }
             Err(_) if refuse::is_http(args) => {
                 self.tell_of_attack();
                 return Flow::Close;
@@ -373,6 +389,10 @@ impl<'a> Batch<'a> {
                 return Flow::Done;
             }
         };
+        if !self.try_authorize(spec, args) {
+            self.reject_unauthorized(spec, args, &mut reply);
+            return Flow::Done;
+        }
         let hindrance = match self.free {
             true => self.refused_by_guard(spec, args, &mut reply),
             false => self.hindrance(spec, args, &mut reply),
@@ -459,6 +479,7 @@ impl<'a> Batch<'a> {
                 self.pass_on(command, args);
                 // It may have changed what this batch goes by.
                 self.engine.no_touch = self.session.no_touch;
+                self.session.refresh_login();
                 if command == NodeCommand::ConfigSet {
                     self.engine.refresh(node);
                     self.disk_error = guard::disk_error(node, &self.engine.settings);
@@ -475,6 +496,7 @@ impl<'a> Batch<'a> {
             Handler::Script(command) => self.run_script(command, spec, args, &mut reply),
             Handler::Container => Flow::Done,
         };
+        audit::command(&self.thread.node, self.session, spec, args, flow, reply.since(start));
         let flow = if reply.is_cut() { self.refuse_reply(&mut reply, start, flow) } else { flow };
         self.finish(spec, args, begin, replies, flow)
     }

@@ -33,9 +33,10 @@ pub mod command_line {
 /// The configuration of a node.
 pub mod config {
     pub use nuthatch_config::{
-        AppendFsync, AuthClients, ClusterSettings, Config, ConfigError, LatencySettings, LogLevel,
-        OutputLimit, Permission, PersistenceSettings, ReplicationSettings, Request, Settings,
-        ShutdownOptions, SlowlogSettings, TlsSettings, UserField, reference,
+        AclSettings, AppendFsync, AuthClients, ClusterSettings, Config, ConfigError, Declared,
+        LatencySettings, LogLevel, OutputLimit, PerUser, Permission, PersistenceSettings,
+        ReplicationSettings, Request, Settings, ShutdownOptions, SlowlogSettings, TlsSettings, UserField,
+        reference,
     };
 }
 

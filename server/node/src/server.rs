@@ -26,6 +26,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use self::data::Loading;
 use crate::clients::pubsub::Pubsub;
+use crate::clients::users::Users;
 use crate::cluster::control::settings::control_options;
 use crate::cluster::control::{self, Control, ControlError};
 use crate::dispatch::script_thread;
@@ -36,11 +37,12 @@ use crate::net::listener::Listener;
 use crate::ops::shutdown;
 use crate::ops::{append_log, import, save};
 use crate::redis_link;
-use crate::state::Node;
+use crate::state::{Node, Security};
 use crate::storage::load::CannotLoad;
 use crate::sys::clock::{self};
 use crate::sys::memory::{self};
 use crate::sys::{huge_pages, limits, start_pages};
+use crate::telemetry::audit::AuditLog;
 use crate::telemetry::log;
 use crate::transport::bind;
 use crate::transport::listening::Sockets;
@@ -149,16 +151,25 @@ impl Prepared {
         let engine = Arc::new(Engine::new(options));
         engine.tune(settings.tuning);
         let (pubsub, feed) = (Arc::new(Pubsub::default()), Arc::new(Feed::default()));
+        let (users, audit) = (Arc::new(Users::new(&config)), start_audit_log(&settings)?);
         let control = if settings.cluster.enabled {
             let sockets = listen(&settings, "cluster-port", settings.cluster.port)?;
-            Some(control::start(control_options(&settings, sockets, &engine, &pubsub, &feed, &tls)?)?)
+            Some(control::start(control_options(&settings, sockets, &engine, &pubsub, &feed, &tls, &users)?)?)
         } else {
             None
         };
         let startup_memory = memory::used();
         drop(settings);
         let handle = control.as_ref().map(Control::handle);
-        let node = Arc::new(Node::new(config, engine, pubsub, feed, handle, tls, startup_memory)?);
+        let node = Arc::new(Node::new(
+            config,
+            engine,
+            pubsub,
+            feed,
+            handle,
+            Security { tls, users, audit },
+            startup_memory,
+        )?);
         node.listening.set(&listeners)?;
         announce(&node.config);
         match Loading::start(&node) {
@@ -223,6 +234,7 @@ impl Prepared {
         control.into_iter().for_each(Control::stop);
         let closed = data::close(&node, scripts_ended);
         let _ = syncer.join();
+        node.audit.iter().for_each(AuditLog::flush);
         if let Some(path) = &settings.pidfile {
             // Somebody may have removed it.
             let _ = fs::remove_file(path);
@@ -269,6 +281,12 @@ fn listen_for_clients(settings: &Settings) -> Result<Sockets, StartError> {
     Ok(sockets)
 }
 
+fn start_audit_log(settings: &Settings) -> Result<Option<AuditLog>, StartError> {
+    let Some(path) = &settings.acl.audit_logfile else { return Ok(None) };
+    let failed = |source| StartError::File { option: "audit-logfile", path: path.clone(), source };
+    AuditLog::start(path).map(Some).map_err(failed)
+}
+
 fn listen_unix(settings: &Settings) -> Result<Option<UnixSocket>, StartError> {
     let Some(path) = &settings.unixsocket else { return Ok(None) };
     let socket = UnixSocket::bind(path, settings.unixsocket_mode, settings.tcp_backlog)
@@ -291,7 +309,7 @@ fn accept(
         let listener = listener?;
         let (node, threads) = (Arc::clone(node), Arc::clone(threads));
         tasks.spawn(async move {
-            listener::accept(listener, &node.tls, &node.config, &node.telemetry, &threads).await
+            listener::accept(listener, &node.tls, &node.config, &node.users, &node.telemetry, &threads).await
         });
     }
     Ok(tasks)
@@ -361,8 +379,8 @@ fn announce(config: &Config) {
     for name in config.without_effect() {
         tracing::warn!(option = %name, "This Redis option has no effect");
     }
-    for (name, mend) in config.without_protection() {
-        tracing::warn!(option = %name, advice = %mend, "Unsupported security option: accepting only clients of this machine");
+    for command in &config.declared().unknown_renames {
+        tracing::warn!(%command, "Ignoring rename-command for an unknown command");
     }
     let mode = if settings.cluster.enabled { "cluster" } else { "standalone" };
     tracing::info!(version = env!("CARGO_PKG_VERSION"), redis_version = REDIS_VERSION, %mode, port = settings.port, io_threads = settings.io_threads, "Nuthatch is running");

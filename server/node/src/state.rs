@@ -27,6 +27,7 @@ use crate::clients::Clients;
 use crate::clients::monitors::Monitors;
 use crate::clients::pause::Pause;
 use crate::clients::pubsub::Pubsub;
+use crate::clients::users::Users;
 use crate::cluster::control::MetadataHandle;
 use crate::effects::feed::Feed;
 use crate::storage::persistence::Persistence;
@@ -35,6 +36,8 @@ use crate::sys::clock::{self, random_id};
 use crate::sys::freeing::Freeing;
 use crate::sys::memory::Peak;
 use crate::telemetry::Telemetry;
+use crate::telemetry::acl_log::AclLog;
+use crate::telemetry::audit::AuditLog;
 use crate::transport::listening::Listening;
 use crate::transport::tls::Tls;
 
@@ -45,6 +48,9 @@ pub struct Node {
     /// Frees large values that are gone.
     pub(crate) freeing: Freeing,
     pub(crate) clients: Clients,
+    pub(crate) users: Arc<Users>,
+    pub(crate) acl_log: AclLog,
+    pub(crate) audit: Option<AuditLog>,
     /// Who is shown every command.
     pub(crate) monitors: Monitors,
     /// Who is subscribed to what.
@@ -81,6 +87,14 @@ pub struct Node {
     stopping: watch::Sender<bool>,
 }
 
+/// The parts that are ready before any port is served.
+#[cfg_attr(test, derive(Default))]
+pub(crate) struct Security {
+    pub(crate) tls: Arc<Tls>,
+    pub(crate) users: Arc<Users>,
+    pub(crate) audit: Option<AuditLog>,
+}
+
 impl Node {
     pub(crate) fn new(
         config: Config,
@@ -88,7 +102,7 @@ impl Node {
         pubsub: Arc<Pubsub>,
         feed: Arc<Feed>,
         cluster: Option<MetadataHandle>,
-        tls: Arc<Tls>,
+        Security { tls, users, audit }: Security,
         startup_memory: u64,
     ) -> io::Result<Self> {
         let role = Role::new(random_id()?, cluster.is_some());
@@ -108,6 +122,9 @@ impl Node {
             freeing: Freeing::start(Arc::clone(&engine))?,
             engine,
             clients,
+            users,
+            acl_log: AclLog::default(),
+            audit,
             monitors: Monitors::default(),
             pubsub,
             telemetry: Telemetry::default(),

@@ -3,6 +3,8 @@
 //! Threads count for themselves ([`counters`]); [`Telemetry`] knows all of them, adds them up when somebody asks, and
 //! remembers since when (`CONFIG RESETSTAT`). What happens rarely is counted under a lock here.
 
+pub(crate) mod acl_log;
+pub(crate) mod audit;
 pub(crate) mod counters;
 pub(crate) mod escape;
 pub(crate) mod events;

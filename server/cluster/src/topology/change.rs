@@ -26,7 +26,7 @@ use super::migration::{AbortReason, MigrationId};
 use super::node::{Address, Joiner, NodeState, ProcessId, Role, StorageId};
 use super::shard::{CopyReport, Grant};
 use super::slots::SlotRange;
-use super::{ClusterVersion, Profile, Rejected, Topology};
+use super::{ClusterVersion, Profile, Rejected, Topology, UserUpdate};
 use crate::rebalance::Order;
 use replication::Seen;
 
@@ -136,6 +136,11 @@ pub enum TopologyChange {
         node: NodeId,
         /// Its options from now on.
         profile: Profile,
+    },
+    /// ACL users are created, changed or deleted.
+    SetUsers {
+        /// Their new state.
+        updates: Vec<UserUpdate>,
     },
     /// A cluster-wide setting is set, or removed.
     Config {
@@ -324,6 +329,7 @@ impl Topology {
             }
             TopologyChange::RaiseVersion { to, supporters } => self.raise_version(*to, supporters),
             TopologyChange::SetProfile { node, profile } => self.set_profile(*node, profile),
+            TopologyChange::SetUsers { updates } => self.set_users(index, updates),
             TopologyChange::Config { key, value } => self.set_config(key, value.as_deref()),
             TopologyChange::Replicate { node, primary } => self.replicate(index, *node, *primary),
             &TopologyChange::ShrinkIsr { shard, epoch, isr_version, by, out } => {
@@ -366,6 +372,7 @@ impl Topology {
             && self.shards == other.shards
             && self.slots == other.slots
             && self.settings == other.settings
+            && self.users == other.users
             && self.tombstones == other.tombstones
             && self.migrations == other.migrations
     }

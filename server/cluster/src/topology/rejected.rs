@@ -163,6 +163,12 @@ pub enum Rejected {
     /// There is room for no more members.
     #[error("ERR The cluster has reached its limit of {0} nodes")]
     TooManyNodes(usize),
+    /// The users would take too many bytes.
+    #[error("ERR The rules of all users would exceed the cluster's limit of {0} bytes")]
+    UsersTooLarge(usize),
+    /// A user has changed since the proposer read it.
+    #[error("TRYAGAIN The user was changed by another command at the same time")]
+    UserChanged,
     /// There is room for no more settings.
     #[error("ERR The cluster has reached its limit of {0} settings")]
     TooManySettings(usize),

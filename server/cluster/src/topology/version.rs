@@ -17,7 +17,7 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The first release, which reports no version.
     pub const V1: Self = Self(1);
-    /// Adds persistence, node profiles and forced recovery.
+    /// Adds persistence, node profiles, users and forced recovery.
     pub const V2: Self = Self(2);
     /// The highest version that this build supports. It supports all lower ones too.
     pub const LATEST: Self = Self::V2;
@@ -66,7 +66,7 @@ impl TopologyChange {
             | Self::Drain { .. }
             // A version 1 member skips this one, and while such a member exists the others reject it.
             | Self::RaiseVersion { .. } => ClusterVersion::V1,
-            Self::SetProfile { .. } | Self::AcceptCopy { .. } => ClusterVersion::V2,
+            Self::SetProfile { .. } | Self::SetUsers { .. } | Self::AcceptCopy { .. } => ClusterVersion::V2,
         }
     }
 }

@@ -12,6 +12,7 @@ mod migration;
 mod recovery;
 mod replication;
 mod state;
+mod users;
 
 pub use migration::{abort_reason, abort_reason_number};
 

@@ -15,13 +15,9 @@ const TEXT: Kind = Kind::Text;
 const WORDS: Kind = Kind::Words;
 
 /// What to do without users.
-const NO_USERS: &str = "remove the option and use requirepass instead of ACL users";
 
 /// The rows.
 pub(super) static OPTIONS: &[OptionSpec] = &[
-    kept("acl-pubsub-default", Kind::Word(&["allchannels", "resetchannels"]), "resetchannels"),
-    kept("aclfile", TEXT, "").fixed().withheld(NO_USERS),
-    kept("acllog-max-len", COUNT, "128"),
     kept("active-defrag-cycle-max", Kind::Integer(1, 99), "25"),
     kept("active-defrag-cycle-min", Kind::Integer(1, 99), "1"),
     kept("active-defrag-ignore-bytes", Kind::Memory(1), "104857600"),
@@ -68,10 +64,6 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("rdb-save-incremental-fsync", BOOL, "yes"),
     kept("rdbchecksum", BOOL, "yes").fixed(),
     kept("rdbcompression", BOOL, "yes"),
-    kept("rename-command", WORDS, "")
-        .fixed()
-        .only_in_files()
-        .withheld("remove the option and admit only clients that may use every command"),
     kept("repl-backlog-ttl", COUNT, "3600"),
     kept("repl-disable-tcp-nodelay", BOOL, "no"),
     kept("repl-diskless-sync-delay", INT, "5"),
@@ -102,7 +94,6 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("tls-session-cache-timeout", INT, "300"),
     kept("tls-session-caching", BOOL, "yes"),
     kept("tracking-table-max-keys", COUNT, "1000000"),
-    kept("user", WORDS, "").fixed().only_in_files().withheld(NO_USERS),
     kept("use-exit-on-panic", BOOL, "no").hidden(),
     kept("key-load-delay", Kind::Integer(i32::MIN as i64, i32::MAX as u64), "0").hidden(),
     kept("watchdog-period", INT, "0").hidden(),

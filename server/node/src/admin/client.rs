@@ -247,7 +247,7 @@ fn flags(client: &Client, transaction: &TransactionState) -> String {
 }
 
 /// A line of CLIENT LIST.
-fn describe(client: &Client, now: Timestamp) -> String {
+pub(super) fn describe(client: &Client, now: Timestamp) -> String {
     describe_with(client, now, client.held())
 }
 
@@ -278,7 +278,7 @@ fn describe_with(client: &Client, now: Timestamp, held: Held) -> String {
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shard_channels} multi={} \
          qbuf={input} qbuf-free={input_room} argv-mem={arguments} multi-mem={} rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={total} events={} \
-         cmd={} user=default redir=-1 resp={resp} lib-name={} lib-ver={} watch={}",
+         cmd={} user={} redir=-1 resp={resp} lib-name={} lib-ver={} watch={}",
         client.id,
         client.addr,
         client.laddr,
@@ -293,6 +293,7 @@ fn describe_with(client: &Client, now: Timestamp, held: Held) -> String {
         usize::from(output > 0),
         if output > 0 { "rw" } else { "r" },
         command_name(client.last_command()),
+        client.user().as_ref().map_or(nuthatch_acl::DEFAULT_USER, |user| &user.name),
         labels.lib_name,
         labels.lib_version,
         transaction.watched,

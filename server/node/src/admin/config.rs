@@ -4,10 +4,12 @@
 //! CONFIG SET of several options is all or nothing. What the nodes of a cluster have in common is held by the metadata group: it
 //! is set there, apart from the node's own options, and shown as it stands there.
 
+use nuthatch_acl::DEFAULT_USER;
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_config::{Config, SetError, Settings};
 use nuthatch_proto::resp::ReplyWriter;
 
+use super::acl::edit;
 use super::cluster::Change;
 use super::{Call, Deferral, Flow, SYNTAX_ERROR, text};
 use crate::cluster::control::MetadataHandle;
@@ -54,6 +56,9 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     if call.node.in_cluster() && pairs.iter().any(|(name, _)| Config::common_name(name).is_some()) {
         return Flow::Defer(Deferral::Cluster(Change::ConfigSet));
     }
+    if changes_requirepass(&call.node.config.settings(), &pairs) && call.node.users.is_agreed(DEFAULT_USER) {
+        return Flow::Defer(Deferral::Users(edit::Command::RequirePass));
+    }
     let permission = call.node.config.settings().protected_configs;
     let protected = permission.is_given_to(call.session.client.addr.ip());
     // Setting a TLS option to its current value reloads the files, as in Redis.
@@ -73,6 +78,11 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         Err(error) => reply.error(&error.to_string()),
     }
     Flow::Done
+}
+
+fn changes_requirepass(settings: &Settings, pairs: &[(String, String)]) -> bool {
+    let current = settings.requirepass.as_deref().unwrap_or_default();
+    pairs.iter().any(|(name, value)| name.eq_ignore_ascii_case("requirepass") && value != current)
 }
 
 /// Does what the system may refuse.
@@ -111,10 +121,11 @@ fn prepare(node: &Node, old: &Settings, new: &Settings, tls_option: Option<&str>
 }
 
 /// Tells those who keep a copy of a setting.
-fn apply(node: &Node) {
+pub(super) fn apply(node: &Node) {
     let settings = node.config.settings();
     log::set_level(settings.loglevel);
     node.clients.configure(&settings);
+    node.users.configure(&node.config);
     append_log::reconfigure(node);
     node.engine.tune(settings.tuning);
     node.pubsub.set_classes(settings.notice_classes);
@@ -126,7 +137,7 @@ fn apply(node: &Node) {
 }
 
 pub(super) fn rewrite(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
-    match call.node.config.rewrite() {
+    match call.node.users.save(|users| call.node.config.rewrite_with_users(users)) {
         Ok(()) => {
             tracing::info!("CONFIG REWRITE executed with success.");
             reply.ok();

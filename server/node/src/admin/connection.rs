@@ -1,23 +1,18 @@
 //! AUTH, HELLO, PING, RESET, SELECT, and the switches of cluster mode.
 //!
-//! These change the session and nothing else, so they run at once and on the connection's own task. There is one user,
-//! `default`, with one password or none; passwords are compared in a time that does not tell where they differ.
+//! These change the session and nothing else, so they run at once and on the connection's own task.
 
-use nuthatch_config::Config;
+use nuthatch_acl::{DEFAULT_USER, PasswordHash};
 use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::command_table::NodeCommand;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
-use subtle::ConstantTimeEq;
 
 use super::client::valid_name;
-use super::{Call, NOT_INTEGER, SYNTAX_ERROR, text};
+use super::{Call, NOT_INTEGER, SYNTAX_ERROR, audit, text};
+use crate::clients::users::{Credential, LoginError};
 use crate::state::Node;
-
-/// The user that everybody is.
-const DEFAULT_USER: &[u8] = b"default";
-
-const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+use crate::state::session::Session;
 
 pub(super) fn ping(args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     match args.len() {
@@ -27,34 +22,29 @@ pub(super) fn ping(args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     }
 }
 
-/// Compares without saying by the time it takes where the difference is.
-fn same(given: &[u8], wanted: &[u8]) -> bool {
-    given.ct_eq(wanted).into()
-}
-
-fn is_password_of(config: &Config, user: &[u8], password: &[u8]) -> bool {
-    let settings = config.settings();
-    user == DEFAULT_USER
-        && settings.requirepass.as_ref().is_none_or(|wanted| same(password, wanted.as_bytes()))
+fn log_in(node: &Node, session: &mut Session, user: &[u8], password: &[u8]) -> Result<(), LoginError> {
+    let result = session.log_in(&node.users, user, Credential::Password(PasswordHash::of(password)));
+    if result == Err(LoginError::WrongPassword) {
+        audit::auth_failure(node, session, user);
+    }
+    result
 }
 
 pub(super) fn auth(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (user, password) = match call.args.len() {
-        2 => (DEFAULT_USER, call.args.at(1)),
+        2 => (DEFAULT_USER.as_bytes(), call.args.at(1)),
         3 => (call.args.at(1), call.args.at(2)),
         _ => return reply.error(SYNTAX_ERROR),
     };
-    if call.args.len() == 2 && call.node.config.settings().requirepass.is_none() {
+    if call.args.len() == 2 && call.node.users.get(user).is_some_and(|user| user.is_nopass()) {
         return reply.error(
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
         );
     }
-    if is_password_of(&call.node.config, user, password) {
-        call.session.set_authenticated(true);
-        reply.ok();
-    } else {
-        reply.error(WRONG_PASSWORD);
+    match log_in(call.node, call.session, user, password) {
+        Ok(()) => reply.ok(),
+        Err(error) => reply.error(&error.to_string()),
     }
 }
 
@@ -87,11 +77,10 @@ pub(super) fn hello(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
             return reply.error(&format!("ERR Syntax error in HELLO option '{}'", text(option)));
         }
     }
-    if let Some((user, password)) = credentials {
-        if !is_password_of(&call.node.config, user, password) {
-            return reply.error(WRONG_PASSWORD);
-        }
-        call.session.set_authenticated(true);
+    if let Some((user, password)) = credentials
+        && let Err(error) = log_in(call.node, call.session, user, password)
+    {
+        return reply.error(&error.to_string());
     }
     if !call.session.authenticated() {
         return reply.error(
@@ -139,7 +128,7 @@ pub(super) fn reset(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     call.node.pubsub.forget(&call.session.client);
     call.node.monitors.remove(&call.session.client);
     call.session.write_pushes(reply);
-    call.session.reset(call.node.config.settings().requirepass.is_none(), &call.node.engine);
+    call.session.reset(&call.node.users, &call.node.engine);
     reply.set_protocol(Protocol::Resp2);
     reply.simple("RESET");
 }
@@ -172,23 +161,4 @@ pub(super) fn cluster_mode(command: NodeCommand, call: Call<'_>, reply: &mut Rep
         call.session.set_readonly(command == NodeCommand::ReadOnly);
     }
     reply.ok();
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::admin::connection::same;
-
-    #[test]
-    fn passwords_are_the_same_only_if_they_are() {
-        for (given, wanted, expected) in [
-            ("a", "a", true),
-            ("", "", true),
-            ("a", "b", false),
-            ("a", "aa", false),
-            ("aa", "a", false),
-            ("", "\0", false),
-        ] {
-            assert_eq!(same(given.as_bytes(), wanted.as_bytes()), expected, "{given} {wanted}");
-        }
-    }
 }

@@ -34,12 +34,13 @@ enum Section {
     CommandStats,
     ErrorStats,
     LatencyStats,
+    UserStats,
     Cluster,
     Keyspace,
 }
 
 /// All sections with their names, in the order they are printed, and whether INFO alone prints them.
-const SECTIONS: [(Section, &str, bool); 14] = [
+const SECTIONS: [(Section, &str, bool); 15] = [
     (Section::Server, "server", true),
     (Section::Tls, "tls", true),
     (Section::Clients, "clients", true),
@@ -52,6 +53,7 @@ const SECTIONS: [(Section, &str, bool); 14] = [
     (Section::CommandStats, "commandstats", false),
     (Section::ErrorStats, "errorstats", true),
     (Section::LatencyStats, "latencystats", false),
+    (Section::UserStats, "userstats", false),
     (Section::Cluster, "cluster", true),
     (Section::Keyspace, "keyspace", true),
 ];
@@ -82,6 +84,7 @@ pub(super) fn info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
             Section::CommandStats => commands::command_stats(&mut page, &call),
             Section::ErrorStats => commands::error_stats(&mut page, &call),
             Section::LatencyStats => commands::latency_stats(&mut page, &call),
+            Section::UserStats => activity::user_stats(&mut page, &call),
             Section::Cluster => state::cluster(&mut page, &call),
             Section::Keyspace => state::keyspace(&mut page, &call),
         }

@@ -11,6 +11,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use super::client::Type;
 use super::{Call, Flow, SYNTAX_ERROR, text};
 use crate::clients::Client;
+use crate::clients::users::Users;
 
 /// Which clients are meant: all that pass every filter.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -23,7 +24,7 @@ struct Filters {
     spare_me: bool,
 }
 
-fn parse(options: Args<'_>) -> Result<Filters, String> {
+fn parse(options: Args<'_>, users: &Users) -> Result<Filters, String> {
     let mut filters = Filters { spare_me: true, ..Filters::default() };
     let mut rest = options;
     while let Some(option) = rest.get(0) {
@@ -40,7 +41,7 @@ fn parse(options: Args<'_>) -> Result<Filters, String> {
                 filters.kind =
                     Some(kind.ok_or_else(|| format!("ERR Unknown client type '{}'", text(value)))?);
             }
-            b"USER" if value == b"default" => filters.user = Some(text(value)),
+            b"USER" if users.get(value).is_some() => filters.user = Some(text(value)),
             b"USER" => return Err(format!("ERR No such user '{}'", text(value))),
             b"SKIPME" if value.eq_ignore_ascii_case(b"yes") => filters.spare_me = true,
             b"SKIPME" if value.eq_ignore_ascii_case(b"no") => filters.spare_me = false,
@@ -57,8 +58,7 @@ impl Filters {
             && self.addr.as_ref().is_none_or(|addr| *addr == client.addr.to_string())
             && self.laddr.as_ref().is_none_or(|laddr| *laddr == client.laddr.to_string())
             && self.kind.is_none_or(|kind| kind.has(client))
-            // Everybody who is logged in is the default user.
-            && (self.user.is_none() || client.authenticated())
+            && self.user.as_ref().is_none_or(|name| client.user().is_some_and(|user| user.name == *name))
             && !(self.spare_me && client.id == me)
     }
 }
@@ -76,7 +76,7 @@ pub(super) fn kill(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         reply.ok();
         return end(client, me);
     }
-    let filters = match parse(options) {
+    let filters = match parse(options, &call.node.users) {
         Ok(filters) => filters,
         Err(error) => {
             reply.error(&error);
@@ -110,7 +110,10 @@ mod tests {
     #[track_caller]
     fn check(options: &str, expected: Result<Filters, &str>) {
         let args: OwnedArgs = options.split(' ').collect();
-        assert_eq!(parse(args.as_args()).as_ref().map_err(String::as_str), expected.as_ref().map_err(|e| *e));
+        assert_eq!(
+            parse(args.as_args(), &Users::default()).as_ref().map_err(String::as_str),
+            expected.as_ref().map_err(|e| *e)
+        );
     }
 
     #[test]

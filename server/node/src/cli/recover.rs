@@ -19,7 +19,10 @@ pub(super) struct Arguments {
     /// Any surviving node
     #[arg(value_name = "HOST:PORT")]
     address: String,
-    /// The node's password
+    /// The user to log in as
+    #[arg(long, requires = "password")]
+    user: Option<String>,
+    /// The user's password
     #[arg(long, short = 'a')]
     password: Option<String>,
     #[command(flatten)]
@@ -58,6 +61,9 @@ fn confirm(out: &mut impl Write) -> io::Result<bool> {
 /// Connects for each call, because the operator may take a long time in between.
 async fn call(arguments: &Arguments, command: &[&str]) -> Result<Frame, Box<dyn Error>> {
     let mut builder = Client::builder([&arguments.address]).direct().deadline(TIMEOUT).stall_timeout(TIMEOUT);
+    if let Some(user) = &arguments.user {
+        builder = builder.username(user);
+    }
     if let Some(password) = &arguments.password {
         builder = builder.password(password);
     }

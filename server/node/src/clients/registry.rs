@@ -91,6 +91,7 @@ impl Clients {
     /// All of them, in the order they connected.
     pub(crate) fn all(&self) -> Vec<Arc<Client>> {
         let mut all: Vec<_> = self.by_id.iter().map(|entry| Arc::clone(entry.value())).collect();
+        all.retain(|client| !client.is_killed());
         all.sort_unstable_by_key(|client| client.id);
         all
     }

@@ -44,6 +44,7 @@ use super::metadata::{
 use super::replication;
 use super::shard::Replication;
 use crate::clients::pubsub::Pubsub;
+use crate::clients::users::Users;
 use crate::effects::feed::Feed;
 use crate::sys::clock;
 use crate::transport::credentials::AuthOptions;
@@ -80,6 +81,8 @@ pub struct ControlOptions {
     pub engine: Arc<Engine>,
     /// The subscribers, who hear what is published at other nodes.
     pub(crate) pubsub: Arc<Pubsub>,
+    /// The users, which follow the topology.
+    pub(crate) users: Arc<Users>,
     /// Where effects go; it hears of keys that go with their slot too.
     pub(crate) feed: Arc<Feed>,
 }
@@ -150,6 +153,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
         rules: options.rules,
         options: options.member,
         pubsub: options.pubsub,
+        users: options.users,
         replication: Arc::clone(&replication),
     };
     let shared = Arc::new(Shared::new(view, sender, surroundings, clock::seed()?));
@@ -380,6 +384,7 @@ mod tests {
                     policy: Policy::default(),
                 },
                 pubsub: Arc::clone(&self.pubsub),
+                users: Arc::default(),
                 feed: feed_without_files(),
                 engine: Arc::new(Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 })),
             };

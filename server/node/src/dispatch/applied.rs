@@ -156,6 +156,12 @@ impl<'a> Batch<'a> {
         args: Args<'_>,
         replies: &mut Vec<u8>,
     ) -> Result<bool, Unapplied> {
+        // A Redis primary with the same `rename-command` lines sends the new names.
+        if request.spec.is_none()
+            && let Some(original) = self.unalias(args)
+        {
+            return self.apply_one(&Request::alone(original.as_args()), original.as_args(), replies);
+        }
         if aof::is_inert(args) {
             return Ok(false);
         }

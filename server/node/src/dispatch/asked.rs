@@ -36,6 +36,10 @@ enum FirstKey {
 }
 
 impl Asked {
+    /// A name that the command table does not resolve.
+    pub(super) const UNKNOWN: Self =
+        Self { spec: None, first_key: FirstKey::Nowhere, plain: None, is_quick: true, has_elements: false };
+
     pub(super) fn of(args: Args<'_>) -> Self {
         let spec = args.get(0).and_then(lookup);
         let keyed = match spec {

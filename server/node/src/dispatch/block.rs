@@ -21,7 +21,7 @@ impl Batch<'_> {
     pub(super) fn data_or_wait(
         &mut self,
         command: DataCommand,
-        spec: &CommandSpec,
+        spec: &'static CommandSpec,
         slot: Slot,
         args: Args<'_>,
         reply: &mut ReplyWriter<'_>,
@@ -41,6 +41,9 @@ impl Batch<'_> {
             match engine.execute_or_wait(&mut cx, self.session.db, call, mailbox, reply) {
                 Ok(None) => return Flow::Done,
                 Ok(Some(wait)) => {
+                    if let Some(login) = self.session.login() {
+                        letterbox.set_request(login, spec, args);
+                    }
                     self.session.client.set_blocked(Some(Arc::clone(wait.waiter())));
                     let took = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
                     self.session.blocked =

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
+use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
 
@@ -12,7 +13,7 @@ use super::ledger::Held;
 use super::migrate::migrate;
 use super::script_thread;
 use super::thread::Thread;
-use crate::admin::{self, Deferral, Flow};
+use crate::admin::{self, Deferral, Flow, audit, refuse};
 use crate::state::session::Session;
 
 /// A command that has to wait for something.
@@ -38,13 +39,21 @@ impl Deferred {
         held: &mut Option<Held>,
     ) -> Flow {
         let args = self.args.as_args();
-        if self.command == Deferral::Script {
+        let begin = replies.len();
+        let flow = if self.command == Deferral::Script {
             script_thread::wait(thread, session, args, replies, held).await
         } else if self.command == Deferral::Migrate {
             migrate(thread, session, args, &mut ReplyWriter::new(replies, session.protocol())).await;
             Flow::Done
         } else {
             admin::wait(&thread.node, &thread.waiting, session, self.command, args, replies).await
+        };
+        if thread.node.audit.is_some()
+            && self.command != Deferral::Paused
+            && let Ok(spec) = refuse::resolve(args.get(0).and_then(lookup), args)
+        {
+            audit::command(&thread.node, session, spec, args, flow, &replies[begin..]);
         }
+        flow
     }
 }

@@ -10,7 +10,7 @@ use nuthatch_proto::slot::Slot;
 
 use super::Batch;
 use super::transaction::NOT_ALLOWED;
-use crate::admin::{self, Call, Deferral, Flow, flush};
+use crate::admin::{self, Call, Deferral, Flow, audit, flush};
 use crate::clients::monitors::Sender;
 use crate::sys::clock;
 use crate::sys::headroom;
@@ -79,6 +79,7 @@ impl Batch<'_> {
             Handler::Node(command) => {
                 flow = admin::run(command, Call { node, session: self.session, now: self.now, args }, reply);
                 self.pass_on(command, args);
+                self.session.refresh_login();
             }
             // UNWATCH: EXEC has ended the watch already.
             Handler::Transaction(_) => reply.ok(),
@@ -107,6 +108,7 @@ impl Batch<'_> {
         }
         let elapsed = clock::since_epoch().saturating_sub(started).as_nanos();
         let elapsed = u64::try_from(elapsed).unwrap_or(u64::MAX);
+        audit::command(node, self.session, spec, args, flow, reply.since(begin));
         self.count(spec, reply.since(begin));
         match sender {
             Sender::Client => {

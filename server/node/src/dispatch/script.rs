@@ -455,7 +455,20 @@ fn fits_beside_heap(bytes: usize) -> bool {
 }
 
 impl Host for Commands<'_, '_, '_> {
+    fn is_permitted(&self, args: Args<'_>) -> Option<bool> {
+        let renamed = self.batch.thread.node.config.declared().renames.resolve(args);
+        let args = renamed.request(args);
+        match resolve(args) {
+            Ok(spec) => Some(self.batch.session.check(spec, args).is_ok()),
+            // Scripts may ask about a command without giving all of its arguments.
+            Err((Some(spec), _)) => Some(self.batch.session.check(spec, args).is_ok()),
+            Err((None, _)) => None,
+        }
+    }
+
     fn call(&mut self, args: Args<'_>, protocol: Protocol, reply: &mut Vec<u8>) -> Result<(), Rejected> {
+        let renamed = self.batch.thread.node.config.declared().renames.resolve(args);
+        let args = renamed.request(args);
         let spec = match resolve(args) {
             Ok(spec) => spec,
             Err((spec, rejected)) => {
@@ -463,6 +476,9 @@ impl Host for Commands<'_, '_, '_> {
                 return Err(rejected);
             }
         };
+        self.batch
+            .check_script_call(spec, args)
+            .inspect_err(|rejected| self.batch.count_rejected(Some(spec), rejected))?;
         let slot = self.check(spec, args).map_err(|text| {
             let rejected = Rejected(text.as_bytes().to_vec());
             self.batch.count_rejected(Some(spec), &rejected);

@@ -257,7 +257,11 @@ impl Batch<'_> {
         } else if queue.spoilt {
             reply.error(EXEC_ABORT);
             Flow::Done
-        } else if self.view.is_some() && self.session.watching.is_none() && queue.is_about_the_cluster() {
+        } else if self.view.is_some()
+            && self.session.watching.is_none()
+            && queue.is_about_the_cluster()
+            && queue.requests().all(|(spec, args)| self.session.check(spec, args).is_ok())
+        {
             self.session.queue = Some(queue);
             return Flow::Defer(Deferral::ClusterExec);
         } else {
@@ -445,6 +449,9 @@ impl Batch<'_> {
         reply: &mut ReplyWriter<'_>,
     ) -> Flow {
         let (spec, args) = (queued.spec, queued.args.as_args());
+        if !self.authorize_queued(spec, args, reply) {
+            return Flow::Done;
+        }
         if let (Handler::Script(command), Some(held)) = (spec.handler, held) {
             return self.script_in_transaction(command, spec, args, held, reply);
         }

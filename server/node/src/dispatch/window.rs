@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 
+use nuthatch_acl::Renames;
 use nuthatch_engine::{Awaited, NewScore, Sought};
 use nuthatch_proto::command_table::{CommandSpec, DataCommand, Group, Handler, lookup};
 use nuthatch_proto::resp::{Args, Decoded, Decoder, Head, Limits, ProtocolError, Span};
@@ -104,6 +105,8 @@ pub(crate) struct Window {
     has_elements: bool,
     /// How the latest request began, and what it asked for.
     latest: Option<(Head, Asked)>,
+    /// Requests under these names count as unknown, and are resolved when they run.
+    pub(crate) renames: Renames,
 }
 
 impl Window {
@@ -213,7 +216,7 @@ impl Window {
             match decoder.decode(buffer, start, limits, &mut self.spans) {
                 Ok(Decoded::Request { end }) => {
                     let args = Args::new(buffer, &self.spans[found..]);
-                    let asked = Asked::of(args);
+                    let asked = if self.renames.affects(args) { Asked::UNKNOWN } else { Asked::of(args) };
                     let head = Head::of(buffer, start, &self.spans[found..]).filter(|_| asked.is_general());
                     self.latest = head.map(|head| (head, asked));
                     self.push(&asked, buffer, found, end, &prefetch);

@@ -29,6 +29,7 @@ use tokio::task::yield_now;
 use super::socket::{Closed, OnEof, Socket};
 use crate::admin::{Deferral, Flow};
 use crate::clients::Limit;
+use crate::clients::users::Credential;
 use crate::dispatch::deferred::Deferred;
 use crate::dispatch::gather::LastRound;
 use crate::dispatch::ledger::{Deed, Held};
@@ -64,11 +65,16 @@ impl<'a> Connection<'a> {
     fn new(stream: Stream, thread: &'a Thread) -> io::Result<Self> {
         let (addr, laddr) = stream.addresses()?;
         let client = thread.node.clients.register(addr, laddr, stream.as_raw_fd(), clock::now());
-        let open = thread.node.config.settings().requirepass.is_none();
+        let mut session = Session::new(Arc::clone(&client), &thread.node.users);
+        for name in stream.certificate_users(thread.node.config.settings().tls.user_field) {
+            if session.log_in(&thread.node.users, name.as_bytes(), Credential::Certificate).is_ok() {
+                break;
+            }
+        }
         Ok(Self {
             thread,
-            socket: Socket::new(thread, Arc::clone(&client), stream),
-            session: Session::new(client, open),
+            socket: Socket::new(thread, client, stream),
+            session,
             decoder: Decoder::default(),
             last_round: LastRound::default(),
         })

@@ -50,6 +50,7 @@ impl IoThread {
             let waiting =
                 Waiting::new(node.cluster.as_ref().map(MetadataHandle::replication), Arc::clone(&node.feed));
             let thread = Rc::new(Thread { waiting, scripts: Some(scripts), ..Thread::new(node, seed) });
+            thread.scratch.borrow_mut().window.renames = thread.node.config.declared().renames.clone();
             let runtime = runtime(Arc::clone(&thread.gather));
             match runtime {
                 Ok(runtime) => {

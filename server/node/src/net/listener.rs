@@ -18,6 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use super::io_thread::IoThread;
+use crate::clients::users::Users;
 use crate::sys::clock;
 use crate::telemetry::Telemetry;
 use crate::transport::stream::Accepted;
@@ -44,9 +45,6 @@ file, and setting the protected mode option to 'no', and then restarting the ser
 manually just for testing, restart it with the '--protected-mode no' option. 4) Set up an authentication password for \
 the default user. NOTE: You only need to do one of the above things in order for the server to start accepting \
 connections from the outside.\r\n";
-
-const UNPROTECTED: &str = "-DENIED This node is configured with an unsupported security option, so connections are only \
-         accepted from the loopback interface. The log names the option and an alternative.\r\n";
 
 /// A socket that clients connect to.
 pub(crate) enum Listener {
@@ -79,6 +77,7 @@ pub(crate) async fn accept(
     listener: Listener,
     tls: &Arc<Tls>,
     config: &Config,
+    users: &Users,
     telemetry: &Telemetry,
     threads: &[IoThread],
 ) {
@@ -87,7 +86,7 @@ pub(crate) async fn accept(
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                if let Some((stream, error)) = admit(stream, peer, config, telemetry, threads) {
+                if let Some((stream, error)) = admit(stream, peer, config, users, telemetry, threads) {
                     refuse(stream, error, tls, &mut refusals);
                 }
             }
@@ -110,11 +109,12 @@ fn admit(
     stream: Accepted,
     peer: IpAddr,
     config: &Config,
+    users: &Users,
     telemetry: &Telemetry,
     threads: &[IoThread],
 ) -> Option<(Accepted, &'static str)> {
     let settings = config.settings();
-    let refusal = if let Some(refusal) = denial(&settings, peer) {
+    let refusal = if let Some(refusal) = denial(&settings, users.is_open(), peer) {
         Some(refusal)
     } else if threads.iter().map(IoThread::load).sum::<usize>() >= settings.maxclients {
         Some(TOO_MANY)
@@ -152,13 +152,11 @@ fn refuse(stream: Accepted, error: &'static str, tls: &Arc<Tls>, refusals: &mut 
 }
 
 /// What a peer is told that is kept out because it is not of this machine.
-fn denial(settings: &Settings, peer: IpAddr) -> Option<&'static str> {
+fn denial(settings: &Settings, is_open: bool, peer: IpAddr) -> Option<&'static str> {
     if peer.to_canonical().is_loopback() {
         None
-    } else if settings.is_unprotected {
-        Some(UNPROTECTED)
     } else {
-        (settings.protected_mode && settings.requirepass.is_none()).then_some(DENIED)
+        (settings.protected_mode && is_open).then_some(DENIED)
     }
 }
 
@@ -192,19 +190,11 @@ mod tests {
     #[test]
     fn protected_mode_lets_in_the_same_machine_or_who_has_a_password() {
         let (near, far) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
-        assert_eq!(denial(&settings(&[]), near), None);
-        assert_eq!(denial(&settings(&[]), far), Some(DENIED));
-        assert_eq!(denial(&settings(&[]), "::ffff:127.0.0.1".parse().expect("an address")), None);
-        assert_eq!(denial(&settings(&["--protected-mode", "no"]), far), None);
-        assert_eq!(denial(&settings(&["--requirepass", "x"]), far), None);
-    }
-
-    #[test]
-    fn who_relies_on_an_option_that_protects_nothing_keeps_strangers_out() {
-        let (near, far) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
-        let settings = settings(&["--protected-mode", "no", "--requirepass", "x", "--aclfile", "users.acl"]);
-        assert_eq!(denial(&settings, near), None);
-        assert_eq!(denial(&settings, far), Some(UNPROTECTED));
+        assert_eq!(denial(&settings(&[]), true, near), None);
+        assert_eq!(denial(&settings(&[]), true, far), Some(DENIED));
+        assert_eq!(denial(&settings(&[]), true, "::ffff:127.0.0.1".parse().expect("an address")), None);
+        assert_eq!(denial(&settings(&["--protected-mode", "no"]), true, far), None);
+        assert_eq!(denial(&settings(&[]), false, far), None);
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub(super) fn follow(thread: &Thread, wire: &mut Wire<'_>, place: &mut Place) ->
     let (addr, laddr) = (stream.peer_addr().unwrap_or(nowhere), stream.local_addr().unwrap_or(nowhere));
     let client = thread.node.clients.register(addr, laddr, stream.as_raw_fd(), clock::now());
     client.set_primary();
-    let mut session = Session::new(Arc::clone(&client), true);
+    let mut session = Session::internal(Arc::clone(&client));
     session.db = place.db;
     let mut reading = Reading {
         thread,

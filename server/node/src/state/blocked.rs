@@ -3,13 +3,17 @@
 //! The letterbox is filled once, by whichever thread ends the wait, under the locks of slots: so it only keeps the
 //! outcome and wakes the connection's task.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::{Mailbox, Outcome, Wait};
+use nuthatch_proto::command_table::CommandSpec;
+use nuthatch_proto::resp::Args;
+use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
 
 use crate::clients::Client;
+use crate::clients::users::Login;
 use crate::cluster::shard::Replication;
 
 /// What a client is told whose wait was ended by CLIENT UNBLOCK with ERROR.
@@ -39,13 +43,19 @@ pub(crate) struct Letterbox {
     /// What may refuse its writes meanwhile, if it is `insync`, and tells in which reign the wait ends.
     replication: Option<Arc<Replication>>,
     insync: bool,
+    /// The waiting request, to check again if its user changes.
+    request: OnceLock<(Login, &'static CommandSpec, OwnedArgs)>,
     outcome: Mutex<Option<(Outcome, Option<Stake>)>>,
 }
 
 impl Letterbox {
     /// An empty one.
     pub(crate) fn new(client: Arc<Client>, replication: Option<Arc<Replication>>, insync: bool) -> Self {
-        Self { client, replication, insync, outcome: Mutex::new(None) }
+        Self { client, replication, insync, request: OnceLock::new(), outcome: Mutex::new(None) }
+    }
+
+    pub(crate) fn set_request(&self, login: &Login, spec: &'static CommandSpec, args: Args<'_>) {
+        self.request.get_or_init(|| (login.clone(), spec, args.into()));
     }
 
     /// The outcome, once, and what it rests on: that may be over when the connection gets to look.
@@ -63,6 +73,11 @@ impl Mailbox for Letterbox {
 
     fn is_open(&self) -> bool {
         !self.client.is_killed()
+    }
+
+    fn is_revoked(&self) -> bool {
+        let Some((login, spec, args)) = self.request.get() else { return false };
+        login.changed().is_some_and(|user| user.check(spec, args.as_args()).is_err())
     }
 
     fn is_refused(&self) -> bool {

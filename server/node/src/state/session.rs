@@ -6,12 +6,15 @@
 use std::mem;
 use std::sync::Arc;
 
+use nuthatch_acl::{DEFAULT_USER, Denial};
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_engine::{Engine, Watching};
-use nuthatch_proto::resp::{Protocol, ReplyWriter};
+use nuthatch_proto::command_table::CommandSpec;
+use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use super::blocked::Blocked;
 use super::queue::Queue;
+use crate::clients::users::{Credential, Login, LoginError, Users};
 use crate::clients::{Client, NO_COMMAND, TransactionState};
 
 /// Whether commands are replied to (`CLIENT REPLY`).
@@ -49,6 +52,10 @@ pub(crate) struct Session {
     pub(crate) db: usize,
     /// Whether commands are allowed: the password was given, or there is none.
     authenticated: bool,
+    /// Its user. None before AUTH, and on the link to a primary, which may run anything.
+    login: Option<Login>,
+    /// Whether its user lacks a permission or has a rate limit.
+    is_checked: bool,
     /// `READONLY` was said.
     pub(crate) readonly: bool,
     /// `ASKING` was said just before.
@@ -79,6 +86,7 @@ pub(crate) struct Session {
 /// What a command that runs elsewhere has of a connection's state.
 #[derive(Debug)]
 pub(crate) struct Borrowed {
+    login: Option<Login>,
     client: Arc<Client>,
     protocol: Protocol,
     db: usize,
@@ -93,23 +101,36 @@ impl Session {
     pub(crate) fn lend(&self) -> Borrowed {
         let Self { protocol, db, readonly, asking, no_touch, durability, .. } = *self;
         let client = Arc::clone(&self.client);
-        Borrowed { client, protocol, db, readonly, asking, no_touch, durability }
+        Borrowed { login: self.login.clone(), client, protocol, db, readonly, asking, no_touch, durability }
     }
 
     /// The state for a command that runs elsewhere: the connection has seen to it that it may.
     pub(crate) fn lent(borrowed: Borrowed) -> Self {
-        let Borrowed { client, protocol, db, readonly, asking, no_touch, durability } = borrowed;
-        Self { protocol, db, readonly, asking, no_touch, durability, ..Self::new(client, true) }
+        let Borrowed { mut login, client, protocol, db, readonly, asking, no_touch, durability } = borrowed;
+        // The connection has charged the command to the rate limit.
+        login.iter_mut().for_each(|login| login.rate = 0);
+        let mut session =
+            Self { protocol, db, readonly, asking, no_touch, durability, ..Self::internal(client) };
+        session.set_login(login);
+        session
     }
 
     /// A new connection's state; authenticated if there is no password.
-    pub(crate) fn new(client: Arc<Client>, authenticated: bool) -> Self {
-        client.set_authenticated(authenticated);
+    pub(crate) fn new(client: Arc<Client>, users: &Users) -> Self {
+        let mut session = Self::internal(client);
+        session.log_in_by_default(users);
+        session
+    }
+
+    /// The state of a connection that no user's rules apply to.
+    pub(crate) fn internal(client: Arc<Client>) -> Self {
         Self {
             client,
             protocol: Protocol::Resp2,
             db: 0,
-            authenticated,
+            authenticated: true,
+            login: None,
+            is_checked: false,
             readonly: false,
             asking: false,
             last_command: NO_COMMAND,
@@ -167,10 +188,56 @@ impl Session {
         self.authenticated
     }
 
-    /// Allows commands, or forbids them.
-    pub(crate) fn set_authenticated(&mut self, yes: bool) {
-        self.authenticated = yes;
-        self.client.set_authenticated(yes);
+    /// Switches to that user, or changes nothing.
+    pub(crate) fn log_in(
+        &mut self,
+        users: &Users,
+        name: &[u8],
+        credential: Credential,
+    ) -> Result<(), LoginError> {
+        self.set_login(Some(users.log_in(&self.client, name, credential)?));
+        Ok(())
+    }
+
+    fn log_in_by_default(&mut self, users: &Users) {
+        self.client.log_out();
+        self.set_login(users.log_in(&self.client, DEFAULT_USER.as_bytes(), Credential::None).ok());
+    }
+
+    fn set_login(&mut self, login: Option<Login>) {
+        self.authenticated = login.is_some();
+        self.is_checked = login.as_ref().is_some_and(|login| login.rate > 0 || !login.user.is_unrestricted());
+        self.login = login;
+    }
+
+    /// Takes over changes of its user.
+    #[inline]
+    pub(crate) fn refresh_login(&mut self) {
+        if let Some(login) = &self.login
+            && login.is_stale()
+        {
+            self.set_login(Some(login.renewed(&self.client)));
+        }
+    }
+
+    pub(crate) fn login(&self) -> Option<&Login> {
+        self.login.as_ref()
+    }
+
+    /// Its login, unless that allows everything.
+    #[inline]
+    pub(crate) fn restrictions(&self) -> Option<&Login> {
+        if self.is_checked { self.login.as_ref() } else { None }
+    }
+
+    /// Whether its user may run the request.
+    #[inline]
+    pub(crate) fn check(&self, spec: &CommandSpec, args: Args<'_>) -> Result<(), Denial> {
+        self.restrictions().map_or(Ok(()), |login| login.user.check(spec, args))
+    }
+
+    pub(crate) fn user_name(&self) -> &str {
+        self.login().map_or(DEFAULT_USER, Login::name)
     }
 
     /// Allows a replica to answer the client's reads, or forbids it.
@@ -188,6 +255,7 @@ impl Session {
 
     /// The connection is at its end: nobody is to give it anything any more, or to tell it of changes.
     pub(crate) fn end(&mut self, engine: &Engine) {
+        self.client.log_out();
         self.end_transaction(engine);
         if let Some(blocked) = self.blocked.take() {
             self.client.set_blocked(None);
@@ -218,10 +286,10 @@ impl Session {
     }
 
     /// Goes back to how a new connection is (`RESET`).
-    pub(crate) fn reset(&mut self, authenticated: bool, engine: &Engine) {
+    pub(crate) fn reset(&mut self, users: &Users, engine: &Engine) {
         self.end_transaction(engine);
         self.set_protocol(Protocol::Resp2);
-        self.set_authenticated(authenticated);
+        self.log_in_by_default(users);
         self.client.unlabel();
         self.client.set_no_evict(false);
         self.db = 0;

@@ -13,7 +13,7 @@ use nuthatch_proto::command_table::Handler;
 use super::histogram::Histogram;
 
 /// Room for every command of the table.
-pub(crate) const COMMANDS_MAX: u16 = 640;
+pub(crate) const COMMANDS_MAX: u16 = Handler::INDEXES;
 
 /// A counter with one writer.
 #[derive(Debug, Default)]
@@ -100,16 +100,7 @@ impl Default for ThreadCounters {
 /// The place of a command among all commands' counters.
 #[inline]
 pub(crate) fn place(handler: Handler) -> u16 {
-    let place = match handler {
-        Handler::Data(command) => command as u16,
-        Handler::Keyspace(command) => 320 + command as u16,
-        Handler::Node(command) => 384 + command as u16,
-        Handler::Transaction(command) => 352 + command as u16,
-        Handler::Script(command) => 368 + command as u16,
-        // A container never runs.
-        Handler::Container => COMMANDS_MAX - 1,
-    };
-    place.min(COMMANDS_MAX - 1)
+    handler.index()
 }
 
 impl ThreadCounters {

@@ -30,7 +30,6 @@ pub(crate) struct AuthOptions {
     pub(crate) secret: Secret,
     pub(crate) alternate_secret: Secret,
     pub(crate) logins: Vec<PeerLogin>,
-    pub(crate) requirepass: Option<String>,
     pub(crate) protected_mode: bool,
 }
 
@@ -48,7 +47,6 @@ impl AuthOptions {
             secret: secret(&settings.cluster.secret)?,
             alternate_secret: secret(&settings.cluster.alternate_secret)?,
             logins: logins.into_iter().filter_map(login).collect(),
-            requirepass: settings.requirepass.clone(),
             protected_mode: settings.protected_mode,
         })
     }

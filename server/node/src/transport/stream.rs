@@ -101,7 +101,6 @@ impl Stream {
     }
 
     /// The user names in that field of the client's verified certificate.
-    #[expect(dead_code, reason = "there is only the default user")]
     pub(crate) fn certificate_users(&self, field: Option<UserField>) -> Vec<String> {
         let (Self::Tls(stream), Some(field)) = (self, field) else { return Vec::new() };
         stream.peer_certificate().map_or_else(Vec::new, |certificate| match field {

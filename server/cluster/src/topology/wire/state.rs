@@ -15,7 +15,7 @@ use super::super::proposal::{OUTCOMES_PER_NODE, Outcome, Outcomes};
 use super::super::shard::{Shard, ShardState};
 use super::super::slots::{NOBODY, ShardIndex, SlotRange, SlotTable};
 use super::super::{ClusterVersion, MAX_NODES, Topology};
-use super::{DecodeError, migration};
+use super::{DecodeError, migration, users};
 use crate::mutation::Rules;
 use crate::ring::{MAX_WEIGHT, USUAL_WEIGHT};
 
@@ -63,6 +63,7 @@ impl Topology {
             departing: self.departing.iter().map(|voter| voter.0).collect(),
             outcomes: outcome_messages(&self.outcomes),
             settings: self.settings.iter().map(setting).collect(),
+            users: users::to_records(&self.users),
             migrations: self.migrations.iter().map(migration::message).collect(),
         }
     }
@@ -98,6 +99,7 @@ impl Topology {
             departing: message.departing.into_iter().map(RaftId).collect(),
             outcomes: outcomes(message.outcomes)?,
             settings: message.settings.into_iter().map(|setting| (setting.key, setting.value)).collect(),
+            users: Arc::new(users::from_records(message.users)),
             migrations: message.migrations.iter().map(migration::migration).collect::<Result<_, _>>()?,
             rules: Rules::default(),
         };

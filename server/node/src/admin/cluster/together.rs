@@ -48,13 +48,15 @@ pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, replies: 
     let made = if changes.is_empty() { Ok(()) } else { handle.propose(changes).await.map(|_| ()) };
     let mut reply = ReplyWriter::new(replies, protocol);
     reply.array(parts.len());
-    for part in parts {
+    for (part, (spec, args)) in parts.into_iter().zip(queue.requests()) {
+        let begin = reply.mark();
         match (part, &made) {
             (Part::Said(said), _) => reply.raw(&said),
             (Part::Change(_), Err(error)) => reply.error(&error.to_string()),
             (Part::Refused(refusal), _) => reply.error(&refusal),
             (Part::Change(_) | Part::Nothing, _) => reply.ok(),
         }
+        admin::audit::command(node, session, spec, args, Flow::Done, reply.since(begin));
     }
     session.end_transaction(&node.engine);
 }

@@ -8,6 +8,8 @@ use crate::admin::Call;
 use crate::clients::Limit;
 use crate::clients::pubsub::Kind;
 use crate::cluster::control::MetadataHandle;
+use crate::telemetry::acl_log::Reason;
+use crate::telemetry::audit::AuditLog;
 
 pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
     let (telemetry, pubsub) = (&call.node.telemetry, &call.node.pubsub);
@@ -79,11 +81,22 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
         ("eventloop_duration_cmd_sum", &sums.in_commands()),
         ("instantaneous_eventloop_cycles_per_sec", &rates.cycles_per_sec),
         ("instantaneous_eventloop_duration_usec", &rates.cycle),
-        ("acl_access_denied_auth", &0),
-        ("acl_access_denied_cmd", &0),
-        ("acl_access_denied_key", &0),
-        ("acl_access_denied_channel", &0),
+        ("acl_access_denied_auth", &call.node.acl_log.count(Reason::Auth)),
+        ("acl_access_denied_cmd", &call.node.acl_log.count(Reason::Command)),
+        ("acl_access_denied_key", &call.node.acl_log.count(Reason::Key)),
+        ("acl_access_denied_channel", &call.node.acl_log.count(Reason::Channel)),
+        ("audit_records_dropped", &call.node.audit.as_ref().map_or(0, AuditLog::dropped)),
     ]);
+}
+
+pub(super) fn user_stats(page: &mut Page, call: &Call<'_>) {
+    page.section("Userstats");
+    for user in call.node.users.states() {
+        let (connections, [logins, commands]) = (user.connections(), user.rejected());
+        let value =
+            format!("connections={connections},rejected_connections={logins},rejected_commands={commands}");
+        page.field(&format!("userstat_{}", user.name), value);
+    }
 }
 
 pub(super) fn cpu(page: &mut Page) {

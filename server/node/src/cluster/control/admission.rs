@@ -12,13 +12,17 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use nuthatch_acl::{DEFAULT_USER, PasswordHash};
 use nuthatch_cluster::topology::{ClusterVersion, GroupId};
+use nuthatch_proto::command_table::lookup;
+use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::rpc::PeerLogin;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
+use crate::clients::users::{Credential, Users};
 use crate::cluster::metadata::shared::Shared;
 use crate::transport::callers::Caller;
 use crate::transport::credentials::{AuthOptions, LOGINS_MAX, Presented};
@@ -56,7 +60,8 @@ impl Admission {
     pub(super) fn check(&self, presented: &Presented, caller: Option<&Caller>) -> Result<(), Refusal> {
         let peer = caller.and_then(|caller| caller.remote).map(|address| address.ip().to_canonical());
         let (options, view) = (self.shared.peers.credentials.options(), self.shared.view());
-        let Err(refusal) = decide(&options, view.topology.member_key(), presented, peer) else {
+        let Err(refusal) = decide(&options, &self.shared.users, view.topology.member_key(), presented, peer)
+        else {
             return Ok(());
         };
         let is_enforced = refusal == Refusal::Secret || view.topology.version() >= ClusterVersion::V2;
@@ -94,6 +99,7 @@ impl Interceptor for Admission {
 
 fn decide(
     options: &AuthOptions,
+    users: &Users,
     member_key: GroupId,
     presented: &Presented,
     peer: Option<IpAddr>,
@@ -109,17 +115,29 @@ fn decide(
     if presented.rest.member_key.ct_eq(&member_key.0).into() {
         return Ok(());
     }
-    may_join(options, &presented.rest.logins, peer)
+    may_join(options, users, &presented.rest.logins, peer)
 }
 
 /// Applies the rules of the client port.
-fn may_join(options: &AuthOptions, logins: &[PeerLogin], peer: Option<IpAddr>) -> Result<(), Refusal> {
-    let Some(password) = &options.requirepass else {
-        let is_local = peer.is_some_and(|ip| ip.is_loopback());
-        return if options.protected_mode && !is_local { Err(Refusal::ProtectedMode) } else { Ok(()) };
+fn may_join(
+    options: &AuthOptions,
+    users: &Users,
+    logins: &[PeerLogin],
+    peer: Option<IpAddr>,
+) -> Result<(), Refusal> {
+    if options.protected_mode && users.is_open() && !peer.is_some_and(|ip| ip.is_loopback()) {
+        return Err(Refusal::ProtectedMode);
+    }
+    let meet = lookup(b"cluster").and_then(|cluster| cluster.subcommand(b"meet")).expect("a command");
+    let may_meet = |name: &str, credential| {
+        users
+            .verify(name, credential)
+            .is_some_and(|user| user.check(meet, OwnedArgs::default().as_args()).is_ok())
     };
     let is_valid = |login: &PeerLogin| {
-        login.user == "default" && login.password.as_bytes().ct_eq(password.as_bytes()).into()
+        may_meet(&login.user, Credential::Password(PasswordHash::of(login.password.as_bytes())))
     };
-    if logins.iter().take(LOGINS_MAX).any(is_valid) { Ok(()) } else { Err(Refusal::Password) }
+    let is_admitted =
+        may_meet(DEFAULT_USER, Credential::None) || logins.iter().take(LOGINS_MAX).any(is_valid);
+    if is_admitted { Ok(()) } else { Err(Refusal::Password) }
 }

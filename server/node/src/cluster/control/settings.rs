@@ -14,6 +14,7 @@ use nuthatch_engine::Engine;
 
 use super::{ControlError, ControlOptions};
 use crate::clients::pubsub::Pubsub;
+use crate::clients::users::Users;
 use crate::cluster::metadata::announce::Announce;
 use crate::cluster::metadata::shared::{MemberOptions, Rules};
 use crate::effects::feed::Feed;
@@ -90,6 +91,7 @@ pub(crate) fn control_options(
     pubsub: &Arc<Pubsub>,
     feed: &Arc<Feed>,
     tls: &Arc<Tls>,
+    users: &Arc<Users>,
 ) -> Result<ControlOptions, ControlError> {
     let cluster = &settings.cluster;
     let auth = AuthOptions::new(settings)?;
@@ -107,5 +109,6 @@ pub(crate) fn control_options(
         engine: Arc::clone(engine),
         pubsub: Arc::clone(pubsub),
         feed: Arc::clone(feed),
+        users: Arc::clone(users),
     })
 }

@@ -18,6 +18,7 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use nuthatch_cluster::metadata::{PersistBatch, Restored, ValueKey};
@@ -382,6 +383,9 @@ fn format_of(version: ClusterVersion) -> [u8; 8] {
 
 /// Bits that a disk gave back wrong are noticed by nobody else: a page's checksum is not looked at when it is read.
 fn open_if_sound(path: &Path) -> Result<Option<Database>, redb::Error> {
+    // It holds password hashes. The first release created it readable by all; only the owner can change that.
+    let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    let _ = file.set_permissions(PermissionsExt::from_mode(file.metadata()?.permissions().mode() & 0o770));
     let mut database = Database::builder().set_cache_size(CACHE_BYTES).create(path)?;
     Ok(database.check_integrity()?.then_some(database))
 }

@@ -40,6 +40,7 @@ use super::migration::progress::Migrations;
 use super::numbers::ProposalNumbers;
 use super::presence::Presence;
 use crate::clients::pubsub::Pubsub;
+use crate::clients::users::Users;
 use crate::cluster::shard::Replication;
 use crate::sys::clock;
 use crate::transport::callers::Callers;
@@ -244,6 +245,7 @@ pub(crate) struct Surroundings {
     pub(crate) rules: Rules,
     pub(crate) options: MemberOptions,
     pub(crate) pubsub: Arc<Pubsub>,
+    pub(crate) users: Arc<Users>,
     pub(crate) replication: Arc<Replication>,
 }
 
@@ -293,6 +295,7 @@ pub(crate) struct Shared {
     pub(crate) replication: Arc<Replication>,
     /// Who is subscribed here.
     pub(crate) pubsub: Arc<Pubsub>,
+    pub(crate) users: Arc<Users>,
     /// What is published here, for the others.
     pub(crate) broadcast: Broadcast,
     /// One change of membership at a time.
@@ -330,7 +333,8 @@ impl Shared {
 
     /// `first_seq` must be random: no two runs of a node may use the same numbers for proposals.
     pub(crate) fn new(view: View, events: SyncSender<Event>, around: Surroundings, first_seq: u64) -> Self {
-        let Surroundings { peers, runtime, announce, rules, options, pubsub, replication } = around;
+        let Surroundings { peers, runtime, announce, rules, options, pubsub, users, replication } = around;
+        users.follow(&view.topology);
         let view = Arc::new(view);
         Self {
             current: ArcSwap::new(Arc::clone(&view)),
@@ -342,6 +346,7 @@ impl Shared {
             options: Mutex::new(options),
             replication,
             pubsub,
+            users,
             broadcast: Broadcast::default(),
             membership: tokio::sync::Mutex::default(),
             numbers: ProposalNumbers::new(first_seq),
@@ -409,6 +414,7 @@ impl Shared {
     /// For the metadata thread only.
     pub(crate) fn publish(&self, view: View) {
         self.peers.credentials.set_member_key(view.topology.member_key());
+        self.users.follow(&view.topology);
         let view = Arc::new(view);
         self.current.store(Arc::clone(&view));
         self.published.send_replace(view);

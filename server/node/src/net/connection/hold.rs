@@ -172,8 +172,15 @@ mod tests {
         };
         let engine = Arc::new(Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 }));
         let (pubsub, feed) = Default::default();
-        let options =
-            control_options(&config.settings(), vec![socket], &engine, &pubsub, &feed, &Arc::default());
+        let options = control_options(
+            &config.settings(),
+            vec![socket],
+            &engine,
+            &pubsub,
+            &feed,
+            &Arc::default(),
+            &Arc::default(),
+        );
         let control = options.and_then(control::start).expect("the control plane starts");
         let node = Node::new(
             *config,
@@ -181,7 +188,7 @@ mod tests {
             pubsub,
             feed,
             Some(control.handle()),
-            Arc::default(),
+            Default::default(),
             Default::default(),
         );
         (Arc::new(node.expect("a node")), control)

@@ -1,0 +1,18 @@
+//! ACL rules and files: no input causes a panic, and every accepted user is the same after saving and loading.
+//!
+//! The input is read as a file, and as the arguments of ACL SETUSER with one per line.
+
+#![cfg_attr(fuzzing, no_main)]
+
+use nuthatch_acl::{Options, User, file};
+use nuthatch_fuzz::fuzz_target;
+
+fuzz_target!(|data: &[u8]| {
+    let options = Options::default();
+    let mut users = file::parse(data, options).unwrap_or_default();
+    if let Ok(user) = User::new(options).apply(data.split(|&byte| byte == b'\n'), options) {
+        users.insert("set".to_owned(), user.into());
+    }
+    let saved = file::lines(&users).collect::<Vec<_>>().join("\n");
+    assert_eq!(file::parse(saved.as_bytes(), options), Ok(users));
+});

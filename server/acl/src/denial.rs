@@ -1,0 +1,89 @@
+//! Why a request is denied, and Redis's texts for it.
+
+use nuthatch_proto::command_table::CommandSpec;
+use nuthatch_proto::resp::Args;
+
+use crate::{Dialect, full_name};
+
+/// How much of a key or channel is repeated in messages and logs.
+const OBJECT_MAX: usize = 1024;
+
+/// The part of a request that is not allowed. Of two selectors, the one that got further gives the greater value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Denial {
+    /// The command.
+    Command,
+    /// The key at this position.
+    Key(usize),
+    /// This option of SORT, which needs read access to all keys.
+    SortPattern(&'static str),
+    /// The channel at this position.
+    Channel(usize),
+}
+
+impl Denial {
+    /// The name of the command, key or channel.
+    pub fn object(self, spec: &CommandSpec, args: Args<'_>) -> String {
+        match self {
+            Self::Command => full_name(spec),
+            Self::SortPattern(_) => "*".to_owned(),
+            Self::Key(position) | Self::Channel(position) => {
+                let name = args.get(position).unwrap_or_default();
+                String::from_utf8_lossy(&name[..name.len().min(OBJECT_MAX)]).into_owned()
+            }
+        }
+    }
+
+    /// The error code of the reply.
+    pub fn code(self) -> &'static str {
+        if matches!(self, Self::SortPattern(_)) { "ERR" } else { "NOPERM" }
+    }
+
+    /// What the denied client is told.
+    pub fn message(self, user: &str, spec: &CommandSpec, dialect: Dialect) -> String {
+        let noun = if matches!(self, Self::Channel(_)) { "channel" } else { "key" };
+        match (self, dialect) {
+            (Self::SortPattern(option), _) => {
+                format!("{option} option of SORT denied due to insufficient ACL permissions.")
+            }
+            (Self::Command, Dialect::Redis70) => {
+                format!("this user has no permissions to run the '{}' command", full_name(spec))
+            }
+            (Self::Command, Dialect::Redis72) => {
+                format!("User {user} has no permissions to run the '{}' command", full_name(spec))
+            }
+            (_, Dialect::Redis70) => {
+                format!("this user has no permissions to access one of the {noun}s used as arguments")
+            }
+            (_, Dialect::Redis72) => format!("No permissions to access a {noun}"),
+        }
+    }
+
+    /// The error in the reply of EXEC for a command that was allowed when it was queued.
+    pub fn exec_error(self) -> String {
+        let action = match self {
+            Self::Command => "execute the command or subcommand",
+            Self::Key(_) | Self::SortPattern(_) => "touch the specified keys",
+            Self::Channel(_) => "access one of the channels used as arguments",
+        };
+        format!(
+            "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. \
+             This command is no longer allowed for the following reason: no permission to {action}"
+        )
+    }
+
+    /// The reply of ACL DRYRUN.
+    pub fn explain(self, user: &str, spec: &CommandSpec, args: Args<'_>, dialect: Dialect) -> String {
+        let subject = match dialect {
+            Dialect::Redis70 => "This user".to_owned(),
+            Dialect::Redis72 => format!("User {user}"),
+        };
+        let (verb, noun) = match self {
+            Self::Command => ("run", "command"),
+            Self::Key(_) => ("access", "key"),
+            Self::Channel(_) => ("access", "channel"),
+            Self::SortPattern(_) => return self.message(user, spec, dialect),
+        };
+        format!("{subject} has no permissions to {verb} the '{}' {noun}", self.object(spec, args))
+    }
+}

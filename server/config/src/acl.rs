@@ -1,0 +1,162 @@
+//! The configuration of access control: `user` and `rename-command` lines, the ACL file, and limits per user.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use nuthatch_acl::{DEFAULT_USER, Dialect, Options, Renames, Users, file};
+
+use crate::error::{ConfigError, Place};
+use crate::source::Line;
+use crate::values::Values;
+
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// The options for access control.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AclSettings {
+    /// `aclfile`.
+    pub file: Option<PathBuf>,
+    /// How rules are interpreted.
+    pub options: Options,
+    /// `acllog-max-len`.
+    pub log_max_len: usize,
+    /// `user-max-connections`.
+    pub max_connections: PerUser,
+    /// `user-max-commands-per-second`.
+    pub max_rate: PerUser,
+    /// `audit-logfile`.
+    pub audit_logfile: Option<PathBuf>,
+}
+
+/// A limit for each user, written as pairs of a name and a number.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PerUser(BTreeMap<String, u32>);
+
+impl PerUser {
+    /// The limit of a user; 0 if there is none.
+    pub fn of(&self, user: &str) -> u32 {
+        // Connections pass through the default user on their way to AUTH.
+        let fallback = self.0.get("*").filter(|_| user != DEFAULT_USER);
+        self.0.get(user).or(fallback).copied().unwrap_or(0)
+    }
+}
+
+impl FromStr for PerUser {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (mut words, mut limits) = (text.split_ascii_whitespace(), BTreeMap::new());
+        while let Some(name) = words.next() {
+            let limit = words.next().and_then(|number| number.parse().ok());
+            limits.insert(
+                name.to_owned(),
+                limit.ok_or_else(|| format!("user '{name}' must be followed by a number"))?,
+            );
+        }
+        Ok(Self(limits))
+    }
+}
+
+impl Values {
+    pub(crate) fn acl(&self) -> AclSettings {
+        let path = |name| {
+            Some(self.text(name))
+                .filter(|path| !path.is_empty())
+                .map(|path| Path::new(self.text("dir")).join(path))
+        };
+        AclSettings {
+            file: path("aclfile"),
+            options: Options {
+                all_channels: self.text("acl-pubsub-default") == "allchannels",
+                idempotent: false,
+                dialect: if self.text("compatibility-version") == "7.0" {
+                    Dialect::Redis70
+                } else {
+                    Dialect::Redis72
+                },
+            },
+            log_max_len: self.number("acllog-max-len"),
+            max_connections: self.text("user-max-connections").parse().unwrap_or_default(),
+            max_rate: self.text("user-max-commands-per-second").parse().unwrap_or_default(),
+            audit_logfile: path("audit-logfile"),
+        }
+    }
+}
+
+/// Reads an ACL file. The error names the file and the line.
+pub fn read_acl_file(path: &Path, options: Options) -> Result<Users, String> {
+    let (mut text, name) = (Vec::new(), path.display());
+    File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text))
+        .map_err(|error| format!("Error loading ACLs, opening file '{name}': {error}"))?;
+    if text.len() as u64 > FILE_BYTES_MAX {
+        return Err(format!("{name} is larger than {FILE_BYTES_MAX} bytes"));
+    }
+    file::parse(&crate::text::normalize(&text), options).map_err(|error| format!("{name}:{error}"))
+}
+
+/// What the configuration declared at startup.
+#[derive(Debug, Default)]
+pub struct Declared {
+    /// The users of the `user` lines or the ACL file.
+    pub users: Users,
+    /// The `rename-command` lines.
+    pub renames: Renames,
+    /// The commands in such lines that this server does not have.
+    pub unknown_renames: Vec<String>,
+}
+
+impl Declared {
+    pub(crate) fn read(lines: &[Line], settings: &AclSettings) -> Result<Self, ConfigError> {
+        let mut declared = Self { users: users(lines, settings)?, ..Self::default() };
+        for Line { words, place, .. } in named(lines, "rename-command") {
+            let invalid = |reason: &str| ConfigError::Conflict {
+                name: "rename-command",
+                reason: format!("{place}: {reason}"),
+            };
+            let [old, new] = &words[..] else {
+                return Err(invalid("expected a command and its new name, or \"\" to disable it"));
+            };
+            if !declared.renames.rename(old, new).map_err(|error| invalid(&error.to_string()))? {
+                declared.unknown_renames.push(old.clone());
+            }
+        }
+        Ok(declared)
+    }
+}
+
+fn named<'a>(lines: &'a [Line], name: &'a str) -> impl Iterator<Item = &'a Line> {
+    lines.iter().filter(move |line| {
+        line.name.eq_ignore_ascii_case(name) && line.words.iter().any(|word| !word.is_empty())
+    })
+}
+
+fn users(lines: &[Line], settings: &AclSettings) -> Result<Users, ConfigError> {
+    let lines: Vec<_> = named(lines, "user").collect();
+    if let Some(path) = &settings.file {
+        let users = match lines.first() {
+            Some(line) => Err(format!("{} declares a user too; move it to the ACL file", line.place)),
+            None => read_acl_file(path, settings.options),
+        };
+        return users.map_err(|reason| ConfigError::Conflict { name: "aclfile", reason });
+    }
+    let source = |line: &Line| match &line.place {
+        Place::File { path, .. } => Some(path.clone()),
+        Place::Stdin { .. } | Place::Arguments => None,
+    };
+    // A later source overrides an earlier one, because CONFIG REWRITE copies users from flags and included files.
+    let mut all = Users::new();
+    for lines in lines.chunk_by(|a, b| source(a) == source(b)) {
+        let mut users = Users::new();
+        for Line { words, place, .. } in lines {
+            file::declare(words.iter().map(String::as_bytes), settings.options, &mut users).map_err(
+                |reason| ConfigError::Conflict { name: "user", reason: format!("{place}: {reason}") },
+            )?;
+        }
+        all.extend(users);
+    }
+    Ok(all)
+}

@@ -1,0 +1,170 @@
+//! The commands that change users: ACL SETUSER, DELUSER and LOAD, and `requirepass` for a cluster-wide default user.
+//!
+//! A standalone node applies an edit at once. A cluster node proposes its result, and computes it again if another node
+//! has changed the same user first.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use nuthatch_acl::{self as acl, DEFAULT_USER, Dialect, Options, User, user_name};
+use nuthatch_cluster::topology::{Rejected, TopologyChange};
+use nuthatch_config::read_acl_file;
+use nuthatch_proto::resp::{Args, ReplyWriter};
+
+use crate::admin::{Call, Deferral, Flow, NO_CLUSTER, config, text};
+use crate::clients::Client;
+use crate::clients::users::{Edits, Table};
+use crate::cluster::metadata::propose::ProposeError;
+use crate::state::Node;
+
+/// How often an edit is proposed before the client is told of the conflict.
+const ATTEMPTS_MAX: usize = 32;
+
+/// A command that changes users.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Command {
+    SetUser,
+    DelUser,
+    Load,
+    RequirePass,
+}
+
+enum Edit<'a> {
+    Set { name: &'a str, rules: Args<'a>, options: Options },
+    Delete { names: BTreeSet<&'a str>, existed: usize },
+    Replace(acl::Users),
+    DefaultPassword(String),
+}
+
+impl<'a> Edit<'a> {
+    fn parse(command: Command, node: &Node, args: Args<'a>) -> Result<Self, String> {
+        let options = node.config.settings().acl.options;
+        Ok(match command {
+            Command::SetUser => Self::Set {
+                name: user_name(args.at(2)).map_err(|error| format!("ERR {error}"))?,
+                rules: args.skip(3),
+                options: Options { idempotent: node.in_cluster(), ..options },
+            },
+            Command::DelUser => {
+                let names: BTreeSet<_> =
+                    args.skip(2).iter().filter_map(|name| user_name(name).ok()).collect();
+                if names.contains(DEFAULT_USER) {
+                    return Err("ERR The 'default' user cannot be removed".to_owned());
+                }
+                Self::Delete { names, existed: 0 }
+            }
+            Command::Load => {
+                let users = read_acl_file(&super::acl_file(&node.config)?, options)
+                    .map_err(|error| format!("ERR {error}. No user was changed"))?;
+                node.users.note_in_file(&users);
+                Self::Replace(users)
+            }
+            Command::RequirePass if args.len() == 4 => Self::DefaultPassword(text(args.at(3))),
+            Command::RequirePass => {
+                return Err(
+                    "ERR The default user is cluster-wide; set requirepass in a separate command".to_owned()
+                );
+            }
+        })
+    }
+
+    fn plan(&mut self, table: &Table) -> Result<Edits, String> {
+        let one = |name: &str, user| Edits::from([(name.to_owned(), Some(Arc::new(user)))]);
+        Ok(match self {
+            Self::Set { name, rules, options } => {
+                let old = table.get(name.as_bytes()).unwrap_or_else(|| Arc::new(User::new(*options)));
+                one(name, old.apply(rules.iter(), *options).map_err(|error| format!("ERR {error}"))?)
+            }
+            Self::Delete { names, existed } => {
+                *existed = names.iter().filter(|name| table.get(name.as_bytes()).is_some()).count();
+                // Unknown names too: another node's configuration may define them.
+                names.iter().map(|&name| (name.to_owned(), None)).collect()
+            }
+            Self::Replace(users) => {
+                // A file without the default user leaves it alone, and so never opens the server.
+                let old = table.all().into_keys().filter(|name| name != DEFAULT_USER);
+                old.chain(users.keys().cloned())
+                    .map(|name| (name.clone(), users.get(&name).cloned()))
+                    .collect()
+            }
+            Self::DefaultPassword(password) => {
+                let password = Some(password.as_str()).filter(|password| !password.is_empty());
+                let old = table.get(DEFAULT_USER.as_bytes());
+                old.map(|old| one(DEFAULT_USER, old.with_password(password))).unwrap_or_default()
+            }
+        })
+    }
+
+    async fn propose(&mut self, node: &Node) -> Result<(), String> {
+        let cluster = node.cluster.as_ref().ok_or(NO_CLUSTER)?;
+        let conflict = Rejected::UserChanged.to_string();
+        for _ in 0..ATTEMPTS_MAX {
+            let change = TopologyChange::SetUsers { updates: node.users.updates(|table| self.plan(table))? };
+            // The leader would drop these without an answer.
+            if let [Err(rejected @ (Rejected::VersionTooLow { .. } | Rejected::UsersTooLarge(_)))] =
+                &cluster.topology().rehearse([&change])[..]
+            {
+                return Err(rejected.to_string());
+            }
+            match cluster.propose(vec![change]).await {
+                Err(ProposeError::Rejected(reason)) if reason == conflict => {}
+                outcome => return outcome.map(drop).map_err(|error| error.to_string()),
+            }
+        }
+        Err(conflict)
+    }
+}
+
+pub(in crate::admin) fn run(command: Command, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
+    if call.node.in_cluster() {
+        return Flow::Defer(Deferral::Users(command));
+    }
+    call.session.client.begin_changing_users();
+    let applied = Edit::parse(command, call.node, call.args).and_then(|mut edit| {
+        call.node.users.edit(|table| edit.plan(table))?;
+        Ok(edit)
+    });
+    finish(applied, call.node, &call.session.client, reply)
+}
+
+pub(in crate::admin) async fn run_in_cluster(
+    command: Command,
+    node: &Node,
+    client: &Client,
+    args: Args<'_>,
+    reply: &mut ReplyWriter<'_>,
+) -> Flow {
+    client.begin_changing_users();
+    let applied = match Edit::parse(command, node, args) {
+        Ok(mut edit) => edit.propose(node).await.map(|()| edit),
+        Err(error) => Err(error),
+    };
+    finish(applied, node, client, reply)
+}
+
+fn finish(
+    applied: Result<Edit<'_>, String>,
+    node: &Node,
+    client: &Client,
+    reply: &mut ReplyWriter<'_>,
+) -> Flow {
+    match applied {
+        Err(error) => reply.error(&error),
+        Ok(Edit::Delete { existed, .. }) => reply.count(existed),
+        Ok(Edit::DefaultPassword(password)) => {
+            node.config.note("requirepass", &password);
+            config::apply(node);
+            reply.ok();
+        }
+        Ok(Edit::Replace(_)) if node.config.settings().acl.options.dialect == Dialect::Redis70 => {
+            node.users
+                .states()
+                .iter()
+                .filter(|user| user.name != DEFAULT_USER)
+                .for_each(|user| user.disconnect());
+            reply.ok();
+        }
+        Ok(Edit::Replace(_) | Edit::Set { .. }) => reply.ok(),
+    }
+    if client.end_changing_users() { Flow::Close } else { Flow::Done }
+}

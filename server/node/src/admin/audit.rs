@@ -1,0 +1,134 @@
+//! Records security events: administrative commands in the audit log, denials and failed logins there and in ACL LOG.
+
+use nuthatch_acl::{Denial, full_name};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand};
+use nuthatch_proto::resp::Args;
+
+use super::{Deferral, Flow, client, text};
+use crate::clients::Progress;
+use crate::clients::monitors::Sender;
+use crate::state::Node;
+use crate::state::session::Session;
+use crate::sys::clock;
+use crate::telemetry::acl_log::{Event, Reason};
+use crate::telemetry::audit::{Outcome, Record};
+use crate::telemetry::redact::is_secret;
+use crate::telemetry::slowlog::abridged;
+
+/// How much of an unknown user name is recorded.
+const NAME_MAX: usize = 256;
+
+/// Records a command that was run, if it is administrative.
+#[inline]
+pub(crate) fn command(
+    node: &Node,
+    session: &Session,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    flow: Flow,
+    reply: &[u8],
+) {
+    if node.audit.is_none() || !is_administrative(spec) {
+        return;
+    }
+    let outcome = match flow {
+        Flow::Defer(Deferral::Paused) => return,
+        Flow::Defer(_) | Flow::Block => Outcome::Started,
+        Flow::Done | Flow::Close if reply.starts_with(b"-") => Outcome::Error,
+        Flow::Done | Flow::Close => Outcome::Ok,
+    };
+    let name = full_name(spec);
+    let words = abridged(args, |index| is_redacted(spec, args, index, outcome));
+    let words = words.iter().skip(name.split('|').count()).map(|word| text(word)).collect();
+    write(node, session, session.user_name(), outcome, name, words);
+}
+
+fn is_administrative(spec: &CommandSpec) -> bool {
+    match spec.handler {
+        // Replicas send it every second.
+        Handler::Node(NodeCommand::ReplConf) | Handler::Data(_) => false,
+        Handler::Node(NodeCommand::Migrate | NodeCommand::ScriptFlush | NodeCommand::ScriptKill) => true,
+        Handler::Keyspace(_) => spec.flags.contains(Flags::WRITE),
+        Handler::Node(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Container => {
+            spec.flags.contains(Flags::ADMIN)
+        }
+    }
+}
+
+fn is_redacted(spec: &CommandSpec, args: Args<'_>, index: usize, outcome: Outcome) -> bool {
+    let is = |command| spec.handler == Handler::Node(command);
+    // In a malformed request a secret can stand anywhere.
+    let may_be_malformed = outcome != Outcome::Ok;
+    if is(NodeCommand::AclSetUser) {
+        let word = args.at(index);
+        return matches!(word, [b'>' | b'<' | b'#' | b'!', ..])
+            || (may_be_malformed && (index > 2 || word.contains(&b' ')));
+    }
+    is_secret(args, index)
+        || (is(NodeCommand::AclDryRun) && index > 3)
+        || (may_be_malformed && is(NodeCommand::ConfigSet) && index > 2)
+        || (may_be_malformed && is(NodeCommand::Migrate) && index > 3)
+}
+
+#[cold]
+pub(crate) fn denial(
+    node: &Node,
+    session: &Session,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    denial: Denial,
+    sender: Sender,
+) {
+    let reason = match denial {
+        Denial::Command => Reason::Command,
+        Denial::Key(_) | Denial::SortPattern(_) => Reason::Key,
+        Denial::Channel(_) => Reason::Channel,
+    };
+    let (user, object) = (session.user_name(), denial.object(spec, args));
+    let shown = if reason == Reason::Command { Vec::new() } else { vec![object.clone()] };
+    write(node, session, user, Outcome::Denied, full_name(spec), shown);
+    log(
+        node,
+        session,
+        spec.handler,
+        Event { reason, context: context(session, sender), object, user: user.to_owned() },
+    );
+}
+
+pub(super) fn auth_failure(node: &Node, session: &Session, user: &[u8]) {
+    let user = text(&user[..user.len().min(NAME_MAX)]);
+    write(node, session, &user, Outcome::AuthFailed, "auth".to_owned(), Vec::new());
+    let event = Event {
+        reason: Reason::Auth,
+        context: context(session, Sender::Client),
+        object: "AUTH".to_owned(),
+        user,
+    };
+    log(node, session, Handler::Node(NodeCommand::Auth), event);
+}
+
+fn context(session: &Session, sender: Sender) -> &'static str {
+    match sender {
+        Sender::Script => "lua",
+        Sender::Client if session.queue.is_some() || session.executing => "multi",
+        Sender::Client => "toplevel",
+    }
+}
+
+fn log(node: &Node, session: &Session, command: Handler, event: Event) {
+    let now = clock::now();
+    session.client.report(Progress { now, db: session.db, last_command: command.index() });
+    node.acl_log.add(
+        event,
+        client::describe(&session.client, now),
+        now,
+        node.config.settings().acl.log_max_len,
+    );
+}
+
+fn write(node: &Node, session: &Session, user: &str, outcome: Outcome, command: String, args: Vec<String>) {
+    if let Some(audit) = &node.audit {
+        let (address, client) = (session.client.addr.to_string(), session.client.id);
+        audit.add(&Record { user, address, client, outcome, command, args });
+    }
+}

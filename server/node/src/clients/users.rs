@@ -1,0 +1,292 @@
+//! The users in force on this node, and the connections of each.
+//!
+//! Local users come from the configuration and, on a standalone node, from ACL commands. In a cluster, a record in the
+//! topology overrides the local user of its name. Logins and changes share one lock, so no login outlives a deletion.
+//! Commands take no lock: each connection checks against the copy in its [`Login`].
+
+mod login;
+mod rate;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+
+use nuthatch_acl::{self as acl, DEFAULT_USER, Options, PasswordHash, User};
+use nuthatch_cluster::topology::{GroupId, Topology, UserRecords, UserUpdate};
+use nuthatch_config::{Config, PerUser};
+use parking_lot::Mutex;
+
+pub(super) use self::login::Identity;
+use self::login::Limits;
+pub(crate) use self::login::{Login, LoginError, UserState};
+use super::Client;
+
+/// New states by user name; none deletes the user.
+pub(crate) type Edits = BTreeMap<String, Option<Arc<User>>>;
+
+/// How a connection proves who it is.
+#[derive(Clone, Copy)]
+pub(crate) enum Credential {
+    /// Not at all, which is enough for a user with `nopass`.
+    None,
+    Password(PasswordHash),
+    /// A verified certificate that names the user.
+    Certificate,
+}
+
+impl Credential {
+    fn is_valid_for(self, user: &User) -> bool {
+        match self {
+            Self::None => user.is_enabled() && user.is_nopass(),
+            Self::Password(hash) => user.accepts(&hash),
+            Self::Certificate => user.is_enabled(),
+        }
+    }
+}
+
+/// All users of a node.
+pub(crate) struct Users {
+    table: Mutex<Table>,
+    saving: Mutex<()>,
+}
+
+/// The users at one moment.
+#[derive(Default)]
+pub(crate) struct Table {
+    in_force: BTreeMap<String, Arc<UserState>>,
+    local: acl::Users,
+    /// Names that a restart may read from this node's files.
+    in_files: BTreeSet<String>,
+    agreed: Arc<UserRecords>,
+    cluster: Option<GroupId>,
+    options: Options,
+    requirepass: Option<String>,
+    /// Connections, then commands per second.
+    local_limits: [PerUser; 2],
+    agreed_limits: [Option<PerUser>; 2],
+}
+
+#[cfg(test)]
+impl Default for Users {
+    fn default() -> Self {
+        Self::of(Table::default())
+    }
+}
+
+impl Users {
+    pub(crate) fn new(config: &Config) -> Self {
+        let (settings, local) = (config.settings(), config.declared().users.clone());
+        if let Some((default, password)) = local.get(DEFAULT_USER).zip(settings.requirepass.as_ref())
+            && !default.passwords().contains(&PasswordHash::of(password.as_bytes()))
+        {
+            tracing::warn!("The rules of the default user override requirepass");
+        }
+        if let Some(path) = settings.acl.file.as_ref().filter(|_| local.is_empty()) {
+            tracing::warn!(path = %path.display(), "The ACL file declares no users");
+        }
+        let users = Self::of(Table {
+            in_files: local.keys().cloned().collect(),
+            local,
+            options: settings.acl.options,
+            requirepass: settings.requirepass.clone(),
+            ..Table::default()
+        });
+        users.configure(config);
+        users
+    }
+
+    fn of(mut table: Table) -> Self {
+        let default = User::unrestricted(table.requirepass.as_deref(), table.options);
+        table.local.entry(DEFAULT_USER.to_owned()).or_insert_with(|| Arc::new(default));
+        for (name, user) in table.local.clone() {
+            table.install(&name, Some(user));
+        }
+        Self { table: Mutex::new(table), saving: Mutex::default() }
+    }
+
+    /// Applies changed options.
+    pub(crate) fn configure(&self, config: &Config) {
+        let mut table = self.table.lock();
+        // Read under the lock, so that a slower CONFIG SET cannot restore an old password.
+        let settings = config.settings();
+        table.options = settings.acl.options;
+        let limits = [settings.acl.max_connections.clone(), settings.acl.max_rate.clone()];
+        if table.local_limits != limits {
+            table.local_limits = limits;
+            table.apply_limits();
+        }
+        if table.requirepass != settings.requirepass {
+            table.requirepass.clone_from(&settings.requirepass);
+            let default =
+                table.local.get(DEFAULT_USER).map(|user| user.with_password(settings.requirepass.as_deref()));
+            table.set_local(DEFAULT_USER, default.map(Arc::new));
+        }
+    }
+
+    /// Applies the users and limits of a topology. Call it before any command is routed by that topology.
+    pub(crate) fn follow(&self, topology: &Topology) {
+        let mut table = self.table.lock();
+        if table.cluster.replace(topology.origin()) != Some(topology.origin()) {
+            // Leaving a cluster must neither open the node nor lock its operator out.
+            table.local = table.all();
+            table.agreed = Arc::default();
+        }
+        let limits = ["user-max-connections", "user-max-commands-per-second"]
+            .map(|option| topology.setting(option)?.parse().ok());
+        if table.agreed_limits != limits {
+            table.agreed_limits = limits;
+            table.apply_limits();
+        }
+        if !Arc::ptr_eq(&table.agreed, topology.users()) {
+            table.adopt(topology.users());
+        }
+    }
+
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Arc<User>> {
+        self.table.lock().get(name)
+    }
+
+    pub(crate) fn all(&self) -> acl::Users {
+        self.table.lock().all()
+    }
+
+    /// Has `write` store all users in a file. Saves take turns, so that an older state never replaces a newer one.
+    pub(crate) fn save<T>(&self, write: impl FnOnce(acl::Users) -> T) -> T {
+        let _turn = self.saving.lock();
+        let all = self.all();
+        self.note_in_file(&all);
+        write(all)
+    }
+
+    pub(crate) fn note_in_file(&self, users: &acl::Users) {
+        self.table.lock().in_files.extend(users.keys().cloned());
+    }
+
+    pub(crate) fn states(&self) -> Vec<Arc<UserState>> {
+        self.table.lock().in_force.values().cloned().collect()
+    }
+
+    /// Whether the cluster's metadata defines the user.
+    pub(crate) fn is_agreed(&self, name: &str) -> bool {
+        self.table.lock().agreed.contains_key(name)
+    }
+
+    /// Whether a connection needs no password.
+    pub(crate) fn is_open(&self) -> bool {
+        self.verify(DEFAULT_USER, Credential::None).is_some()
+    }
+
+    /// The user, if it could log in with that credential.
+    pub(crate) fn verify(&self, name: &str, credential: Credential) -> Option<Arc<User>> {
+        self.get(name.as_bytes()).filter(|user| credential.is_valid_for(user))
+    }
+
+    /// Makes the client a connection of that user. After a failure it keeps its former user.
+    pub(crate) fn log_in(
+        &self,
+        client: &Arc<Client>,
+        name: &[u8],
+        credential: Credential,
+    ) -> Result<Login, LoginError> {
+        let table = self.table.lock();
+        let state = table.state(name).filter(|state| credential.is_valid_for(&state.user()));
+        state.ok_or(LoginError::WrongPassword)?.admit(client)
+    }
+
+    /// Computes and applies edits atomically, on this node only.
+    pub(crate) fn edit<E>(&self, plan: impl FnOnce(&Table) -> Result<Edits, E>) -> Result<(), E> {
+        let mut table = self.table.lock();
+        for (name, user) in plan(&table)? {
+            table.set_local(&name, user);
+        }
+        Ok(())
+    }
+
+    /// Computes edits as updates of the topology, which rejects them if the users change first.
+    pub(crate) fn updates<E>(
+        &self,
+        plan: impl FnOnce(&Table) -> Result<Edits, E>,
+    ) -> Result<Vec<UserUpdate>, E> {
+        let table = self.table.lock();
+        let update = |(name, user): (String, Option<Arc<User>>)| UserUpdate {
+            rules: user.map(|user| user.to_string()),
+            configured: table.in_files.contains(&name),
+            expected: table.agreed.get(&name).map(|record| record.revision).unwrap_or_default(),
+            name,
+        };
+        Ok(plan(&table)?.into_iter().map(update).collect())
+    }
+}
+
+impl Table {
+    fn state(&self, name: &[u8]) -> Option<&Arc<UserState>> {
+        self.in_force.get(str::from_utf8(name).ok()?)
+    }
+
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Arc<User>> {
+        self.state(name).map(|state| state.user())
+    }
+
+    pub(crate) fn all(&self) -> acl::Users {
+        self.in_force.iter().map(|(name, state)| (name.clone(), state.user())).collect()
+    }
+
+    fn set_local(&mut self, name: &str, user: Option<Arc<User>>) {
+        match &user {
+            Some(user) => self.local.insert(name.to_owned(), Arc::clone(user)),
+            None => self.local.remove(name),
+        };
+        if !self.agreed.contains_key(name) {
+            self.install(name, user);
+        }
+    }
+
+    fn adopt(&mut self, records: &Arc<UserRecords>) {
+        let before = mem::replace(&mut self.agreed, Arc::clone(records));
+        // A record disappears only when its tombstone expires.
+        for name in before.keys().filter(|name| !records.contains_key(*name)) {
+            self.set_local(name, None);
+        }
+        for (name, record) in records.iter().filter(|(name, record)| before.get(*name) != Some(record)) {
+            let user = record.rules.as_ref().map(|rules| Arc::new(self.parse(name, rules)));
+            match before.get(name) {
+                Some(old) if old.deleted != record.deleted => self.install(name, None),
+                None if self.in_files.contains(name) && self.local.get(name) != user.as_ref() => {
+                    tracing::warn!(user = %name, "The cluster's definition of a user overrides this node's configuration");
+                }
+                Some(_) | None => {}
+            }
+            self.install(name, user);
+        }
+    }
+
+    fn parse(&self, name: &str, rules: &str) -> User {
+        User::parse(rules.as_bytes(), self.options).unwrap_or_else(|error| {
+            tracing::error!(user = %name, error = %error.redacted(), "Disabled a user whose rules this release cannot read; upgrade the node");
+            User::new(self.options)
+        })
+    }
+
+    fn install(&mut self, name: &str, user: Option<Arc<User>>) {
+        let limits = self.limits(name);
+        match (self.in_force.get(name), user) {
+            (Some(state), Some(user)) => state.update(user, limits),
+            (None, Some(user)) => {
+                _ = self.in_force.insert(name.to_owned(), UserState::new(name, user, limits))
+            }
+            (_, None) => self.in_force.remove(name).iter().for_each(|state| state.delete()),
+        }
+    }
+
+    fn limits(&self, name: &str) -> Limits {
+        let [connections, rate] =
+            [0, 1].map(|kind| self.agreed_limits[kind].as_ref().unwrap_or(&self.local_limits[kind]).of(name));
+        Limits { connections, rate }
+    }
+
+    fn apply_limits(&self) {
+        for (name, state) in &self.in_force {
+            state.update(state.user(), self.limits(name));
+        }
+    }
+}
