@@ -157,7 +157,7 @@ mod tests {
     use crate::cluster::shard::reign::UNCERTAIN;
     use crate::dispatch::Turn;
     use crate::dispatch::thread::Thread;
-    use crate::transport::stream::Accepted;
+    use crate::transport::stream::Stream;
 
     use crate::state::Node;
 
@@ -206,7 +206,8 @@ mod tests {
             let client = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
             let (stream, _) = listener.accept().expect("a client");
             stream.set_nonblocking(true).expect("a socket");
-            let connection = Connection::new(Accepted::Tcp(stream), thread).expect("a connection");
+            let stream = Stream::Tcp(tokio::net::TcpStream::from_std(stream).expect("a runtime"));
+            let connection = Connection::new(stream, thread).expect("a connection");
             Self { connection, client: BufReader::new(client) }
         }
 
