@@ -11,6 +11,8 @@ from pathlib import Path
 
 # Only generated code names these.
 GENERATED = {("nuthatch-proto", "tonic"), ("nuthatch-proto", "tonic-prost")}
+# Packages whose library has another name.
+LIBRARIES = {"rustls-webpki": "webpki"}
 
 
 def sources(root: Path, home: Path) -> Iterator[Path]:
@@ -31,7 +33,7 @@ def unused() -> Iterator[str]:
         for dependency in package["dependencies"]:
             name = dependency["rename"] or dependency["name"]
             declared.add(name)
-            if name.replace("-", "_") not in named and (package["name"], name) not in GENERATED:
+            if LIBRARIES.get(name, name.replace("-", "_")) not in named and (package["name"], name) not in GENERATED:
                 yield f"{package['name']} does not use {name}"
     workspace = tomllib.loads(Path(metadata["workspace_root"], "Cargo.toml").read_text())["workspace"]
     yield from (f"no crate depends on {name}" for name in workspace["dependencies"] if name not in declared)

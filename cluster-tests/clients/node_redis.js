@@ -18,7 +18,8 @@ async function main() {
     await client.disconnect();
     client = createCluster({ rootNodes: [seed] });
     await client.connect();
-    primaries = await Promise.all(client.masters.map((node) => client.nodeClient(node)));
+    // `masters` lists a node once for each of its slot ranges.
+    primaries = await Promise.all([...new Set(client.masters)].map((node) => client.nodeClient(node)));
   }
 
   // Half of the keys share a slot, so that cursors point both between slots and into one.
