@@ -380,7 +380,7 @@ mod tests {
     #[test]
     fn all_commands_are_as_many_as_counted() {
         let count = reply(Protocol::Resp3, "COMMAND COUNT").replace(':', "*");
-        assert!(reply(Protocol::Resp3, "COMMAND").starts_with(&format!("{count} *10 $6 append ")));
+        assert!(reply(Protocol::Resp3, "COMMAND").starts_with(&format!("{count} *10 $3 acl ")));
         assert_eq!(reply(Protocol::Resp3, "COMMAND"), reply(Protocol::Resp3, "COMMAND INFO"));
     }
 

@@ -14,8 +14,6 @@ const MEMORY: Kind = Kind::Memory(0);
 const TEXT: Kind = Kind::Text;
 const WORDS: Kind = Kind::Words;
 
-/// What to do without users.
-
 /// The rows.
 pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("active-defrag-cycle-max", Kind::Integer(1, 99), "25"),
