@@ -222,7 +222,7 @@ fn a_cluster_comes_back_under_other_ports() {
     nodes.iter_mut().for_each(Server::move_to_another_port);
     let seeds: Vec<_> = nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();
     for node in &mut nodes {
-        node.set_options(&["--join", &seeds.join(",")]);
+        node.set_options(&["--join", &seeds.join(","), "--cluster-restart-empty", "yes"]);
         node.restart();
     }
     eventually("every node says that the cluster is well", || nodes.iter().all(is_ok));

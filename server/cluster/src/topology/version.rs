@@ -119,7 +119,7 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::super::arbitrary::{after, copied, node_id, restart};
-    use super::super::{DecodeError, Profile};
+    use super::super::{DecodeError, GroupId, Profile};
     use super::*;
 
     const V1: ClusterVersion = ClusterVersion::V1;
@@ -146,6 +146,15 @@ mod tests {
         assert_eq!(after(&copied(), &change), Err(Rejected::VersionTooLow { needed: V2, current: V1 }));
         let raised = after(&copied(), &copied().next_version(|_| Some(V2)).unwrap()).unwrap();
         assert!(after(&raised, &change).is_ok());
+    }
+
+    /// Every later release must read these bytes, so never regenerate them.
+    #[test]
+    fn a_stored_topology_of_version_2_is_read_whole() {
+        let recovered = Topology { group: GroupId([7; 16]), generation: 1, ..copied().at_version(V2) };
+        let profile = Profile { zone: "north".to_owned(), priority: 0, pinned: true, ..Profile::default() };
+        let expected = after(&recovered, &TopologyChange::SetProfile { node: node_id(2), profile }).unwrap();
+        assert_eq!(Topology::decode(include_bytes!("../../fixtures/topology-v2.bin")), Ok(expected));
     }
 
     #[test]

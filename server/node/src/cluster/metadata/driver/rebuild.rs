@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use nuthatch_cluster::topology::Topology;
 use nuthatch_cluster::topology::change::rebuild::Succession;
+use nuthatch_cluster::topology::{Migration, Topology};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 
 use super::{Driver, Fatal};
@@ -23,13 +23,15 @@ pub(crate) struct Reservation {
 
 /// How long the newest topology may be missing from the disk.
 const CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
+/// The same while slots move: clients wait for this thread at each handover.
+const CHECKPOINT_DELAY_MIGRATING: Duration = Duration::from_secs(10);
 
 /// Saves the topology soon after it changes, because a recovery may have to start from a node that has restarted.
 /// The log is not enough: a non-voter has none, and a voter stores its commit index only with the next entry.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoint {
     saved: LogIndex,
-    due: Option<Instant>,
+    unsaved_since: Option<Instant>,
 }
 
 impl Checkpoint {
@@ -38,9 +40,11 @@ impl Checkpoint {
             return Ok(());
         }
         let now = clock::monotonic();
-        if now >= *self.due.get_or_insert(now + CHECKPOINT_DELAY) {
+        let is_migrating = view.topology.migrations().iter().any(Migration::is_syncing);
+        let delay = if is_migrating { CHECKPOINT_DELAY_MIGRATING } else { CHECKPOINT_DELAY };
+        if now >= *self.unsaved_since.get_or_insert(now) + delay {
             log.set_followed(&view.topology)?;
-            *self = Self { saved: view.topology.changed(), due: None };
+            *self = Self { saved: view.topology.changed(), unsaved_since: None };
         }
         Ok(())
     }
