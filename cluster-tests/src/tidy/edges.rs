@@ -96,9 +96,16 @@ const ROOMS: &[Room] = &[
         why: "the data files need no running node and know no cluster",
     },
     Room {
+        name: "nuthatch-backup",
+        ours: &["nuthatch-proto", "nuthatch-tls", "nuthatch-engine", "nuthatch-client"],
+        others: None,
+        why: "backup and restore are clients that share the engine's RDB code",
+    },
+    Room {
         name: "nuthatch-node",
         ours: &[
             "nuthatch-tls",
+            "nuthatch-backup",
             "nuthatch-proto",
             "nuthatch-engine",
             "nuthatch-cluster",
@@ -127,6 +134,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "nuthatch-fuzz",
         ours: &[
+            "nuthatch-backup",
             "nuthatch-proto",
             "nuthatch-engine",
             "nuthatch-cluster",

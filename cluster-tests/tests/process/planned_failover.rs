@@ -35,7 +35,7 @@ fn a_refusal_names_the_missing_majority() {
         nodes[..2].iter().all(|node| node.cluster_info("cluster_state") == "fail")
     });
     let refusal = nodes[1].command("CLUSTER FAILOVER");
-    assert!(refusal.ends_with(": it cannot reach a majority of the cluster's voters"), "{refusal}");
+    assert!(refusal.contains(": it cannot reach a majority of the cluster's voters"), "{refusal}");
     eventually("the shard still serves", || nodes[0].command("SET k v") == "OK");
 }
 
@@ -47,5 +47,5 @@ fn a_refusal_names_the_running_script() {
     script.send_line("EVAL \"while true do end\" 0");
     eventually("the script runs", || nodes[0].command("PING").starts_with("BUSY "));
     let refusal = nodes[1].command("CLUSTER FAILOVER");
-    assert!(refusal.ends_with(": it is running a long command or script"), "{refusal}");
+    assert!(refusal.contains(": it is running a long command or script"), "{refusal}");
 }

@@ -3,6 +3,7 @@
 //! The node's manifest declares this target, so that it tests the `nuthatch` binary and builds no simulator.
 
 mod admission;
+mod backup;
 mod cluster;
 mod connections;
 mod copies;

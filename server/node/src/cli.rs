@@ -37,6 +37,10 @@ enum Command {
     Dev(dev::Arguments),
     /// Rebuild a cluster that has lost most of its voters for good
     Recover(recover::Arguments),
+    /// Back up a server or a whole cluster to a directory or to S3
+    Backup(nuthatch_backup::Backup),
+    /// Restore a backup or RDB files into a server or a cluster of any size
+    Restore(nuthatch_backup::Restore),
     /// A child process of `dev`: its parent's process ID, then the arguments of `server`
     #[command(hide = true)]
     DevNode(RawArguments),
@@ -69,6 +73,8 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Command::Server(raw) => server(&raw.arguments),
         Command::Dev(arguments) => finish("dev", dev::run(&arguments)),
         Command::Recover(arguments) => finish("recover", recover::run(&arguments)),
+        Command::Backup(backup) => report("backup", backup.run()),
+        Command::Restore(restore) => report("restore", restore.run()),
         Command::DevNode(raw) => dev::run_as_child(&raw.arguments).map_or(ExitCode::FAILURE, server),
     }
 }
@@ -91,6 +97,11 @@ fn finish(subcommand: &str, result: Result<(), impl Display>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&format!("nuthatch {subcommand}: {error}\n")),
     }
+}
+
+/// Like [`finish`], for a subcommand that returns a summary.
+fn report(subcommand: &str, result: Result<impl Display, impl Display>) -> ExitCode {
+    result.map_or_else(|error| finish(subcommand, Err(error)), |summary| say(&format!("{summary}\n")))
 }
 
 /// The line that `-v` prints, in the form of redis-server's, which tools read.

@@ -1,0 +1,117 @@
+//! Single servers: passwords, databases, plain RDB files, and everything that a restore refuses.
+
+use std::fs;
+use std::path::Path;
+
+use nuthatch_harness::{Peer, Server};
+use tempfile::tempdir;
+
+use super::{V1, YEAR_2100, fails, rdb_files, set_large_values, succeeds, tool};
+use crate::SERVER;
+
+#[test]
+fn all_databases_are_restored_behind_a_password() {
+    let server = Server::standalone(SERVER, &["--requirepass", "secret"]);
+    let directory = server.dir().join("new/backup #1");
+    assert_eq!(server.converse(&["AUTH secret", "SET a 0", "SELECT 9", "SET a 9"]), ["+OK"; 4]);
+    fails(tool("backup", &server, &directory), "requires a password");
+    fails(tool("backup --password wrong", &server, &directory), "WRONGPASS");
+    succeeds(tool("backup --password secret", &server, &directory));
+    fails(tool("backup --password secret", &server, &directory), "already contains files");
+
+    assert_eq!(server.converse(&["AUTH secret", "FLUSHALL", "SELECT 9", "MSET a 100 b 5"]), ["+OK"; 4]);
+    fails(tool("restore --password secret", &server, &directory), "already has 2 keys");
+    let mut merge = tool("restore --merge", &server, &directory);
+    merge.env("REDISCLI_AUTH", "secret");
+    succeeds(merge);
+    let replies = server.converse(&["AUTH secret", "EXISTS a", "SELECT 9", "INCR a", "INCR b"]);
+    assert_eq!(replies, ["+OK", ":1", "+OK", ":10", ":6"]);
+}
+
+#[test]
+fn a_backup_of_version_1_restores() {
+    let server = Server::standalone(SERVER, &[]);
+    succeeds(tool("restore --dry-run", &server, V1));
+    assert_eq!(server.command("DBSIZE"), "0");
+    assert_eq!(succeeds(tool("restore", &server, V1)), "Restored 6 keys (1 more had expired)");
+    for (read, expected) in [
+        ("GET string", "hello"),
+        ("PEXPIRETIME string", &YEAR_2100.to_string()),
+        ("LINDEX list 2", "c"),
+        ("SISMEMBER set m", "1"),
+        ("HGET hash f", "v"),
+        ("ZSCORE zset m", "1.5"),
+        ("XLEN stream", "1"),
+    ] {
+        assert_eq!(server.command(read), expected, "{read}");
+    }
+}
+
+#[test]
+fn a_damaged_backup_is_refused_before_the_target_is_flushed() {
+    let server = Server::standalone(SERVER, &[]);
+    server.ok("SET precious 1");
+    let check = |damage: &dyn Fn(&Path), message| {
+        let copy = tempdir().unwrap();
+        for file in fs::read_dir(V1).unwrap().flatten() {
+            fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+        }
+        damage(&rdb_files(copy.path())[0]);
+        fails(tool("restore --flush", &server, &copy), message);
+        assert_eq!([server.command("DBSIZE"), server.command("GET precious")], ["1", "1"]);
+    };
+    let set_crc = |file: &Path, crc: &[u8]| {
+        let bytes = fs::read(file).unwrap();
+        fs::write(file, [&bytes[..bytes.len() - 8], crc].concat()).unwrap();
+    };
+    check(&|file| set_crc(file, &[1; 8]), "checksum");
+    // A CRC of 0 turns the RDB format's own check off.
+    check(&|file| set_crc(file, &[0; 8]), "SHA-256");
+    check(&|file| set_crc(file, &[]), "its size does not match");
+    check(&|file| fs::remove_file(file).unwrap(), "does not exist");
+    check(&|file| fs::remove_file(file.with_file_name("manifest.json")).unwrap(), "incomplete");
+    check(&|file| fs::write(file.with_file_name("manifest.json"), "{").unwrap(), "not a backup manifest");
+}
+
+#[test]
+fn plain_rdb_files_give_the_same_data_as_loading_them() {
+    let [mut loaded, restored] =
+        [(); 2].map(|()| Server::standalone(SERVER, &["--enable-debug-command", "yes"]));
+    for peer in ["redis-6.2", "redis-8.8", "valkey-9.1"] {
+        let file = format!("{}/../engine/fixtures/peers/{peer}.rdb", env!("CARGO_MANIFEST_DIR"));
+        loaded.kill();
+        fs::copy(&file, loaded.dir().join("dump.rdb")).unwrap();
+        loaded.restart();
+        succeeds(tool("restore --flush", &restored, &file));
+        assert_ne!(restored.command("DBSIZE"), "0");
+        assert_eq!(restored.command("DEBUG DIGEST"), loaded.command("DEBUG DIGEST"), "{peer}");
+    }
+}
+
+#[test]
+fn a_target_that_is_too_small_fails_the_restore() {
+    let [source, target] = [(); 2].map(|()| Server::standalone(SERVER, &[]));
+    set_large_values(&source, 6);
+    source.ok("SAVE");
+    target.ok("CONFIG SET proto-max-bulk-len 1mb");
+    let limit = target.info("used_memory").parse::<u64>().unwrap() + 4_000_000;
+    fails(tool("restore", &target, source.dir()), "raise proto-max-bulk-len");
+    target.ok(&format!("CONFIG SET proto-max-bulk-len 512mb maxmemory {limit}"));
+    fails(tool("restore", &target, source.dir()), "OOM");
+    target.ok("CONFIG SET maxmemory-policy allkeys-lru");
+    fails(tool("restore --flush", &target, source.dir()), "the target evicted");
+}
+
+#[test]
+#[ignore = "needs Redis 8.8"]
+fn redis_loads_the_files_of_a_backup() {
+    let (source, directory) = (Server::standalone(SERVER, &[]), tempdir().unwrap());
+    succeeds(tool("restore", &source, V1));
+    succeeds(tool("backup", &source, &directory));
+    let mut redis = Server::peer(Peer::Redis8, &[]);
+    redis.kill();
+    fs::copy(&rdb_files(directory.path())[0], redis.dir().join("dump.rdb")).unwrap();
+    redis.restart();
+    assert_eq!(redis.command("DBSIZE"), "6");
+    assert_eq!(redis.command("PEXPIRETIME string"), YEAR_2100.to_string());
+}

@@ -1,0 +1,128 @@
+//! `nuthatch restore`: verifies every file, then sends each key to the node that owns it now.
+//!
+//! The files are read twice, so that a damaged or unsuitable backup is refused before the target is changed.
+
+mod batch;
+mod source;
+mod target;
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::error::Error;
+use crate::options::Options;
+use crate::store::Location;
+use crate::{progress, workers};
+use batch::Batch;
+use source::SourceFile;
+use target::Target;
+
+/// Restore a backup or plain RDB files into a server or a cluster of any size
+#[derive(Debug, Clone, clap::Args)]
+pub struct Restore {
+    #[command(flatten)]
+    options: Options,
+    /// A backup, an RDB file or a directory of RDB files; local or `s3://BUCKET/PREFIX`
+    #[arg(value_name = "SOURCE", required = true)]
+    sources: Vec<String>,
+    /// Delete all keys of the target first
+    #[arg(long, conflicts_with = "merge")]
+    flush: bool,
+    /// Keep the target's keys, and overwrite those of the same name
+    #[arg(long)]
+    merge: bool,
+    /// Check the files and the target, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// What a restore did. `Display` is the summary for the operator.
+#[derive(Debug)]
+pub struct RestoreReport {
+    keys: u64,
+    expired: u64,
+    /// How many keys the target has afterwards; none after a dry run.
+    held: Option<u64>,
+}
+
+impl fmt::Display for RestoreReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { keys, expired, held } = *self;
+        let verb = if held.is_some() { "Restored" } else { "The files are intact. Would restore" };
+        write!(f, "{verb} {keys} keys")?;
+        if expired > 0 {
+            write!(f, " ({expired} more had expired)")?;
+        }
+        if let Some(held) = held.filter(|&held| held < keys) {
+            write!(
+                f,
+                "\nThe target now has only {held} keys. Unless the others expired, were deleted or were in several \
+                 files, run the restore again with --merge"
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl Restore {
+    /// Runs the restore. Blocks, and must not be called from an async runtime.
+    pub fn run(&self) -> Result<RestoreReport, Error> {
+        let runtime = workers::runtime()?;
+        let mut files = Vec::new();
+        for source in &self.sources {
+            files.extend(source::find(Location::open(source, &self.options, runtime.handle())?)?);
+        }
+        let target = Target::connect(&self.options, runtime.handle())?;
+        self.check_empty(&target)?;
+        let mut report = self.verify(&files, &target)?;
+        if !self.dry_run {
+            // Verifying can take long, and clients may have written meanwhile.
+            self.check_empty(&target)?;
+            let held = self.write(&files, &target).map_err(|error| Error::PartlyRestored(Box::new(error)))?;
+            report.held = Some(held);
+        }
+        Ok(report)
+    }
+
+    fn check_empty(&self, target: &Target<'_>) -> Result<(), Error> {
+        match target.counters()?.keys {
+            keys if keys > 0 && !self.flush && !self.merge => Err(Error::TargetHasKeys(keys)),
+            _ => Ok(()),
+        }
+    }
+
+    fn verify(&self, files: &[SourceFile], target: &Target<'_>) -> Result<RestoreReport, Error> {
+        let bar = progress::bar("Verifying", files.iter().map(|file| file.size).sum());
+        let (keys, expired) = (AtomicU64::new(0), AtomicU64::new(0));
+        workers::try_for_each(self.options.jobs, files, |file| {
+            file.for_each_key(&bar, |key| {
+                if target.has_expired(key) {
+                    expired.fetch_add(1, Ordering::Relaxed);
+                    return Ok(());
+                }
+                keys.fetch_add(1, Ordering::Relaxed);
+                target.check_fits(key)
+            })
+        })?;
+        Ok(RestoreReport { keys: keys.into_inner(), expired: expired.into_inner(), held: None })
+    }
+
+    /// Returns how many keys the target has afterwards.
+    fn write(&self, files: &[SourceFile], target: &Target<'_>) -> Result<u64, Error> {
+        let bar = progress::bar("Restoring", files.iter().map(|file| file.size).sum());
+        if self.flush {
+            target.flush()?;
+        }
+        let before = target.counters()?;
+        workers::try_for_each(self.options.jobs, files, |file| {
+            let mut batch = Batch::new(target);
+            file.for_each_key(&bar, |key| if target.has_expired(key) { Ok(()) } else { batch.push(key) })?;
+            batch.send()
+        })?;
+        let after = target.counters()?;
+        match after.evicted_since(&before) {
+            0 => Ok(after.keys),
+            evicted => Err(Error::Evicted(evicted)),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Sends keys as pipelines of `RESTORE` commands.
+//!
+//! With `REPLACE` and an absolute expiry time the command is idempotent, so one whose outcome is unknown is sent again.
+
+use nuthatch_client::Effect;
+use nuthatch_engine::RdbKey;
+
+use super::target::Target;
+use crate::error::{Error, printable};
+
+const KEYS_MAX: usize = 2048;
+const BYTES_MAX: usize = 1 << 20;
+const ATTEMPTS: usize = 3;
+
+struct Entry {
+    key: Vec<u8>,
+    /// Unix time in milliseconds, or 0 for none.
+    expiry: String,
+    payload: Vec<u8>,
+}
+
+/// Keys of one database that have not been sent yet.
+pub(super) struct Batch<'a> {
+    target: &'a Target<'a>,
+    db: usize,
+    entries: Vec<Entry>,
+    bytes: usize,
+}
+
+impl<'a> Batch<'a> {
+    pub(super) fn new(target: &'a Target<'a>) -> Self {
+        Self { target, db: 0, entries: Vec::new(), bytes: 0 }
+    }
+
+    pub(super) fn push(&mut self, key: &RdbKey<'_>) -> Result<(), Error> {
+        if key.db != self.db {
+            self.send()?;
+            self.db = key.db;
+        }
+        let expiry = key.expiry.map_or(0, |expiry| expiry.0).to_string();
+        self.entries.push(Entry { key: key.key.to_vec(), expiry, payload: key.payload() });
+        self.bytes += key.key.len() + key.payload_len();
+        if self.entries.len() >= KEYS_MAX || self.bytes >= BYTES_MAX { self.send() } else { Ok(()) }
+    }
+
+    /// Returns once every key is acknowledged.
+    pub(super) fn send(&mut self) -> Result<(), Error> {
+        let client = self.target.client(self.db)?;
+        let mut attempt = 0;
+        while !self.entries.is_empty() {
+            attempt += 1;
+            let mut pipeline = client.pipeline();
+            for Entry { key, expiry, payload } in &self.entries {
+                pipeline.command(&[b"RESTORE", &key[..], expiry.as_bytes(), payload, b"ABSTTL", b"REPLACE"]);
+            }
+            let results = self.target.runtime.block_on(pipeline.run());
+            for (entry, result) in std::mem::take(&mut self.entries).into_iter().zip(results) {
+                match result {
+                    Ok(_) => {}
+                    Err(error) if error.effect() != Effect::Rejected && attempt < ATTEMPTS => {
+                        self.entries.push(entry)
+                    }
+                    Err(source) => return Err(Error::Key { key: printable(&entry.key), source }),
+                }
+            }
+        }
+        self.bytes = 0;
+        Ok(())
+    }
+}

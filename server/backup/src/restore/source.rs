@@ -1,0 +1,90 @@
+//! Finds the RDB files of a source, and reads them while checking them against the manifest.
+
+use std::io::{self, BufReader, Read};
+
+use indicatif::ProgressBar;
+use nuthatch_engine::{RdbKey, RdbReader};
+use nuthatch_proto::slot::Slot;
+
+use crate::error::Error;
+use crate::manifest::{self, FileEntry, Manifest};
+use crate::store::Location;
+use crate::stream::Hashed;
+
+const READ_BUFFER: usize = 64 * 1024;
+
+pub(super) struct SourceFile {
+    location: Location,
+    pub(super) size: u64,
+    /// None for a plain RDB file.
+    entry: Option<FileEntry>,
+}
+
+/// The files of a backup, the `.rdb` files of another directory, or the one file that was named.
+pub(super) fn find(source: Location) -> Result<Vec<SourceFile>, Error> {
+    let mut files = source.files()?;
+    if let Some((manifest, size)) = files.iter().find(|(file, _)| file.name() == manifest::NAME) {
+        return read_manifest(manifest, *size)?
+            .files
+            .into_iter()
+            .map(|entry| SourceFile::listed(&source, entry))
+            .collect();
+    }
+    if files.iter().any(|(file, _)| file.name().starts_with(manifest::FILE_PREFIX)) {
+        return Err(Error::NoManifest(source.to_string()));
+    }
+    files.retain(|(file, _)| file.name().ends_with(".rdb"));
+    files.sort_by(|(a, _), (b, _)| a.name().cmp(b.name()));
+    if files.is_empty() {
+        let size = source.size()?.ok_or_else(|| Error::NoBackup(source.to_string()))?;
+        files.push((source, size));
+    }
+    Ok(files.into_iter().map(|(location, size)| SourceFile { location, size, entry: None }).collect())
+}
+
+fn read_manifest(file: &Location, size: u64) -> Result<Manifest, Error> {
+    let mut json = Vec::new();
+    file.read(size.min(manifest::SIZE_MAX + 1))
+        .read_to_end(&mut json)
+        .map_err(|error| Error::storage(file, &error))?;
+    Manifest::parse(&json).map_err(|source| Error::Manifest { location: file.to_string(), source })
+}
+
+impl SourceFile {
+    fn listed(directory: &Location, entry: FileEntry) -> Result<Self, Error> {
+        let location = directory.join(&entry.name);
+        match location.size()? {
+            Some(size) if size == entry.bytes => Ok(Self { location, size, entry: Some(entry) }),
+            Some(_) => Err(Error::Mismatch { file: location.to_string(), what: "size" }),
+            None => Err(Error::MissingFile(location.to_string())),
+        }
+    }
+
+    /// Visits every key. The checksums are compared at the end.
+    pub(super) fn for_each_key(
+        &self,
+        bar: &ProgressBar,
+        mut visit: impl FnMut(&RdbKey<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let file = || self.location.to_string();
+        let unreadable = |source| Error::Rdb { file: file(), source };
+        let input = Hashed::new(bar.wrap_read(self.location.read(self.size)));
+        let mut input = BufReader::with_capacity(READ_BUFFER, input);
+        let mut reader = RdbReader::new(&mut input).map_err(unreadable)?;
+        let (mut keys, mut in_slots) = (0, true);
+        while let Some(key) = reader.next_key().map_err(unreadable)? {
+            keys += 1;
+            in_slots &= self.entry.as_ref().is_none_or(|entry| entry.slots.contains(Slot::of_key(key.key)));
+            visit(&key)?;
+        }
+        let trailing = io::copy(&mut input, &mut io::sink()).map_err(|error| unreadable(error.into()))?;
+        let what = match &self.entry {
+            Some(entry) if entry.sha256 != input.get_ref().sha256() => "SHA-256 checksum",
+            Some(entry) if entry.keys != keys => "number of keys",
+            Some(_) if !in_slots => "set of slots",
+            _ if trailing > 0 => return Err(Error::TrailingData { file: file(), bytes: trailing }),
+            _ => return Ok(()),
+        };
+        Err(Error::Mismatch { file: file(), what })
+    }
+}
