@@ -5,13 +5,16 @@
  *
  * What a process has written outlives it, because the system has it; a machine that loses its power loses what was not synced. So
  * before each change of the file DISK_FILE, DISK_UNDO gets what was there: the place, how many bytes it had, how long the file was,
- * and the bytes. A sync that succeeds empties it. */
+ * and the bytes. A sync that succeeds empties it.
+ *
+ * Append-only files need less: a sync of any other file makes DISK_UNDO.INODE as long as that file was. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -65,13 +68,24 @@ static void keep(int file, int64_t length, off64_t from, off64_t to) {
   free(bytes);
 }
 
+static void note_synced(const struct stat *file) {
+  char path[4096];
+  snprintf(path, sizeof path, "%s.%llu", getenv("DISK_UNDO"), (unsigned long long)file->st_ino);
+  int note = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+  if (note < 0 || truncate(path, file->st_size)) abort();
+  close(note);
+}
+
 static int sync_or_fail(const char *name, int file) {
   if (fault() == 's') return refuse(file, EIO);
+  struct stat before;
+  int is_other = !fstat(file, &before) && S_ISREG(before.st_mode) && watched(file) < 0;
   if (fault() == 'l') usleep(LATE);
   int (*real)(int) = (int (*)(int))dlsym(RTLD_NEXT, name);
   pthread_mutex_lock(&turn);
   int result = real(file);
   if (!result && watched(file) >= 0) close(undo(O_TRUNC));
+  if (!result && is_other) note_synced(&before);
   pthread_mutex_unlock(&turn);
   return result;
 }

@@ -30,6 +30,7 @@ fn least(act: Act) -> Least {
     match act {
         Act::Kill
         | Act::LoseAll
+        | Act::Blackout(_)
         | Act::Restart
         | Act::Rolling
         | Act::Retire
@@ -50,6 +51,7 @@ fn least(act: Act) -> Least {
             | Mishap::KillWinner
             | Mishap::Cut
             | Mishap::Quorum
+            | Mishap::Blackout
             | Mishap::Bulk
             | Mishap::Watch
             | Mishap::Meddle

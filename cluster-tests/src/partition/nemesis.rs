@@ -19,6 +19,7 @@ use super::target::Target;
 use crate::conformance::Trouble;
 use crate::sim::random::Random;
 
+mod blackout;
 mod blows;
 mod bulk;
 mod churn;
@@ -109,10 +110,13 @@ impl<'run> Nemesis<'run> {
         if blows.is_empty() && done.is_err() {
             return (None, done.map(|_| ()));
         }
-        self.measure_succession(act, &blows);
+        if !act.stops_all() {
+            self.measure_succession(act, &blows);
+        }
         let is_move = matches!(act, Act::Move(_));
         // The source of slots comes first.
-        let shards = if is_move { vec![moving.0, moving.1] } else { blows::shards_of(&blows) };
+        let shards =
+            if is_move && !act.stops_all() { vec![moving.0, moving.1] } else { blows::shards_of(&blows) };
         let from = blows.first().map_or(begun, |blow| blow.from);
         let what = match &done {
             Ok(what) => what.clone(),
@@ -137,6 +141,7 @@ impl<'run> Nemesis<'run> {
             Act::Kill => self.kill(&[primary], shard),
             Act::KillTwo => self.kill_two(victims, replicas.len() == 2, hold),
             Act::LoseAll => self.lose(shard, &holders[shard], hold),
+            Act::Blackout(kind) => self.black_out(kind),
             Act::KillLeader => self.kill_leader(holders),
             Act::Rolling => {
                 let node = self.strikes % self.cluster.len();

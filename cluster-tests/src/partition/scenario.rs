@@ -16,6 +16,8 @@ pub enum Act {
     KillTwo,
     /// Kill all who hold a shard, and start them again: nobody may serve it before an operator gives up what it held.
     LoseAll,
+    /// Stop all nodes, and start them again from their disks.
+    Blackout(Blackout),
     /// Kill a primary, and start it again within 50 ms: before anybody has noticed.
     Restart,
     /// Kill every node in turn, primary or not; each comes back when its shard takes writes.
@@ -48,6 +50,24 @@ pub enum Act {
     Disk(Harm),
     /// Set a primary's wall clock an hour forward or back, or a replica's, which then takes over.
     Clock,
+}
+
+impl Act {
+    /// Whether no node is left running.
+    pub fn stops_all(self) -> bool {
+        matches!(self, Self::Blackout(_) | Self::Move(Mishap::Blackout))
+    }
+}
+
+/// How all nodes stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Blackout {
+    /// They lose power.
+    PowerFailure,
+    /// They lose power while they rewrite their append logs.
+    Rewriting,
+    /// They get SIGTERM, in any order.
+    Orderly,
 }
 
 /// Which links are changed.
@@ -131,6 +151,8 @@ pub enum Mishap {
     Cut,
     /// The metadata group has no majority from when the source has shut the slots on.
     Quorum,
+    /// All nodes lose power: at each step around the commit in turn.
+    Blackout,
     /// They hold huge values, which are written to at a great pace.
     Bulk,
     /// They move slowly, and an operator looks at both sides.
@@ -191,6 +213,11 @@ const SCATTERED_MAX: u64 = 10_000;
 /// By how many thousandths a clock may be too fast or too slow that leases go by.
 const DRIFT_MAX: i32 = 10;
 
+type Options = &'static [(&'static str, &'static str)];
+const ALWAYS: Options = &[("appendonly", "yes"), ("appendfsync", "always")];
+const EVERY_SECOND: Options = &[("appendonly", "yes"), ("appendfsync", "everysec")];
+const SNAPSHOTS: Options = &[("save", "3600 1")];
+
 const fn row(number: u32, name: &'static str, act: Act, hold: u64, about: &'static str) -> Scenario {
     let (mode, hold) = (Mode::InSync, Duration::from_millis(hold));
     Scenario { number, name, about, act, hold, mode, replicas: 1, options: &[], bound: Some(FAILOVER_MAX) }
@@ -248,6 +275,7 @@ impl Scenario {
             | Act::Move(Mishap::StopSource)
             | Act::Grow => true,
             Act::LoseAll
+            | Act::Blackout(_)
             | Act::KillLeader
             | Act::Regroup
             | Act::StopDrifting(_)
@@ -259,6 +287,7 @@ impl Scenario {
                 | Mishap::KillWinner
                 | Mishap::Cut
                 | Mishap::Quorum
+                | Mishap::Blackout
                 | Mishap::Bulk
                 | Mishap::Watch
                 | Mishap::Meddle
@@ -282,6 +311,7 @@ impl Scenario {
             | Act::Clock => true,
             // An operator has to wait until nothing else is broken, or it is not known beforehand who is hit.
             Act::LoseAll
+            | Act::Blackout(_)
             | Act::Rolling
             | Act::Retire
             | Act::Switch
@@ -298,6 +328,17 @@ impl Scenario {
     /// Whether reads are promised to show what was acknowledged: they rest on leases, and those on clocks.
     pub fn bears_clocks(&self) -> bool {
         !matches!(self.act, Act::StopDrifting(rate) if rate > DRIFT_MAX)
+    }
+
+    /// With data on disk, from which the cluster returns when its nodes do.
+    const fn stored(mut self, options: Options) -> Self {
+        self.options = options;
+        self.waits()
+    }
+
+    /// Whether its faults may take the writes since the last periodic fsync.
+    pub fn loses_unsynced(&self) -> bool {
+        self.options == EVERY_SECOND
     }
 
     /// With three copies of everything, of which two must have a write.
@@ -344,7 +385,9 @@ impl Scenario {
     /// What the processes must run with.
     pub fn preload(&self) -> Preload {
         match self.act {
-            Act::Disk(Harm::Full | Harm::Sync) => Preload::Disk,
+            Act::Disk(Harm::Full | Harm::Sync) | Act::Blackout(_) | Act::Move(Mishap::Blackout) => {
+                Preload::Disk
+            }
             Act::Clock => Preload::Clock,
             Act::StopDrifting(rate) => Preload::Rate(rate),
             Act::Kill
@@ -370,7 +413,7 @@ impl Scenario {
 
 /// All there are. docs/TESTING.md says where the others of the list are tried; above 40 are more. A number that asks for both modes has a row for
 /// each, the first of which is meant by the number alone.
-pub const ALL: [Scenario; 46] = [
+pub const ALL: [Scenario; 52] = [
     row(1, "kill", Act::Kill, 0, "kill -9 of a primary: a replica takes over"),
     row(2, "kill-async", Act::Kill, 0, "the same; what is lost was on its way").in_async(),
     row(3, "kill-two", Act::KillTwo, 2000, "kill -9 of a primary and a replica of three copies")
@@ -536,6 +579,49 @@ pub const ALL: [Scenario; 46] = [
         5000,
         "the metadata leader and primaries on one side, and a majority on the other",
     ),
+    row(
+        51,
+        "blackout",
+        Act::Blackout(Blackout::PowerFailure),
+        0,
+        "all nodes lose power, with appendfsync always",
+    )
+    .stored(ALWAYS),
+    row(
+        52,
+        "blackout-everysec",
+        Act::Blackout(Blackout::PowerFailure),
+        0,
+        "the same with everysec: the last second may be lost",
+    )
+    .stored(EVERY_SECOND),
+    row(
+        53,
+        "blackout-rewrite",
+        Act::Blackout(Blackout::Rewriting),
+        0,
+        "all nodes lose power while they rewrite their logs",
+    )
+    .stored(ALWAYS),
+    row(54, "blackout-move", Act::Move(Mishap::Blackout), 0, "all nodes lose power while slots move")
+        .stored(ALWAYS),
+    row(
+        55,
+        "blackout-move-everysec",
+        Act::Move(Mishap::Blackout),
+        0,
+        "the same with everysec: moved slots keep their older keys",
+    )
+    .stored(EVERY_SECOND),
+    row(
+        56,
+        "stop-all",
+        Act::Blackout(Blackout::Orderly),
+        0,
+        "SIGTERM of all nodes in any order, with snapshots only",
+    )
+    .stored(SNAPSHOTS)
+    .in_async(),
 ];
 
 /// The numbers of the list that are not tried here: what they are, and where they are tried.

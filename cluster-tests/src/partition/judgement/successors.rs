@@ -30,6 +30,7 @@ fn replaces(scenario: &Scenario) -> Option<bool> {
         }
         // All who could take over are gone, or nobody needs to, or only now and then.
         Act::LoseAll
+        | Act::Blackout(_)
         | Act::StopReplica
         | Act::StopLeader
         | Act::Starve
@@ -46,7 +47,13 @@ fn replaces(scenario: &Scenario) -> Option<bool> {
             | Shape::Narrow,
         )
         | Act::Move(
-            Mishap::Cut | Mishap::Quorum | Mishap::Bulk | Mishap::Watch | Mishap::Meddle | Mishap::Full,
+            Mishap::Cut
+            | Mishap::Quorum
+            | Mishap::Blackout
+            | Mishap::Bulk
+            | Mishap::Watch
+            | Mishap::Meddle
+            | Mishap::Full,
         )
         | Act::Grow
         | Act::Disk(_)

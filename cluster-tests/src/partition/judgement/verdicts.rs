@@ -12,7 +12,7 @@ use super::{Verdict, seconds};
 use crate::partition::checkers::{agreed, append, delivery, flush, loss, outage, owners, register};
 use crate::partition::history::{Action, Effect, History, Micros, Operation};
 use crate::partition::keys::Key;
-use crate::partition::scenario::{self, Act, Mishap, Scenario, Shape};
+use crate::partition::scenario::{self, Act, Blackout, Mishap, Scenario, Shape};
 use crate::partition::target::{Mode, Target};
 use crate::partition::transaction::Transaction;
 use crate::partition::workload::{MESSAGES, METADATA};
@@ -22,6 +22,9 @@ const ASYNC_BOUND: Micros = 500_000;
 
 /// How old a lost write may be if its primary was killed: when what its replicas lack is that old, it answers no further one.
 const KILLED_BOUND: Micros = 100_000;
+
+/// How old a write may be that a power failure takes under `everysec`: a second, and a slow fsync.
+const FSYNC_BOUND: Micros = 1_250_000;
 
 /// What a write shows that somebody acknowledged who cannot have been the only one.
 const TWO_OWNERS: &str = "acknowledged by another node than the one before";
@@ -111,7 +114,13 @@ impl<'history> Verdicts<'history> {
 
     /// Whether all that was acknowledged is promised to stay.
     fn loses_nothing(&self) -> bool {
-        self.is_durable || self.hands_over()
+        let stops_in_order =
+            matches!(self.scenarios[..], [only] if only.act == Act::Blackout(Blackout::Orderly));
+        (self.is_durable && !self.loses_unsynced()) || self.hands_over() || stops_in_order
+    }
+
+    fn loses_unsynced(&self) -> bool {
+        self.scenarios.iter().any(|scenario| scenario.loses_unsynced())
     }
 
     /// Whether clients were to do that.
@@ -123,7 +132,8 @@ impl<'history> Verdicts<'history> {
         let History { faults, setting, .. } = self.history;
         let spares_source = !self.scenarios.is_empty()
             && self.scenarios.iter().all(|scenario| scenario.act == Act::Move(Mishap::KillWinner));
-        let margins = (ASYNC_BOUND, ASYNC_BOUND + setting.stall);
+        let before = if self.loses_unsynced() { FSYNC_BOUND } else { ASYNC_BOUND };
+        let margins = (before, ASYNC_BOUND + setting.stall);
         Exposed { faults, shards: setting.shards, margins, spares_source }
     }
 
@@ -148,6 +158,9 @@ impl<'history> Verdicts<'history> {
         let evidence = judged(lost.len(), read, "records");
         let (promise, bound) = match self.loses_nothing() {
             true => ("no acknowledged write is lost", None),
+            false if self.loses_unsynced() => {
+                ("lost writes were acknowledged at most 1.25 s before the power failed", Some(FSYNC_BOUND))
+            }
             false => (
                 "lost writes were acknowledged at most 0.5 s before the fault began or 0.5 s after it",
                 Some(ASYNC_BOUND),
@@ -165,7 +178,7 @@ impl<'history> Verdicts<'history> {
         let broken: Vec<_> = lost.iter().filter(|lost| !is_allowed(lost)).collect();
         self.promise(promise, broken.is_empty(), evidence);
         self.show_lost(&broken);
-        if bound.is_some() {
+        if bound == Some(ASYNC_BOUND) {
             self.of_killed(lost);
         }
         let evidence = judged(unread, read + unread, "records not read");

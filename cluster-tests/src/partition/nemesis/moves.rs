@@ -30,6 +30,16 @@ const TRIES: usize = 5;
 /// How long after the commit the last place may still be ahead: the source keeps its copy for ten seconds.
 const AFTERMATH: Duration = Duration::from_secs(20);
 
+/// Where blackouts strike, in turn.
+const AROUND_COMMIT: [Place; 6] = [
+    Place::TargetCommitted,
+    Place::TargetTaking,
+    Place::TargetCommitting,
+    Place::SourceCommitted,
+    Place::SourceGranted,
+    Place::TargetFinishing,
+];
+
 impl Nemesis<'_> {
     /// Begins to move slots and disturbs it; returns when the cause is removed.
     pub(super) fn disturb_move(
@@ -75,6 +85,10 @@ impl Nemesis<'_> {
             }
             Mishap::Quorum => (Some((Place::SourceShut, "stop 0")), source),
             Mishap::Cut => (Some((of_source[self.strikes % of_source.len()], "stop 0")), source),
+            Mishap::Blackout => {
+                let place = AROUND_COMMIT[self.strikes % AROUND_COMMIT.len()];
+                (Some((place, "stop 0")), if place.name().starts_with("source") { source } else { target })
+            }
             Mishap::Bulk => return self.move_bulk(shard, holders).map(Some),
             Mishap::Watch => return self.watch_move(shard, holders).map(Some),
             Mishap::Meddle => (None, source),
@@ -145,6 +159,11 @@ impl Nemesis<'_> {
                 interruption::sleep(hold);
                 self.cluster.resume(victim);
                 self.end(Means::Stop, &[victim]);
+            }
+            Mishap::Blackout => {
+                self.begin_at(Means::Kill, &[victim], then);
+                self.cut_all_power()?;
+                what = Some("all nodes lose power");
             }
             Mishap::Quorum | Mishap::Cut => {
                 self.begin_at(Means::Stop, &[victim], then);

@@ -47,7 +47,7 @@ impl Nemesis<'_> {
     }
 
     /// Takes from the file of a node that has ended what a disk may not have had; how many blocks that were.
-    pub(super) fn lose_unsynced(&mut self, node: usize) -> Result<usize, Trouble> {
+    pub(in super::super) fn lose_unsynced(&mut self, node: usize) -> Result<usize, Trouble> {
         let file = self.cluster.directory(node).join(METADATA_FILE);
         let undo = self.cluster.directory(node).join(UNDO_FILE);
         let doing = "taking what was not synced from a metadata file";
