@@ -102,7 +102,11 @@ pub(super) async fn accept_copy(call: &Call<'_>) -> Result<(), Refusal> {
                 .into(),
         );
     }
-    make(call, TopologyChange::AcceptCopy { shard: shard.id, epoch: shard.epoch, member }).await?;
+    let change = TopologyChange::AcceptCopy { shard: shard.id, epoch: shard.epoch, member };
+    // A leader of cluster version 1 cannot decode the change, so it could not say why it refuses.
+    let verdict = view.topology.rehearse([&change]).into_iter().collect::<Result<(), Rejected>>();
+    verdict.map_err(|rejected| rejected.to_string())?;
+    make(call, change).await?;
     tracing::warn!(shard = %shard.id, offset = report.offset.0, "CLUSTER ACCEPT-COPY: writes that this copy lacks are lost");
     Ok(())
 }
