@@ -1,4 +1,4 @@
-//! Arbitrary bytes as a segment of the append log and as a snapshot.
+//! Arbitrary bytes as a segment of the append log, as a snapshot and as a cluster node's label.
 //!
 //! A segment that is cut where its reader stopped must read cleanly to the same length, since that is how a torn tail is
 //! repaired. `effect_record` covers the records and keys inside.
@@ -7,7 +7,9 @@
 
 use std::io::Cursor;
 
+use nuthatch_cluster::replication::disk::DiskCopy;
 use nuthatch_fuzz::fuzz_target;
+use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_storage::frame::FrameReader;
 use nuthatch_storage::{Origin, SnapshotReader};
 
@@ -27,6 +29,9 @@ fuzz_target!(|data: &[u8]| {
     if let Some((len, is_clean)) = read_segment(data) {
         assert_eq!(is_clean, len == data.len());
         assert_eq!(read_segment(&data[..len]), Some((len, true)));
+    }
+    if let Ok(copy) = DiskCopy::decode(data, ReplicationOffset(100), false) {
+        assert_eq!(copy.log.divergence(&copy.log), Some(copy.report.offset));
     }
     let mut reader = SnapshotReader::new(data);
     if let Ok(Origin::Positioned(_)) = reader.origin() {
