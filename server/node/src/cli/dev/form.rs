@@ -81,8 +81,17 @@ pub(super) async fn form(
             sleep(PAUSE).await;
         }
     }
-    copy(&clients, primaries).await?;
-    assign(&clients, access).await?;
+    // An election may interrupt either step, and both can be repeated.
+    let arrange = async || {
+        copy(&clients, primaries).await?;
+        assign(&clients, access).await
+    };
+    loop {
+        match arrange().await {
+            Err(FormError::Node(error)) if is_transient(&error) => sleep(PAUSE).await,
+            done => break done?,
+        }
+    }
     let mut nodes = Vec::new();
     // All in turn: a replica of an earlier run may wait for a primary that comes behind it.
     while !clients.is_empty() {
@@ -132,6 +141,10 @@ pub(super) async fn connect(port: u16, access: &Access) -> Result<Client, Error>
 /// Whether the node was reached and answered with an error.
 pub(super) fn is_refusal(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Server(_) | ErrorKind::Handshake(_))
+}
+
+fn is_transient(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Server(text) if text.starts_with("CLUSTERDOWN") || text.starts_with("TRYAGAIN"))
 }
 
 /// Runs a command whose reply is text.
