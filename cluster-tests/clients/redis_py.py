@@ -4,7 +4,7 @@
 usage: redis_py.py PORT [COMMANDS] [SEED]      (pip install redis)
 
 One client, keys over all slots. The model is the obvious one in memory; a wrong reply or any exception ends the run
-with exit code 1. The seed makes a run repeatable.
+with exit code 1. The seed makes a run repeatable. With TLS_DIR set, it connects as tls_cluster.sh asks.
 """
 import os
 import random
@@ -17,7 +17,11 @@ port = int(sys.argv[1])
 commands = int(sys.argv[2]) if len(sys.argv) > 2 else 100_000
 seed = int(sys.argv[3]) if len(sys.argv) > 3 else 1
 rng = random.Random(seed)
-client = RedisCluster(host="127.0.0.1", port=port)
+secure = {}
+if tls := os.environ.get("TLS_DIR"):
+    secure = {"ssl": True, "ssl_ca_certs": f"{tls}/ca.crt", "ssl_certfile": f"{tls}/tls.crt", "ssl_keyfile": f"{tls}/tls.key"}
+    secure |= {"username": os.environ["REDIS_USER"], "password": os.environ["REDIS_PASSWORD"]}
+client = RedisCluster(host="127.0.0.1", port=port, **secure)
 tag = f"py{seed}:{os.getpid()}"
 strings, counters, hashes, lists, sets, zsets = {}, {}, {}, {}, {}, {}
 

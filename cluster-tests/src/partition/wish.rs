@@ -1,10 +1,11 @@
 //! What somebody wants to see run, in the words of a command line, and the plan that comes of it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
+use nuthatch_tls::authority::{Authority, server_options};
 
 use super::cluster::Layout;
 use super::least;
@@ -80,6 +81,9 @@ pub struct Wish {
     /// What connects the nodes: `proxies`, or `namespaces`, which takes root.
     #[arg(long, default_value = "proxies")]
     network: String,
+    /// Use mutual TLS between the nodes. Clients stay on the plaintext port.
+    #[arg(long)]
+    tls: bool,
 }
 
 /// An option and its value.
@@ -88,6 +92,15 @@ fn option(text: &str) -> Result<(String, String), String> {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         Some(_) | None => Err("an option has a name and a value, as in appendonly=yes".to_owned()),
     }
+}
+
+/// Generates certificates in that directory, and returns the options that use them.
+fn tls_options(directory: &Path) -> Result<Vec<(String, String)>, Trouble> {
+    let written = Authority::generate().and_then(|authority| authority.issue("node")?.write(directory));
+    written.map_err(Trouble::when("generating certificates"))?;
+    let words = server_options(directory);
+    let files = words.chunks(2).map(|pair| (pair[0].trim_start_matches('-').to_owned(), pair[1].clone()));
+    Ok(files.chain([("tls-cluster".to_owned(), "yes".to_owned())]).collect())
 }
 
 /// A time in seconds.
@@ -183,9 +196,16 @@ impl Wish {
         if let Some(other) = all.iter().find(needs_proxies).filter(|_| network == Network::Namespaces) {
             return Err(unknown(&format!("{} without proxies", other.name)));
         }
-        let layout = self.layout(scenario, target, mode, network);
+        let mut layout = self.layout(scenario, target, mode, network);
         all.iter().try_for_each(|one| least::check(one, layout.shards, layout.replicas))?;
         let name = format!("{}-{}-{}-{}", target.name(), scenario.name, mode.name(), self.seed);
+        let directory = directory(&name);
+        if self.tls {
+            if target != Target::Nuthatch {
+                return Err(unknown("--tls with another server than this one"));
+            }
+            layout.wanted.extend(tls_options(&directory.join("tls"))?);
+        }
         let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
         Ok(Plan {
             also,
@@ -195,7 +215,7 @@ impl Wish {
             seed: self.seed,
             layout,
             pace: self.pace(scenario, moves)?,
-            directory: directory(&name),
+            directory,
             again: format!(
                 "cargo run --release -p nuthatch-cluster-tests --bin partition -- {}",
                 words.join(" ")

@@ -135,6 +135,7 @@ const ROOMS: &[Room] = &[
         name: "nuthatch-fuzz",
         ours: &[
             "nuthatch-backup",
+            "nuthatch-tls",
             "nuthatch-proto",
             "nuthatch-engine",
             "nuthatch-cluster",

@@ -23,6 +23,19 @@ fn joining_needs_the_password() {
 }
 
 #[test]
+fn with_users_joining_needs_one_that_may_run_meet() {
+    let [member, joiner] = [(); 2].map(|()| Server::start(SERVER, &[]));
+    member.ok("ACL SETUSER app on >pw ~* +@all -@admin");
+    member.ok("ACL SETUSER node on >pw +cluster|meet");
+    member.ok("ACL SETUSER default -@admin");
+    assert!(try_meet(&joiner, &member).contains("joining needs a password"));
+    joiner.ok("CONFIG SET masteruser app masterauth pw");
+    assert!(try_meet(&joiner, &member).contains("joining needs a password"));
+    joiner.ok("CONFIG SET masteruser node");
+    joiner.meet(&member);
+}
+
+#[test]
 fn members_stay_together_while_their_passwords_differ() {
     let [primary, mut replica] = shard(&[]);
     primary.ok("CONFIG SET requirepass old");

@@ -231,3 +231,34 @@ fn nodes_with_and_without_tls_cluster_work_together_during_a_change() {
     secure.ok("CONFIG SET tls-cluster-allow-plaintext no");
     assert!(!answers(socket(secure.port + 10_000), HTTP2));
 }
+
+#[test]
+fn options_that_cannot_work_stop_the_start() {
+    let (issued, mut server) = (certificates(), Server::stopped(Kind::Node, SERVER, &[]));
+    for (options, expected) in [
+        ("--port 0", "option 'tls-cluster'"),
+        ("--tls-protocols TLSv1.1", "expected TLSv1.2"),
+        ("--tls-client-cert-file tls.crt", "option 'tls-client-key-file'"),
+        ("--tls-key-file ca.crt", "ca.crt: it contains no PKCS#1"),
+        ("--tls-ca-cert-file tls.key", "tls.key: it contains no PEM certificate"),
+    ] {
+        configure(&mut server, &issued, options);
+        let error = server.try_restart().unwrap_err().to_string();
+        assert!(error.contains(expected), "{options}: {error}");
+    }
+}
+
+#[test]
+fn a_certificate_logs_in_the_enabled_user_of_its_name() {
+    let authority = Authority::generate().unwrap();
+    let server = start(Kind::Standalone, &authority.issue("node").unwrap(), "");
+    server.ok("ACL SETUSER alice on +@all");
+    server.ok("ACL SETUSER disabled off +@all");
+    let user = |name| {
+        let reply = connect(tls_port(&server), &authority.issue(name).unwrap()).ask("ACL WHOAMI").unwrap();
+        reply.as_text().unwrap().to_owned()
+    };
+    assert_eq!(user("alice"), "default");
+    server.ok("CONFIG SET tls-auth-clients-user CN");
+    assert_eq!(["alice", "disabled", "unknown"].map(user), ["alice", "default", "default"]);
+}

@@ -7,10 +7,11 @@
 
 use std::collections::HashMap;
 use std::error::Error;
+use std::{env, fs};
 
-use redis::AsyncCommands;
 use redis::cluster::ClusterClient;
 use redis::cluster_async::ClusterConnection;
+use redis::{AsyncCommands, ClientTlsConfig, TlsCertificates};
 
 /// A small generator (Lehmer), so that a run can be repeated.
 struct Dice(u64);
@@ -104,12 +105,23 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, got: &T, want: &T) -> Result
     if got == want { Ok(()) } else { Err(format!("{what}: got {got:?}, wanted {want:?}").into()) }
 }
 
+/// With `TLS_DIR` set, it connects as `tls_cluster.sh` asks.
+fn client(ports: &str) -> Result<ClusterClient, Box<dyn Error>> {
+    let seeds = |prefix: String| ports.split(',').map(move |port| format!("{prefix}127.0.0.1:{port}"));
+    let Ok(directory) = env::var("TLS_DIR") else { return Ok(ClusterClient::new(seeds("redis://".into()))?) };
+    let read = |name| fs::read(format!("{directory}/{name}"));
+    let identity = ClientTlsConfig::new(read("tls.crt")?, read("tls.key")?);
+    let certificates = TlsCertificates::new().client_tls_config(identity).root_cert(read("ca.crt")?);
+    let login = format!("rediss://{}:{}@", env::var("REDIS_USER")?, env::var("REDIS_PASSWORD")?);
+    Ok(ClusterClient::builder(seeds(login)).certs(certificates).build()?)
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let ports = arguments.next().ok_or("usage: redis-rs-smoke PORT[,PORT...] [COMMANDS]")?;
     let commands: u64 = arguments.next().map_or(Ok(100_000), |text| text.parse())?;
-    let client = ClusterClient::new(ports.split(',').map(|port| format!("redis://127.0.0.1:{port}")))?;
+    let client = client(&ports)?;
     let mut connection = client.get_async_connection().await?;
     let mut model = Model::default();
     let mut dice = Dice(42);
