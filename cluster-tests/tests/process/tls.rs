@@ -261,4 +261,11 @@ fn a_certificate_logs_in_the_enabled_user_of_its_name() {
     assert_eq!(user("alice"), "default");
     server.ok("CONFIG SET tls-auth-clients-user CN");
     assert_eq!(["alice", "disabled", "unknown"].map(user), ["alice", "default", "default"]);
+
+    server.ok("ACL SETUSER bob on +@all");
+    server.connect().talk(&[("CONFIG SET user-max-connections \"bob 1\"", "+OK")]);
+    let bob = || connect(tls_port(&server), &authority.issue("bob").unwrap());
+    let mut first = bob();
+    assert_eq!(first.query("ACL WHOAMI"), "bob");
+    assert!(bob().line().starts_with("-ERR max number of clients reached for this user"));
 }

@@ -30,6 +30,7 @@ use super::socket::{Closed, OnEof, Socket};
 use crate::admin::{Deferral, Flow};
 use crate::clients::Limit;
 use crate::clients::users::Credential;
+use crate::clients::users::LoginError;
 use crate::dispatch::deferred::Deferred;
 use crate::dispatch::gather::LastRound;
 use crate::dispatch::ledger::{Deed, Held};
@@ -50,9 +51,13 @@ struct Connection<'a> {
 /// Serves the connection until either side closes it.
 pub(crate) async fn run(stream: Accepted, thread: &Thread) {
     let Ok(stream) = Stream::open(stream, &thread.node.tls).await else { return };
+    let names = stream.certificate_users(thread.node.config.settings().tls.user_field);
     let Ok(mut connection) = Connection::new(stream, thread) else { return };
     let client = connection.session.client.clone();
-    let _ = connection.serve().await;
+    let _ = match connection.log_in_by_certificate(names) {
+        Ok(()) => connection.serve().await,
+        Err(error) => connection.socket.send(&mut format!("-{error}\r\n").into_bytes()),
+    };
     client.close();
     connection.session.end(&thread.node.engine);
     thread.node.pubsub.forget(&client);
@@ -65,12 +70,7 @@ impl<'a> Connection<'a> {
     fn new(stream: Stream, thread: &'a Thread) -> io::Result<Self> {
         let (addr, laddr) = stream.addresses()?;
         let client = thread.node.clients.register(addr, laddr, stream.as_raw_fd(), clock::now());
-        let mut session = Session::new(Arc::clone(&client), &thread.node.users);
-        for name in stream.certificate_users(thread.node.config.settings().tls.user_field) {
-            if session.log_in(&thread.node.users, name.as_bytes(), Credential::Certificate).is_ok() {
-                break;
-            }
-        }
+        let session = Session::new(Arc::clone(&client), &thread.node.users);
         Ok(Self {
             thread,
             socket: Socket::new(thread, client, stream),
@@ -78,6 +78,14 @@ impl<'a> Connection<'a> {
             decoder: Decoder::default(),
             last_round: LastRound::default(),
         })
+    }
+
+    /// Logs in as the first name that is an enabled user. A user at its limit must not fall back to the default user.
+    fn log_in_by_certificate(&mut self, names: Vec<String>) -> Result<(), LoginError> {
+        let users = &self.thread.node.users;
+        let mut attempts =
+            names.iter().map(|name| self.session.log_in(users, name.as_bytes(), Credential::Certificate));
+        attempts.find(|attempt| *attempt != Err(LoginError::WrongPassword)).unwrap_or(Ok(()))
     }
 
     async fn serve(&mut self) -> Result<(), Closed> {
