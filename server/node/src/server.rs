@@ -336,6 +336,8 @@ async fn serve(
     if let Some(handle) = &node.cluster {
         let (pubsub, views) = (Arc::clone(&node.pubsub), handle.subscribe());
         tasks.spawn(async move { upkeep::sweep_shard_channels(&pubsub, views).await });
+        let (users, cluster) = (Arc::clone(&node.users), handle.clone());
+        tasks.spawn(async move { upkeep::pin_users(&users, &cluster).await });
         tasks.spawn(import::obey(Arc::clone(node)));
     }
     let mut obeying: Option<AbortHandle> = None;

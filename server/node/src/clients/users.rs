@@ -202,6 +202,21 @@ impl Users {
         Ok(())
     }
 
+    /// Updates that mark the shared users in this node's files as configured, and change nothing else.
+    pub(crate) fn unpinned(&self) -> Vec<UserUpdate> {
+        let table = self.table.lock();
+        let pin = |name: &String| {
+            let record = table.agreed.get(name).filter(|record| !record.configured)?;
+            Some(UserUpdate {
+                name: name.clone(),
+                rules: record.rules.clone(),
+                configured: true,
+                expected: record.revision,
+            })
+        };
+        table.in_files.iter().filter_map(pin).collect()
+    }
+
     /// Computes edits as updates of the topology, which rejects them if the users change first.
     pub(crate) fn updates<E>(
         &self,
@@ -288,5 +303,27 @@ impl Table {
         for (name, state) in &self.in_force {
             state.update(state.user(), self.limits(name));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nuthatch_cluster::topology::UserRecord;
+
+    use super::*;
+
+    #[test]
+    fn a_shared_user_is_pinned_once_it_is_saved_to_a_file() {
+        let users = Users::default();
+        let share = |configured| {
+            let record = UserRecord { rules: Some("on".to_owned()), configured, ..UserRecord::default() };
+            users.table.lock().adopt(&Arc::new([("app".to_owned(), record)].into()));
+        };
+        share(false);
+        assert_eq!(users.unpinned(), []);
+        users.save(drop);
+        assert!(matches!(&users.unpinned()[..], [update] if update.name == "app" && update.configured));
+        share(true);
+        assert_eq!(users.unpinned(), []);
     }
 }

@@ -5,10 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::topology::TopologyChange;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::clients::pubsub::Pubsub;
+use crate::clients::users::Users;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
 use crate::state::Node;
@@ -85,5 +87,18 @@ pub(crate) async fn sweep_shard_channels(pubsub: &Pubsub, mut views: watch::Rece
         let view = Arc::clone(&views.borrow_and_update());
         let mine = view.topology.node(view.me).map(|node| node.shard);
         pubsub.sweep(|slot| view.topology.owner(slot).is_some_and(|shard| Some(shard.id) == mine));
+    }
+}
+
+/// Tells the cluster which shared users are in this node's files. It would otherwise forget their deletion in time, and a
+/// restart would bring them back.
+pub(crate) async fn pin_users(users: &Users, cluster: &MetadataHandle) {
+    loop {
+        let updates = users.unpinned();
+        if !updates.is_empty() {
+            // The next round retries after a conflict or an election.
+            let _ = cluster.propose(vec![TopologyChange::SetUsers { updates }]).await;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
