@@ -23,6 +23,16 @@ fn joining_needs_the_password() {
 }
 
 #[test]
+fn a_refused_peer_is_audited() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let member =
+        Server::start(SERVER, &["--requirepass", "pw", "--audit-logfile", file.path().to_str().unwrap()]);
+    try_meet(&Server::start(SERVER, &[]), &member);
+    let record = r#""outcome":"auth-failed","command":"cluster-port""#;
+    eventually("the record is written", || std::fs::read_to_string(&file).unwrap().contains(record));
+}
+
+#[test]
 fn with_users_joining_needs_one_that_may_run_meet() {
     let [member, joiner] = [(); 2].map(|()| Server::start(SERVER, &[]));
     member.ok("ACL SETUSER app on >pw ~* +@all -@admin");

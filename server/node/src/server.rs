@@ -151,7 +151,7 @@ impl Prepared {
         let engine = Arc::new(Engine::new(options));
         engine.tune(settings.tuning);
         let (pubsub, feed) = (Arc::new(Pubsub::default()), Arc::new(Feed::default()));
-        let (users, audit) = (Arc::new(Users::new(&config)), start_audit_log(&settings)?);
+        let users = Arc::new(Users::new(&config, start_audit_log(&settings)?));
         let control = if settings.cluster.enabled {
             let sockets = listen(&settings, "cluster-port", settings.cluster.port)?;
             Some(control::start(control_options(&settings, sockets, &engine, &pubsub, &feed, &tls, &users)?)?)
@@ -167,7 +167,7 @@ impl Prepared {
             pubsub,
             feed,
             handle,
-            Security { tls, users, audit },
+            Security { tls, users },
             startup_memory,
         )?);
         node.listening.set(&listeners)?;
@@ -234,7 +234,7 @@ impl Prepared {
         control.into_iter().for_each(Control::stop);
         let closed = data::close(&node, scripts_ended);
         let _ = syncer.join();
-        node.audit.iter().for_each(AuditLog::flush);
+        node.users.audit.iter().for_each(AuditLog::flush);
         if let Some(path) = &settings.pidfile {
             // Somebody may have removed it.
             let _ = fs::remove_file(path);

@@ -37,7 +37,6 @@ use crate::sys::freeing::Freeing;
 use crate::sys::memory::Peak;
 use crate::telemetry::Telemetry;
 use crate::telemetry::acl_log::AclLog;
-use crate::telemetry::audit::AuditLog;
 use crate::transport::listening::Listening;
 use crate::transport::tls::Tls;
 
@@ -50,7 +49,6 @@ pub struct Node {
     pub(crate) clients: Clients,
     pub(crate) users: Arc<Users>,
     pub(crate) acl_log: AclLog,
-    pub(crate) audit: Option<AuditLog>,
     /// Who is shown every command.
     pub(crate) monitors: Monitors,
     /// Who is subscribed to what.
@@ -92,7 +90,6 @@ pub struct Node {
 pub(crate) struct Security {
     pub(crate) tls: Arc<Tls>,
     pub(crate) users: Arc<Users>,
-    pub(crate) audit: Option<AuditLog>,
 }
 
 impl Node {
@@ -102,7 +99,7 @@ impl Node {
         pubsub: Arc<Pubsub>,
         feed: Arc<Feed>,
         cluster: Option<MetadataHandle>,
-        Security { tls, users, audit }: Security,
+        Security { tls, users }: Security,
         startup_memory: u64,
     ) -> io::Result<Self> {
         let role = Role::new(random_id()?, cluster.is_some());
@@ -124,7 +121,6 @@ impl Node {
             clients,
             users,
             acl_log: AclLog::default(),
-            audit,
             monitors: Monitors::default(),
             pubsub,
             telemetry: Telemetry::default(),

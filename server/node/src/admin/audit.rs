@@ -28,7 +28,7 @@ pub(crate) fn command(
     flow: Flow,
     reply: &[u8],
 ) {
-    if node.audit.is_none() || !is_administrative(spec) {
+    if node.users.audit.is_none() || !is_administrative(spec) {
         return;
     }
     let outcome = match flow {
@@ -65,7 +65,6 @@ fn is_redacted(spec: &CommandSpec, args: Args<'_>, index: usize, outcome: Outcom
             || (may_be_malformed && (index > 2 || word.contains(&b' ')));
     }
     is_secret(args, index)
-        || (is(NodeCommand::AclDryRun) && index > 3)
         || (may_be_malformed && is(NodeCommand::ConfigSet) && index > 2)
         || (may_be_malformed && is(NodeCommand::Migrate) && index > 3)
 }
@@ -127,7 +126,7 @@ fn log(node: &Node, session: &Session, command: Handler, event: Event) {
 }
 
 fn write(node: &Node, session: &Session, user: &str, outcome: Outcome, command: String, args: Vec<String>) {
-    if let Some(audit) = &node.audit {
+    if let Some(audit) = &node.users.audit {
         let (address, client) = (session.client.addr.to_string(), session.client.id);
         audit.add(&Record { user, address, client, outcome, command, args });
     }

@@ -20,6 +20,7 @@ pub(super) use self::login::Identity;
 use self::login::Limits;
 pub(crate) use self::login::{Login, LoginError, UserState};
 use super::Client;
+use crate::telemetry::audit::AuditLog;
 
 /// New states by user name; none deletes the user.
 pub(crate) type Edits = BTreeMap<String, Option<Arc<User>>>;
@@ -48,6 +49,8 @@ impl Credential {
 pub(crate) struct Users {
     table: Mutex<Table>,
     saving: Mutex<()>,
+    /// Where logins on both ports, and administrative commands, are recorded.
+    pub(crate) audit: Option<AuditLog>,
 }
 
 /// The users at one moment.
@@ -74,7 +77,7 @@ impl Default for Users {
 }
 
 impl Users {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, audit: Option<AuditLog>) -> Self {
         let (settings, local) = (config.settings(), config.declared().users.clone());
         if let Some((default, password)) = local.get(DEFAULT_USER).zip(settings.requirepass.as_ref())
             && !default.passwords().contains(&PasswordHash::of(password.as_bytes()))
@@ -92,7 +95,7 @@ impl Users {
             ..Table::default()
         });
         users.configure(config);
-        users
+        Self { audit, ..users }
     }
 
     fn of(mut table: Table) -> Self {
@@ -101,7 +104,7 @@ impl Users {
         for (name, user) in table.local.clone() {
             table.install(&name, Some(user));
         }
-        Self { table: Mutex::new(table), saving: Mutex::default() }
+        Self { table: Mutex::new(table), saving: Mutex::default(), audit: None }
     }
 
     /// Applies changed options.

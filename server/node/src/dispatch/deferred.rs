@@ -48,7 +48,7 @@ impl Deferred {
         } else {
             admin::wait(&thread.node, &thread.waiting, session, self.command, args, replies).await
         };
-        if thread.node.audit.is_some()
+        if thread.node.users.audit.is_some()
             && self.command != Deferral::Paused
             && let Ok(spec) = refuse::resolve(args.get(0).and_then(lookup), args)
         {

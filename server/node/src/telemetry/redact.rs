@@ -29,7 +29,7 @@ pub(crate) fn is_secret(args: Args<'_>, index: usize) -> bool {
         b"auth" => index > 0,
         b"hello" => index > 2 && (before(1, "auth") || before(2, "auth")),
         b"migrate" => index > 5 && (before(1, "auth") || before(1, "auth2") || before(2, "auth2")),
-        b"acl" => index > 1 && is(args.get(1), "setuser"),
+        b"acl" => (index > 1 && is(args.get(1), "setuser")) || (index > 3 && is(args.get(1), "dryrun")),
         b"config" => {
             let is_value = index > 2 && index % 2 == 1 && is(args.get(1), "set");
             is_value && SECRET_OPTIONS.into_iter().any(|name| before(1, name))

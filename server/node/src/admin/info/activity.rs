@@ -85,7 +85,7 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
         ("acl_access_denied_cmd", &call.node.acl_log.count(Reason::Command)),
         ("acl_access_denied_key", &call.node.acl_log.count(Reason::Key)),
         ("acl_access_denied_channel", &call.node.acl_log.count(Reason::Channel)),
-        ("audit_records_dropped", &call.node.audit.as_ref().map_or(0, AuditLog::dropped)),
+        ("audit_records_dropped", &call.node.users.audit.as_ref().map_or(0, AuditLog::dropped)),
     ]);
 }
 

@@ -24,6 +24,7 @@ use tonic::{Request, Status};
 
 use crate::clients::users::{Credential, Users};
 use crate::cluster::metadata::shared::Shared;
+use crate::telemetry::audit::{Outcome, Record};
 use crate::transport::callers::Caller;
 use crate::transport::credentials::{AuthOptions, LOGINS_MAX, Presented};
 
@@ -66,7 +67,22 @@ impl Admission {
         };
         let is_enforced = refusal == Refusal::Secret || view.topology.version() >= ClusterVersion::V2;
         self.warn_once((peer, refusal, is_enforced));
-        if is_enforced { Err(refusal) } else { Ok(()) }
+        if !is_enforced {
+            return Ok(());
+        }
+        if let Some(audit) = &self.shared.users.audit {
+            audit.add(&Record {
+                user: "",
+                address: caller
+                    .and_then(|caller| caller.remote)
+                    .map_or_else(String::new, |address| address.to_string()),
+                client: 0,
+                outcome: Outcome::AuthFailed,
+                command: "cluster-port".to_owned(),
+                args: vec![refusal.to_string()],
+            });
+        }
+        Err(refusal)
     }
 
     fn warn_once(&self, warning @ (peer, reason, is_enforced): Warning) {
