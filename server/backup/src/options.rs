@@ -18,7 +18,7 @@ pub(crate) struct Options {
     password: Option<String>,
     /// The user to authenticate as
     #[arg(long)]
-    user: Option<String>,
+    pub(crate) user: Option<String>,
     #[command(flatten)]
     tls: nuthatch_tls::Flags,
     /// How many files to transfer at a time

@@ -95,14 +95,20 @@ impl Restore {
         let bar = progress::bar("Verifying", files.iter().map(|file| file.size).sum());
         let (keys, expired) = (AtomicU64::new(0), AtomicU64::new(0));
         workers::try_for_each(self.options.jobs, files, |file| {
+            let (mut probe, mut is_first) = (Batch::probe(target), true);
             file.for_each_key(&bar, |key| {
                 if target.has_expired(key) {
                     expired.fetch_add(1, Ordering::Relaxed);
                     return Ok(());
                 }
                 keys.fetch_add(1, Ordering::Relaxed);
+                // A named user may be limited to some keys.
+                if std::mem::take(&mut is_first) || self.options.user.is_some() {
+                    probe.push(key)?;
+                }
                 target.check_fits(key)
-            })
+            })?;
+            probe.send()
         })?;
         Ok(RestoreReport { keys: keys.into_inner(), expired: expired.into_inner(), held: None })
     }

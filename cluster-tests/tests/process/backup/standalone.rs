@@ -29,6 +29,17 @@ fn all_databases_are_restored_behind_a_password() {
 }
 
 #[test]
+fn a_user_who_may_not_restore_does_not_flush() {
+    let server = Server::standalone(SERVER, &[]);
+    server.ok("SET live 1");
+    for rules in ["~* -restore", "~live"] {
+        server.ok(&format!("ACL SETUSER limited reset on >pw +@all {rules}"));
+        fails(tool("restore --flush --user limited -a pw", &server, V1), "NOPERM");
+        assert_eq!(server.command("GET live"), "1");
+    }
+}
+
+#[test]
 fn a_backup_of_version_1_restores() {
     let server = Server::standalone(SERVER, &[]);
     succeeds(tool("restore --dry-run", &server, V1));

@@ -2,7 +2,7 @@
 //!
 //! With `REPLACE` and an absolute expiry time the command is idempotent, so one whose outcome is unknown is sent again.
 
-use nuthatch_client::Effect;
+use nuthatch_client::{Effect, ErrorKind};
 use nuthatch_engine::RdbKey;
 
 use super::target::Target;
@@ -25,11 +25,18 @@ pub(super) struct Batch<'a> {
     db: usize,
     entries: Vec<Entry>,
     bytes: usize,
+    /// Sends empty payloads, which the target rejects after it has checked permissions.
+    is_probe: bool,
 }
 
 impl<'a> Batch<'a> {
     pub(super) fn new(target: &'a Target<'a>) -> Self {
-        Self { target, db: 0, entries: Vec::new(), bytes: 0 }
+        Self { target, db: 0, entries: Vec::new(), bytes: 0, is_probe: false }
+    }
+
+    /// A batch that only finds out whether its keys may be restored.
+    pub(super) fn probe(target: &'a Target<'a>) -> Self {
+        Self { is_probe: true, ..Self::new(target) }
     }
 
     pub(super) fn push(&mut self, key: &RdbKey<'_>) -> Result<(), Error> {
@@ -38,8 +45,9 @@ impl<'a> Batch<'a> {
             self.db = key.db;
         }
         let expiry = key.expiry.map_or(0, |expiry| expiry.0).to_string();
-        self.entries.push(Entry { key: key.key.to_vec(), expiry, payload: key.payload() });
-        self.bytes += key.key.len() + key.payload_len();
+        let payload = if self.is_probe { Vec::new() } else { key.payload() };
+        self.bytes += key.key.len() + payload.len();
+        self.entries.push(Entry { key: key.key.to_vec(), expiry, payload });
         if self.entries.len() >= KEYS_MAX || self.bytes >= BYTES_MAX { self.send() } else { Ok(()) }
     }
 
@@ -57,6 +65,7 @@ impl<'a> Batch<'a> {
             for (entry, result) in std::mem::take(&mut self.entries).into_iter().zip(results) {
                 match result {
                     Ok(_) => {}
+                    Err(error) if self.is_probe && !is_forbidden(&error) => {}
                     Err(error) if error.effect() != Effect::Rejected && attempt < ATTEMPTS => {
                         self.entries.push(entry)
                     }
@@ -67,4 +76,8 @@ impl<'a> Batch<'a> {
         self.bytes = 0;
         Ok(())
     }
+}
+
+fn is_forbidden(error: &nuthatch_client::Error) -> bool {
+    matches!(error.kind(), ErrorKind::Server(text) if text.starts_with("NOPERM") || text.starts_with("ERR unknown command"))
 }

@@ -20,9 +20,9 @@ pub(super) struct Arguments {
     #[arg(value_name = "HOST:PORT")]
     address: String,
     /// The user to log in as
-    #[arg(long, requires = "password")]
+    #[arg(long)]
     user: Option<String>,
-    /// The user's password
+    /// The user's password [default: $REDISCLI_AUTH]
     #[arg(long, short = 'a')]
     password: Option<String>,
     #[command(flatten)]
@@ -64,7 +64,7 @@ async fn call(arguments: &Arguments, command: &[&str]) -> Result<Frame, Box<dyn 
     if let Some(user) = &arguments.user {
         builder = builder.username(user);
     }
-    if let Some(password) = &arguments.password {
+    if let Some(password) = arguments.password.clone().or_else(|| std::env::var("REDISCLI_AUTH").ok()) {
         builder = builder.password(password);
     }
     Ok(builder.tls(arguments.tls.connector()?).connect().await?.command(command).await?)
