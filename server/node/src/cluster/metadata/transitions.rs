@@ -28,7 +28,7 @@ fn log_raft(before: &View, now: &View) {
     }
     let term = now.term;
     match now.leader {
-        Some(_) if (before.leader, before.term) == (now.leader, term) => {}
+        Some(_) if (before.leader, before.term, before.leads) == (now.leader, term, now.leads) => {}
         Some(_) if now.leads => info!(term, "This node was elected Raft leader"),
         Some(leader) => {
             let leader = now.topology.node_by_raft_id(leader).map(|node| node.id.to_string());

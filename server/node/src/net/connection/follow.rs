@@ -79,7 +79,11 @@ impl Connection<'_> {
             return Err(Closed);
         }
         node.feed.bring_online(&follower);
-        tracing::info!("Synchronization with replica {} succeeded", follower.client.addr);
+        if introduction.rdb_only {
+            tracing::info!(client = %follower.client.addr, "Sent a snapshot");
+        } else {
+            tracing::info!(replica = %follower.client.addr, "Synchronization with replica succeeded");
+        }
         Ok(if introduction.rdb_only { Turn::Close } else { Turn::Done { drained: true } })
     }
 
