@@ -103,6 +103,26 @@ fn client_memory_evicts_no_key() {
 }
 
 #[test]
+fn registrations_and_arguments_evict_no_key() {
+    let server = cache(&[]);
+    let names = Vec::from_iter((100_000..200_000).map(|name| name.to_string()));
+    let large = "x".repeat(30_000_000);
+    for command in ["WATCH", "SUBSCRIBE", "BLPOP"] {
+        let mut client = server.connect();
+        let bulks: String = names.iter().map(|name| format!("$6\r\n{name}\r\n")).collect();
+        client.send(format!("*100001\r\n${}\r\n{command}\r\n{bulks}", command.len()));
+        eventually(command, || number(&server, "mem_clients_normal") > 40_000_000);
+        assert_cache_is_whole(&server);
+        drop(client);
+        eventually("the client is gone", || number(&server, "connected_clients") == 1);
+    }
+    let reply = |words: &[&str]| server.try_command(words).unwrap();
+    assert_eq!(reply(&["EVAL", "return 'done'", "0", &large]).as_text(), Some("done"));
+    assert!(format!("{:?}", reply(&["CLIENT", "SETNAME", &large])).contains("64 KiB"));
+    assert_cache_is_whole(&server);
+}
+
+#[test]
 fn maxmemory_clients_spares_small_and_protected_clients() {
     let server = cache(&["--maxmemory-clients", "10%"]);
     let [mut small, mut protected, mut reader, mut transaction, pipeline] =

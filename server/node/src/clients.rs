@@ -23,8 +23,8 @@ use nuthatch_proto::ids::{ReplicationOffset, Timestamp};
 use nuthatch_proto::resp::Protocol;
 use parking_lot::Mutex;
 
-pub(crate) use self::budget::Limit;
 use self::budget::{Account, Buffer};
+pub(crate) use self::budget::{Limit, admit_registrations, registration_cost};
 use self::pubsub::Subscriptions;
 use self::pushes::{Class, OutputLimits, Pushes, Take};
 pub(crate) use self::registry::Clients;
@@ -200,6 +200,11 @@ impl Client {
     /// Notes what it waits for.
     pub(crate) fn set_blocked(&self, waiter: Option<Arc<Waiter>>) {
         *self.blocked.lock() = waiter;
+    }
+
+    /// Charges the registrations of a blocked command.
+    pub(crate) fn set_awaited_keys(&self, bytes: usize) {
+        self.charge(Buffer::AwaitedKeys, bytes);
     }
 
     /// Whether it waits for keys or for replicas.
@@ -409,6 +414,7 @@ impl Client {
     pub(crate) fn subscriptions<T>(&self, look: impl FnOnce(&mut Subscriptions) -> T) -> T {
         let mut own = self.subscriptions.lock();
         let result = look(own.get_or_insert_default());
+        self.charge(Buffer::Subscriptions, own.as_deref().map_or(0, Subscriptions::cost));
         if own.as_deref().is_none_or(Subscriptions::is_empty) {
             *own = None;
             self.signals.fetch_and(!SUBSCRIBED, Ordering::Relaxed);

@@ -61,6 +61,7 @@ use crate::cluster::metadata::shared::View;
 use crate::cluster::shard::reign::Reign;
 use crate::state::session::{Replies, Session};
 use crate::sys::clock;
+use crate::sys::memory::Exempt;
 use crate::telemetry::counters;
 
 /// What a primary that is cut off answers to writes.
@@ -323,7 +324,14 @@ impl<'a> Batch<'a> {
     fn defer(&self, command: Deferral, args: Args<'_>) -> Deferred {
         let stake = self.engine.ledger.basis();
         let original = (command == Deferral::Renamed).then(|| self.unalias(args)).flatten();
-        Deferred { command, args: original.unwrap_or_else(|| args.into()), began: self.started, stake }
+        let _exempt = Exempt::new(args.bytes() + 8 * args.len());
+        Deferred {
+            command,
+            args: original.unwrap_or_else(|| args.into()),
+            began: self.started,
+            stake,
+            _exempt,
+        }
     }
 
     /// The request under its command's original name, if it uses one from `rename-command`.

@@ -21,9 +21,15 @@ use crate::sys::headroom;
 use crate::telemetry::counters;
 use crate::transport::stream::Address;
 
+/// Of a client name, library name or library version.
+const LABEL_MAX: usize = 64 * 1024;
+const LABEL_TOO_LONG: &str = "ERR Client names and library information are limited to 64 KiB";
+
 /// The name, if it is one: printable and without spaces, because CLIENT LIST separates by them.
 pub(super) fn valid_name(name: &[u8]) -> Result<String, &'static str> {
-    if name.iter().all(u8::is_ascii_graphic) {
+    if name.len() > LABEL_MAX {
+        Err(LABEL_TOO_LONG)
+    } else if name.iter().all(u8::is_ascii_graphic) {
         Ok(text(name))
     } else {
         Err("ERR Client names cannot contain spaces, newlines or special characters.")
@@ -46,6 +52,9 @@ pub(super) fn set_name(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
 }
 
 pub(super) fn set_info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
+    if call.args.at(3).len() > LABEL_MAX {
+        return reply.error(LABEL_TOO_LONG);
+    }
     let (option, value) = (text(call.args.at(2)), call.args.at(3));
     let option_is = |name: &str| option.eq_ignore_ascii_case(name);
     if !option_is("LIB-NAME") && !option_is("LIB-VER") {

@@ -15,6 +15,7 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::Call;
+use crate::clients::admit_registrations;
 use crate::clients::pubsub::{Kind, confirm};
 use crate::cluster::control::MetadataHandle;
 use crate::state::redirect::Redirector;
@@ -92,6 +93,9 @@ pub(super) fn subscribe(kind: Kind, call: Call<'_>, reply: &mut ReplyWriter<'_>)
         && let Err(redirect) = served(call.node.cluster.as_ref(), &call.node.config, call.session, names)
     {
         return reply.error(&redirect.to_string());
+    }
+    if let Err(error) = admit_registrations(names) {
+        return reply.error(error);
     }
     let begin = reply.mark();
     for name in names.iter() {

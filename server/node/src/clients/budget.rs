@@ -8,13 +8,29 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+use nuthatch_proto::resp::Args;
 use parking_lot::Mutex;
 
 use super::Client;
-use crate::sys::memory::Exempt;
+use crate::sys::memory::{self, Exempt};
 
 /// Usage is published in steps of this size, so that small requests write to no shared counter.
 const STEP: usize = 1024;
+
+/// An upper estimate of the table entries for `count` watched keys, awaited keys or channels, whose names have `bytes`.
+pub(crate) fn registration_cost(count: usize, bytes: usize) -> usize {
+    512 * count + 4 * bytes
+}
+
+/// Checks that the process has the memory to register each of `names`. The error is the reply.
+pub(crate) fn admit_registrations(names: Args<'_>) -> Result<usize, &'static str> {
+    let cost = registration_cost(names.len(), names.bytes());
+    if memory::admit_working(cost) {
+        Ok(cost)
+    } else {
+        Err("OOM too many keys or channels for the memory available to the server")
+    }
+}
 
 /// Why a client is disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,20 +133,22 @@ pub(super) enum Buffer {
     Transaction,
     Output,
     Pushes,
+    AwaitedKeys,
+    Subscriptions,
 }
 
 /// One client's share of the [`Budget`], returned when dropped.
 #[derive(Debug)]
 pub(super) struct Account {
     budget: Arc<Budget>,
-    sizes: [usize; 6],
+    sizes: [usize; 8],
     charged: usize,
     exempt: Exempt,
 }
 
 impl Account {
     pub(super) fn new(budget: Arc<Budget>) -> Self {
-        Self { budget, sizes: [0; 6], charged: 0, exempt: Exempt::default() }
+        Self { budget, sizes: [0; 8], charged: 0, exempt: Exempt::default() }
     }
 
     pub(super) fn get(&self, buffer: Buffer) -> usize {

@@ -7,7 +7,6 @@
 //! Source: `replicationFeedMonitors` and `sdscatrepr` of Redis, for the form of a line.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,10 +14,13 @@ use std::time::Duration;
 
 use nuthatch_proto::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::Args;
+use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
 
 use super::Client;
+use crate::sys::memory;
 use crate::telemetry::redact::is_secret;
+use crate::telemetry::slowlog::abridged;
 use crate::transport::stream::Address;
 
 /// What stands for a password.
@@ -87,7 +89,13 @@ impl Monitors {
     /// Shows a command that is about to run others, which are to be shown after it.
     #[cold]
     pub(crate) fn show_early(&self, args: Args<'_>, occasion: Occasion) {
-        let line = line(args, occasion);
+        // Escaping makes up to four bytes of one, and the line grows by doubling.
+        let line = if memory::admit_working(8 * (args.bytes() + args.len())) {
+            line(args, occasion)
+        } else {
+            let short = OwnedArgs::from_iter(abridged(args, |index| is_secret(args, index)));
+            line(short.as_args(), occasion)
+        };
         self.clients.lock().values().for_each(|client| client.push(&line));
     }
 }
@@ -121,9 +129,7 @@ fn escape(line: &mut Vec<u8>, bytes: &[u8]) {
             8 => line.extend_from_slice(b"\\b"),
             b' '..=b'~' => line.push(byte),
             _ => {
-                let mut digits = String::new();
-                let _ = write!(digits, "\\x{byte:02x}");
-                line.extend_from_slice(digits.as_bytes());
+                let _ = write!(line, "\\x{byte:02x}");
             }
         }
     }

@@ -12,6 +12,7 @@ use nuthatch_proto::slot::Slot;
 
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow};
+use crate::clients::admit_registrations;
 use crate::state::blocked::{Blocked, Letterbox};
 use crate::sys::clock;
 
@@ -26,6 +27,9 @@ impl Batch<'_> {
         args: Args<'_>,
         reply: &mut ReplyWriter<'_>,
     ) -> Flow {
+        let Ok(cost) = admit_registrations(args).map_err(|error| reply.error(error)) else {
+            return Flow::Done;
+        };
         let began = clock::monotonic();
         for _ in 0..REROUTES_MAX {
             if let Err(redirect) = self.check_route(spec, args, slot) {
@@ -41,6 +45,7 @@ impl Batch<'_> {
             match engine.execute_or_wait(&mut cx, self.session.db, call, mailbox, reply) {
                 Ok(None) => return Flow::Done,
                 Ok(Some(wait)) => {
+                    self.session.client.set_awaited_keys(cost);
                     if let Some(login) = self.session.login() {
                         letterbox.set_request(login, spec, args);
                     }

@@ -15,6 +15,7 @@ use super::script_thread;
 use super::thread::Thread;
 use crate::admin::{self, Deferral, Flow, audit, refuse};
 use crate::state::session::Session;
+use crate::sys::memory::Exempt;
 
 /// A command that has to wait for something.
 #[derive(Debug)]
@@ -27,6 +28,8 @@ pub(crate) struct Deferred {
     pub(crate) began: Duration,
     /// What its reply rests on, if it does on anything: it may be over when the command runs.
     pub(crate) stake: Option<Stake>,
+    /// Keeps the copy of the arguments from evicting keys.
+    pub(super) _exempt: Exempt,
 }
 
 impl Deferred {

@@ -25,6 +25,7 @@ use crate::admin::{Deferral, Flow};
 use crate::state::Node;
 use crate::state::session::{Borrowed, Session};
 use crate::sys::clock;
+use crate::sys::memory::Exempt;
 
 /// How long the end of a script is waited for when the node ends, and how often is looked.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -36,6 +37,8 @@ pub(crate) struct Job {
     /// What it may know of the connection's state.
     session: Borrowed,
     done: oneshot::Sender<Done>,
+    /// Keeps the copies of the arguments and of the script text from evicting keys.
+    _exempt: Exempt,
 }
 
 /// What became of a script.
@@ -57,7 +60,7 @@ pub(crate) fn start(node: Arc<Node>) -> io::Result<(Sender<Job>, JoinHandle<()>)
 }
 
 fn serve(jobs: &Receiver<Job>, thread: &Thread) {
-    while let Ok(Job { args, session, done }) = jobs.recv() {
+    while let Ok(Job { _exempt, args, session, done }) = jobs.recv() {
         // A client that is gone wants nothing any more.
         if done.is_closed() {
             continue;
@@ -106,7 +109,12 @@ pub(crate) async fn wait(
 ) -> Flow {
     let Some(queue) = &thread.scripts else { return Flow::Done };
     let (done, outcome) = oneshot::channel();
-    let job = Job { args: args.into(), session: session.lend(), done };
+    let job = Job {
+        _exempt: Exempt::new(2 * args.bytes() + 8 * args.len()),
+        args: args.into(),
+        session: session.lend(),
+        done,
+    };
     session.asking = false;
     if queue.send(job).is_err() {
         return Flow::Close;

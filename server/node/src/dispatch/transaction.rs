@@ -28,8 +28,8 @@ use super::nested::Nested;
 use super::reply::forbid_retry;
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow, pubsub};
-use crate::clients::Limit;
 use crate::clients::monitors::Sender;
+use crate::clients::{Limit, admit_registrations};
 use crate::cluster::control::MetadataHandle;
 use crate::state::queue::{NO_SLOT, Queue, Queued};
 use crate::state::session::Replies;
@@ -209,9 +209,13 @@ impl Batch<'_> {
                 reply.error(&redirect.to_string());
                 return Flow::Done;
             }
+            if let Err(error) = admit_registrations(args) {
+                reply.error(error);
+                return Flow::Done;
+            }
             match self.watch_keys(args) {
                 Ok(()) => {
-                    let bytes = self.session.watching.as_ref().map_or(0, |watching| watching.bytes());
+                    let bytes = self.session.watched_bytes();
                     reply.ok();
                     return if self.may_buffer(bytes) { Flow::Done } else { Flow::Close };
                 }

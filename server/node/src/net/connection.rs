@@ -38,6 +38,7 @@ use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Scratch, Thread};
 use crate::dispatch::{Batch, Turn, account};
 use crate::state::session::Session;
 use crate::sys::clock;
+use crate::sys::memory::Exempt;
 use crate::transport::stream::{Accepted, Stream};
 
 struct Connection<'a> {
@@ -59,6 +60,8 @@ pub(crate) async fn run(stream: Accepted, thread: &Thread) {
         Err(error) => connection.socket.send(&mut format!("-{error}\r\n").into_bytes()),
     };
     client.close();
+    // Its charges fall before the memory behind them is freed.
+    let _exempt = Exempt::new(client.memory());
     connection.session.end(&thread.node.engine);
     thread.node.pubsub.forget(&client);
     thread.node.monitors.remove(&client);

@@ -15,7 +15,7 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use super::blocked::Blocked;
 use super::queue::Queue;
 use crate::clients::users::{Credential, Login, LoginError, Users};
-use crate::clients::{Client, NO_COMMAND, TransactionState};
+use crate::clients::{Client, NO_COMMAND, TransactionState, registration_cost};
 
 /// Whether commands are replied to (`CLIENT REPLY`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -275,11 +275,16 @@ impl Session {
         self.queue.as_ref().map_or(0, |queue| queue.bytes())
     }
 
+    /// How many bytes the watched keys take.
+    pub(crate) fn watched_bytes(&self) -> usize {
+        self.watching.as_ref().map_or(0, |watching| registration_cost(watching.len(), watching.bytes()))
+    }
+
     /// Lets others see how far the transaction is.
     pub(crate) fn show_transaction(&self) {
         self.client.set_transaction(TransactionState {
             queued: self.queue.as_ref().map(|queue| queue.len()),
-            bytes: self.queued_bytes() + self.watching.as_ref().map_or(0, |watching| watching.bytes()),
+            bytes: self.queued_bytes() + self.watched_bytes(),
             watched: self.watching.as_ref().map_or(0, |watching| watching.len()),
             touched: self.watching.as_ref().map(|watching| watching.flag()),
         });

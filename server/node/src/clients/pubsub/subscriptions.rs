@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use nuthatch_proto::resp::ReplyWriter;
 
+use crate::clients::registration_cost;
+
 /// What can be subscribed to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -45,17 +47,26 @@ impl Kind {
 
 /// One client's subscriptions, by kind.
 #[derive(Debug, Default)]
-pub(crate) struct Subscriptions([BTreeSet<Arc<[u8]>>; 3]);
+pub(crate) struct Subscriptions {
+    names: [BTreeSet<Arc<[u8]>>; 3],
+    /// The length of all names of each kind.
+    bytes: [usize; 3],
+}
 
 impl Subscriptions {
     /// Whether there is none at all.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.iter().all(BTreeSet::is_empty)
+        self.names.iter().all(BTreeSet::is_empty)
+    }
+
+    /// The memory that they take.
+    pub(crate) fn cost(&self) -> usize {
+        registration_cost(self.lens().iter().sum(), self.bytes.iter().sum())
     }
 
     /// How many of each kind there are.
     pub(crate) fn lens(&self) -> [usize; 3] {
-        self.0.each_ref().map(BTreeSet::len)
+        self.names.each_ref().map(BTreeSet::len)
     }
 
     /// What a confirmation says of the kind: how many subscriptions there are that are counted together.
@@ -68,24 +79,32 @@ impl Subscriptions {
     }
 
     pub(super) fn contains(&self, kind: Kind, name: &[u8]) -> bool {
-        self.0[kind as usize].contains(name)
+        self.names[kind as usize].contains(name)
     }
 
     pub(super) fn insert(&mut self, kind: Kind, name: Arc<[u8]>) {
-        self.0[kind as usize].insert(name);
+        let len = name.len();
+        if self.names[kind as usize].insert(name) {
+            self.bytes[kind as usize] += len;
+        }
     }
 
     pub(super) fn remove(&mut self, kind: Kind, name: &[u8]) -> bool {
-        self.0[kind as usize].remove(name)
+        let removed = self.names[kind as usize].remove(name);
+        if removed {
+            self.bytes[kind as usize] -= name.len();
+        }
+        removed
     }
 
     pub(super) fn take(&mut self, kind: Kind) -> BTreeSet<Arc<[u8]>> {
-        mem::take(&mut self.0[kind as usize])
+        self.bytes[kind as usize] = 0;
+        mem::take(&mut self.names[kind as usize])
     }
 
     /// The names of one kind, in their order.
     pub(crate) fn names(&self, kind: Kind) -> Vec<Arc<[u8]>> {
-        self.0[kind as usize].iter().cloned().collect()
+        self.names[kind as usize].iter().cloned().collect()
     }
 }
 

@@ -40,6 +40,7 @@ impl Connection<'_> {
         let waiter = Arc::clone(blocked.wait.waiter());
         self.session.client.set_blocked(None);
         self.thread.node.engine.leave(blocked.wait);
+        self.session.client.set_awaited_keys(0);
         let mut replies = Vec::new();
         let mut reply = ReplyWriter::new(&mut replies, self.session.protocol());
         let (outcome, stake) = outcome?;
