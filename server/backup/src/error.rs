@@ -65,6 +65,8 @@ pub enum Error {
     TargetHasKeys(u64),
     #[error("{0} is a replica: restore into its primary")]
     TargetIsReplica(String),
+    #[error("{0} is an append log, whose RDB file lacks later writes: start a node on it, and back that up")]
+    AppendLog(String),
     #[error("the source has keys in database {db}, which the target cannot select: {source}")]
     Database { db: usize, source: nuthatch_client::Error },
     #[error(

@@ -40,6 +40,14 @@ fn a_user_who_may_not_restore_does_not_flush() {
 }
 
 #[test]
+fn an_append_log_is_no_source() {
+    let server = Server::standalone(SERVER, &["--appendonly", "yes"]);
+    server.ok("SET live 1");
+    fails(tool("restore --flush", &server, server.dir().join("appendonlydir")), "is an append log");
+    assert_eq!(server.command("GET live"), "1");
+}
+
+#[test]
 fn a_backup_of_version_1_restores() {
     let server = Server::standalone(SERVER, &[]);
     succeeds(tool("restore --dry-run", &server, V1));

@@ -33,6 +33,9 @@ pub(super) fn find(source: Location) -> Result<Vec<SourceFile>, Error> {
     if files.iter().any(|(file, _)| file.name().starts_with(manifest::FILE_PREFIX)) {
         return Err(Error::NoManifest(source.to_string()));
     }
+    if files.iter().any(|(file, _)| file.name().ends_with(".manifest")) {
+        return Err(Error::AppendLog(source.to_string()));
+    }
     files.retain(|(file, _)| file.name().ends_with(".rdb"));
     files.sort_by(|(a, _), (b, _)| a.name().cmp(b.name()));
     if files.is_empty() {
