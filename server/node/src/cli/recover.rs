@@ -46,7 +46,18 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
         return Err("not confirmed, so nothing was changed. In a script, pass --yes".into());
     }
     runtime.block_on(call(arguments, &["CLUSTER", "RECOVER", "APPLY", id]))?;
-    writeln!(out, "The cluster is recovered. Add new nodes to restore its redundancy.")?;
+    writeln!(out, "The metadata group is recovered. Add new nodes to restore its redundancy.")?;
+    let info = runtime.block_on(call(arguments, &["CLUSTER", "INFO"]))?;
+    let shows = |line| info.as_text().unwrap_or_default().lines().any(|shown| shown == line);
+    if !shows("cluster_slots_assigned:16384") {
+        writeln!(out, "Some slots have no owner yet. Assign them with `redis-cli --cluster fix`.")?;
+    }
+    if !shows("cluster_shards_offline:0") {
+        writeln!(
+            out,
+            "Some shards are offline. If they stay so, use CLUSTER ACCEPT-COPY or CLUSTER FORCE-EMPTY."
+        )?;
+    }
     Ok(())
 }
 

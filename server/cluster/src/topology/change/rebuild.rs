@@ -196,8 +196,8 @@ mod tests {
     use nuthatch_proto::ids::ReplicationOffset;
     use proptest::prelude::*;
 
-    use super::super::super::TopologyChange;
     use super::super::super::arbitrary::{after, any_topology, copied, grow, joiner, node_id, shard_id};
+    use super::super::super::{ClusterVersion, CopyReport, TopologyChange};
     use super::*;
 
     const NEW: GroupId = GroupId([7; 16]);
@@ -237,6 +237,22 @@ mod tests {
         let all_in_sync = after(&copied(), &grow(&copied(), 3)).unwrap();
         let furthest = rebuild(&all_in_sync, &[(2, false, 9), (3, false, 5)]);
         assert_eq!(furthest.shards[&shard_id(1)], ShardOutcome::Promoted(node_id(2)));
+    }
+
+    #[test]
+    fn an_outdated_disk_copy_does_not_bring_the_shard_back() {
+        let old = copied().at_version(ClusterVersion::V2);
+        let shard = old.shard(shard_id(1)).unwrap();
+        let copy = CopyReport {
+            shard: shard.id,
+            history: shard.history,
+            epoch: shard.epoch,
+            offset: ReplicationOffset(5),
+            incarnation: Incarnation(1),
+            complete: true,
+        };
+        assert!(rebuild(&old, &[(2, true, 5)]).topology.note_copy(node_id(2), copy));
+        assert!(!rebuild(&old, &[(3, true, 5)]).topology.note_copy(node_id(3), copy));
     }
 
     #[test]

@@ -27,6 +27,10 @@ impl Topology {
             return false;
         };
         let Some(&member) = shard.isr.iter().find(|member| member.node == node) else { return false };
+        // A forced recovery names the holder of an outdated copy under an incarnation that never ran.
+        if shard.is_offline() && member.incarnation.0 == 0 {
+            return false;
+        }
         shard.restarted.retain(|known| known.member != member);
         shard.restarted.push(Restarted { member, copy });
         shard.isr_version += 1;
