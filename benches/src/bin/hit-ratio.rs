@@ -5,7 +5,7 @@
 //! Beside them stand an exact LRU and S3-FIFO with real queues.
 //!
 //! ```sh
-//! xz -dc ../shared/traces/web07.trace.xz | target/release/hit-ratio --format int32
+//! xz -dc web07.trace.xz | target/release/hit-ratio --format int32
 //! ```
 #![expect(clippy::print_stdout, reason = "a report is what this program is for")]
 

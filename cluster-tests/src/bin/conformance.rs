@@ -28,36 +28,30 @@ const TARGETS: [(&str, f64); 2] = [("tcl", 98.0), ("redis-", 95.0)];
 const PREAMBLE: &str = "\
 # Compatibility
 
-Other people's test suites, run against Nuthatch and against redis-server 7.0.15 (Debian) on the same machine, one after the
-other. The measure is the share of the cases that redis-server passes. Made by
+Upstream test suites, run against Nuthatch and against redis-server 7.0.15 (Debian) on the same machine. This command
+generates the page:
 
 ```text
 cargo build --release && cargo run --release -p nuthatch-cluster-tests --bin conformance -- all
 ```
 
-For the Tcl suites, which are those of 7.0.15, Nuthatch runs with `compatibility-version 7.0`: they expect OBJECT ENCODING's names of
-7.0, where every list is a `quicklist` and a set of a few strings a `hashtable`.
+The Tcl suites come from Redis 7.0.15 and expect its encoding names and ACL messages, so Nuthatch runs them with
+`compatibility-version 7.0`.
 
-They also expect the wording of ACL in 7.0. [Users and permissions](ACL.md#differences-from-redis-72) lists where ACL differs.
+Nuthatch answers as Redis 7.2 does, except for [some ACL details](ACL.md#differences-from-redis-72) and the following:
 
-Nuthatch answers as Redis 7.2 does. Where it goes with a newer one, no program for 7.2 depends on the difference:
-
-- `SORT` and `SORT_RO` in a cluster: 7.2 refuses every pattern of `BY` and `GET`. Here, as in 7.4, a pattern is allowed if all keys
-  that it can mean are in the slot of the sorted key, as `{user}:weight_*` for `{user}:ids`.
-- Fields of hashes have deadlines of their own (`HEXPIRE` and its kin), and `HSCAN` has `NOVALUES`, as in 7.4.
-- A set that one `SPOP` has nearly emptied stays a `hashtable`; Redis puts what is left into a new set, which may be a `listpack`.
-- `BITOP` has the operations `DIFF`, `DIFF1`, `ANDOR` and `ONE`, as in 8.2.
+- In a cluster, `SORT` accepts `BY` and `GET` patterns whose hash tag is in the sorted key's slot, as in 7.4.
+- Hash field expiry (`HEXPIRE`) and `HSCAN NOVALUES` work as in 7.4.
+- `BITOP` has `DIFF`, `DIFF1`, `ANDOR` and `ONE`, as in 8.2.
 - `HSETEX`, `HGETEX`, `HGETDEL`, `MSETEX` and `SET ... IFEQ` take the options of both Redis 8.8 and Valkey 9.1, with the errors of Redis.
-- `LREM` refuses a count of -9223372036854775808, as 7.4 does.
+- `LREM` refuses a count of -9223372036854775808, as in 7.4.
+- `BITFIELD` refuses an offset that overflows 64 bits, where Redis wraps around.
+- A set stays a `hashtable` after a large `SPOP`, where Redis may convert it to a `listpack`.
+- `XGROUP DESTROY` counts as a change for `WATCH`. A client blocked on several streams gets the first that has entries.
+- `XINFO` computes group lag as Valkey 9.1 does, and its `radix-tree-*` fields count Nuthatch's own nodes.
+- Files and `MIGRATE` write streams in the format of 7.0, which sets a consumer's active time to its seen time.
+- `HELP`, `LATENCY DOCTOR`, `MEMORY DOCTOR` and `LOLWUT` have their own texts.
 
-`BITFIELD` refuses an offset that is no number of 64 bits, such as `#2305843009213693952` of a `u8`; with Redis that is the string's
-first byte.
-
-Of streams: `XGROUP DESTROY` counts as a change for `WATCH`; a client that waits for several is given the first that has something; the
-`radix-tree-*` figures of `XINFO` count this server's own nodes. Files and `MIGRATE` write them as 7.0 does, so after either a consumer was last
-active when it was last seen.
-
-The texts of `HELP`, `LATENCY DOCTOR`, `MEMORY DOCTOR` and `LOLWUT` are its own.
 ";
 
 fn main() -> ExitCode {
