@@ -165,11 +165,13 @@ impl State {
 
     pub(super) fn durability(&self, ticket: Ticket, is_write: bool) -> Durability {
         let is_live = self.phase == Phase::Live;
-        let (reached, next) = match self.is_strict() {
+        // Without a base, a restart would not read what is written now, so every policy waits as `always` does.
+        let needs_sync = self.is_strict() || (self.established && !is_live);
+        let (reached, next) = match needs_sync {
             true => (self.synced.ticket, Durability::NeedsSync),
             false => (self.written, Durability::NeedsWrite),
         };
-        let waits = if is_write { is_live || self.is_strict() } else { is_live && self.is_strict() };
+        let waits = if is_write { is_live || needs_sync } else { is_live && self.is_strict() };
         match self.is_failing() {
             _ if reached >= ticket => Durability::Reached,
             true if is_write => Durability::Failed,

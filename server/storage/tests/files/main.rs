@@ -120,6 +120,17 @@ fn replies_wait_as_the_policy_says_and_the_files_tell_whether_they_did() {
 }
 
 #[test]
+fn a_write_waits_while_the_log_has_lost_its_base() {
+    let store = Store::logging();
+    store.log.detach();
+    store.run("INCR a");
+    store.log.sync().unwrap();
+    let ticket = store.log.ticket();
+    assert_eq!(store.log.durability(ticket, true), Durability::NeedsSync);
+    assert_eq!(store.log.durability(ticket, false), Durability::Reached);
+}
+
+#[test]
 fn an_orderly_stop_does_not_make_an_incomplete_copy_complete() {
     let store = Store::logging();
     store.log.set_label(b"first".to_vec());
