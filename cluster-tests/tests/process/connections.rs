@@ -148,9 +148,10 @@ fn a_unix_socket_serves_without_a_port_and_after_a_crash() {
         server.spawn().unwrap();
         eventually("the socket accepts", || UnixStream::connect(&path).is_ok());
         let mut client = Connection::new(UnixStream::connect(&path).unwrap());
-        let info = client.query("CLIENT INFO");
+        client.send("CLIENT INFO\r\nINFO server\r\n");
+        let info = client.bulk();
         assert!(info.contains("cache.sock:0 ") && info.contains("flags=U "), "{info}");
-        assert!(client.query("INFO server").contains("tcp_port:0"));
+        assert!(client.bulk().contains("tcp_port:0"));
     }
     server.signal("TERM");
     server.wait();

@@ -60,6 +60,10 @@ fn lua_garbage_evicts_nothing() {
         "CONFIG SET maxmemory {}",
         server.info("used_memory").parse::<u64>().unwrap() + 3_000_000
     ));
-    client.talk(&[(&eval("return #(s .. 'x')"), ":4000001"), ("SET after 1", "+OK"), ("DBSIZE", ":2")]);
+    client.talk(&[
+        (&eval("local t = s .. 'x' collectgarbage() return #t"), ":4000001"),
+        ("SET after 1", "+OK"),
+        ("DBSIZE", ":2"),
+    ]);
     assert!(server.info("used_memory_lua").parse::<u64>().unwrap() > 3_000_000);
 }

@@ -21,6 +21,12 @@ static BEFORE_MAIN: extern "C" fn() = go_without_huge_pages;
 static HUGE_PAGES_WERE_ON: AtomicBool = AtomicBool::new(false);
 
 extern "C" fn go_without_huge_pages() {
+    // Hardly anything uses glibc's allocator, yet it would reserve 64 MiB of address space for each thread.
+    #[cfg(target_env = "gnu")]
+    // SAFETY: glibc is initialised before this section runs, and the call only stores a number.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 1);
+    }
     let were_on = transparent_huge_pages_are_disabled().is_ok_and(|disabled| !disabled);
     if were_on && disable_transparent_huge_pages(true).is_ok() {
         HUGE_PAGES_WERE_ON.store(true, Relaxed);

@@ -34,9 +34,11 @@ pub(crate) fn can_allocate(bytes: usize) -> bool {
     bytes < LARGE || (fits(bytes) && (address_space().is_none() || allocator::can_provide(bytes)))
 }
 
-/// Whether even small allocations should stop.
-pub(crate) fn is_exhausted() -> bool {
-    !fits(LARGE)
+/// Whether a script or transaction must stop storing data, with a command of `bytes` to run next.
+pub(crate) fn is_exhausted(bytes: usize) -> bool {
+    // Fragmentation can use up the address space before the ceiling is reached. Asking the allocator costs a system call.
+    let is_tight = || (available() as u64) < CEILING.load(Relaxed) / 2 && address_space().is_some();
+    !fits(LARGE + bytes) || (is_tight() && !allocator::can_provide(64 * LARGE + 2 * bytes))
 }
 
 fn fits(bytes: usize) -> bool {
