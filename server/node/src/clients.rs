@@ -30,6 +30,7 @@ use self::pushes::{Class, OutputLimits, Pushes, Take};
 pub(crate) use self::registry::Clients;
 use crate::sys::clock;
 use crate::sys::headroom;
+use crate::sys::memory::Exempt;
 use crate::transport::stream::Address;
 
 /// What a client calls itself.
@@ -146,6 +147,11 @@ pub(crate) struct Held {
     pub(crate) arguments: usize,
     /// Of replies and pushes that it has not taken.
     pub(crate) output: usize,
+}
+
+/// Keeps a large message from evicting keys while it moves between buffers.
+fn exempt_copies(bytes: usize) -> Option<Exempt> {
+    (bytes > headroom::LARGE).then(|| Exempt::new(2 * bytes))
 }
 
 impl Client {
@@ -456,21 +462,22 @@ impl Client {
     }
 
     /// Disconnects the client if the process has no memory for its copy of a message.
-    fn make_room(&self, bytes: usize) {
+    fn make_room(&self, bytes: usize) -> Option<Exempt> {
         if !headroom::can_allocate(bytes) {
             self.disconnect(Limit::ProcessMemory);
         }
+        exempt_copies(bytes)
     }
 
     /// Appends bytes that are RESP to what its task writes between two replies, and wakes the task. From any thread.
     pub(crate) fn push(&self, bytes: &[u8]) {
-        self.make_room(bytes.len());
+        let _copying = self.make_room(bytes.len());
         self.push_with(|out, _| out.extend_from_slice(bytes));
     }
 
     /// The same with an array, which is a push to a client that speaks RESP3.
     pub(crate) fn push_array(&self, array: &[u8]) {
-        self.make_room(array.len());
+        let _copying = self.make_room(array.len());
         self.push_with(|out, protocol| {
             let begin = out.len();
             out.extend_from_slice(array);
@@ -523,12 +530,17 @@ impl Client {
     }
 
     fn take(&self, replies: &mut Vec<u8>, take: Take) {
+        let _moving = exempt_copies(self.account.lock().get(Buffer::Pushes));
         self.pushes.take(replies, take, |left| {
             self.charge(Buffer::Pushes, left);
             if left == 0 {
                 self.signals.fetch_and(!PUSHED, Ordering::Relaxed);
             }
         });
+        if replies.len() > headroom::LARGE {
+            replies.shrink_to_fit();
+            self.set_pending_output(replies.len());
+        }
     }
 
     /// The protocol it speaks.

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::Feed;
 use crate::effects::log::lane::{Lane, Records};
-use crate::sys::headroom;
+use crate::sys::memory;
 use crate::telemetry::counters::ThreadCounters;
 
 /// What changes more than so many bytes of records is not kept together.
@@ -89,7 +89,7 @@ impl Tap {
     fn spill(&self, gathered: &mut Records) {
         let disk = self.feed.disk();
         if disk.is_logging() {
-            if gathered.len() <= STORED_GATHERED_MAX && headroom::can_allocate(gathered.len() * UNIT_COPIES) {
+            if gathered.len() <= STORED_GATHERED_MAX && memory::admit_working(gathered.len() * UNIT_COPIES) {
                 return;
             }
             disk.log.detach();
@@ -116,7 +116,7 @@ impl Tap {
         }
         let mut unit = self.unit.lock();
         unit.tell(db, *effect);
-        if !headroom::can_allocate(unit.bytes() * UNIT_COPIES) {
+        if !memory::admit_working(unit.bytes() * UNIT_COPIES) {
             tracing::warn!(
                 bytes = unit.bytes(),
                 "Disconnecting Redis replicas: the changes of one request do not fit in memory"
