@@ -280,7 +280,6 @@ impl Feed {
     pub(crate) fn append(&self, unit: &mut Unit) {
         let mut stream = self.stream.lock();
         let Stream { selected, offset, followers, room } = &mut *stream;
-        room.clear();
         unit.write(room, selected);
         *offset += room.len() as u64;
         for Place { follower, kept } in followers.iter_mut() {
@@ -293,6 +292,7 @@ impl Feed {
                 }
             }
         }
+        room.clear();
         room.shrink_to(ROOM_KEPT);
         memory::note_followers(Self::held_for(followers));
     }
