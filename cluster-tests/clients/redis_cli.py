@@ -125,7 +125,7 @@ def script_file(port, body, *words):
         return cli(port, "--eval", file.name, *words)
 
 
-HINTS = ["set k", " v", "\x15hse\t", "\x15zrange k ", "\x15client ", "\x15\r"]
+HINTS = ["getex k", " ", "\x15hse\t", "\x15zrange k ", "\x15client ", "\x15\r"]
 PROMPT = ["set greeting hello", "get greeting", "lrange list:1 0 -1", "hgetall hash:1", "zrange zset:1 0 -1 withscores", "nosuch",
           "get", "select 3", "select 0", "multi", "incr n", "exec", "help set", "help @pubsub", "2 ping",
           "eval 'return {1,\"a\",{2}}' 0", "hgetall hash:1", "zscore zset:1 a", "client getname", "monitor"]
