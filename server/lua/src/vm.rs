@@ -147,6 +147,7 @@ impl Wire<'_> {
             Ok(()) => values::from_reply(lua, &self.reply)?,
             Err(Rejected(text)) => Value::Table(failure::table(lua, &text, true)?),
         };
+        self.reply.clear();
         self.reply.shrink_to(64 * 1024);
         Ok(value)
     }
