@@ -18,16 +18,18 @@ const CLUSTER: &str = "--tls-cluster yes";
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 fn certificates() -> Issued {
-    Authority::generate().unwrap().issue("node").unwrap()
+    Authority::generate().expect("the TLS setup works").issue("node").expect("the TLS setup works")
 }
 
 fn expired(authority: &Authority) -> Issued {
-    authority.issue_until("expired", SystemTime::now() - Duration::from_secs(60)).unwrap()
+    authority
+        .issue_until("expired", SystemTime::now() - Duration::from_secs(60))
+        .expect("the TLS setup works")
 }
 
 /// Gives the server a TLS port beside its plaintext one, and returns that port.
 fn configure(server: &mut Server, issued: &Issued, options: &str) -> u16 {
-    issued.write(server.dir()).unwrap();
+    issued.write(server.dir()).expect("the TLS setup works");
     let (port, files) = (free_port(), server_options(server.dir()));
     let line = format!("--tls-port {port} --cluster-port {} {options}", server.port + 10_000);
     server.set_options(&files.iter().map(String::as_str).chain(line.split_whitespace()).collect::<Vec<_>>());
@@ -42,27 +44,30 @@ fn start(kind: Kind, issued: &Issued, options: &str) -> Server {
 }
 
 fn tls_port(server: &Server) -> u16 {
-    server.info("tls_port").parse().unwrap()
+    server.info("tls_port").parse().expect("the TLS setup works")
 }
 
 fn identity(issued: &Issued) -> Identity {
-    Identity::new(&Pem::new("certificate", &*issued.certificate), &Pem::new("key", &*issued.key)).unwrap()
+    Identity::new(&Pem::new("certificate", &*issued.certificate), &Pem::new("key", &*issued.key))
+        .expect("the TLS setup works")
 }
 
 fn connector(trusted: &Issued, presented: Option<&Issued>) -> Connector {
-    let roots = Roots::new(&[Pem::new("ca", &*trusted.ca)]).unwrap();
-    Connector::new(&roots, presented.map(identity).as_ref()).unwrap()
+    let roots = Roots::new(&[Pem::new("ca", &*trusted.ca)]).expect("the TLS setup works");
+    Connector::new(&roots, presented.map(identity).as_ref()).expect("the TLS setup works")
 }
 
 fn socket(port: u16) -> TcpStream {
-    let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    socket.set_nodelay(true).unwrap();
+    let socket = TcpStream::connect(("127.0.0.1", port)).expect("the TLS setup works");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("the TLS setup works");
+    socket.set_nodelay(true).expect("the TLS setup works");
     socket
 }
 
 fn connect(port: u16, issued: &Issued) -> Connection<impl Read + Write + use<>> {
-    Connection::new(connector(issued, Some(issued)).wrap("localhost", socket(port)).unwrap())
+    Connection::new(
+        connector(issued, Some(issued)).wrap("localhost", socket(port)).expect("the TLS setup works"),
+    )
 }
 
 fn answers(mut stream: impl Read + Write, request: &[u8]) -> bool {
