@@ -255,7 +255,7 @@ impl Driver {
             self.log.write(&ready.persist)?;
             let Persisted { messages, topology, events } = self.machine.persisted(ready.after);
             if let Some(topology) = topology {
-                self.adopt_version(&topology)?;
+                self.persist_before_use(&topology)?;
                 self.publish(false);
             }
             self.send(messages);
@@ -267,12 +267,16 @@ impl Driver {
         self.machine.halt().map_or(Ok(()), |halt| Err(halt.clone().into()))
     }
 
-    /// Locks older releases out of the file before this node acts on a higher version.
-    fn adopt_version(&self, topology: &Topology) -> Result<(), Fatal> {
+    /// Stores what a restart must not undo: a higher version, which locks older releases out, and changed users.
+    fn persist_before_use(&self, topology: &Topology) -> Result<(), Fatal> {
         let version = topology.version();
         if version > self.shared.view().topology.version() {
             self.log.raise_format(version)?;
             tracing::info!(%version, "Cluster version raised; older releases can no longer run in this cluster");
+        }
+        let current = &self.shared.view().topology;
+        if topology.applied() > current.applied() && topology.users() != current.users() {
+            self.log.set_followed(topology)?;
         }
         Ok(())
     }
@@ -417,7 +421,7 @@ impl Driver {
         {
             return Ok(());
         }
-        self.adopt_version(&topology)?;
+        self.persist_before_use(&topology)?;
         // A restart must know whom to ask, and at which version.
         if !topology.nodes().eq(current.topology.nodes()) || topology.version() != current.topology.version()
         {
