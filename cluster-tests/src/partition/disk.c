@@ -69,6 +69,7 @@ static void keep(int file, int64_t length, off64_t from, off64_t to) {
 }
 
 static void note_synced(const struct stat *file) {
+  if (!getenv("DISK_UNDO")) return;
   char path[4096];
   snprintf(path, sizeof path, "%s.%llu", getenv("DISK_UNDO"), (unsigned long long)file->st_ino);
   int note = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
