@@ -19,8 +19,10 @@ impl ClusterVersion {
     pub const V1: Self = Self(1);
     /// Adds persistence, node profiles, users and forced recovery.
     pub const V2: Self = Self(2);
+    /// Adds function libraries.
+    pub const V3: Self = Self(3);
     /// The highest version that this build supports. It supports all lower ones too.
-    pub const LATEST: Self = Self::V2;
+    pub const LATEST: Self = Self::V3;
 
     /// The version in a message, where a missing one means [`Self::V1`].
     pub fn from_wire(number: Option<u32>) -> Self {
