@@ -102,8 +102,15 @@ const ROOMS: &[Room] = &[
         why: "backup and restore are clients that share the engine's RDB code",
     },
     Room {
+        name: "nuthatch-ctl",
+        ours: &["nuthatch-proto", "nuthatch-tls", "nuthatch-client"],
+        others: None,
+        why: "the operator's subcommands are ordinary clients",
+    },
+    Room {
         name: "nuthatch-node",
         ours: &[
+            "nuthatch-ctl",
             "nuthatch-tls",
             "nuthatch-backup",
             "nuthatch-proto",

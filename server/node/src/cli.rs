@@ -1,14 +1,14 @@
-//! `nuthatch server` and `nuthatch dev`: from the command line to an exit code.
+//! The subcommands: from the command line to an exit code.
 //!
 //! `server` takes redis-server's arguments, which are not what an ordinary parser of flags expects (an option may have
 //! several words, and a file may come first); the configuration reads them itself. `server` may be left out before an
 //! option or a file, so that the binary can stand in for redis-server's.
 
 mod dev;
-mod recover;
 
 use std::ffi::OsString;
 use std::fmt::Display;
+use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
@@ -17,6 +17,7 @@ use nuthatch_proto::REDIS_VERSION;
 
 use crate::server::Prepared;
 use crate::sys::{clock, mutation, panics};
+use crate::telemetry::escape::Escaped;
 
 /// Nuthatch, a distributed cache server that speaks the Redis protocol.
 #[derive(Debug, Parser)]
@@ -35,12 +36,14 @@ enum Command {
     Server(RawArguments),
     /// Run a local cluster until Ctrl-C
     Dev(dev::Arguments),
-    /// Rebuild a cluster that has lost most of its voters for good
-    Recover(recover::Arguments),
+    #[command(flatten)]
+    Control(nuthatch_ctl::Command),
     /// Back up a server or a whole cluster to a directory or to S3
     Backup(nuthatch_backup::Backup),
     /// Restore a backup or RDB files into a server or a cluster of any size
     Restore(nuthatch_backup::Restore),
+    /// Print the completion script for a shell
+    Completions { shell: clap_complete::Shell },
     /// A child process of `dev`: its parent's process ID, then the arguments of `server`
     #[command(hide = true)]
     DevNode(RawArguments),
@@ -65,14 +68,21 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(Cli { version: true, .. }) => return say(&version()),
         Ok(Cli { command: Some(command), .. }) => command,
         Ok(Cli { command: None, .. }) => return fail(&Cli::command().render_help().to_string()),
-        // Not `error.exit()`, which uses status 2: every failure of this binary has status 1.
+        // Not `error.exit()`, which uses status 2: that means a degraded cluster here.
         Err(error) if error.use_stderr() => return fail(&error.to_string()),
         Err(help) => return say(&help.to_string()),
     };
     match command {
         Command::Server(raw) => server(&raw.arguments),
         Command::Dev(arguments) => finish("dev", dev::run(&arguments)),
-        Command::Recover(arguments) => finish("recover", recover::run(&arguments)),
+        Command::Control(command) => match command.run() {
+            Ok(exit) => exit.into(),
+            Err(error) => {
+                fail(&format!("nuthatch {}: {}\n", command.name(), Escaped::new(&error)));
+                error.exit().into()
+            }
+        },
+        Command::Completions { shell } => say(&completions(shell)),
         Command::Backup(backup) => report("backup", backup.run()),
         Command::Restore(restore) => report("restore", restore.run()),
         Command::DevNode(raw) => dev::run_as_child(&raw.arguments).map_or(ExitCode::FAILURE, server),
@@ -104,6 +114,12 @@ fn report(subcommand: &str, result: Result<impl Display, impl Display>) -> ExitC
     result.map_or_else(|error| finish(subcommand, Err(error)), |summary| say(&format!("{summary}\n")))
 }
 
+fn completions(shell: clap_complete::Shell) -> String {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "nuthatch", &mut script);
+    String::from_utf8_lossy(&script).into_owned()
+}
+
 /// The line that `-v` prints, in the form of redis-server's, which tools read.
 fn version() -> String {
     format!(
@@ -130,10 +146,12 @@ fn server(arguments: &[String]) -> ExitCode {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the command line's answer goes to the standard output")]
 fn say(text: &str) -> ExitCode {
-    print!("{text}");
-    ExitCode::SUCCESS
+    match io::stdout().write_all(text.as_bytes()) {
+        // A reader such as `head` may stop early.
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => fail(&format!("nuthatch: {error}\n")),
+        Ok(()) | Err(_) => ExitCode::SUCCESS,
+    }
 }
 
 #[expect(clippy::print_stderr, reason = "there is no log yet when the start fails")]

@@ -1,0 +1,207 @@
+//! `nuthatch doctor`: the risks of a deployment, each with its remedy.
+//!
+//! A check is a pure function of the survey. One finding lists all nodes that have the same problem.
+
+mod cluster;
+mod node;
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::Error;
+use crate::output::{Exit, Format, count};
+use crate::session::Target;
+use crate::survey::{Cluster, Node};
+
+/// The arguments of `doctor`.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    format: Format,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Severity {
+    /// Data is unavailable, exposed or about to be lost.
+    Critical,
+    /// One more fault causes an outage or a loss.
+    Warning,
+    /// Often intended.
+    Note,
+}
+
+#[derive(Debug, Clone, Copy, Serialize)]
+struct Risk {
+    /// A stable name, for scripts.
+    check: &'static str,
+    severity: Severity,
+    problem: &'static str,
+    remedy: &'static str,
+}
+
+/// A risk, and the test for whether a `T` has it.
+struct Check<T> {
+    risk: Risk,
+    applies: fn(&T) -> bool,
+}
+
+const fn check<T>(
+    check: &'static str,
+    severity: Severity,
+    problem: &'static str,
+    remedy: &'static str,
+    applies: fn(&T) -> bool,
+) -> Check<T> {
+    Check { risk: Risk { check, severity, problem, remedy }, applies }
+}
+
+#[derive(Debug, Serialize)]
+struct Finding {
+    #[serde(flatten)]
+    risk: Risk,
+    /// The affected nodes, or the primaries of the affected shards. Empty for the whole cluster.
+    nodes: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Report {
+    findings: Vec<Finding>,
+}
+
+pub(crate) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
+    let report = examine(&Cluster::inspect(&arguments.target.connect().await?).await?);
+    arguments.format.print(&report)?;
+    Ok(match report.findings.first().map(|worst| worst.risk.severity) {
+        Some(Severity::Critical) => Exit::Critical,
+        Some(Severity::Warning) => Exit::Warning,
+        Some(Severity::Note) | None => Exit::Success,
+    })
+}
+
+fn examine(cluster: &Cluster) -> Report {
+    fn finding<'a>(risk: Risk, nodes: impl Iterator<Item = &'a Node>) -> Option<Finding> {
+        let nodes: Vec<_> = nodes.map(|node| node.address.clone()).collect();
+        (!nodes.is_empty()).then_some(Finding { risk, nodes })
+    }
+    let mut findings = Vec::new();
+    if !cluster.is_standalone {
+        let found = cluster::CLUSTER.iter().filter(|check| (check.applies)(cluster));
+        findings.extend(found.map(|check| Finding { risk: check.risk, nodes: Vec::new() }));
+        findings.extend(cluster::SHARD.iter().filter_map(|check| {
+            finding(
+                check.risk,
+                cluster.owners().filter(|shard| (check.applies)(shard)).map(|shard| &shard.primary),
+            )
+        }));
+    }
+    let of_nodes =
+        |check: &Check<Node>| finding(check.risk, cluster.nodes().filter(|node| (check.applies)(node)));
+    findings.extend(node::NODE.iter().filter_map(of_nodes));
+    findings.sort_by_key(|finding| finding.risk.severity);
+    Report { findings }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Finding { risk, nodes } in &self.findings {
+            let severity = format!("{:?}", risk.severity).to_uppercase();
+            writeln!(f, "{severity} {}: {}", risk.check, risk.problem)?;
+            if !nodes.is_empty() {
+                writeln!(f, "  At:     {}", nodes.join(", "))?;
+            }
+            writeln!(f, "  Remedy: {}\n", risk.remedy)?;
+        }
+        let of = |severity| self.findings.iter().filter(|finding| finding.risk.severity == severity).count();
+        let (warnings, notes) = (count(of(Severity::Warning), "warning"), count(of(Severity::Note), "note"));
+        writeln!(f, "{}, {warnings}, {notes}.", count(of(Severity::Critical), "critical risk"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nuthatch_client::Frame;
+
+    use super::*;
+    use crate::survey::example;
+
+    /// The checks that fire after `change`, in a cluster whose nodes are well configured.
+    fn found(layout: &str, change: impl FnOnce(&mut Cluster)) -> String {
+        let mut cluster = example(layout);
+        for shard in &mut cluster.shards {
+            for node in shard.replicas.iter_mut().chain([&mut shard.primary]) {
+                node.info
+                    .add(&Frame::bulk("maxmemory:100\nused_memory:10\nmaxclients:100\nnuthatch_version:1"));
+                node.config.add(&Frame::bulk("appendonly:yes\nbind:*\nprotected-mode:yes"));
+            }
+        }
+        change(&mut cluster);
+        examine(&cluster).findings.iter().map(|finding| finding.risk.check).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn layouts_are_checked() {
+        for (layout, expected) in [
+            ("ab ca", ""),
+            ("ab c", "no-replica"),
+            ("aa bc", "one-zone"),
+            ("ab ba", "few-zones"),
+            ("-- --", "no-zones"),
+            ("ab ca bc", "unassigned-slots"),
+        ] {
+            assert_eq!(found(layout, |_| ()), expected, "{layout}");
+        }
+        assert_eq!(found("ab ca", |c| c.shards[0].replicas[0].ip = "10.0.0.0".into()), "one-host");
+        assert_eq!(
+            found("ab ca", |c| c.shards[0].replicas[0].health = "loading".into()),
+            "no-replica-in-sync"
+        );
+        assert_eq!(found("ab ca", |c| c.shards[0].primary.health = "fail".into()), "shard-down node-down");
+        assert_eq!(found("ab ca", |c| c.info.add(&Frame::bulk("cluster_metadata_voters:1"))), "few-voters");
+        assert_eq!(found("ab ca", |c| c.info.add(&Frame::bulk("cluster_metadata_leader:"))), "no-leader");
+    }
+
+    #[test]
+    fn nodes_are_checked() {
+        for (fields, expected) in [
+            ("maxmemory:0", "no-maxmemory"),
+            ("maxmemory:50", "small-replica"),
+            ("used_memory:95\nmaxmemory_policy:noeviction", "memory-full"),
+            ("used_memory:95\nmaxmemory_policy:allkeys-lru", ""),
+            ("connected_clients:95", "clients-full"),
+            ("aof_last_write_status:err", "disk-error"),
+            ("appendonly:no\nsave:", "no-persistence"),
+            ("replica-priority:0", "no-failover"),
+            ("nuthatch_version:2", "mixed-versions"),
+            ("enable-debug-command:yes", "debug-enabled"),
+            ("cluster-writes-when-cut-off:yes", "writes-when-cut-off"),
+            ("tls_server_cert_serial:1\ntls_server_cert_expires_in_seconds:0", "certificate-expired"),
+            ("tls_ca_cert_serial:1\ntls_ca_cert_expires_in_seconds:60", "certificate-expiring"),
+            ("tls_client_cert_serial:none\ntls_client_cert_expires_in_seconds:0", ""),
+        ] {
+            let change = |cluster: &mut Cluster| {
+                let node = &mut cluster.shards[0].replicas[0];
+                [&mut node.info, &mut node.config].into_iter().for_each(|all| all.add(&Frame::bulk(fields)));
+            };
+            assert_eq!(found("ab ca", change), expected, "{fields}");
+        }
+    }
+
+    #[test]
+    fn a_missing_password_is_critical_only_if_strangers_can_connect() {
+        for (options, expected) in [
+            ("protected-mode:yes", "no-password"),
+            ("protected-mode:no\nbind:127.0.0.1 -::1", "no-password"),
+            ("protected-mode:no", "open-to-network"),
+        ] {
+            let change = |cluster: &mut Cluster| {
+                cluster.shards[0].primary.is_open = Some(true);
+                cluster.shards[0].primary.config.add(&Frame::bulk(options));
+            };
+            assert_eq!(found("ab ca", change), expected, "{options}");
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The checks of the whole cluster and of each shard that owns slots.
+
+use std::collections::BTreeSet;
+
+use super::Severity::{Critical, Note, Warning};
+use super::{Check, check};
+use crate::slots;
+use crate::survey::{Cluster, Node, Shard};
+
+fn distinct<T: Ord>(items: impl Iterator<Item = T>) -> usize {
+    items.collect::<BTreeSet<_>>().len()
+}
+
+pub(super) const CLUSTER: &[Check<Cluster>] = &[
+    check(
+        "no-leader",
+        Critical,
+        "The metadata group has no leader, so there is no failover and no change of topology.",
+        "Start the missing nodes. If they are gone for good, run `nuthatch recover`.",
+        |cluster| cluster.info.is("cluster_metadata_leader", ""),
+    ),
+    check(
+        "unassigned-slots",
+        Critical,
+        "Some slots have no owner.",
+        "In a new cluster run `nuthatch rebalance`, otherwise `redis-cli --cluster fix`.",
+        |cluster| cluster.unassigned_slots() > 0,
+    ),
+    check(
+        "few-voters",
+        Warning,
+        "There are fewer than 3 voters, so losing one node can stop all failovers.",
+        "Run at least 3 nodes. One started with `--witness yes` holds no data.",
+        |cluster| cluster.info.number("cluster_metadata_voters").is_some_and(|voters: u32| voters < 3),
+    ),
+    check(
+        "few-zones",
+        Warning,
+        "The nodes are in 2 zones, so losing one of them can take the majority of voters with it.",
+        "Add a node, or a witness, in a third zone.",
+        |cluster| distinct(cluster.nodes().filter_map(|node| node.zone.as_ref())) == 2,
+    ),
+    check(
+        "migration-failing",
+        Warning,
+        "The latest slot migration failed.",
+        "CLUSTER GETSLOTMIGRATIONS gives the reason. The cluster retries until it is cancelled.",
+        |cluster| cluster.migrations.first().is_some_and(|latest| latest.state == "failed"),
+    ),
+    check(
+        "no-zones",
+        Note,
+        "Some nodes have no zone, so the cluster cannot keep their shards' copies apart.",
+        "Set `availability-zone` on every node.",
+        |cluster| cluster.nodes().any(|node| node.zone.is_none()),
+    ),
+    check(
+        "mixed-versions",
+        Note,
+        "The nodes run different releases.",
+        "Finish the rolling upgrade.",
+        |cluster| distinct(cluster.nodes().filter_map(|node| node.info.get("nuthatch_version"))) > 1,
+    ),
+    check(
+        "unbalanced",
+        Note,
+        "A shard has no slots, or over 1.5 times as many as another.",
+        "Run `nuthatch rebalance`, unless weights or a drain are the reason.",
+        |cluster| {
+            let shards = cluster
+                .shards
+                .iter()
+                .filter(|shard| shard.primary.is_online() && !shard.primary.is_witness());
+            let sizes = shards.map(|shard| slots::count(&shard.slots));
+            sizes.clone().max().zip(sizes.min()).is_some_and(|(most, fewest)| most * 2 > fewest * 3)
+        },
+    ),
+];
+
+pub(super) const SHARD: &[Check<Shard>] = &[
+    check(
+        "shard-down",
+        Critical,
+        "A shard has no serving primary.",
+        "Start its nodes, or run `nuthatch failover --force`. If no in-sync copy is left, see CLUSTER ACCEPT-COPY.",
+        |shard| !shard.primary.is_online(),
+    ),
+    check(
+        "below-min-insync",
+        Critical,
+        "A shard has fewer in-sync copies than `cluster-min-insync`, so it refuses `insync` writes.",
+        "Add or repair replicas, or lower the option.",
+        |shard| {
+            let copies = shard.nodes().filter(|node| node.is_online()).count();
+            shard.primary.config.number("cluster-min-insync").is_some_and(|needed: usize| copies < needed)
+        },
+    ),
+    check(
+        "no-replica",
+        Warning,
+        "A shard has no replica, so its slots are down whenever its primary is.",
+        "Set `cluster-replicas` and start another node with `--join`, or send CLUSTER REPLICATE to an empty node.",
+        |shard| shard.replicas.is_empty(),
+    ),
+    check(
+        "no-replica-in-sync",
+        Warning,
+        "No replica of a shard is in sync, so none can take over.",
+        "Wait for the resync, or start the replica if it is down.",
+        |shard| !shard.replicas.is_empty() && !shard.replicas.iter().any(Node::is_online),
+    ),
+    check(
+        "no-failover",
+        Warning,
+        "No replica of a shard may be promoted automatically.",
+        "On one replica, set `cluster-replica-no-failover no` and a `replica-priority` above 0.",
+        |shard| !shard.replicas.is_empty() && !shard.replicas.iter().any(Node::may_be_elected),
+    ),
+    check(
+        "one-zone",
+        Warning,
+        "All copies of a shard are in one zone.",
+        "Give the shard a replica in another zone.",
+        |shard| {
+            let zones = distinct(shard.nodes().map(|node| &node.zone));
+            !shard.replicas.is_empty() && shard.primary.zone.is_some() && zones == 1
+        },
+    ),
+    check(
+        "one-host",
+        Warning,
+        "All copies of a shard have the same IP address.",
+        "Give the shard a replica on another machine.",
+        |shard| !shard.replicas.is_empty() && distinct(shard.nodes().map(|node| &node.ip)) == 1,
+    ),
+    check(
+        "small-replica",
+        Warning,
+        "A replica has a lower `maxmemory` than its primary, so a failover would evict keys or refuse writes.",
+        "Give all nodes of a shard the same `maxmemory`.",
+        |shard| {
+            let limit = |node: &Node| node.info.number::<u64>("maxmemory").filter(|&limit| limit > 0);
+            limit(&shard.primary)
+                .is_some_and(|own| shard.replicas.iter().filter_map(limit).any(|other| other < own))
+        },
+    ),
+];

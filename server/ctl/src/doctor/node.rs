@@ -1,0 +1,142 @@
+//! The checks of each node, in a cluster or standalone.
+
+use std::net::IpAddr;
+
+use super::Severity::{Critical, Note, Warning};
+use super::{Check, check};
+use crate::survey::Node;
+
+const CERTIFICATE_NOTICE_SECONDS: u64 = 14 * 24 * 3600;
+
+/// Whether `used` is at least 90% of a limit that is set.
+fn is_nearly_full(node: &Node, used: &str, limit: &str) -> bool {
+    let numbers = node.info.number::<u64>(used).zip(node.info.number::<u64>(limit));
+    numbers.is_some_and(|(used, limit)| limit > 0 && used >= limit - limit / 10)
+}
+
+fn admits_remote_clients(node: &Node) -> bool {
+    let is_loopback =
+        |word: &str| word.trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let is_local = node.config.get("bind").is_some_and(|bind| bind.split(' ').all(is_loopback));
+    node.config.is("protected-mode", "no") && !is_local
+}
+
+/// The seconds until its first certificate expires.
+fn certificate_lifetime(node: &Node) -> Option<u64> {
+    let roles = ["server", "client", "ca"].into_iter();
+    let loaded = roles.filter(|role| !node.info.is(&format!("tls_{role}_cert_serial"), "none"));
+    loaded.filter_map(|role| node.info.number(&format!("tls_{role}_cert_expires_in_seconds"))).min()
+}
+
+pub(super) const NODE: &[Check<Node>] = &[
+    check(
+        "open-to-network",
+        Critical,
+        "Remote clients are admitted, and the default user has no password.",
+        "Set `requirepass`, or turn the default user off and create users.",
+        |node| node.is_open == Some(true) && admits_remote_clients(node),
+    ),
+    check(
+        "disk-error",
+        Critical,
+        "Saving or writing the append log fails.",
+        "Free disk space in `dir`. The node's log names the error.",
+        |node| {
+            let statuses = ["rdb_last_bgsave_status", "aof_last_write_status", "aof_last_bgrewrite_status"];
+            statuses.iter().any(|status| node.info.is(status, "err"))
+        },
+    ),
+    check(
+        "certificate-expired",
+        Critical,
+        "A TLS certificate has expired.",
+        "Replace the files; the node reloads them.",
+        |node| certificate_lifetime(node) == Some(0),
+    ),
+    check(
+        "node-down",
+        Warning,
+        "A node has failed or does not answer; `nuthatch status` gives the error.",
+        "Start it, or run `nuthatch remove` if it is gone for good.",
+        |node| node.error.is_some() || node.health == "fail",
+    ),
+    check(
+        "no-password",
+        Warning,
+        "The default user has no password, so every local process has full access.",
+        "Set `requirepass`, or turn the default user off and create users.",
+        |node| node.is_open == Some(true) && !admits_remote_clients(node),
+    ),
+    check(
+        "certificate-expiring",
+        Warning,
+        "A TLS certificate expires within 14 days.",
+        "Replace the files; the node reloads them.",
+        |node| certificate_lifetime(node).is_some_and(|left| (1..CERTIFICATE_NOTICE_SECONDS).contains(&left)),
+    ),
+    check(
+        "certificate-reload",
+        Warning,
+        "The TLS files have changed but cannot be loaded, so the next start will fail.",
+        "Correct the files. The node's log names the error.",
+        |node| node.info.is("tls_last_reload_status", "err"),
+    ),
+    check(
+        "no-maxmemory",
+        Warning,
+        "There is no memory limit, so the kernel kills the node when the machine is full.",
+        "Set `maxmemory`, and for a cache a `maxmemory-policy` that evicts.",
+        |node| node.info.is("maxmemory", "0") && !node.is_witness(),
+    ),
+    check(
+        "memory-full",
+        Warning,
+        "Memory is at least 90% full and nothing is evicted, so writes will be refused.",
+        "Raise `maxmemory`, add a shard, or choose a `maxmemory-policy` that evicts.",
+        |node| {
+            node.info.is("maxmemory_policy", "noeviction") && is_nearly_full(node, "used_memory", "maxmemory")
+        },
+    ),
+    check(
+        "clients-full",
+        Warning,
+        "At least 90% of the allowed connections are in use.",
+        "Raise `maxclients`, or shrink the clients' pools.",
+        |node| is_nearly_full(node, "connected_clients", "maxclients"),
+    ),
+    check(
+        "link-down",
+        Warning,
+        "A replica is not connected to its primary.",
+        "See `INFO replication` and the replica's log.",
+        |node| node.info.is("master_link_status", "down"),
+    ),
+    check(
+        "debug-enabled",
+        Warning,
+        "Remote clients may run DEBUG, which can crash the node.",
+        "Set `enable-debug-command` to `no` or `local`.",
+        |node| node.config.is("enable-debug-command", "yes"),
+    ),
+    check(
+        "writes-when-cut-off",
+        Note,
+        "A partitioned primary keeps accepting writes, which a failover then loses.",
+        "Set `cluster-writes-when-cut-off no`, unless availability matters more.",
+        |node| node.config.is("cluster-writes-when-cut-off", "yes"),
+    ),
+    check(
+        "no-persistence",
+        Note,
+        "Data is only in memory, so it is lost when all its copies stop together.",
+        "Set `appendonly yes`. For a pure cache in a cluster, set `cluster-restart-empty yes` instead.",
+        |node| node.config.is("appendonly", "no") && node.config.is("save", "") && !node.is_witness(),
+    ),
+    check(
+        "not-checked",
+        Note,
+        "This user may not run CONFIG GET or ACL GETUSER, so some checks were skipped.",
+        "Run the command as an administrator.",
+        |node| node.error.is_none() && (node.is_open.is_none() || node.config.get("bind").is_none()),
+    ),
+];

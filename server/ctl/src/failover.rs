@@ -1,0 +1,70 @@
+//! `nuthatch failover`: promotes a replica, chosen by the user or from a primary's shard.
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::Error;
+use crate::output::{Exit, Format};
+use crate::session::Target;
+use crate::survey::{Cluster, Node, Shard};
+
+/// The arguments of `failover`.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    target: Target,
+    /// The replica to promote, or a primary to replace by its best replica: an address or ID [default: HOST:PORT]
+    node: Option<String>,
+    /// Replace a primary that does not respond
+    #[arg(long)]
+    force: bool,
+    /// Only show what would be done
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    format: Format,
+}
+
+#[derive(Serialize)]
+struct Report<'a> {
+    dry_run: bool,
+    old_primary: &'a str,
+    new_primary: &'a str,
+}
+
+pub(crate) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
+    let session = arguments.target.connect().await?;
+    let cluster = Cluster::inspect(&session).await?;
+    let (shard, node) = cluster.select(&session, arguments.node.as_deref()).await?;
+    let replica = if node.id == shard.primary.id { best_replica(shard)? } else { node };
+    if !arguments.dry_run {
+        let command = ["CLUSTER", "FAILOVER", "FORCE"];
+        session.changes.command_at(&replica.address, &command[..2 + usize::from(arguments.force)]).await?;
+    }
+    let (old_primary, new_primary) = (&shard.primary.address, &replica.address);
+    arguments.format.print(&Report { dry_run: arguments.dry_run, old_primary, new_primary })?;
+    Ok(Exit::Success)
+}
+
+/// A planned failover waits for the replica to catch up, so priority comes before offset.
+fn best_replica(shard: &Shard) -> Result<&Node, Error> {
+    let candidates = shard.replicas.iter().filter(|node| node.is_online() && node.may_be_elected());
+    let best =
+        candidates.min_by_key(|node| (node.config.number::<u32>("replica-priority"), Reverse(node.offset)));
+    best.ok_or_else(|| {
+        let problem = match shard.replicas.len() {
+            0 => "has no replica",
+            _ => "has no in-sync replica that allows automatic failover; name the replica to promote",
+        };
+        Error::Refused(format!("{} {problem}", shard.primary.address))
+    })
+}
+
+impl fmt::Display for Report<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = if self.dry_run { "would replace" } else { "has replaced" };
+        write!(f, "{} {verb} {} as the primary.", self.new_primary, self.old_primary)
+    }
+}

@@ -1,0 +1,121 @@
+//! The connection flags, and the connections to a cluster's nodes.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use nuthatch_client::{Client, ErrorKind, Frame};
+
+use crate::Error;
+
+/// Short, so that a hung node delays a report only a little.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than any change takes the cluster, including a forced recovery.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(clap::Args)]
+pub(crate) struct Target {
+    /// Any node of the cluster
+    #[arg(value_name = "HOST:PORT", value_parser = address)]
+    pub(crate) address: String,
+    /// The user to log in as
+    #[arg(long)]
+    user: Option<String>,
+    /// The user's password [default: $REDISCLI_AUTH]
+    #[arg(long, short = 'a')]
+    password: Option<String>,
+    #[command(flatten)]
+    tls: nuthatch_tls::Flags,
+}
+
+impl std::fmt::Debug for Target {
+    /// Leaves out the password.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Target").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+fn address(text: &str) -> Result<String, &'static str> {
+    let is_valid =
+        text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    is_valid.then(|| text.to_owned()).ok_or("expected a host and a port, such as 127.0.0.1:7001")
+}
+
+pub(crate) struct Session {
+    /// For commands that are answered at once.
+    pub(crate) reads: Client,
+    /// For commands that wait for the cluster.
+    pub(crate) changes: Client,
+    pub(crate) seed: String,
+    pub(crate) is_tls: bool,
+    /// The known nodes. The first one gets the commands that any node can answer.
+    contacts: RefCell<VecDeque<String>>,
+}
+
+impl Target {
+    pub(crate) async fn connect(&self) -> Result<Session, Error> {
+        let tls = self.tls.connector()?;
+        let is_tls = tls.is_some();
+        let mut builder = Client::builder([&self.address]).direct().connect_timeout(READ_TIMEOUT).tls(tls);
+        if let Some(user) = &self.user {
+            builder = builder.username(user);
+        }
+        if let Some(password) = self.password.clone().or_else(|| std::env::var("REDISCLI_AUTH").ok()) {
+            builder = builder.password(password);
+        }
+        let connect = async |timeout| {
+            let connected = builder.clone().deadline(timeout).stall_timeout(timeout).connect().await;
+            connected
+                .map_err(|error| Error::Connect { address: self.address.clone(), reason: reason(&error) })
+        };
+        Ok(Session {
+            reads: connect(READ_TIMEOUT).await?,
+            changes: connect(CHANGE_TIMEOUT).await?,
+            seed: self.address.clone(),
+            is_tls,
+            contacts: RefCell::new([self.address.clone()].into()),
+        })
+    }
+}
+
+fn reason(error: &nuthatch_client::Error) -> String {
+    if let ErrorKind::NoCluster(cause) = error.kind() {
+        return cause.clone();
+    }
+    if matches!(error.kind(), ErrorKind::Handshake(text) if text.starts_with("NOAUTH")) {
+        return "the node requires a password; set REDISCLI_AUTH or pass --password".to_owned();
+    }
+    error.kind().to_string()
+}
+
+impl Session {
+    /// Adds nodes to turn to when the present contact fails.
+    pub(crate) fn learn<'a>(&self, addresses: impl Iterator<Item = &'a String>) {
+        let mut contacts = self.contacts.borrow_mut();
+        for address in addresses {
+            if !contacts.contains(address) {
+                contacts.push_back(address.clone());
+            }
+        }
+    }
+
+    /// Runs a command that is answered at once, at any node.
+    pub(crate) async fn read(&self, command: &[&str]) -> Result<Frame, Error> {
+        self.call(&self.reads, command).await
+    }
+
+    /// Runs a command that changes the cluster, at any node.
+    pub(crate) async fn change(&self, command: &[&str]) -> Result<Frame, Error> {
+        self.call(&self.changes, command).await
+    }
+
+    /// After a transient error, the next call goes to another node.
+    async fn call(&self, client: &Client, command: &[&str]) -> Result<Frame, Error> {
+        let contact = self.contacts.borrow()[0].clone();
+        let reply = client.command_at(&contact, command).await.map_err(Error::from);
+        if reply.as_ref().is_err_and(Error::is_transient) {
+            self.contacts.borrow_mut().rotate_left(1);
+        }
+        reply
+    }
+}
