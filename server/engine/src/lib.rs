@@ -13,6 +13,7 @@ mod audit;
 mod command;
 mod context;
 mod copy;
+mod defrag;
 mod digest;
 pub mod effect;
 mod engine;
@@ -40,6 +41,7 @@ pub use audit::{Audit, Excerpt, Sum};
 pub use command::{CommandError, hyperloglog_self_test};
 pub use context::{Context, Rng, Stats};
 pub use copy::{BadPiece, SlotCopy};
+pub use defrag::{Defrag, DefragCounts, DefragStep};
 pub use digest::{Digest, SlotDigest};
 pub use effect::{Effect, EffectSink, NoEffects, Running};
 pub use engine::{

@@ -11,6 +11,18 @@ pub(crate) const fn size_class(size: usize) -> usize {
     (size + step - 1) & !(step - 1)
 }
 
+/// The size of the aligned pages in which mimalloc keeps blocks of that size. None for no block, and for one that has a page to
+/// itself.
+#[inline]
+pub(crate) const fn page_size(size: usize) -> Option<usize> {
+    match size {
+        1..=0x2800 => Some(64 << 10),
+        0x2801..=0x14000 => Some(512 << 10),
+        0x14001..=0x80000 => Some(4 << 20),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

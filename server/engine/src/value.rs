@@ -1,7 +1,7 @@
 //! The types a key can hold: the collections, and the names Redis has for them.
 //!
 //! Strings live inside their entry (`store/entry.rs`); everything else is an [`Object`], kept in the entry by value, so
-//! each collection is a few words itself and puts its bulk behind a pointer. An empty collection does not exist: the
+//! each collection is 15 bytes itself ([`narrow`]) and puts its bulk behind a pointer. An empty collection does not exist: the
 //! store removes a key whose object became empty, in one place. Only a stream stays.
 //!
 //! The collections are pure data structures, without keys, deadlines or locks. Each is compact while it is small and
@@ -28,6 +28,7 @@ mod lendable;
 mod limits;
 mod links;
 mod list;
+mod narrow;
 mod packed;
 mod set;
 mod sorted_set;
@@ -48,6 +49,8 @@ pub(crate) use links::PartHash;
 pub(crate) use list::LooseElement;
 use table::Table;
 pub(crate) use table::{LooseRecord, ScanOrder};
+
+use crate::defrag::Pass;
 
 /// The type of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +88,8 @@ pub enum Object {
     SortedSet(SortedSet),
     Stream(Box<Stream>),
 }
+
+const _: () = assert!(size_of::<Object>() == 16, "every key of a collection pays for it");
 
 impl Object {
     /// Its type.
@@ -175,6 +180,20 @@ impl Object {
             Self::Set(set) => set.shed(most),
             Self::SortedSet(set) => set.shed(most),
             Self::Stream(stream) => stream.shed(most),
+        }
+    }
+
+    /// Offers its allocations to a pass of defragmentation, always in the same order.
+    pub(crate) fn defrag(&mut self, pass: &mut Pass) {
+        match self {
+            Self::Hash(hash) => hash.defrag(pass),
+            Self::List(list) => list.defrag(pass),
+            Self::Set(set) => set.defrag(pass),
+            Self::SortedSet(set) => set.defrag(pass),
+            Self::Stream(stream) => {
+                pass.boxed(stream, |_| Stream::default());
+                stream.defrag(pass);
+            }
         }
     }
 

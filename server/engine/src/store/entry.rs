@@ -14,7 +14,7 @@
 //! class stays the same. So the layout of an allocation follows from its header alone, which is the invariant all
 //! `unsafe` here rests on: [`Shape::layout`] of the header as it stands is the layout the allocation was made with.
 //!
-//! This file holds all of the crate's `unsafe` that is not a hint to the processor.
+//! `unsafe` because of that layout.
 
 use std::alloc::{self, Layout};
 use std::ptr::NonNull;
@@ -23,6 +23,7 @@ use std::{mem, slice};
 use nuthatch_proto::ids::Timestamp;
 
 use super::stamp::Stamp;
+use crate::defrag::Pass;
 use crate::size_class::size_class;
 use crate::value::{Kind, Object};
 
@@ -532,6 +533,25 @@ impl Entry {
             origin @ (Origin::Edited | Origin::Computed | Origin::Copied) => origin,
         });
         copy
+    }
+
+    /// Offers its allocation and those of its value to a pass of defragmentation.
+    pub(crate) fn defrag(&mut self, pass: &mut Pass) {
+        let shape = self.shape();
+        pass.block(self.address(), shape.layout().size(), || {
+            let had_fields = self.header().form & FIELD_DEADLINES;
+            self.rebuild(None, self.deadline());
+            // The slot has counted the flag as it was noted.
+            let header = self.header();
+            self.write_header(Header { form: header.form & !FIELD_DEADLINES | had_fields, ..header });
+            self.address()
+        });
+        if let Some(object) = self.object_mut() {
+            object.defrag(pass);
+        } else if shape.body() == OUTLINE {
+            // SAFETY: the form says that a vector was written there; it is borrowed from the entry, mutably.
+            pass.vec(unsafe { &mut *self.at::<Vec<u8>>(shape.body_at()) });
+        }
     }
 
     /// Moves the value to a new allocation, under another key or its own.

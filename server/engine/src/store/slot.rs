@@ -572,6 +572,11 @@ impl SlotData {
         true
     }
 
+    /// See [`Table::part`].
+    pub(crate) fn part(&mut self, at: &mut table::Position) -> Option<table::Part<'_>> {
+        self.table.part(at)
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.table.iter()
     }

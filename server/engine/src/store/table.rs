@@ -13,8 +13,10 @@
 //! everything below it was returned, whatever became of the table in between. It is the leading 39 bits of the order.
 
 mod bucket;
+mod parts;
 mod segment;
 
+pub(crate) use parts::{Part, Position};
 use segment::{Fingerprint, Segment};
 
 use smallvec::SmallVec;

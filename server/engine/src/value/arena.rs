@@ -14,6 +14,7 @@
 //! [`Arena::evacuate`] copies, [`Arena::release`] gives the memory back once every place is put right.
 
 use super::lendable::{Lendable, Loan};
+use crate::defrag::Pass;
 
 /// Bytes per chunk.
 const CHUNK: usize = 1 << OFFSET_BITS;
@@ -117,6 +118,12 @@ impl Arena {
     /// How many chunks there are: what freeing it costs.
     pub(super) fn chunk_count(&self) -> usize {
         self.chunks.len() - self.empty.len()
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        pass.vec(&mut self.chunks);
+        pass.vec(&mut self.empty);
+        pass.each(self.chunks.len(), |pass, number| self.chunks[number].bytes.defrag(pass, Pass::vec));
     }
 
     /// Frees up to so many chunks, whose records are never read again; how many.

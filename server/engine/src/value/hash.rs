@@ -11,9 +11,11 @@ use nuthatch_proto::ids::Timestamp;
 
 use super::item::{IntegerText, Item};
 use super::limits::Limits;
+use super::narrow::Boxed;
 use super::packed::Packed;
 use super::table::{LooseRecord, Table};
 use crate::context::Rng;
+use crate::defrag::Pass;
 
 /// The value of a hash key.
 #[derive(Debug, Clone)]
@@ -22,9 +24,9 @@ pub struct Hash(Form);
 #[derive(Debug, Clone)]
 enum Form {
     Compact(Packed),
-    Table(Box<Table>),
+    Table(Boxed<Table>),
     /// Around one of the other two.
-    Expiring(Box<Expiring>),
+    Expiring(Boxed<Expiring>),
 }
 
 impl Default for Hash {
@@ -94,6 +96,15 @@ impl Hash {
         }
     }
 
+    /// See [`super::Object::defrag`].
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        match &mut self.0 {
+            Form::Compact(packed) => packed.defrag(pass),
+            Form::Table(table) => table.defrag(pass, Table::defrag),
+            Form::Expiring(expiring) => expiring.defrag(pass, Expiring::defrag),
+        }
+    }
+
     /// See [`super::Object::shed`].
     pub(super) fn shed(&mut self, most: usize) -> usize {
         match &mut self.0 {
@@ -138,7 +149,9 @@ impl Hash {
             Form::Table(table) => return table.set(field, value),
             Form::Expiring(expiring) => return expiring.fields.set(field, value, limits),
             Form::Compact(packed) => {
-                if field.len() <= limits.hash_value && value.len() <= limits.hash_value {
+                if field.len().max(value.len()) <= limits.hash_value
+                    && packed.has_room(field.len() + value.len())
+                {
                     let name = Item::new(field);
                     if let Some(at) = packed.find(name, 2) {
                         let at = packed.read(at).1;
@@ -260,7 +273,7 @@ impl Hash {
         }
         if !matches!(self.0, Form::Expiring(_)) {
             let fields = std::mem::take(self);
-            self.0 = Form::Expiring(Box::new(Expiring::new(fields)));
+            self.0 = Form::Expiring(Boxed::new(Expiring::new(fields)));
         }
         if let Some(expiring) = self.expiring_mut() {
             expiring.set_deadline(field, deadline, limits);
@@ -327,7 +340,7 @@ impl Hash {
             for (field, value) in packed.pairs() {
                 table.set(field.bytes(&mut field_room), value.bytes(&mut value_room));
             }
-            self.0 = Form::Table(Box::new(table));
+            self.0 = Form::Table(Boxed::new(table));
         }
         match &mut self.0 {
             Form::Table(table) => table,
@@ -433,7 +446,7 @@ mod tests {
 
     #[test]
     fn deadlines_cost_only_those_who_have_them() {
-        assert_eq!(size_of::<Hash>(), 32);
+        assert_eq!(size_of::<Hash>(), 15);
         let mut hash = Hash::new();
         hash.set(b"f", b"v", &LIMITS);
         assert_eq!((hash.encoding(), hash.has_deadlines()), ("listpack", false));

@@ -9,6 +9,8 @@
 use std::ops::{Deref, DerefMut, Range};
 use std::sync::Arc;
 
+use crate::defrag::Pass;
+
 /// More bytes than this are not copied under a lock when slots move.
 pub(crate) const LONG: usize = 2 * 1024 * 1024;
 
@@ -33,6 +35,24 @@ impl<B: AsRef<[u8]> + Default + Send + Sync + 'static> Lendable<B> {
             && buffer.as_ref().len() > LONG
         {
             *self = Self::Long(Arc::new(std::mem::take(buffer)));
+        }
+    }
+
+    /// Has `offer` offer the buffer, unless it is long: such a one has pages to itself.
+    pub(super) fn defrag(&mut self, pass: &mut Pass, offer: impl FnOnce(&mut Pass, &mut B)) {
+        match self {
+            Self::Short(buffer) => offer(pass, buffer),
+            Self::Long(_) => pass.no_block(),
+        }
+    }
+
+    pub(super) fn into_inner(self) -> B
+    where
+        B: Clone,
+    {
+        match self {
+            Self::Short(buffer) => buffer,
+            Self::Long(buffer) => Arc::unwrap_or_clone(buffer),
         }
     }
 

@@ -13,6 +13,7 @@ mod segment;
 
 use super::arena::{PLACE_BITS, Place};
 use crate::context::Rng;
+use crate::defrag::Pass;
 use segment::Segment;
 
 const SEGMENT_BITS: u16 = 10;
@@ -135,6 +136,16 @@ impl Links {
     /// How many allocations freeing it returns.
     pub(super) fn free_effort(&self) -> usize {
         self.segments().len()
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        match self {
+            Self::Whole(segment) => segment.defrag(pass),
+            Self::Divided(Divided { segments, .. }) => {
+                pass.slice(segments);
+                pass.each(segments.len(), |pass, number| segments[number].defrag(pass));
+            }
+        }
     }
 
     /// Frees up to so many allocations of an index that is not used any more; how many.

@@ -6,16 +6,20 @@
 //! As in Redis 7.2, a quicklist that shrinks to one chunk of half the limit is a listpack again.
 
 mod chunk;
+mod compact;
 mod row;
 
 use std::ops::Range;
 
-use chunk::Chunk;
+use chunk::{Chunk, Elements};
+use compact::Compact;
 use row::{CHUNK, Row};
 
 use super::item::Item;
 use super::lendable::Loan;
 use super::limits::Limits;
+use super::narrow::Boxed;
+use crate::defrag::Pass;
 use crate::effect::End;
 
 /// Indexes of elements, ascending.
@@ -27,8 +31,8 @@ pub struct List(Form);
 
 #[derive(Debug, Clone)]
 enum Form {
-    Packed(Chunk),
-    Row(Box<Row>),
+    Packed(Compact),
+    Row(Boxed<Row>),
 }
 
 /// An element that fills a chunk, and is in no list yet.
@@ -56,7 +60,7 @@ fn node_limit(list_size: i64) -> (usize, usize) {
 
 impl Default for List {
     fn default() -> Self {
-        Self(Form::Packed(Chunk::default()))
+        Self(Form::Packed(Compact::new(Chunk::default())))
     }
 }
 
@@ -70,7 +74,7 @@ impl List {
     #[inline]
     pub fn len(&self) -> usize {
         match &self.0 {
-            Form::Packed(chunk) => chunk.len(),
+            Form::Packed(chunk) => chunk.elements().len(),
             Form::Row(row) => row.len(),
         }
     }
@@ -104,6 +108,14 @@ impl List {
         }
     }
 
+    /// See [`super::Object::defrag`].
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        match &mut self.0 {
+            Form::Packed(chunk) => chunk.defrag(pass),
+            Form::Row(row) => row.defrag(pass, Row::defrag),
+        }
+    }
+
     /// See [`super::Object::shed`].
     pub(super) fn shed(&mut self, most: usize) -> usize {
         match &mut self.0 {
@@ -121,8 +133,8 @@ impl List {
             Form::Row(row) => row.push(end, item, cost),
             Form::Packed(chunk) => {
                 let (bytes, items) = node_limit(limits.list_size);
-                if fits(chunk, text, (bytes, items)) {
-                    chunk.push(end, item, cost, bytes);
+                if fits(chunk.elements(), text, (bytes, items)) {
+                    chunk.edit(|chunk| chunk.push(end, item, cost, bytes.min(Compact::MAX)));
                 } else {
                     self.become_row().push(end, item, cost);
                 }
@@ -147,7 +159,7 @@ impl List {
     #[inline]
     pub fn peek(&self, end: End) -> Option<Item<'_>> {
         match &self.0 {
-            Form::Packed(chunk) => chunk.peek(end),
+            Form::Packed(chunk) => chunk.elements().peek(end),
             Form::Row(row) => row.peek(end),
         }
     }
@@ -156,7 +168,7 @@ impl List {
     #[inline]
     pub fn pop(&mut self, end: End, limits: &Limits) {
         match &mut self.0 {
-            Form::Packed(chunk) => chunk.pop(end),
+            Form::Packed(chunk) => chunk.edit(|chunk| chunk.pop(end)),
             Form::Row(row) => {
                 row.pop(end);
                 self.shrink(limits);
@@ -174,8 +186,8 @@ impl List {
             Form::Row(row) => row.insert(index, item),
             Form::Packed(chunk) => {
                 let limit = node_limit(limits.list_size);
-                if fits(chunk, text, limit) {
-                    chunk.insert(index, item, limit.0);
+                if fits(chunk.elements(), text, limit) {
+                    chunk.edit(|chunk| chunk.insert(index, item, limit.0.min(Compact::MAX)));
                 } else {
                     self.become_row().insert(index, item);
                 }
@@ -194,8 +206,8 @@ impl List {
             Form::Packed(chunk) => {
                 let limit = node_limit(limits.list_size);
                 // Judged as if the element came on top, as Redis does.
-                if fits(chunk, text, limit) {
-                    chunk.replace(index, item, limit.0);
+                if fits(chunk.elements(), text, limit) {
+                    chunk.edit(|chunk| chunk.replace(index, item, limit.0.min(Compact::MAX)));
                 } else {
                     self.become_row().replace(index, item);
                 }
@@ -212,10 +224,10 @@ impl List {
             return;
         }
         match &mut self.0 {
-            Form::Packed(chunk) => {
+            Form::Packed(chunk) => chunk.edit(|chunk| {
                 chunk.remove(range.start, range.len());
                 chunk.fit();
-            }
+            }),
             Form::Row(row) => {
                 row.remove(range);
                 self.shrink(limits);
@@ -227,11 +239,11 @@ impl List {
     pub fn remove_matching(&mut self, text: &[u8], from: End, count: usize, limits: &Limits) -> Found {
         let wanted = Item::new(text);
         let removed = match &mut self.0 {
-            Form::Packed(chunk) => {
+            Form::Packed(chunk) => chunk.edit(|chunk| {
                 let removed = chunk.remove_matching(wanted, from, count);
                 chunk.fit();
                 removed
-            }
+            }),
             Form::Row(row) => row.remove_matching(wanted, from, count),
         };
         self.shrink(limits);
@@ -241,7 +253,7 @@ impl List {
     /// The elements from one on.
     pub fn iter_from(&self, index: usize) -> impl Iterator<Item = Item<'_>> + Clone {
         let (packed, row) = match &self.0 {
-            Form::Packed(chunk) => (Some(chunk.iter_from(index.min(chunk.len()))), None),
+            Form::Packed(chunk) => (Some(chunk.elements().iter_from(index)), None),
             Form::Row(row) => (None, Some(row.iter_from(index))),
         };
         packed.into_iter().flatten().chain(row.into_iter().flatten())
@@ -255,7 +267,7 @@ impl List {
     /// The elements from the last to the first.
     pub fn iter_back(&self) -> impl Iterator<Item = Item<'_>> {
         let (packed, row) = match &self.0 {
-            Form::Packed(chunk) => (Some(chunk.iter_back()), None),
+            Form::Packed(chunk) => (Some(chunk.elements().iter_back()), None),
             Form::Row(row) => (None, Some(row.iter_back())),
         };
         packed.into_iter().flatten().chain(row.into_iter().flatten())
@@ -263,7 +275,7 @@ impl List {
 
     fn become_row(&mut self) -> &mut Row {
         if let Form::Packed(chunk) = &mut self.0 {
-            self.0 = Form::Row(Box::new(Row::from(std::mem::take(chunk))));
+            self.0 = Form::Row(Boxed::new(Row::from(chunk.take())));
         }
         match &mut self.0 {
             Form::Row(row) => row,
@@ -280,14 +292,14 @@ impl List {
             return;
         }
         if row.used() <= bytes / 2 {
-            self.0 = Form::Packed(std::mem::take(&mut **row).into_chunk());
+            self.0 = Form::Packed(Compact::new(std::mem::take(&mut **row).into_chunk()));
         }
     }
 }
 
 /// Whether a listpack may hold that element too. Redis counts what surrounds a listpack, and of a newcomer its text.
 #[inline]
-fn fits(chunk: &Chunk, text: &[u8], (bytes, items): (usize, usize)) -> bool {
+fn fits(chunk: Elements<'_>, text: &[u8], (bytes, items): (usize, usize)) -> bool {
     const AROUND: usize = 7;
     chunk.used() + AROUND + text.len() <= bytes && chunk.len() < items
 }
@@ -447,5 +459,21 @@ mod tests {
             }
         }
         assert!(list.memory_bytes() < 2 * 1_000 * 21, "{}", list.memory_bytes());
+    }
+
+    #[test]
+    fn the_largest_listpack_fills_and_shrinks_back() {
+        let limits = Limits { list_size: -5, ..Limits::default() };
+        for text in [&b"7"[..], &[b'x'; 200], &[b'x'; 65_529], &[b'x'; 65_530]] {
+            let (mut list, mut count) = (List::new(), 0);
+            while list.encoding() == "listpack" {
+                list.push(End::Left, text, &limits);
+                count += 1;
+            }
+            assert_eq!(list.iter().filter(|item| item.is(text)).count(), count);
+            list.set(0, b"short", &limits);
+            list.remove(1..count, &limits);
+            assert_eq!((list.encoding(), list.peek(End::Right)), ("listpack", Some(Item::Bytes(b"short"))));
+        }
     }
 }

@@ -8,25 +8,36 @@
 //! collections there are millions of.
 
 use super::item::Item;
-use crate::size_class::size_class;
+use super::narrow::{Bytes, Count};
+use crate::defrag::Pass;
 
 /// A sequence of elements in one allocation.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Packed {
-    bytes: Vec<u8>,
-    items: u32,
+    bytes: Bytes,
+    items: Count,
 }
 
 impl Packed {
     /// How many elements there are.
     #[inline]
     pub(super) fn len(&self) -> usize {
-        self.items as usize
+        self.items.get()
     }
 
     /// The heap memory it holds.
     pub(super) fn memory_bytes(&self) -> usize {
         self.bytes.capacity()
+    }
+
+    /// Whether so many more bytes may be added, however high the limits are set.
+    #[inline]
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        self.end() + bytes <= Bytes::MAX
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        self.bytes.defrag(pass);
     }
 
     /// The offset past the last element.
@@ -44,7 +55,7 @@ impl Packed {
 
     /// The elements in order.
     pub(super) fn iter(&self) -> Items<'_> {
-        Items { packed: self, at: 0 }
+        Items(&self.bytes)
     }
 
     /// The elements in order, two by two.
@@ -56,22 +67,22 @@ impl Packed {
     /// The elements from the `index`th on.
     pub(super) fn from(&self, index: usize) -> Items<'_> {
         let at = (0..index.min(self.len())).fold(0, |at, _| self.read(at).1);
-        Items { packed: self, at }
+        Items(&self.bytes[at..])
     }
 
     /// The offset of the first element that is `wanted`, looking at every `stride`th, beginning with the first.
     #[inline]
     pub(super) fn find(&self, wanted: Item<'_>, stride: usize) -> Option<usize> {
-        let mut at = 0;
-        while at < self.bytes.len() {
-            let (item, mut next) = self.read(at);
+        let (bytes, mut at) = (&*self.bytes, 0);
+        while at < bytes.len() {
+            let (item, len) = Item::unpack(&bytes[at..]);
             if item == wanted {
                 return Some(at);
             }
+            at += len;
             for _ in 1..stride {
-                next = self.read(next).1;
+                at += Item::unpack(&bytes[at..]).1;
             }
-            at = next;
         }
         None
     }
@@ -84,7 +95,7 @@ impl Packed {
     /// Puts an element before the one at an offset.
     pub(super) fn insert(&mut self, at: usize, item: Item<'_>) {
         self.splice(at, at, item);
-        self.items += 1;
+        self.items = Count::new(self.len() + 1);
     }
 
     /// Puts an element in the place of the one at an offset.
@@ -96,51 +107,29 @@ impl Packed {
     /// Takes `count` elements away, beginning with the one at an offset.
     pub(super) fn remove(&mut self, at: usize, count: usize) {
         let end = (0..count).fold(at, |end, _| self.read(end).1);
-        self.bytes.drain(at..end);
-        self.items -= count as u32;
-        if self.bytes.capacity() > 2 * self.bytes.len() + 64 {
-            self.bytes.shrink_to(size_class(self.bytes.len()));
-        }
+        self.bytes.splice(at, end, 0);
+        self.items = Count::new(self.len() - count);
     }
 
     fn splice(&mut self, from: usize, to: usize, item: Item<'_>) {
-        let (old_len, old, new) = (self.bytes.len(), to - from, item.packed_len());
-        if new > old {
-            self.reserve(new - old);
-            self.bytes.resize(old_len + new - old, 0);
-            self.bytes.copy_within(to..old_len, from + new);
-        } else if new < old {
-            self.bytes.copy_within(to.., from + new);
-            self.bytes.truncate(old_len + new - old);
-        }
-        item.pack(&mut self.bytes[from..]);
-    }
-
-    fn reserve(&mut self, additional: usize) {
-        let wanted = self.bytes.len() + additional;
-        if wanted > self.bytes.capacity() {
-            self.bytes.reserve_exact(size_class(wanted) - self.bytes.len());
-        }
+        item.pack(self.bytes.splice(from, to, item.packed_len()));
     }
 }
 
 /// The elements of a [`Packed`] in order.
 #[derive(Debug, Clone)]
-pub(super) struct Items<'a> {
-    packed: &'a Packed,
-    at: usize,
-}
+pub(super) struct Items<'a>(&'a [u8]);
 
 impl<'a> Iterator for Items<'a> {
     type Item = Item<'a>;
 
     #[inline]
     fn next(&mut self) -> Option<Item<'a>> {
-        if self.at == self.packed.end() {
+        if self.0.is_empty() {
             return None;
         }
-        let (item, next) = self.packed.read(self.at);
-        self.at = next;
+        let (item, len) = Item::unpack(self.0);
+        self.0 = &self.0[len..];
         Some(item)
     }
 }

@@ -9,9 +9,11 @@ use integers::Integers;
 
 use super::item::{IntegerText, Item};
 use super::limits::Limits;
+use super::narrow::Boxed;
 use super::packed::Packed;
 use super::table::{LooseRecord, Slot, Table};
 use crate::context::Rng;
+use crate::defrag::Pass;
 
 /// The value of a set key.
 #[derive(Debug, Clone)]
@@ -21,7 +23,7 @@ pub struct Set(Form);
 enum Form {
     Integers(Integers),
     Compact(Packed),
-    Table(Box<Table>),
+    Table(Boxed<Table>),
 }
 
 impl Default for Set {
@@ -93,6 +95,15 @@ impl Set {
         if let Form::Table(table) = &self.0 { Some(table) } else { None }
     }
 
+    /// See [`super::Object::defrag`].
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        match &mut self.0 {
+            Form::Integers(integers) => integers.defrag(pass),
+            Form::Compact(packed) => packed.defrag(pass),
+            Form::Table(table) => table.defrag(pass, Table::defrag),
+        }
+    }
+
     /// See [`super::Object::shed`].
     pub(super) fn shed(&mut self, most: usize) -> usize {
         match &mut self.0 {
@@ -149,7 +160,10 @@ impl Set {
                 if packed.find(item, 1).is_some() {
                     return false;
                 }
-                if packed.len() < limits.set_entries && member.len() <= limits.set_value {
+                if packed.len() < limits.set_entries
+                    && member.len() <= limits.set_value
+                    && packed.has_room(member.len())
+                {
                     packed.push(item);
                     return true;
                 }
@@ -158,7 +172,7 @@ impl Set {
             Form::Integers(integers) => match Item::new(member) {
                 Item::Integer(number) => {
                     let added = integers.insert(number);
-                    if added && integers.len() > limits.set_integers {
+                    if added && integers.len() > limits.set_integers.min(Integers::MAX) {
                         self.become_table(0, limits);
                     }
                     added
@@ -243,7 +257,7 @@ impl Set {
             .max();
         let fits =
             integers.len() < limits.set_entries && member.len().max(longest.unwrap_or(0)) <= limits.set_value;
-        if fits {
+        if fits && member.len() <= Integers::MAX {
             let mut packed = Packed::default();
             integers.iter().for_each(|number| packed.push(Item::Integer(number)));
             packed.push(Item::Bytes(member));
@@ -260,7 +274,7 @@ impl Set {
             for member in self.iter() {
                 table.set(member.bytes(&mut room), &[]);
             }
-            self.0 = Form::Table(Box::new(table));
+            self.0 = Form::Table(Boxed::new(table));
         }
         match &mut self.0 {
             Form::Table(table) => table,

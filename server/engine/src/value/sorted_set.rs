@@ -22,8 +22,10 @@ use tree::Tree;
 
 use super::item::{IntegerText, Item};
 use super::limits::Limits;
+use super::narrow::Boxed;
 use super::table::{LooseRecord, Slot, Table};
 use crate::context::Rng;
+use crate::defrag::Pass;
 
 /// The value of a sorted set key.
 #[derive(Debug, Clone)]
@@ -32,7 +34,7 @@ pub struct SortedSet(Form);
 #[derive(Debug, Clone)]
 enum Form {
     Compact(Compact),
-    Indexed(Box<Indexed>),
+    Indexed(Boxed<Indexed>),
 }
 
 #[derive(Debug, Clone)]
@@ -127,6 +129,17 @@ impl SortedSet {
         if let Form::Indexed(indexed) = &self.0 { Some(&indexed.scores) } else { None }
     }
 
+    /// See [`super::Object::defrag`].
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        match &mut self.0 {
+            Form::Compact(compact) => compact.0.defrag(pass),
+            Form::Indexed(indexed) => indexed.defrag(pass, |indexed, pass| {
+                indexed.scores.defrag(pass);
+                indexed.order.defrag(pass);
+            }),
+        }
+    }
+
     /// See [`super::Object::shed`].
     pub(super) fn shed(&mut self, most: usize) -> usize {
         match &mut self.0 {
@@ -181,7 +194,9 @@ impl SortedSet {
                 }
                 if old.is_some() {
                     compact.remove(member);
-                } else if compact.len() >= limits.sorted_set_entries || member.len() > limits.sorted_set_value
+                } else if compact.len() >= limits.sorted_set_entries
+                    || member.len() > limits.sorted_set_value
+                    || !compact.0.has_room(member.len())
                 {
                     self.become_indexed(1, limits).upsert(member, |_| new);
                     return upserted;
@@ -319,7 +334,7 @@ impl SortedSet {
             for (member, score) in compact.iter() {
                 indexed.upsert(member.bytes(&mut room), |_| Some(score));
             }
-            self.0 = Form::Indexed(Box::new(indexed));
+            self.0 = Form::Indexed(Boxed::new(indexed));
         }
         match &mut self.0 {
             Form::Indexed(indexed) => indexed,

@@ -25,6 +25,7 @@ pub(crate) use group::{Group, UNOWNED};
 pub use id::StreamId;
 
 use super::Limits;
+use crate::defrag::Pass;
 
 /// The fields of one entry take at most so many bytes.
 pub(crate) const ENTRY_MAX: usize = 1 << 30;
@@ -190,6 +191,11 @@ impl Stream {
     /// About how many allocations dropping it frees.
     pub(super) fn free_effort(&self) -> usize {
         self.entries.nodes() + self.groups.values().map(Group::parts).sum::<usize>()
+    }
+
+    /// Only its entries move. The B-trees of its groups do not show their nodes.
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        self.entries.defrag(pass);
     }
 
     /// Frees up to so many allocations of a stream that is not used any more; how many.

@@ -16,6 +16,7 @@ use super::lendable::Loan;
 use super::limits::Limits;
 use super::links::{Links, PartHash};
 use crate::context::Rng;
+use crate::defrag::Pass;
 
 /// A chunk of which most is dead: its records ask to be moved together.
 #[derive(Debug)]
@@ -106,6 +107,11 @@ impl Table {
     /// How many allocations freeing it returns.
     pub(super) fn free_effort(&self) -> usize {
         self.links.free_effort() + self.arena.chunk_count()
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        self.links.defrag(pass);
+        self.arena.defrag(pass);
     }
 
     /// Frees up to so many allocations of a table that is not used any more; how many.

@@ -7,6 +7,7 @@
 
 use super::super::entry::Entry;
 use super::bucket::{Bucket, WIDTH};
+use crate::defrag::Pass;
 
 /// How many buckets a segment has at most.
 pub(crate) const LIMIT: usize = 512;
@@ -73,6 +74,15 @@ impl Segment {
     /// The entry at a position of a bucket, if both exist.
     pub(crate) fn at(&self, bucket: usize, position: usize) -> Option<&Entry> {
         self.buckets.get(bucket)?.get(position)
+    }
+
+    pub(crate) fn at_mut(&mut self, bucket: usize, position: usize) -> Option<&mut Entry> {
+        self.buckets.get_mut(bucket)?.get_mut(position)
+    }
+
+    /// Offers the buckets, without the entries.
+    pub(crate) fn defrag(&mut self, pass: &mut Pass) {
+        pass.slice(&mut self.buckets);
     }
 
     /// The heap memory of its buckets, in bytes.

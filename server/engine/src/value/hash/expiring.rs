@@ -19,6 +19,7 @@ use std::collections::VecDeque;
 use nuthatch_proto::ids::Timestamp;
 
 use super::{Form, Hash};
+use crate::defrag::Pass;
 use crate::value::{Extreme, Limits, SortedSet};
 
 /// No time at which anybody comes.
@@ -64,6 +65,11 @@ impl Expiring {
     /// How many allocations dropping it frees.
     pub(super) fn free_effort(&self) -> usize {
         self.fields.free_effort() + self.deadlines.free_effort() + self.hidden.len()
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        self.fields.defrag(pass);
+        self.deadlines.defrag(pass);
     }
 
     /// See [`crate::value::Object::shed`].

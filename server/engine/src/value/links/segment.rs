@@ -5,6 +5,7 @@
 //! gravestone, since others may stand further on for its sake; a rebuild clears them.
 
 use super::{Link, PartHash, Place, SEGMENT_BITS};
+use crate::defrag::Pass;
 
 /// Links in a bucket.
 const LINKS: usize = 7;
@@ -93,6 +94,10 @@ impl Segment {
 
     pub(super) fn memory_bytes(&self) -> usize {
         size_of_val(&*self.buckets)
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        pass.slice(&mut self.buckets);
     }
 
     /// Six in seven slots are used at most, in the last of many segments five: they fill alike, and must not all grow at once.

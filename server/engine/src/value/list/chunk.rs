@@ -12,6 +12,7 @@ mod middle;
 
 use super::super::item::Item;
 use super::super::lendable::{Lendable, Loan};
+use crate::defrag::Pass;
 use crate::effect::End;
 
 /// Elements packed in one allocation.
@@ -31,6 +32,26 @@ impl Chunk {
             End::Right => 0,
         };
         Self { buffer: vec![0; capacity].into_boxed_slice().into(), start, end: start, items: 0 }
+    }
+
+    /// The buffer, with where the elements start and end and how many they are.
+    #[inline]
+    pub(super) fn into_parts(self) -> (Box<[u8]>, [u32; 3]) {
+        (self.buffer.into_inner(), [self.start, self.end, self.items])
+    }
+
+    #[inline]
+    pub(super) fn from_parts(buffer: Box<[u8]>, [start, end, items]: [u32; 3]) -> Self {
+        Self { buffer: Lendable::Short(buffer), start, end, items }
+    }
+
+    #[inline]
+    fn elements(&self) -> Elements<'_> {
+        Elements::new(&self.buffer[self.start as usize..self.end as usize], self.items)
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        self.buffer.defrag(pass, Pass::slice);
     }
 
     /// How many elements there are.
@@ -105,44 +126,29 @@ impl Chunk {
     /// The element at an end.
     #[inline]
     pub(super) fn peek(&self, end: End) -> Option<Item<'_>> {
-        if self.items == 0 {
-            return None;
-        }
-        let at = match end {
-            End::Left => self.start as usize,
-            End::Right => self.before(self.end as usize),
-        };
-        Some(Item::unpack(&self.buffer[at..]).0)
+        self.elements().peek(end)
     }
 
-    /// The elements from one on, found from the nearer end.
+    /// The elements from one on.
     pub(super) fn iter_from(&self, index: usize) -> Items<'_> {
-        Items { chunk: self, at: self.offset(index) }
+        self.elements().iter_from(index)
     }
 
     /// The elements from the last to the first.
     pub(super) fn iter_back(&self) -> impl Iterator<Item = Item<'_>> {
-        let mut at = self.end as usize;
-        std::iter::from_fn(move || {
-            (at > self.start as usize).then(|| {
-                at = self.before(at);
-                Item::unpack(&self.buffer[at..]).0
-            })
-        })
+        self.elements().iter_back()
     }
 
     /// The offset of the element after the one at an offset.
     #[inline]
     fn after(&self, at: usize) -> usize {
-        let packed = Item::unpack(&self.buffer[at..]).1;
-        at + packed + back_len(packed)
+        after(&self.buffer, at)
     }
 
     /// The offset of the element that ends before an offset.
     #[inline]
     fn before(&self, at: usize) -> usize {
-        let (packed, len) = read_back_len(&self.buffer[..at]);
-        at - len - packed
+        before(&self.buffer, at)
     }
 
     /// Makes room at an end: a larger buffer, with all that is free at that end.
@@ -175,23 +181,89 @@ fn write_element(item: Item<'_>, out: &mut [u8]) {
     write_back_len(packed, &mut out[packed..]);
 }
 
+#[inline]
+fn after(bytes: &[u8], at: usize) -> usize {
+    let packed = Item::unpack(&bytes[at..]).1;
+    at + packed + back_len(packed)
+}
+
+#[inline]
+fn before(bytes: &[u8], at: usize) -> usize {
+    let (packed, len) = read_back_len(&bytes[..at]);
+    at - len - packed
+}
+
+/// The elements of a chunk without the room around them, to be read.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Elements<'a> {
+    bytes: &'a [u8],
+    items: u32,
+}
+
+impl<'a> Elements<'a> {
+    #[inline]
+    pub(super) fn new(bytes: &'a [u8], items: u32) -> Self {
+        Self { bytes, items }
+    }
+
+    #[inline]
+    pub(super) fn len(self) -> usize {
+        self.items as usize
+    }
+
+    /// How many bytes they take.
+    #[inline]
+    pub(super) fn used(self) -> usize {
+        self.bytes.len()
+    }
+
+    #[inline]
+    pub(super) fn peek(self, end: End) -> Option<Item<'a>> {
+        match end {
+            End::Left => Items(self.bytes).next(),
+            End::Right => self.iter_back().next(),
+        }
+    }
+
+    /// Where the element at an index begins, found from the nearer end; the end for an index past the last.
+    fn offset(self, index: usize) -> usize {
+        if index <= self.len() / 2 {
+            (0..index).fold(0, |at, _| after(self.bytes, at))
+        } else {
+            (index..self.len()).fold(self.used(), |at, _| before(self.bytes, at))
+        }
+    }
+
+    pub(super) fn iter_from(self, index: usize) -> Items<'a> {
+        Items(&self.bytes[self.offset(index)..])
+    }
+
+    #[inline]
+    pub(super) fn iter_back(self) -> impl Iterator<Item = Item<'a>> {
+        let mut at = self.used();
+        std::iter::from_fn(move || {
+            (at > 0).then(|| {
+                at = before(self.bytes, at);
+                Item::unpack(&self.bytes[at..]).0
+            })
+        })
+    }
+}
+
 /// A chunk's elements in order.
 #[derive(Debug, Clone)]
-pub(super) struct Items<'a> {
-    chunk: &'a Chunk,
-    at: usize,
-}
+pub(super) struct Items<'a>(&'a [u8]);
 
 impl<'a> Iterator for Items<'a> {
     type Item = Item<'a>;
 
     #[inline]
     fn next(&mut self) -> Option<Item<'a>> {
-        if self.at == self.chunk.end as usize {
+        if self.0.is_empty() {
             return None;
         }
-        let (item, packed) = Item::unpack(&self.chunk.buffer[self.at..]);
-        self.at += packed + back_len(packed);
+        let (item, packed) = Item::unpack(self.0);
+        self.0 = &self.0[packed + back_len(packed)..];
         Some(item)
     }
 }

@@ -12,6 +12,8 @@ use smallvec::SmallVec;
 
 use super::Found;
 use super::chunk::Chunk;
+use super::compact::Compact;
+use crate::defrag::Pass;
 use crate::effect::End;
 use crate::value::item::Item;
 use crate::value::lendable::Loan;
@@ -60,6 +62,11 @@ impl Row {
         self.memory + self.chunks.capacity() * size_of::<Chunk>()
     }
 
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        pass.deque(&mut self.chunks);
+        pass.each(self.chunks.len(), |pass, number| self.chunks[number].defrag(pass));
+    }
+
     /// See [`crate::value::Object::lend`].
     pub(super) fn lend(&self, part: &[u8]) -> Option<Loan> {
         self.chunks.iter().find_map(|chunk| chunk.lend(part))
@@ -74,6 +81,9 @@ impl Row {
     pub(super) fn into_chunk(mut self) -> Chunk {
         let mut first = self.chunks.pop_front().unwrap_or_default();
         self.chunks.iter().for_each(|chunk| first.append(chunk));
+        if first.memory_bytes() > Compact::MAX {
+            first = first.split_off(0);
+        }
         first
     }
 

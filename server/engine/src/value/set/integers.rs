@@ -3,12 +3,13 @@
 //! This is Redis's `intset`. A wider newcomer widens the whole array once; it never narrows again. Looking up is a
 //! binary search, inserting moves what is greater. Memory grows from one of the allocator's sizes to the next.
 
-use crate::size_class::size_class;
+use crate::defrag::Pass;
+use crate::value::narrow::Bytes;
 
 /// A sorted array of distinct integers.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Integers {
-    bytes: Vec<u8>,
+    bytes: Bytes,
     width: Width,
 }
 
@@ -33,6 +34,13 @@ impl Width {
 }
 
 impl Integers {
+    /// The most there may be, however high the limit is set.
+    pub(super) const MAX: usize = Bytes::MAX / 8;
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        self.bytes.defrag(pass);
+    }
+
     /// How many there are.
     pub(super) fn len(&self) -> usize {
         self.bytes.len() / self.width as usize
@@ -66,13 +74,8 @@ impl Integers {
             self.widen(width);
         }
         let Err(index) = self.find(number) else { return false };
-        let (at, width, len) = (index * self.width as usize, self.width as usize, self.bytes.len());
-        if self.bytes.capacity() < len + width {
-            self.bytes.reserve_exact(size_class(len + width) - len);
-        }
-        self.bytes.resize(len + width, 0);
-        self.bytes.copy_within(at..len, at + width);
-        self.bytes[at..at + width].copy_from_slice(&number.to_le_bytes()[..width]);
+        let (at, width) = (index * self.width as usize, self.width as usize);
+        self.bytes.splice(at, at, width).copy_from_slice(&number.to_le_bytes()[..width]);
         true
     }
 
@@ -83,10 +86,7 @@ impl Integers {
         }
         let Ok(index) = self.find(number) else { return false };
         let at = index * self.width as usize;
-        self.bytes.drain(at..at + self.width as usize);
-        if self.bytes.capacity() > 2 * self.bytes.len() + 64 {
-            self.bytes.shrink_to(size_class(self.bytes.len()));
-        }
+        self.bytes.splice(at, at + self.width as usize, 0);
         true
     }
 
@@ -106,9 +106,10 @@ impl Integers {
 
     #[cold]
     fn widen(&mut self, width: Width) {
-        let mut bytes = Vec::with_capacity(size_class((self.len() + 1) * width as usize));
-        for number in self.iter() {
-            bytes.extend_from_slice(&number.to_le_bytes()[..width as usize]);
+        let mut bytes = Bytes::default();
+        let places = bytes.splice(0, 0, self.len() * width as usize).chunks_exact_mut(width as usize);
+        for (place, number) in places.zip(self.iter()) {
+            place.copy_from_slice(&number.to_le_bytes()[..width as usize]);
         }
         *self = Self { bytes, width };
     }
@@ -134,6 +135,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::size_class::size_class;
 
     proptest! {
         #[test]

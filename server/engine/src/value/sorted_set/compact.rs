@@ -13,7 +13,7 @@ use super::super::packed::Packed;
 
 /// Members with their scores, ordered by score, then by member.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Compact(Packed);
+pub(super) struct Compact(pub(super) Packed);
 
 /// Scores up to here are exact as integers.
 const EXACT: f64 = 9_007_199_254_740_992.0;

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use super::super::arena::Place;
+use crate::defrag::Pass;
 use crate::store::prefetch;
 
 /// How many entries a leaf holds: with its links it fills half a kibibyte, all of which a change may wait for.
@@ -276,6 +277,18 @@ impl<T> Nodes<T> {
         self.len() * size_of::<T>()
             + self.nodes.capacity() * size_of::<Option<Box<T>>>()
             + self.free.capacity() * size_of::<u32>()
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass)
+    where
+        T: Clone,
+    {
+        pass.vec(&mut self.nodes);
+        pass.vec(&mut self.free);
+        pass.each(self.nodes.len(), |pass, number| match &mut self.nodes[number] {
+            Some(node) => pass.boxed(node, T::clone),
+            None => pass.no_block(),
+        });
     }
 
     /// Frees up to so many nodes, which are never asked for again; how many.

@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 use super::super::arena::Place;
 use super::super::table::Table;
 use super::node::{Child, Entry, FANOUT, Inner, LEAF, Leaf, NONE, Nodes};
+use crate::defrag::Pass;
 use crate::store::prefetch;
 
 /// The ordered half of a big sorted set.
@@ -64,6 +65,11 @@ impl Tree {
     /// How many nodes there are.
     pub(super) fn node_count(&self) -> usize {
         self.leaves.len() + self.inners.len()
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        self.leaves.defrag(pass);
+        self.inners.defrag(pass);
     }
 
     /// Frees up to so many nodes of a tree that is not used any more; how many.

@@ -18,6 +18,7 @@ use smallvec::SmallVec;
 
 use super::fields::LONG_ENTRY;
 use super::{ENTRY_MAX, Fields, StreamId};
+use crate::defrag::Pass;
 use crate::size_class::size_class;
 use crate::value::lendable::Lendable;
 use crate::value::{Item, Limits, Loan};
@@ -184,6 +185,11 @@ impl Entries {
 
     pub(crate) fn nodes(&self) -> usize {
         self.nodes.len()
+    }
+
+    pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        pass.deque(&mut self.nodes);
+        pass.each(self.nodes.len(), |pass, number| self.nodes[number].bytes.defrag(pass, Pass::vec));
     }
 
     /// 0-0 if there is none.

@@ -13,11 +13,7 @@ use crate::value::list::Found;
 impl Chunk {
     /// Where the element at an index begins; the end for an index past the last.
     pub(super) fn offset(&self, index: usize) -> usize {
-        if index <= self.len() / 2 {
-            (0..index).fold(self.start as usize, |at, _| self.after(at))
-        } else {
-            (index..self.len()).fold(self.end as usize, |at, _| self.before(at))
-        }
+        self.start as usize + self.elements().offset(index)
     }
 
     /// Puts an element before the one at an index; `limit` is how large the buffer grows unless it must.

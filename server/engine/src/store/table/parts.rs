@@ -1,0 +1,63 @@
+//! A table's allocations one after another, for defragmentation: each segment's buckets, then its entries.
+
+use super::bucket::WIDTH;
+use super::segment::Segment;
+use super::{Entry, Form, Table};
+use crate::defrag::Pass;
+use crate::store::prefetch;
+
+/// A place in that order. After the table has changed it names some other part, or none.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Position {
+    segment: usize,
+    /// 0 for the buckets, then one more than the index of an entry's word.
+    word: usize,
+}
+
+impl Position {
+    pub(crate) fn advance(&mut self) {
+        self.word += 1;
+    }
+}
+
+pub(crate) enum Part<'a> {
+    Buckets(&'a mut Segment),
+    Key(&'a mut Entry),
+}
+
+impl Part<'_> {
+    pub(crate) fn is_key(&self) -> bool {
+        matches!(self, Self::Key(_))
+    }
+
+    pub(crate) fn defrag(&mut self, pass: &mut Pass) {
+        match self {
+            Self::Buckets(segment) => segment.defrag(pass),
+            Self::Key(entry) => entry.defrag(pass),
+        }
+    }
+}
+
+impl Table {
+    /// The first part from a position on, to which the position is moved.
+    pub(crate) fn part(&mut self, at: &mut Position) -> Option<Part<'_>> {
+        let segments = match &mut self.0 {
+            Form::One(segment) => std::slice::from_mut(segment),
+            Form::Many(directory) => &mut directory.segments,
+        };
+        while let Some(word) = at.word.checked_sub(1) {
+            let (segment, bucket, position) = (segments.get(at.segment)?, word / WIDTH, word % WIDTH);
+            if let Some(ahead) = segment.at(bucket + 1, position) {
+                prefetch::line(ahead.address());
+            }
+            if segment.at(bucket, position).is_some() {
+                return segments[at.segment].at_mut(bucket, position).map(Part::Key);
+            } else if bucket < segment.buckets() {
+                at.advance();
+            } else {
+                *at = Position { segment: at.segment + 1, word: 0 };
+            }
+        }
+        segments.get_mut(at.segment).map(Part::Buckets)
+    }
+}
