@@ -48,7 +48,9 @@ const EVERYWHERE: [Ban; 5] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 6] = [
+const UNSAFE_FILES: [&str; 7] = [
+    // Pointers of six bytes, for small collections.
+    "server/engine/src/value/narrow.rs",
     // One allocation per key, with its value and its deadline.
     "server/engine/src/store/entry.rs",
     // Hints to the processor.

@@ -13,6 +13,7 @@ mod durability;
 mod endpoints;
 mod following_redis;
 mod large_requests;
+mod memory;
 mod moving_in;
 mod persistence;
 mod placement;

@@ -42,6 +42,8 @@ pub(crate) enum Kind {
     Flags(&'static [&'static str]),
     /// A number of bytes, or a part of `maxmemory` (`5%`).
     MemoryOrPercent,
+    /// A number of bytes, or a part of the system's memory (`75%`). Its errors are those of [`Self::Memory`].
+    MemoryOrShare,
     /// Numbers from 0 to 100.
     Percentiles,
     /// Three whole numbers from -2000 to 2000.
@@ -82,7 +84,7 @@ impl Kind {
             Self::Flags(_) | Self::Percentiles | Self::PerUser | Self::OomScores => true,
             Self::Bool | Self::Integer(..) | Self::Hertz | Self::Memory(_) | Self::MemoryOrPercent => false,
             Self::Word(_) | Self::Text | Self::Label | Self::FileName | Self::Directory => false,
-            Self::NoticeClasses | Self::Title => false,
+            Self::NoticeClasses | Self::Title | Self::MemoryOrShare => false,
         }
     }
 
@@ -117,7 +119,8 @@ impl Kind {
                 .map(|_| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ")),
             Self::Save => save_points(value),
             Self::Flags(words) => flags(value, words),
-            Self::MemoryOrPercent => memory_or_percent(value),
+            Self::MemoryOrShare if !value.ends_with('%') => memory(value, 0),
+            Self::MemoryOrPercent | Self::MemoryOrShare => memory_or_percent(value),
             Self::Percentiles => percentiles(value),
             Self::OomScores => oom_scores(value),
             Self::NoticeClasses => {

@@ -8,6 +8,7 @@ mod acl;
 mod classes;
 mod error;
 mod kind;
+mod memory;
 mod options;
 mod persistence;
 pub mod reference;
@@ -33,6 +34,7 @@ pub use self::acl::{AclSettings, Declared, PerUser, read_acl_file};
 pub use self::error::ConfigError;
 pub use self::error::SetError;
 pub use self::kind::parse_memory;
+pub use self::memory::{DefragSettings, SystemMemory};
 use self::options::{Change, Effect, OptionId, Shown};
 pub use self::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};
 pub use self::rewrite::replace_private_file;
@@ -108,7 +110,12 @@ impl Config {
                 }
                 Shown::ByPattern | Shown::ByName | Shown::Never => continue,
             };
-            found.entry(name).or_insert_with(|| (shown, values.get(id).to_owned()));
+            // Clients and exporters parse `maxmemory` as a number.
+            let value = || match name {
+                "maxmemory" => self.settings().maxmemory.to_string(),
+                _ => values.get(id).to_owned(),
+            };
+            found.entry(name).or_insert_with(|| (shown, value()));
         }
         found.into_values().collect()
     }

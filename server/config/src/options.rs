@@ -5,6 +5,7 @@
 //! them, and the node says once that they do nothing.
 
 mod acl;
+mod defrag;
 mod observation;
 mod own;
 mod peers;
@@ -137,7 +138,7 @@ impl OptionSpec {
 static ROWS: LazyLock<Vec<&'static OptionSpec>> = LazyLock::new(|| {
     let own =
         own::OPTIONS.iter().chain(&values::OPTIONS).chain(&observation::OPTIONS).chain(&replication::OPTIONS);
-    let own = own.chain(persistence::OPTIONS).chain(tls::OPTIONS).chain(acl::OPTIONS);
+    let own = own.chain(defrag::OPTIONS).chain(persistence::OPTIONS).chain(tls::OPTIONS).chain(acl::OPTIONS);
     own.chain(redis::OPTIONS).chain(peers::OPTIONS).collect()
 });
 

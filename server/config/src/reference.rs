@@ -39,7 +39,7 @@ pub(crate) fn values(kind: Kind) -> String {
         Kind::Words => "words".to_owned(),
         Kind::Addresses => "addresses".to_owned(),
         Kind::Flags(words) => format!("one or more of {}", in_quotes(words)),
-        Kind::MemoryOrPercent => "bytes, or a percentage".to_owned(),
+        Kind::MemoryOrPercent | Kind::MemoryOrShare => "bytes, or a percentage".to_owned(),
         Kind::Percentiles => "numbers, 0 to 100".to_owned(),
         Kind::OomScores => "three numbers, -2000 to 2000".to_owned(),
         Kind::PerUser => "`user number` ...".to_owned(),

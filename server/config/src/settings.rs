@@ -14,6 +14,7 @@ use nuthatch_engine::{Eviction, Tuning};
 
 use nuthatch_engine::Classes;
 
+use crate::memory::DefragSettings;
 use crate::persistence::PersistenceSettings;
 use crate::tls::TlsSettings;
 
@@ -246,6 +247,8 @@ pub struct Settings {
     pub is_guarded: bool,
     /// Whether the process goes without transparent huge pages (`disable-thp`).
     pub disable_thp: bool,
+    /// When and how fast memory is defragmented.
+    pub defrag: DefragSettings,
     /// What is tuned in the engine.
     pub tuning: Tuning,
     /// For how many milliseconds a script runs before other clients are told (`busy-reply-threshold`).

@@ -22,8 +22,7 @@ impl Values {
             _ => Uses::Time,
         };
         // A shared object has one stamp, so that policies that need each key's own do without sharing.
-        let stamps_matter =
-            self.number::<u64>("maxmemory") > 0 && (uses != Uses::Time || policy.ends_with("-lru"));
+        let stamps_matter = self.text("maxmemory") != "0" && (uses != Uses::Time || policy.ends_with("-lru"));
         Tuning {
             limits: Limits {
                 hash_entries: self.count("hash-max-listpack-entries"),

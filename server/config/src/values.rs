@@ -131,6 +131,7 @@ impl Values {
             threads => threads,
         };
         let min_replicas: u32 = self.number("min-replicas-to-write");
+        let maxmemory = self.maxmemory()?;
         Ok(Settings {
             lazy_user_flush: self.yes("lazyfree-lazy-user-flush"),
             port: self.number("port"),
@@ -151,7 +152,7 @@ impl Values {
             pidfile: self.optional::<String>("pidfile").map(PathBuf::from),
             max_bulk_len: self.number("proto-max-bulk-len"),
             query_buffer_limit: self.number("client-query-buffer-limit"),
-            maxmemory_clients: self.maxmemory_clients(),
+            maxmemory_clients: self.maxmemory_clients(maxmemory),
             unixsocket: self
                 .optional::<String>("unixsocket")
                 .map(|path| PathBuf::from(self.text("dir")).join(path)),
@@ -160,12 +161,13 @@ impl Values {
             debug_command: self.permission("enable-debug-command"),
             protected_configs: self.permission("enable-protected-configs"),
             notice_classes: classes::parse(self.text("notify-keyspace-events")).unwrap_or_default(),
-            maxmemory: self.number("maxmemory"),
+            maxmemory,
             maxmemory_policy: self.text("maxmemory-policy").to_owned(),
             eviction: self.eviction(),
             min_replicas,
-            is_guarded: min_replicas > 0 || self.number::<u64>("maxmemory") > 0,
+            is_guarded: min_replicas > 0 || maxmemory > 0,
             disable_thp: self.yes("disable-thp"),
+            defrag: self.defrag(),
             tuning: self.tuning(),
             lua_memory_limit: self.number("lua-memory-limit"),
             busy_reply_threshold: self.number("busy-reply-threshold"),
@@ -182,11 +184,9 @@ impl Values {
         })
     }
 
-    fn maxmemory_clients(&self) -> u64 {
+    fn maxmemory_clients(&self, maxmemory: u64) -> u64 {
         let bytes = match self.text("maxmemory-clients").strip_suffix('%') {
-            Some(percent) => {
-                self.number::<u64>("maxmemory").saturating_mul(percent.parse().unwrap_or(0)) / 100
-            }
+            Some(percent) => maxmemory.saturating_mul(percent.parse().unwrap_or(0)) / 100,
             None => self.number("maxmemory-clients"),
         };
         // A tiny limit would disconnect the operator who comes to correct it.

@@ -65,6 +65,8 @@ pub(crate) enum Deferral {
     DebugSleep,
     /// FLUSHALL or FLUSHDB, done but for giving the memory back.
     Flush,
+    /// MEMORY PURGE, which has begun.
+    Purge,
     /// WAIT.
     Wait,
     /// WAITAOF.
@@ -118,6 +120,7 @@ impl Deferral {
             | Self::Cluster(_) => true,
             Self::Wait
             | Self::WaitAof
+            | Self::Purge
             | Self::Follow
             | Self::Paused
             | Self::Renamed
@@ -240,6 +243,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
             call.node.clients.budget.reset_stats();
             call.node.persistence.forget_changes();
             call.node.engine.reset_freed();
+            call.node.freeing.defrag.reset_stats();
             call.node.cluster.iter().for_each(|cluster| cluster.replication().usage.reset(Slot::all()));
             reply.ok();
         }
@@ -299,7 +303,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::MemoryMallocStats => {
             reply.verbatim("txt", b"mimalloc keeps no statistics of its allocations here.\n")
         }
-        C::MemoryPurge => reply.ok(),
+        C::MemoryPurge => return memory::purge(&call.node.freeing),
         C::MemoryStats => memory::stats(call, reply),
 
         C::ClusterCountFailureReports => return read(Query::CountFailureReports, &call, reply),
@@ -370,6 +374,7 @@ pub(crate) async fn wait(
             reply.ok();
         }
         Deferral::Import => import::import(node, args, &mut reply).await,
+        Deferral::Purge => memory::purged(&node.freeing, &mut reply).await,
         Deferral::Save => persistence::saved(node, &mut reply).await,
         Deferral::Reload { save, flush } => {
             persistence::reloaded(node, save, flush, &mut reply).await;

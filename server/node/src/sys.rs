@@ -5,6 +5,7 @@
 pub(crate) mod allocator;
 mod before_main;
 pub(crate) mod clock;
+pub(crate) mod defrag;
 pub(crate) mod failpoints;
 pub(crate) mod freeing;
 mod full_memory;

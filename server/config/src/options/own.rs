@@ -91,10 +91,10 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     .fixed(),
     works(
         "maxmemory",
-        Kind::Memory(0),
+        Kind::MemoryOrShare,
         "0",
-        "Memory limit. Above it, the node evicts keys by `maxmemory-policy` or refuses commands that \
-         need memory. 0: no limit.",
+        "Memory limit, in bytes or as a percentage of the cgroup's limit or the machine's memory. Above it, the \
+         node evicts keys by `maxmemory-policy` or refuses commands that need memory. 0: no limit.",
     ),
     works("maxmemory-clients", Kind::MemoryOrPercent, "0", "The memory for the buffers of all clients, in bytes or as a percentage of `maxmemory`. Above it, the node disconnects the largest clients. 0: no limit."),
     works(

@@ -41,7 +41,6 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("stream-idmp-maxsize", NUMBER, "100"),
     kept("vset-force-single-threaded-execution", BOOL, "no"),
     // Valkey.
-    kept("active-defrag-cycle-us", NUMBER, "500"),
     kept("cluster-announce-client-ipv4", TEXT, ""),
     kept("cluster-announce-client-ipv6", TEXT, ""),
     kept("cluster-announce-client-port", PORT, "0"),

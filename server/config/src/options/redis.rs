@@ -16,14 +16,7 @@ const WORDS: Kind = Kind::Words;
 
 /// The rows.
 pub(super) static OPTIONS: &[OptionSpec] = &[
-    kept("active-defrag-cycle-max", Kind::Integer(1, 99), "25"),
-    kept("active-defrag-cycle-min", Kind::Integer(1, 99), "1"),
-    kept("active-defrag-ignore-bytes", Kind::Memory(1), "104857600"),
-    kept("active-defrag-max-scan-fields", Kind::Integer(1, i64::MAX as u64), "1000"),
-    kept("active-defrag-threshold-lower", Kind::Integer(0, 1000), "10"),
-    kept("active-defrag-threshold-upper", Kind::Integer(0, 1000), "100"),
     kept("active-expire-effort", Kind::Integer(1, 10), "1"),
-    kept("activedefrag", BOOL, "no"),
     kept("activerehashing", BOOL, "yes"),
     kept("aof-disable-auto-gc", BOOL, "no"),
     kept("aof-rewrite-incremental-fsync", BOOL, "yes"),

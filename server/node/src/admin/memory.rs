@@ -3,10 +3,14 @@
 //! What is allocated is known, and what the process occupies; not which part of the difference is what. So DOCTOR looks at
 //! how much memory there is, how much of it the process has, and how much of that is in use.
 
-use nuthatch_proto::resp::ReplyWriter;
+use std::time::Duration;
 
-use super::Call;
+use nuthatch_proto::resp::ReplyWriter;
+use tokio::time::{sleep, timeout};
+
 use super::info::system;
+use super::{Call, Deferral, Flow};
+use crate::sys::freeing::Freeing;
 use crate::sys::memory;
 
 /// What memory is used for, in bytes, as far as it is not data.
@@ -50,7 +54,7 @@ const SMALL: u64 = 5 * 1024 * 1024;
 
 pub(super) fn stats(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (used, peak) = call.node.peak.sample();
-    let resident = system::resident();
+    let resident = memory::resident();
     let engine = &call.node.engine;
     let overhead = Overhead::of(&call);
     let (dataset, dataset_share) = overhead.dataset(used);
@@ -113,8 +117,27 @@ pub(super) fn stats(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     }
 }
 
+/// How long MEMORY PURGE waits for its cycle, which takes longer than clients wait if there is much data.
+const PURGE_WAIT: Duration = Duration::from_secs(1);
+
+pub(super) fn purge(freeing: &Freeing) -> Flow {
+    freeing.purge();
+    Flow::Defer(Deferral::Purge)
+}
+
+pub(super) async fn purged(freeing: &Freeing, reply: &mut ReplyWriter<'_>) {
+    let is_done = freeing.defrag.purged();
+    let done = async {
+        while !is_done() {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let _ = timeout(PURGE_WAIT, done).await;
+    reply.ok();
+}
+
 pub(super) fn doctor(reply: &mut ReplyWriter<'_>) {
-    let (used, resident) = (memory::used(), system::resident());
+    let (used, resident) = (memory::used(), memory::resident());
     reply.verbatim("txt", diagnosis(used, resident, system::total_memory()).as_bytes());
 }
 
@@ -124,8 +147,8 @@ fn diagnosis(used: u64, resident: u64, total: u64) -> &'static str {
     } else if total > 0 && resident > total / 10 * 9 {
         "The server uses nearly all of the machine's memory. Lower maxmemory or add memory.\n"
     } else if resident > used.max(SMALL) / 2 * 3 {
-        "Resident memory is at least 1.5 times used memory. Freed memory may not have been returned \
-         to the system.\n"
+        "Resident memory is at least 1.5 times used memory. Run MEMORY PURGE or set \
+         activedefrag to return memory to the system.\n"
     } else {
         "No memory problems found.\n"
     }

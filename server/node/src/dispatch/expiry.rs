@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::thread::{EngineSide, Thread};
-use crate::sys::{clock, memory};
+use crate::sys::{allocator, clock, memory};
 use crate::telemetry::events::{Event, Sample};
 
 /// How often each IO thread looks for keys whose time has come.
@@ -37,6 +37,7 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
         while evict_some(&thread) {
             tokio::task::yield_now().await;
         }
+        allocator::collect();
         if thread.node.engine.lazyfree().pending > 0 {
             thread.node.freeing.wake();
         }

@@ -91,6 +91,10 @@ impl Batch<'_> {
             admin::debug::sleep_here(args, reply);
             flow = Flow::Done;
         }
+        if flow == Flow::Defer(Deferral::Purge) {
+            reply.ok();
+            flow = Flow::Done;
+        }
         if flow == Flow::Defer(Deferral::Wait) {
             // In a transaction WAIT says how many replicas there are now.
             reply.count(admin::wait::ready(node, &self.session.client));

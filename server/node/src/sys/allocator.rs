@@ -16,7 +16,7 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ffi::{c_int, c_long};
-use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed};
 
 use libmimalloc_sys::{
     mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc_aligned,
@@ -30,6 +30,9 @@ unsafe extern "C" {
 
 /// `mi_option_purge_delay`: after how many milliseconds whichever thread frees or allocates next gives all free memory back.
 const PURGE_DELAY: c_int = 15;
+
+/// `mi_option_page_max_reclaim`: how many pages of a size class a thread takes back for itself by freeing a block in them.
+const PAGE_MAX_RECLAIM: c_int = 41;
 
 /// mimalloc, as the global allocator.
 #[derive(Debug, Default, Clone, Copy)]
@@ -47,7 +50,12 @@ static TOLD: AtomicIsize = AtomicIsize::new(0);
 thread_local! {
     /// What this thread has not told.
     static UNTOLD: Cell<isize> = const { Cell::new(0) };
+    /// The last of the [`COLLECTIONS`] that this thread has made.
+    static COLLECTED: Cell<usize> = const { Cell::new(0) };
 }
+
+/// How often the threads were asked to collect.
+static COLLECTIONS: AtomicUsize = AtomicUsize::new(0);
 
 /// How many bytes are allocated; 0 if the process uses another allocator.
 pub(crate) fn allocated() -> u64 {
@@ -81,6 +89,30 @@ pub(crate) fn give_back_only_when_told() {
     const HOUR: c_long = 3_600_000;
     // SAFETY: it is declared as mimalloc's header has it, and stores a number; both its old value and this one are valid to who reads it.
     unsafe { mi_option_set_default(PURGE_DELAY, HOUR) }
+}
+
+/// Has threads share the pages in which they free blocks, beyond some for their own use.
+///
+/// By default a thread that deletes keys keeps all the pages. Then no other thread, and so no defragmentation, can fill their
+/// holes.
+pub(crate) fn share_sparse_pages() {
+    // SAFETY: as in `give_back_only_when_told`.
+    unsafe { mi_option_set_default(PAGE_MAX_RECLAIM, 64) }
+}
+
+/// Asks all threads to [`collect`]: only its owner can release a page that another thread has emptied.
+pub(crate) fn ask_threads_to_collect() {
+    COLLECTIONS.fetch_add(1, Relaxed);
+}
+
+/// Releases this thread's empty pages for the next [`give_back`], if that was asked for. For threads that store data, between
+/// two pieces of work.
+pub(crate) fn collect() {
+    let asked = COLLECTIONS.load(Relaxed);
+    if COLLECTED.replace(asked) != asked {
+        // SAFETY: as in `give_back`.
+        unsafe { mi_collect(false) }
+    }
 }
 
 /// Counts bytes that were allocated, or freed if they are negative. Sizes of blocks are below `isize::MAX`.

@@ -82,6 +82,11 @@ pub(crate) fn timestamp(since_epoch: Duration) -> Timestamp {
     )
 }
 
+/// The CPU time that this thread has used.
+pub(crate) fn thread_cpu() -> Duration {
+    Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
 /// A clock that never goes back, for measuring.
 #[inline]
 pub(crate) fn monotonic() -> Instant {

@@ -6,6 +6,8 @@
 //! needs the same queue for a moment, and then has the allocator give the memory back to the kernel here, and not on the
 //! thread that happens to ask for memory next.
 //!
+//! It also runs [defragmentation](super::defrag).
+//!
 //! The thread lives as long as its handle, and ends after the piece at hand.
 
 use std::io;
@@ -14,8 +16,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, Builder, Thread};
 use std::time::Duration;
 
+use nuthatch_config::DefragSettings;
 use nuthatch_engine::Engine;
 
+use super::defrag::{Control, Scheduler};
 use super::full_memory::FullMemory;
 use super::{allocator, clock};
 
@@ -40,12 +44,16 @@ pub(crate) struct Freeing {
     thread: Thread,
     ended: Arc<AtomicBool>,
     slots_move: Arc<AtomicBool>,
+    pub(crate) defrag: Control,
 }
 
 impl Freeing {
     /// Starts the thread.
-    pub(crate) fn start(engine: Arc<Engine>) -> io::Result<Self> {
+    pub(crate) fn start(engine: Arc<Engine>, defrag: DefragSettings) -> io::Result<Self> {
         allocator::give_back_only_when_told();
+        allocator::share_sparse_pages();
+        let defrag = Control::new(defrag);
+        let mut scheduler = Scheduler::new(defrag.clone());
         let ended = Arc::new(AtomicBool::new(false));
         let slots_move = Arc::new(AtomicBool::new(false));
         let (seen, is_restless) = (Arc::clone(&ended), Arc::clone(&slots_move));
@@ -59,20 +67,27 @@ impl Freeing {
                 // It is woken far more often where much is deleted.
                 if looked.elapsed() >= LOOK_EVERY {
                     allocator::give_back();
+                    allocator::ask_threads_to_collect();
                     if !is_restless.load(Ordering::Relaxed) {
                         full.work();
                     }
                     looked = clock::monotonic();
                 }
-                thread::park_timeout(LOOK_EVERY);
+                thread::park_timeout(scheduler.run(&engine).unwrap_or(LOOK_EVERY));
             }
         })?;
-        Ok(Self { thread: handle.thread().clone(), ended, slots_move })
+        Ok(Self { thread: handle.thread().clone(), ended, slots_move, defrag })
     }
 
     /// While slots move no huge pages are made: all threads may wait for that, and clients of other nodes for this one's vote.
     pub(crate) fn note_moves(&self, slots_move: bool) {
         self.slots_move.store(slots_move, Ordering::Relaxed);
+    }
+
+    /// Has it defragment once and return all free memory to the system.
+    pub(crate) fn purge(&self) {
+        self.defrag.purge();
+        self.wake();
     }
 
     /// Has it look what there is to free.

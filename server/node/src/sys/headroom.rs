@@ -3,10 +3,9 @@
 //! `maxmemory` bounds the data between commands. This bounds what one request allocates on top of it. The ceiling is the lowest
 //! of the machine's memory, the cgroup's limit and the resource limits, less a reserve for what the allocator does not count.
 
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use nuthatch_config::SystemMemory;
 use rustix::process::{Resource, getrlimit};
 
 use super::allocator;
@@ -51,37 +50,18 @@ fn fits(bytes: usize) -> bool {
 
 #[cold]
 fn refresh() {
-    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-    CEILING.store(ceiling(read, address_space()), Relaxed);
+    CEILING.store(ceiling(SystemMemory::read(), address_space()), Relaxed);
 }
 
 fn address_space() -> Option<u64> {
     [Resource::As, Resource::Data].into_iter().filter_map(|resource| getrlimit(resource).current).min()
 }
 
-fn ceiling(read: impl Fn(&Path) -> String, address_space: Option<u64>) -> u64 {
-    let meminfo = read(Path::new("/proc/meminfo"));
-    let kilobytes = |name| meminfo.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
-    let machine = kilobytes("MemTotal:").map(|total| (total + kilobytes("SwapTotal:").unwrap_or(0)) * 1024);
-    let files = cgroup_limit_files(&read(Path::new("/proc/self/cgroup")));
-    let cgroups = files.iter().filter_map(|file| read(file).trim().parse().ok());
-    let physical = cgroups.chain(machine).map(|limit| limit - limit / 16);
+fn ceiling(system: SystemMemory, address_space: Option<u64>) -> u64 {
+    let machine = system.physical.map(|physical| physical + system.swap);
+    let physical = system.cgroup.into_iter().chain(machine).map(|limit| limit - limit / 16);
     let mapped = address_space.map(|limit| limit - MAPPINGS.clamp(limit / 8, limit / 2));
     physical.chain(mapped).min().unwrap_or(u64::MAX)
-}
-
-/// The files with the memory limits of the process's cgroup and its ancestors, in cgroup v2 or v1.
-fn cgroup_limit_files(memberships: &str) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for line in memberships.lines() {
-        let (root, group, file) = match line.split_once(':').and_then(|(_, rest)| rest.split_once(":/")) {
-            Some(("", group)) => ("/sys/fs/cgroup", group, "memory.max"),
-            Some(("memory", group)) => ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes"),
-            _ => continue,
-        };
-        files.extend(Path::new(group).ancestors().map(|group| Path::new(root).join(group).join(file)));
-    }
-    files
 }
 
 #[cfg(test)]
@@ -90,20 +70,12 @@ mod tests {
 
     #[test]
     fn the_lowest_limit_sets_the_ceiling() {
-        let megabytes = |memberships: &str, address_space| {
-            let read = |path: &Path| match path.to_str().unwrap() {
-                "/proc/meminfo" => "MemTotal: 15728640 kB\nSwapTotal: 1048576 kB\n",
-                "/proc/self/cgroup" => memberships,
-                "/sys/fs/cgroup/pod/memory.max" => "1073741824\n",
-                "/sys/fs/cgroup/memory/memory.limit_in_bytes" => "536870912\n",
-                _ => "max\n",
-            };
-            ceiling(|path| read(path).to_owned(), address_space) >> 20
+        let megabytes = |cgroup, address_space| {
+            ceiling(SystemMemory { physical: Some(15 << 30), swap: 1 << 30, cgroup }, address_space) >> 20
         };
-        assert_eq!(megabytes("0::/\n", None), 15 * 1024);
-        assert_eq!(megabytes("0::/pod/server\n", None), 960);
-        assert_eq!(megabytes("5:cpu:/pod\n4:memory:/docker/1\n", None), 480);
-        assert_eq!(megabytes("", Some(2 << 30)), 1280);
-        assert_eq!(ceiling(|_| String::new(), None), u64::MAX);
+        assert_eq!(megabytes(None, None), 15 * 1024);
+        assert_eq!(megabytes(Some(1 << 30), None), 960);
+        assert_eq!(megabytes(None, Some(2 << 30)), 1280);
+        assert_eq!(ceiling(SystemMemory { physical: None, swap: 0, cgroup: None }, None), u64::MAX);
     }
 }

@@ -108,6 +108,13 @@ pub(crate) fn used() -> u64 {
     allocated()
 }
 
+/// Resident bytes of the process; 0 if that cannot be read.
+pub(crate) fn resident() -> u64 {
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
+    pages.unwrap_or(0) * rustix::param::page_size() as u64
+}
+
 /// The log of effects takes so many of them.
 pub(crate) fn note_log(bytes: usize) {
     LOG.store(bytes as u64, Relaxed);

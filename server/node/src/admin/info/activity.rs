@@ -18,6 +18,7 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
     let dropped = call.node.cluster.as_ref().map_or(0, MetadataHandle::publications_dropped);
     let (full_syncs, partial_syncs) = call.node.feed.syncs();
     let disconnected = |limit| call.node.clients.budget.disconnections(limit);
+    let defrag = call.node.freeing.defrag.progress();
     page.section("Stats");
     page.fields(&[
         ("total_connections_received", &received),
@@ -58,12 +59,12 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
         ("total_forks", &0),
         ("migrate_cached_sockets", &0),
         ("slave_expires_tracked_keys", &0),
-        ("active_defrag_hits", &0),
-        ("active_defrag_misses", &0),
-        ("active_defrag_key_hits", &0),
-        ("active_defrag_key_misses", &0),
-        ("total_active_defrag_time", &0),
-        ("current_active_defrag_time", &0),
+        ("active_defrag_hits", &defrag.counts.hits),
+        ("active_defrag_misses", &defrag.counts.misses),
+        ("active_defrag_key_hits", &defrag.counts.key_hits),
+        ("active_defrag_key_misses", &defrag.counts.key_misses),
+        ("total_active_defrag_time", &defrag.total.as_millis()),
+        ("current_active_defrag_time", &defrag.current.as_millis()),
         ("tracking_total_keys", &0),
         ("tracking_total_items", &0),
         ("tracking_total_prefixes", &0),

@@ -13,7 +13,7 @@ use crate::sys::memory;
 pub(super) fn memory(page: &mut Page, call: &Call<'_>) {
     let settings = call.node.config.settings();
     let (used, peak) = call.node.peak.sample();
-    let resident = system::resident();
+    let resident = memory::resident();
     let overhead = Overhead::of(call);
     let (dataset, dataset_share) = overhead.dataset(used);
     page.section("Memory");
@@ -54,7 +54,7 @@ pub(super) fn memory(page: &mut Page, call: &Call<'_>) {
         ("mem_cluster_links", &0),
         ("mem_aof_buffer", &0),
         ("mem_allocator", &"mimalloc"),
-        ("active_defrag_running", &0),
+        ("active_defrag_running", &call.node.freeing.defrag.progress().cpu),
         ("lazyfree_pending_objects", &lazyfree.pending),
         ("lazyfreed_objects", &lazyfree.freed),
     ]);

@@ -43,25 +43,15 @@ fn parse_stat(stat: &str) -> CpuTimes {
     }
 }
 
-/// Resident bytes of the process.
-pub(in crate::admin) fn resident() -> u64 {
-    kilobytes(&fs::read_to_string("/proc/self/status").unwrap_or_default(), "VmRSS:")
-}
-
 /// Bytes of memory that the machine has.
 pub(in crate::admin) fn total_memory() -> u64 {
-    kilobytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default(), "MemTotal:")
+    nuthatch_config::SystemMemory::read().physical.unwrap_or(0)
 }
 
 /// The system's name, release and architecture.
 pub(super) fn os() -> String {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     format!("Linux {} {}", release.trim(), std::env::consts::ARCH)
-}
-
-fn kilobytes(text: &str, field: &str) -> u64 {
-    let value = text.lines().find_map(|line| line.strip_prefix(field));
-    value.and_then(|v| v.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) * 1024
 }
 
 #[cfg(test)]
@@ -74,7 +64,6 @@ mod tests {
         let expected = CpuTimes { user: 1.5, system: 2.5, children_user: 0.07, children_system: 0.09 };
         assert_eq!(parse_stat(stat), expected);
         assert_eq!(parse_stat(""), CpuTimes::default());
-        assert_eq!(kilobytes("VmHWM:\t  9 kB\nVmRSS:\t 7 kB\n", "VmRSS:"), 7168);
-        assert!(resident() > 0 && total_memory() > 0);
+        assert!(crate::sys::memory::resident() > 0 && total_memory() > 0);
     }
 }

@@ -1,0 +1,91 @@
+//! Memory returns to the system after deletions, and `maxmemory` as a percentage.
+
+use nuthatch_harness::{Server, eventually};
+
+use crate::SERVER;
+
+const KEYS: usize = 16_000;
+const MB: u64 = 1 << 20;
+
+fn number(server: &Server, field: &str) -> u64 {
+    server.info(field).parse().unwrap()
+}
+
+fn value(key: usize) -> String {
+    format!("{key:01000}")
+}
+
+/// Stores 60 MB in strings, small hashes and the chunks of one list, and deletes nine tenths of the keys.
+fn fragment(options: &[&str]) -> (Server, u64) {
+    let server = Server::standalone(SERVER, &[&["--hash-max-listpack-value", "1000"], options].concat());
+    let (mut client, empty) = (server.connect(), number(&server, "used_memory_rss"));
+    let mut run = |keys: &mut dyn Iterator<Item = usize>, commands: &[&str]| {
+        for batch in keys.collect::<Vec<_>>().chunks(100) {
+            let request = |key: usize, command: &str| {
+                let line = command.replace('#', &key.to_string()).replace('$', &value(key));
+                line.split(' ').map(str::to_owned).collect::<Vec<_>>()
+            };
+            let requests =
+                batch.iter().flat_map(|&key| commands.iter().map(move |command| request(key, command)));
+            client.ask_all(&requests.collect::<Vec<_>>()).unwrap();
+        }
+    };
+    for first in (0..KEYS).step_by(100) {
+        run(&mut (first..first + 100), &["SET s# $", "HSET h# a $ b $ c $"]);
+        run(&mut (first..first + 10), &["RPUSH list $"]);
+    }
+    run(&mut (0..KEYS).filter(|key| key % 10 > 0), &["DEL s# h#"]);
+    (server, empty)
+}
+
+fn is_compact(server: &Server, empty: u64) -> bool {
+    number(server, "used_memory_rss") < empty + 30 * MB
+}
+
+fn check_data(server: &Server) {
+    let mut client = server.connect();
+    for key in (0..KEYS).step_by(100) {
+        assert_eq!(client.query(&format!("GET s{key}")), value(key));
+        assert_eq!(client.query(&format!("HGET h{key} c")), value(key));
+        assert_eq!(client.query(&format!("LINDEX list {}", key / 10)), value(key));
+    }
+}
+
+#[test]
+fn active_defragmentation_returns_memory_and_then_rests() {
+    let (server, empty) =
+        fragment(&["--active-defrag-ignore-bytes", "1mb", "--active-defrag-cycle-min", "25"]);
+    assert!(!is_compact(&server, empty));
+    assert_eq!(number(&server, "active_defrag_hits"), 0);
+
+    server.ok("CONFIG SET activedefrag yes");
+    eventually("the memory returns", || is_compact(&server, empty));
+    eventually("it rests", || number(&server, "active_defrag_running") == 0);
+    assert!(number(&server, "active_defrag_key_hits") > 1000);
+    check_data(&server);
+}
+
+#[test]
+fn memory_purge_defragments_without_the_option() {
+    let (server, empty) = fragment(&[]);
+    assert!(!is_compact(&server, empty));
+
+    server.ok("MEMORY PURGE");
+    eventually("the memory returns", || is_compact(&server, empty));
+    check_data(&server);
+    assert!(server.converse(&["MULTI", "MEMORY PURGE", "EXEC"])[2].contains("OK"));
+}
+
+#[test]
+fn maxmemory_takes_a_percentage() {
+    let server = Server::standalone(SERVER, &["--maxmemory", "100%"]);
+    let all = number(&server, "maxmemory");
+    assert!(all > 0 && all <= number(&server, "total_system_memory"));
+
+    server.ok("CONFIG SET maxmemory 25%");
+    assert_eq!(number(&server, "maxmemory"), all / 4);
+    // Monitoring reads this as a number.
+    assert!(server.command("CONFIG GET maxmemory").contains(&(all / 4).to_string()));
+    assert!(server.command("CONFIG SET maxmemory 101%").contains("less or equal to 100"));
+    assert!(server.command("CONFIG SET maxmemory x%").contains("must be a memory"));
+}

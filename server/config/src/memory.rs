@@ -1,0 +1,126 @@
+//! The options that concern memory: `maxmemory` as a part of what the process may have, and defragmentation.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::error::ConfigError;
+use crate::values::Values;
+
+/// When and how fast memory is defragmented.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DefragSettings {
+    /// `activedefrag`.
+    pub enabled: bool,
+    /// `active-defrag-ignore-bytes`.
+    pub ignore_bytes: u64,
+    /// `active-defrag-threshold-lower` and `-upper`, in percent of used memory.
+    pub thresholds: [u64; 2],
+    /// `active-defrag-cycle-min` and `-max`, in percent of a core.
+    pub cpu: [u32; 2],
+    /// `active-defrag-cycle-us`.
+    pub slice: Duration,
+    /// `active-defrag-max-scan-fields`.
+    pub effort: usize,
+}
+
+/// The memory that the system has for this process, in bytes. What cannot be read is none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SystemMemory {
+    /// The machine's physical memory.
+    pub physical: Option<u64>,
+    /// Its swap space.
+    pub swap: u64,
+    /// The lowest limit of the process's cgroup and its ancestors.
+    pub cgroup: Option<u64>,
+}
+
+impl SystemMemory {
+    /// As it is now: a container's limit can change while it runs.
+    pub fn read() -> Self {
+        Self::from_files(|path| fs::read_to_string(path).unwrap_or_default())
+    }
+
+    fn from_files(read: impl Fn(&Path) -> String) -> Self {
+        let meminfo = read(Path::new("/proc/meminfo"));
+        let bytes =
+            |name| Some(meminfo.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok()? * 1024);
+        let files = cgroup_limit_files(&read(Path::new("/proc/self/cgroup")));
+        Self {
+            physical: bytes("MemTotal:"),
+            swap: bytes("SwapTotal:").unwrap_or(0),
+            cgroup: files.iter().filter_map(|file| read(file).trim().parse().ok()).min(),
+        }
+    }
+
+    /// The most that the process can keep resident.
+    fn limit(self) -> Option<u64> {
+        // Without a limit, cgroup v1 shows a huge number.
+        self.physical.map(|physical| physical.min(self.cgroup.unwrap_or(u64::MAX)))
+    }
+}
+
+/// The files with the memory limits of the process's cgroup and its ancestors, in cgroup v2 or v1.
+fn cgroup_limit_files(memberships: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for line in memberships.lines() {
+        let (root, group, file) = match line.split_once(':').and_then(|(_, rest)| rest.split_once(":/")) {
+            Some(("", group)) => ("/sys/fs/cgroup", group, "memory.max"),
+            Some(("memory", group)) => ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes"),
+            _ => continue,
+        };
+        files.extend(Path::new(group).ancestors().map(|group| Path::new(root).join(group).join(file)));
+    }
+    files
+}
+
+impl Values {
+    /// `maxmemory` in bytes.
+    pub(crate) fn maxmemory(&self) -> Result<u64, ConfigError> {
+        let Some(percent) = self.text("maxmemory").strip_suffix('%') else {
+            return Ok(self.number("maxmemory"));
+        };
+        let limit = SystemMemory::read().limit().ok_or_else(|| ConfigError::Conflict {
+            name: "maxmemory",
+            reason: "the size of this machine's memory cannot be read; give the limit in bytes".to_owned(),
+        })?;
+        Ok(limit.saturating_mul(percent.parse().unwrap_or(0)) / 100)
+    }
+
+    pub(crate) fn defrag(&self) -> DefragSettings {
+        DefragSettings {
+            enabled: self.yes("activedefrag"),
+            ignore_bytes: self.number("active-defrag-ignore-bytes"),
+            thresholds: ["active-defrag-threshold-lower", "active-defrag-threshold-upper"]
+                .map(|name| self.number(name)),
+            cpu: ["active-defrag-cycle-min", "active-defrag-cycle-max"].map(|name| self.number(name)),
+            slice: Duration::from_micros(self.number::<u64>("active-defrag-cycle-us").clamp(100, 100_000)),
+            effort: self.number("active-defrag-max-scan-fields"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_counts() {
+        let megabytes = |memberships: &str| {
+            let read = |path: &Path| match path.to_str().unwrap() {
+                "/proc/meminfo" => "MemTotal: 15728640 kB\nSwapTotal: 1048576 kB\n",
+                "/proc/self/cgroup" => memberships,
+                "/sys/fs/cgroup/pod/memory.max" => "1073741824\n",
+                "/sys/fs/cgroup/memory/docker/memory.limit_in_bytes" => "536870912\n",
+                "/sys/fs/cgroup/memory/memory.limit_in_bytes" => "9223372036854771712\n",
+                _ => "max\n",
+            };
+            SystemMemory::from_files(|path| read(path).to_owned()).limit().map(|bytes| bytes >> 20)
+        };
+        assert_eq!(megabytes("0::/\n"), Some(15 * 1024));
+        assert_eq!(megabytes("4:memory:/\n"), Some(15 * 1024));
+        assert_eq!(megabytes("0::/pod/server\n"), Some(1024));
+        assert_eq!(megabytes("5:cpu:/pod\n4:memory:/docker/1\n"), Some(512));
+        assert_eq!(SystemMemory::from_files(|_| String::new()).limit(), None);
+    }
+}
