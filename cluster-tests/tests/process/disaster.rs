@@ -59,6 +59,24 @@ fn survivors_keep_their_data_and_former_members_stay_out() {
 }
 
 #[test]
+fn backup_and_restore_name_a_missing_majority() {
+    let [mut primary, mut voter, survivor] = join([(); 3].map(|()| Server::start(SERVER, &[])));
+    let run = |tool: &str, directory: &str| {
+        let mut command = Command::new(SERVER);
+        command.args([tool, "--timeout", "2", &survivor.address().to_string()]);
+        let output = command.arg(survivor.dir().join(directory)).output().expect("it runs");
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    assert!(run("backup", "first").0);
+    primary.kill();
+    voter.kill();
+    await_no_majority(&survivor);
+    for (succeeded, error) in [run("backup", "second"), run("restore", "first")] {
+        assert!(!succeeded && error.contains("has no majority"), "{error}");
+    }
+}
+
+#[test]
 fn a_surviving_primary_takes_writes_again() {
     let [primary, mut replica, mut voter] = shard(&[]);
     primary.ok("SET key value");

@@ -61,7 +61,11 @@ impl Backup {
     /// Takes the backup. Blocks, and must not be called from an async runtime.
     pub fn run(&self) -> Result<BackupReport, Error> {
         let runtime = workers::runtime()?;
-        let (runtime, options) = (runtime.handle(), &self.options);
+        self.run_on(runtime.handle()).map_err(|error| self.options.explain(error, runtime.handle()))
+    }
+
+    fn run_on(&self, runtime: &Handle) -> Result<BackupReport, Error> {
+        let options = &self.options;
         let client = options.connect(runtime)?;
         let directory = Location::create(&self.destination, options, runtime)?;
         if !directory.files()?.is_empty() {

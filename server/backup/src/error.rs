@@ -79,6 +79,10 @@ pub enum Error {
     Evicted(u64),
     #[error("{0}\nThe restore is incomplete. Fix the cause, then run it again with --flush or --merge")]
     PartlyRestored(Box<Self>),
+    #[error(
+        "{0}\nThe cluster's metadata group has no majority. Start the missing nodes, or run `nuthatch recover` if they are lost for good"
+    )]
+    NoMajority(Box<Self>),
 }
 
 impl Error {

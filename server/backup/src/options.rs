@@ -8,6 +8,10 @@ use tokio::runtime::Handle;
 
 use crate::error::Error;
 
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
+/// A line of `CLUSTER INFO`.
+const NO_MAJORITY: &str = "cluster_metadata_majority:missing";
+
 #[derive(Clone, clap::Args)]
 pub(crate) struct Options {
     /// A standalone server, or any node of the cluster
@@ -57,6 +61,27 @@ impl Options {
             builder = builder.username(user);
         }
         Ok(builder.tls(self.tls.connector()?))
+    }
+
+    /// Adds the cause and the remedy to an error if the cluster has lost its majority.
+    pub(crate) fn explain(&self, error: Error, runtime: &Handle) -> Error {
+        let ask = async || {
+            let client = self.client().ok()?.direct().deadline(DIAGNOSIS_TIMEOUT).connect().await.ok()?;
+            client.command_at(&self.address, &["CLUSTER", "INFO"]).await.ok()
+        };
+        let lacks_majority = || {
+            let info = runtime.block_on(ask());
+            info.is_some_and(|info| info.as_text().is_some_and(|text| text.contains(NO_MAJORITY)))
+        };
+        let is_from_cluster = matches!(
+            error,
+            Error::Connect { .. }
+                | Error::Node(_)
+                | Error::Key { .. }
+                | Error::Incomplete { .. }
+                | Error::PartlyRestored(_)
+        );
+        if is_from_cluster && lacks_majority() { Error::NoMajority(Box::new(error)) } else { error }
     }
 
     pub(crate) fn connect(&self, runtime: &Handle) -> Result<Client, Error> {

@@ -9,6 +9,8 @@ mod target;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use tokio::runtime::Handle;
+
 use crate::error::Error;
 use crate::options::Options;
 use crate::store::Location;
@@ -68,11 +70,15 @@ impl Restore {
     /// Runs the restore. Blocks, and must not be called from an async runtime.
     pub fn run(&self) -> Result<RestoreReport, Error> {
         let runtime = workers::runtime()?;
+        self.run_on(runtime.handle()).map_err(|error| self.options.explain(error, runtime.handle()))
+    }
+
+    fn run_on(&self, runtime: &Handle) -> Result<RestoreReport, Error> {
         let mut files = Vec::new();
         for source in &self.sources {
-            files.extend(source::find(Location::open(source, &self.options, runtime.handle())?)?);
+            files.extend(source::find(Location::open(source, &self.options, runtime)?)?);
         }
-        let target = Target::connect(&self.options, runtime.handle())?;
+        let target = Target::connect(&self.options, runtime)?;
         self.check_empty(&target)?;
         let mut report = self.verify(&files, &target)?;
         if !self.dry_run {

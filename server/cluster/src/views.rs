@@ -44,6 +44,10 @@ pub struct LocalView {
     pub messages_received: u64,
     /// Where this node's shard stands in its effect log.
     pub replication_offset: ReplicationOffset,
+    /// It has restarted as a primary, and does not serve its slots yet.
+    pub is_starting: bool,
+    /// It has no leader because it reaches too few voters.
+    pub lacks_majority: bool,
 }
 
 impl LocalView {
@@ -57,6 +61,8 @@ impl LocalView {
             messages_sent: 0,
             messages_received: 0,
             replication_offset: ReplicationOffset(0),
+            is_starting: false,
+            lacks_majority: false,
         }
     }
 }

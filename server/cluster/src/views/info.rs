@@ -24,7 +24,8 @@ pub fn info(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>) 
             Health::Failed => &mut failed,
         } += count;
     }
-    let state = if view.standing.is_cluster_ok(topology, view.contact) { "ok" } else { "fail" };
+    let is_ok = view.standing.is_cluster_ok(topology, view.contact) && !view.is_starting;
+    let state = if is_ok { "ok" } else { "fail" };
     let mine = topology.shard_of(view.standing.me()).map(Shard::shown_epoch).unwrap_or_default();
     let mut text = String::new();
     let mut field = |name: &str, value: &dyn std::fmt::Display| {
@@ -51,5 +52,8 @@ pub fn info(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>) 
     field("cluster_metadata_voters", &topology.nodes_in_role(Role::Voter).count());
     field("cluster_metadata_applied", &topology.applied());
     field("cluster_version", &topology.version());
+    if view.lacks_majority {
+        field("cluster_metadata_majority", &"missing");
+    }
     reply.verbatim("txt", text.as_bytes());
 }

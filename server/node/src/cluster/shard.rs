@@ -126,6 +126,8 @@ pub(crate) struct Replication {
     pub(crate) pause: Arc<Pause>,
     /// The epoch, and one more, in which this node has taken its part in its shard; 0 before.
     ready: AtomicU64,
+    /// This process has a role in its shard and, if it began as the primary, has opened its slots.
+    has_started: AtomicBool,
     /// Until when a replica's reads are good, by the lease clock.
     pub(super) readable_until: AtomicU64,
     /// Whether its copy goes with its topology.
@@ -150,13 +152,14 @@ impl Replication {
     pub(crate) fn new() -> (Self, mpsc::Receiver<Event>) {
         let (events, queue) = mpsc::channel(EVENTS_MAX);
         let (stop, pause, ready, readable_until, ahead, report, serves_clients) = Default::default();
-        let (reign, agreed, latency, usage, alignment) = Default::default();
+        let (reign, agreed, latency, usage, alignment, has_started) = Default::default();
         let it = Self {
             events,
             stop,
             pause,
             reign,
             ready,
+            has_started,
             readable_until,
             ahead,
             report,
@@ -229,6 +232,14 @@ impl Replication {
     pub(crate) fn set_ready(&self, epoch: Option<Epoch>) -> bool {
         let ready = epoch.map_or(0, |epoch| epoch.0 + 1);
         self.ready.swap(ready, Ordering::AcqRel) != ready
+    }
+
+    pub(crate) fn has_started(&self) -> bool {
+        self.has_started.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_started(&self) {
+        self.has_started.store(true, Ordering::Release);
     }
 
     /// Whether a replica may answer reads now.

@@ -74,7 +74,8 @@ fn tell_apart(by: Duration, was_apart: bool) -> bool {
 /// Logs a change of CLUSTER INFO's `cluster_state`, in Redis's words, for which scripts wait. Returns whether it is ok.
 fn tell_cluster_state(cluster: &MetadataHandle, was_ok: bool) -> bool {
     let view = cluster.view();
-    let is_ok = view.standing.is_cluster_ok(&view.topology, cluster.contact(&view));
+    let is_ok =
+        view.standing.is_cluster_ok(&view.topology, cluster.contact(&view)) && !cluster.is_starting(&view);
     if is_ok != was_ok {
         tracing::info!("Cluster state changed: {}", if is_ok { "ok" } else { "fail" });
     }

@@ -66,8 +66,15 @@ impl MetadataHandle {
             messages_sent: shared.counts.sent.load(Ordering::Relaxed),
             messages_received: shared.counts.received.load(Ordering::Relaxed),
             replication_offset: shared.replication.offset(),
+            is_starting: self.is_starting(view),
+            lacks_majority: shared.missing_majority().is_some(),
             ..LocalView::new(view.standing, shared.contact(view))
         }
+    }
+
+    /// Whether this process is the primary of slots that it has not served yet.
+    pub(crate) fn is_starting(&self, view: &View) -> bool {
+        !self.shared.replication.has_started() && Slot::all().any(|slot| view.served.has(slot))
     }
 
     /// How replication stands.

@@ -402,6 +402,10 @@ impl Driver {
     fn let_in(&self, topology: &Topology, standing: &Standing) {
         if !self.gates.lock().is_awaited(topology, standing) {
             self.shared.replication.pause.let_go(Switch::Arriving);
+            let has_role = |shard: &Shard| !shard.has_restarted(standing.me());
+            if standing.grant().is_some() && topology.shard_of(standing.me()).is_some_and(has_role) {
+                self.shared.replication.set_started();
+            }
         }
     }
 

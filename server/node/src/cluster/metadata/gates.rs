@@ -136,7 +136,8 @@ impl Gates {
         });
         shard.is_some_and(|shard| {
             let opened = self.opened == Some((shard.id, shard.epoch));
-            !opened && !shard.replicas.is_empty() && topology.has_slots(shard.id)
+            let is_late = !shard.replicas.is_empty() || self.opened.is_none();
+            !opened && is_late && topology.has_slots(shard.id)
         })
     }
 
