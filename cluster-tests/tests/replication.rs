@@ -54,7 +54,7 @@ fn every_rule_is_missed_when_it_is_taken_away() {
 
 #[test]
 fn disks_bring_a_shard_back_after_blackouts() {
-    for fsync in [Fsync::Always, Fsync::EverySecond] {
+    for fsync in [Fsync::Always, Fsync::EverySecond, Fsync::OnRequest] {
         let options = Options { disks: Some(fsync), ..Options::default() };
         let total = RUNS.check_seeds(variable("NUTHATCH_SIM_SEEDS").unwrap_or(DISK_SEEDS), options);
         if variable("NUTHATCH_SIM_SEED").is_none() {
@@ -62,6 +62,12 @@ fn disks_bring_a_shard_back_after_blackouts() {
             assert_eq!((total.offline, total.rolled_back == 0), (0, fsync == Fsync::Always));
         }
     }
+}
+
+#[test]
+fn a_replica_with_snapshots_must_store_migrated_slots_before_it_joins() {
+    let (broken, disks) = (Some(Mutation::JoinUnsynced), Some(Fsync::OnRequest));
+    RUNS.check_noticed(BROKEN_SEEDS, "joinunsynced", Options { broken, disks, ..Options::default() });
 }
 
 #[test]

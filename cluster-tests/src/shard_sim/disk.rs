@@ -16,6 +16,8 @@ pub enum Fsync {
     Always,
     /// Once a second.
     EverySecond,
+    /// `save` alone: only when the member asks, or at a rare save point.
+    OnRequest,
 }
 
 /// A checksummed unit of the files: one that is torn counts as not written.
@@ -69,7 +71,11 @@ impl Disk {
 
     /// What the member is told.
     pub fn state(&self) -> DiskState {
-        DiskState { synced: self.synced, strict: self.fsync == Fsync::Always }
+        let synced = match self.fsync {
+            Fsync::OnRequest => Synced::Saved(self.synced.offset().unwrap_or_default()),
+            Fsync::Always | Fsync::EverySecond => self.synced,
+        };
+        DiskState { synced, strict: self.fsync == Fsync::Always }
     }
 
     /// Appends an effect.
@@ -96,7 +102,8 @@ impl Disk {
         match self.synced {
             // The base of a new shard is empty.
             Synced::NoBase => now_ms == 0 || random.chance(100),
-            Synced::UpTo(_) | Synced::Unlogged => {
+            _ if self.fsync == Fsync::OnRequest => random.chance(if requested { 100 } else { 1 }),
+            Synced::UpTo(_) | Synced::Saved(_) | Synced::Unlogged => {
                 let is_urgent = requested || self.fsync == Fsync::Always;
                 now_ms >= self.synced_at_ms + SYNC_EVERY_MS || (is_urgent && random.chance(600))
             }

@@ -144,3 +144,84 @@ fn a_restart_neither_loses_nor_revives_migrated_keys() {
         }
     }
 }
+
+fn has_temporary_log(node: &Server) -> bool {
+    node.dir().join("appendonlydir/nuthatch.temporary").exists()
+}
+
+/// Starts moving the slots from 12,000 to 12,999, which include that of `key`: 16 batches.
+fn start_migration(from: &Server, to: &Server) {
+    let order = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 12000 12999 NODE {}", to.id());
+    eventually("the migration starts", || from.command(&order) == "OK");
+}
+
+fn await_migration(node: &Server) {
+    eventually("all batches have moved", || {
+        node.command("CLUSTER NODES")
+            .lines()
+            .any(|line| line.contains("myself") && line.ends_with(" 12000-12999"))
+    });
+}
+
+#[test]
+fn with_snapshots_alone_slots_are_on_every_disk_at_the_handover() {
+    let [source, mut primary, mut replica] = join([(); 3].map(|()| Server::start(SERVER, SNAPSHOTS)));
+    replica.replicate(&primary);
+    source.ok("SET key moved");
+    start_migration(&source, &primary);
+    await_migration(&primary);
+    crash([&mut primary, &mut replica]);
+    assert!(primary.log().matches("Rewrote the append log").count() < 3, "no snapshot for each batch");
+    // The replica's files are all that is left.
+    fs::remove_dir_all(primary.dir().join("appendonlydir")).expect("it has a temporary log");
+    let _ = fs::remove_file(primary.dir().join("dump.rdb"));
+    primary.restart();
+    replica.restart();
+    serves(&replica, "moved");
+    assert!(replica.command("WAITAOF 1 0 0").contains("appendonly is disabled"));
+    eventually("a snapshot replaces the log", || !replica.dir().join("appendonlydir").exists());
+    crash([&mut primary, &mut replica]);
+    primary.restart();
+    replica.restart();
+    serves(&replica, "moved");
+}
+
+#[test]
+fn with_snapshots_alone_slots_that_return_do_not_revive_the_old_snapshot() {
+    let [mut first, mut second] = join([(); 2].map(|()| Server::start(SERVER, SNAPSHOTS)));
+    first.ok("MSET key old {key}deleted 1");
+    first.ok("SAVE");
+    start_migration(&first, &second);
+    await_migration(&second);
+    assert!(has_temporary_log(&second) && !has_temporary_log(&first));
+    second.ok("SET key new");
+    assert_eq!(second.command("DEL {key}deleted"), "1");
+    start_migration(&second, &first);
+    serves(&first, "new");
+    crash([&mut first, &mut second]);
+    first.restart();
+    second.restart();
+    serves(&first, "new");
+    assert_eq!(first.command("EXISTS {key}deleted"), "0");
+}
+
+#[test]
+fn a_restarted_node_serves_as_soon_as_it_reports_ok() {
+    let [mut node] = join([Server::start(SERVER, LOG)]);
+    node.ok("SET key value");
+    for _ in 0..3 {
+        node.kill();
+        node.restart();
+        let mut connection = node.connect();
+        let round = [vec!["CLUSTER", "INFO"], vec!["GET", "key"]];
+        let mut replies = Vec::new();
+        // No pause between attempts: the gap was milliseconds long.
+        eventually("it reports ok", || {
+            (0..1_000).any(|_| {
+                replies = connection.ask_all(&round).expect("it answers");
+                replies[0].as_text().is_some_and(|info| info.contains("cluster_state:ok"))
+            })
+        });
+        assert_eq!(replies[1].as_text(), Some("value"), "{replies:?}");
+    }
+}

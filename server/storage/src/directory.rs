@@ -12,6 +12,8 @@ use crate::error::{Error, InFile, Problem};
 use crate::files::{TempFile, remove_unfinished, sync_parent};
 
 const MANIFEST: &str = "nuthatch.manifest";
+/// An empty file. See [`Directory::is_temporary`].
+const TEMPORARY: &str = "nuthatch.temporary";
 const MANIFEST_MAX: u64 = 4096;
 const VERSION: u64 = 1;
 
@@ -55,6 +57,33 @@ impl Directory {
     /// Whether `path` holds an append log with data, intact or not.
     pub fn has_log(path: &Path) -> bool {
         !read_manifest(path).is_ok_and(|manifest| manifest.base == 0)
+    }
+
+    /// Whether the log in `path` is temporary: it is newer than the last snapshot, and a later one replaces it.
+    pub fn is_temporary(path: &Path) -> bool {
+        path.join(TEMPORARY).exists()
+    }
+
+    pub(crate) fn set_temporary(&self, is_temporary: bool) -> io::Result<()> {
+        let marker = self.path.join(TEMPORARY);
+        match (marker.exists(), is_temporary) {
+            (false, true) => drop(File::create(marker)?),
+            (true, false) => fs::remove_file(marker)?,
+            _ => {}
+        }
+        self.handle.sync_all()
+    }
+
+    /// Deletes the log, and the directory unless it has other files.
+    pub(crate) fn remove(self) -> io::Result<()> {
+        self.commit(Manifest::default())?;
+        self.remove_garbage();
+        self.set_temporary(false)?;
+        if data_files(&self.path).next().is_none() {
+            fs::remove_file(self.path.join(MANIFEST))?;
+            let _ = fs::remove_dir(&self.path);
+        }
+        Ok(())
     }
 
     /// Locks the directory, creating it if necessary.

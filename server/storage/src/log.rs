@@ -99,6 +99,8 @@ pub struct AppendLog {
     on: AtomicBool,
     strict: AtomicBool,
     failing: AtomicBool,
+    /// The directory is marked as temporary. Changes under the lock of `directory`.
+    temporary: AtomicBool,
     notify: Box<dyn Fn(Event) + Send + Sync>,
 }
 
@@ -111,8 +113,19 @@ impl std::fmt::Debug for AppendLog {
 impl AppendLog {
     /// `notify` must be quick and must not call the log.
     pub fn new(notify: impl Fn(Event) + Send + Sync + 'static) -> Self {
-        let (directory, syncing, segment, state, work, on, strict, failing) = Default::default();
-        Self { directory, syncing, segment, state, work, on, strict, failing, notify: Box::new(notify) }
+        let (directory, syncing, segment, state, work, on, strict, failing, temporary) = Default::default();
+        Self {
+            directory,
+            syncing,
+            segment,
+            state,
+            work,
+            on,
+            strict,
+            failing,
+            temporary,
+            notify: Box::new(notify),
+        }
     }
 
     /// Switches the log on. Nothing is stored or promised until the first [`Rewrite`] completes.
@@ -127,6 +140,7 @@ impl AppendLog {
     /// Switches the log on behind what was loaded.
     pub fn resume(&self, recovered: Recovered) {
         let Recovered { position, directory, segment, base_size, log_size, .. } = recovered;
+        self.temporary.store(Directory::is_temporary(directory.path()), Ordering::Release);
         *self.directory.lock() = Some(directory);
         *self.segment.lock() = Some(segment);
         self.inherit(&position);
@@ -175,18 +189,46 @@ impl AppendLog {
     pub fn set_aside(&self) -> io::Result<()> {
         let mut directory = self.directory.lock();
         self.detach();
+        self.temporary.store(false, Ordering::Release);
         directory.take().map_or(Ok(()), |directory| files::set_aside(directory.path()))
     }
 
-    /// To be called after a snapshot was saved. If the log is off, files in `path` are older than that snapshot, and are set
-    /// aside so that a later start with the log on does not return to them.
+    /// To be called after a snapshot was saved, so that no later start returns to older files in `path`. If the log is off they
+    /// are set aside, or deleted if they are temporary. A temporary log that is on catches up with the snapshot, or restarts.
     pub fn retire(&self, path: &Path) -> io::Result<()> {
         let mut directory = self.directory.lock();
-        if self.is_on() || !Directory::has_log(path) {
+        let is_temporary = Directory::is_temporary(path);
+        if self.is_on() {
+            if !is_temporary || !Directory::has_log(path) {
+                return Ok(());
+            }
+            if self.synced_offset().is_some() {
+                return self.sync();
+            }
+            self.detach();
+        } else if !is_temporary && !Directory::has_log(path) {
             return Ok(());
         }
         *directory = None;
-        files::set_aside(Directory::open(path)?.path())
+        self.temporary.store(false, Ordering::Release);
+        let old = Directory::open(path)?;
+        if is_temporary { old.remove() } else { files::set_aside(old.path()) }
+    }
+
+    /// Marks the files as [temporary](Directory::is_temporary), or no longer. Does nothing before the first [`Rewrite`] begins.
+    pub fn set_temporary(&self, is_temporary: bool) -> io::Result<()> {
+        let directory = self.directory.lock();
+        if let Some(directory) = directory.as_ref().filter(|_| self.is_temporary() != is_temporary) {
+            directory.set_temporary(is_temporary)?;
+            self.temporary.store(is_temporary, Ordering::Release);
+            (self.notify)(Event::Progress);
+        }
+        Ok(())
+    }
+
+    /// Whether the files are marked as temporary.
+    pub fn is_temporary(&self) -> bool {
+        self.temporary.load(Ordering::Acquire)
     }
 
     /// Changes when the log is synced. Leaving [`Fsync::Always`] takes effect once the files say so.

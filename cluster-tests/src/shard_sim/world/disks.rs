@@ -88,7 +88,7 @@ impl World {
             let Some(&ended_ms) = self.ended_ms.get(member) else {
                 return Err(format!("{lost}, though node {place} is running and in sync"));
             };
-            if lost_at_ms + WINDOW_MS < ended_ms {
+            if lost_at_ms + WINDOW_MS < ended_ms && self.options.disks != Some(Fsync::OnRequest) {
                 return Err(format!(
                     "{lost}; the next is from {lost_at_ms}, and node {place} ran until {ended_ms}"
                 ));

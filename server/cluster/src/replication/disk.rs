@@ -15,13 +15,16 @@ const LABEL_VERSION: u32 = 1;
 /// How much of a member's log would survive a power failure.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Synced {
-    /// The member has no append log, so there is nothing to wait for.
+    /// The member keeps its data in memory only, so there is nothing to wait for.
     #[default]
     Unlogged,
     /// Nothing yet: the snapshot that the append log starts from is still being written.
     NoBase,
     /// Everything up to this offset.
     UpTo(ReplicationOffset),
+    /// The same for a member with snapshots alone. It stores what [`SyncLog`](super::Input::SyncLog) asks for, and need not
+    /// store more than that to join the in-sync set.
+    Saved(ReplicationOffset),
 }
 
 impl Synced {
@@ -30,11 +33,11 @@ impl Synced {
         if logging { offset.map_or(Self::NoBase, Self::UpTo) } else { Self::Unlogged }
     }
 
-    /// Up to where the log is on disk, if any of it is.
+    /// Up to where the log is in an append log, if any of it is.
     pub fn offset(self) -> Option<ReplicationOffset> {
         match self {
             Self::UpTo(offset) => Some(offset),
-            Self::NoBase | Self::Unlogged => None,
+            Self::NoBase | Self::Unlogged | Self::Saved(_) => None,
         }
     }
 
@@ -43,7 +46,7 @@ impl Synced {
         match self {
             Self::Unlogged => true,
             Self::NoBase => false,
-            Self::UpTo(synced) => synced >= offset,
+            Self::UpTo(synced) | Self::Saved(synced) => synced >= offset,
         }
     }
 
@@ -52,7 +55,7 @@ impl Synced {
         match self {
             Self::Unlogged => end,
             Self::NoBase => ReplicationOffset(0),
-            Self::UpTo(synced) => synced.min(end),
+            Self::UpTo(synced) | Self::Saved(synced) => synced.min(end),
         }
     }
 }

@@ -209,6 +209,8 @@ pub(super) struct Own {
     pub(super) disk: DiskState,
     /// Up to where the primary wants the log synced.
     pub(super) sync_to: ReplicationOffset,
+    /// The most that any primary has wanted synced. It outlasts the epoch, because migrated slots depend on it.
+    pub(super) must_store: ReplicationOffset,
     /// How much it acknowledged before its base snapshot was written. The base counts once that much is synced.
     pub(super) baseless: ReplicationOffset,
     /// See [`DiskCopy::resumable`].
@@ -222,18 +224,20 @@ impl Own {
         match self.disk.synced {
             Synced::UpTo(synced) if strict => synced.min(self.log.end()),
             // Waiting for a base snapshot would stall the stream until the backlog overflows.
-            Synced::UpTo(_) | Synced::NoBase | Synced::Unlogged => self.log.end(),
+            Synced::UpTo(_) | Synced::NoBase | Synced::Unlogged | Synced::Saved(_) => self.log.end(),
         }
     }
 
     /// The data is about to be replaced, so what was known about it no longer holds.
     pub(super) fn discard(&mut self) {
         self.log = Log::blank();
-        (self.commit, self.sync_to, self.baseless) = Default::default();
+        (self.commit, self.sync_to, self.must_store, self.baseless) = Default::default();
         self.resumable = true;
-        if self.disk.synced != Synced::Unlogged {
-            self.disk.synced = Synced::NoBase;
-        }
+        self.disk.synced = match self.disk.synced {
+            Synced::Unlogged => Synced::Unlogged,
+            Synced::Saved(_) => Synced::Saved(ReplicationOffset(0)),
+            Synced::NoBase | Synced::UpTo(_) => Synced::NoBase,
+        };
     }
 
     pub(super) fn label(&self) -> Output {
@@ -277,7 +281,7 @@ impl Own {
 
 #[derive(Debug)]
 enum Part {
-    Primary(Primary),
+    Primary(Box<Primary>),
     Replica(Replica),
 }
 
@@ -319,12 +323,15 @@ impl Member {
             priorities: Priorities::default(),
             disk: DiskState::default(),
             sync_to: ReplicationOffset(0),
+            must_store: ReplicationOffset(0),
             baseless: ReplicationOffset(0),
             resumable: true,
         };
         if let Some(copy) = copy.filter(|copy| copy.is_of(&own.shard)) {
             let has_peers = !own.shard.replicas.is_empty();
             (own.log, own.resumable) = (copy.log, copy.resumable && has_peers);
+            // The files do not say which part was asked for.
+            own.must_store = own.log.end();
             if has_peers {
                 // A primary's lease may still rest on a promise of the previous process.
                 own.promise.give(now, Epoch(0), Time(0), &settings.timings);
@@ -439,13 +446,14 @@ impl Member {
     /// Begins the epoch of the view in the part that it gives.
     fn take_part(&mut self, now: Time, out: &mut Vec<Output>) {
         self.own.sync_to = ReplicationOffset(0);
+        self.own.must_store = self.own.must_store.min(self.own.log.end());
         // R1: a grant is to a life, and a process that came back is another.
         if self.own.shard.primary == self.own.me {
             if self.own.log.history() != Some(History(self.own.shard.history)) {
                 self.own.discard();
                 out.push(Output::Clear);
             }
-            self.part = Part::Primary(Primary::new(&mut self.own, now));
+            self.part = Part::Primary(Box::new(Primary::new(&mut self.own, now)));
             if !std::mem::replace(&mut self.own.resumable, true) {
                 self.own.log.forget_earlier_epochs();
             }
@@ -492,7 +500,7 @@ impl Member {
         self.own.commit
     }
 
-    /// How much of what [`Input::SyncLog`] asked for is committed, and synced by every in-sync member with an append log.
+    /// How much of what [`Input::SyncLog`] asked for is committed, and on the disk of every in-sync member that has persistence.
     pub fn durable(&self) -> ReplicationOffset {
         match &self.part {
             Part::Primary(part) => part.durable(),
@@ -505,13 +513,13 @@ impl Member {
         self.own.disk
     }
 
-    /// Whether the driver is to sync the append log now.
+    /// Whether the driver is to sync the append log, or take a snapshot, now.
     pub fn wants_sync(&self) -> bool {
         let Own { disk, log, sync_to, .. } = &self.own;
         // On a primary, waiting clients decide when a group commit starts.
         let wanted =
             if disk.strict && self.role() == Role::Replica { log.end() } else { log.end().min(*sync_to) };
-        matches!(disk.synced, Synced::UpTo(synced) if synced < wanted)
+        matches!(disk.synced, Synced::UpTo(synced) | Synced::Saved(synced) if synced < wanted)
     }
 
     /// The epoch below which it follows nobody.

@@ -13,7 +13,8 @@
 //! - A member of the in-sync set that cannot go on from where it is starts anew, and holds nothing meanwhile: it is
 //!   taken out of the set first, and greets again. So is one that says that its life is about to end.
 //! - With `appendfsync always` a member, the primary too, counts as holding only what it has synced. Under any policy a
-//!   replica with an append log syncs before it joins the in-sync set.
+//!   replica with an append log syncs before it joins the in-sync set. One with snapshots alone first stores what
+//!   migrations have asked for.
 //!
 //! One pass over the members makes each step. Neighbours: `peers` what is known of each member, `handover` the planned
 //! switch; `member` gives the role.
@@ -91,6 +92,8 @@ pub(super) struct Primary {
     serving: bool,
     released: ReplicationOffset,
     durable: ReplicationOffset,
+    /// What earlier primaries may have counted as durable.
+    durable_before: ReplicationOffset,
     marks: Marks,
     pinged: Option<Time>,
     /// Promises sent for up to here do not count: it has resigned since.
@@ -111,6 +114,7 @@ impl Primary {
             serving: false,
             released: ReplicationOffset(0),
             durable: ReplicationOffset(0),
+            durable_before: own.must_store,
             marks: Marks::default(),
             pinged: None,
             lease_from: None,
@@ -149,7 +153,7 @@ impl Primary {
     }
 
     pub(super) fn sync_log(&mut self, own: &mut Own, now: Time, out: &mut Vec<Output>) {
-        own.sync_to = own.log.end();
+        (own.sync_to, own.must_store) = (own.log.end(), own.log.end());
         if self.peers.least_synced(own.sync_to) < own.sync_to {
             self.ping(out);
         }
@@ -189,7 +193,7 @@ impl Primary {
         let peer = self.peers.get(to).filter(|peer| peer.session == session && peer.is_talking())?;
         let (epoch, commit) = (own.shard.epoch, own.commit);
         let resigned = self.has_resigned_to(to);
-        let sync_to = own.sync_to.max(peer.caught_up.unwrap_or_default());
+        let sync_to = own.must_store.max(peer.caught_up.unwrap_or_default());
         Some(Append {
             epoch,
             session,
@@ -399,10 +403,11 @@ impl Primary {
             Some(out) => Change::Shrink { epoch, isr_version, by, out },
             None if !self.serving || self.handover.is_some() => return,
             None => {
+                let durable = self.durable.max(self.durable_before);
                 let joins = |peer: &mut Peer| {
                     let joins = !peer.required
                         && peer.may_join(now, own.commit, &timings)
-                        && (peer.has_synced(self.durable) || own.rules().broken(Mutation::JoinUnsynced));
+                        && (peer.has_synced(durable) || own.rules().broken(Mutation::JoinUnsynced));
                     joins.then_some(peer.grant)
                 };
                 let Some(member) = self.peers.iter_mut().find_map(joins) else { return };

@@ -224,6 +224,7 @@ impl Replica {
         }
         own.commit = own.commit.max(append.commit.min(own.log.end()));
         own.sync_to = own.sync_to.max(append.sync_to).max(own.baseless);
+        own.must_store = own.must_store.max(append.sync_to);
         own.held()
     }
 
@@ -272,7 +273,12 @@ fn answer(
     if own.disk.synced == Synced::NoBase {
         own.baseless = own.log.end();
     }
-    let synced = if own.disk.synced.covers(own.baseless) { own.disk.synced } else { Synced::NoBase };
+    let synced = match own.disk.synced {
+        // So nothing counts as durable before this member would demand it of others as the primary.
+        Synced::Saved(saved) => Synced::Saved(saved.min(own.must_store)),
+        synced if synced.covers(own.baseless) => synced,
+        Synced::Unlogged | Synced::NoBase | Synced::UpTo(_) => Synced::NoBase,
+    };
     let ack = Ack { member: own.me, session, epoch: own.shard.epoch, offset, synced, pledge, sent: now };
     out.push(Output::Send { to: own.shard.primary, message: Message::Ack(ack) });
 }

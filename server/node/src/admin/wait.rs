@@ -239,7 +239,7 @@ pub(super) fn begin_aof(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     match parse_aof(call.args, call.now) {
         _ if is_replica(call.node) => reply.error(NO_AOF_ON_REPLICAS),
         Err(error) => reply.error(error),
-        Ok((true, ..)) if !call.node.feed.disk().is_logging() => reply.error(AOF_IS_OFF),
+        Ok((true, ..)) if !call.node.feed.disk().is_append_only() => reply.error(AOF_IS_OFF),
         Ok((false, 0, _)) => synced_now(call.node, &call.session.client, reply),
         Ok(_) => return Flow::Defer(Deferral::WaitAof),
     }
@@ -264,7 +264,7 @@ pub(super) async fn wait_aof(
             if replicas > 0 && node.feed.is_on() {
                 node.feed.say(0, &[b"REPLCONF", b"GETACK", b"*"]);
             }
-            let is_off = || local && !disk.is_logging();
+            let is_off = || local && !disk.is_append_only();
             let is_so = || {
                 let (here, there) = point.synced(node);
                 let has_replicas = i64::try_from(there).is_ok_and(|there| there >= replicas)

@@ -3,6 +3,8 @@
 //! Every record that enters the effect log also goes to the append log, at the same offset. Code that changes data without
 //! records brackets that with [`Disk::begin_resync`] and [`Disk::end_resync`]. `ops` writes the snapshots that this asks for.
 
+mod saves;
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,6 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, watch};
 use tokio::time::sleep;
 
+pub(crate) use self::saves::Moment;
+use self::saves::Saves;
 use crate::sys::memory::Exempt;
 
 /// How soon a write is tried again while another thread has the file.
@@ -31,8 +35,8 @@ pub(crate) struct Disk {
     loaded: SetOnce<Option<DiskCopy>>,
     resyncing: Mutex<bool>,
     dump: Mutex<PathBuf>,
-    has_save_points: AtomicBool,
-    save_requested: AtomicBool,
+    only_saves: AtomicBool,
+    saves: Mutex<Saves>,
 }
 
 impl Default for Disk {
@@ -46,16 +50,16 @@ impl Default for Disk {
             Event::Memory(bytes) => buffers.lock().resize(bytes),
             Event::NeedsBase => on_detach.notify_one(),
         });
-        let (loaded, resyncing, dump, has_save_points, save_requested) = Default::default();
-        Self { log, rewrite_wanted, progress, loaded, resyncing, dump, has_save_points, save_requested }
+        let (loaded, resyncing, dump, only_saves, saves) = Default::default();
+        Self { log, rewrite_wanted, progress, loaded, resyncing, dump, only_saves, saves }
     }
 }
 
 impl Disk {
-    /// Notes where snapshots go, and whether they are taken automatically.
-    pub(crate) fn set_dump(&self, path: PathBuf, has_save_points: bool) {
+    /// Notes where snapshots go, and whether save points are the only persistence.
+    pub(crate) fn set_dump(&self, path: PathBuf, only_saves: bool) {
         *self.dump.lock() = path;
-        self.has_save_points.store(has_save_points, Ordering::Relaxed);
+        self.only_saves.store(only_saves, Ordering::Relaxed);
     }
 
     /// Ends the loading at startup.
@@ -68,10 +72,15 @@ impl Disk {
         self.loaded.initialized()
     }
 
-    /// Whether `appendonly` is on.
+    /// Whether the append log is on: for `appendonly`, or temporarily.
     #[inline]
     pub(crate) fn is_logging(&self) -> bool {
         self.log.is_on()
+    }
+
+    /// Whether it is on and not temporary, so that clients may count on it.
+    pub(crate) fn is_append_only(&self) -> bool {
+        self.is_logging() && !self.wants_temporary_log()
     }
 
     /// Whether writes must be synced before they are acknowledged (`appendfsync always`).
@@ -120,22 +129,11 @@ impl Disk {
         }
     }
 
-    /// Has a snapshot saved within a second if save points are the only persistence.
-    pub(crate) fn request_save(&self) {
-        if !self.is_logging() && self.has_save_points.load(Ordering::Relaxed) {
-            self.save_requested.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether that was asked for since the last call.
-    pub(crate) fn take_save_request(&self) -> bool {
-        self.save_requested.swap(false, Ordering::Relaxed)
-    }
-
     /// The data is about to change without records. The files keep the copy that they have, and nothing is saved.
     pub(crate) fn begin_resync(&self) {
         *self.resyncing.lock() = true;
         self.log.detach();
+        self.saves.lock().note_resync();
     }
 
     /// The data is whole again, at the end of the effect log. A new snapshot replaces the files.

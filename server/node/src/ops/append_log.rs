@@ -39,14 +39,23 @@ fn apply(node: &Node, is_first: bool) {
     }
     let (settings, disk) = (node.config.settings(), node.feed.disk());
     let has_moved = applied_dir.replace(settings.dir.clone()).is_some_and(|old| old != settings.dir);
-    disk.set_dump(settings.dump_path(), !settings.save_points.is_empty());
+    let only_saves = !settings.save_points.is_empty() && !settings.persistence.appendonly;
+    disk.set_dump(settings.dump_path(), only_saves);
+    if !only_saves || is_first {
+        disk.reset_temporary_log(only_saves && disk.log.is_temporary());
+    }
+    let is_temporary = disk.wants_temporary_log();
     disk.log.set_fsync(match settings.persistence.fsync {
+        _ if is_temporary => Fsync::Never,
         AppendFsync::Always => Fsync::Always,
         AppendFsync::EverySec => Fsync::EverySecond,
         AppendFsync::No => Fsync::Never,
     });
     // As in Redis, BGREWRITEAOF works without `appendonly`: the log is on until the rewrite ends.
-    if settings.persistence.appendonly || node.persistence.rewrites.lock().requested {
+    if settings.persistence.appendonly || is_temporary || node.persistence.rewrites.lock().requested {
+        if let Err(error) = disk.log.set_temporary(is_temporary) {
+            tracing::warn!(%error, "Cannot write to the directory of the append log");
+        }
         node.feed.store_log(true);
         disk.log.enable();
         if has_moved {
@@ -56,7 +65,9 @@ fn apply(node: &Node, is_first: bool) {
         node.feed.log.end();
         disk.log.disable();
         node.feed.store_log(false);
-        tracing::warn!("The append log is off. Its files no longer follow the data.");
+        if !disk.log.is_temporary() {
+            tracing::warn!("The append log is off. Its files no longer follow the data.");
+        }
     }
 }
 
@@ -70,6 +81,10 @@ pub(crate) fn request_rewrite(node: &Node) {
 pub(crate) async fn run(node: Arc<Node>) {
     let disk = node.feed.disk();
     while !node.is_ending() {
+        if disk.wants_temporary_log() && !(disk.is_logging() && disk.log.is_temporary()) {
+            let node = Arc::clone(&node);
+            let _ = spawn_blocking(move || reconfigure(&node)).await;
+        }
         let rewrites = *node.persistence.rewrites.lock();
         let is_due =
             || rewrites.is_due(&disk.log.status(), &node.config.settings().persistence, clock::monotonic());
@@ -109,7 +124,11 @@ pub(crate) fn rewrite(node: &Node) -> io::Result<()> {
 
 fn write_base(node: &Node, mark: impl FnOnce(&Rewrite<'_>) -> io::Result<Position>) -> io::Result<()> {
     let directory = node.config.settings().append_log_path();
-    node.feed.disk().log.rewrite(&directory, |rewrite| {
+    let disk = node.feed.disk();
+    disk.log.rewrite(&directory, |rewrite| {
+        if disk.wants_temporary_log() {
+            disk.log.set_temporary(true)?;
+        }
         let contents = || Ok(node.snapshot_contents(Some(mark(rewrite)?)));
         Ok(node.snapshots.take(&directory, contents)?.file)
     })

@@ -11,7 +11,9 @@ use nuthatch_storage::set_aside;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::append_log;
 use crate::clients::pause::Switch;
+use crate::effects::disk::Moment;
 use crate::state::Node;
 use crate::sys::clock;
 
@@ -58,14 +60,18 @@ pub(crate) fn save(node: &Node, purpose: Purpose) -> io::Result<()> {
 /// Returns how many changes the file covers.
 fn write(node: &Node, settings: &Settings, purpose: Purpose) -> io::Result<u64> {
     let (disk, path, mut changes) = (node.feed.disk(), settings.dump_path(), 0);
+    let mut moment = Moment::default();
     let taken = node.snapshots.take(&settings.dir, || {
         changes = node.changes();
         if matches!(purpose, Purpose::End { .. }) && !node.in_cluster() {
             // Later writes would be lost. No thread has a turn, so none is in the middle of a command.
             node.pause.hold(Switch::MakingWay, clock::now());
         }
-        let position =
-            disk.while_whole(|| Ok(disk.log.position(node.feed.log.end().0, purpose == Purpose::Exit)))?;
+        let position = disk.while_whole(|| {
+            let end = node.feed.log.end();
+            moment = disk.begin_save(end);
+            Ok(disk.log.position(end.0, purpose == Purpose::Exit))
+        })?;
         Ok(node.snapshot_contents(Some(position)))
     })?;
     let mut unloaded = node.persistence.unloaded_dump.lock();
@@ -74,7 +80,14 @@ fn write(node: &Node, settings: &Settings, purpose: Purpose) -> io::Result<u64> 
         *unloaded = None;
     }
     node.snapshots.keep_as(taken, &path)?;
+    if disk.end_save(moment, purpose == Purpose::Exit) {
+        append_log::reconfigure(node);
+    }
     if let Err(error) = disk.log.retire(&settings.append_log_path()) {
+        if disk.log.is_temporary() {
+            // The next start would load that log instead of this snapshot.
+            return Err(error);
+        }
         tracing::warn!(%error, "Cannot move the outdated append log aside. Delete it before you enable appendonly.");
     }
     Ok(changes)
@@ -111,8 +124,7 @@ fn is_due(node: &Node) -> bool {
     // A part of the data would be saved over all of it.
     has_whole_data(node)
         && node.persistence.record().began.is_none()
-        && (disk.take_save_request()
-            || node.persistence.is_due(&node.config.settings().save_points, node.changes()))
+        && node.persistence.is_due(&node.config.settings().save_points, node.changes(), disk.needs_save())
 }
 
 /// Whether no load or full resync is in progress.

@@ -101,8 +101,9 @@ fn load(node: &Node) -> Result<(), StartError> {
 fn look_after_dump(node: &Node, settings: &Settings, source: Option<&Source>) {
     let path = settings.dump_path();
     let file = path.display();
+    let is_temporary = node.feed.disk().log.is_temporary() && !settings.persistence.appendonly;
     match source {
-        Some(source) if source.path == path => {
+        Some(source) if source.path == path || is_temporary => {
             // Otherwise every restart would return to this file.
             if !node.config.settings().persistence.has_save_setting {
                 node.config.note("save", DEFAULT_SAVE_POINTS);

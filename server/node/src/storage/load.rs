@@ -1,6 +1,7 @@
 //! Chooses the files to load at startup, and loads them.
 //!
-//! With `appendonly` the append log comes first, then an append-only file of Redis, then dump.rdb. A file that is passed over
+//! With `appendonly` the append log comes first, then an append-only file of Redis, then dump.rdb. A temporary
+//! append log comes first without `appendonly` too. A file that is passed over
 //! is logged. One that cannot be read stops the start, because running without it would end in overwriting it.
 
 mod redis_aof;
@@ -79,7 +80,7 @@ pub(crate) fn load(
     let loader = Loader { engine, now: clock::now(), threads, progress };
     let directory = settings.append_log_path();
     if Directory::has_log(&directory) {
-        if settings.persistence.appendonly {
+        if settings.persistence.appendonly || Directory::is_temporary(&directory) {
             return load_log(&loader, feed, settings);
         }
         tracing::warn!(
@@ -170,6 +171,7 @@ fn load_dump(loader: &Loader<'_>, feed: &Feed, settings: &Settings) -> Result<Op
     if let Some(position) = &position {
         continue_at(feed, position.offset);
         feed.disk().log.inherit(position);
+        feed.disk().set_saved(ReplicationOffset(position.offset));
     }
     Ok(Some(Source { path, loaded, position }))
 }

@@ -132,14 +132,14 @@ impl Persistence {
         self.busy.store(false, Ordering::Release);
     }
 
-    /// Whether a save point asks for a save.
-    pub(crate) fn is_due(&self, save_points: &[(u64, u64)], effects: u64) -> bool {
+    /// Whether a save point asks for a save. `is_needed`: one is due whether a point is reached or not.
+    pub(crate) fn is_due(&self, save_points: &[(u64, u64)], effects: u64, is_needed: bool) -> bool {
         let record = self.record();
         let waits = self.has_failed() && record.ended.is_some_and(|ended| ended.elapsed() < RETRY_AFTER);
         let changes = effects.saturating_sub(record.changes);
         let age = clock::since_epoch().as_secs().saturating_sub(record.last_save);
         let reached = |&(seconds, number): &(u64, u64)| age >= seconds && changes >= number && changes > 0;
         // Writes may be refused after a failure, so the retry cannot wait for more changes.
-        !waits && save_points.iter().any(|point| self.has_failed() || reached(point))
+        !waits && save_points.iter().any(|point| is_needed || self.has_failed() || reached(point))
     }
 }

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use super::state::{Phase, State};
 use super::{AppendLog, Segment};
@@ -47,6 +48,7 @@ impl Rewrite<'_> {
         let mut guard = log.directory.lock();
         self.check()?;
         let directory = claim(&mut guard, path)?;
+        log.temporary.store(Directory::is_temporary(path), Ordering::Release);
         let manifest = directory.manifest().map_err(io::Error::other)?;
         let number = manifest.last.checked_add(1).ok_or_else(|| io::Error::other("too many segments"))?;
         let mut next = Segment::create(directory, number)?;

@@ -99,6 +99,10 @@ impl Peer {
 
     /// Whether it has synced what it caught up on, and `durable`. Those writes are old: a power failure must not take them.
     pub(super) fn has_synced(&mut self, durable: ReplicationOffset) -> bool {
+        // A snapshot at every return would keep the member out of the set for long.
+        if let Synced::Saved(saved) = self.synced {
+            return saved >= durable;
+        }
         let caught_up = *self.caught_up.get_or_insert(self.acked.unwrap_or_default());
         self.synced.covers(caught_up.max(durable))
     }

@@ -44,7 +44,7 @@ use super::failover::{self, Failovers};
 use super::link::Link;
 use super::migration::{self, Migrations};
 use super::pace::Pace;
-use super::recovery::{self, Startup};
+use super::recovery::{self, Moves, Startup};
 use super::serve::Conversation;
 use super::switch;
 use crate::cluster::metadata::gates::Gates;
@@ -93,6 +93,7 @@ pub(super) struct Core {
     /// The engine holds a copy of some shard's data, or did.
     pub(super) copied: bool,
     pub(super) startup: Startup,
+    pub(super) moves: Moves,
     /// When the primary was last heard, of a replica whose copy is whole.
     whole_at: Option<u64>,
     pub(super) link: Option<Link>,
@@ -168,6 +169,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         told: None,
         copied: false,
         startup: Startup::Loading,
+        moves: Moves::default(),
         whole_at: None,
         link: None,
         conversations: HashMap::new(),
@@ -356,6 +358,7 @@ fn tick(core: &Shares) {
         let core = &mut *core.borrow_mut();
         core.miss_the_silent();
         core.sync_leftovers();
+        core.tend_snapshots();
         if !core.engine.is_passive() {
             core.clock.pull(now());
             core.shared.replication.set_ahead(core.clock.ahead_ms());
@@ -409,6 +412,7 @@ fn see(core: &Shares) {
     {
         let mut core = core.borrow_mut();
         core.store_gained_slots(&shard);
+        core.note_moves(&view.topology, shard.id);
         core.migrations.owns_log &= shard.replicas.is_empty();
         if shard.primary == place.me && !shard.replicas.is_empty() {
             core.feed.keep_log(true);

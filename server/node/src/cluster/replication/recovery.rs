@@ -5,11 +5,37 @@
 
 use nuthatch_cluster::replication::disk::{DiskCopy, DiskState, Label, Synced};
 use nuthatch_cluster::replication::position::Log;
+use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::replication::{Input, Role};
-use nuthatch_cluster::topology::Shard;
+use nuthatch_cluster::topology::{Shard, Topology};
 use nuthatch_proto::ids::ShardId;
 
-use super::driver::{Core, Shares, step};
+use super::driver::{Core, Shares, now, step};
+
+/// How long no slot must have moved before a snapshot is taken. Tools move slots one by one, with gaps between.
+const QUIET_MS: u64 = 5_000;
+
+/// Slots that move in one direction, as a node with snapshots alone sees them.
+#[derive(Debug, Default, Clone, Copy)]
+struct Traffic {
+    is_on: bool,
+    last: Option<Time>,
+}
+
+impl Traffic {
+    /// Whether it has just been quiet for long enough.
+    fn ends(&mut self, now: Time) -> bool {
+        self.last = if self.is_on { Some(now) } else { self.last };
+        self.last.take_if(|last| now.since(*last) >= QUIET_MS).is_some()
+    }
+}
+
+/// The migrations of this node's shard.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    arriving: Traffic,
+    leaving: Traffic,
+}
 
 /// What became of the files at startup.
 #[derive(Debug)]
@@ -33,6 +59,7 @@ impl Core {
     fn changed_disk_state(&self) -> Option<DiskState> {
         let ((_, member), disk) = (self.member.as_ref()?, self.feed.disk());
         let synced = match (Synced::new(disk.is_logging(), disk.durable_offset()), member.disk().synced) {
+            _ if disk.has_only_saves() => Synced::Saved(disk.saved_offset()),
             // The log has detached without a resync. Its files still end where they did.
             (Synced::NoBase, known @ Synced::UpTo(_)) => known,
             (synced, _) => synced,
@@ -91,7 +118,30 @@ impl Core {
         self.feed.disk().end_resync();
     }
 
-    /// Stores slots that the shard has gained, so that a crash does not return to what they held before.
+    /// Notes whether slots move to or from the shard. Migrations that are to be retried count, or each attempt would wait
+    /// for a new base.
+    pub(super) fn note_moves(&mut self, topology: &Topology, shard: ShardId) {
+        self.moves.arriving.is_on = topology.pending().any(|one| one.to == shard);
+        self.moves.leaving.is_on =
+            topology.migrations().iter().any(|one| one.from == shard && !one.has_ended());
+        self.tend_snapshots();
+    }
+
+    /// With snapshots alone: keeps a temporary log while slots arrive, and saves once slots that left are deleted.
+    pub(super) fn tend_snapshots(&mut self) {
+        let (disk, Moves { arriving, leaving }) = (self.feed.disk(), &mut self.moves);
+        if self.member.is_none() {
+            (arriving.is_on, leaving.is_on) = (false, false);
+        }
+        arriving.ends(now());
+        disk.set_arriving(arriving.last.is_some());
+        if leaving.ends(now()) {
+            disk.request_save();
+        }
+        disk.set_behind(self.member.as_ref().is_some_and(|(_, member)| member.wants_sync()));
+    }
+
+    /// Stores slots that the shard has gained without a migration, so that a crash does not return to what they held before.
     pub(super) fn store_gained_slots(&self, shard: &Shard) {
         if self
             .told

@@ -177,7 +177,10 @@ pub(crate) fn ack(ack: rpc::ReplicationAck) -> Read<Ack> {
         session: Session(ack.session),
         epoch: Epoch(ack.epoch),
         offset: ack.offset.map(ReplicationOffset),
-        synced: Synced::new(ack.logging, ack.synced.map(ReplicationOffset)),
+        synced: match (ack.logging, ack.synced.map(ReplicationOffset)) {
+            (false, Some(saved)) => Synced::Saved(saved),
+            (logging, synced) => Synced::new(logging, synced),
+        },
         pledge,
         sent: Time(ack.sent),
     })
@@ -191,13 +194,19 @@ pub(crate) fn ack_out(ack: &Ack) -> rpc::ReplicationAck {
         Pledge::Farewell => (ReplicationPledge::Farewell, 0),
         Pledge::Nothing => (ReplicationPledge::Unspecified, 0),
     };
+    let (logging, synced) = match ack.synced {
+        Synced::Unlogged => (false, None),
+        Synced::Saved(offset) => (false, Some(offset.0)),
+        Synced::NoBase => (true, None),
+        Synced::UpTo(offset) => (true, Some(offset.0)),
+    };
     rpc::ReplicationAck {
         member: grant_out(ack.member),
         session: ack.session.0,
         epoch: ack.epoch.0,
         offset: ack.offset.map(|offset| offset.0),
-        logging: ack.synced != Synced::Unlogged,
-        synced: ack.synced.offset().map(|offset| offset.0),
+        logging,
+        synced,
         pledge: pledge.into(),
         pledged,
         sent: ack.sent.0,
@@ -366,6 +375,8 @@ mod tests {
                     sent: Time(9),
                 };
                 assert_eq!(ack(ack_out(&said)), Ok(said));
+                let saved = Ack { synced: Synced::Saved(offset.unwrap_or_default()), ..said };
+                assert_eq!(ack(ack_out(&saved)), Ok(saved));
             }
         }
         let said = Append {

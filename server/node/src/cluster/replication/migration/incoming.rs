@@ -2,7 +2,7 @@
 //!
 //! The records are appended to this shard's own log as they came, so that its replicas hold the slots in the same way, whether
 //! they follow or copy. What the source is told to be held is what the whole in-sync set has acknowledged and,
-//! with an append log, synced: a power failure after the handover would otherwise take keys of any age.
+//! with any persistence, synced: a crash after the handover would otherwise take keys of any age.
 //!
 //! A record that does not fit, a gap, another digest: whatever cannot be so if both sides are right ends the migration, and the
 //! source goes on serving the slots.
@@ -34,13 +34,17 @@ use crate::cluster::metadata::migration::progress::{Progress, Stage};
 use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared};
 use crate::cluster::replication::applier::{self, AT_ONCE};
 use crate::cluster::replication::driver::{Core, Shares, grown, now, step};
-use crate::cluster::replication::wire;
+use crate::cluster::replication::{recovery, wire};
 use crate::sys::failpoints::Place;
 use crate::sys::mutation::is_broken;
 use crate::sys::{clock, memory};
 
 /// How long to wait before slots are emptied that cannot be now.
 const PAUSE: Duration = Duration::from_millis(2);
+
+/// How often the source hears from a target that waits for its disks, and for how long at most, in milliseconds.
+const KEEPALIVE_MS: u64 = 1_000;
+const DISK_TIMEOUT_MS: u64 = 600_000;
 
 /// Records that another thread applies, and what tells how many bytes of them it has.
 type Aside = (Bytes, oneshot::Receiver<Result<usize, Unapplied>>);
@@ -106,15 +110,12 @@ async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<Migration
     while !core.borrow().make_place(id) {
         sleep(PAUSE).await;
     }
-    let mut stirred = core.borrow().stirred.subscribe();
-    if core.borrow().feed.disk().is_logging() {
-        // Slots that arrive empty bring no record to wait for, and what they held here before must stay deleted.
-        let emptied = core.borrow().feed.log.end();
-        sync_log(&core);
-        while core.borrow().durable() < emptied {
-            let _ = stirred.changed().await;
-        }
+    if !store_place(&core, id).await {
+        tracing::warn!(migration = id.0, "Cannot take slots: a disk of this shard is failing or too slow");
+        return give_up(&core.borrow().shared, id, AbortReason::LinkLost);
     }
+    core.borrow_mut().say_ready(id);
+    let mut stirred = core.borrow().stirred.subscribe();
     let mut open = true;
     while core.borrow().migrations.incoming.contains_key(&id) {
         stirred.mark_unchanged();
@@ -134,6 +135,33 @@ async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<Migration
         while core.borrow_mut().act(id) {}
         // Acknowledgements and ticks are for the same thread.
         tokio::task::yield_now().await;
+    }
+}
+
+/// Waits until the emptied slots are on the disks of the in-sync set; `false` if a disk fails. Slots that arrive empty bring no
+/// record to wait for, and what they held here before must stay deleted.
+async fn store_place(core: &Shares, id: MigrationId) -> bool {
+    let (mut stirred, feed) = (core.borrow().stirred.subscribe(), Arc::clone(&core.borrow().feed));
+    // The topology may be newer than the one that this thread has acted on.
+    feed.disk().set_arriving(true);
+    let (began, mut said, mut emptied) = (now(), now(), None);
+    loop {
+        if emptied.is_none() && !feed.disk().awaits_base() {
+            emptied = Some(feed.log.end());
+            recovery::note_disk(core);
+            sync_log(core);
+        }
+        if emptied.is_some_and(|emptied| core.borrow().durable() >= emptied) {
+            return true;
+        }
+        if now().since(said) >= KEEPALIVE_MS {
+            if feed.disk().log.status().error.is_some() || now().since(began) >= DISK_TIMEOUT_MS {
+                return false;
+            }
+            said = now();
+            core.borrow().say(id, Said::Held(0));
+        }
+        let _ = stirred.changed().await;
     }
 }
 
@@ -184,16 +212,25 @@ impl Core {
         self.member.as_ref().map(|(_, member)| member.durable()).unwrap_or_default()
     }
 
-    /// Empties the slots that are to come, and tells the source so; `false` if that cannot be done now.
+    /// Empties the slots that are to come; `false` if that cannot be done now.
     fn make_place(&self, id: MigrationId) -> bool {
         let Some(incoming) = self.migrations.incoming.get(&id) else { return true };
-        let is_empty = self.empty(incoming.migration.slots.iter().flat_map(|range| range.slots()));
-        if is_empty {
+        self.empty(incoming.migration.slots.iter().flat_map(|range| range.slots()))
+    }
+
+    fn say(&self, id: MigrationId, said: Said) {
+        if let Some(incoming) = self.migrations.incoming.get(&id) {
             // A source that does not hear it gives up.
-            let _ = incoming.out.send(wire::migration_answer_out(Said::Ready));
-            self.migrations.failpoints.reach(Place::TargetReady);
+            let _ = incoming.out.send(wire::migration_answer_out(said));
         }
-        is_empty
+    }
+
+    /// Lets the source begin. Its silence counts from now.
+    fn say_ready(&mut self, id: MigrationId) {
+        let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return };
+        incoming.machine = Target::new(now(), Limits::default());
+        self.say(id, Said::Ready);
+        self.migrations.failpoints.reach(Place::TargetReady);
     }
 
     fn fail(&mut self, id: MigrationId, reason: AbortReason) {
