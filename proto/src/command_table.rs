@@ -270,6 +270,7 @@ pub enum KeyspaceCommand {
     Keys,
     RandomKey,
     Scan,
+    ClusterScan,
     SwapDb,
 }
 
@@ -280,6 +281,7 @@ pub enum NodeCommand {
     // Connection.
     Auth,
     ClientCaching,
+    ClientCapa,
     ClientDurability,
     ClientGetName,
     ClientGetRedir,
@@ -354,6 +356,10 @@ pub enum NodeCommand {
     ObjectHelp,
     PfSelfTest,
     Shutdown,
+    CommandlogGet,
+    CommandlogHelp,
+    CommandlogLen,
+    CommandlogReset,
     SlowlogGet,
     SlowlogHelp,
     SlowlogLen,
@@ -371,6 +377,7 @@ pub enum NodeCommand {
     ReplConf,
     ReplicaOf,
     Role,
+    Failover,
     Save,
     SlaveOf,
     Sync,

@@ -80,6 +80,13 @@ const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
         .cost("O(1)")
         .syntax("<YES | NO>")
         .about("Says whether the keys of the next command are tracked."),
+    node("capa", NodeCommand::ClientCapa, -3)
+        .flags(&[NOSCRIPT, LOADING, STALE, ALLOW_BUSY])
+        .acl(Acl::CONNECTION)
+        .since("8.0.0")
+        .cost("O(1)")
+        .syntax("capability [capability ...]")
+        .about("Declares what the client supports. With `redirect`, a standalone replica sends it to the primary."),
     node("durability", NodeCommand::ClientDurability, 3)
         .flags(&[NOSCRIPT, LOADING, STALE, NO_MULTI])
         .acl(Acl::CONNECTION)
@@ -124,8 +131,8 @@ const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
         .since("2.4.0")
         .history(&[("2.8.12", "Takes filters, ID among them, besides an address."), ("3.2.0", "TYPE knows master."), ("5.0.0", "TYPE says replica; slave still works."), ("6.2.0", "Takes LADDR.")])
         .cost("O(N), N the number of connections")
-        .syntax("<ip:port | [ID client-id] [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>]>")
-        .about("Closes connections, chosen by address or by filters."),
+        .syntax("<ip:port | [ID client-id [client-id ...]] [TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [NAME name] [IDLE idle] [FLAGS flags] [LIB-NAME lib-name] [LIB-VER lib-ver] [DB db] [CAPA capa] [IP ip]>")
+        .about("Closes connections, chosen by address or by filters. The prefix NOT- negates a filter other than SKIPME, MAXAGE and IDLE."),
     node("list", NodeCommand::ClientList, -2)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE])
         .acl(Acl::CONNECTION)
@@ -133,8 +140,8 @@ const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
         .history(&[("2.8.12", "Lines have an id."), ("5.0.0", "Takes TYPE."), ("6.0.0", "Lines have a user."), ("6.2.0", "Takes ID. Lines have argv-mem, tot-mem, laddr and redir."), ("7.0.0", "Lines have resp, multi-mem, rbs and rbp."), ("7.0.3", "Lines have ssub.")])
         .cost("O(N), N the number of connections")
         .tips(&["nondeterministic_output"])
-        .syntax("[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]")
-        .about("Describes all connections, or those chosen."),
+        .syntax("[ID client-id [client-id ...]] [TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [NAME name] [IDLE idle] [FLAGS flags] [LIB-NAME lib-name] [LIB-VER lib-ver] [DB db] [CAPA capa] [IP ip]")
+        .about("Describes all connections, or those that pass the filters of CLIENT KILL."),
     node("no-evict", NodeCommand::ClientNoEvict, 3)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE])
         .acl(Acl::CONNECTION)

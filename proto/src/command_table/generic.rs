@@ -93,6 +93,15 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(1)")
         .syntax("key")
         .about("Returns the Unix time in seconds at which a key expires."),
+    keyspace("clusterscan", KeyspaceCommand::ClusterScan, -2)
+        .flags(&[READONLY])
+        .acl(Acl::KEYSPACE)
+        .keys(&[key(1, KeyFlags::NOT_KEY)])
+        .since("9.1.0")
+        .cost("O(1) per call, O(N) for all N keys")
+        .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
+        .syntax("cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]")
+        .about("Iterates over the keys of a cluster with a cursor that is routed like a key."),
     keyspace("keys", KeyspaceCommand::Keys, 2)
         .flags(&[READONLY])
         .acl(Acl::DANGEROUS.union(Acl::KEYSPACE))

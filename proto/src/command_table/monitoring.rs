@@ -1,4 +1,4 @@
-//! Rows of the commands that watch the server at work: LATENCY, MEMORY, SLOWLOG and their subcommands.
+//! Rows of the commands that watch the server at work: COMMANDLOG, LATENCY, MEMORY, SLOWLOG and their subcommands.
 //!
 //! All are containers. MEMORY USAGE alone takes a key, so that the engine runs it.
 
@@ -50,9 +50,33 @@ const fn slowlog(name: &'static str, command: NodeCommand, arity: i8) -> Command
 }
 
 pub(super) const ROWS: &[CommandSpec] = &[
+    container("commandlog", "8.1.0", COMMANDLOG_SUBCOMMANDS)
+        .about("Shows the commands that were slow or large."),
     container("latency", "2.8.13", LATENCY_SUBCOMMANDS).about("Shows when something took long."),
     container("memory", "4.0.0", MEMORY_SUBCOMMANDS).about("Shows what takes how much memory."),
     container("slowlog", "2.2.12", SLOWLOG_SUBCOMMANDS).about("Shows the commands that took long."),
+];
+
+const COMMANDLOG_SUBCOMMANDS: &[CommandSpec] = &[
+    slowlog("get", NodeCommand::CommandlogGet, 4)
+        .since("8.1.0")
+        .cost("O(N), N the number of entries returned")
+        .tips(&["request_policy:all_nodes", "nondeterministic_output"])
+        .syntax("count <SLOW | LARGE-REQUEST | LARGE-REPLY>")
+        .about("Returns the newest entries of a log."),
+    help(NodeCommand::CommandlogHelp, "8.1.0"),
+    slowlog("len", NodeCommand::CommandlogLen, 3)
+        .since("8.1.0")
+        .cost("O(1)")
+        .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
+        .syntax("<SLOW | LARGE-REQUEST | LARGE-REPLY>")
+        .about("Counts the entries of a log."),
+    slowlog("reset", NodeCommand::CommandlogReset, 3)
+        .since("8.1.0")
+        .cost("O(N), N the number of entries")
+        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .syntax("<SLOW | LARGE-REQUEST | LARGE-REPLY>")
+        .about("Deletes the entries of a log."),
 ];
 
 const LATENCY_SUBCOMMANDS: &[CommandSpec] = &[

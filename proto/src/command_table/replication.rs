@@ -25,6 +25,12 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(1)")
         .syntax("[SCHEDULE]")
         .about("Begins to write the data to a file and does not wait for it."),
+    node("failover", NodeCommand::Failover, -1)
+        .flags(&[ADMIN, NOSCRIPT, STALE])
+        .since("6.2.0")
+        .cost("O(1)")
+        .syntax("[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]")
+        .about("Makes a replica of a standalone server the primary, without losing a write."),
     node("lastsave", NodeCommand::LastSave, 1)
         .flags(&[LOADING, STALE, FAST])
         .acl(Acl::ADMIN.union(Acl::DANGEROUS))

@@ -258,7 +258,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .since("2.8.0")
         .cost("O(1) for every call, O(N) for a complete iteration, N the size of the sorted set")
         .tips(&["nondeterministic_output"])
-        .syntax("key cursor [MATCH pattern] [COUNT count]")
+        .syntax("key cursor [MATCH pattern] [COUNT count] [NOSCORES]")
         .about("Iterates over the members and their scores."),
     data("zscore", DataCommand::ZScore, 3)
         .flags(&[READONLY, FAST])

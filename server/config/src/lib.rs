@@ -40,7 +40,7 @@ pub use self::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};
 pub use self::rewrite::replace_private_file;
 pub use self::settings::{
     ClusterSettings, LatencySettings, LogLevel, OutputLimit, Permission, ReplicationSettings, Settings,
-    SlowlogSettings,
+    SizeLog, SlowlogSettings,
 };
 pub use self::tls::{AuthClients, TlsSettings, UserField};
 use self::values::Values;

@@ -114,6 +114,19 @@ pub struct SlowlogSettings {
     pub slower_than: Option<Duration>,
     /// How many of them (`slowlog-max-len`).
     pub max_len: usize,
+    /// Which requests COMMANDLOG keeps.
+    pub requests: SizeLog,
+    /// Which replies it keeps.
+    pub replies: SizeLog,
+}
+
+/// Which commands a log of large requests or replies keeps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SizeLog {
+    /// Those of at least so many bytes.
+    pub min_bytes: usize,
+    /// How many of them.
+    pub max_len: usize,
 }
 
 /// What is kept of latencies.

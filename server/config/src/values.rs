@@ -257,10 +257,16 @@ impl Values {
     }
 
     fn slowlog(&self) -> SlowlogSettings {
+        let size_log = |min_bytes, max_len| crate::settings::SizeLog {
+            min_bytes: self.text(min_bytes).parse().unwrap_or(usize::MAX),
+            max_len: self.text(max_len).parse().unwrap_or(0),
+        };
         SlowlogSettings {
             // -1, none, is no number of this type.
             slower_than: self.text("slowlog-log-slower-than").parse().ok().map(Duration::from_micros),
             max_len: self.number("slowlog-max-len"),
+            requests: size_log("commandlog-request-larger-than", "commandlog-large-request-max-len"),
+            replies: size_log("commandlog-reply-larger-than", "commandlog-large-reply-max-len"),
         }
     }
 

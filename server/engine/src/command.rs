@@ -8,6 +8,7 @@ mod allocation;
 mod args;
 mod bitmap;
 mod blocking;
+mod cluster_scan;
 mod counter;
 mod deadline;
 mod elements;
@@ -345,6 +346,7 @@ pub(crate) fn run_keyspace(
         C::FlushDb => keyspace::flushdb(engine, cx, db, args, reply),
         C::Keys => keyspace::keys(engine, cx, db, args, reply),
         C::RandomKey => keyspace::randomkey(engine, cx, db, reply),
+        C::ClusterScan => cluster_scan::cluster_scan(engine, cx, db, args, reply),
         C::Scan => keyspace::scan(engine, cx, db, args, reply),
         C::SwapDb => keyspace::swapdb(engine, cx, args, reply),
     }

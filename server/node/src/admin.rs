@@ -6,10 +6,12 @@
 mod acl;
 pub(crate) mod audit;
 pub(crate) mod client;
+mod client_filter;
 mod cluster;
 mod config;
 mod connection;
 pub(crate) mod debug;
+pub(crate) mod failover;
 pub(crate) mod flush;
 mod import;
 mod info;
@@ -208,6 +210,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::PubsubNumPat => reply.count(call.node.pubsub.count(Kind::Pattern)),
 
         C::ClientCaching => tracking::caching(reply),
+        C::ClientCapa => client::capa(call, reply),
         C::ClientDurability => client::durability(call, reply),
         C::ClientGetRedir => reply.integer(-1),
         C::ClientTracking => tracking::switch(call, reply),
@@ -252,6 +255,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::AclHelp
         | C::ClientHelp
         | C::CommandHelp
+        | C::CommandlogHelp
         | C::ConfigHelp
         | C::LatencyHelp
         | C::MemoryHelp
@@ -271,6 +275,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::BgRewriteAof => persistence::bgrewriteaof(&call, reply),
         C::BgSave => persistence::bgsave(&call, reply),
         C::LastSave => persistence::lastsave(&call, reply),
+        C::Failover => failover::failover(&call, reply),
         C::Role => replication::role(call, reply),
         C::ReplicaOf | C::SlaveOf => return replication::replicaof(call, reply),
 
@@ -290,9 +295,12 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::Wait => return wait::begin(&call, reply),
         C::WaitAof => return wait::begin_aof(&call, reply),
         C::Debug => return debug::run(call, reply),
-        C::SlowlogGet => slowlog::get(call, reply),
-        C::SlowlogLen => slowlog::len(call, reply),
-        C::SlowlogReset => slowlog::reset(call, reply),
+        C::SlowlogGet
+        | C::SlowlogLen
+        | C::SlowlogReset
+        | C::CommandlogGet
+        | C::CommandlogLen
+        | C::CommandlogReset => slowlog::run(command, &call, reply),
         C::LatencyDoctor => latency::doctor(call, reply),
         C::LatencyGraph => latency::graph(call, reply),
         C::LatencyHistogram => latency::histogram(call, reply),

@@ -42,6 +42,8 @@ pub(crate) struct Labels {
     pub(crate) lib_name: String,
     /// `CLIENT SETINFO LIB-VER`.
     pub(crate) lib_version: String,
+    /// `CLIENT CAPA redirect`.
+    pub(crate) redirects: bool,
 }
 
 /// One connection as the others see it.

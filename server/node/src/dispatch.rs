@@ -471,6 +471,11 @@ impl<'a> Batch<'a> {
                 self.data_or_wait(command, spec, slot, args, &mut reply)
             }
             Handler::Data(command) => self.data(command, spec, slot, args, &mut reply),
+            Handler::Keyspace(KeyspaceCommand::ClusterScan)
+                if self.redirects_cursor(spec, args, &mut reply) =>
+            {
+                Flow::Done
+            }
             Handler::Keyspace(_) if self.lacks_its_shard() => {
                 reply.error(CUT_OFF);
                 Flow::Done

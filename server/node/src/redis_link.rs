@@ -42,7 +42,9 @@ use self::transfer::Failed;
 use self::wire::{Broken, Duty, Wire};
 use crate::dispatch::applied::Stuck;
 use crate::dispatch::thread::Thread;
+use crate::ops::failover;
 use crate::state::Node;
+use crate::state::failover::Stage;
 use crate::state::role::{Order, Phase, Primary, Standing, Transfer, Wish};
 use crate::sys::clock::{self, random_id};
 
@@ -273,7 +275,23 @@ impl Link {
         let seed = self.seed;
         let thread = self.thread.get_or_init(|| Thread::new(Arc::clone(&node), seed));
         node.role.note(Phase::Handshake, |_| {});
-        match introduce(&node, &mut wire, self.place.as_ref())? {
+        let stage = node.failover.stage().clone();
+        let failover = if let Stage::Handshake { replid, offset } = stage {
+            let position = offset.map(|offset| Position { replid: replid.clone(), offset });
+            let slots = slots_of(&node.engine);
+            self.place = position.map(|position| Place { position, db: 0, slots });
+            Some(replid)
+        } else {
+            None
+        };
+        let heard = introduce(&node, &mut wire, self.place.as_ref(), failover);
+        match &heard {
+            Ok(_) => failover::complete(&node),
+            Err(Ended::Unwilling(refusal)) => _ = failover::abort(&node, &refusal.to_string()),
+            // The replica may have taken over, so only the operator may abort.
+            Err(_) => {}
+        }
+        match heard? {
             Heard::Rest(replid) => {
                 let place = self.place.as_mut().ok_or(Ended::NoPlace)?;
                 if let Some(replid) = replid {
@@ -304,7 +322,12 @@ impl Link {
 }
 
 /// Introduces this node as a replica that is at `place`; what the primary decides.
-fn introduce(node: &Node, wire: &mut Wire<'_>, place: Option<&Place>) -> Result<Heard, Ended> {
+fn introduce(
+    node: &Node,
+    wire: &mut Wire<'_>,
+    place: Option<&Place>,
+    failover: Option<String>,
+) -> Result<Heard, Ended> {
     let settings = Arc::clone(&node.config.settings());
     let replication = &settings.replication;
     let introduction = Introduction {
@@ -317,6 +340,7 @@ fn introduce(node: &Node, wire: &mut Wire<'_>, place: Option<&Place>) -> Result<
         },
         address: replication.announce_ip.clone(),
         position: place.map(|place| place.position.clone()),
+        failover,
     };
     let patience = Duration::from_secs(replication.timeout);
     let (mut handshake, first) = Handshake::begin(&introduction);

@@ -333,6 +333,7 @@ async fn serve(
     tasks.spawn(append_log::run(Arc::clone(node)));
     tasks.spawn(Arc::clone(&node.tls).watch());
     tasks.spawn(save::run(Arc::clone(node)));
+    tasks.spawn(crate::ops::failover::run(Arc::clone(node)));
     if let Some(handle) = &node.cluster {
         let (pubsub, views) = (Arc::clone(&node.pubsub), handle.subscribe());
         tasks.spawn(async move { upkeep::sweep_shard_channels(&pubsub, views).await });

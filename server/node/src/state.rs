@@ -3,6 +3,7 @@
 //! `Node` only holds the parts together. The layers below this one cannot see it and receive the parts they use.
 
 pub(crate) mod blocked;
+pub(crate) mod failover;
 pub(crate) mod queue;
 pub(crate) mod redirect;
 pub(crate) mod role;
@@ -66,6 +67,7 @@ pub struct Node {
     pub(crate) feed: Arc<Feed>,
     /// Whom it was told to follow.
     pub(crate) role: Role,
+    pub(crate) failover: failover::Failover,
     /// The file of the data.
     pub(crate) persistence: Persistence,
     pub(crate) snapshots: Snapshots,
@@ -131,6 +133,7 @@ impl Node {
             active_expire: AtomicBool::new(true),
             feed,
             role,
+            failover: failover::Failover::default(),
             persistence: Persistence::new(),
             snapshots,
             pause,

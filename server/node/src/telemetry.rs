@@ -79,6 +79,9 @@ pub(crate) struct Telemetry {
     attack_told: AtomicU64,
     /// The commands that took long.
     pub(crate) slowlog: Slowlog,
+    /// The commands with large requests, and those with large replies (COMMANDLOG).
+    pub(crate) large_requests: Slowlog,
+    pub(crate) large_replies: Slowlog,
     /// The moments at which something did.
     pub(crate) events: Events,
 }

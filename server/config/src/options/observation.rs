@@ -7,7 +7,7 @@ use super::{Kind, OptionSpec, works};
 const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 8] = [
+pub(super) static OPTIONS: [OptionSpec; 12] = [
     works(
         "lua-memory-limit",
         Kind::Memory(1 << 20),
@@ -36,6 +36,30 @@ pub(super) static OPTIONS: [OptionSpec; 8] = [
     .alias("commandlog-execution-slower-than"),
     works("slowlog-max-len", COUNT, "128", "Maximum number of SLOWLOG entries.")
         .alias("commandlog-slow-execution-max-len"),
+    works(
+        "commandlog-request-larger-than",
+        Kind::Integer(-1, i64::MAX as u64),
+        "1048576",
+        "Minimum size, in bytes, of the requests that COMMANDLOG records. -1: none.",
+    ),
+    works(
+        "commandlog-large-request-max-len",
+        Kind::Integer(-1, i64::MAX as u64),
+        "128",
+        "Maximum number of large requests in COMMANDLOG.",
+    ),
+    works(
+        "commandlog-reply-larger-than",
+        Kind::Integer(-1, i64::MAX as u64),
+        "1048576",
+        "Minimum size, in bytes, of the replies that COMMANDLOG records. -1: none.",
+    ),
+    works(
+        "commandlog-large-reply-max-len",
+        Kind::Integer(-1, i64::MAX as u64),
+        "128",
+        "Maximum number of large replies in COMMANDLOG.",
+    ),
     works(
         "latency-monitor-threshold",
         COUNT,

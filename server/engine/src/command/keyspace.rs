@@ -38,7 +38,7 @@ pub(crate) fn is_momentary(engine: &Engine, db: usize, command: KeyspaceCommand)
         // It locks all slots by itself.
         KeyspaceCommand::SwapDb => false,
         // One call says little of the next.
-        KeyspaceCommand::Scan | KeyspaceCommand::RandomKey => false,
+        KeyspaceCommand::Scan | KeyspaceCommand::ClusterScan | KeyspaceCommand::RandomKey => false,
     }
 }
 
@@ -198,8 +198,6 @@ pub(super) fn scan(
     let mut cursor = Cursor::from_number(scan::cursor(args.at(1))?);
     let options = ScanOptions::parse(args.skip(2), Scanned::Keys)?;
     let mut page = Page::new(&options, reply);
-    let mut dead = Vec::new();
-    let of_kind = |entry: &Entry| options.kind.is_none_or(|kind| is(kind, entry.kind().name()));
     while !page.is_full() {
         let Some(slot) = engine.hash().occupied.from(cursor.slot).next() else {
             cursor.slot = usize::from(SLOT_COUNT);
@@ -208,25 +206,8 @@ pub(super) fn scan(
         if slot.index() != cursor.slot {
             cursor = Cursor { slot: slot.index(), bucket: 0 };
         }
-        let place = Place { db, slot };
-        if let Some(mut slot) = engine.open_slot(db, place.slot) {
-            loop {
-                cursor.bucket = slot.scan(cursor.bucket, |entry| {
-                    if !alive(entry, cx) {
-                        dead.push(entry.key().to_vec());
-                    } else if page.admits(entry.key()) && of_kind(entry) {
-                        page.write(Item::Bytes(entry.key()));
-                    }
-                });
-                engine.expire_seen(cx, place, &mut slot, &dead);
-                dead.clear();
-                if cursor.bucket == 0 || page.is_full() {
-                    break;
-                }
-            }
-        } else {
-            cursor.bucket = 0;
-        }
+        cursor.bucket =
+            scan_slot(engine, cx, Place { db, slot }, cursor.bucket, &mut page, &options).unwrap_or(0);
         if cursor.bucket == 0 {
             cursor.slot += 1;
         }
@@ -236,6 +217,34 @@ pub(super) fn scan(
     }
     page.finish(cursor.number());
     Ok(())
+}
+
+/// Fills the page from one slot. Returns the next bucket, 0 at the slot's end; `None` if the slot is not served.
+pub(super) fn scan_slot(
+    engine: &Engine,
+    cx: &mut Context<'_>,
+    place: Place,
+    mut bucket: u64,
+    page: &mut Page<'_, '_>,
+    options: &ScanOptions<'_>,
+) -> Option<u64> {
+    let mut slot = engine.open_slot(place.db, place.slot)?;
+    let of_kind = |entry: &Entry| options.kind.is_none_or(|kind| is(kind, entry.kind().name()));
+    let mut dead = Vec::new();
+    loop {
+        bucket = slot.scan(bucket, |entry| {
+            if !alive(entry, cx) {
+                dead.push(entry.key().to_vec());
+            } else if page.admits(entry.key()) && of_kind(entry) {
+                page.write(Item::Bytes(entry.key()));
+            }
+        });
+        engine.expire_seen(cx, place, &mut slot, &dead);
+        dead.clear();
+        if bucket == 0 || page.is_full() {
+            return Some(bucket);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 
 use nuthatch_proto::glob::{self, Case};
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
+use nuthatch_proto::slot::Slot;
 
 use super::args::{integer, is};
 use super::elements;
@@ -46,29 +47,41 @@ pub(super) enum Scanned {
     Keys,
     /// The fields of a hash, perhaps with NOVALUES.
     Fields,
-    /// The members of a set or a sorted set.
+    /// The members of a set.
     Members,
+    /// The members of a sorted set, perhaps with NOSCORES.
+    Scored,
+    /// The keys of a cluster, perhaps of one TYPE or SLOT.
+    Cluster,
 }
 
 /// The options of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ScanOptions<'a> {
-    pattern: Option<&'a [u8]>,
+    pub(super) pattern: Option<&'a [u8]>,
+    pub(super) slot: Option<Slot>,
     /// The name of a type.
     pub(super) kind: Option<&'a [u8]>,
     count: usize,
-    /// Whether a hash's values are left out.
+    /// Whether a hash's values or a sorted set's scores are left out.
     pub(super) without_values: bool,
 }
 
 impl<'a> ScanOptions<'a> {
     pub(super) fn parse(args: Args<'a>, scanned: Scanned) -> Result<Self, CommandError> {
-        let mut options = Self { pattern: None, kind: None, count: 10, without_values: false };
+        let mut options = Self { pattern: None, slot: None, kind: None, count: 10, without_values: false };
         let mut words = args.iter();
         while let Some(word) = words.next() {
             if is(word, "NOVALUES") {
                 if scanned != Scanned::Fields {
                     return Err(CommandError::Other("ERR NOVALUES option can only be used in HSCAN"));
+                }
+                options.without_values = true;
+                continue;
+            }
+            if is(word, "NOSCORES") {
+                if scanned != Scanned::Scored {
+                    return Err(CommandError::Other("ERR NOSCORES option can only be used in ZSCAN"));
                 }
                 options.without_values = true;
                 continue;
@@ -79,8 +92,14 @@ impl<'a> ScanOptions<'a> {
                 options.count = usize::try_from(count).ok().filter(|&n| n > 0).ok_or(CommandError::Syntax)?;
             } else if is(word, "MATCH") {
                 options.pattern = Some(value).filter(|pattern| pattern != b"*");
-            } else if is(word, "TYPE") && scanned == Scanned::Keys {
+            } else if is(word, "TYPE") && matches!(scanned, Scanned::Keys | Scanned::Cluster) {
                 options.kind = Some(value);
+            } else if is(word, "SLOT") && scanned == Scanned::Cluster {
+                let slot = integer(value).ok().and_then(|number| Slot::new(number.try_into().ok()?));
+                let slot = slot.ok_or(CommandError::Other("ERR Invalid or out of range slot"))?;
+                if options.slot.replace(slot).is_some() {
+                    return Err(CommandError::Other("ERR SLOT option can only be specified once"));
+                }
             } else {
                 return Err(CommandError::Syntax);
             }
@@ -118,6 +137,11 @@ impl<'a, 'w> Page<'a, 'w> {
 
     /// Completes the reply with the next cursor.
     pub(super) fn finish(self, cursor: u64) {
+        self.finish_with(itoa::Buffer::new().format(cursor).as_bytes());
+    }
+
+    /// The same with a cursor that is no number.
+    pub(super) fn finish_with(self, cursor: &[u8]) {
         self.reply.insert(self.begin, |reply| header(reply, cursor, self.written));
     }
 
@@ -144,9 +168,9 @@ impl<'a, 'w> Page<'a, 'w> {
 }
 
 /// What precedes the parts of a page, of which there are so many.
-fn header(reply: &mut ReplyWriter<'_>, cursor: u64, written: usize) {
+fn header(reply: &mut ReplyWriter<'_>, cursor: &[u8], written: usize) {
     reply.array(2);
-    reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
+    reply.bulk(cursor);
     reply.array(written);
 }
 
@@ -162,7 +186,7 @@ pub(super) fn collection<C: Collection>(
     let mut cursor = cursor(args.at(2))?;
     let Some(collection) = slots.read::<C>(cx, args.at(1))? else {
         // Without a key, the options are not looked at.
-        header(reply, 0, 0);
+        header(reply, b"0", 0);
         return Ok(());
     };
     let options = ScanOptions::parse(args.skip(3), scanned)?;

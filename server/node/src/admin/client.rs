@@ -12,6 +12,7 @@ use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
+use super::client_filter::Filter;
 use super::{Call, NO_CLUSTER, NOT_INTEGER, SYNTAX_ERROR, text, wrong_subcommand};
 use crate::clients::pushes;
 use crate::clients::pushes::Class;
@@ -72,6 +73,15 @@ pub(super) fn set_info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
             labels.lib_version = value;
         }
     });
+    reply.ok();
+}
+
+/// Unknown capabilities are ignored, so that clients may name those of later servers.
+pub(super) fn capa(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
+    if call.args.skip(2).iter().any(|name| name.eq_ignore_ascii_case(b"redirect")) {
+        call.session.redirects = true;
+        call.session.client.relabel(|labels| labels.redirects = true);
+    }
     reply.ok();
 }
 
@@ -174,7 +184,7 @@ impl Type {
         } else if is("replica") || is("slave") {
             Some(Self::Of(Class::Replica))
         } else {
-            is("master").then_some(Self::Primary)
+            (is("master") || is("primary")).then_some(Self::Primary)
         }
     }
 
@@ -191,20 +201,21 @@ pub(super) fn list(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let options = call.args.skip(2);
     let is = |word: &str| options.get(0).is_some_and(|o| o.eq_ignore_ascii_case(word.as_bytes()));
     let mut all = call.node.clients.all();
-    match options.len() {
-        0 => {}
-        2 if is("TYPE") => match Type::parse(options.at(1)) {
-            Some(kind) => all.retain(|client| kind.has(client)),
-            None => return reply.error(&format!("ERR Unknown client type '{}'", text(options.at(1)))),
-        },
-        2.. if is("ID") => {
-            let ids: Option<Vec<_>> = options.skip(1).iter().map(parse_integer).collect();
-            let Some(ids) = ids else { return reply.error("ERR Invalid client ID") };
-            // In the order in which they are named, and as often.
-            let named = ids.iter().filter_map(|&id| call.node.clients.get(u64::try_from(id).ok()?));
-            all = named.collect();
+    let ids: Option<Vec<_>> = options.iter().skip(1).map(parse_integer).collect();
+    match (ids.filter(|ids| is("ID") && !ids.is_empty()), Filter::parse(&call, false)) {
+        // In the order in which they are named, and as often.
+        (Some(ids), _) => {
+            all = ids.iter().filter_map(|&id| call.node.clients.get(u64::try_from(id).ok()?)).collect()
         }
-        _ => return reply.error(SYNTAX_ERROR),
+        (None, Ok(filter)) => all.retain(|client| filter.selects(client, call.now)),
+        (None, Err(error))
+            if is("ID")
+                && options.len() > 1
+                && (error == SYNTAX_ERROR || parse_integer(options.at(1)).is_none()) =>
+        {
+            return reply.error("ERR Invalid client ID");
+        }
+        (None, Err(error)) => return reply.error(&error),
     }
     let mut lines = String::new();
     for client in all {
@@ -236,7 +247,7 @@ pub(crate) fn command_name(place: u16) -> String {
 }
 
 /// The letters of a client's state, in Redis's order.
-fn flags(client: &Client, transaction: &TransactionState) -> String {
+pub(super) fn flags(client: &Client, transaction: &TransactionState) -> String {
     let mut letters = String::new();
     let states = [
         (client.is_follower(), 'S'),
@@ -287,7 +298,7 @@ fn describe_with(client: &Client, now: Timestamp, held: Held) -> String {
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shard_channels} multi={} \
          qbuf={input} qbuf-free={input_room} argv-mem={arguments} multi-mem={} rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={total} events={} \
-         cmd={} user={} redir=-1 resp={resp} lib-name={} lib-ver={} watch={}",
+         cmd={} user={} redir=-1 resp={resp} lib-name={} lib-ver={} watch={} capa={}",
         client.id,
         client.addr,
         client.laddr,
@@ -306,6 +317,7 @@ fn describe_with(client: &Client, now: Timestamp, held: Held) -> String {
         labels.lib_name,
         labels.lib_version,
         transaction.watched,
+        if labels.redirects { "r" } else { "" },
     )
 }
 

@@ -152,7 +152,9 @@ pub(super) fn select(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 /// ASKING, READONLY, READWRITE.
 pub(super) fn cluster_mode(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<'_>) {
-    if !call.node.in_cluster() {
+    // READONLY also keeps a standalone replica from redirecting reads.
+    let is_useful = call.node.in_cluster() || (call.session.redirects && command != NodeCommand::Asking);
+    if !is_useful {
         return reply.error(super::NO_CLUSTER);
     }
     if command == NodeCommand::Asking {

@@ -10,7 +10,7 @@ use nuthatch_cluster::replication::Role;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 
-use super::{Call, Deferral, Flow, NOT_INTEGER, SYNTAX_ERROR, text};
+use super::{Call, Deferral, Flow, NOT_INTEGER, SYNTAX_ERROR, failover, text};
 use crate::cluster::control::MetadataHandle;
 use crate::effects::feed::Follower;
 use crate::ops::import;
@@ -20,6 +20,14 @@ pub(super) fn sync(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     // Who follows already gets no second answer, as in Redis.
     if call.session.client.is_follower() {
         return Flow::Done;
+    }
+    if call.node.failover.is_running() {
+        reply.error("NOMASTERLINK Can't SYNC while failing over");
+        return Flow::Done;
+    }
+    if failover::is_promotion(call.args) {
+        let promoted = failover::promote(call.node, call.args.at(1)).inspect_err(|error| reply.error(error));
+        return promoted.map_or(Flow::Done, |()| Flow::Defer(Deferral::Follow));
     }
     let role = &call.node.role;
     // A copy of another node of the cluster has no stream. Who asks for one tries again, until it is the primary.
@@ -151,6 +159,10 @@ pub(super) fn replicaof(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let (host, port) = (call.args.at(1), call.args.at(2));
     if call.node.in_cluster() {
         return Flow::Defer(Deferral::Import);
+    }
+    if call.node.failover.is_running() {
+        reply.error("ERR REPLICAOF not allowed while failing over.");
+        return Flow::Done;
     }
     if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
         return stand_alone(&call, reply);

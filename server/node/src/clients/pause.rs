@@ -30,6 +30,8 @@ pub(crate) enum Switch {
     Arriving,
     /// Replicas take what they lack before this server ends: nothing may be written.
     CatchingUp,
+    /// FAILOVER: writes wait until it is known which server is the primary.
+    Failover,
 }
 
 /// How long commands wait for a new primary to serve, in milliseconds: as long as a failover may take. One that has lost its replicas
@@ -90,6 +92,7 @@ struct Pauses {
     making_way: u64,
     arriving: u64,
     catching_up: u64,
+    failover: u64,
     /// Slots are about to change hands.
     leaving: bool,
 }
@@ -112,14 +115,14 @@ impl Pause {
         let pauses = *self.pauses.lock();
         (pauses.clients > now.0 && (pauses.all || concern == Concern::Writes))
             || (pauses.making_way.max(pauses.arriving) > now.0 && concern != Concern::Other)
-            || (pauses.catching_up > now.0 && concern == Concern::Writes)
+            || (pauses.catching_up.max(pauses.failover) > now.0 && concern == Concern::Writes)
     }
 
     /// Whether a shard's change of primary holds commands back: what they would be told now is not so in a moment.
     #[cold]
     pub(crate) fn is_switching(&self, now: Timestamp) -> bool {
         let pauses = *self.pauses.lock();
-        pauses.making_way.max(pauses.arriving) > now.0
+        pauses.making_way.max(pauses.arriving).max(pauses.failover) > now.0
     }
 
     /// When it ends by itself, in milliseconds since the epoch.
@@ -131,7 +134,7 @@ impl Pause {
         let mut pauses = self.pauses.lock();
         change(&mut pauses);
         let leaving = if pauses.leaving { u64::MAX } else { 0 };
-        let switches = pauses.making_way.max(pauses.arriving).max(pauses.catching_up);
+        let switches = pauses.making_way.max(pauses.arriving).max(pauses.catching_up).max(pauses.failover);
         let until = pauses.clients.max(switches).max(leaving);
         self.until.store(until, Ordering::Relaxed);
         drop(pauses);
@@ -241,6 +244,7 @@ impl Pause {
             Switch::MakingWay => pauses.making_way = u64::MAX,
             Switch::Arriving => pauses.arriving = now.0.saturating_add(ARRIVAL_MAX),
             Switch::CatchingUp => pauses.catching_up = u64::MAX,
+            Switch::Failover => pauses.failover = u64::MAX,
         });
     }
 
@@ -250,12 +254,14 @@ impl Pause {
             Switch::MakingWay => pauses.making_way,
             Switch::Arriving => pauses.arriving,
             Switch::CatchingUp => pauses.catching_up,
+            Switch::Failover => pauses.failover,
         };
         if is_held(&self.pauses.lock()) > 0 {
             self.change(|pauses| match switch {
                 Switch::MakingWay => pauses.making_way = 0,
                 Switch::Arriving => pauses.arriving = 0,
                 Switch::CatchingUp => pauses.catching_up = 0,
+                Switch::Failover => pauses.failover = 0,
             });
         }
     }

@@ -70,9 +70,12 @@ impl Batch<'_> {
         took(self.thread, &self.engine.settings, Some(&self.session.client), spec, args, nanoseconds);
     }
 
-    /// Counts a client's command that was run and its reply towards their slot, if that is asked for.
+    /// Counts a client's command that was run and its reply towards their slot, if that is asked for, and notes large ones.
     #[inline]
     pub(super) fn count_traffic(&self, spec: &CommandSpec, args: Args<'_>, reply: &[u8]) {
+        if may_be_large(&self.engine.settings, args, reply) && self.counted {
+            note_sizes(self.thread, &self.engine.settings, &self.session.client, args, reply);
+        }
         if self.engine.settings.slot_stats && self.counted {
             charge(
                 self.thread,
@@ -185,20 +188,50 @@ fn note(
     let is_slow =
         settings.slowlog.slower_than.is_some_and(|limit| u128::from(nanoseconds) >= limit.as_nanos());
     if is_slow && !is_exec {
-        let entry = SlowCommand {
-            id: 0,
-            time: now(),
-            microseconds: nanoseconds / 1000,
-            words: abridged(args, |index| is_secret(args, index)),
-            // As Redis names the client that it runs the commands of scripts for.
-            address: client.map_or_else(|| "?:0".to_owned(), |client| client.addr.to_string()),
-            name: client.map_or_else(String::new, |client| client.labels().name),
-        };
-        telemetry.slowlog.add(entry, settings.slowlog.max_len);
+        telemetry.slowlog.add(log_entry(client, args, nanoseconds / 1000), settings.slowlog.max_len);
     }
     let (milliseconds, threshold) = (nanoseconds / 1_000_000, settings.latency.threshold);
     if threshold > 0 && milliseconds >= threshold {
         let event = if spec.flags.contains(Flags::FAST) { Event::FastCommand } else { Event::Command };
         telemetry.events.add(event, Sample { second: now(), milliseconds });
+    }
+}
+
+/// Whether a command may belong in the logs of large requests or replies.
+#[inline]
+fn may_be_large(settings: &Settings, args: Args<'_>, reply: &[u8]) -> bool {
+    // No header of a request or an argument is longer.
+    const HEADER_MAX: usize = 16;
+    reply.len() >= settings.slowlog.replies.min_bytes
+        || args.bytes() + HEADER_MAX * (args.len() + 1) >= settings.slowlog.requests.min_bytes
+}
+
+/// Tells COMMANDLOG of a command whose request or reply is large.
+#[cold]
+fn note_sizes(thread: &Thread, settings: &Settings, client: &Client, args: Args<'_>, reply: &[u8]) {
+    // The commands of a transaction are noted themselves.
+    if args.at(0).eq_ignore_ascii_case(b"exec") {
+        return;
+    }
+    let telemetry = &thread.node.telemetry;
+    for (log, limits, bytes) in [
+        (&telemetry.large_requests, settings.slowlog.requests, length(args)),
+        (&telemetry.large_replies, settings.slowlog.replies, reply.len() as u64),
+    ] {
+        if bytes >= limits.min_bytes as u64 {
+            log.add(log_entry(Some(client), args, bytes), limits.max_len);
+        }
+    }
+}
+
+fn log_entry(client: Option<&Client>, args: Args<'_>, amount: u64) -> SlowCommand {
+    SlowCommand {
+        id: 0,
+        time: clock::since_epoch().as_secs(),
+        amount,
+        words: abridged(args, |index| is_secret(args, index)),
+        // As Redis names the client that it runs the commands of scripts for.
+        address: client.map_or_else(|| "?:0".to_owned(), |client| client.addr.to_string()),
+        name: client.map_or_else(String::new, |client| client.labels().name),
     }
 }

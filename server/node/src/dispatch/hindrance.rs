@@ -4,16 +4,18 @@
 //! replicas, paused, or busy with a script. What keys a command names does not matter here: that is for `route`. A batch asks once
 //! whether any of this can be the case (`Batch::is_free`), so most commands never come here.
 
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, ScriptCommand, TransactionCommand};
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use super::{Batch, CUT_OFF, script, transaction};
 use crate::admin::client::command_name;
+use crate::admin::pause::concerned;
 use crate::admin::{Deferral, Flow, pubsub};
+use crate::clients::pause::Concern;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
 use crate::state::Node;
-use crate::state::role::{LOADING, READ_ONLY};
+use crate::state::role::{LOADING, Primary, READ_ONLY};
 use crate::telemetry::counters;
 
 impl Batch<'_> {
@@ -110,6 +112,9 @@ impl Batch<'_> {
         args: Args<'_>,
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
+        if self.session.redirects && self.redirects_to_primary(spec, args, reply) {
+            return true;
+        }
         let node = &self.thread.node;
         let refusal = match node.engine.is_passive() {
             // A copy of a node of a cluster. What names keys is sent to where they are instead.
@@ -125,6 +130,34 @@ impl Batch<'_> {
             self.redirect_or_reject(spec, args, error.as_bytes(), reply);
         }
         refusal.is_some()
+    }
+
+    /// Whether a standalone replica sends the client to its primary (`CLIENT CAPA redirect`).
+    fn redirects_to_primary(
+        &mut self,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        let node = &self.thread.node;
+        let is_for_primary = match concerned(spec, args, self.session, &node.scripts) {
+            Concern::Writes => !matches!(spec.handler, Handler::Node(_)) || spec.flags.contains(Flags::WRITE),
+            Concern::Data => {
+                !self.session.readonly && !matches!(spec.handler, Handler::Script(ScriptCommand::Load))
+            }
+            Concern::Other => false,
+        };
+        let primary = (is_for_primary && !node.in_cluster()).then(|| node.role.primary()).flatten();
+        let Some(Primary { host, port }) = primary else { return false };
+        let error = format!("REDIRECT {host}:{port}");
+        if spec.handler == Handler::Transaction(TransactionCommand::Exec) {
+            // Clients would not follow an EXECABORT.
+            self.session.end_transaction(&node.engine);
+            self.reject(None, error.as_bytes(), reply);
+        } else {
+            self.reject(Some(spec), error.as_bytes(), reply);
+        }
+        true
     }
 
     /// Why a script may not write that began while commands were limited, if it may not. Whether the node is cut off still is

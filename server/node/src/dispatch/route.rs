@@ -6,7 +6,7 @@
 use nuthatch_cluster::routing::{Access, Route, route};
 use nuthatch_proto::command_table::{CommandSpec, Flags, keys};
 use nuthatch_proto::redirect::Redirect;
-use nuthatch_proto::resp::Args;
+use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::Batch;
@@ -18,6 +18,20 @@ impl Batch<'_> {
     #[inline]
     pub(super) fn redirector(&self) -> Redirector<'_> {
         Redirector { config: &self.thread.node.config, session: self.session }
+    }
+
+    /// Whether the slot of a CLUSTERSCAN cursor is served elsewhere, which is the reply then.
+    #[cold]
+    pub(super) fn redirects_cursor(
+        &self,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        let Some(view) = self.view.as_ref().filter(|_| args.at(1).contains(&b'{')) else { return false };
+        let routed =
+            check_slot(view, self.redirector(), Slot::of_key(args.at(1)), access(spec, self.session));
+        routed.inspect_err(|redirect| reply.error(&redirect.to_string())).is_err()
     }
 }
 

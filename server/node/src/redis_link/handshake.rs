@@ -46,6 +46,8 @@ pub(super) struct Introduction {
     pub(super) address: Option<String>,
     /// From where we could go on.
     pub(super) position: Option<Position>,
+    /// Our replication ID, if the primary is still our replica and is to take over.
+    pub(super) failover: Option<String>,
 }
 
 /// What a line of the primary's means.
@@ -132,12 +134,12 @@ impl Handshake {
         }
         say(Stage::ReplConf, &["REPLCONF", "capa", "eof", "capa", "psync2"]);
         say(Stage::ReplConf, &["REPLCONF", "version", VALKEY_VERSION]);
-        match &introduction.position {
-            // The offset asked for is that of the first byte that is missing, and they are counted from one on.
-            Some(Position { replid, offset }) => {
-                say(Stage::Psync, &["PSYNC", replid, &offset.saturating_add(1).to_string()]);
-            }
-            None => say(Stage::Psync, &["PSYNC", "?", "-1"]),
+        // The offset asked for is that of the first byte that is missing, and they are counted from one on.
+        let position = introduction.position.as_ref();
+        let offset = position.map_or_else(|| "-1".to_owned(), |at| at.offset.saturating_add(1).to_string());
+        match &introduction.failover {
+            Some(replid) => say(Stage::Psync, &["PSYNC", replid, &offset, "FAILOVER"]),
+            None => say(Stage::Psync, &["PSYNC", position.map_or("?", |at| &at.replid), &offset]),
         }
         let mut ping = Vec::new();
         encode_request(&mut ping, &["PING"]);
@@ -260,6 +262,7 @@ mod tests {
     #[test]
     fn it_logs_in_and_goes_on_where_it_was() {
         let introduction = Introduction {
+            failover: None,
             user: Some("u".to_owned()),
             password: Some("secret".to_owned()),
             port: 1,

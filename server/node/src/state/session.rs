@@ -37,7 +37,7 @@ pub(crate) struct Introduction {
     pub(crate) port: u16,
     /// It wants the snapshot and nothing after it.
     pub(crate) rdb_only: bool,
-    /// It wants a snapshot without the keys: only functions, and there are none here.
+    /// It wants a snapshot without the keys: only functions.
     pub(crate) without_keys: bool,
 }
 
@@ -58,6 +58,8 @@ pub(crate) struct Session {
     is_checked: bool,
     /// `READONLY` was said.
     pub(crate) readonly: bool,
+    /// The client follows `-REDIRECT` (`CLIENT CAPA`).
+    pub(crate) redirects: bool,
     /// `ASKING` was said just before.
     pub(crate) asking: bool,
     /// The place of the last command among the counters.
@@ -132,6 +134,7 @@ impl Session {
             login: None,
             is_checked: false,
             readonly: false,
+            redirects: false,
             asking: false,
             last_command: NO_COMMAND,
             queue: None,

@@ -24,8 +24,8 @@ pub(crate) struct SlowCommand {
     pub(crate) id: u64,
     /// When it ended, in seconds since the epoch.
     pub(crate) time: u64,
-    /// How long it took.
-    pub(crate) microseconds: u64,
+    /// How long it took in microseconds; in the logs of large commands, its bytes.
+    pub(crate) amount: u64,
     /// What was asked, in part.
     pub(crate) words: Vec<Vec<u8>>,
     /// By whom.
@@ -103,14 +103,14 @@ mod tests {
 
     fn command(microseconds: u64) -> SlowCommand {
         let (address, name) = (String::new(), String::new());
-        SlowCommand { id: 0, time: 1, microseconds, words: Vec::new(), address, name }
+        SlowCommand { id: 0, time: 1, amount: microseconds, words: Vec::new(), address, name }
     }
 
     #[test]
     fn the_newest_are_kept_and_numbers_go_on() {
         let log = Slowlog::default();
         (0..5).for_each(|n| log.add(command(n), 3));
-        let ids = |log: &Slowlog| log.newest(10).iter().map(|c| (c.id, c.microseconds)).collect::<Vec<_>>();
+        let ids = |log: &Slowlog| log.newest(10).iter().map(|c| (c.id, c.amount)).collect::<Vec<_>>();
         assert_eq!(ids(&log), [(4, 4), (3, 3), (2, 2)]);
         assert_eq!((log.len(), log.newest(1).len()), (3, 1));
         log.reset();

@@ -18,10 +18,10 @@ pub(in super::super) fn zscan(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    scan::collection(cx, slots, args, reply, Scanned::Members, |set: &SortedSet, cursor, page, _| {
+    scan::collection(cx, slots, args, reply, Scanned::Scored, |set: &SortedSet, cursor, page, options| {
         let mut text = DoubleText::default();
         set.scan(cursor, |member, score| {
-            if page.member(member) {
+            if page.member(member) && !options.without_values {
                 // A small set's scores are the texts that it keeps, a big one's are printed as long doubles are.
                 let score = if set.is_compact() { text.format(score) } else { text.format_17_digits(score) };
                 page.write(Item::Bytes(score.as_bytes()));

@@ -36,7 +36,7 @@ pub(super) fn replication(page: &mut Page, call: &Call<'_>) {
     let (former, end) =
         history.former().map_or(("", -1), |(replid, end)| (replid, i64::try_from(end).unwrap_or(i64::MAX)));
     page.fields(&[
-        ("master_failover_state", &"no-failover"),
+        ("master_failover_state", &call.node.failover.name()),
         ("master_replid", &history.replid()),
         ("master_replid2", &format_args!("{former:0<40}")),
         ("master_repl_offset", &offset),

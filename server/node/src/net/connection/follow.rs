@@ -18,6 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{Closed, Connection};
+use crate::admin::failover;
 use crate::dispatch::Turn;
 use crate::effects::feed::Follower;
 use crate::net::socket::OnEof;
@@ -35,6 +36,9 @@ impl Connection<'_> {
     #[cold]
     pub(super) async fn follow(&mut self, args: OwnedArgs) -> Result<Turn, Closed> {
         let node = Arc::clone(&self.thread.node);
+        if failover::is_promotion(args.as_args()) {
+            node.role.settled().await;
+        }
         let introduction = self.session.introduction;
         let spec = args.as_args().get(0).and_then(lookup);
         let partial = spec.is_some_and(|spec| spec.handler == Handler::Node(NodeCommand::PSync));

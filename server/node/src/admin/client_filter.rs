@@ -1,0 +1,143 @@
+//! The filters of CLIENT KILL and CLIENT LIST. A client is selected if it passes all of them.
+
+use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::Args;
+use nuthatch_proto::resp::number::parse_integer;
+
+use super::client::{Type, flags};
+use super::{Call, SYNTAX_ERROR, text};
+use crate::clients::Client;
+
+/// The letters that FLAGS accepts: those of Valkey, including some that no client has here.
+const FLAG_LETTERS: &[u8] = b"ABEIMNOPRSTUbcdeirtux";
+
+enum Test {
+    Ids(Vec<u64>),
+    Addr(String),
+    LocalAddr(String),
+    Ip(String),
+    Type(Type),
+    User(String),
+    Name(String),
+    LibName(String),
+    LibVersion(String),
+    Db(usize),
+    Flags(String),
+    Redirects,
+    /// In seconds.
+    MinAge(u64),
+    MinIdle(u64),
+}
+
+/// Tests, each with the result that it must have.
+pub(super) struct Filter(Vec<(Test, bool)>);
+
+impl Filter {
+    /// Parses the options of the request. `skip_caller` is the default of SKIPME.
+    pub(super) fn parse(call: &Call<'_>, mut skip_caller: bool) -> Result<Self, String> {
+        let (mut tests, mut rest) = (Vec::new(), call.args.skip(2));
+        while let Some(option) = rest.get(0) {
+            let (option, value) = (option.to_ascii_uppercase(), rest.get(1).ok_or(SYNTAX_ERROR)?);
+            let (name, wanted) =
+                option.strip_prefix(b"NOT-").map_or((&option[..], true), |name| (name, false));
+            let mut values = 1;
+            match (name, wanted) {
+                (b"SKIPME", true) if value.eq_ignore_ascii_case(b"yes") => skip_caller = true,
+                (b"SKIPME", true) if value.eq_ignore_ascii_case(b"no") => skip_caller = false,
+                (b"MAXAGE", true) => tests.push((Test::MinAge(seconds("maxage", value)?), true)),
+                (b"IDLE", true) => tests.push((Test::MinIdle(seconds("idle", value)?), true)),
+                (b"ID", _) => {
+                    let ids = ids(rest.skip(1))?;
+                    values = ids.len();
+                    tests.push((Test::Ids(ids), wanted));
+                }
+                _ => tests.push((Test::parse(call, name, value)?, wanted)),
+            }
+            rest = rest.skip(1 + values);
+        }
+        if skip_caller {
+            tests.push((Test::Ids(vec![call.session.client.id]), false));
+        }
+        Ok(Self(tests))
+    }
+
+    pub(super) fn selects(&self, client: &Client, now: Timestamp) -> bool {
+        self.0.iter().all(|(test, wanted)| test.holds(client, now) == *wanted)
+    }
+}
+
+/// The numbers at the start of `words`, sorted; at least one.
+fn ids(words: Args<'_>) -> Result<Vec<u64>, &'static str> {
+    let ids = words.iter().map_while(parse_integer).map(|id| u64::try_from(id).ok().filter(|&id| id > 0));
+    let mut ids = ids
+        .collect::<Option<Vec<_>>>()
+        .filter(|ids| !ids.is_empty())
+        .ok_or("ERR client-id should be greater than 0")?;
+    ids.sort_unstable();
+    Ok(ids)
+}
+
+fn seconds(name: &str, value: &[u8]) -> Result<u64, String> {
+    let number =
+        parse_integer(value).ok_or_else(|| format!("ERR {name} is not an integer or out of range"))?;
+    u64::try_from(number)
+        .ok()
+        .filter(|&number| number > 0)
+        .ok_or_else(|| format!("ERR {name} should be greater than 0"))
+}
+
+impl Test {
+    fn parse(call: &Call<'_>, name: &[u8], value: &[u8]) -> Result<Self, String> {
+        let given = text(value);
+        Ok(match name {
+            b"ADDR" => Self::Addr(given),
+            b"LADDR" => Self::LocalAddr(given),
+            b"IP" => Self::Ip(given),
+            b"NAME" => Self::Name(given),
+            b"LIB-NAME" => Self::LibName(given),
+            b"LIB-VER" => Self::LibVersion(given),
+            b"TYPE" => {
+                Self::Type(Type::parse(value).ok_or_else(|| format!("ERR Unknown client type '{given}'"))?)
+            }
+            b"USER" if call.node.users.get(value).is_some() => Self::User(given),
+            b"USER" => return Err(format!("ERR No such user '{given}'")),
+            b"FLAGS" if value.iter().all(|letter| FLAG_LETTERS.contains(letter)) => Self::Flags(given),
+            b"FLAGS" => return Err(format!("ERR Unknown flags found in the provided filter: {given}")),
+            b"CAPA" if given == "r" => Self::Redirects,
+            b"CAPA" => return Err(format!("ERR Unknown capa found in the provided filter: {given}")),
+            b"DB" => {
+                let last = call.node.engine.databases() - 1;
+                let db = parse_integer(value).ok_or("ERR DB is not an integer or out of range")?;
+                let db = usize::try_from(db).ok().filter(|&db| db <= last);
+                Self::Db(db.ok_or_else(|| format!("ERR DB number should be between 0 and {last}"))?)
+            }
+            _ => return Err(SYNTAX_ERROR.to_owned()),
+        })
+    }
+
+    fn holds(&self, client: &Client, now: Timestamp) -> bool {
+        let seconds_since = |time: Timestamp| now.0.saturating_sub(time.0) / 1000;
+        match self {
+            Self::Ids(ids) => ids.binary_search(&client.id).is_ok(),
+            Self::Addr(addr) => *addr == client.addr.to_string(),
+            Self::LocalAddr(addr) => *addr == client.laddr.to_string(),
+            Self::Ip(ip) => {
+                let addr = client.addr.to_string();
+                addr.rsplit_once(':').is_some_and(|(host, _)| host.trim_matches(['[', ']']) == ip)
+            }
+            Self::Type(kind) => kind.has(client),
+            Self::User(name) => client.user().is_some_and(|user| user.name == *name),
+            Self::Name(name) => client.labels().name == *name,
+            Self::LibName(name) => client.labels().lib_name == *name,
+            Self::LibVersion(version) => client.labels().lib_version == *version,
+            Self::Db(db) => client.db() == *db,
+            Self::Flags(wanted) => {
+                let letters = flags(client, &client.transaction());
+                wanted.chars().all(|letter| letters.contains(letter))
+            }
+            Self::Redirects => client.labels().redirects,
+            Self::MinAge(seconds) => seconds_since(client.created) >= *seconds,
+            Self::MinIdle(seconds) => seconds_since(client.last_active()) >= *seconds,
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! FAILOVER: pauses writes, waits for a replica to catch up, and becomes its replica.
+//!
+//! The replica promotes itself when this node sends `PSYNC ... FAILOVER`, so the two never accept writes at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::import;
+use crate::clients::pause::Switch;
+use crate::effects::feed::Follower;
+use crate::state::Node;
+use crate::state::failover::{Request, Stage};
+use crate::state::role::Primary;
+use crate::sys::clock;
+
+const POLL_PERIOD: Duration = Duration::from_millis(2);
+/// How long one poll waits for the commands that began before the pause.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(1);
+
+/// Where a replica listens.
+pub(crate) fn address(replica: &Follower) -> Primary {
+    Primary { host: replica.client.addr.ip().to_canonical().to_string(), port: replica.port() }
+}
+
+/// Starts a failover; `false` if one is running.
+pub(crate) fn start(node: &Node, request: Request) -> bool {
+    let mut stage = node.failover.stage();
+    if *stage != Stage::Idle {
+        return false;
+    }
+    tracing::info!(target = ?request.target, "FAILOVER requested; pausing writes");
+    node.pause.hold(Switch::Failover, clock::now());
+    *stage = Stage::Waiting(request);
+    node.failover.requested.notify_one();
+    true
+}
+
+/// Aborts the failover, so that this node stays the primary; `false` if none is running.
+pub(crate) fn abort(node: &Node, reason: &str) -> bool {
+    let mut stage = node.failover.stage();
+    match *stage {
+        Stage::Idle => return false,
+        Stage::Waiting(_) => end(node, &mut stage),
+        Stage::Handshake { .. } | Stage::Reverting => {
+            node.role.stand_alone();
+            node.config.note("replicaof", "");
+            *stage = Stage::Reverting;
+        }
+    }
+    tracing::warn!(reason, "FAILOVER aborted");
+    true
+}
+
+/// The replica has taken over.
+pub(crate) fn complete(node: &Node) {
+    let mut stage = node.failover.stage();
+    if matches!(*stage, Stage::Handshake { .. }) {
+        tracing::info!("FAILOVER succeeded; this node is a replica now");
+        end(node, &mut stage);
+    }
+}
+
+fn end(node: &Node, stage: &mut Stage) {
+    *stage = Stage::Idle;
+    node.pause.let_go(Switch::Failover);
+}
+
+/// Carries out failovers. Runs on the main thread.
+pub(crate) async fn run(node: Arc<Node>) {
+    let mut last_write = None;
+    loop {
+        if !node.failover.is_running() {
+            node.failover.requested.notified().await;
+        }
+        let stage = node.failover.stage().clone();
+        match stage {
+            Stage::Waiting(request) => poll(&node, &request, &mut last_write),
+            Stage::Reverting if !node.role.is_replica() => end(&node, &mut node.failover.stage()),
+            Stage::Idle | Stage::Handshake { .. } | Stage::Reverting => {}
+        }
+        sleep(POLL_PERIOD).await;
+    }
+}
+
+/// Hands over if a replica is ready. `last_write` is the offset that a request has to wait for, once that is known.
+fn poll(node: &Node, request: &Request, last_write: &mut Option<(Request, u64)>) {
+    last_write.take_if(|(asked, _)| asked != request);
+    if last_write.is_none() && node.engine.turns_have_ended(DRAIN_TIMEOUT) {
+        *last_write = Some((request.clone(), node.feed.offset()));
+        node.feed.say(0, &[b"REPLCONF", b"GETACK", b"*"]);
+    }
+    let is_ready = |replica: &&Arc<Follower>| {
+        replica.is_online()
+            && replica.port() != 0
+            && last_write.as_ref().is_some_and(|(_, offset)| replica.acknowledged() >= *offset)
+            && request.target.as_ref().is_none_or(|target| *target == address(replica))
+    };
+    let ready = node.feed.followers().iter().find(is_ready).map(|replica| address(replica));
+    let offset = ready.is_some().then(|| node.feed.offset());
+    let has_timed_out = request.timeout.is_some_and(|timeout| clock::monotonic() >= timeout);
+    let forced = request.target.clone().filter(|_| request.force && has_timed_out && last_write.is_some());
+    let mut stage = node.failover.stage();
+    if !matches!(&*stage, Stage::Waiting(current) if current == request) {
+        return;
+    }
+    if let Some(target) = ready.or(forced) {
+        *stage = Stage::Handshake { replid: node.role.history().replid().to_owned(), offset };
+        node.config.note("replicaof", &format!("{} {}", target.host, target.port));
+        import::follow(node, target);
+    } else if has_timed_out && !request.force {
+        tracing::warn!("FAILOVER aborted: no replica caught up before the timeout");
+        end(node, &mut stage);
+    }
+}
