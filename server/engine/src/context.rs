@@ -8,6 +8,8 @@ use nuthatch_proto::splitmix;
 
 use crate::effect::EffectSink;
 use crate::notice::{Classes, NoNotices, NoticeSink};
+use crate::reservation::Conflict;
+use crate::store::mark::Holder;
 use crate::touched::{HeldBack, Touched};
 
 /// One thread's surroundings for one batch of commands.
@@ -39,6 +41,9 @@ pub struct Context<'a> {
     pub(crate) touched: Touched,
     /// Where that goes until all commands of a transaction are done, instead of being worked off.
     pub(crate) held_back: Option<&'a HeldBack>,
+    /// Whose reserved slots the commands may use.
+    pub(crate) holder: Holder,
+    pub(crate) conflict: Option<Conflict>,
 }
 
 impl<'a> Context<'a> {
@@ -59,6 +64,8 @@ impl<'a> Context<'a> {
             can_allocate: |_| true,
             touched: Touched::default(),
             held_back: None,
+            holder: Holder::NONE,
+            conflict: None,
         }
     }
 
@@ -69,10 +76,11 @@ impl<'a> Context<'a> {
         Self { notices, classes, ..self }
     }
 
-    /// Has what commands change kept for the end of the transaction they belong to, whose commands run one by one while
-    /// all other threads stand still.
+    /// Has what commands change kept for the end of the transaction they belong to, whose commands run one by one under
+    /// a reservation or the global lock.
     pub fn hold_back(&mut self, held: Option<&'a HeldBack>) {
         self.held_back = held;
+        self.holder = held.map_or(Holder::NONE, |held| held.holder);
     }
 
     /// Whether anybody hears of that class of events.

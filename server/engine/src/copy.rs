@@ -88,7 +88,7 @@ impl Engine {
         mut take: impl FnMut(usize, Vec<u8>),
     ) -> Option<T> {
         let (slots, at) = if most == usize::MAX {
-            self.lock_everywhere(slot, at)
+            self.outwait_scripts(|| self.try_lock_everywhere(slot, &at))
         } else {
             self.try_lock_everywhere(slot, at)?
         };

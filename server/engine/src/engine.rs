@@ -22,11 +22,13 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use parking_lot::{Mutex, RwLock};
+use smallvec::SmallVec;
 
 use crate::command;
 use crate::context::Context;
 use crate::effect::{Effect, Running};
 use crate::propagation;
+use crate::reservation::Reservations;
 use crate::snapshot::Snapshot;
 use crate::standstill::{Reach, Seat, Turns};
 use crate::store::database::Databases;
@@ -51,7 +53,8 @@ pub struct EngineOptions {
     pub hash_seed: u64,
 }
 
-/// The slot's gate is shut: nothing was done and nothing written; the command must be routed again.
+/// Nothing was done and nothing written. The slot's gate is shut, and the command must be routed again; or a script has reserved the
+/// slot ([`Context::take_conflict`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("slot {slot} is not served here now")]
 pub struct Refused {
@@ -83,7 +86,7 @@ pub struct Lazyfree {
 
 /// The data of a node.
 pub struct Engine {
-    databases: Databases,
+    pub(crate) databases: Databases,
     in_cluster: bool,
     /// Read while keys expire or are evicted, written while databases are exchanged; taken before any slot's lock.
     pub(crate) swapping: RwLock<()>,
@@ -93,7 +96,8 @@ pub struct Engine {
     /// Whether that is the receiver of effects.
     streams: AtomicBool,
     pub(crate) snapshot: Mutex<Option<Arc<Snapshot>>>,
-    turns: Turns,
+    pub(crate) turns: Turns,
+    pub(crate) reservations: Reservations,
     /// How many times clients have begun to watch keys or to wait for them.
     attending: AtomicU64,
 }
@@ -165,6 +169,7 @@ impl Engine {
             streams: AtomicBool::new(false),
             snapshot: Mutex::new(None),
             turns: Turns::default(),
+            reservations: Reservations::default(),
             in_cluster: options.in_cluster,
             swapping: RwLock::default(),
             attending: AtomicU64::new(0),
@@ -215,14 +220,14 @@ impl Engine {
                 if guard.gate == Gate::Shut {
                     return Err(Refused { slot });
                 }
-                if guard.is_attended() || self.is_followed() {
+                if guard.is_attended() || guard.mark.excludes(cx.holder) || self.is_followed() {
                     drop(guard);
                     return self.execute_attended(cx, db, command, args, &[first], reply);
                 }
                 LockedSlots::one(self, db, slot, guard)
             }
             Some(places) => {
-                let slots = self.lock_open(db, &places)?;
+                let slots = self.lock_available(cx, &places, || self.lock(db, &places))?;
                 if slots.is_attended() || self.is_followed() {
                     drop(slots);
                     return self.execute_attended(cx, db, command, args, &places, reply);
@@ -246,10 +251,7 @@ impl Engine {
         places: &[Place],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), Refused> {
-        let mut slots = self.lock_with_destinations(db, places);
-        if let Some(shut) = places.iter().find(|&&place| slots.is_shut(place)) {
-            return Err(Refused { slot: shut.slot });
-        }
+        let mut slots = self.lock_available(cx, places, || self.lock_with_destinations(db, places))?;
         cx.touched.set_noting(slots.is_attended());
         // Who waits for a key has it in the same moment.
         together(command, cx, |cx| {
@@ -297,9 +299,15 @@ impl Engine {
         self.turns.seat(Reach::Hidden)
     }
 
-    /// Does the work while no thread has a turn. The caller must have none.
+    /// Does the work while no thread has a turn and no script is suspended. The caller must have no turn, and must not be a thread
+    /// that runs scripts.
     pub fn stand_still<R>(&self, work: impl FnOnce() -> R) -> R {
         self.turns.stand_still(work)
+    }
+
+    /// The same for a thread that runs scripts. None if it would have to wait for one.
+    pub fn try_stand_still<R>(&self, work: impl FnOnce() -> R) -> Option<R> {
+        self.turns.try_stand_still(work)
     }
 
     /// Whether every turn has ended that a thread had when this was called; for each of them it waits so long at most. The caller must
@@ -309,7 +317,7 @@ impl Engine {
     }
 
     /// Does the work while no thread but the caller has a turn, which it keeps. None if somebody else has all others stand still
-    /// first: the caller's turn is to end before it tries again.
+    /// first, or a script is suspended: the caller's turn is to end before it tries again.
     pub fn alone<R>(&self, own: &Seat, work: impl FnOnce() -> R) -> Option<R> {
         self.turns.alone(own, work)
     }
@@ -333,7 +341,7 @@ impl Engine {
 
     /// Locks places, and with them those that clients who wait there want to move elements to.
     pub(crate) fn lock_with_destinations(&self, db: usize, places: &[Place]) -> LockedSlots<'_> {
-        let mut places = places.to_vec();
+        let mut places = SmallVec::<[Place; 8]>::from_slice(places);
         loop {
             let slots = self.lock(db, &places);
             let known = places.len();
@@ -347,16 +355,6 @@ impl Engine {
                 }
                 return slots;
             }
-        }
-    }
-
-    /// The same, but only if all their gates are open.
-    fn lock_open(&self, db: usize, places: &[Place]) -> Result<LockedSlots<'_>, Refused> {
-        let slots = self.lock(db, places);
-        let shut = slots.each().find(|(_, slot)| slot.gate == Gate::Shut).map(|(place, _)| place);
-        match shut {
-            Some(shut) => Err(Refused { slot: shut.slot }),
-            None => Ok(slots),
         }
     }
 
@@ -416,7 +414,7 @@ impl Engine {
 
     /// Opens or shuts a slot in all databases. When this returns, no command runs on a slot that was shut.
     pub fn set_gate(&self, slot: Slot, gate: Gate) {
-        self.databases.set_gate(slot, gate);
+        self.outwait_scripts(|| self.databases.set_gate(slot, gate));
     }
 
     /// Shuts a slot, unless a slow command has it; whether it did.
@@ -452,8 +450,8 @@ impl Engine {
 
     /// A slot's data, locked, unless its gate is shut or its database was never used. One that is shut is not waited for.
     pub(crate) fn open_slot(&self, db: usize, slot: Slot) -> Option<Guard<'_>> {
-        let database = self.databases.existing(db).filter(|_| !self.databases.is_shut(slot))?;
-        let guard = database.slots[slot.index()].lock();
+        self.databases.existing(db).filter(|_| !self.databases.is_shut(slot))?;
+        let guard = self.lock_to_look(Place { db, slot });
         (guard.gate == Gate::Open).then_some(guard)
     }
 
@@ -700,95 +698,4 @@ pub(crate) fn flush_locked(
 }
 
 #[cfg(test)]
-mod tests {
-    use nuthatch_proto::resp::Protocol;
-    use nuthatch_proto::resp::args::OwnedArgs;
-
-    use super::*;
-    use crate::testing::{Bench, printed};
-    use crate::{NoEffects, Rng, Stats};
-
-    #[test]
-    fn a_shut_gate_refuses_in_every_database_until_it_opens() {
-        let mut bench = Bench::new();
-        bench.check("MSET a 1 b 2", "+OK");
-        let slot = Slot::of_key(b"a");
-        bench.engine.set_gate(slot, Gate::Shut);
-        let refused = format!("-{}", Refused { slot });
-        for command in ["GET a", "SET a 2", "MGET b a", "RENAME b a"] {
-            bench.check(command, &refused);
-        }
-        bench.check_all(&[("GET b", "2"), ("DBSIZE", ":1"), ("KEYS *", "[b]"), ("FLUSHDB", "+OK")]);
-        // A database that comes into being later has the gate shut too.
-        bench.db = 9;
-        bench.check("GET a", &refused);
-        bench.engine.set_gate(slot, Gate::Open);
-        bench.check("GET a", "nil");
-        bench.db = 0;
-        bench.check("GET a", "1");
-    }
-
-    #[test]
-    fn a_slot_can_be_counted_listed_and_flushed() {
-        let mut bench = Bench::new();
-        bench.check("MSET {t}a 1 {t}b 2 other 3", "+OK");
-        let slot = Slot::of_key(b"t");
-        assert_eq!(bench.engine.count_keys_in_slot(0, slot), 2);
-        assert_eq!(bench.engine.keys_in_slot(0, slot, 1).len(), 1);
-        assert_eq!(bench.engine.keys_in_slot(0, slot, 9).len(), 2);
-        bench.effects();
-        assert_eq!(bench.flush_slot(slot), 2);
-        assert_eq!((bench.flush_slot(slot), bench.effects()), (0, vec!["flush".to_owned()]));
-        bench.check("DBSIZE", ":1");
-    }
-
-    #[test]
-    fn a_database_in_numbers() {
-        let mut bench = Bench::new();
-        assert_eq!(bench.engine.database_stats(0, Timestamp(0)), DatabaseStats::default());
-        bench.check_all(&[("MSET a 1 b 2 c 3", "+OK"), ("PEXPIRE a 1000", ":1"), ("PEXPIRE b 3000", ":1")]);
-        let now = Timestamp(bench.now);
-        let stats = bench.engine.database_stats(0, now);
-        assert_eq!((stats.keys, stats.expires, stats.avg_ttl), (3, 2, 2000));
-        assert!((3 * 8..1024).contains(&stats.table_bytes), "{stats:?}");
-    }
-
-    fn run(engine: &Engine, command: DataCommand, words: &[String]) -> String {
-        let args: OwnedArgs = words.iter().collect();
-        let (mut stats, mut rng, mut out) = (Stats::default(), Rng::new(1), Vec::new());
-        let mut cx = Context::new(Timestamp(1), &NoEffects, &mut stats, &mut rng);
-        let slot = Slot::of_key(words[1].as_bytes());
-        let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-        engine.execute(&mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
-        printed(&out)
-    }
-
-    #[test]
-    fn commands_on_many_slots_neither_deadlock_nor_mix() {
-        let engine = Engine::new(EngineOptions { databases: 1, in_cluster: false, hash_seed: 5 });
-        let keys: Vec<String> = (0..8).map(|n| format!("key:{n}")).collect();
-        let rounds = &|seed: u64| {
-            let mut rng = Rng::new(seed);
-            for round in 0..2000 {
-                // The same keys in another order each time.
-                let first = rng.below(keys.len());
-                let order: Vec<String> =
-                    (0..keys.len()).map(|n| keys[(first + n) % keys.len()].clone()).collect();
-                let mut set = vec!["MSET".to_owned()];
-                set.extend(order.iter().flat_map(|key| [key.clone(), format!("{seed}-{round}")]));
-                assert_eq!(run(&engine, DataCommand::MSet, &set), "+OK");
-                let mut get = vec!["MGET".to_owned()];
-                get.extend(order);
-                let reply = run(&engine, DataCommand::MGet, &get);
-                let mut values = reply[1..reply.len() - 1].split(' ');
-                let value = values.next().expect("a value");
-                assert!(values.all(|other| other == value), "{reply}");
-            }
-        };
-        std::thread::scope(|threads| {
-            for seed in 1..=3 {
-                threads.spawn(move || rounds(seed));
-            }
-        });
-    }
-}
+mod tests;

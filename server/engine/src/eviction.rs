@@ -241,9 +241,13 @@ impl Engine {
     /// Removes a key, if it is still there and served here.
     fn evict_key(&self, cx: &mut Context<'_>, place: Place, key: &[u8]) {
         let guard = self.slot(place).lock();
-        let mut slots = if guard.is_attended() || self.is_followed() {
+        let mut slots = if guard.is_attended() || !guard.mark.is_free() || self.is_followed() {
             drop(guard);
-            self.lock_with_destinations(place.db, &[place])
+            let Ok(slots) = self.lock_available(cx, &[], || self.lock_with_destinations(place.db, &[place]))
+            else {
+                return;
+            };
+            slots
         } else {
             LockedSlots::one(self, place.db, place.slot, guard)
         };

@@ -45,6 +45,9 @@ const PATIENCE: Duration = Duration::from_millis(1);
 /// How soon a hint for a slot that is not served now comes again, in milliseconds.
 const RETRY_AFTER: u64 = 1000;
 
+/// The same for a slot that a script has reserved.
+const RETRY_RESERVED_AFTER: u64 = 40;
+
 /// The wheels of one database.
 pub(crate) struct Wheels {
     groups: Box<[Mutex<Group>]>,
@@ -113,7 +116,7 @@ impl Wheels {
                 }
                 handled += hints.len();
                 for hint in hints {
-                    self.follow(cx, engine, db, number, slots, hint);
+                    self.follow(cx, engine, db, number, hint);
                 }
             }
         }
@@ -128,22 +131,17 @@ impl Wheels {
     }
 
     /// Looks where a hint points.
-    fn follow(
-        &self,
-        cx: &mut Context<'_>,
-        engine: &Engine,
-        db: usize,
-        group: usize,
-        slots: &[SlotCell],
-        hint: Hint,
-    ) {
+    fn follow(&self, cx: &mut Context<'_>, engine: &Engine, db: usize, group: usize, hint: Hint) {
         let within = usize::from(hint.slot);
         let number = u16::try_from(group << GROUP_BITS | within).ok();
         let Some(slot) = number.and_then(Slot::new) else { return };
-        let mut data = slots[within].lock();
+        let place = Place { db, slot };
+        let Ok(mut data) = engine.lock_slot_unless_reserved(cx.holder, place) else {
+            let later = Timestamp(cx.now.0.saturating_add(RETRY_RESERVED_AFTER));
+            return self.groups[group].lock().push(cx.now, hint, later);
+        };
         match data.gate {
             Gate::Open => {
-                let place = Place { db, slot };
                 engine.preserve_slot(place, &data);
                 for (hash, call) in data.expire_near(cx, engine.hash(), place, hint.place, PLACE_BITS) {
                     self.push(cx.now, slot, hash, call);

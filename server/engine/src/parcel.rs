@@ -52,9 +52,13 @@ impl Engine {
     ) -> Result<Option<Parcel>, Refused> {
         let mut watching = self.watching();
         self.watch(cx, &mut watching, db, slot, key)?;
-        let copied = match self.begin(cx, &Places::default(), Some(&watching))? {
-            Some(mut transaction) => transaction.copy(cx, db, key, Version::Oldest),
-            None => None,
+        let copied = match self.begin(cx, &Places::default(), Some(&watching)) {
+            Ok(Some(mut transaction)) => transaction.copy(cx, db, key, Version::Oldest),
+            Ok(None) => None,
+            Err(refused) => {
+                self.unwatch(watching);
+                return Err(refused);
+            }
         };
         let Some((payload, deadline)) = copied else {
             self.unwatch(watching);

@@ -12,17 +12,33 @@
 //!
 //! Order: no lock of a slot is held while a turn is waited for, and nobody who has a turn waits for a standstill: it is given
 //! back first, or the standstill is had at once or not at all ([`Turns::alone`]).
+//!
+//! A suspended script counts as a guard that is held. It needs its thread's guard to end, so nothing waits for it while holding one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+/// How long a wait that may depend on a script goes without a look at whether it is suspended.
+const POLL: Duration = Duration::from_millis(1);
+
+/// After so many of them, a thread that serves clients stops waiting for another's guard.
+const POLLS_MAX: usize = 100;
 
 /// All threads' seats.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
-    seats: Mutex<Vec<(Reach, Arc<Mutex<()>>)>>,
+    seats: Mutex<Seats>,
+    /// How many scripts are suspended. Raised only under a guard.
+    suspended: AtomicUsize,
+    /// The global lock is wanted and waits for them.
+    draining: AtomicBool,
+    resumed: (Mutex<()>, Condvar),
 }
+
+type Seats = Vec<(Reach, Arc<Mutex<()>>)>;
 
 /// What the turns of a seat may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,9 +72,68 @@ impl Turns {
 
     /// Waits until no thread has a turn, and does the work before one gets any. The caller has none.
     pub(crate) fn stand_still<R>(&self, work: impl FnOnce() -> R) -> R {
-        let seats = self.seats.lock();
-        let _all: Vec<MutexGuard<'_, ()>> = seats.iter().map(|(_, seat)| seat.lock()).collect();
-        work()
+        loop {
+            let seats = self.seats.lock();
+            let all = self.lock_all(seats.iter().map(|(_, seat)| &**seat), usize::MAX);
+            if all.is_some() {
+                return work();
+            }
+            drop(all);
+            drop(seats);
+            self.wait_briefly();
+        }
+    }
+
+    /// The same, unless that takes long or a script is suspended.
+    pub(crate) fn try_stand_still<R>(&self, work: impl FnOnce() -> R) -> Option<R> {
+        let seats = self.seats.try_lock_for(POLL)?;
+        let _all = self.lock_all(seats.iter().map(|(_, seat)| &**seat), POLLS_MAX)?;
+        Some(work())
+    }
+
+    /// None if a script is suspended, or if a guard is still held after so many polls.
+    fn lock_all<'s>(
+        &self,
+        seats: impl Iterator<Item = &'s Mutex<()>>,
+        polls: usize,
+    ) -> Option<Vec<MutexGuard<'s, ()>>> {
+        let lock = |seat: &'s Mutex<()>| {
+            (0..polls).take_while(|_| !self.has_suspended()).find_map(|_| seat.try_lock_for(POLL))
+        };
+        let all: Option<Vec<_>> = seats.map(lock).collect();
+        let is_suspended = self.has_suspended();
+        self.set_draining(is_suspended);
+        all.filter(|_| !is_suspended)
+    }
+
+    pub(crate) fn suspend(&self) {
+        self.suspended.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub(crate) fn end_suspension(&self) {
+        self.suspended.fetch_sub(1, Ordering::AcqRel);
+        self.resumed.1.notify_all();
+    }
+
+    #[inline]
+    pub(crate) fn has_suspended(&self) -> bool {
+        self.suspended.load(Ordering::Acquire) > 0
+    }
+
+    #[inline]
+    pub(crate) fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_draining(&self, draining: bool) {
+        if self.is_draining() != draining {
+            self.draining.store(draining, Ordering::Relaxed);
+        }
+    }
+
+    /// Blocks until a suspended script ends, or for a millisecond.
+    pub(crate) fn wait_briefly(&self) {
+        self.resumed.1.wait_for(&mut self.resumed.0.lock(), POLL);
     }
 
     /// The same for a thread that has a turn, and keeps it. None if somebody else is about to have all others stand still, and may be
@@ -75,7 +150,7 @@ impl Turns {
     fn alone_among<R>(&self, matters: fn(Reach) -> bool, own: &Seat, work: impl FnOnce() -> R) -> Option<R> {
         let seats = self.seats.try_lock()?;
         let others = seats.iter().filter(|(reach, seat)| matters(*reach) && !Arc::ptr_eq(seat, &own.0));
-        let _others: Vec<MutexGuard<'_, ()>> = others.map(|(_, seat)| seat.lock()).collect();
+        let _others = self.lock_all(others.map(|(_, seat)| &**seat), POLLS_MAX)?;
         Some(work())
     }
 
@@ -84,7 +159,7 @@ impl Turns {
     pub(crate) fn have_ended(&self, within: Duration) -> bool {
         // Whoever has all others stand still keeps the list, and has not ended.
         let Some(seats) = self.seats.try_lock_for(within) else { return false };
-        seats.iter().all(|(_, seat)| seat.try_lock_for(within).is_some())
+        seats.iter().all(|(_, seat)| seat.try_lock_for(within).is_some()) && !self.has_suspended()
     }
 }
 

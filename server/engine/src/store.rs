@@ -12,6 +12,7 @@ pub(crate) mod attention;
 pub(crate) mod database;
 pub(crate) mod entry;
 pub(crate) mod locked;
+pub(crate) mod mark;
 pub(crate) mod occupied;
 pub(crate) mod prefetch;
 pub(crate) mod reclaim;

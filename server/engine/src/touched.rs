@@ -10,6 +10,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
+use crate::store::mark::Holder;
 use crate::store::slot::Place;
 
 /// A key that was changed.
@@ -70,4 +71,6 @@ impl Touched {
 #[derive(Debug, Default)]
 pub struct HeldBack {
     pub(crate) keys: RefCell<VecDeque<TouchedKey>>,
+    /// The reservation that the commands run under.
+    pub(crate) holder: Holder,
 }

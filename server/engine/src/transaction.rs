@@ -63,7 +63,7 @@ impl Engine {
         let watched = watching.into_iter().flat_map(Watching::places);
         let all: BTreeSet<Place> = places.0.iter().copied().chain(watched).collect();
         let all: Vec<Place> = all.into_iter().collect();
-        let mut slots = self.lock_with_destinations(0, &all);
+        let mut slots = self.lock_available(cx, &[], || self.lock_with_destinations(0, &all))?;
         if let Some(shut) = places.0.iter().find(|&&place| slots.is_shut(place)) {
             return Err(Refused { slot: shut.slot });
         }

@@ -172,10 +172,7 @@ impl Engine {
         let first = Place { db, slot };
         let places: SmallVec<[Place; 4]> =
             command::places(command, args, first, self).unwrap_or_else(|| smallvec![first]);
-        let mut slots = self.lock_with_destinations(db, &places);
-        if let Some(shut) = places.iter().find(|&&place| slots.is_shut(place)) {
-            return Err(Refused { slot: shut.slot });
-        }
+        let mut slots = self.lock_available(cx, &places, || self.lock_with_destinations(db, &places))?;
         let start = reply.mark();
         cx.touched.set_noting(slots.is_attended());
         if slots.is_followed() {

@@ -113,11 +113,9 @@ impl Engine {
         if watching.is_touched() || !watching.keys.insert((place, key.into())) {
             return Ok(());
         }
-        let mut data = self.slot(place).lock();
-        if data.gate == Gate::Shut {
-            watching.keys.remove(&(place, key.into()));
-            return Err(Refused { slot });
-        }
+        let locked = self.lock_slot_unless_reserved(cx.holder, place).map_err(|conflict| cx.refuse(conflict));
+        let open = locked.and_then(|data| (data.gate == Gate::Open).then_some(data).ok_or(Refused { slot }));
+        let mut data = open.inspect_err(|_| _ = watching.keys.remove(&(place, key.into())))?;
         self.preserve_slot(place, &data);
         data.unused(cx, Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() }, place);
         watching.bytes += key.len();

@@ -40,7 +40,7 @@ pub(super) struct Target<'e, 'x, 'c> {
 
 impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     pub(super) fn lock(engine: &'e Engine, cx: &'x mut Context<'c>, place: Place) -> Self {
-        Self::of(engine, cx, place, engine.slot(place).lock())
+        Self::of(engine, cx, place, engine.lock_when_free(place))
     }
 
     /// None if others keep the slot for longer than that.

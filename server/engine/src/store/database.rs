@@ -13,6 +13,7 @@ use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use super::mark::{Backoff, Holder};
 use super::occupied::Occupied;
 use super::slot::{Gate, SlotCell};
 use super::weights::CachedWeights;
@@ -34,8 +35,9 @@ pub(crate) struct Databases {
     /// Which gates are shut: for databases that come into being later, and for who would not wait for a slot's lock to learn it.
     /// Set after a gate is shut and taken back before it opens.
     shut: Box<[AtomicBool]>,
-    /// Held while a database comes into being, and while a gate is set in those that exist.
-    gates: Mutex<()>,
+    /// Held while a database comes into being, and while a gate is set in those that exist. Holds the script that has reserved
+    /// all slots, if one has.
+    gates: Mutex<Holder>,
 }
 
 impl Databases {
@@ -43,7 +45,7 @@ impl Databases {
         let databases = Self {
             each: (0..count).map(|_| OnceLock::new()).collect(),
             shut: (0..SLOT_COUNT).map(|_| AtomicBool::new(false)).collect(),
-            gates: Mutex::new(()),
+            gates: Mutex::default(),
         };
         if count > 0 {
             databases.create(0);
@@ -92,14 +94,22 @@ impl Databases {
 
     #[cold]
     fn create(&self, db: usize) -> &Database {
-        let _gates = self.gates.lock();
+        let holder = self.gates.lock();
         self.each[db].get_or_init(|| {
             let slots: Box<[SlotCell]> = (0..SLOT_COUNT).map(|_| SlotCell::default()).collect();
             for slot in Slot::all().filter(|slot| self.is_shut(*slot)) {
                 slots[slot.index()].lock().gate = Gate::Shut;
             }
+            if *holder != Holder::NONE {
+                slots.iter().for_each(|slot| slot.lock().mark.take(*holder));
+            }
             Database { slots, wheels: Wheels::default(), weights: Mutex::default() }
         })
+    }
+
+    /// Databases that are created from now on are reserved for that holder.
+    pub(crate) fn reserve_new_for(&self, holder: Holder) {
+        *self.gates.lock() = holder;
     }
 
     /// Whether a slot's gate is known to be shut without its lock, which a slot that arrives is hardly ever free of. If it is not, only
@@ -122,13 +132,19 @@ impl Databases {
         true
     }
 
-    /// Opens or shuts a slot in every database. When this returns, no command runs on a slot that was shut.
-    pub(crate) fn set_gate(&self, slot: Slot, gate: Gate) {
+    /// Opens or shuts a slot in every database. When this returns, no command runs on a slot that was shut. `None`: it was not shut
+    /// in all of them, because a script has reserved it.
+    pub(crate) fn set_gate(&self, slot: Slot, gate: Gate) -> Option<()> {
         let (_gates, shut) = (self.gates.lock(), &self.shut[slot.index()]);
         shut.fetch_and(gate == Gate::Shut, Ordering::Release);
-        for database in self.each.iter().filter_map(OnceLock::get) {
-            database.slots[slot.index()].lock().gate = gate;
+        for cell in self.each.iter().filter_map(OnceLock::get).map(|database| &database.slots[slot.index()]) {
+            match gate {
+                Gate::Open => cell.lock().gate = gate,
+                Gate::Shut if cell.lock().gate == Gate::Shut => {}
+                Gate::Shut => cell.lock_unless_reserved(Holder::NONE, Backoff::BRIEF)?.gate = gate,
+            }
         }
         shut.store(gate == Gate::Shut, Ordering::Release);
+        Some(())
     }
 }

@@ -208,6 +208,15 @@ impl<'a> LockedSlots<'a> {
         one.into_iter().chain(many.iter().map(|(place, guard): &(Place, Guard<'_>)| (*place, &**guard)))
     }
 
+    pub(crate) fn each_mut(&mut self) -> impl Iterator<Item = (Place, &mut SlotData)> {
+        let (one, many): (_, &mut [_]) = match &mut self.held {
+            Held::One(slot, guard) => (Some((Place { db: self.db, slot: *slot }, &mut **guard)), &mut []),
+            Held::Many(guards) => (None, guards),
+        };
+        let many = many.iter_mut().map(|(place, guard): &mut (Place, Guard<'_>)| (*place, &mut **guard));
+        one.into_iter().chain(many)
+    }
+
     /// The slots that must be locked with these for those who wait in them.
     pub(crate) fn destinations(&self) -> impl Iterator<Item = Place> {
         let guards: &[(Place, Guard<'_>)] = match &self.held {

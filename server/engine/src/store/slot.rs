@@ -3,6 +3,9 @@
 //! The lock is one byte and stands in the cache line that any command on the slot must read anyway. The gate says
 //! whether this node serves the slot now; it is read under the lock, so that routing may be stale and the gate not: a
 //! shut gate refuses the command, and whoever shut it knows that nothing runs on the slot.
+//!
+//! Between two commands of a script the slot is unlocked but reserved ([`crate::reservation`]). Whatever changes or copies keys
+//! must respect that; [`SlotCell::lock`] alone does not.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +19,7 @@ use smallvec::SmallVec;
 
 use super::attention::Attention;
 use super::entry::{Entry, ValueRef};
+use super::mark::{Backoff, Holder, Mark};
 use super::stamp::{Stamp, Used};
 use super::standing::Standing;
 use super::table::{self, Table};
@@ -53,14 +57,37 @@ impl SlotCell {
         self.data.lock()
     }
 
+    /// None if it is locked or reserved.
     #[inline]
     pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, SlotData>> {
-        self.data.try_lock()
+        self.data.try_lock().filter(|slot| slot.mark.is_free())
     }
 
+    /// None if it stays locked for that time, or reserved for more than a moment.
     #[inline]
     pub(crate) fn lock_within(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
-        self.data.try_lock_for(time)
+        let mut backoff = Backoff::BRIEF;
+        loop {
+            match self.data.try_lock_for(time)? {
+                slot if slot.mark.is_free() => return Some(slot),
+                reserved => drop(reserved),
+            }
+            backoff.spin()?;
+        }
+    }
+
+    pub(crate) fn lock_unless_reserved(
+        &self,
+        own: Holder,
+        mut backoff: Backoff,
+    ) -> Option<MutexGuard<'_, SlotData>> {
+        loop {
+            match self.data.lock() {
+                slot if !slot.mark.excludes(own) => return Some(slot),
+                reserved => drop(reserved),
+            }
+            backoff.spin()?;
+        }
     }
 }
 
@@ -76,6 +103,7 @@ pub(crate) struct Hashed<'a> {
 #[derive(Default)]
 pub(crate) struct SlotData {
     pub(crate) gate: Gate,
+    pub(crate) mark: Mark,
     table: Table,
     /// How many entries have a deadline, and the sum of those deadlines, each cut off at [`DEADLINE_CUT`].
     expiring: u32,

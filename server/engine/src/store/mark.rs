@@ -1,0 +1,77 @@
+//! The mark with which a script reserves a slot ([`crate::reservation`]).
+
+/// Identifies a reservation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Holder(u32);
+
+impl Holder {
+    /// What commands outside of scripts run as.
+    pub(crate) const NONE: Self = Self(0);
+
+    /// Numbers repeat only after two thousand million others; an interpreter keeps its own for life.
+    pub(crate) fn numbered(number: u32) -> Self {
+        Self(number % (WANTED - 1) + 1)
+    }
+}
+
+/// Set while something waits for the mark to go.
+const WANTED: u32 = 1 << 31;
+
+/// A holder or none, and whether anything waits for it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Mark(u32);
+
+impl Mark {
+    #[inline]
+    pub(crate) fn holder(self) -> Holder {
+        Holder(self.0 & !WANTED)
+    }
+
+    #[inline]
+    pub(crate) fn is_free(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Whether another holder has it.
+    #[inline]
+    pub(crate) fn excludes(self, own: Holder) -> bool {
+        !self.is_free() && self.holder() != own
+    }
+
+    /// Must not exclude that holder.
+    #[inline]
+    pub(crate) fn take(&mut self, holder: Holder) {
+        self.0 |= holder.0;
+    }
+
+    /// Notes that something waits, unless it is free; whether it is taken.
+    pub(crate) fn want(&mut self) -> bool {
+        if !self.is_free() {
+            self.0 |= WANTED;
+        }
+        !self.is_free()
+    }
+
+    /// Frees it if that holder has it; whether anything waited for that.
+    #[inline]
+    pub(crate) fn free(&mut self, holder: Holder) -> bool {
+        self.holder() == holder && std::mem::take(&mut self.0) & WANTED != 0
+    }
+}
+
+/// How often a mark is looked at again before the caller has to wait. Most scripts end within microseconds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Backoff(u8);
+
+impl Backoff {
+    pub(crate) const NONE: Self = Self(0);
+    pub(crate) const BRIEF: Self = Self(16);
+
+    /// Spins for about a microsecond; `None` when the attempts are used up.
+    #[cold]
+    pub(crate) fn spin(&mut self) -> Option<()> {
+        self.0 = self.0.checked_sub(1)?;
+        (0..48).for_each(|_| std::hint::spin_loop());
+        Some(())
+    }
+}
