@@ -29,9 +29,10 @@ docs:
 bench *arguments:
     cargo bench -p nuthatch-benches --benches {{arguments}}
 
-# Ours beside redis-server on this machine.
+# Nuthatch beside Valkey and Redis on this machine. Without arguments it rewrites benches/RESULTS.md.
 compare *arguments:
-    cargo run -p nuthatch-benches --release --bin compare -- {{arguments}}
+    cargo build --release --workspace
+    .ci/peers target/release/compare {{arguments}}
 
 # The rules of the house alone.
 tidy:

@@ -1,15 +1,12 @@
 //! Load from outside: redis-benchmark on a CPU of its own, and what it cost the server.
 //!
-//! CPU time is read from the server's process before and after, for it says what a request costs; the rate says as much of
-//! the load generator. The table that redis-benchmark prints is the only thing read from it.
+//! CPU time is read from the server's processes before and after, for it says what a request costs; the rate says as much of
+//! the load generator.
 
-use std::io::{self, Write};
+use std::io;
 use std::process::Command;
 
-use nuthatch_harness::Connection;
-
-use crate::server::Server;
-use crate::workload;
+use crate::server::{Server, cpu_nanoseconds};
 
 /// What the load is like, whatever the scenario.
 #[derive(Debug, Clone, Copy)]
@@ -22,126 +19,137 @@ pub struct Load {
     pub size: usize,
     /// The CPU redis-benchmark runs on.
     pub cpu: usize,
+    /// Requests in a run of a scenario whose factor is 1.
+    pub requests: usize,
 }
 
-/// One of redis-benchmark's tests at one depth of pipelining.
+/// One kind of request at one depth of pipelining.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
     /// What it is called here: `set16`.
     pub name: &'static str,
-    /// What redis-benchmark calls it.
-    pub test: &'static str,
+    /// redis-benchmark's last arguments: a test of its own, or a command.
+    request: &'static [&'static str],
     /// Requests sent before a reply is awaited.
-    pub pipeline: usize,
-    /// How many times the usual number of requests: deeper pipelines need more for the same time.
-    pub factor: usize,
+    pipeline: usize,
+    /// How many times the usual number of requests, so that all runs take about as long.
+    factor: f64,
+    /// The bytes in a value and the number of keys, if they are not the usual ones.
+    large: Option<(usize, usize)>,
+    /// What the requests read.
+    reads: Data,
 }
 
-const fn scenario(name: &'static str, test: &'static str, pipeline: usize, factor: usize) -> Scenario {
-    Scenario { name, test, pipeline, factor }
+#[derive(Debug, Clone, Copy)]
+enum Data {
+    Nothing,
+    Strings,
+    List,
 }
 
-/// All scenarios.
-pub const SCENARIOS: [Scenario; 13] = [
-    scenario("set1", "set", 1, 1),
-    scenario("get1", "get", 1, 1),
-    scenario("set16", "set", 16, 4),
-    scenario("get16", "get", 16, 4),
-    scenario("set64", "set", 64, 6),
-    scenario("get64", "get", 64, 6),
-    scenario("incr16", "incr", 16, 4),
-    scenario("lpush16", "lpush", 16, 4),
-    scenario("hset16", "hset", 16, 4),
-    scenario("sadd16", "sadd", 16, 4),
-    scenario("zadd16", "zadd", 16, 4),
-    scenario("mset16", "mset", 16, 1),
-    scenario("lrange16", LRANGE_100, 16, 1),
+const fn scenario(
+    name: &'static str,
+    request: &'static [&'static str],
+    pipeline: usize,
+    factor: f64,
+) -> Scenario {
+    Scenario { name, request, pipeline, factor, large: None, reads: Data::Nothing }
+}
+
+impl Scenario {
+    const fn reading(self, reads: Data) -> Self {
+        Self { reads, ..self }
+    }
+
+    const fn large(self, size: usize, keys: usize) -> Self {
+        Self { large: Some((size, keys)), reads: Data::Strings, ..self }
+    }
+}
+
+const KEY: &str = "key:__rand_int__";
+const SET: &[&str] = &["-t", "set"];
+const GET: &[&str] = &["-t", "get"];
+const MGET: &[&str] = &["MGET", KEY, KEY, KEY, KEY, KEY, KEY, KEY, KEY, KEY, KEY];
+const XADD: &[&str] = &["XADD", "s", "MAXLEN", "~", "10000", "*", "sensor", "__rand_int__"];
+const EVAL: &[&str] = &["EVAL", "return redis.call('GET', KEYS[1])", "1", KEY];
+const LIMITER: &str = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('PEXPIRE', KEYS[1], 60000) end \
+                       return {n <= tonumber(ARGV[1]) and 1 or 0, redis.call('PTTL', KEYS[1])}";
+
+/// The scenarios for a standalone server.
+pub const SCENARIOS: [Scenario; 23] = [
+    scenario("set1", SET, 1, 1.0),
+    scenario("get1", GET, 1, 1.0).reading(Data::Strings),
+    scenario("set16", SET, 16, 8.0),
+    scenario("get16", GET, 16, 8.0).reading(Data::Strings),
+    scenario("set64", SET, 64, 12.0),
+    scenario("get64", GET, 64, 12.0).reading(Data::Strings),
+    scenario("incr16", &["-t", "incr"], 16, 8.0),
+    scenario("lpush16", &["-t", "lpush"], 16, 8.0),
+    scenario("hset16", &["-t", "hset"], 16, 8.0),
+    scenario("sadd16", &["-t", "sadd"], 16, 8.0),
+    scenario("zadd16", &["-t", "zadd"], 16, 4.0),
+    scenario("xadd16", XADD, 16, 5.0),
+    scenario("mset16", &["-t", "mset"], 16, 1.5),
+    scenario("mget16", MGET, 16, 1.5).reading(Data::Strings),
+    scenario("lrange16", &["LRANGE", "mylist", "0", "99"], 16, 0.5).reading(Data::List),
+    scenario("publish16", &["PUBLISH", "news", "__rand_int__"], 16, 8.0),
+    scenario("eval1", EVAL, 1, 0.75).reading(Data::Strings),
+    scenario("eval16", EVAL, 16, 3.0).reading(Data::Strings),
+    scenario("limiter16", &["EVAL", LIMITER, "1", "user:__rand_int__", "100"], 16, 2.0),
+    scenario("set4k", SET, 8, 1.5).large(4096, 20_000),
+    scenario("get4k", GET, 8, 1.5).large(4096, 20_000),
+    scenario("set256k", SET, 1, 0.075).large(256 << 10, 500),
+    scenario("get256k", GET, 1, 0.075).large(256 << 10, 500),
 ];
 
-/// What one run of a scenario showed.
-#[derive(Debug, Clone, Copy)]
-pub struct Measured {
-    /// Requests per second; follows the load generator as much as the server.
-    pub rate: f64,
-    /// Microseconds of the server's CPU per request.
-    pub cpu: f64,
-    /// The median latency in milliseconds.
-    pub p50: f64,
-    /// The latency that one request in a hundred exceeds, in milliseconds.
-    pub p99: f64,
-}
-
-/// What GET reads.
-const FILL: Scenario = scenario("fill", "set", 64, 1);
-
-/// The one of redis-benchmark's tests that would push as many items as it asks for requests, and count that time too.
-const LRANGE_100: &str = "lrange_100";
+/// The scenarios for a cluster.
+pub const CLUSTER_SCENARIOS: [Scenario; 4] = [
+    scenario("cluster-set1", SET, 1, 1.0),
+    scenario("cluster-set16", SET, 16, 6.0),
+    scenario("cluster-get1", GET, 1, 1.0).reading(Data::Strings),
+    scenario("cluster-get16", GET, 16, 8.0).reading(Data::Strings),
+];
 
 impl Load {
-    /// Puts into a fresh server what a scenario reads.
-    pub fn prepare(&self, server: &Server, scenario: &Scenario) -> io::Result<()> {
-        match scenario.test {
-            "get" => self.run(server, &FILL, self.keys * 4).map(drop),
-            LRANGE_100 => self.push_list(server),
-            _ => Ok(()),
+    /// Stores what a scenario reads or overwrites: 98% of the keys.
+    pub fn prepare(&self, nodes: &[Server], scenario: &Scenario) -> io::Result<()> {
+        let fill = |request, pipeline| Scenario { request, pipeline, ..*scenario };
+        match (scenario.reads, scenario.large) {
+            (Data::Nothing, _) => Ok(()),
+            (Data::Strings, None) => self.send(nodes, &fill(SET, 64), 4 * self.keys),
+            (Data::Strings, Some((_, keys))) => self.send(nodes, &fill(SET, scenario.pipeline), 4 * keys),
+            (Data::List, _) => self.send(nodes, &fill(&["-t", "lpush"], 1), 100),
         }
     }
 
-    fn push_list(&self, server: &Server) -> io::Result<()> {
-        let value = workload::value(self.size);
-        let mut words: Vec<&[u8]> = vec![b"RPUSH", b"mylist"];
-        words.resize(102, &value);
-        Connection::new(server.connect()?).call(&words).map(drop)
+    /// Runs a scenario against a server or a cluster. Returns the microseconds of CPU that all nodes spent per request.
+    pub fn run(&self, nodes: &[Server], scenario: &Scenario) -> io::Result<f64> {
+        let (requests, before) = ((self.requests as f64 * scenario.factor).ceil(), cpu_nanoseconds(nodes));
+        self.send(nodes, scenario, requests as usize)?;
+        Ok(cpu_nanoseconds(nodes).saturating_sub(before) as f64 / 1e3 / requests)
     }
 
-    /// Runs a test of so many requests against a server.
-    pub fn run(&self, server: &Server, scenario: &Scenario, requests: usize) -> io::Result<Measured> {
-        let before = server.cpu_nanoseconds();
-        let what: &[&str] = match scenario.test {
-            LRANGE_100 => &["lrange", "mylist", "0", "99"],
-            test => &["-t", test],
-        };
+    fn send(&self, nodes: &[Server], scenario: &Scenario, requests: usize) -> io::Result<()> {
+        let (size, keys) = scenario.large.unwrap_or((self.size, self.keys));
+        let errors =
+            || nodes.iter().map(|node| node.ask("INFO errorstats").unwrap_or_default()).collect::<String>();
+        let before = errors();
         let output = Command::new("taskset")
             .args(["-c", &self.cpu.to_string(), "redis-benchmark", "--csv"])
-            .args(["-p", &server.port.to_string()])
+            .args((nodes.len() > 1).then_some("--cluster"))
+            .args(["-p", &nodes[0].port.to_string()])
             .args(["-c", &self.connections.to_string(), "-n", &requests.to_string()])
-            .args(["-P", &scenario.pipeline.to_string(), "-r", &self.keys.to_string()])
-            .args(["-d", &self.size.to_string()])
-            .args(what)
+            .args(["-P", &scenario.pipeline.to_string(), "-r", &keys.to_string(), "-d", &size.to_string()])
+            .args(scenario.request)
             .output()?;
-        let used = server.cpu_nanoseconds() - before;
-        let text = String::from_utf8_lossy(&output.stdout);
-        let row = text.lines().filter_map(parse_row).next_back();
-        let Some([rate, p50, p99]) = row else {
-            let errors = String::from_utf8_lossy(&output.stderr);
-            return Err(io::Error::other(format!("redis-benchmark measured nothing: {text}{errors}")));
-        };
-        Ok(Measured { rate, cpu: used as f64 / 1e3 / requests as f64, p50, p99 })
-    }
-
-    /// Puts `keys` strings into a server and returns how many bytes of resident memory each took.
-    pub fn bytes_per_key(&self, server: &Server, keys: usize) -> io::Result<f64> {
-        const BATCH: usize = 5_000;
-        let before = server.resident_bytes();
-        let (mut stream, value) = (Connection::new(server.connect()?), workload::value(self.size));
-        for first in (0..keys).step_by(BATCH) {
-            let batch = first..keys.min(first + BATCH);
-            let requests: Vec<u8> =
-                batch.clone().flat_map(|n| workload::request(&[b"SET", &workload::key(n), &value])).collect();
-            stream.write_all(&requests)?;
-            stream.expect("+OK\r\n".repeat(batch.len()));
+        // A refused request is cheap, and must not count as a fast one.
+        let after = errors();
+        if output.status.success() && after == before {
+            return Ok(());
         }
-        // Freed buffers settle.
-        std::thread::sleep(std::time::Duration::from_secs(1));
-        Ok((server.resident_bytes() as f64 - before as f64) / keys as f64)
+        let (server, text) = (&nodes[0].name, String::from_utf8_lossy(&output.stderr));
+        Err(io::Error::other(format!("{} failed on {server}: {text}{after}", scenario.name)))
     }
-}
-
-/// The rate and the two latencies of a row of redis-benchmark's table; `None` for its head and for anything else.
-fn parse_row(line: &str) -> Option<[f64; 3]> {
-    let fields: Vec<&str> = line.trim().trim_matches('"').split("\",\"").collect();
-    let number = |index: usize| fields.get(index)?.parse().ok();
-    if fields.len() < 8 { None } else { Some([number(1)?, number(4)?, number(6)?]) }
 }
 
 /// The middle of the values; of an even number the upper one.
@@ -153,15 +161,6 @@ pub fn median(mut values: Vec<f64>) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn rows_are_told_from_the_head() {
-        let head = r#""test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p95_latency_ms","p99_latency_ms","max_latency_ms""#;
-        let row = r#""SET","123456.79","0.241","0.088","0.231","0.351","0.439","1.007""#;
-        assert_eq!(parse_row(head), None);
-        assert_eq!(parse_row("WARNING: no config"), None);
-        assert_eq!(parse_row(row), Some([123_456.79, 0.231, 0.439]));
-    }
 
     #[test]
     fn the_median_is_in_the_middle() {

@@ -8,7 +8,7 @@ use std::io;
 use std::net::TcpStream;
 use std::process::Command;
 
-use nuthatch_harness::{Process, free_port};
+use nuthatch_harness::{Connection, Process, TIMEOUT, free_port};
 use tempfile::TempDir;
 
 /// How a server is started: a name, and a command in which `{port}` and `{dir}` are filled in.
@@ -30,6 +30,13 @@ impl ServerSpec {
             return Err("the command is empty".to_owned());
         }
         Ok(Self { name: name.to_owned(), command })
+    }
+
+    /// The same with more arguments.
+    #[must_use]
+    pub fn with(&self, more: &[&str]) -> Self {
+        let command = self.command.iter().cloned().chain(more.iter().map(|&word| word.to_owned()));
+        Self { name: self.name.clone(), command: command.collect() }
     }
 }
 
@@ -64,15 +71,24 @@ impl Server {
         TcpStream::connect(("127.0.0.1", self.port))
     }
 
-    /// The CPU time it has used, in nanoseconds.
-    pub fn cpu_nanoseconds(&self) -> u64 {
-        tree(self.process.id()).into_iter().map(run_time).sum()
+    /// Runs a command whose reply is text. An error reply is an error.
+    pub fn ask(&self, line: &str) -> io::Result<String> {
+        let reply = Connection::connect(([127, 0, 0, 1], self.port).into(), TIMEOUT)?.ask(line)?;
+        match reply.as_text().filter(|_| reply.as_error().is_none()) {
+            Some(text) => Ok(text.to_owned()),
+            None => Err(io::Error::other(format!("{} answers {line} with {reply:?}", self.name))),
+        }
     }
 
     /// Its resident memory, in bytes.
     pub fn resident_bytes(&self) -> u64 {
         tree(self.process.id()).into_iter().map(resident).sum()
     }
+}
+
+/// The CPU time that servers have used together, in nanoseconds.
+pub fn cpu_nanoseconds(servers: &[Server]) -> u64 {
+    servers.iter().flat_map(|server| tree(server.process.id())).map(run_time).sum()
 }
 
 /// A process and its descendants.
