@@ -73,7 +73,7 @@ fn memory_purge_defragments_without_the_option() {
     server.ok("MEMORY PURGE");
     eventually("the memory returns", || is_compact(&server, empty));
     check_data(&server);
-    assert!(server.converse(&["MULTI", "MEMORY PURGE", "EXEC"])[2].contains("OK"));
+    server.connect().check("MULTI\r\nMEMORY PURGE\r\nEXEC\r\n", "+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n");
 }
 
 #[test]

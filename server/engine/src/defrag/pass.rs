@@ -17,6 +17,9 @@ use crate::size_class::{page_size, size_class};
 /// Copying so many bytes takes about as long as looking at a block.
 const BYTES_PER_EFFORT: usize = 256;
 
+/// A page is sparse if more than this part of it is free.
+const SPARSE_PART: u32 = 16;
+
 /// What a page holds.
 #[derive(Debug, Clone, Copy)]
 struct Page {
@@ -55,8 +58,7 @@ impl Pass {
 
     /// Ends the counting. Returns the free bytes in sparse pages, which is the most that moving can gain.
     pub(super) fn begin_moving(&mut self) -> u64 {
-        // mimalloc fills a page again only when more than an eighth of it is free.
-        self.pages.retain(|_, page| page.live < page.capacity - page.capacity / 8);
+        self.pages.retain(|_, page| page.live < page.capacity - page.capacity / SPARSE_PART);
         self.is_moving = true;
         self.pages.values().map(|page| u64::from(page.capacity - page.live)).sum()
     }
@@ -88,8 +90,7 @@ impl Pass {
         let page = |address: *const u8| address.addr() & !(page_size - 1);
         if !self.is_moving {
             let class = size_class(size) as u32;
-            // The allocator may keep a header in the page.
-            let empty = || Page { live: 0, capacity: (page_size as u32 - 1) / class * class };
+            let empty = || Page { live: 0, capacity: page_size as u32 / class * class };
             let page = self.pages.entry(page(address)).or_insert_with(empty);
             page.live = page.live.saturating_add(class);
         } else if self.is_sparse(page(address)) {
@@ -179,7 +180,7 @@ mod tests {
         for &address in &all {
             pass.block(without_provenance(address), 1000, || panic!("nothing moves while it counts"));
         }
-        assert_eq!(pass.begin_moving(), (53 + 58) * 1024);
+        assert_eq!(pass.begin_moving(), (54 + 59) * 1024);
         let mut moved = Vec::new();
         for &address in &all {
             pass.block(without_provenance(address), 1000, || {
