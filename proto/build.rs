@@ -1,4 +1,4 @@
-//! Compiles `cluster.proto` with protox, so that a fresh machine needs no system protoc.
+//! Compiles `cluster.proto` and `inspect.proto` with protox, so that a fresh machine needs no system protoc.
 //!
 //! Without the feature `rpc` there is nothing to generate, and the compilers are not even dependencies: the client
 //! crate stays light.
@@ -8,7 +8,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     #[cfg(feature = "rpc")]
     {
         println!("cargo::rerun-if-changed=cluster.proto");
-        let descriptors = protox::compile(["cluster.proto"], ["."])?;
+        println!("cargo::rerun-if-changed=inspect.proto");
+        let descriptors = protox::compile(["cluster.proto", "inspect.proto"], ["."])?;
         tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
     }
     Ok(())

@@ -26,6 +26,7 @@ const LAYERS: [(&[&str], &[&str]); 2] = [
             "dispatch",
             "net",
             "redis_link",
+            "http",
             "server",
             "cli",
         ],

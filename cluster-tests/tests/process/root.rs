@@ -12,6 +12,7 @@ mod disaster;
 mod durability;
 mod endpoints;
 mod following_redis;
+mod http;
 mod large_requests;
 mod memory;
 mod moving_in;

@@ -117,7 +117,7 @@ impl Selector {
                 if allowed { Ok(()) } else { Err(Denial::Key(position)) }
             })?;
             if let Some(option) = request::sort_pattern(spec, args)
-                && !self.keys.iter().any(|(access, pattern)| access.covers(Access::READ) && pattern.is_all())
+                && !self.may_read_all()
             {
                 return Err(Denial::SortPattern(option));
             }
@@ -126,6 +126,14 @@ impl Selector {
         let denied = request::channels(spec, args)
             .find(|&position| !self.allows_channel(args.get(position).unwrap_or_default(), is_pattern));
         denied.map_or(Ok(()), |position| Err(Denial::Channel(position)))
+    }
+
+    pub(crate) fn may_read(&self, key: &[u8]) -> bool {
+        self.keys.iter().any(|(access, pattern)| access.covers(Access::READ) && pattern.matches(key))
+    }
+
+    pub(crate) fn may_read_all(&self) -> bool {
+        self.keys.iter().any(|(access, pattern)| access.covers(Access::READ) && pattern.is_all())
     }
 
     /// Its command rules.

@@ -8,7 +8,8 @@ use nuthatch_proto::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::Args;
 
 use crate::{
-    Denial, Dialect, Error, Options, PasswordHash, RuleError, Selector, is_separator, push_bounded, words,
+    Denial, Dialect, Error, Options, PasswordHash, RuleError, Selector, is_separator, push_bounded, request,
+    words,
 };
 
 const NAME_MAX: usize = 256;
@@ -181,6 +182,26 @@ impl User {
         iter::once(&self.root)
             .chain(&self.selectors)
             .any(|selector| selector.allows_channel(name, is_pattern))
+    }
+
+    /// Whether a key pattern gives it read access to the key.
+    pub fn may_read_key(&self, key: &[u8]) -> bool {
+        iter::once(&self.root).chain(&self.selectors).any(|selector| selector.may_read(key))
+    }
+
+    /// Whether it has read access to every key.
+    pub fn may_read_all_keys(&self) -> bool {
+        iter::once(&self.root).chain(&self.selectors).any(Selector::may_read_all)
+    }
+
+    /// Whether it has read access to all keys that a request names, whoever may run that request.
+    pub fn may_read_keys_of(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
+        let check = |position, _| {
+            let is_readable = args.get(position).is_some_and(|key| self.may_read_key(key));
+            if is_readable { Ok(()) } else { Err(Denial::Key(position)) }
+        };
+        request::each_key(spec, args, check).is_ok()
+            && (request::sort_pattern(spec, args).is_none() || self.may_read_all_keys())
     }
 
     /// Its flags, as ACL GETUSER lists them.

@@ -6,6 +6,7 @@
 
 mod acl;
 mod defrag;
+mod http;
 mod observation;
 mod own;
 mod peers;
@@ -138,7 +139,12 @@ impl OptionSpec {
 static ROWS: LazyLock<Vec<&'static OptionSpec>> = LazyLock::new(|| {
     let own =
         own::OPTIONS.iter().chain(&values::OPTIONS).chain(&observation::OPTIONS).chain(&replication::OPTIONS);
-    let own = own.chain(defrag::OPTIONS).chain(persistence::OPTIONS).chain(tls::OPTIONS).chain(acl::OPTIONS);
+    let own = own
+        .chain(defrag::OPTIONS)
+        .chain(persistence::OPTIONS)
+        .chain(tls::OPTIONS)
+        .chain(acl::OPTIONS)
+        .chain(http::OPTIONS);
     own.chain(redis::OPTIONS).chain(peers::OPTIONS).collect()
 });
 

@@ -202,6 +202,10 @@ pub struct Settings {
     pub port: u16,
     /// The addresses to listen on (`bind`), each perhaps with the prefix `-`.
     pub bind: Vec<String>,
+    /// `http-port`; 0 for none.
+    pub http_port: u16,
+    /// `http-bind`, in the form of [`Self::bind`].
+    pub http_bind: Vec<String>,
     /// How many connections may wait to be accepted (`tcp-backlog`).
     pub tcp_backlog: u32,
     /// After how many idle seconds the kernel probes a connection (`tcp-keepalive`); 0: never.

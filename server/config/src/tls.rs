@@ -54,6 +54,8 @@ pub struct TlsSettings {
     pub cluster_allows_plaintext: bool,
     /// `tls-replication`.
     pub replication: bool,
+    /// `http-tls`.
+    pub http: bool,
     /// `tls-protocols` allows TLS 1.2.
     pub tls12: bool,
     /// `tls-protocols` allows TLS 1.3.
@@ -67,7 +69,7 @@ pub struct TlsSettings {
 impl TlsSettings {
     /// Whether anything uses TLS.
     pub fn is_enabled(&self) -> bool {
-        self.port != 0 || self.accepts_peers() || self.replication
+        self.port != 0 || self.accepts_peers() || self.replication || self.http
     }
 
     /// Whether the cluster port accepts TLS.
@@ -110,6 +112,7 @@ impl Values {
             cluster: self.yes("tls-cluster"),
             cluster_allows_plaintext: self.yes("tls-cluster-allow-plaintext"),
             replication: self.yes("tls-replication"),
+            http: self.yes("http-tls"),
             tls12: allows("TLSv1.2"),
             tls13: allows("TLSv1.3"),
             verify_hostname: self.yes("tls-verify-hostname"),
@@ -135,6 +138,9 @@ impl Values {
                 "tls-cert-file",
                 "tls-port and tls-cluster need a certificate and its tls-key-file",
             );
+        }
+        if tls.server_files.is_none() && tls.http {
+            return conflict("tls-cert-file", "http-tls needs a certificate and its tls-key-file");
         }
         let verifies = tls.accepts_peers() || tls.replication || tls.auth_clients != AuthClients::No;
         if verifies && tls.ca_file.is_none() && tls.ca_dir.is_none() {

@@ -136,6 +136,8 @@ impl Values {
             lazy_user_flush: self.yes("lazyfree-lazy-user-flush"),
             port: self.number("port"),
             bind: self.text("bind").split(' ').map(str::to_owned).filter(|word| !word.is_empty()).collect(),
+            http_port: self.number("http-port"),
+            http_bind: self.text("http-bind").split_whitespace().map(str::to_owned).collect(),
             tcp_backlog: self.number("tcp-backlog"),
             tcp_keepalive: self.number("tcp-keepalive"),
             timeout: self.number("timeout"),

@@ -19,6 +19,7 @@
 
 mod large;
 mod long;
+mod sizes;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};

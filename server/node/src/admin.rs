@@ -14,7 +14,7 @@ pub(crate) mod debug;
 pub(crate) mod failover;
 pub(crate) mod flush;
 mod import;
-mod info;
+pub(crate) mod info;
 mod kill;
 mod latency;
 mod memory;

@@ -1,6 +1,6 @@
 //! The shell of Nuthatch: sockets, disk, time and tasks around the engine and the cluster crates.
 //!
-//! The private modules are layers, and each imports only those below it. From the top: `cli`, `server`, `redis_link`, `net`,
+//! The private modules are layers, and each imports only those below it. From the top: `cli`, `server`, `http`, `redis_link`, `net`,
 //! `dispatch`, `admin`, `ops`, `state`, `cluster`, `storage`, `effects`, `clients`, `transport`, `telemetry`, `sys`.
 //! docs/ARCHITECTURE.md describes them and the tidy test enforces the order.
 //!
@@ -12,6 +12,7 @@ mod clients;
 mod cluster;
 mod dispatch;
 mod effects;
+mod http;
 mod net;
 mod ops;
 mod redis_link;

@@ -1,9 +1,11 @@
-//! Operations that span several parts of a node: saving, importing and shutting down.
+//! Operations that span several parts of a node: saving, importing, inspecting and shutting down.
 //!
 //! They know no protocol: commands, signals and timers all call the same functions.
 
 pub(crate) mod append_log;
 pub(crate) mod failover;
 pub(crate) mod import;
+pub(crate) mod inspect;
+pub(crate) mod readiness;
 pub(crate) mod save;
 pub(crate) mod shutdown;

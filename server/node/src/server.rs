@@ -7,6 +7,7 @@
 //! Stop: no more connections, then the IO threads with the connections they have, then the rest.
 
 mod data;
+mod http_port;
 pub(crate) mod upkeep;
 
 use std::fs;
@@ -31,9 +32,11 @@ use crate::cluster::control::settings::control_options;
 use crate::cluster::control::{self, Control, ControlError};
 use crate::dispatch::script_thread;
 use crate::effects::feed::Feed;
+use crate::http;
 use crate::net::io_thread::IoThread;
 use crate::net::listener;
 use crate::net::listener::Listener;
+use crate::ops::inspect::Inspector;
 use crate::ops::shutdown;
 use crate::ops::{append_log, import, save};
 use crate::redis_link;
@@ -108,6 +111,7 @@ pub struct Prepared {
     loading: Loading,
     listeners: Sockets,
     unix: Option<UnixSocket>,
+    http: Vec<std::net::TcpListener>,
 }
 
 impl Prepared {
@@ -125,6 +129,7 @@ impl Prepared {
         tls.install(tls::Context::load(&settings.tls).map_err(StartError::Tls)?);
         let unix = listen_unix(&settings)?;
         let listeners = listen_for_clients(&settings)?;
+        let http = http_port::listen(&settings)?;
         if settings.port == 0
             && let Some(listener) = listeners.plain.first()
         {
@@ -173,7 +178,7 @@ impl Prepared {
         node.listening.set(&listeners)?;
         announce(&node.config);
         match Loading::start(&node) {
-            Ok(loading) => Ok(Self { node, control, loading, listeners, unix }),
+            Ok(loading) => Ok(Self { node, control, loading, listeners, http, unix }),
             Err(error) => {
                 control.into_iter().for_each(Control::stop);
                 Err(error)
@@ -194,7 +199,7 @@ impl Prepared {
 
     /// Serves until the node is asked to end, by a signal, by SHUTDOWN or by [`Node::stop`].
     pub fn run(self) -> Result<(), StartError> {
-        let Self { node, control, loading, listeners, unix } = self;
+        let Self { node, control, loading, listeners, http, unix } = self;
         let settings = Arc::clone(&node.config.settings());
         if let Some(path) = &settings.pidfile {
             // Redis goes on without it, too: Debian's configuration names a directory that only its service makes.
@@ -215,7 +220,7 @@ impl Prepared {
         let threads = Arc::new(threads);
         start_pages::give_back();
         let (served, link) = runtime.block_on(async {
-            tokio::join!(serve(&node, listeners, unix.as_ref(), &threads), become_ready(&node, loading))
+            tokio::join!(serve(&node, listeners, http, unix.as_ref(), &threads), become_ready(&node, loading))
         });
         // Whoever waits for a script to end would wait for good.
         node.scripts.running.stop();
@@ -318,6 +323,7 @@ fn accept(
 async fn serve(
     node: &Arc<Node>,
     listeners: Sockets,
+    http: Vec<std::net::TcpListener>,
     unix: Option<&UnixSocket>,
     threads: &Arc<Vec<IoThread>>,
 ) -> io::Result<()> {
@@ -333,6 +339,9 @@ async fn serve(
     tasks.spawn(append_log::run(Arc::clone(node)));
     tasks.spawn(Arc::clone(&node.tls).watch());
     tasks.spawn(save::run(Arc::clone(node)));
+    let inspector = Inspector::new(node);
+    http::serve(http, &inspector, &mut tasks)?;
+    tasks.spawn(inspector.record());
     tasks.spawn(crate::ops::failover::run(Arc::clone(node)));
     if let Some(handle) = &node.cluster {
         let (pubsub, views) = (Arc::clone(&node.pubsub), handle.subscribe());

@@ -145,7 +145,8 @@ impl Telemetry {
         self.errors.lock().iter().map(|(code, &count)| (code.clone(), count)).collect()
     }
 
-    fn total(&self) -> Sums {
+    /// All threads' counters since the start.
+    pub(crate) fn total(&self) -> Sums {
         let mut sums = Sums::default();
         self.threads.lock().iter().for_each(|thread| thread.add_to(&mut sums));
         for runtime in &*self.runtimes.lock() {
@@ -175,6 +176,15 @@ impl Telemetry {
             Some(before) => now.since(before),
             None => now,
         }
+    }
+
+    /// How long the calls of all commands took since the start.
+    pub(crate) fn all_durations(&self) -> Distribution {
+        let mut distribution = Distribution::default();
+        for thread in &*self.threads.lock() {
+            (0..COMMANDS_MAX).for_each(|place| thread.at(place).durations.add_to(&mut distribution));
+        }
+        distribution
     }
 
     /// Begins to count from zero (`CONFIG RESETSTAT`).

@@ -8,15 +8,23 @@
 
 mod activity;
 mod commands;
+mod fields;
 mod memory;
 mod persistence;
 mod replication;
 mod state;
 pub(crate) mod system;
 
+use std::cell::OnceCell;
+
+use nuthatch_engine::DatabaseStats;
+use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+pub(crate) use self::commands::runnable_commands;
+pub(crate) use self::fields::Fields;
 use super::Call;
+use crate::state::Node;
 use crate::telemetry::escape::Escaped;
 
 /// A part of INFO.
@@ -68,28 +76,54 @@ fn wanted(names: Args<'_>) -> Vec<Section> {
     SECTIONS.iter().filter(|row| is_wanted(row)).map(|&(section, ..)| section).collect()
 }
 
+/// What the sections read. Figures that lock every slot are computed once, unless the caller has brought them.
+struct Source<'a> {
+    node: &'a Node,
+    now: Timestamp,
+    databases: OnceCell<Vec<DatabaseStats>>,
+    awaited_keys: OnceCell<(usize, usize)>,
+}
+
+impl Source<'_> {
+    fn databases(&self) -> &[DatabaseStats] {
+        let engine = &self.node.engine;
+        self.databases
+            .get_or_init(|| (0..engine.databases()).map(|db| engine.database_stats(db, self.now)).collect())
+    }
+
+    fn awaited_keys(&self) -> (usize, usize) {
+        *self.awaited_keys.get_or_init(|| self.node.engine.awaited_keys())
+    }
+}
+
 pub(super) fn info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
+    let source =
+        Source { node: call.node, now: call.now, databases: OnceCell::new(), awaited_keys: OnceCell::new() };
+    reply.verbatim("txt", page(&source, wanted(call.args.skip(1))).0.as_bytes());
+}
+
+fn page(source: &Source<'_>, sections: impl IntoIterator<Item = Section>) -> Page {
     let mut page = Page::default();
-    for section in wanted(call.args.skip(1)) {
+    for section in sections {
         match section {
-            Section::Server => state::server(&mut page, &call),
-            Section::Tls => state::tls(&mut page, &call),
-            Section::Clients => state::clients(&mut page, &call),
-            Section::Memory => memory::memory(&mut page, &call),
-            Section::Persistence => persistence::persistence(&mut page, &call),
-            Section::Stats => activity::stats(&mut page, &call),
-            Section::Replication => replication::replication(&mut page, &call),
+            Section::Server => state::server(&mut page, source),
+            Section::Tls => state::tls(&mut page, source),
+            Section::Clients => state::clients(&mut page, source),
+            Section::Memory => memory::memory(&mut page, source),
+            Section::Persistence => persistence::persistence(&mut page, source),
+            Section::Stats => activity::stats(&mut page, source),
+            Section::Replication => replication::replication(&mut page, source),
             Section::Cpu => activity::cpu(&mut page),
             Section::Modules => page.section("Modules"),
-            Section::CommandStats => commands::command_stats(&mut page, &call),
-            Section::ErrorStats => commands::error_stats(&mut page, &call),
-            Section::LatencyStats => commands::latency_stats(&mut page, &call),
-            Section::UserStats => activity::user_stats(&mut page, &call),
-            Section::Cluster => state::cluster(&mut page, &call),
-            Section::Keyspace => state::keyspace(&mut page, &call),
+            Section::CommandStats => commands::command_stats(&mut page, source),
+            Section::ErrorStats => commands::error_stats(&mut page, source),
+            Section::LatencyStats => commands::latency_stats(&mut page, source),
+            Section::UserStats => activity::user_stats(&mut page, source),
+            Section::Cluster => state::cluster(&mut page, source),
+            Section::Keyspace => state::keyspace(&mut page, source),
         }
     }
-    reply.verbatim("txt", page.0.as_bytes());
+    page
 }
 
 /// The text so far.

@@ -5,11 +5,13 @@
 
 use std::time::Duration;
 
+use nuthatch_engine::DatabaseStats;
 use nuthatch_proto::resp::ReplyWriter;
 use tokio::time::{sleep, timeout};
 
 use super::info::system;
 use super::{Call, Deferral, Flow};
+use crate::state::Node;
 use crate::sys::freeing::Freeing;
 use crate::sys::memory;
 
@@ -26,15 +28,13 @@ pub(super) struct Overhead {
 }
 
 impl Overhead {
-    pub(super) fn of(call: &Call<'_>) -> Self {
-        let node = call.node;
-        let tables = |db| node.engine.database_stats(db, call.now).table_bytes as u64;
+    pub(super) fn of(node: &Node, databases: &[DatabaseStats]) -> Self {
         let (first, end) = node.feed.log.span();
         Self {
             startup: node.startup_memory,
             clients: node.clients.all().iter().map(|client| client.memory() as u64).sum(),
             backlog: end.0.saturating_sub(first.0),
-            tables: (0..node.engine.databases()).map(tables).sum(),
+            tables: databases.iter().map(|stats| stats.table_bytes as u64).sum(),
         }
     }
 
@@ -56,12 +56,10 @@ pub(super) fn stats(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (used, peak) = call.node.peak.sample();
     let resident = memory::resident();
     let engine = &call.node.engine;
-    let overhead = Overhead::of(&call);
+    let databases: Vec<_> = (0..engine.databases()).map(|db| engine.database_stats(db, call.now)).collect();
+    let overhead = Overhead::of(call.node, &databases);
     let (dataset, dataset_share) = overhead.dataset(used);
-    let databases: Vec<_> = (0..engine.databases())
-        .map(|db| (db, engine.database_stats(db, call.now)))
-        .filter(|(_, stats)| stats.keys > 0)
-        .collect();
+    let databases: Vec<_> = databases.into_iter().enumerate().filter(|(_, stats)| stats.keys > 0).collect();
     let keys: u64 = databases.iter().map(|(_, stats)| stats.keys as u64).sum();
     let numbers = [
         ("peak.allocated", peak),

@@ -55,7 +55,7 @@ pub(super) struct Arguments {
     /// Number of replicas per primary.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=10))]
     replicas: u16,
-    /// Client port of the first node; the others count up. Cluster ports are 10000 higher.
+    /// Client port of the first node; the others count up. HTTP ports are 1000 higher, cluster ports 10000.
     #[arg(long, default_value_t = 7001)]
     port: u16,
     /// Directory that keeps the cluster and its data between runs [default: a temporary directory].
@@ -304,7 +304,7 @@ async fn run_cluster(
             return Err(error);
         }
     };
-    table::print(&nodes, &access.cli_flags(), dir, clock::monotonic() - began);
+    table::print(&nodes, &access.cli_flags(), access.console.as_deref(), dir, clock::monotonic() - began);
     let start = |port| Child::start(port, ports, dir, access, options);
     let ended = stay(&mut children, start, access, &mut signals).await;
     children.stop().await?;

@@ -10,6 +10,7 @@
 mod admission;
 mod departure;
 mod handle;
+mod inspect;
 mod migrate;
 mod recover;
 mod replicate;

@@ -19,10 +19,14 @@ const PER_THREAD: u64 = 4;
 /// What a node of a cluster keeps back for links to and from others.
 const FOR_NODES: u64 = 64;
 
+/// The connections that each listener of the HTTP port keeps open.
+pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
+
 /// The descriptors that clients never get.
 fn kept_back(settings: &Settings) -> u64 {
     let threads = (settings.io_threads as u64).saturating_mul(PER_THREAD);
-    KEPT_BACK + threads + if settings.cluster.enabled { FOR_NODES } else { 0 }
+    let http = if settings.http_port == 0 { 0 } else { HTTP_CONNECTIONS_MAX * settings.http_bind.len() };
+    KEPT_BACK + threads + http as u64 + if settings.cluster.enabled { FOR_NODES } else { 0 }
 }
 
 /// How many clients may come where that many descriptors may be open; none limits them if nothing limits those.

@@ -95,6 +95,11 @@ pub(crate) fn abridged(args: Args<'_>, is_secret: impl Fn(usize) -> bool) -> Vec
     words
 }
 
+/// Whether words that [`abridged`] has returned may lack a part of the request.
+pub(crate) fn may_be_abridged(words: Args<'_>) -> bool {
+    words.len() >= WORDS_MAX || words.iter().any(|word| word.len() > WORD_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use nuthatch_proto::resp::args::OwnedArgs;

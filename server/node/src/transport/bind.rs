@@ -1,6 +1,6 @@
 //! Opens listening sockets at the addresses of the `bind` option.
 //!
-//! Both the client port and the cluster port use it.
+//! The client port, the cluster port and the HTTP port use it.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -26,9 +26,18 @@ pub(crate) fn listen(
     settings: &Settings,
     port: u16,
 ) -> Result<Vec<std::net::TcpListener>, (String, io::Error)> {
+    listen_at(&settings.bind, port, settings.tcp_backlog)
+}
+
+/// The same at other addresses, written as for `bind`.
+pub(crate) fn listen_at(
+    words: &[String],
+    port: u16,
+    backlog: u32,
+) -> Result<Vec<std::net::TcpListener>, (String, io::Error)> {
     let mut tried = 1;
     loop {
-        match listen_once(settings, port) {
+        match listen_once(words, port, backlog) {
             // The port that the system gave at one address is somebody's at another.
             Err((_, error)) if port == 0 && tried < TRIES && error.kind() == io::ErrorKind::AddrInUse => {
                 tried += 1
@@ -39,13 +48,14 @@ pub(crate) fn listen(
 }
 
 fn listen_once(
-    settings: &Settings,
+    words: &[String],
     mut port: u16,
+    backlog: u32,
 ) -> Result<Vec<std::net::TcpListener>, (String, io::Error)> {
     let mut listeners = Vec::new();
-    for word in &settings.bind {
+    for word in words {
         let (host, optional) = word.strip_prefix('-').map_or((word.as_str(), false), |host| (host, true));
-        match bind_all(host, &mut port, settings.tcp_backlog) {
+        match bind_all(host, &mut port, backlog) {
             Ok(bound) => listeners.extend(bound),
             Err(error) if optional && is_absent(&error) => {}
             Err(error) => return Err((format!("{host}:{port}"), error)),

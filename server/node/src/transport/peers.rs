@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use nuthatch_cluster::topology::Address;
-use nuthatch_proto::rpc::NodeAddress;
 use nuthatch_proto::rpc::cluster_client::ClusterClient;
+use nuthatch_proto::rpc::inspection_client::InspectionClient;
+use nuthatch_proto::rpc::{InspectRequest, InspectResponse, NodeAddress};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::service::interceptor::InterceptedService;
@@ -241,6 +242,17 @@ impl Peers {
         let channel = self.connect_lazy(&endpoint, address);
         channels.open.insert(address.clone(), (channel.clone(), now));
         Ok(channel)
+    }
+
+    /// Asks the node at that address for its report, within the deadline.
+    pub(crate) async fn inspect(
+        &self,
+        address: &PeerAddress,
+        deadline: Duration,
+        request: InspectRequest,
+    ) -> Result<InspectResponse, CallError> {
+        let mut client = InspectionClient::with_interceptor(self.channel(address)?, self.credentials.clone());
+        self.call(address, deadline, |_| client.inspect(request)).await
     }
 
     /// Makes one call to that address, within the deadline.

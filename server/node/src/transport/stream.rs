@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use nuthatch_config::UserField;
-use nuthatch_tls::Encrypted;
+use nuthatch_tls::{Certificate, Encrypted};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -102,11 +102,8 @@ impl Stream {
 
     /// The user names in that field of the client's verified certificate.
     pub(crate) fn certificate_users(&self, field: Option<UserField>) -> Vec<String> {
-        let (Self::Tls(stream), Some(field)) = (self, field) else { return Vec::new() };
-        stream.peer_certificate().map_or_else(Vec::new, |certificate| match field {
-            UserField::CommonName => certificate.common_name.into_iter().collect(),
-            UserField::Uri => certificate.uris,
-        })
+        let (Self::Tls(stream), Some(_)) = (self, field) else { return Vec::new() };
+        certificate_users(stream.peer_certificate(), field)
     }
 
     /// Whether bytes that were written still wait for the socket. Any later write sends them first.
@@ -139,6 +136,14 @@ impl Stream {
             Self::Unix(stream) => stream.poll_write_ready(cx),
         }
     }
+}
+
+/// The user names in that field of a verified certificate.
+pub(crate) fn certificate_users(certificate: Option<Certificate>, field: Option<UserField>) -> Vec<String> {
+    certificate.zip(field).map_or_else(Vec::new, |(certificate, field)| match field {
+        UserField::CommonName => certificate.common_name.into_iter().collect(),
+        UserField::Uri => certificate.uris,
+    })
 }
 
 impl AsyncRead for Stream {

@@ -59,6 +59,7 @@ pub(crate) struct Context {
     settings: TlsSettings,
     files: Files,
     for_clients: Option<Acceptor>,
+    for_http: Option<Acceptor>,
     for_peers: Option<Acceptor>,
     pub(crate) connector: Option<Connector>,
     /// The server certificate, the client certificate, and the CA certificate that expires first.
@@ -93,10 +94,14 @@ impl Context {
             Connector::with_versions(roots, client.as_ref().or(server.as_ref()), versions)
                 .map(|strict| if settings.verify_hostname { strict } else { strict.any_server_name() })
         };
+        // Probes have no certificate, so the HTTP port demands one later, path by path.
+        let http_auth =
+            if settings.auth_clients == AuthClients::No { AuthClients::No } else { AuthClients::Optional };
         Ok(Self {
             settings: settings.clone(),
             files,
             for_clients: acceptor(settings.auth_clients).transpose()?,
+            for_http: acceptor(http_auth).filter(|_| settings.http).transpose()?,
             for_peers: acceptor(AuthClients::Yes).filter(|_| settings.accepts_peers()).transpose()?,
             connector: roots.as_ref().map(connector).transpose()?,
             certificates: [
@@ -160,14 +165,28 @@ impl Tls {
 
     /// Runs a client's handshake.
     pub(crate) async fn accept_client(&self, socket: TcpStream) -> io::Result<Encrypted> {
+        self.accept(socket, "tls-port", |context| context.for_clients.as_ref()).await
+    }
+
+    /// Runs the handshake of a client of the HTTP port.
+    pub(crate) async fn accept_http(&self, socket: TcpStream) -> io::Result<Encrypted> {
+        self.accept(socket, "http-port", |context| context.for_http.as_ref()).await
+    }
+
+    async fn accept(
+        &self,
+        socket: TcpStream,
+        port: &str,
+        acceptor: fn(&Context) -> Option<&Acceptor>,
+    ) -> io::Result<Encrypted> {
         let context = self.context.load_full().ok_or(io::ErrorKind::Unsupported)?;
-        let acceptor = context.for_clients.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let acceptor = acceptor(&context).ok_or(io::ErrorKind::Unsupported)?;
         let peer = socket.peer_addr()?;
         let handshake = timeout(context.settings.handshake_timeout, async {
             // A silent connection holds no permit, and a port check is not a failure.
             let Ok(first) = first_byte(&socket).await else { return Ok(None) };
             if first != HANDSHAKE_RECORD {
-                return Err(io::Error::other("the client sent plaintext to tls-port"));
+                return Err(io::Error::other(format!("the client sent plaintext to {port}")));
             }
             let _permit = self.handshakes.acquire().await;
             acceptor.accept(socket).await.map(Some)

@@ -3,22 +3,21 @@
 //! Sums of what the threads counted for themselves, read when asked for; momentary rates come from samples. Fields of
 //! features that are not here are shown as nought, because exporters read them without asking.
 
-use super::{Page, system};
-use crate::admin::Call;
+use super::{Page, Source, system};
 use crate::clients::Limit;
 use crate::clients::pubsub::Kind;
 use crate::cluster::control::MetadataHandle;
 use crate::telemetry::acl_log::Reason;
 use crate::telemetry::audit::AuditLog;
 
-pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
-    let (telemetry, pubsub) = (&call.node.telemetry, &call.node.pubsub);
+pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
+    let (telemetry, pubsub) = (&source.node.telemetry, &source.node.pubsub);
     let (sums, rates) = (telemetry.sums(), telemetry.rates());
     let (received, rejected) = telemetry.connections();
-    let dropped = call.node.cluster.as_ref().map_or(0, MetadataHandle::publications_dropped);
-    let (full_syncs, partial_syncs) = call.node.feed.syncs();
-    let disconnected = |limit| call.node.clients.budget.disconnections(limit);
-    let defrag = call.node.freeing.defrag.progress();
+    let dropped = source.node.cluster.as_ref().map_or(0, MetadataHandle::publications_dropped);
+    let (full_syncs, partial_syncs) = source.node.feed.syncs();
+    let disconnected = |limit| source.node.clients.budget.disconnections(limit);
+    let defrag = source.node.freeing.defrag.progress();
     page.section("Stats");
     page.fields(&[
         ("total_connections_received", &received),
@@ -37,7 +36,7 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
         ("sync_partial_ok", &partial_syncs),
         ("sync_partial_err", &0),
         // Not Redis's: what the replicas of a shard were sent of copies, and of records that they had missed.
-        ("sync_bytes", &call.node.feed.resent()),
+        ("sync_bytes", &source.node.feed.resent()),
         ("expired_keys", &sums.expired_keys),
         ("expired_stale_perc", &"0.00"),
         ("expired_time_cap_reached_count", &0),
@@ -46,7 +45,7 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
         ("evicted_clients", &(disconnected(Limit::ClientMemory) + disconnected(Limit::ProcessMemory))),
         ("client_query_buffer_limit_disconnections", &disconnected(Limit::QueryBuffer)),
         ("client_output_buffer_limit_disconnections", &disconnected(Limit::OutputBuffer)),
-        ("evicted_scripts", &call.node.scripts.evicted()),
+        ("evicted_scripts", &source.node.scripts.evicted()),
         ("total_eviction_exceeded_time", &0),
         ("current_eviction_exceeded_time", &0),
         ("keyspace_hits", &sums.keyspace_hits),
@@ -82,17 +81,17 @@ pub(super) fn stats(page: &mut Page, call: &Call<'_>) {
         ("eventloop_duration_cmd_sum", &sums.in_commands()),
         ("instantaneous_eventloop_cycles_per_sec", &rates.cycles_per_sec),
         ("instantaneous_eventloop_duration_usec", &rates.cycle),
-        ("acl_access_denied_auth", &call.node.acl_log.count(Reason::Auth)),
-        ("acl_access_denied_cmd", &call.node.acl_log.count(Reason::Command)),
-        ("acl_access_denied_key", &call.node.acl_log.count(Reason::Key)),
-        ("acl_access_denied_channel", &call.node.acl_log.count(Reason::Channel)),
-        ("audit_records_dropped", &call.node.users.audit.as_ref().map_or(0, AuditLog::dropped)),
+        ("acl_access_denied_auth", &source.node.acl_log.count(Reason::Auth)),
+        ("acl_access_denied_cmd", &source.node.acl_log.count(Reason::Command)),
+        ("acl_access_denied_key", &source.node.acl_log.count(Reason::Key)),
+        ("acl_access_denied_channel", &source.node.acl_log.count(Reason::Channel)),
+        ("audit_records_dropped", &source.node.users.audit.as_ref().map_or(0, AuditLog::dropped)),
     ]);
 }
 
-pub(super) fn user_stats(page: &mut Page, call: &Call<'_>) {
+pub(super) fn user_stats(page: &mut Page, source: &Source<'_>) {
     page.section("Userstats");
-    for user in call.node.users.states() {
+    for user in source.node.users.states() {
         let (connections, [logins, commands]) = (user.connections(), user.rejected());
         let value =
             format!("connections={connections},rejected_connections={logins},rejected_commands={commands}");

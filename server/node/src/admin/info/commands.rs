@@ -5,21 +5,20 @@
 
 use nuthatch_proto::command_table::{CommandSpec, Handler, commands};
 
-use super::Page;
-use crate::admin::Call;
+use super::{Page, Source};
 use crate::admin::latency::with_subcommands;
 use crate::telemetry::counters::CommandSums;
 use crate::telemetry::histogram::Distribution;
 
 /// All commands that can run, with the names they are counted by.
-fn all() -> impl Iterator<Item = (String, &'static CommandSpec)> {
+pub(crate) fn runnable_commands() -> impl Iterator<Item = (String, &'static CommandSpec)> {
     commands().iter().flat_map(with_subcommands).filter(|(_, spec)| spec.handler != Handler::Container)
 }
 
-pub(super) fn command_stats(page: &mut Page, call: &Call<'_>) {
-    let sums = call.node.telemetry.sums();
+pub(super) fn command_stats(page: &mut Page, source: &Source<'_>) {
+    let sums = source.node.telemetry.sums();
     page.section("Commandstats");
-    for (name, spec) in all() {
+    for (name, spec) in runnable_commands() {
         let counted = sums.command(spec.handler);
         if counted.calls > 0 || counted.rejected > 0 || counted.failed > 0 {
             page.field(&format!("cmdstat_{name}"), line(counted));
@@ -27,14 +26,14 @@ pub(super) fn command_stats(page: &mut Page, call: &Call<'_>) {
     }
 }
 
-pub(super) fn latency_stats(page: &mut Page, call: &Call<'_>) {
-    let latency = &call.node.config.settings().latency;
+pub(super) fn latency_stats(page: &mut Page, source: &Source<'_>) {
+    let latency = &source.node.config.settings().latency;
     page.section("Latencystats");
     if !latency.tracking {
         return;
     }
-    for (name, spec) in all() {
-        let distribution = call.node.telemetry.distribution(spec.handler);
+    for (name, spec) in runnable_commands() {
+        let distribution = source.node.telemetry.distribution(spec.handler);
         if distribution.calls() > 0 {
             page.field(
                 &format!("latency_percentiles_usec_{name}"),
@@ -59,9 +58,9 @@ fn line(counted: CommandSums) -> String {
     )
 }
 
-pub(super) fn error_stats(page: &mut Page, call: &Call<'_>) {
+pub(super) fn error_stats(page: &mut Page, source: &Source<'_>) {
     page.section("Errorstats");
-    for (code, count) in call.node.telemetry.errors() {
+    for (code, count) in source.node.telemetry.errors() {
         page.field(&format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }

@@ -5,16 +5,15 @@
 
 use nuthatch_lua::Scripts;
 
-use super::{Page, system};
-use crate::admin::Call;
+use super::{Page, Source, system};
 use crate::admin::memory::Overhead;
 use crate::sys::memory;
 
-pub(super) fn memory(page: &mut Page, call: &Call<'_>) {
-    let settings = call.node.config.settings();
-    let (used, peak) = call.node.peak.sample();
+pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
+    let settings = source.node.config.settings();
+    let (used, peak) = source.node.peak.sample();
     let resident = memory::resident();
-    let overhead = Overhead::of(call);
+    let overhead = Overhead::of(source.node, source.databases());
     let (dataset, dataset_share) = overhead.dataset(used);
     page.section("Memory");
     page.bytes("used_memory", used);
@@ -31,7 +30,7 @@ pub(super) fn memory(page: &mut Page, call: &Call<'_>) {
         ("allocator_resident", &resident),
     ]);
     page.bytes("total_system_memory", system::total_memory());
-    scripts(page, &call.node.scripts);
+    scripts(page, &source.node.scripts);
     page.bytes("lua_memory_limit", settings.lua_memory_limit as u64);
     page.bytes("maxmemory", settings.maxmemory);
     page.field("maxmemory_policy", &settings.maxmemory_policy);
@@ -44,7 +43,7 @@ pub(super) fn memory(page: &mut Page, call: &Call<'_>) {
         page.field(&format!("{ratio}_ratio"), format_args!("{:.2}", whole as f64 / part.max(1) as f64));
         page.field(&format!("{ratio}_bytes"), i128::from(whole) - i128::from(part));
     }
-    let lazyfree = call.node.engine.lazyfree();
+    let lazyfree = source.node.engine.lazyfree();
     page.fields(&[
         ("mem_not_counted_for_evict", &memory::exempted()),
         ("mem_replication_backlog", &overhead.backlog),
@@ -54,7 +53,7 @@ pub(super) fn memory(page: &mut Page, call: &Call<'_>) {
         ("mem_cluster_links", &0),
         ("mem_aof_buffer", &0),
         ("mem_allocator", &"mimalloc"),
-        ("active_defrag_running", &call.node.freeing.defrag.progress().cpu),
+        ("active_defrag_running", &source.node.freeing.defrag.progress().cpu),
         ("lazyfree_pending_objects", &lazyfree.pending),
         ("lazyfreed_objects", &lazyfree.freed),
     ]);

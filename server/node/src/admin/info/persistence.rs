@@ -4,8 +4,7 @@
 
 use std::time::Duration;
 
-use super::Page;
-use crate::admin::Call;
+use super::{Page, Source};
 
 fn seconds(time: Option<Duration>) -> i64 {
     time.and_then(|time| i64::try_from(time.as_secs()).ok()).unwrap_or(-1)
@@ -15,11 +14,11 @@ fn status(is_ok: bool) -> &'static str {
     if is_ok { "ok" } else { "err" }
 }
 
-pub(super) fn persistence(page: &mut Page, call: &Call<'_>) {
-    let record = call.node.persistence.record();
+pub(super) fn persistence(page: &mut Page, source: &Source<'_>) {
+    let record = source.node.persistence.record();
     page.section("Persistence");
     page.fields(&[
-        ("loading", &u8::from(call.node.role.is_loading())),
+        ("loading", &u8::from(source.node.role.is_loading())),
         ("async_loading", &0),
         ("current_cow_peak", &0),
         ("current_cow_size", &0),
@@ -27,10 +26,10 @@ pub(super) fn persistence(page: &mut Page, call: &Call<'_>) {
         ("current_fork_perc", &"0.00"),
         ("current_save_keys_processed", &0),
         ("current_save_keys_total", &0),
-        ("rdb_changes_since_last_save", &call.node.changes().saturating_sub(record.changes)),
+        ("rdb_changes_since_last_save", &source.node.changes().saturating_sub(record.changes)),
         ("rdb_bgsave_in_progress", &u8::from(record.began.is_some())),
         ("rdb_last_save_time", &record.last_save),
-        ("rdb_last_bgsave_status", &status(!call.node.persistence.has_failed())),
+        ("rdb_last_bgsave_status", &status(!source.node.persistence.has_failed())),
         ("rdb_last_bgsave_time_sec", &seconds(record.took)),
         ("rdb_current_bgsave_time_sec", &seconds(record.began.map(|began| began.elapsed()))),
         ("rdb_saves", &record.saves),
@@ -38,21 +37,21 @@ pub(super) fn persistence(page: &mut Page, call: &Call<'_>) {
         ("rdb_last_load_keys_expired", &record.loaded.expired),
         ("rdb_last_load_keys_loaded", &record.loaded.keys),
     ]);
-    append_log(page, call);
-    if !call.node.feed.disk().is_loaded() {
-        loading(page, call);
+    append_log(page, source);
+    if !source.node.feed.disk().is_loaded() {
+        loading(page, source);
     }
 }
 
-fn append_log(page: &mut Page, call: &Call<'_>) {
-    let disk = call.node.feed.disk();
-    let (log, rewrites) = (disk.log.status(), *call.node.persistence.rewrites.lock());
+fn append_log(page: &mut Page, source: &Source<'_>) {
+    let disk = source.node.feed.disk();
+    let (log, rewrites) = (disk.log.status(), *source.node.persistence.rewrites.lock());
     // Tools poll for the end of a rewrite right after they have caused it.
     let is_starting = log.needs_base && rewrites.consecutive_failures == 0 && disk.is_whole();
     let in_progress = rewrites.began.is_some() || rewrites.requested || is_starting;
     let scheduled = u8::from(log.needs_base && !in_progress);
     page.fields(&[
-        ("aof_enabled", &u8::from(call.node.config.settings().persistence.appendonly)),
+        ("aof_enabled", &u8::from(source.node.config.settings().persistence.appendonly)),
         ("aof_rewrite_in_progress", &u8::from(in_progress)),
         ("aof_rewrite_scheduled", &scheduled),
         ("aof_last_rewrite_time_sec", &seconds(rewrites.took)),
@@ -77,12 +76,12 @@ fn append_log(page: &mut Page, call: &Call<'_>) {
     }
 }
 
-fn loading(page: &mut Page, call: &Call<'_>) {
-    let (read, total) = call.node.persistence.loading.bytes();
-    let elapsed_ms = call.now.0.saturating_sub(call.node.started.0);
+fn loading(page: &mut Page, source: &Source<'_>) {
+    let (read, total) = source.node.persistence.loading.bytes();
+    let elapsed_ms = source.now.0.saturating_sub(source.node.started.0);
     let eta_seconds = elapsed_ms.saturating_mul(total - read).checked_div(read).map_or(1, |ms| ms / 1000);
     page.fields(&[
-        ("loading_start_time", &(call.node.started.0 / 1000)),
+        ("loading_start_time", &(source.node.started.0 / 1000)),
         ("loading_total_bytes", &total),
         ("loading_loaded_bytes", &read),
         ("loading_loaded_perc", &format!("{:.2}", read as f64 * 100.0 / total.max(1) as f64)),

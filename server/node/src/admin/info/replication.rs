@@ -9,34 +9,33 @@ use nuthatch_cluster::replication::Role;
 use nuthatch_cluster::topology::Shard;
 use nuthatch_proto::ids::Timestamp;
 
-use super::Page;
-use crate::admin::Call;
+use super::{Page, Source};
 use crate::cluster::control::MetadataHandle;
 use crate::effects::feed::Follower;
 use crate::state::role::{Phase, Primary};
 use crate::sys::clock;
 
-pub(super) fn replication(page: &mut Page, call: &Call<'_>) {
-    let (feed, role) = (&call.node.feed, &call.node.role);
+pub(super) fn replication(page: &mut Page, source: &Source<'_>) {
+    let (feed, role) = (&source.node.feed, &source.node.role);
     page.section("Replication");
-    if let Some(cluster) = &call.node.cluster {
-        return in_shard(page, call, cluster);
+    if let Some(cluster) = &source.node.cluster {
+        return in_shard(page, source, cluster);
     }
     let primary = role.primary();
     match &primary {
         None => page.field("role", "master"),
-        Some(primary) => followed(page, call, primary),
+        Some(primary) => followed(page, source, primary),
     }
     let followers = feed.followers();
     page.field("connected_slaves", followers.len());
-    good(page, call);
-    list(page, call, &followers, 0);
+    good(page, source);
+    list(page, source, &followers, 0);
     let offset = if primary.is_some() { role.standing().applied } else { feed.offset() };
     let history = role.history().clone();
     let (former, end) =
         history.former().map_or(("", -1), |(replid, end)| (replid, i64::try_from(end).unwrap_or(i64::MAX)));
     page.fields(&[
-        ("master_failover_state", &call.node.failover.name()),
+        ("master_failover_state", &source.node.failover.name()),
         ("master_replid", &history.replid()),
         ("master_replid2", &format_args!("{former:0<40}")),
         ("master_repl_offset", &offset),
@@ -49,8 +48,8 @@ pub(super) fn replication(page: &mut Page, call: &Call<'_>) {
 }
 
 /// What a node of a cluster says of the Redis that it takes the keys of its slots from.
-fn imported(page: &mut Page, call: &Call<'_>, from: &Primary, has_part: bool) {
-    let standing = call.node.role.standing().clone();
+fn imported(page: &mut Page, source: &Source<'_>, from: &Primary, has_part: bool) {
+    let standing = source.node.role.standing().clone();
     // Until the whole cluster knows that all data is here, it is not served.
     let is_up = standing.phase == Phase::Connected && !has_part;
     page.fields(&[
@@ -67,20 +66,20 @@ fn imported(page: &mut Page, call: &Call<'_>, from: &Primary, has_part: bool) {
 }
 
 /// How many replicas count for `min-replicas-to-write`, if that asks for any.
-fn good(page: &mut Page, call: &Call<'_>) {
-    let settings = call.node.config.settings();
+fn good(page: &mut Page, source: &Source<'_>) {
+    let settings = source.node.config.settings();
     let max_lag = settings.replication.max_lag;
     if settings.min_replicas > 0 && max_lag > 0 {
-        page.field("min_slaves_good_slaves", call.node.replicas_heard_within(max_lag, call.now));
+        page.field("min_slaves_good_slaves", source.node.replicas_heard_within(max_lag, source.now));
     }
 }
 
 /// The replicas of Redis, numbered from there on.
-fn list(page: &mut Page, call: &Call<'_>, followers: &[Arc<Follower>], first: usize) {
+fn list(page: &mut Page, source: &Source<'_>, followers: &[Arc<Follower>], first: usize) {
     for (number, follower) in (first..).zip(followers) {
         let state = if follower.is_online() { "online" } else { "send_bulk" };
         let (ip, port) = (follower.client.addr.ip().to_canonical(), follower.port());
-        let lag = call.now.0.saturating_sub(follower.heard().0) / 1000;
+        let lag = source.now.0.saturating_sub(follower.heard().0) / 1000;
         let offset = follower.acknowledged();
         page.field(
             &format!("slave{number}"),
@@ -90,7 +89,7 @@ fn list(page: &mut Page, call: &Call<'_>, followers: &[Arc<Follower>], first: us
 }
 
 /// What a node of a cluster says.
-fn in_shard(page: &mut Page, call: &Call<'_>, cluster: &MetadataHandle) {
+fn in_shard(page: &mut Page, source: &Source<'_>, cluster: &MetadataHandle) {
     let (view, report, now) = (cluster.view(), cluster.replication().report(), clock::lease());
     let address = |node| view.topology.node(node).map(|node| (node.address.host.as_str(), node.address.port));
     let seconds = |then: u64| now.saturating_sub(then) / 1000;
@@ -112,19 +111,19 @@ fn in_shard(page: &mut Page, call: &Call<'_>, cluster: &MetadataHandle) {
             page.field("master_link_down_since_seconds", since(report.lost));
         }
         page.fields(&[
-            ("slave_priority", &call.node.config.settings().replication.priority),
+            ("slave_priority", &source.node.config.settings().replication.priority),
             ("slave_read_only", &1),
             ("replica_announced", &1),
         ]);
     } else {
         page.field("role", "master");
     }
-    if let Some(from) = call.node.role.primary() {
-        imported(page, call, &from, view.has_part);
+    if let Some(from) = source.node.role.primary() {
+        imported(page, source, &from, view.has_part);
     }
-    let followers = call.node.feed.followers();
+    let followers = source.node.feed.followers();
     page.field("connected_slaves", report.replicas.len() + followers.len());
-    good(page, call);
+    good(page, source);
     for (number, replica) in report.replicas.iter().enumerate() {
         let (ip, port) = address(replica.node).unwrap_or(("", 0));
         let (state, offset) = (if replica.online { "online" } else { "send_bulk" }, replica.acked);
@@ -134,16 +133,16 @@ fn in_shard(page: &mut Page, call: &Call<'_>, cluster: &MetadataHandle) {
             format_args!("ip={ip},port={port},state={state},offset={offset},lag={lag}"),
         );
     }
-    list(page, call, &followers, report.replicas.len());
-    let log = &call.node.feed.log;
+    list(page, source, &followers, report.replicas.len());
+    let log = &source.node.feed.log;
     let (first, end) = log.span();
     page.fields(&[
         ("master_failover_state", &"no-failover"),
-        ("master_replid", &shard.map_or_else(|| call.node.role.history().replid().to_owned(), replid)),
+        ("master_replid", &shard.map_or_else(|| source.node.role.history().replid().to_owned(), replid)),
         ("master_replid2", &"0".repeat(40)),
         ("master_repl_offset", &report.offset),
         ("second_repl_offset", &-1),
-        ("repl_backlog_active", &u8::from(call.node.feed.is_logged())),
+        ("repl_backlog_active", &u8::from(source.node.feed.is_logged())),
         ("repl_backlog_size", &log.capacity()),
         ("repl_backlog_first_byte_offset", &first),
         ("repl_backlog_histlen", &end.0.saturating_sub(first.0)),
@@ -159,11 +158,11 @@ fn replid(shard: &Shard) -> String {
 }
 
 /// What a replica says of its primary.
-fn followed(page: &mut Page, call: &Call<'_>, primary: &Primary) {
-    let standing = call.node.role.standing().clone();
-    let settings = &call.node.config.settings().replication;
+fn followed(page: &mut Page, source: &Source<'_>, primary: &Primary) {
+    let standing = source.node.role.standing().clone();
+    let settings = &source.node.config.settings().replication;
     let seconds =
-        |then: Timestamp| i64::try_from(call.now.0.saturating_sub(then.0) / 1000).unwrap_or(i64::MAX);
+        |then: Timestamp| i64::try_from(source.now.0.saturating_sub(then.0) / 1000).unwrap_or(i64::MAX);
     let is_up = standing.phase == Phase::Connected;
     let transfers = standing.phase == Phase::Transfer;
     page.fields(&[

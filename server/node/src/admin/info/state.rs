@@ -6,8 +6,7 @@
 use nuthatch_cluster::topology::Topology;
 use nuthatch_proto::REDIS_VERSION;
 
-use super::{Page, system};
-use crate::admin::Call;
+use super::{Page, Source, system};
 use crate::cluster::metadata::migration::progress::Migrations;
 use crate::sys::clock;
 
@@ -16,12 +15,12 @@ const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 /// Minutes, as Redis's clock for eviction counts them, come round after 24 bits of seconds.
 const LRU_CLOCK_MASK: u64 = (1 << 24) - 1;
 
-pub(super) fn server(page: &mut Page, call: &Call<'_>) {
-    let settings = call.node.config.settings();
+pub(super) fn server(page: &mut Page, source: &Source<'_>) {
+    let settings = source.node.config.settings();
     let now = clock::since_epoch();
-    let uptime = call.now.0.saturating_sub(call.node.started.0) / 1000;
+    let uptime = source.now.0.saturating_sub(source.node.started.0) / 1000;
     let executable = std::env::current_exe().unwrap_or_default();
-    let file = call.node.config.file().map(|path| path.display().to_string()).unwrap_or_default();
+    let file = source.node.config.file().map(|path| path.display().to_string()).unwrap_or_default();
     page.section("Server");
     page.fields(&[
         ("redis_version", &REDIS_VERSION),
@@ -29,7 +28,7 @@ pub(super) fn server(page: &mut Page, call: &Call<'_>) {
         ("redis_git_sha1", &"00000000"),
         ("redis_git_dirty", &0),
         ("redis_build_id", &"0"),
-        ("redis_mode", &if call.node.in_cluster() { "cluster" } else { "standalone" }),
+        ("redis_mode", &if source.node.in_cluster() { "cluster" } else { "standalone" }),
         ("os", &system::os()),
         ("arch_bits", &usize::BITS),
         ("atomicvar_api", &"rust"),
@@ -38,7 +37,7 @@ pub(super) fn server(page: &mut Page, call: &Call<'_>) {
         ("multiplexing_api", &"epoll"),
         ("process_id", &std::process::id()),
         ("process_supervised", &"no"),
-        ("run_id", &call.node.run_id),
+        ("run_id", &source.node.run_id),
         ("tcp_port", &settings.client_port(false)),
         ("server_time_usec", &now.as_micros()),
         ("uptime_in_seconds", &uptime),
@@ -54,8 +53,8 @@ pub(super) fn server(page: &mut Page, call: &Call<'_>) {
 }
 
 /// Absent while nothing uses TLS. The certificates' fields are Valkey's.
-pub(super) fn tls(page: &mut Page, call: &Call<'_>) {
-    let (settings, tls) = (call.node.config.settings(), &call.node.tls);
+pub(super) fn tls(page: &mut Page, source: &Source<'_>) {
+    let (settings, tls) = (source.node.config.settings(), &source.node.tls);
     if !settings.tls.is_enabled() {
         return;
     }
@@ -70,24 +69,27 @@ pub(super) fn tls(page: &mut Page, call: &Call<'_>) {
     page.field("tls_failed_handshakes", tls.failed_handshakes());
 }
 
-pub(super) fn clients(page: &mut Page, call: &Call<'_>) {
-    let (input, output) = call
+pub(super) fn clients(page: &mut Page, source: &Source<'_>) {
+    let (input, output) = source
         .node
         .clients
         .all()
         .iter()
         .map(|client| client.held())
         .fold((0, 0), |(input, output), held| (input.max(held.input), output.max(held.output)));
-    let blocked = call.node.clients.blocked();
-    let (awaited, in_groups) = if blocked > 0 { call.node.engine.awaited_keys() } else { (0, 0) };
+    let blocked = source.node.clients.blocked();
+    let (awaited, in_groups) = if blocked > 0 { source.awaited_keys() } else { (0, 0) };
     page.section("Clients");
     page.fields(&[
-        ("connected_clients", &(call.node.clients.len().saturating_sub(call.node.feed.followers().len()))),
+        (
+            "connected_clients",
+            &(source.node.clients.len().saturating_sub(source.node.feed.followers().len())),
+        ),
         ("cluster_connections", &0),
-        ("maxclients", &call.node.config.settings().maxclients),
+        ("maxclients", &source.node.config.settings().maxclients),
         ("client_recent_max_input_buffer", &input),
         ("client_recent_max_output_buffer", &output),
-        ("blocked_clients", &(blocked + call.node.pause.waiting())),
+        ("blocked_clients", &(blocked + source.node.pause.waiting())),
         ("tracking_clients", &0),
         ("clients_in_timeout_table", &0),
         ("total_blocking_keys", &awaited),
@@ -96,12 +98,14 @@ pub(super) fn clients(page: &mut Page, call: &Call<'_>) {
     ]);
 }
 
-pub(super) fn cluster(page: &mut Page, call: &Call<'_>) {
+pub(super) fn cluster(page: &mut Page, source: &Source<'_>) {
     page.section("Cluster");
-    page.field("cluster_enabled", u8::from(call.node.in_cluster()));
-    if let Some(handle) = &call.node.cluster {
+    page.field("cluster_enabled", u8::from(source.node.in_cluster()));
+    if let Some(handle) = &source.node.cluster {
         // Not Redis's: rises with each election of the metadata group.
         page.field("metadata_term", handle.view().term);
+        let view = handle.view();
+        page.field("shard_weight", view.topology.shard_of(view.me).map_or(0, |shard| shard.weight));
         migrations(page, &handle.topology(), handle.migrations());
     }
 }
@@ -125,10 +129,9 @@ fn migrations(page: &mut Page, topology: &Topology, notes: &Migrations) {
     }
 }
 
-pub(super) fn keyspace(page: &mut Page, call: &Call<'_>) {
+pub(super) fn keyspace(page: &mut Page, source: &Source<'_>) {
     page.section("Keyspace");
-    for db in 0..call.node.engine.databases() {
-        let stats = call.node.engine.database_stats(db, call.now);
+    for (db, stats) in source.databases().iter().enumerate() {
         if stats.keys > 0 {
             let (keys, expires, ttl) = (stats.keys, stats.expires, stats.avg_ttl);
             page.field(&format!("db{db}"), format_args!("keys={keys},expires={expires},avg_ttl={ttl}"));

@@ -1,5 +1,6 @@
 //! How the nodes of a local cluster are reached: their password, and with `--tls` their certificates.
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use nuthatch_client::Builder;
@@ -9,9 +10,16 @@ use nuthatch_tls::{Connector, authority};
 use super::DevError;
 use crate::transport::tls::Context;
 
+/// How far a node's HTTP port is from its client port, if it is free.
+const HTTP_PORT_OFFSET: u16 = 1000;
+
 #[derive(Clone, Default)]
 pub(super) struct Access {
     pub(super) password: Option<String>,
+    /// The address of the first node's console, unless the options turn it off.
+    pub(super) console: Option<String>,
+    /// The first node's client port and HTTP port.
+    first: (u16, u16),
     certificates: Option<PathBuf>,
     connector: Option<Connector>,
 }
@@ -24,13 +32,16 @@ impl Access {
         certificates: Option<PathBuf>,
         options: &[String],
     ) -> Result<Self, DevError> {
-        let mut access = Self { certificates, ..Self::default() };
+        let mut access = Self { certificates, first: (port, free_http_port(port)), ..Self::default() };
         let mut words = access.listen_options(port);
         words.extend(["--cluster-enabled", "yes", "--dir", &dir.to_string_lossy()].map(str::to_owned));
         words.extend_from_slice(options);
         if let Request::Run(config) = Config::from_arguments(&words)? {
             let settings = config.settings();
             access.password.clone_from(&settings.requirepass);
+            let scheme = if settings.tls.http { "https" } else { "http" };
+            access.console =
+                (settings.http_port != 0).then(|| format!("{scheme}://127.0.0.1:{}/", settings.http_port));
             if access.certificates.is_some() {
                 access.connector = Context::load(&settings.tls)?.and_then(|context| context.connector);
             }
@@ -40,10 +51,16 @@ impl Access {
 
     /// The options that make a node listen on that port.
     pub(super) fn listen_options(&self, port: u16) -> Vec<String> {
-        let port = port.to_string();
-        let Some(certificates) = &self.certificates else { return vec!["--port".to_owned(), port] };
-        let options = ["--port", "0", "--tls-port", &port, "--tls-cluster", "yes"].map(str::to_owned);
-        options.into_iter().chain(authority::server_options(certificates)).collect()
+        let http = if port == self.first.0 { self.first.1 } else { free_http_port(port) }.to_string();
+        let (port, http) = (port.to_string(), ["--http-port", &http, "--http-bind", "127.0.0.1"]);
+        let Some(certificates) = &self.certificates else {
+            return ["--port", &port].into_iter().chain(http).map(str::to_owned).collect();
+        };
+        let options = ["--port", "0", "--tls-port", &port, "--tls-cluster", "yes"]
+            .into_iter()
+            .chain(http)
+            .map(str::to_owned);
+        options.chain(authority::server_options(certificates)).collect()
     }
 
     pub(super) fn configure(&self, mut builder: Builder) -> Builder {
@@ -63,4 +80,12 @@ impl Access {
         }
         format!("{ask} --tls --cacert {dir}/ca.crt --cert {dir}/tls.crt --key {dir}/tls.key")
     }
+}
+
+/// A taken port is replaced by any free one: the cluster should start even so.
+fn free_http_port(client_port: u16) -> u16 {
+    let free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).and_then(|socket| socket.local_addr());
+    free(client_port.saturating_add(HTTP_PORT_OFFSET))
+        .or_else(|_| free(0))
+        .map_or(0, |address| address.port())
 }

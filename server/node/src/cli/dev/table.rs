@@ -20,11 +20,17 @@ pub(super) fn say(text: &str) {
 }
 
 /// Prints the table, and the line to copy.
-pub(super) fn print(nodes: &[FormedNode], cli_flags: &str, dir: &Path, took: Duration) {
-    say(&text(nodes, cli_flags, dir, took));
+pub(super) fn print(
+    nodes: &[FormedNode],
+    cli_flags: &str,
+    console: Option<&str>,
+    dir: &Path,
+    took: Duration,
+) {
+    say(&text(nodes, cli_flags, console, dir, took));
 }
 
-fn text(nodes: &[FormedNode], cli_flags: &str, dir: &Path, took: Duration) -> String {
+fn text(nodes: &[FormedNode], cli_flags: &str, console: Option<&str>, dir: &Path, took: Duration) -> String {
     let port = nodes.first().map_or(0, |node| node.port);
     let mut text = format!("A cluster of {} nodes is ready ({:.1} s).\n\n", nodes.len(), took.as_secs_f64());
     text.push_str("  node      port   cluster port  role              slots  ranges\n");
@@ -42,8 +48,9 @@ fn text(nodes: &[FormedNode], cli_flags: &str, dir: &Path, took: Duration) -> St
             },
         ));
     }
+    let console = console.map(|address| format!("Console: {address}\n")).unwrap_or_default();
     text.push_str(&format!(
-        "\n  redis-cli -c -p {port}{cli_flags}\n\nLogs and files: {}\nCtrl-C stops all nodes.\n",
+        "\n  redis-cli -c -p {port}{cli_flags}\n\n{console}Logs and files: {}\nCtrl-C stops all nodes.\n",
         dir.display()
     ));
     text
@@ -85,12 +92,14 @@ mod tests {
         let replica =
             FormedNode { port: 7002, id: "abcd".to_owned(), primary: Some(id.clone()), ranges: vec![] };
         let nodes = [FormedNode { port: 7001, id, primary: None, ranges }, replica];
-        let shown = |cli_flags| text(&nodes, cli_flags, Path::new("/x"), Duration::from_millis(1234));
+        let shown = |cli_flags| {
+            text(&nodes, cli_flags, Some("http://x/"), Path::new("/x"), Duration::from_millis(1234))
+        };
         let expected = "A cluster of 2 nodes is ready (1.2 s).\n\n\
             \x20 node      port   cluster port  role              slots  ranges\n\
             \x20 01234567  7001   17001         primary           21     0 10-11 20-22 30-33 and 2 more\n\
             \x20 abcd      7002   17002         replica of 7001   -\n\n\
-            \x20 redis-cli -c -p 7001\n\nLogs and files: /x\nCtrl-C stops all nodes.\n";
+            \x20 redis-cli -c -p 7001\n\nConsole: http://x/\nLogs and files: /x\nCtrl-C stops all nodes.\n";
         assert_eq!(shown(""), expected);
         assert!(shown(" --askpass").contains("redis-cli -c -p 7001 --askpass\n"));
     }

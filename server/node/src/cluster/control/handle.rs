@@ -77,6 +77,11 @@ impl MetadataHandle {
         !self.shared.replication.has_started() && Slot::all().any(|slot| view.served.has(slot))
     }
 
+    /// Whether this node is still looking for a cluster to join.
+    pub(crate) fn will_join(&self) -> bool {
+        self.shared.will_join()
+    }
+
     /// How replication stands.
     pub(crate) fn replication(&self) -> &Replication {
         &self.shared.replication

@@ -32,7 +32,7 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Admission;
-use super::{migrate, replicate};
+use super::{inspect, migrate, replicate};
 use crate::cluster::metadata::follow;
 use crate::cluster::metadata::join::JoinError;
 use crate::cluster::metadata::propose::Unanswered;
@@ -104,6 +104,7 @@ impl DataPort {
 }
 
 async fn serve(connections: Connections, admission: Admission, shared: Arc<Shared>) {
+    let inspection = InterceptedService::new(inspect::service(Arc::clone(&shared)), admission.clone());
     let service = ClusterServer::new(Service { shared })
         .max_decoding_message_size(MESSAGE_MAX)
         .max_encoding_message_size(MESSAGE_MAX);
@@ -112,6 +113,7 @@ async fn serve(connections: Connections, admission: Admission, shared: Arc<Share
         .http2_keepalive_timeout(Some(Duration::from_secs(5)))
         .max_concurrent_streams(CALLS_PER_CONNECTION)
         .http2_max_pending_accept_reset_streams(Some(ABANDONED_MAX))
+        .add_service(inspection)
         .add_service(InterceptedService::new(service, admission));
     if let Err(error) = server.serve_with_incoming(connections.served()).await {
         tracing::error!(%error, "Stopped serving the cluster port");

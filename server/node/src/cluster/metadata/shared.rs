@@ -12,9 +12,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::num::NonZeroU64;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -26,7 +26,7 @@ use nuthatch_cluster::topology::{
     Proposal, RaftId, Role, StorageId, Topology,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::rpc::{RaftMessage, RaftRequest};
+use nuthatch_proto::rpc::{InspectRequest, InspectResponse, RaftMessage, RaftRequest};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -282,6 +282,12 @@ pub struct Rules {
     pub policy: Policy,
 }
 
+/// Makes this node's reports. They need parts of the node that this layer cannot see.
+#[tonic::async_trait]
+pub(crate) trait Inspect: Send + Sync {
+    async fn inspect(&self, request: &InspectRequest) -> InspectResponse;
+}
+
 /// See the module.
 pub(crate) struct Shared {
     pub(crate) current: ArcSwap<View>,
@@ -305,6 +311,7 @@ pub(crate) struct Shared {
     /// Who is connected to this node's cluster port.
     pub(crate) callers: Arc<Callers>,
     pub(crate) counts: Counts,
+    pub(crate) inspector: OnceLock<Weak<dyn Inspect>>,
     /// How far migrations are.
     pub(crate) migrations: Arc<Migrations>,
     /// Slots of this node that are to go to others.
@@ -353,6 +360,7 @@ impl Shared {
             presence: Presence::default(),
             callers: Arc::default(),
             counts: Counts::default(),
+            inspector: OnceLock::new(),
             migrations: Arc::default(),
             promises: Promises::default(),
             emptied: Mutex::default(),

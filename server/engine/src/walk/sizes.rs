@@ -1,0 +1,38 @@
+//! Measures keys in small steps, to find big keys and heavy slots without holding a lock for long.
+//!
+//! Sizes are those of MEMORY USAGE. Looking at a key here neither counts as a use nor expires it.
+
+use nuthatch_proto::slot::Slot;
+
+use crate::engine::Engine;
+use crate::value::Kind;
+
+impl Engine {
+    /// Whether a database has ever been used.
+    pub fn has_database(&self, db: usize) -> bool {
+        self.existing_slots(db).is_some()
+    }
+
+    /// Visits about `count` keys of a slot from a cursor on, each with its type and its bytes. Returns the next
+    /// cursor, or 0 at the end. A slot whose gate is shut counts as empty.
+    pub fn scan_sizes(
+        &self,
+        db: usize,
+        slot: Slot,
+        mut cursor: u64,
+        count: usize,
+        mut visit: impl FnMut(&[u8], Kind, usize),
+    ) -> u64 {
+        let Some(data) = self.open_slot(db, slot).filter(|data| data.len() > 0) else { return 0 };
+        let mut visited = 0;
+        loop {
+            cursor = data.scan(cursor, |entry| {
+                visited += 1;
+                visit(entry.key(), entry.kind(), entry.memory_bytes());
+            });
+            if cursor == 0 || visited >= count {
+                return cursor;
+            }
+        }
+    }
+}

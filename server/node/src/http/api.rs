@@ -1,0 +1,145 @@
+//! `/api/v1/`: the whole cluster in JSON, from any node.
+//!
+//! The node asks every member for a report over the cluster port and merges the answers. A member that does not answer in
+//! time is listed under `unreachable`. A standalone node appears as a cluster of one.
+
+mod cluster;
+mod keys;
+
+use std::sync::Arc;
+
+use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::get;
+use axum::{Extension, Router};
+use nuthatch_proto::rpc::{InspectRequest, InspectResponse, LoadSample};
+use serde_json::{Map, Value, json};
+
+use super::Failure;
+use super::auth::Viewer;
+use crate::admin::info::Fields;
+use crate::cluster::metadata::shared::Inspect;
+use crate::ops::inspect::{Inspector, SECONDS_MAX};
+
+/// The id of a standalone node and of its shard.
+const STANDALONE: &str = "standalone";
+
+pub(super) fn routes() -> Router<Arc<Inspector>> {
+    let endpoints = [
+        ("info", get(info)),
+        ("cluster", get(cluster)),
+        ("history", get(history)),
+        ("bigkeys", get(big_keys)),
+        ("slowlog", get(slow_log)),
+    ];
+    let endpoints = endpoints.map(|(name, handler)| (format!("/api/v1/{name}"), handler));
+    let paths: Vec<_> = endpoints.iter().map(|(path, _)| path.clone()).collect();
+    let index = Router::new().route("/api/v1/", get(|| respond(move || json!({ "endpoints": paths }))));
+    endpoints.into_iter().fold(index, |routes, (path, handler)| routes.route(&path, handler))
+}
+
+async fn respond(body: impl FnOnce() -> Value + Send + 'static) -> Response {
+    super::render("application/json", || format!("{}\n", body())).await
+}
+
+/// One member's report, or why there is none.
+struct Answer {
+    node: String,
+    address: String,
+    report: Result<InspectResponse, String>,
+}
+
+struct Answers(Vec<Answer>);
+
+impl Answers {
+    async fn gather(inspector: &Inspector, request: InspectRequest) -> Self {
+        let Some(cluster) = &inspector.node.cluster else {
+            let address = format!(":{}", inspector.node.config.settings().client_port(false));
+            let report = Ok(inspector.inspect(&request).await);
+            return Self(vec![Answer { node: STANDALONE.to_owned(), address, report }]);
+        };
+        let answers = cluster.inspect_all(request).await.into_iter().map(|(node, report)| Answer {
+            node: node.id.to_string(),
+            address: node.address.to_string(),
+            report,
+        });
+        Self(answers.collect())
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (&Answer, &InspectResponse)> {
+        self.0.iter().filter_map(|answer| Some((answer, answer.report.as_ref().ok()?)))
+    }
+
+    fn unreachable(&self) -> Vec<Value> {
+        let failure = |answer: &Answer| {
+            let error = answer.report.as_ref().err()?;
+            Some(json!({ "node": answer.node, "address": answer.address, "error": error }))
+        };
+        self.0.iter().filter_map(failure).collect()
+    }
+}
+
+async fn info(State(inspector): State<Arc<Inspector>>) -> Response {
+    let census = inspector.census().await;
+    respond(move || {
+        let fields = Fields::read(&inspector.node, census.as_deref());
+        Value::Object(
+            fields.iter().map(|(name, value)| (name.to_owned(), value.into())).collect::<Map<_, _>>(),
+        )
+    })
+    .await
+}
+
+async fn cluster(State(inspector): State<Arc<Inspector>>) -> Response {
+    let answers = Answers::gather(&inspector, InspectRequest { status: true, ..Default::default() }).await;
+    respond(move || cluster::describe(&inspector.node, &answers)).await
+}
+
+async fn history(
+    State(inspector): State<Arc<Inspector>>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Failure> {
+    let seconds =
+        query.iter().flat_map(|query| query.split('&')).find_map(|pair| pair.strip_prefix("seconds="));
+    let seconds = seconds.map_or(Some(SECONDS_MAX), |text| text.parse().ok());
+    let Some(seconds @ 1..=SECONDS_MAX) = seconds else {
+        let message = format!("seconds must be a number from 1 to {SECONDS_MAX}.");
+        return Err(Failure::new(StatusCode::BAD_REQUEST, message));
+    };
+    let request = InspectRequest { history_seconds: seconds as u32, ..Default::default() };
+    let answers = Answers::gather(&inspector, request).await;
+    Ok(respond(move || {
+        let node = |(answer, report): (&Answer, &InspectResponse)| {
+            json!({ "node": answer.node, "samples": report.history.iter().map(sample).collect::<Value>() })
+        };
+        json!({ "nodes": answers.reports().map(node).collect::<Value>(), "unreachable": answers.unreachable() })
+    })
+    .await)
+}
+
+fn sample(&LoadSample { time, commands, hits, misses, p50_ns, p99_ns, memory }: &LoadSample) -> Value {
+    json!({
+        "time": time, "commands": commands, "hits": hits, "misses": misses,
+        "p50_ns": p50_ns, "p99_ns": p99_ns, "memory_bytes": memory,
+    })
+}
+
+async fn big_keys(
+    State(inspector): State<Arc<Inspector>>,
+    Extension(viewer): Extension<Viewer>,
+) -> Result<Response, Failure> {
+    viewer.require("scan")?;
+    let answers = Answers::gather(&inspector, InspectRequest { big_keys: true, ..Default::default() }).await;
+    Ok(respond(move || keys::big(&answers, &viewer)).await)
+}
+
+async fn slow_log(
+    State(inspector): State<Arc<Inspector>>,
+    Extension(viewer): Extension<Viewer>,
+) -> Result<Response, Failure> {
+    viewer.require("slowlog|get")?;
+    let answers =
+        Answers::gather(&inspector, InspectRequest { slow_commands: true, ..Default::default() }).await;
+    Ok(respond(move || keys::slow_log(&answers, &viewer)).await)
+}

@@ -1,0 +1,185 @@
+//! Who may use the HTTP port, and what each user may see.
+//!
+//! The rules are those of the client port: a request acts as the user of its Basic credentials or its certificate, or as
+//! the default user if that needs no password. Data is shown only to a user who could run the command that returns it.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::Response;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use nuthatch_acl::{DEFAULT_USER, PasswordHash, User};
+use nuthatch_config::AuthClients;
+use nuthatch_proto::command_table::{CommandSpec, lookup};
+use nuthatch_proto::resp::Args;
+use nuthatch_proto::resp::args::OwnedArgs;
+use nuthatch_tls::Certificate;
+
+use super::Failure;
+use crate::clients::users::Credential;
+use crate::state::Node;
+use crate::sys::clock;
+use crate::telemetry::acl_log::{Event, Reason};
+use crate::telemetry::audit::{Outcome, Record};
+use crate::transport::stream::certificate_users;
+
+/// How much of a user name is read. No valid name is longer.
+const NAME_MAX: usize = 256;
+
+/// The other end of a connection.
+pub(super) struct Peer {
+    pub(super) address: SocketAddr,
+    /// Verified by the TLS handshake.
+    pub(super) certificate: Option<Certificate>,
+}
+
+/// The user of a request.
+#[derive(Clone)]
+pub(super) struct Viewer(pub(super) Arc<User>);
+
+impl Viewer {
+    /// Whether the user may run a command without keys, named as in an ACL rule: `slowlog|get`.
+    pub(super) fn may_run(&self, command: &str) -> bool {
+        let words: OwnedArgs = command.split('|').collect();
+        command_of(words.as_args()).is_some_and(|spec| self.0.check(spec, words.as_args()).is_ok())
+    }
+
+    pub(super) fn require(&self, command: &str) -> Result<(), Failure> {
+        if self.may_run(command) {
+            return Ok(());
+        }
+        Err(Failure::new(StatusCode::FORBIDDEN, format!("This user lacks the permission +{command}.")))
+    }
+}
+
+/// The command or subcommand that the words name, whatever their number.
+pub(super) fn command_of(words: Args<'_>) -> Option<&'static CommandSpec> {
+    let command = lookup(words.get(0)?)?;
+    Some(words.get(1).and_then(|name| command.subcommand(name)).unwrap_or(command))
+}
+
+pub(super) async fn authenticate(
+    State(node): State<Arc<Node>>,
+    Extension(peer): Extension<Arc<Peer>>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Failure> {
+    check_peer(&node, &peer, request.headers())?;
+    let missing = "Log in with a user and password of this node. For requirepass, the user is `default`.";
+    let user = user(&node, &peer, request.headers());
+    let viewer = Viewer(user.ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, missing))?);
+    viewer.require("info")?;
+    request.extensions_mut().insert(viewer);
+    Ok(next.run(request).await)
+}
+
+fn check_peer(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<(), Failure> {
+    let settings = node.config.settings();
+    let forbid = |message| Err(Failure::new(StatusCode::FORBIDDEN, message));
+    if settings.tls.http && settings.tls.auth_clients == AuthClients::Yes && peer.certificate.is_none() {
+        return forbid("This node has tls-auth-clients yes: present a client certificate.");
+    }
+    let host = headers.get(header::HOST).map(|host| host.as_bytes());
+    let is_local = peer.address.ip().to_canonical().is_loopback() && host.is_none_or(is_literal_host);
+    if settings.protected_mode && node.users.is_open() && !is_local {
+        return forbid(
+            "Protected mode admits only local requests for localhost or an IP address. Set a password, or \
+             protected-mode no.",
+        );
+    }
+    Ok(())
+}
+
+/// Any other name may belong to a web page that has pointed it at this machine (DNS rebinding).
+fn is_literal_host(host: &[u8]) -> bool {
+    Authority::try_from(host).is_ok_and(|authority| {
+        let host = authority.host();
+        host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    })
+}
+
+fn user(node: &Node, peer: &Peer, headers: &HeaderMap) -> Option<Arc<User>> {
+    if let Some(authorization) = headers.get(header::AUTHORIZATION) {
+        let (name, password) = basic_credentials(authorization.as_bytes())?;
+        let user = node.users.verify(&name, Credential::Password(password));
+        if user.is_none() {
+            record_failure(node, peer, name);
+        }
+        return user;
+    }
+    let names = certificate_users(peer.certificate.clone(), node.config.settings().tls.user_field);
+    let by_certificate = names.iter().find_map(|name| node.users.verify(name, Credential::Certificate));
+    by_certificate.or_else(|| node.users.verify(DEFAULT_USER, Credential::None))
+}
+
+/// An empty name stands for the default user.
+fn basic_credentials(authorization: &[u8]) -> Option<(String, PasswordHash)> {
+    let (scheme, encoded) = authorization.split_at_checked("basic ".len())?;
+    let decoded = BASE64_STANDARD.decode(encoded.trim_ascii()).ok();
+    let decoded = decoded.filter(|_| scheme.eq_ignore_ascii_case(b"basic "))?;
+    let colon = decoded.iter().position(|&byte| byte == b':')?;
+    let name = match colon {
+        0 => DEFAULT_USER,
+        1..=NAME_MAX => str::from_utf8(&decoded[..colon]).ok()?,
+        _ => return None,
+    };
+    Some((name.to_owned(), PasswordHash::of(&decoded[colon + 1..])))
+}
+
+fn record_failure(node: &Node, peer: &Peer, user: String) {
+    let address = peer.address.to_string();
+    if let Some(audit) = &node.users.audit {
+        let (address, command) = (address.clone(), "http-port".to_owned());
+        audit.add(&Record {
+            user: &user,
+            address,
+            client: 0,
+            outcome: Outcome::AuthFailed,
+            command,
+            args: vec![],
+        });
+    }
+    let event = Event { reason: Reason::Auth, context: "toplevel", object: "HTTP".to_owned(), user };
+    node.acl_log.add(event, format!("addr={address}"), clock::now(), node.config.settings().acl.log_max_len);
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn parse(scheme: &str, plain: &[u8]) -> Option<(String, PasswordHash)> {
+        basic_credentials(format!("{scheme} {}", BASE64_STANDARD.encode(plain)).as_bytes())
+    }
+
+    #[test]
+    fn basic_credentials_are_split_at_the_first_colon() {
+        assert_eq!(parse("Basic", b"app:a:b"), Some(("app".to_owned(), PasswordHash::of(b"a:b"))));
+        assert_eq!(parse("basic", b":\xff"), Some(("default".to_owned(), PasswordHash::of(b"\xff"))));
+        assert_eq!(parse("Basic", b"no colon"), None);
+        assert_eq!(parse("Other", b"app:a"), None);
+    }
+
+    #[test]
+    fn only_localhost_and_addresses_are_literal_hosts() {
+        for host in ["localhost", "LOCALHOST:8001", "127.0.0.1:8001", "[::1]:8001"] {
+            assert!(is_literal_host(host.as_bytes()), "{host}");
+        }
+        for host in ["", "cache.example", "localhost.example:8001", "127.0.0.1.example"] {
+            assert!(!is_literal_host(host.as_bytes()), "{host}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_credentials_give_a_bounded_name(plain in proptest::collection::vec(48..=58u8, 0..400)) {
+            prop_assert!(parse("Basic", &plain).is_none_or(|(name, _)| (1..=NAME_MAX).contains(&name.len())));
+        }
+    }
+}

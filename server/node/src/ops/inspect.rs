@@ -1,0 +1,187 @@
+//! Reports on this node for the HTTP port of any member: status, recent load, notable keys and the slow log.
+//!
+//! A report never waits long. Whatever needs slot locks is computed in the [`background`], and only while somebody asks.
+//! Reports hold keys and arguments unfiltered: the node that shows them applies its user's permissions.
+
+mod background;
+mod big_keys;
+mod failovers;
+mod history;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::topology::{Migration, MigrationId};
+use nuthatch_engine::DatabaseStats;
+use nuthatch_proto::rpc::{
+    InspectRequest, InspectResponse, MigrationReport, NodeReport, ReplicaLag, SlowCommandReport,
+};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use self::background::Background;
+use self::big_keys::BigKeys;
+use self::failovers::Failovers;
+use self::history::History;
+pub(crate) use self::history::SECONDS_MAX;
+use super::readiness::Readiness;
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::shared::Inspect;
+use crate::state::Node;
+use crate::sys::{clock, memory};
+
+/// How many entries of the slow log a node reports.
+const SLOW_COMMANDS_MAX: usize = 32;
+const CLIENT_NAME_MAX: usize = 256;
+
+/// The counts that need a walk over all slots.
+#[derive(Debug, Default)]
+pub(crate) struct Census {
+    pub(crate) databases: Vec<DatabaseStats>,
+    /// Keys that clients are blocked on, and those of them that consumer groups read.
+    pub(crate) awaited_keys: (usize, usize),
+    /// The keys of each migration that leaves this node's shard.
+    leaving: BTreeMap<MigrationId, u64>,
+}
+
+impl Census {
+    fn take(node: &Node) -> Self {
+        let (engine, now) = (&node.engine, clock::now());
+        let keys = |migration: &Migration| {
+            let slots = migration.slots.iter().flat_map(|range| range.slots());
+            (migration.id, slots.map(|slot| engine.count_keys_in_slot(0, slot) as u64).sum())
+        };
+        Self {
+            databases: (0..engine.databases()).map(|db| engine.database_stats(db, now)).collect(),
+            awaited_keys: if node.clients.blocked() > 0 { engine.awaited_keys() } else { (0, 0) },
+            leaving: node.cluster.iter().flat_map(outgoing).map(|migration| keys(&migration)).collect(),
+        }
+    }
+}
+
+/// The migrations that this node is sending.
+fn outgoing(cluster: &MetadataHandle) -> Vec<Migration> {
+    let view = cluster.view();
+    let led = view.topology.shard_of(view.me).filter(|shard| shard.primary.node == view.me);
+    let is_outgoing = |one: &&Migration| one.is_syncing() && led.is_some_and(|shard| shard.id == one.from);
+    view.topology.migrations().iter().filter(is_outgoing).cloned().collect()
+}
+
+/// Makes the reports of one node.
+pub(crate) struct Inspector {
+    pub(crate) node: Arc<Node>,
+    census: Background<Census>,
+    big_keys: Background<BigKeys>,
+    history: Mutex<History>,
+    failovers: Failovers,
+}
+
+impl Inspector {
+    /// Answers the other members too, for as long as the result is held.
+    pub(crate) fn new(node: &Arc<Node>) -> Arc<Self> {
+        let (census, big_keys, history, failovers) = Default::default();
+        let inspector = Arc::new(Self { node: Arc::clone(node), census, big_keys, history, failovers });
+        if let Some(cluster) = &node.cluster {
+            cluster.set_inspector(Arc::<Self>::downgrade(&inspector));
+        }
+        inspector
+    }
+
+    /// Records load and failovers until the task is dropped.
+    pub(crate) async fn record(self: Arc<Self>) {
+        let load = async {
+            loop {
+                // All nodes sample at the turn of a second, so that their samples can be added up.
+                let past = Duration::from_nanos(clock::since_epoch().subsec_nanos().into());
+                sleep(Duration::from_secs(1).saturating_sub(past)).await;
+                self.history.lock().record(&self.node);
+            }
+        };
+        let failovers = async {
+            if let Some(cluster) = &self.node.cluster {
+                self.failovers.watch(cluster.subscribe()).await;
+            }
+        };
+        tokio::join!(load, failovers);
+    }
+
+    /// The latest counts; none if slots have been locked since they were first asked for.
+    pub(crate) async fn census(&self) -> Option<Arc<Census>> {
+        let node = Arc::clone(&self.node);
+        self.census.get(move |_| Census::take(&node)).await
+    }
+
+    pub(crate) fn failovers_seen(&self) -> u64 {
+        self.failovers.total()
+    }
+
+    async fn status(&self) -> NodeReport {
+        let (node, census) = (&*self.node, self.census().await);
+        let mut report = NodeReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_seconds: clock::now().0.saturating_sub(node.started.0) / 1000,
+            readiness: Readiness::of(node).name().to_owned(),
+            clients: node.clients.len() as u64,
+            keys: census.as_ref().map(|census| census.databases.iter().map(|db| db.keys as u64).sum()),
+            memory: memory::used(),
+            max_memory: node.config.settings().maxmemory,
+            failovers: self.failovers.recent(),
+            ..NodeReport::default()
+        };
+        let Some(cluster) = &node.cluster else { return report };
+        let replication = cluster.replication().report();
+        report.replicas.extend(replication.replicas.iter().map(|replica| ReplicaLag {
+            node: replica.node.0.to_vec().into(),
+            bytes: replication.offset.0.saturating_sub(replica.acked.0),
+        }));
+        report.migrations.extend(outgoing(cluster).iter().map(|migration| {
+            let progress = cluster.migrations().get(migration.id);
+            MigrationReport {
+                id: migration.id.0,
+                stage: progress.stage.word().to_owned(),
+                keys: census.as_ref().and_then(|census| census.leaving.get(&migration.id).copied()),
+                keys_sent: progress.keys,
+                bytes_sent: progress.sent,
+            }
+        }));
+        report
+    }
+
+    fn slow_commands(&self) -> Vec<SlowCommandReport> {
+        let count = SLOW_COMMANDS_MAX.min(self.node.config.settings().slowlog.max_len);
+        let entries = self.node.telemetry.slowlog.newest(count).into_iter();
+        entries
+            .map(|entry| SlowCommandReport {
+                time: entry.time,
+                microseconds: entry.amount,
+                words: entry.words.into_iter().map(Into::into).collect(),
+                client_address: entry.address,
+                client_name: entry.name.chars().take(CLIENT_NAME_MAX).collect(),
+            })
+            .collect()
+    }
+}
+
+#[tonic::async_trait]
+impl Inspect for Inspector {
+    async fn inspect(&self, request: &InspectRequest) -> InspectResponse {
+        let mut response = InspectResponse::default();
+        if request.status {
+            response.status = Some(self.status().await);
+        }
+        // A replica in a cluster would repeat its primary's keys.
+        if request.big_keys && !(self.node.in_cluster() && self.node.engine.is_passive()) {
+            let engine = Arc::clone(&self.node.engine);
+            let scan =
+                self.big_keys.get(move |last| last.cloned().unwrap_or_default().advance(&engine)).await;
+            response.big_keys = scan.as_deref().map(BigKeys::largest).unwrap_or_default();
+            response.big_keys_partial = !scan.is_some_and(|scan| scan.has_seen_all());
+        }
+        if request.slow_commands {
+            response.slow_commands = self.slow_commands();
+        }
+        response.history = self.history.lock().last(request.history_seconds as usize);
+        response
+    }
+}

@@ -1,0 +1,68 @@
+//! Whether this node should get traffic, and whether a rolling restart may go on to the next node.
+//!
+//! Only the node's own state counts. If readiness depended on other shards or on the Raft majority, one failure would take
+//! every node out of a load balancer.
+
+use nuthatch_cluster::replication::Role;
+
+use crate::cluster::control::MetadataHandle;
+use crate::state::Node;
+use crate::state::shutdown::Stage;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Readiness {
+    Ready,
+    /// It is reading a snapshot or the append log.
+    Loading,
+    /// Its cluster has not registered this process yet.
+    Joining,
+    /// It may lack writes of its shard or its primary.
+    CatchingUp,
+    /// An operator has drained it or its shard.
+    Draining,
+    Stopping,
+}
+
+impl Readiness {
+    pub(crate) fn of(node: &Node) -> Self {
+        if node.is_ending() || node.ending.last().stage != Stage::Over {
+            return Self::Stopping;
+        }
+        if node.role.is_loading() {
+            return Self::Loading;
+        }
+        match &node.cluster {
+            Some(cluster) => Self::of_member(cluster),
+            None if node.role.is_replica() && !node.role.is_linked() => Self::CatchingUp,
+            None => Self::Ready,
+        }
+    }
+
+    fn of_member(cluster: &MetadataHandle) -> Self {
+        let view = cluster.view();
+        let is_joining = view.joining || (view.is_alone() && cluster.will_join());
+        let member = view.standing.grant().zip(view.topology.shard_of(view.me));
+        let Some((grant, shard)) = member.filter(|_| !is_joining) else {
+            return Self::Joining;
+        };
+        let report = cluster.replication().report();
+        if shard.is_drained(grant) || shard.weight == 0 {
+            Self::Draining
+        } else if !shard.is_in_sync(grant) || (report.role == Some(Role::Replica) && report.copying) {
+            Self::CatchingUp
+        } else {
+            Self::Ready
+        }
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Loading => "loading",
+            Self::Joining => "joining",
+            Self::CatchingUp => "catching up",
+            Self::Draining => "draining",
+            Self::Stopping => "stopping",
+        }
+    }
+}
