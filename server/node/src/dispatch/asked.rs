@@ -22,6 +22,8 @@ pub(super) struct Asked {
     pub(super) is_quick: bool,
     /// Whether it is on a collection that finds its elements by name.
     pub(super) has_elements: bool,
+    /// Whether it is on data and may have keys that [`Self::slot`] does not tell of.
+    pub(super) has_more_keys: bool,
 }
 
 /// Where a request has its first key.
@@ -37,8 +39,14 @@ enum FirstKey {
 
 impl Asked {
     /// A name that the command table does not resolve.
-    pub(super) const UNKNOWN: Self =
-        Self { spec: None, first_key: FirstKey::Nowhere, plain: None, is_quick: true, has_elements: false };
+    pub(super) const UNKNOWN: Self = Self {
+        spec: None,
+        first_key: FirstKey::Nowhere,
+        plain: None,
+        is_quick: true,
+        has_elements: false,
+        has_more_keys: false,
+    };
 
     pub(super) fn of(args: Args<'_>) -> Self {
         let spec = args.get(0).and_then(lookup);
@@ -55,6 +63,8 @@ impl Asked {
             is_quick: spec.is_none_or(is_quick),
             has_elements: spec
                 .is_some_and(|spec| matches!(spec.group, Group::Hash | Group::Set | Group::SortedSet)),
+            has_more_keys: spec
+                .is_some_and(|spec| matches!(spec.handler, Handler::Data(_)) && !spec.has_one_key()),
         }
     }
 
@@ -75,6 +85,13 @@ impl Asked {
             }),
             FirstKey::Told(spec) => searched_slot(spec, args),
         }
+    }
+
+    /// The keys that [`Self::slot`] does not tell of.
+    pub(super) fn more_keys<'a>(&self, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> {
+        let told = usize::from(matches!(self.first_key, FirstKey::At(_)));
+        let positions = self.spec.and_then(|spec| keys(spec, args).ok());
+        positions.into_iter().flatten().skip(told).map(move |index| args.at(index))
     }
 }
 
@@ -143,6 +160,22 @@ mod tests {
         for text in ["GET", "PING a", "OBJECT", "OBJECT NOTHING a", "nothing a"] {
             assert_eq!(asked(text).1, NO_SLOT, "{text}");
         }
+    }
+
+    #[test]
+    fn every_key_is_told_of_once() {
+        for (text, more) in
+            [("MGET a b c", "bc"), ("MSET a 1 b 2", "b"), ("SINTERCARD 2 a b", "ab"), ("SINTERCARD 9 a", "")]
+        {
+            let (args, asked) = (text.split(' ').collect::<OwnedArgs>(), asked(text).0);
+            assert!(asked.has_more_keys);
+            assert_eq!(
+                asked.more_keys(args.as_args()).collect::<Vec<_>>().concat(),
+                more.as_bytes(),
+                "{text}"
+            );
+        }
+        assert!(!asked("SET a b").0.has_more_keys);
     }
 
     #[test]

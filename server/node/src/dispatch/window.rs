@@ -1,4 +1,4 @@
-//! The requests that run together: decoded, looked up, their first keys hashed.
+//! The requests that run together: decoded, looked up, their keys hashed.
 //!
 //! Where a batch is interrupted, what the window still held is decoded again. That is possible because decoding leaves
 //! the bytes as they are, with one exception: the quotes of an inline request are taken off in place. Such a request is
@@ -17,6 +17,12 @@ use crate::admin::refuse::resolve;
 
 /// How many requests run together: enough for the memory asked for to arrive, few enough to stay in the cache.
 const WINDOW: usize = 32;
+
+/// With so many keys a window is full: their cache lines must stay close until they are used.
+const WINDOW_KEYS: usize = 256;
+
+/// The most keys of one request that are prefetched.
+const REQUEST_KEYS: usize = 4096;
 
 /// The window's memory is given back beyond this many arguments.
 const SPANS_KEPT: usize = 4096;
@@ -99,7 +105,7 @@ pub(crate) enum Filled {
 pub(crate) struct Window {
     spans: Vec<Span>,
     requests: Vec<Request>,
-    /// The first keys of the requests on data; of requests in a row on the same key, the first one's.
+    /// The keys of the requests on data; of requests in a row on the same key, the first one's.
     keys: Vec<Awaited>,
     /// Whether a request is on a collection that finds its elements by name.
     has_elements: bool,
@@ -179,7 +185,7 @@ impl Window {
         Some((Slot::of_key(key), key))
     }
 
-    /// Decodes requests from `buffer[start..]` in place of those it held; `prefetch` is told of each one's first key.
+    /// Decodes requests from `buffer[start..]` in place of those it held; `prefetch` is told of their keys.
     pub(crate) fn fill(
         &mut self,
         buffer: &mut [u8],
@@ -198,7 +204,7 @@ impl Window {
         if !limits.authenticated {
             self.latest = None;
         }
-        while self.requests.len() < room {
+        while self.requests.len() < room && self.keys.len() < WINDOW_KEYS {
             let Some(&first) = buffer.get(start) else { return Filled::Incomplete { end: start } };
             let inline = first != b'*';
             if inline && !self.requests.is_empty() {
@@ -255,6 +261,10 @@ impl Window {
                 self.keys.push(key);
             }
         });
+        if asked.has_more_keys {
+            let more = asked.more_keys(Args::new(buffer, &self.spans[found..])).take(REQUEST_KEYS);
+            self.keys.extend(more.map(|key| prefetch(Slot::of_key(key), key)));
+        }
         self.has_elements |= asked.has_elements;
         self.requests.push(Request::new(asked, slot, end, found..self.spans.len()));
     }
