@@ -7,6 +7,7 @@ pub mod decode;
 pub mod double;
 pub mod encode;
 pub mod frame;
+mod loan;
 pub mod number;
 pub mod request;
 
@@ -14,4 +15,5 @@ pub use args::{Args, Span};
 pub use decode::{Decoded, Decoder, Head, Limits, ProtocolError};
 pub use encode::{Mark, Protocol, ReplyWriter};
 pub use frame::{Frame, FrameDecoder, FrameError, FrameLimits};
+pub use loan::{Attachment, Attachments, Loan};
 pub use request::encode_request;

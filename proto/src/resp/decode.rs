@@ -137,6 +137,12 @@ impl Decoder {
         if self.spans.is_empty() { 0 } else { self.spans.capacity() * size_of::<Span>() }
     }
 
+    /// Where the argument that is still arriving will lie, from the first byte of its request.
+    pub fn pending_argument(&self) -> Option<std::ops::Range<usize>> {
+        let len = usize::try_from(self.bulk?).ok()?;
+        Some(self.read..self.read.checked_add(len)?)
+    }
+
     /// Forgets a request that was begun.
     pub fn reset(&mut self) {
         let mut spans = std::mem::take(&mut self.spans);

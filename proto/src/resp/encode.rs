@@ -10,6 +10,7 @@
 use std::ops::Range;
 
 use super::double::DoubleText;
+use super::loan::{Attachment, Attachments, Loan};
 
 /// The error that replaces a reply which was cut.
 pub const REPLY_TOO_LARGE: &str =
@@ -47,13 +48,24 @@ pub struct ReplyWriter<'a> {
     can_allocate: Option<fn(usize) -> bool>,
     /// Output was dropped because the buffer could not grow.
     failed: bool,
+    attaches: bool,
+    /// `most` is lower by their length.
+    attachments: Attachments,
 }
 
 impl<'a> ReplyWriter<'a> {
     /// A writer that appends to `out`.
     #[inline]
     pub fn new(out: &'a mut Vec<u8>, protocol: Protocol) -> Self {
-        Self { out, protocol, most: usize::MAX, can_allocate: None, failed: false }
+        Self {
+            out,
+            protocol,
+            most: usize::MAX,
+            can_allocate: None,
+            failed: false,
+            attaches: false,
+            attachments: Attachments::default(),
+        }
     }
 
     /// Leaves out every string that would begin behind so many bytes. The reply is broken then: whoever sends it looks how long
@@ -69,6 +81,25 @@ impl<'a> ReplyWriter<'a> {
     #[must_use]
     pub fn fallible(self, can_allocate: fn(usize) -> bool) -> Self {
         Self { can_allocate: Some(can_allocate), ..self }
+    }
+
+    /// Whether [`Self::bulk_lent`] attaches strings instead of copying them. If so, the caller must send
+    /// [`Self::take_attachments`] with the buffer, and [`Self::insert`] and [`Self::repeat`] must not span one.
+    #[inline]
+    #[must_use]
+    pub fn attaching(self, attaches: bool) -> Self {
+        Self { attaches, ..self }
+    }
+
+    /// Whether the buffer lacks strings that were attached.
+    #[inline]
+    pub fn has_attachments(&self) -> bool {
+        !self.attachments.is_empty()
+    }
+
+    /// Takes them, when the reply is complete.
+    pub fn take_attachments(&mut self) -> Attachments {
+        std::mem::take(&mut self.attachments)
     }
 
     /// Makes room for `more` bytes; false if they must be dropped.
@@ -144,9 +175,18 @@ impl<'a> ReplyWriter<'a> {
         self.out.get(mark.at..).unwrap_or_default()
     }
 
+    /// How long that is with its attachments.
+    pub fn len_since(&self, mark: Mark) -> usize {
+        self.since(mark).len() + self.attachments.bytes_after(mark.at)
+    }
+
     /// Takes back all that was written since the mark.
     pub fn rewind(&mut self, mark: Mark) {
         let dropped = self.since(mark).len();
+        if self.has_attachments() {
+            self.most += self.attachments.bytes_after(mark.at);
+            self.attachments.replace(mark.at..self.out.len(), 0);
+        }
         self.out.truncate(mark.at);
         if dropped > SHRINK_FROM.max(mark.at) {
             self.out.shrink_to_fit();
@@ -241,6 +281,17 @@ impl<'a> ReplyWriter<'a> {
         }
         self.header(b'$', i64::try_from(bytes.len()).unwrap_or(i64::MAX));
         self.out.extend_from_slice(bytes);
+        self.out.extend_from_slice(b"\r\n");
+    }
+
+    /// A bulk string that is attached if the writer is [`Self::attaching`] and `lend` has a loan of those bytes.
+    pub fn bulk_lent(&mut self, bytes: &[u8], lend: impl FnOnce() -> Option<Loan>) {
+        let attaches =
+            self.attaches && bytes.len() <= self.most && !self.is_cut() && self.reserve(HEADER_MAX + 2);
+        let Some(loan) = attaches.then(lend).flatten() else { return self.bulk(bytes) };
+        self.header(b'$', i64::try_from(loan.len()).unwrap_or(i64::MAX));
+        self.most -= loan.len();
+        self.attachments.push(Attachment { at: self.out.len(), bytes: loan });
         self.out.extend_from_slice(b"\r\n");
     }
 

@@ -10,6 +10,7 @@ use crate::effect::EffectSink;
 use crate::notice::{Classes, NoNotices, NoticeSink};
 use crate::reservation::Conflict;
 use crate::store::mark::Holder;
+use crate::store::text::SharedRequest;
 use crate::touched::{HeldBack, Touched};
 
 /// One thread's surroundings for one batch of commands.
@@ -37,6 +38,8 @@ pub struct Context<'a> {
     pub sees_expired: bool,
     /// Whether the process can afford so many more bytes. Asked before a large allocation whose size a client chooses.
     pub can_allocate: fn(usize) -> bool,
+    /// The buffer that the command's arguments lie in, if the store may keep it instead of copying a value.
+    pub request: Option<&'a SharedRequest>,
     /// What the running command changed, while somebody attends to it.
     pub(crate) touched: Touched,
     /// Where that goes until all commands of a transaction are done, instead of being worked off.
@@ -62,6 +65,7 @@ impl<'a> Context<'a> {
             for_script: false,
             sees_expired: false,
             can_allocate: |_| true,
+            request: None,
             touched: Touched::default(),
             held_back: None,
             holder: Holder::NONE,

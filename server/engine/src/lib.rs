@@ -59,6 +59,7 @@ pub use standstill::{Seat, Turn};
 pub use store::prefetch::value as prefetch_value;
 pub use store::reclaim::Debt;
 pub use store::slot::Gate;
+pub use store::text::{SharedRequest, orphaned_bytes};
 pub use touched::HeldBack;
 pub use transaction::{Places, Transaction};
 pub use tuning::{Counting, EncodingNames, Tuning, Uses};

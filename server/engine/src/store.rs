@@ -20,4 +20,5 @@ pub(crate) mod slot;
 pub(crate) mod stamp;
 pub(crate) mod standing;
 pub(crate) mod table;
+pub(crate) mod text;
 pub(crate) mod weights;

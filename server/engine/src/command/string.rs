@@ -10,7 +10,42 @@ use super::string_set::{Expiry, deadline_after};
 use super::{CommandError, Handled};
 use crate::context::Context;
 use crate::notice::Classes;
+use crate::store::entry::ValueRef;
 use crate::store::locked::{LockedSlots, NewDeadline};
+use crate::store::text::SHARED_MIN;
+
+/// Answers with a part of the string at a key, unless the key is missing; whether it is there. A large one is lent to the reply.
+#[inline]
+fn answer_part(
+    cx: &mut Context<'_>,
+    slots: &mut LockedSlots<'_>,
+    key: &[u8],
+    part: impl FnOnce(&[u8]) -> &[u8],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<bool, CommandError> {
+    let Some(entry) = slots.read_entry(cx, key) else { return Ok(false) };
+    let ValueRef::String(value) = entry.value() else { return Err(CommandError::WrongType) };
+    match part(value) {
+        short if short.len() < SHARED_MIN => reply.bulk(short),
+        long => reply.bulk_lent(long, || entry.lend(long)),
+    }
+    Ok(true)
+}
+
+/// Answers with the string at a key, or null; whether there is one.
+#[inline]
+pub(super) fn answer(
+    cx: &mut Context<'_>,
+    slots: &mut LockedSlots<'_>,
+    key: &[u8],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<bool, CommandError> {
+    let is_there = answer_part(cx, slots, key, |value| value, reply)?;
+    if !is_there {
+        reply.null();
+    }
+    Ok(is_there)
+}
 
 #[inline]
 pub(super) fn get(
@@ -19,7 +54,7 @@ pub(super) fn get(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    reply.bulk_or_null(slots.string(cx, args.at(1))?);
+    answer(cx, slots, args.at(1), reply)?;
     Ok(())
 }
 
@@ -30,13 +65,9 @@ pub(super) fn getdel(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let key = args.at(1);
-    match slots.string(cx, key)? {
-        None => reply.null(),
-        Some(value) => {
-            reply.bulk(value);
-            slots.delete(cx, key);
-            slots.notify(cx, Classes::GENERIC, "del", key);
-        }
+    if answer(cx, slots, key, reply)? {
+        slots.delete(cx, key);
+        slots.notify(cx, Classes::GENERIC, "del", key);
     }
     Ok(())
 }
@@ -56,11 +87,9 @@ pub(super) fn getex(
 ) -> Handled {
     let change = getex_options(args)?;
     let key = args.at(1);
-    let Some(value) = slots.string(cx, key)? else {
-        reply.null();
+    if !answer(cx, slots, key, reply)? {
         return Ok(());
-    };
-    reply.bulk(value);
+    }
     match change {
         Change::None => {}
         Change::Persist => {
@@ -102,7 +131,9 @@ pub(super) fn mget(
     reply.array(args.len() - 1);
     for key in args.iter().skip(1) {
         // A key of another type reads as missing here.
-        reply.bulk_or_null(slots.string(cx, key).unwrap_or_default());
+        if answer(cx, slots, key, reply).is_err() {
+            reply.null();
+        }
     }
     Ok(())
 }
@@ -222,8 +253,9 @@ pub(super) fn getrange(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let (start, end) = (integer(args.at(2))?, integer(args.at(3))?);
-    let value = slots.string(cx, args.at(1))?.unwrap_or_default();
-    reply.bulk(range(value, start, end));
+    if !answer_part(cx, slots, args.at(1), |value| range(value, start, end), reply)? {
+        reply.bulk(b"");
+    }
     Ok(())
 }
 

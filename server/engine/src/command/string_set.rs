@@ -8,6 +8,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::args::{at_least_one, integer, is};
+use super::string::answer;
 use super::string_compare::Comparison;
 use super::{CommandError, Handled};
 use crate::context::Context;
@@ -168,7 +169,7 @@ fn set_with_options(
     let options = Options::parse(args.skip(3))?;
     let deadline = options.deadline(cx.now, "set")?;
     if options.get {
-        reply.bulk_or_null(slots.string(cx, key)?);
+        answer(cx, slots, key, reply)?;
     }
     let mut set = options.condition.holds(cx, slots, key);
     if set && let Some((comparison, operand)) = options.comparison {
@@ -268,7 +269,7 @@ pub(super) fn getset(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    reply.bulk_or_null(slots.string(cx, args.at(1))?);
+    answer(cx, slots, args.at(1), reply)?;
     put(cx, slots, args.at(1), args.at(2), NewDeadline::Clear);
     Ok(())
 }

@@ -6,8 +6,8 @@
 //! header      form 1 | use 1 | key length 2 | value length 2 | used 2
 //! ```
 //!
-//! The body is empty for a string of up to [`INLINE_MAX`] bytes, whose bytes then stand behind the key; a `Vec` for a
-//! longer one, so that appending is amortised; an [`Object`] for everything else. A key of 64 KiB or more has its
+//! The body is empty for a string of up to [`INLINE_MAX`] bytes, whose bytes then stand behind the key; a [`Text`] for a
+//! longer one; an [`Object`] for everything else. A key of 64 KiB or more has its
 //! length in a word of its own. So a string of 64 bytes under a key of 16 takes 88 bytes, and 96 with a deadline.
 //!
 //! Allocations are rounded up to size classes (those of the allocator), and a value is overwritten in place while the
@@ -21,8 +21,10 @@ use std::ptr::NonNull;
 use std::{mem, slice};
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::Loan;
 
 use super::stamp::Stamp;
+use super::text::{SharedRequest, Text};
 use crate::defrag::Pass;
 use crate::size_class::size_class;
 use crate::value::{Kind, Object};
@@ -65,7 +67,7 @@ struct Header {
 }
 
 const _: () = assert!(size_of::<Header>() == 8 && align_of::<Header>() <= 8);
-const _: () = assert!(align_of::<Object>() <= 8 && align_of::<Vec<u8>>() <= 8);
+const _: () = assert!(align_of::<Object>() <= 8 && align_of::<Text>() <= 8);
 
 /// The form's bits: where the value is, and which optional words there are.
 const BODY: u8 = 0b11;
@@ -118,7 +120,7 @@ impl Shape {
         self.body_at()
             + match self.body() {
                 INLINE => 0,
-                OUTLINE => size_of::<Vec<u8>>(),
+                OUTLINE => size_of::<Text>(),
                 _ => size_of::<Object>(),
             }
     }
@@ -159,14 +161,14 @@ pub(crate) enum Origin {
 /// A value on its way into an allocation.
 enum Body<'a> {
     Inline(&'a [u8]),
-    Outline(Vec<u8>),
+    Outline(Text),
     Object(Object),
 }
 
 impl<'a> Body<'a> {
     #[inline]
-    fn string(value: &'a [u8]) -> Self {
-        if value.len() <= INLINE_MAX { Self::Inline(value) } else { Self::Outline(value.to_vec()) }
+    fn string(value: &'a [u8], request: Option<&SharedRequest>) -> Self {
+        if value.len() <= INLINE_MAX { Self::Inline(value) } else { Self::Outline(Text::new(value, request)) }
     }
 }
 
@@ -174,7 +176,18 @@ impl Entry {
     /// A string under that key.
     #[inline]
     pub(crate) fn string(key: &[u8], value: &[u8], deadline: Option<Timestamp>) -> Self {
-        Self::build(key, Body::string(value), deadline)
+        Self::string_in(None, key, value, deadline)
+    }
+
+    /// The same of a value that may lie in a request, and then may stay there.
+    #[inline]
+    pub(crate) fn string_in(
+        request: Option<&SharedRequest>,
+        key: &[u8],
+        value: &[u8],
+        deadline: Option<Timestamp>,
+    ) -> Self {
+        Self::build(key, Body::string(value, request), deadline)
     }
 
     /// The same of bytes that nobody else needs: a long string is not copied.
@@ -182,7 +195,7 @@ impl Entry {
         if value.len() <= INLINE_MAX {
             return Self::string(key, &value, deadline);
         }
-        Self::build(key, Body::Outline(value), deadline)
+        Self::build(key, Body::Outline(value.into()), deadline)
     }
 
     /// Another value under that key.
@@ -234,7 +247,7 @@ impl Entry {
                 Body::Inline(value) => {
                     entry.at::<u8>(shape.value_at()).copy_from_nonoverlapping(value.as_ptr(), value.len())
                 }
-                Body::Outline(value) => entry.at::<Vec<u8>>(shape.body_at()).write(value),
+                Body::Outline(value) => entry.at::<Text>(shape.body_at()).write(value),
                 Body::Object(object) => entry.at::<Object>(shape.body_at()).write(object),
             }
         }
@@ -301,7 +314,7 @@ impl Entry {
         unsafe {
             match shape.body() {
                 INLINE => ValueRef::String(slice::from_raw_parts(self.at(shape.value_at()), shape.value_len)),
-                OUTLINE => ValueRef::String(&*self.at::<Vec<u8>>(shape.body_at())),
+                OUTLINE => ValueRef::String(&*self.at::<Text>(shape.body_at())),
                 _ => ValueRef::Object(&*self.at::<Object>(shape.body_at())),
             }
         }
@@ -384,6 +397,17 @@ impl Entry {
     /// Replaces value and deadline by a string and its own, in place if it fits; what was there if it does not.
     #[inline]
     pub(crate) fn set_string(&mut self, value: &[u8], deadline: Option<Timestamp>) -> Option<Self> {
+        self.set_string_in(None, value, deadline)
+    }
+
+    /// The same with a value that may lie in a request, and then may stay there.
+    #[inline]
+    pub(crate) fn set_string_in(
+        &mut self,
+        request: Option<&SharedRequest>,
+        value: &[u8],
+        deadline: Option<Timestamp>,
+    ) -> Option<Self> {
         let shape = self.shape();
         let new = Shape { value_len: value.len(), ..shape };
         let same_words = shape.has_deadline() == deadline.is_some();
@@ -398,7 +422,7 @@ impl Entry {
             self.set_deadline(deadline);
             return None;
         }
-        let new = Self::build(self.key(), Body::string(value), deadline);
+        let new = Self::string_in(request, self.key(), value, deadline);
         Some(self.replace_keeping_mark(new))
     }
 
@@ -466,19 +490,31 @@ impl Entry {
 
     /// How long a string that is kept apart from its key can become without being copied; 0 for other values.
     pub(crate) fn capacity(&self) -> usize {
-        let shape = self.shape();
-        // SAFETY: the form says that a vector was written there; it is borrowed from the entry.
-        if shape.body() == OUTLINE { unsafe { (*self.at::<Vec<u8>>(shape.body_at())).capacity() } } else { 0 }
+        self.text().map_or(0, Text::capacity)
     }
 
     /// Lets such a string become so long without being copied. The pages are not touched before it does.
     pub(crate) fn reserve(&mut self, capacity: usize) {
-        let shape = self.shape();
-        if shape.body() == OUTLINE {
-            // SAFETY: the form says that a vector was written there; it is borrowed from the entry, mutably.
-            let string = unsafe { &mut *self.at::<Vec<u8>>(shape.body_at()) };
-            string.reserve_exact(capacity.saturating_sub(string.len()));
+        if let Some(text) = self.text_mut() {
+            text.edit(|bytes, head| bytes.reserve_exact((head + capacity).saturating_sub(bytes.len())));
         }
+    }
+
+    /// A part of its string, to be read after the slot's lock is released; none if the string is too short to be shared.
+    pub(crate) fn lend(&self, part: &[u8]) -> Option<Loan> {
+        self.text()?.lend(part)
+    }
+
+    fn text(&self) -> Option<&Text> {
+        let shape = self.shape();
+        // SAFETY: the form says that a text was written there; it is borrowed from the entry.
+        (shape.body() == OUTLINE).then(|| unsafe { &*self.at::<Text>(shape.body_at()) })
+    }
+
+    fn text_mut(&mut self) -> Option<&mut Text> {
+        let shape = self.shape();
+        // SAFETY: the form says that a text was written there; it is borrowed from the entry, mutably.
+        (shape.body() == OUTLINE).then(|| unsafe { &mut *self.at::<Text>(shape.body_at()) })
     }
 
     /// Writes over a part of the string, which grows as needed, with zeros before `offset`. Does nothing to an object.
@@ -505,13 +541,15 @@ impl Entry {
                 if end <= INLINE_MAX {
                     drop(self.set_string(&value, self.deadline()));
                 } else {
-                    let new = Self::build(self.key(), Body::Outline(value), self.deadline());
+                    let new = Self::build(self.key(), Body::Outline(value.into()), self.deadline());
                     self.replace(new);
                 }
             }
-            // SAFETY: the form says that a vector was written there; it is borrowed from the entry, mutably.
-            OUTLINE => write_into(unsafe { &mut *self.at::<Vec<u8>>(shape.body_at()) }, offset, bytes),
-            _ => {}
+            _ => {
+                if let Some(text) = self.text_mut() {
+                    text.edit(|value, head| write_into(value, head + offset, bytes));
+                }
+            }
         }
     }
 
@@ -548,9 +586,8 @@ impl Entry {
         });
         if let Some(object) = self.object_mut() {
             object.defrag(pass);
-        } else if shape.body() == OUTLINE {
-            // SAFETY: the form says that a vector was written there; it is borrowed from the entry, mutably.
-            pass.vec(unsafe { &mut *self.at::<Vec<u8>>(shape.body_at()) });
+        } else if let Some(text) = self.text_mut() {
+            text.defrag(pass);
         }
     }
 
@@ -562,7 +599,7 @@ impl Entry {
         let body = unsafe {
             match shape.body() {
                 INLINE => Body::Inline(self.string_bytes()),
-                OUTLINE => Body::Outline(self.at::<Vec<u8>>(shape.body_at()).read()),
+                OUTLINE => Body::Outline(self.at::<Text>(shape.body_at()).read()),
                 _ => Body::Object(self.at::<Object>(shape.body_at()).read()),
             }
         };
@@ -607,7 +644,7 @@ impl Drop for Entry {
         unsafe {
             match shape.body() {
                 INLINE => {}
-                OUTLINE => self.at::<Vec<u8>>(shape.body_at()).drop_in_place(),
+                OUTLINE => self.at::<Text>(shape.body_at()).drop_in_place(),
                 _ => self.at::<Object>(shape.body_at()).drop_in_place(),
             }
             alloc::dealloc(self.at(0), shape.layout());

@@ -494,12 +494,13 @@ impl SlotData {
         value: &[u8],
         deadline: NewDeadline,
     ) -> Option<Timestamp> {
+        let request = cx.request;
         let Some(entry) = self.live(cx, key, at) else {
             let deadline = match deadline {
                 NewDeadline::Clear | NewDeadline::Keep => None,
                 NewDeadline::At(time) => Some(time),
             };
-            self.insert(cx, key, Entry::string(key.bytes, value, deadline));
+            self.insert(cx, key, Entry::string_in(request, key.bytes, value, deadline));
             cx.notify(at.db, Classes::NEW, "new", key.bytes);
             return deadline;
         };
@@ -509,7 +510,7 @@ impl SlotData {
             NewDeadline::Keep => before,
             NewDeadline::At(time) => Some(time),
         };
-        if let Some(old) = entry.set_string(value, after) {
+        if let Some(old) = entry.set_string_in(request, value, after) {
             key.hasher.reclaim.entry(old);
         }
         self.count_deadline(before, after);

@@ -6,8 +6,10 @@
 //!
 //! Neighbours: `walk/long` borrows, `apply/long` makes such buffers before it locks their slot.
 
-use std::ops::{Deref, DerefMut, Range};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+
+pub(crate) use nuthatch_proto::resp::Loan;
 
 use crate::defrag::Pass;
 
@@ -19,12 +21,6 @@ pub(crate) const LONG: usize = 2 * 1024 * 1024;
 pub(super) enum Lendable<B> {
     Short(B),
     Long(Arc<B>),
-}
-
-/// Bytes of a buffer, as they were when it was lent.
-pub(crate) struct Loan {
-    buffer: Arc<dyn AsRef<[u8]> + Send + Sync>,
-    range: Range<usize>,
 }
 
 impl<B: AsRef<[u8]> + Default + Send + Sync + 'static> Lendable<B> {
@@ -63,10 +59,7 @@ impl<B: AsRef<[u8]> + Default + Send + Sync + 'static> Lendable<B> {
     /// Lends those very bytes, if they lie in it and it is long.
     pub(super) fn lend(&self, part: &[u8]) -> Option<Loan> {
         let Self::Long(buffer) = self else { return None };
-        let all = B::as_ref(buffer);
-        let start = part.as_ptr().addr().checked_sub(all.as_ptr().addr())?;
-        let range = start..start + part.len();
-        (range.end <= all.len()).then(|| Loan { buffer: Arc::clone(buffer) as _, range })
+        Loan::within(buffer, part)
     }
 }
 
@@ -120,27 +113,6 @@ impl<B: Clone> DerefMut for Lendable<B> {
 #[inline(never)]
 fn unshared<B: Clone>(buffer: &mut Arc<B>) -> &mut B {
     Arc::make_mut(buffer)
-}
-
-impl Loan {
-    /// One of bytes that no buffer lends.
-    pub(crate) fn of_copy(bytes: &[u8]) -> Self {
-        Self { buffer: Arc::new(bytes.to_vec()), range: 0..bytes.len() }
-    }
-}
-
-impl Deref for Loan {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &(*self.buffer).as_ref()[self.range.clone()]
-    }
-}
-
-impl std::fmt::Debug for Loan {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Loan({} bytes)", self.range.len())
-    }
 }
 
 #[cfg(test)]
