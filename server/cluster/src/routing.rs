@@ -100,14 +100,10 @@ pub struct Served(Box<[u64]>);
 impl Served {
     /// Those of the node that stands so in that topology.
     pub fn new(topology: &Topology, standing: &Standing) -> Self {
-        let mut served = vec![0; usize::from(SLOT_COUNT).div_ceil(64)];
         let grant = standing.grant.filter(|_| standing.serves);
         let shard =
             grant.and_then(|grant| topology.shard_of(grant.node).filter(|shard| shard.is_served_by(grant)));
-        for slot in shard.into_iter().flat_map(|shard| topology.slots_of(shard.id)) {
-            served[slot.index() / 64] |= 1 << (slot.index() % 64);
-        }
-        Self(served.into())
+        Self(topology.bitmap_of(shard.map(|shard| shard.id)))
     }
 
     /// Whether [`route`] says [`Route::Serve`] to everybody who comes for that slot.

@@ -218,9 +218,25 @@ impl Topology {
         self.place(shard).into_iter().flat_map(|place| self.slots.slots_of(place))
     }
 
+    /// The same as a bit for each slot.
+    pub(crate) fn bitmap_of(&self, shard: Option<ShardId>) -> Box<[u64]> {
+        let place = shard.and_then(|shard| self.place(shard));
+        let word = |owners: &[_]| {
+            let has =
+                |place| owners.iter().rev().fold(0, |word, owner| word << 1 | u64::from(*owner == place));
+            // Slots come in long ranges.
+            match place {
+                Some(place) if owners.iter().fold(true, |all, owner| all & (*owner == place)) => u64::MAX,
+                Some(place) if owners.contains(&place) => has(place),
+                Some(_) | None => 0,
+            }
+        };
+        self.slots.owners().chunks(64).map(word).collect()
+    }
+
     /// Whether a shard has any slots.
     pub fn has_slots(&self, shard: ShardId) -> bool {
-        self.slots_of(shard).next().is_some()
+        self.place(shard).is_some_and(|place| self.slots.owners().contains(&place))
     }
 
     /// All ownership as ascending ranges, merged where neighbours have the same owner; unowned slots are left out.

@@ -290,6 +290,12 @@ impl Topology {
 
     /// Whether the change is already as good as made: applying it succeeds and alters nothing.
     pub fn satisfies(&self, change: &TopologyChange) -> bool {
+        // redis-cli asks every node for every slot that it moves, and a copy of the topology is large then.
+        if let TopologyChange::SetSlotNode { slot, node, .. } = *change {
+            return self
+                .shard_for_slots(node)
+                .is_ok_and(|shard| self.owner(slot).is_some_and(|owner| owner.id == shard));
+        }
         let mut draft = self.clone();
         draft.perform(self.applied, change).is_ok() && draft.looks_like(self)
     }

@@ -220,9 +220,12 @@ impl Topology {
 
     /// The migrations that a fault has ended and that are to begin again, the newest first: no later one has any of their slots.
     pub fn interrupted(&self) -> impl Iterator<Item = &Migration> {
-        let mut named_later = vec![false; usize::from(SLOT_COUNT)];
-        self.migrations.iter().rev().filter(move |one| {
-            let is_due = matches!(one.state, MigrationState::Aborted(reason) if reason.is_fault())
+        let has_failed =
+            |one: &Migration| matches!(one.state, MigrationState::Aborted(reason) if reason.is_fault());
+        let oldest = self.migrations.iter().position(has_failed);
+        let mut named_later = vec![false; oldest.map_or(0, |_| usize::from(SLOT_COUNT))];
+        self.migrations[oldest.unwrap_or(self.migrations.len())..].iter().rev().filter(move |one| {
+            let is_due = has_failed(one)
                 && one.slots.iter().flat_map(|range| range.slots()).all(|slot| !named_later[slot.index()]);
             for range in &one.slots {
                 named_later[range.first().index()..=range.last().index()].fill(true);
@@ -255,12 +258,13 @@ impl Topology {
     /// What the members of a shard hold of each slot, or have left over, by the slot's number.
     pub fn holdings(&self, shard: ShardId) -> Vec<Holding> {
         let place = self.place(shard);
-        let holding = |slot| match self.slots.owner(slot) {
+        let own = place.unwrap_or(NOBODY);
+        let holding = |&owner| match owner {
             NOBODY => Holding::Unowned,
-            owner if Some(owner) == place => Holding::Own,
+            owner if owner == own => Holding::Own,
             _ => Holding::Nothing,
         };
-        let mut holdings: Vec<Holding> = Slot::all().map(holding).collect();
+        let mut holdings: Vec<Holding> = self.slots.owners().iter().map(holding).collect();
         for migration in &self.migrations {
             let (instead_of, holding) = match migration.state {
                 MigrationState::Syncing if migration.to == shard => (Holding::Nothing, Holding::Arriving),
@@ -295,11 +299,16 @@ impl Topology {
             return None;
         }
         let mut changed = self.slots.differences(&before.slots);
-        let differs =
-            |one: &&Migration, other: &Self| other.migration(one.id).is_none_or(|was| was.state != one.state);
-        let begun_or_changed = self.migrations.iter().filter(|one| differs(one, before));
-        let forgotten = before.migrations.iter().filter(|one| self.migration(one.id).is_none());
-        let ranges = begun_or_changed.chain(forgotten).flat_map(|one| &one.slots);
+        // Both lists ascend, and nearly all of a long one is the same.
+        let mut earlier = before.migrations.iter().peekable();
+        let mut differing = Vec::new();
+        for one in &self.migrations {
+            differing.extend(std::iter::from_fn(|| earlier.next_if(|was| was.id < one.id)));
+            if earlier.next_if(|was| was.id == one.id).is_none_or(|was| was.state != one.state) {
+                differing.push(one);
+            }
+        }
+        let ranges = differing.into_iter().chain(earlier).flat_map(|one| &one.slots);
         changed.extend(ranges.flat_map(|range| range.slots()));
         Some(changed)
     }

@@ -120,6 +120,11 @@ impl SlotTable {
         self.owners[slot.index()]
     }
 
+    /// The same for all slots, by their numbers.
+    pub(crate) fn owners(&self) -> &[ShardIndex] {
+        &self.owners
+    }
+
     /// How many slots have an owner.
     pub(crate) fn assigned(&self) -> usize {
         self.assigned

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nuthatch_cluster::topology::{MigrationId, MigrationState, Topology};
+use nuthatch_cluster::topology::{Migration, MigrationId, MigrationState, Topology};
 use nuthatch_proto::ids::Timestamp;
 use parking_lot::Mutex;
 
@@ -89,15 +89,22 @@ impl Migrations {
     /// Notes when migrations begin and change, and forgets those that the topology has forgotten.
     fn follow(&self, topology: &Topology, now: Timestamp) {
         let mut notes = self.0.lock();
-        notes.retain(|id, _| topology.migration(*id).is_some());
-        for migration in topology.migrations() {
-            let progress = notes.entry(migration.id).or_default();
+        let stamp = |progress: &mut Progress, migration: &Migration| {
             if progress.begun == Timestamp(0) {
                 progress.begun = now;
             }
             if progress.state != Some(migration.state) {
                 (progress.state, progress.changed) = (Some(migration.state), now);
             }
+        };
+        // One pass over both, which ascend: this runs twice for each slot that redis-cli moves.
+        let (mut migrations, mut new) = (topology.migrations().iter().peekable(), Vec::new());
+        notes.retain(|id, progress| {
+            new.extend(std::iter::from_fn(|| migrations.next_if(|one| one.id < *id)));
+            migrations.next_if(|one| one.id == *id).map(|one| stamp(progress, one)).is_some()
+        });
+        for migration in new.into_iter().chain(migrations) {
+            stamp(notes.entry(migration.id).or_default(), migration);
         }
     }
 }
