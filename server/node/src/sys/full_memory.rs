@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use rustix::param::page_size;
 
 use super::mappings::{self, Mapping};
-use super::{clock, huge_pages};
+use super::{clock, huge_pages, memory};
 
 /// The size of a huge page, where small ones have [`SMALL`].
 const HUGE: usize = 2 * 1024 * 1024;
@@ -47,6 +47,8 @@ pub(super) struct FullMemory {
     since: Instant,
     /// Where to go on.
     next: usize,
+    /// How much memory was resident when the last pass began.
+    resident: u64,
 }
 
 impl FullMemory {
@@ -54,7 +56,7 @@ impl FullMemory {
         let enabled = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
         let is_possible = page_size() == SMALL && !enabled.is_empty() && !enabled.contains("[never]");
         let pages = is_possible.then(|| File::open("/proc/self/pagemap").ok()).flatten();
-        Self { pages, seen: HashSet::new(), since: clock::monotonic(), next: 0 }
+        Self { pages, seen: HashSet::new(), since: clock::monotonic(), next: 0, resident: 0 }
     }
 
     /// Goes on where it stopped, for as long as it may work at a time.
@@ -65,7 +67,15 @@ impl FullMemory {
         }
         if began.duration_since(self.since) > ANEW {
             self.seen.clear();
-            self.since = began;
+            (self.since, self.resident) = (began, 0);
+        }
+        if self.next == 0 {
+            // A pass reads the page tables, which an idle node would spend much of its CPU time on.
+            let resident = memory::resident();
+            if resident.abs_diff(self.resident) < HUGE as u64 / 2 && resident > 0 {
+                return;
+            }
+            self.resident = resident;
         }
         for Mapping { start, end, .. } in mappings::all().into_iter().filter(is_own) {
             let mut at = start.next_multiple_of(HUGE).max(self.next);
