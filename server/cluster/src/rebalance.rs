@@ -262,8 +262,11 @@ mod tests {
         assert!(syncing().filter(|one| one.from == unit.from).count() < loads::PER_SOURCE);
         let givers: Vec<_> = syncing().filter(|one| one.to == unit.to).map(|one| one.from).collect();
         match has_failed(unit.from) {
-            true => assert!(givers.len() < AT_ONCE, "{givers:?}"),
-            false => assert!(givers.iter().all(|from| *from == unit.from || has_failed(*from)), "{givers:?}"),
+            true => assert!(givers.iter().filter(|from| **from == unit.from).count() < AT_ONCE, "{givers:?}"),
+            false => {
+                let others: BTreeSet<_> = givers.into_iter().filter(|from| *from != unit.from).collect();
+                assert!(others.iter().filter(|from| !has_failed(**from)).count() < loads::SOURCES_PER_TARGET);
+            }
         }
     }
 
@@ -459,7 +462,7 @@ mod tests {
 
     #[test]
     fn a_source_gets_its_next_units_together_before_it_runs_out() {
-        for mut topology in [weigh(&cluster(4), 4, 0), join(&cluster(3), 4)] {
+        for mut topology in [weigh(&cluster(4), 4, 0), join(&cluster(1), 2)] {
             let mut together = Vec::new();
             for _ in 0..9 {
                 let units = next(&topology, Scope::All, 0, |_| 0).begin;
@@ -468,8 +471,22 @@ mod tests {
                 let first = topology.migrations().iter().find(|one| one.is_syncing()).expect("it goes on").id;
                 topology = end(&topology, first, false);
             }
-            assert_eq!(together, [6, 0, 0, 0, 4, 0, 0, 0, 4]);
+            assert_eq!(together, [16, 0, 0, 0, 0, 0, 0, 0, 8]);
         }
+    }
+
+    #[test]
+    fn a_slow_source_does_not_hold_up_the_others() {
+        let (mut topology, slow) = (join(&cluster(3), 4), shard_id(1));
+        loop {
+            let units = next(&topology, Scope::All, 0, |_| 0).begin;
+            topology = units.iter().fold(topology, |topology, unit| begin(&topology, unit));
+            let mut moving = topology.migrations().iter().filter(|one| one.is_syncing());
+            let Some(id) = moving.find(|one| one.from != slow).map(|one| one.id) else { break };
+            topology = end(&topology, id, false);
+        }
+        assert!(goal(&topology, Scope::All).iter().all(|unit| unit.from == slow));
+        assert!(load(&topology, shard_id(4)) > 2_400, "{:?}", loads(&topology));
     }
 
     #[test]
@@ -491,6 +508,8 @@ mod tests {
     #[test]
     fn a_target_does_not_wait_for_a_source_that_fails() {
         let (topology, failing) = after_a_failure();
+        let others = topology.migrations().iter().filter(|one| one.from != failing);
+        let topology = others.fold(topology.clone(), |topology, one| end(&topology, one.id, false));
         let units = next(&topology, Scope::All, u64::MAX, |_| 0).begin;
         assert!(!units.is_empty() && units.iter().all(|unit| unit.from != failing), "{units:?}");
     }
@@ -507,6 +526,6 @@ mod tests {
                 topology = end(&topology, topology.migrations().last().expect("it has begun").id, fails);
             }
         }
-        assert_eq!(together, [6, 2, 2, 6]);
+        assert_eq!(together, [16, 2, 2, 16]);
     }
 }

@@ -1,7 +1,7 @@
 //! How many more migrations the planner may begin, for each shard and in all. Which they are is not decided here.
 //!
-//! A target takes from one source at a time. It is the source that sets the pace and works on [`AT_ONCE`] units, so that both hold for the
-//! target as well, however many units wait there. A source whose last one has failed is not waited for, and gets no queue for that target: each
+//! A target takes from up to [`SOURCES_PER_TARGET`] sources, so that a slow one holds up no other. Each source works on [`AT_ONCE`] units,
+//! however many wait there. A source whose last one has failed does not count, and gets no queue for that target: each
 //! unit of it might fail in turn. What a fault has interrupted begins again beside all this ([`resumed`](super::resumed)).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,10 @@ use crate::topology::migration::MAX_MIGRATIONS;
 use crate::topology::{Migration, MigrationState, Topology};
 
 /// How many migrations a shard is the source of, those that wait included.
-pub(super) const PER_SOURCE: usize = 6;
+pub(super) const PER_SOURCE: usize = 16;
+
+/// More streams would queue more at the target than a handover can wait for.
+pub(super) const SOURCES_PER_TARGET: usize = 8;
 
 /// How many migrations each shard takes part in.
 pub(super) struct Loads {
@@ -52,8 +55,11 @@ impl Loads {
         let source = self.sources.get(&from).copied().unwrap_or(0);
         let givers = self.targets.get(&to).map_or(&[][..], Vec::as_slice);
         let is_free = match self.failing.contains(&(from, to)) {
-            true => givers.len() < AT_ONCE,
-            false => givers.iter().all(|giver| *giver == from || self.failing.contains(&(*giver, to))),
+            true => givers.iter().filter(|giver| **giver == from).count() < AT_ONCE,
+            false => {
+                let counts = |giver: &&ShardId| **giver != from && !self.failing.contains(&(**giver, to));
+                givers.iter().filter(counts).collect::<BTreeSet<_>>().len() < SOURCES_PER_TARGET
+            }
         };
         (is_free && source < PER_SOURCE && self.room > 0).then_some((source, givers.len()))
     }
@@ -64,8 +70,8 @@ impl Loads {
         self.room -= 1;
     }
 
-    /// Whether that source has one to go on with when the next is over.
+    /// Whether that source has enough to go on with until the planner looks again.
     pub(super) fn has_queue(&self, source: ShardId) -> bool {
-        self.sources.get(&source).is_some_and(|count| *count > AT_ONCE)
+        self.sources.get(&source).is_some_and(|count| *count > PER_SOURCE / 2)
     }
 }
