@@ -14,7 +14,7 @@ impl Laden for PrimaryFrame {
     fn load(&mut self) -> Option<&mut Bytes> {
         use primary_frame::Frame;
         match self.frame.as_mut()? {
-            Frame::Part(part) => Some(part),
+            Frame::Part(part) | Frame::SlotRecords(part) => Some(part),
             Frame::Append(append) => Some(&mut append.records),
             Frame::Piece(piece) => Some(&mut piece.keys),
             Frame::Sync(_) | Frame::Copied(_) | Frame::End(_) | Frame::Length(_) => None,

@@ -19,7 +19,7 @@ impl ClusterVersion {
     pub const V1: Self = Self(1);
     /// Adds persistence, node profiles, users and forced recovery.
     pub const V2: Self = Self(2);
-    /// Adds function libraries.
+    /// Adds function libraries, and resyncs that copy slots in pieces.
     pub const V3: Self = Self(3);
     /// The highest version that this build supports. It supports all lower ones too.
     pub const LATEST: Self = Self::V3;

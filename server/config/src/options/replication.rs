@@ -70,13 +70,13 @@ pub(super) static OPTIONS: [OptionSpec; 25] = [
         "cluster-migration-max-rate",
         Kind::Memory(0),
         "0",
-        "Maximum bytes per second for outgoing slot migrations. 0: automatic throttling only.",
+        "Maximum bytes per second for outgoing slot migrations. 0: no limit.",
     ),
     works(
         "cluster-migration-max-latency",
         INT,
         "1",
-        "Request queueing delay, in milliseconds, above which outgoing migrations slow to 40% speed. \
+        "Request queueing delay, in milliseconds, above which outgoing migrations slow to a quarter of their speed. \
          0: disabled.",
     ),
     works(

@@ -18,4 +18,5 @@ mod pace;
 mod recovery;
 mod serve;
 pub(crate) mod switch;
+mod ticks;
 pub(crate) mod wire;

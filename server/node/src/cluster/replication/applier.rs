@@ -83,10 +83,22 @@ impl Waiting {
     }
 }
 
-/// Records, and who is told whether they fit. If nobody is, they have to.
-struct Work {
-    records: Bytes,
-    told: Option<oneshot::Sender<Result<usize, Unapplied>>>,
+enum Work {
+    /// The primary's records, which have to fit.
+    Follow(Bytes),
+    /// Records for slots that nobody sees yet, and who is told whether they fit.
+    Stage(Bytes, oneshot::Sender<Result<usize, Unapplied>>),
+    /// A step of a resync, which does not enter the log.
+    Resync(Box<dyn FnOnce(&Engine) + Send>),
+}
+
+impl Work {
+    fn len(&self) -> usize {
+        match self {
+            Self::Follow(records) | Self::Stage(records, _) => records.len(),
+            Self::Resync(_) => 0,
+        }
+    }
 }
 
 impl Applier {
@@ -117,23 +129,34 @@ impl Applier {
             let _ = records.split_to(applied.unwrap_or_else(|why| astray(&self.target.feed, &why)));
         }
         if !records.is_empty() {
-            self.put_off(Work { records, told: None }, last);
+            self.put_off(Work::Follow(records), last);
         }
     }
 
     /// The same of a large value that comes to slots which nobody sees yet: whether it fits.
     pub(super) fn stage(&self, records: Bytes) -> oneshot::Receiver<Result<usize, Unapplied>> {
         let (told, applied) = oneshot::channel();
-        self.put_off(Work { records, told: Some(told) }, self.target.feed.log.end());
+        self.put_off(Work::Stage(records, told), self.target.feed.log.end());
         applied
+    }
+
+    /// Has the other thread take a step of a resync, in a turn. If the resync is given up meanwhile, [`Self::settle`] waits for it.
+    pub(super) fn resync<R: Send + 'static>(
+        &self,
+        step: impl FnOnce(&Engine, &mut Context<'_>) -> R + Send + 'static,
+    ) -> oneshot::Receiver<R> {
+        let (told, done) = oneshot::channel();
+        let work = move |engine: &Engine| _ = told.send(silently(|cx| step(engine, cx)));
+        self.put_off(Work::Resync(Box::new(work)), self.target.feed.log.end());
+        done
     }
 
     fn put_off(&self, work: Work, end: ReplicationOffset) {
         let mut waiting = self.queue.waiting.lock();
         if waiting.is_full() {
-            waiting.late += work.records.len();
+            waiting.late += work.len();
         }
-        waiting.bytes += work.records.len();
+        waiting.bytes += work.len();
         waiting.work.push_back(work);
         if waiting.end.replace(end).is_none() {
             let (target, queue) = (self.target.clone(), Arc::clone(&self.queue));
@@ -199,11 +222,15 @@ impl Target {
     /// Applies all that waits.
     fn work_off(&self, queue: &Queue) {
         let (seat, staging_seat) = (self.engine.seat(), self.engine.hidden_seat());
-        while let Some(Work { records, told }) = queue.next() {
-            match told {
+        while let Some(work) = queue.next() {
+            match work {
+                Work::Resync(step) => {
+                    let _turn = seat.turn();
+                    step(&self.engine);
+                }
                 // Who does not want to know any more has seen to the slots.
-                Some(told) => _ = told.send(self.stage(&staging_seat, &records)),
-                None => {
+                Work::Stage(records, told) => _ = told.send(self.stage(&staging_seat, &records)),
+                Work::Follow(records) => {
                     let prepared = self.engine.prepare(&records);
                     let _turn = seat.turn();
                     match self.apply(&records, |cx| self.engine.apply_prepared(cx, prepared)) {
@@ -247,7 +274,7 @@ impl Queue {
     fn next(&self) -> Option<Work> {
         let mut waiting = self.waiting.lock();
         let work = waiting.work.pop_front();
-        waiting.bytes -= work.as_ref().map_or(0, |work| work.records.len());
+        waiting.bytes -= work.as_ref().map_or(0, Work::len);
         if !waiting.is_full() {
             waiting.late = 0;
         }

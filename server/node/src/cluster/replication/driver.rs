@@ -36,8 +36,8 @@ use nuthatch_proto::ids::{ReplicationOffset, ShardId, Timestamp};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, LocalOptions};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::{Instant, sleep};
 
 use super::applier::Applier;
 use super::failover::{self, Failovers};
@@ -47,19 +47,17 @@ use super::pace::Pace;
 use super::recovery::{self, Moves, Startup};
 use super::serve::Conversation;
 use super::switch;
+use super::ticks::{self, TICK, Ticks};
 use crate::cluster::metadata::gates::Gates;
 use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared, View};
 use crate::cluster::shard::reign::Rule;
 use crate::cluster::shard::{Event, ReplicaReport, Report};
 use crate::effects::feed::Feed;
-use crate::sys::clock;
 use crate::sys::failpoints::Failpoints;
+use crate::sys::{allocator, clock};
 
-/// How often the machine is told of the time.
-const TICK: Duration = Duration::from_millis(10);
-
-/// After so long without a tick this thread did not run, or had something long to apply.
-const MISSED_MS: u64 = 100;
+/// If a tick is so late, this thread did not run, or had something long to apply.
+const MISSED: Duration = Duration::from_millis(90);
 
 /// How long changes gather on their way to replicas while nobody waits for them: few large messages cost less than many
 /// small ones. The first change after a pause goes at once.
@@ -114,8 +112,11 @@ pub(super) struct Core {
     /// What the cluster has agreed on for writes.
     pub(super) policy: Policy,
     pub(super) clock: ShardClock,
-    /// When the machines were last told of the time.
-    ticked: Option<Time>,
+    pub(super) ticks: Ticks,
+    /// Ends the wait for a slow tick.
+    pub(super) woken: Rc<Notify>,
+    /// When the machines are to be told of the time next; none if a tick has just been passed over.
+    tick_due: Option<Time>,
     out: Vec<Output>,
 }
 
@@ -138,7 +139,10 @@ pub(crate) fn start(
     events: mpsc::Receiver<Event>,
 ) -> io::Result<JoinHandle<()>> {
     std::thread::Builder::new().name("nuthatch-copies".to_owned()).spawn(move || {
-        let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
+        let runtime = Builder::new_current_thread()
+            .on_thread_park(allocator::collect)
+            .enable_all()
+            .build_local(LocalOptions::default());
         let ended = runtime.and_then(|runtime| {
             runtime.block_on(async {
                 tokio::spawn(serve_port);
@@ -182,13 +186,14 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         untold: false,
         policy: Policy::default(),
         clock: ShardClock::default(),
-        ticked: None,
+        ticks: Ticks::default(),
+        woken: Rc::default(),
+        tick_due: None,
         out: Vec::new(),
         shared,
     };
     let core = Rc::new(RefCell::new(core));
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut ticking, woken) = (pin!(sleep(Duration::ZERO)), Rc::clone(&core.borrow().woken));
     let (mut gathering, mut gathers) = (pin!(sleep(Duration::ZERO)), false);
     let mut syncs = feed.disk().subscribe();
     see(&core);
@@ -196,12 +201,20 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         let mut is_busy = false;
         let is_loading = matches!(core.borrow().startup, Startup::Loading);
         tokio::select! {
-            _ = ticks.tick() => tick(&core),
+            () = &mut ticking => {
+                let period = tick(&core);
+                ticking.as_mut().reset(Instant::now() + period);
+            }
+            () = woken.notified() => {
+                let due = ticking.deadline().min(Instant::now() + TICK);
+                ticking.as_mut().reset(due);
+            }
             changed = views.changed() => match changed {
                 Ok(()) => see(&core),
                 Err(_) => return,
             },
             () = feed.log.grown(), if !gathers => {
+                core.borrow_mut().note_activity();
                 grown(&core);
                 gathering.as_mut().reset(Instant::now() + GATHER);
                 gathers = true;
@@ -248,6 +261,9 @@ pub(super) fn step(core: &Shares, input: Input) {
     let mut out = {
         let core = &mut *core.borrow_mut();
         let mut out = std::mem::take(&mut core.out);
+        if !ticks::is_routine(&input) {
+            core.note_activity();
+        }
         if let Some((_, member)) = &mut core.member {
             member.step(now(), input, &mut out);
         }
@@ -301,6 +317,9 @@ fn perform(core: &Shares, out: &mut Vec<Output>) {
 }
 
 fn hear(core: &Shares, event: Event) {
+    if !matches!(event, Event::Heard(_) | Event::Answered) {
+        core.borrow_mut().note_activity();
+    }
     match event {
         Event::Greeted { group, shard, hello, line } => {
             let ours = core.borrow().member.as_ref().map(|(place, _)| (place.group, place.shard));
@@ -345,15 +364,15 @@ pub(super) fn grown(core: &Shares) {
     core.borrow().stirred.send_replace(());
 }
 
-fn tick(core: &Shares) {
+/// Returns how long to wait for the next one.
+fn tick(core: &Shares) -> Duration {
     // Whatever was appended is in the machine's log before it looks at the time.
     grown(core);
     // What came while this thread did something else is heard first, or those who said it would be taken to be silent.
-    let ticked = core.borrow_mut().ticked.take();
-    if ticked.is_some_and(|ticked| now().since(ticked) >= MISSED_MS) {
-        return;
+    let (began, due) = (now(), core.borrow_mut().tick_due.take());
+    if due.is_some_and(|due| Duration::from_millis(began.since(due)) >= MISSED) {
+        return TICK;
     }
-    core.borrow_mut().ticked = Some(now());
     {
         let core = &mut *core.borrow_mut();
         core.miss_the_silent();
@@ -367,11 +386,16 @@ fn tick(core: &Shares) {
     step(core, Input::Tick);
     failover::tick(core);
     migration::tick(core);
+    let core = &mut *core.borrow_mut();
+    let period = core.tick_period();
+    core.tick_due = Some(began.after(u64::try_from(period.as_millis()).unwrap_or(u64::MAX)));
+    period
 }
 
 /// Takes the newest topology in.
 fn see(core: &Shares) {
     let view = core.borrow().shared.view();
+    core.borrow_mut().note_activity();
     failover::see(core, &view);
     agree(core, &view);
     if matches!(core.borrow().startup, Startup::Loading) {

@@ -1,12 +1,11 @@
 //! A replica's side of a conversation with its primary.
 //!
 //! The machine greets, and each greeting is a conversation of its own: the link of the one before ends. What arrives is
-//! taken in its order: appends go to the machine, which says what of them to apply and acknowledge; copies of slots are built
-//! aside and put in their place when they are whole. While slots are copied, records of slots that are not here yet are
-//! passed over, and the others applied.
+//! taken in its order: appends go to the machine, which says what of them to apply and acknowledge; slots that are
+//! copied are emptied, and then built from records. While that goes on, the log's records of slots that are not whole yet are passed
+//! over, and the others applied.
 //!
-//! What is long comes in parts, with pings between them ([`parts`]). To make a large value of them takes a while, so another thread
-//! does that.
+//! What is long comes in parts, with pings between them ([`parts`]). Another thread builds the slots, since that takes a while.
 //!
 //! Invariants: the frames of one conversation never touch what another one built; records are kept up to the longest that
 //! may be; what does not fit (a gap, a piece that is none) ends the conversation, and the machine begins the next.
@@ -24,26 +23,27 @@ use nuthatch_cluster::replication::Input;
 use nuthatch_cluster::replication::message::{Ack, Append, Hello, Message, Session, SyncKind};
 use nuthatch_cluster::topology::Grant;
 use nuthatch_engine::effect::record::Record;
-use nuthatch_engine::{BadPiece, Context, Engine, NoEffects, Rng, SlotCopy, Stats};
+use nuthatch_engine::{BadPiece, Context, Engine, NoEffects, Rng, SlotCopy, Stats, Unapplied};
 use nuthatch_proto::ids::{LogIndex, ReplicationOffset, Timestamp};
 use nuthatch_proto::rpc::primary_frame::Frame;
 use nuthatch_proto::rpc::replica_frame::Frame as Said;
-use nuthatch_proto::rpc::{PrimaryFrame, ReplicaFrame, ReplicationAppend, ReplicationHello, SlotPiece};
+use nuthatch_proto::rpc::{PrimaryFrame, ReplicaFrame, ReplicationAppend, ReplicationHello};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use self::parts::Parts;
-use super::driver::{Core, Shares, give_up, step};
+use super::driver::{Core, Shares, give_up, settle, step};
 use super::wire;
 use crate::clients::pause::Switch;
 use crate::sys::clock;
 use crate::transport::direct::{Reader, Writer};
 use crate::transport::peers::PeerAddress;
 
+mod legacy;
 mod parts;
 
-/// How often a ping is taken once more while another thread makes a large value.
+/// How often a ping is taken once more while another thread builds slots.
 const REPEAT: Duration = Duration::from_millis(50);
 
 /// Slots on their way here.
@@ -53,7 +53,8 @@ struct Copying {
     held: Box<[bool]>,
     /// Where the records begin; none before the first comes, if nothing was here.
     placed: bool,
-    building: Option<SlotCopy>,
+    /// The slots that are to be copied, until they have been emptied.
+    stale: Option<Vec<Slot>>,
     /// The last ping.
     ping: Option<Append>,
 }
@@ -91,6 +92,8 @@ enum Ended {
     Misfit(&'static str),
     #[error("invalid slot chunk: {0}")]
     Piece(#[from] BadPiece),
+    #[error("cannot build a slot: {0}")]
+    Records(#[from] Unapplied),
 }
 
 impl Link {
@@ -172,7 +175,7 @@ async fn begin(
 }
 
 async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result<(), Ended> {
-    let mut parts = Parts::default();
+    let (mut parts, mut building) = (Parts::default(), None::<SlotCopy>);
     while let Some(PrimaryFrame { frame }) = reader.next().await? {
         let frame = frame.ok_or(Ended::Misfit("empty frame"))?;
         let ours = match &mut core.borrow_mut().link {
@@ -190,6 +193,7 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
                 let sync = wire::sync(sync)?;
                 tracing::info!(kind = %sync.kind, "Starting resync from the primary");
                 step(core, Input::Message(Message::Sync(sync)));
+                empty_stale_slots(core).await?;
             }
             Frame::Length(length) => parts.expect(length)?,
             Frame::Part(part) => parts.add(&part)?,
@@ -200,18 +204,21 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
                 }
                 take_append(core, append)?;
             }
+            Frame::SlotRecords(records) => take_slot_records(core, parts.end_with(records)?).await?,
             Frame::Piece(mut piece) => {
-                let is_long = !parts.is_empty();
                 piece.keys = parts.end_with(piece.keys)?;
-                match is_long {
-                    true => take_long_piece(core, session, piece).await?,
-                    false => core.borrow_mut().take_piece(&piece)?,
-                }
-                repeat_ping(core);
+                building = Some(legacy::take_piece(core, building.take(), piece).await?);
             }
             Frame::Copied(copied) => {
                 let (first, last) = wire::span(&copied.slots.ok_or(Ended::Misfit("no slots"))?)?;
-                core.borrow_mut().put_in_place(first, last)?;
+                match building.take() {
+                    Some(copy) if [first, last] == [copy.slot(); 2] => {
+                        legacy::put_in_place(core, copy).await?
+                    }
+                    Some(_) => return Err(Ended::Misfit("end marker of the wrong slot")),
+                    None => {}
+                }
+                core.borrow_mut().note_copied(first, last)?;
                 repeat_ping(core);
             }
             Frame::End(end) => {
@@ -235,40 +242,47 @@ fn repeat_ping(core: &Shares) {
     }
 }
 
-/// Takes a piece of which there is much, while this thread goes on.
-async fn take_long_piece(core: &Shares, session: Session, piece: SlotPiece) -> Result<(), Ended> {
-    let (engine, mut copy) = {
-        let core = &mut *core.borrow_mut();
-        let engine = Arc::clone(&core.engine);
-        let copy = core.copy_for(&piece)?;
-        let none = SlotCopy::new(copy.slot());
-        (engine, std::mem::replace(copy, none))
-    };
-    let mut taking = spawn_blocking(move || {
-        let taken = import(&engine, &mut copy, &piece);
-        (copy, taken)
-    });
-    let (copy, taken) = loop {
-        match timeout(REPEAT, &mut taking).await {
-            Ok(taken) => break taken.map_err(|_| Ended::Misfit("unusable chunk"))?,
-            Err(_) => repeat_ping(core),
+/// Has another thread take a step of the resync, while this one goes on answering.
+async fn resync_step<R: Send + 'static>(
+    core: &Shares,
+    step: impl FnOnce(&Engine, &mut Context<'_>) -> R + Send + 'static,
+) -> Result<R, Ended> {
+    let mut done = core.borrow().applier.resync(step);
+    loop {
+        let outcome = timeout(REPEAT, &mut done).await;
+        repeat_ping(core);
+        if let Ok(outcome) = outcome {
+            return outcome.map_err(|_| Ended::Misfit("the node is stopping"));
         }
-    };
-    taken?;
-    let core = &mut *core.borrow_mut();
-    let link = core.link.as_mut().filter(|link| link.session == session);
-    if let Some(copying) = link.and_then(|link| link.copying.as_mut()) {
-        copying.building = Some(copy);
     }
-    Ok(())
 }
 
-/// Adds a piece to a copy.
-fn import(engine: &Engine, copy: &mut SlotCopy, piece: &SlotPiece) -> Result<(), BadPiece> {
-    let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-    let cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
-    let db = usize::try_from(piece.database).unwrap_or(usize::MAX);
-    engine.import_piece(&cx, copy, db, &piece.keys)
+async fn empty_stale_slots(core: &Shares) -> Result<(), Ended> {
+    let stale = core.borrow_mut().link.as_mut().and_then(|link| link.copying.as_mut()?.stale.take());
+    let Some(slots) = stale else { return Ok(()) };
+    // Reads that were let in just before must not find the slots empty.
+    let engine = Arc::clone(&core.borrow().engine);
+    let _ = spawn_blocking(move || engine.stand_still(|| ())).await;
+    resync_step(core, move |engine, cx| {
+        let has_keys = |slot: &Slot| engine.count_slot(*slot, || ()).0 > 0;
+        slots.into_iter().filter(has_keys).for_each(|slot| engine.clear_slot(cx, slot));
+    })
+    .await
+}
+
+async fn take_slot_records(core: &Shares, records: Bytes) -> Result<(), Ended> {
+    let mut rest = &records[..];
+    while !rest.is_empty() {
+        match Record::slot_of(rest) {
+            Ok(Some((slot, length))) if core.borrow().is_wanted(slot) => rest = &rest[length..],
+            Ok(_) | Err(_) => return Err(Ended::Misfit("malformed record, or one of the wrong slot")),
+        }
+    }
+    let applied = resync_step(core, move |engine, cx| engine.apply(cx, &records)).await?;
+    applied.inspect_err(
+        |why| tracing::warn!(reason = %why, "Restarting the resync: cannot apply copied data"),
+    )?;
+    Ok(())
 }
 
 fn take_append(core: &Shares, append: ReplicationAppend) -> Result<(), Ended> {
@@ -303,10 +317,17 @@ fn take_append(core: &Shares, append: ReplicationAppend) -> Result<(), Ended> {
         core.link.as_ref().is_some_and(|link| link.copying.is_none())
     };
     step(core, Input::Message(Message::Append(header)));
-    let core = &mut *core.borrow_mut();
-    core.records.1 = Bytes::new();
-    if let Some(link) = &mut core.link {
-        link.whole |= whole;
+    let is_resting = {
+        let core = &mut *core.borrow_mut();
+        core.records.1 = Bytes::new();
+        if let Some(link) = &mut core.link {
+            link.whole |= whole;
+        }
+        core.ticks.is_resting
+    };
+    // The next tick is too far away to say that reads are still good.
+    if is_resting {
+        settle(core);
     }
     Ok(())
 }
@@ -332,18 +353,18 @@ impl Core {
             SyncKind::Slots { after } => (log.cut(after), true),
             SyncKind::Partial | SyncKind::Full => (Slot::all().collect(), false),
         };
+        let replication = &self.shared.replication;
+        replication.readable_until.store(0, Ordering::Relaxed);
         if !placed {
             self.clock.forget();
-            let replication = &self.shared.replication;
-            replication.readable_until.store(0, Ordering::Relaxed);
             self.member.iter().for_each(|(_, member)| replication.alignment.note_whole(member.shard()));
         }
         tracing::info!(slots = wanted.len(), "Resync: copying slots from the primary");
         let mut held: Box<[bool]> = vec![true; usize::from(SLOT_COUNT)].into();
         wanted.iter().for_each(|slot| held[slot.index()] = false);
-        link.copying = Some(Copying { held, placed, building: None, ping: None });
-        link.whole = false;
         let request = wire::slots_out(&wanted);
+        link.copying = Some(Copying { held, placed, stale: Some(wanted), ping: None });
+        link.whole = false;
         // Nothing but the greeting and a few acknowledgements went before it.
         if !link.say(Said::Slots(request)) {
             self.link = None;
@@ -382,44 +403,21 @@ impl Core {
         Ok(())
     }
 
-    fn take_piece(&mut self, piece: &SlotPiece) -> Result<(), Ended> {
-        let engine = Arc::clone(&self.engine);
-        Ok(import(&engine, self.copy_for(piece)?, piece)?)
+    /// Whether a slot is being copied, and is not whole yet.
+    fn is_wanted(&self, slot: Slot) -> bool {
+        self.link
+            .as_ref()
+            .and_then(|link| link.copying.as_ref())
+            .is_some_and(|copying| !copying.held[slot.index()])
     }
 
-    /// The copy that a piece belongs to.
-    fn copy_for(&mut self, piece: &SlotPiece) -> Result<&mut SlotCopy, Ended> {
-        let Some(copying) = self.link.as_mut().and_then(|link| link.copying.as_mut()) else {
-            return Err(Ended::Misfit("chunk of an unrequested slot"));
-        };
-        let slot = wire::slot(piece.slot)?;
-        if copying.held[slot.index()] || copying.building.as_ref().is_some_and(|copy| copy.slot() != slot) {
-            return Err(Ended::Misfit("chunk of the wrong slot"));
-        }
-        Ok(copying.building.get_or_insert_with(|| SlotCopy::new(slot)))
-    }
-
-    fn put_in_place(&mut self, first: Slot, last: Slot) -> Result<(), Ended> {
+    fn note_copied(&mut self, first: Slot, last: Slot) -> Result<(), Ended> {
         let Some(copying) = self.link.as_mut().and_then(|link| link.copying.as_mut()) else {
             return Err(Ended::Misfit("unrequested slots"));
         };
-        let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
-        let _turn = self.seat.turn();
-        let mut copy = copying.building.take();
-        if copy.as_ref().is_some_and(|copy| copy.slot() != first || first != last) {
-            return Err(Ended::Misfit("end marker of the wrong slot"));
-        }
-        // Not by looking at all slots: this runs for every slot that has keys.
         for slot in (first.number()..=last.number()).filter_map(Slot::new) {
             if std::mem::replace(&mut copying.held[slot.index()], true) {
                 return Err(Ended::Misfit("unrequested slot"));
-            }
-            let copy = copy.take();
-            let has_keys =
-                || (0..self.engine.databases()).any(|db| self.engine.count_keys_in_slot(db, slot) > 0);
-            if copy.is_some() || has_keys() {
-                self.engine.replace_slot(&mut cx, copy.unwrap_or_else(|| SlotCopy::new(slot)));
             }
             self.feed.log.note_copied(slot);
         }
@@ -434,7 +432,7 @@ impl Core {
         if !copying.placed {
             self.feed.log.restart(end);
         }
-        if self.feed.log.end() != end || copying.building.is_some() || copying.held.iter().any(|held| !held) {
+        if self.feed.log.end() != end || copying.held.iter().any(|held| !held) {
             return Err(Ended::Misfit("end marker of an incomplete resync"));
         }
         tracing::info!(offset = %end, "Resync finished");

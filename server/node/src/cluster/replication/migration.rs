@@ -91,6 +91,14 @@ impl Migrations {
         }
     }
 
+    /// Whether nothing is under way that needs frequent ticks.
+    pub(super) fn is_idle(&self) -> bool {
+        self.outgoing.is_empty()
+            && self.incoming.is_empty()
+            && self.unswept.is_empty()
+            && self.allowance.bytes() == 0
+    }
+
     /// This node is in no shard, or in another one.
     pub(super) fn withdraw(&mut self) {
         self.outgoing.clear();
@@ -131,7 +139,7 @@ fn start(core: &Shares, topology: &Topology) {
 /// What is to be done as time goes by.
 pub(super) fn tick(core: &Shares) {
     let view = core.borrow().shared.view();
-    if !view.topology.migrations().is_empty() {
+    if view.topology.migrations().iter().any(|one| one.is_syncing() || one.keeper().is_some()) {
         see(core, &view);
         core.borrow_mut().finish(&view);
     }
@@ -139,9 +147,11 @@ pub(super) fn tick(core: &Shares) {
     core.sweep(&view.topology);
     core.end_allowance();
     core.end_log(&view.topology);
-    let latency = core.shared.replication.latency.lock().take();
-    if let Some(latency) = latency {
-        core.migrations.pace.adapt(latency, core.shared.rules().migration_max_latency);
+    let (replication, most) = (&core.shared.replication, core.shared.rules().migration_max_latency);
+    let is_late =
+        replication.latency.lock().take().zip(most).is_some_and(|(latency, most)| latency > most.get());
+    if is_late && replication.serves_clients() {
+        core.migrations.pace.note_busy(clock::monotonic());
     }
 }
 

@@ -1,144 +1,110 @@
-//! How much of the thread's time slots are copied for, while clients are served, and how many bytes a second
-//! (`cluster-migration-max-rate`). Copies for replicas go by a rate alone (`replica-copy-max-rate`).
+//! When the copying of slots pauses: to keep a rate (`cluster-migration-max-rate`, `replica-copy-max-rate`), and for clients.
 //!
-//! What is rested is a multiple of what was worked, so the pace fits any machine. Only the copying rests: what changes meanwhile
-//! is passed on as it comes, or slots that are written to would never be done.
+//! A migration runs at full speed until requests queue for longer than `cluster-migration-max-latency`. While they do, it runs in
+//! short slices for a quarter of the time: slots often move because the node is overloaded, so they must not stop (decision 17).
 //!
-//! While requests wait for their threads for longer than `cluster-migration-max-latency`, the multiple is two and a half times that, and it comes back
-//! step by step.
+//! Only the copying pauses. What changes meanwhile is passed on as it comes, or slots that are written to would never be done.
 
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-use crate::sys::clock;
+/// How long a migration runs at a time while requests queue, and how many times as long it pauses then.
+const SLICE: Duration = Duration::from_millis(2);
+const PAUSE_FACTOR: u32 = 3;
 
-/// How many times as long as it worked the thread rests while clients are served. What is timed is the reading: to send, apply and
-/// replicate it takes several times as long, on cores that clients may share (decision 17).
-const RESTS: u32 = 28;
+/// A longer slice counts as this: the process was stopped meanwhile, and no client gains from a pause for that.
+const SLICE_MAX: Duration = Duration::from_millis(10);
 
-/// How many times more it may become while they are served late: slots may be leaving because the node has too much to do.
-const EXTRA_MAX: u32 = RESTS * 3 / 2;
+/// For how long one late request makes the node count as busy. The delay is sampled 20 times a second.
+const BUSY_FOR: Duration = Duration::from_millis(100);
 
-/// In how many parts a multiple is counted. It falls by one each time the threads are found in time, 20 times a second or more: that
-/// they are late shows only now and then, also where one request in a hundred is.
-const PARTS: u32 = 16;
+/// Pauses for the rate are gathered until they are this long, because timers are no finer.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
 
-/// It rests in one piece: for less than this nobody needs to wait.
-const RESTS_MIN: Duration = Duration::from_millis(2);
-
-/// Work that seems to have taken longer is counted as this: the process has stood still meanwhile, which no client gains by resting for.
-const WORK_MAX: Duration = Duration::from_millis(10);
-
-/// No single piece is rested for longer, however slow the rate: the rate may be changed.
-const REST_MAX: Duration = Duration::from_secs(10);
+/// No single piece earns a longer pause, however slow the rate: the rate may be changed.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    until: Option<Instant>,
-    /// What is added to [`RESTS`], in [`PARTS`].
-    extra: u32,
+    /// When what was copied so far fits the rate.
+    paid_at: Option<Instant>,
+    busy_until: Option<Instant>,
+    slice_began: Option<Instant>,
+    yields_until: Option<Instant>,
 }
 
 impl Pace {
-    /// So many bytes were copied since then. `max_rate`: how many a second may be, if that is limited.
-    pub(super) fn worked(
-        &mut self,
-        began: Instant,
-        bytes: u64,
-        max_rate: Option<NonZeroU64>,
-        clients_are_served: bool,
-    ) {
-        let now = clock::monotonic();
-        let for_clients = if clients_are_served {
-            now.duration_since(began).min(WORK_MAX) * self.multiple()
-        } else {
-            Duration::ZERO
-        };
-        let for_rate = max_rate.map_or(Duration::ZERO, |rate| {
-            Duration::from_micros(bytes.saturating_mul(1_000_000) / rate).min(REST_MAX)
+    /// So many bytes were just copied. `max_rate`: how many a second may be, if that is limited.
+    pub(super) fn copied(&mut self, now: Instant, bytes: u64, max_rate: Option<NonZeroU64>) {
+        self.paid_at = max_rate.map(|rate| {
+            let pause = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate).min(PAUSE_MAX);
+            self.paid_at.unwrap_or(now).max(now) + pause
         });
-        let rest = for_clients.max(for_rate);
-        self.until = (!rest.is_zero()).then(|| self.until.unwrap_or(now).max(now) + rest);
+        if self.busy_until.is_none_or(|until| until <= now) {
+            self.slice_began = None;
+            return;
+        }
+        let slice = now.duration_since(*self.slice_began.get_or_insert(now));
+        if slice >= SLICE {
+            (self.slice_began, self.yields_until) = (None, Some(now + slice.min(SLICE_MAX) * PAUSE_FACTOR));
+        }
     }
 
-    /// Requests had to wait so long lately, and may wait for `most`, if that is limited; in milliseconds.
-    pub(super) fn adapt(&mut self, latency: u64, most: Option<NonZeroU64>) {
-        self.extra = match most.is_some_and(|most| latency > most.get()) {
-            true => EXTRA_MAX * PARTS,
-            false => self.extra.saturating_sub(1),
-        };
+    /// Requests have just queued for too long.
+    pub(super) fn note_busy(&mut self, now: Instant) {
+        self.busy_until = Some(now + BUSY_FOR);
     }
 
-    /// How many times as long as it has worked the thread rests for clients.
-    fn multiple(&self) -> u32 {
-        RESTS + self.extra / PARTS
-    }
-
-    /// Whether it is time to rest.
-    pub(super) fn rests(&self) -> bool {
-        self.until.is_some_and(|until| until > clock::monotonic() + RESTS_MIN)
+    /// Whether the copying is to pause now.
+    pub(super) fn pauses(&self, now: Instant) -> bool {
+        self.paid_at.is_some_and(|at| at > now + PAUSE_MIN)
+            || self.yields_until.is_some_and(|until| until > now)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sys::clock;
 
-    #[test]
-    fn the_thread_rests_for_clients_only() {
-        let mut pace = Pace::default();
-        assert!(!pace.rests());
-        let an_hour_ago = clock::monotonic() - Duration::from_secs(3_600);
-        // As much as no stop of this thread outlasts.
-        (0..10_000).for_each(|_| pace.worked(an_hour_ago, 1, None, true));
-        assert!(pace.rests());
-        pace.worked(an_hour_ago, 1, None, false);
-        assert!(!pace.rests());
-    }
-
-    #[test]
-    fn the_thread_rests_until_the_rate_is_kept() {
-        let mut pace = Pace::default();
-        let rate = NonZeroU64::new(1_000);
-        pace.worked(clock::monotonic(), 0, rate, false);
-        assert!(!pace.rests());
-        pace.worked(clock::monotonic(), 9_000, rate, false);
-        let nine_seconds = Duration::from_secs(9);
-        assert!(pace.until.is_some_and(|until| until > clock::monotonic() + nine_seconds / 2));
-        pace.worked(clock::monotonic(), u64::MAX, rate, false);
-        assert!(pace.until.is_some_and(|until| until < clock::monotonic() + nine_seconds + 2 * REST_MAX));
-    }
-
-    #[test]
-    fn pieces_of_less_than_a_millisecond_count() {
-        let (mut pace, begun) = (Pace::default(), clock::monotonic());
-        (0..10_000).for_each(|_| pace.worked(begun, 50_000, NonZeroU64::new(100_000_000), false));
-        assert!(pace.until >= Some(begun + Duration::from_secs(5)));
-    }
-
-    #[test]
-    fn it_rests_longer_while_clients_are_served_late() {
-        let multiple_after = |latencies: &[u64], most| {
-            let (mut pace, now) = (Pace::default(), clock::monotonic());
-            latencies.iter().for_each(|latency| pace.adapt(*latency, NonZeroU64::new(most)));
-            pace.worked(now - WORK_MAX, 1, None, true);
-            let rest = WORK_MAX * pace.multiple();
-            assert!(pace.until.is_some_and(|until| (now..=clock::monotonic()).contains(&(until - rest))));
-            pace.multiple()
+    /// Copies pieces of 50 kB that take 100 µs each, for a second; how many.
+    fn pieces(max_rate: u64, is_busy: bool) -> usize {
+        let (mut pace, began) = (Pace::default(), clock::monotonic());
+        let copy = |now: &Instant| {
+            if is_busy {
+                pace.note_busy(*now);
+            }
+            let goes_on = !pace.pauses(*now);
+            if goes_on {
+                pace.copied(*now, 50_000, NonZeroU64::new(max_rate));
+            }
+            goes_on
         };
-        assert_eq!(multiple_after(&[10, 10], 10), 28);
-        assert_eq!(multiple_after(&[11], 10), 70);
-        assert_eq!(multiple_after(&[11, 11, 11], 10), 70);
-        assert_eq!(multiple_after(&[&[11], &[0; 2 * PARTS as usize][..]].concat(), 10), 68);
-        assert_eq!(multiple_after(&[999], 0), 28);
+        (0..10_000).map(|step| began + Duration::from_micros(100 * step)).filter(copy).count()
+    }
+
+    #[test]
+    fn a_busy_node_leaves_a_quarter_of_the_time_and_another_all_of_it() {
+        assert_eq!(pieces(0, false), 10_000);
+        assert!((2_500..2_700).contains(&pieces(0, true)));
+    }
+
+    #[test]
+    fn the_rate_is_kept() {
+        assert!((2_000..2_010).contains(&pieces(100_000_000, false)));
+        assert_eq!(pieces(1, false), 1);
     }
 
     /// A process that stood still for a second while it read let no slot move for a minute.
     #[test]
-    fn a_stop_of_the_process_earns_no_long_rest() {
-        let mut pace = Pace::default();
-        pace.worked(clock::monotonic() - Duration::from_secs(60), 1, None, true);
-        assert!(pace.until.is_some_and(|until| until < clock::monotonic() + Duration::from_secs(1)));
+    fn a_stop_of_the_process_earns_no_long_pause() {
+        let (mut pace, began) = (Pace::default(), clock::monotonic());
+        let later = began + Duration::from_secs(60);
+        for now in [began, later] {
+            pace.note_busy(now);
+            pace.copied(now, 1, None);
+        }
+        assert!(pace.pauses(later) && !pace.pauses(later + SLICE_MAX * PAUSE_FACTOR));
     }
 }

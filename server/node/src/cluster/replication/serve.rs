@@ -1,40 +1,39 @@
 //! A primary's side of a conversation with a replica: the log as it grows, and before that copies of slots if it needs them.
 //!
-//! What a replica is sent is one stream, and its order says what belongs together: the copy of a slot comes after the records
-//! up to the moment at which it was made, so the replica passes over records of slots that it does not have yet, and applies
-//! those of slots that it has. So slots are copied one after the other while clients go on, and what is kept here at a time
-//! is one slot.
+//! What a replica is sent is one stream, and its order says what belongs together: a slot is declared copied after the records
+//! that its copy includes, so the replica passes over records of slots that it does not have yet, and applies those of slots that
+//! it has. So slots are copied one after the other while clients go on ([`copier`]).
 //!
 //! Nothing is made ready before what was is on its way ([`queue`]). A replica that takes it too slowly finds one day that the
 //! log has gone on without it (`repl-backlog-size`); then the conversation ends and it begins anew.
 //!
 //! Invariants: frames are whole and in order; one conversation for each life, the newest; the memory of one is bounded by
-//! the largest slot, or the longest record.
+//! the backlog and the longest record, and before cluster version 3 by the largest slot.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use nuthatch_cluster::replication::Input;
 use nuthatch_cluster::replication::message::{Ack, Message, Session, Sync, SyncKind};
-use nuthatch_cluster::topology::Grant;
-use nuthatch_engine::Engine;
+use nuthatch_cluster::topology::{ClusterVersion, Grant};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::rpc::primary_frame::Frame;
 use nuthatch_proto::rpc::replica_frame::Frame as Said;
-use nuthatch_proto::rpc::{CopyEnd, PrimaryFrame, ReplicaFrame, SlotPiece, SlotsCopied};
+use nuthatch_proto::rpc::{CopyEnd, PrimaryFrame, ReplicaFrame, SlotsCopied};
 use nuthatch_proto::slot::Slot;
 use tokio::task::{AbortHandle, spawn_blocking};
 
+use self::copier::{Batch, Copier, Part};
 use self::queue::{Queue, Ready};
 use super::driver::{Core, Shares, now, settle, step};
 use super::wire;
 use crate::effects::feed::Feed;
-use crate::effects::log::{EffectLog, Found};
+use crate::effects::log::Found;
 use crate::sys::clock;
 use crate::transport::direct::{Line, Reader};
 
+mod copier;
 mod queue;
 
 /// Less than so many bytes wait until the replica has acknowledged what it was sent before: while many clients write, what they
@@ -45,16 +44,14 @@ const FEW: u64 = 32 * 1024;
 /// must hear of its primary in time.
 const ON_THE_WAY_MAX: u64 = 256 * 1024;
 
-/// A slot that takes more bytes is copied by a thread of its own: that takes a while, and pings and acknowledgements must go on.
-const BYTES_AT_ONCE: usize = 1024 * 1024;
-
-/// How many slots are looked at before others have their turn.
-const SLOTS_PER_TURN: usize = 512;
+/// About how many bytes of slots are read at a time, and which part of a second's worth at most if the rate is limited.
+const BATCH: u64 = 256 * 1024;
+const BATCHES_PER_SECOND: u64 = 16;
 
 /// After how many milliseconds in which a replica says nothing, not even that it still takes something large, its conversation is over.
 const SILENCE_MAX: u64 = 10_000;
 
-/// How long to wait for a turn to copy a slot in.
+/// How often a copy that pauses for its rate looks for more to do.
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(1);
 
 /// What it is about.
@@ -64,8 +61,8 @@ enum Stage {
     Greeted,
     /// The replica is about to say which slots it wants.
     Asking,
-    /// These are still to be copied.
-    Copying(VecDeque<Slot>),
+    /// Slots are copied. None while another thread reads some.
+    Copying(Option<Box<Copier>>),
     /// The log, as it grows.
     Streaming,
 }
@@ -87,8 +84,6 @@ pub(super) struct Conversation {
     acked: ReplicationOffset,
     pub(super) synced: Option<ReplicationOffset>,
     heard: u64,
-    /// Another thread copies a slot for it.
-    copies: bool,
     task: Option<AbortHandle>,
 }
 
@@ -103,8 +98,8 @@ impl Drop for Conversation {
 /// What a conversation has to say next.
 enum Next {
     Frame(Frame),
-    /// What is in that slot, when it is copied.
-    Copy(Slot),
+    /// What another thread reads next: the log, and about so many bytes of slots.
+    Copy(Box<Copier>, u64),
     /// Nothing before something happens.
     Nothing,
     /// Something, in a moment.
@@ -159,6 +154,12 @@ impl Conversation {
         }
     }
 
+    /// Whether the replica has everything, and was heard within so many milliseconds.
+    pub(super) fn is_at_rest(&self, within_ms: u64) -> bool {
+        let is_heard = clock::lease().saturating_sub(self.heard) < within_ms;
+        matches!(self.stage, Stage::Streaming) && self.on_the_way() == 0 && is_heard
+    }
+
     /// Whether the replica is to acknowledge something before it is sent more of a log that ends there.
     fn waits(&self, end: ReplicationOffset) -> bool {
         let on_the_way = self.on_the_way();
@@ -177,6 +178,28 @@ impl Conversation {
     /// How many bytes of the log the replica was sent and has not acknowledged.
     fn on_the_way(&self) -> u64 {
         self.cursor.0.saturating_sub(self.acked.0)
+    }
+
+    /// Makes a batch ready; how many bytes of slots it has.
+    fn take_batch(&mut self, batch: Batch) -> u64 {
+        let mut bytes = 0;
+        for part in batch.parts {
+            match part {
+                Part::Log(records) => self.cursor = self.ready.push_records(self.cursor, records),
+                Part::Records(records) => {
+                    bytes += records.len();
+                    self.ready.push_slot_records(records);
+                }
+                Part::Legacy(piece) => {
+                    bytes += piece.keys.len();
+                    self.ready.push_piece(piece);
+                }
+                Part::Copied(first, last) => {
+                    self.ready.push(Frame::Copied(SlotsCopied { slots: Some(wire::span_out(first, last)) }));
+                }
+            }
+        }
+        bytes as u64
     }
 
     /// Makes the next records ready, which end at `to` or before.
@@ -216,8 +239,8 @@ async fn talk(core: &Shares, to: Grant, session: Session, mut line: Line) -> io:
                         tokio::task::yield_now().await;
                     }
                 }
-                Next::Copy(slot) => {
-                    tokio::task::spawn_local(copy(core.clone(), to, session, slot));
+                Next::Copy(copier, budget) => {
+                    tokio::task::spawn_local(copy(core.clone(), to, session, copier, budget));
                     is_idle = true;
                 }
                 Next::Nothing => is_idle = true,
@@ -268,44 +291,23 @@ fn hear(core: &Shares, to: Grant, session: Session, said: ReplicaFrame, more: &m
     Ok(())
 }
 
-/// A slot's keys in pieces, and where the log ended when they were so.
-struct Copied {
-    at: ReplicationOffset,
-    pieces: Vec<SlotPiece>,
-}
-
-impl Copied {
-    /// None if the slot takes more than `most` bytes. The caller has a turn.
-    fn of(engine: &Engine, log: &EffectLog, slot: Slot, most: usize) -> Option<Self> {
-        let mut pieces = Vec::new();
-        let take = |db, piece: Vec<u8>| {
-            let database = u32::try_from(db).unwrap_or(u32::MAX);
-            pieces.push(SlotPiece { slot: slot.number().into(), database, keys: piece.into() });
-        };
-        let at = engine.export_slot(slot, most, || log.end(), take)?;
-        Some(Self { at, pieces })
-    }
-}
-
-/// Copies a slot beside the thread that replicates.
-async fn copy(core: Shares, to: Grant, session: Session, slot: Slot) {
+/// Reads the next batch beside the thread that replicates, which must wait for no slot's lock.
+async fn copy(core: Shares, to: Grant, session: Session, mut copier: Box<Copier>, budget: u64) {
     let (engine, feed) = {
         let core = core.borrow();
         (Arc::clone(&core.engine), Arc::clone(&core.feed))
     };
-    let copied = spawn_blocking(move || {
-        let seat = engine.seat();
-        let _apart = feed.log.staging.lock();
-        let _turn = seat.turn();
-        Copied::of(&engine, &feed.log, slot, usize::MAX)
-    });
-    let copied = copied.await.ok().flatten();
+    let read = spawn_blocking(move || (copier.read(&engine, &feed.log, budget), copier)).await;
     let core = &mut *core.borrow_mut();
     let Some(conversation) = core.conversations.get_mut(&to).filter(|known| known.session == session) else {
         return;
     };
-    conversation.copies = false;
-    if copied.and_then(|copied| core.take_copy(to, slot, copied)).is_none() {
+    if let Ok((Ok(batch), copier)) = read {
+        conversation.stage = Stage::Copying(Some(copier));
+        core.pace.copied(clock::monotonic(), batch.paced, core.shared.rules().copy_max_rate);
+        core.feed.count_resent(conversation.take_batch(batch));
+    } else {
+        tracing::warn!(replica = %to.node, "Replica fell behind repl-backlog-size during its resync");
         core.conversations.remove(&to);
     }
     core.stirred.send_replace(());
@@ -328,7 +330,6 @@ impl Core {
             acked: ReplicationOffset(0),
             synced: None,
             heard: clock::lease(),
-            copies: false,
             task: None,
         };
         self.conversations.insert(with, conversation);
@@ -386,7 +387,9 @@ impl Core {
         if let Some(conversation) = conversation.filter(|known| known.session == session)
             && matches!(conversation.stage, Stage::Asking)
         {
-            conversation.stage = Stage::Copying(slots.into());
+            let is_legacy = self.shared.view().topology.version() < ClusterVersion::V3;
+            conversation.stage =
+                Stage::Copying(Some(Box::new(Copier::new(slots, conversation.cursor, is_legacy))));
             conversation.follow_up(member, &self.feed);
             // Before the first slot, however large that is: the replica takes it once more with each piece.
             self.ping(member, session);
@@ -405,16 +408,6 @@ impl Core {
         }
         match conversation.stage {
             Stage::Greeted | Stage::Asking => Next::Nothing,
-            Stage::Copying(_) if conversation.copies => Next::Nothing,
-            // The log goes on meanwhile, and must not leave the replica behind.
-            Stage::Copying(_) if self.pace.rests() => match self.feed.log.read(conversation.cursor) {
-                Found::End => Next::Soon,
-                Found::Gone => Next::Over,
-                Found::Records(records) => {
-                    conversation.append(records, self.feed.log.appended());
-                    self.ready_frame(to)
-                }
-            },
             Stage::Copying(_) => self.copy_some(to),
             // What the machine has not heard of could not be acknowledged to it.
             Stage::Streaming if conversation.cursor >= member.log().end() => Next::Nothing,
@@ -454,57 +447,20 @@ impl Core {
         header.map_or(Next::Over, append)
     }
 
-    /// Makes ready the copy of the next slot, or word of empty ones, or of the end.
+    /// Has the next batch read, or ends the copy.
     fn copy_some(&mut self, to: Grant) -> Next {
-        let Some(turn) = self.seat.try_turn() else { return Next::Soon };
-        let (engine, log) = (&self.engine, &self.feed.log);
-        let Some(apart) = log.staging.try_lock() else { return Next::Soon };
         let Some(conversation) = self.conversations.get_mut(&to) else { return Next::Over };
-        let Stage::Copying(slots) = &mut conversation.stage else { return Next::Nothing };
-        // A slot without keys that was not written to since is one without keys where the records end that were sent.
-        // One that a slow command has is copied aside.
-        let is_empty = |slot| {
-            engine.export_slot(slot, 0, || (), |_, _| {}).is_some()
-                && log.written(slot) <= conversation.cursor
-        };
-        let Some(&first) = slots.front() else {
+        let Stage::Copying(copier) = &mut conversation.stage else { return Next::Nothing };
+        if copier.as_ref().is_some_and(|copier| copier.is_done()) {
             conversation.stage = Stage::Streaming;
             return Next::Frame(Frame::End(CopyEnd { end: conversation.cursor.0 }));
+        }
+        let budget = match (self.pace.pauses(clock::monotonic()), self.shared.rules().copy_max_rate) {
+            (true, _) if conversation.cursor >= self.feed.log.appended() => return Next::Soon,
+            // The log goes on meanwhile, and must not leave the replica behind.
+            (true, _) => 0,
+            (false, rate) => rate.map_or(BATCH, |rate| rate.get().div_ceil(BATCHES_PER_SECOND).min(BATCH)),
         };
-        let mut last = None;
-        for _ in 0..SLOTS_PER_TURN {
-            let follows = |slot: &Slot| last.is_none_or(|last: Slot| last.number() + 1 == slot.number());
-            let Some(slot) = slots.front().copied().filter(follows).filter(|slot| is_empty(*slot)) else {
-                break;
-            };
-            last = Some(slot);
-            slots.pop_front();
-        }
-        if let Some(last) = last {
-            return Next::Frame(Frame::Copied(SlotsCopied { slots: Some(wire::span_out(first, last)) }));
-        }
-        slots.pop_front();
-        let Some(copied) = Copied::of(engine, log, first, BYTES_AT_ONCE) else {
-            conversation.copies = true;
-            return Next::Copy(first);
-        };
-        drop((turn, apart));
-        self.take_copy(to, first, copied).map_or(Next::Over, |()| self.ready_frame(to))
-    }
-
-    /// Makes a slot's copy ready behind the records before it. None if the log has them no longer.
-    fn take_copy(&mut self, to: Grant, slot: Slot, copied: Copied) -> Option<()> {
-        let conversation = self.conversations.get_mut(&to)?;
-        while conversation.cursor < copied.at {
-            let Found::Records(records) = self.feed.log.read(conversation.cursor) else { return None };
-            conversation.append(records, copied.at);
-        }
-        let bytes = copied.pieces.iter().map(|piece| piece.keys.len() as u64).sum();
-        self.feed.count_resent(bytes);
-        self.pace.worked(clock::monotonic(), bytes, self.shared.rules().copy_max_rate, false);
-        copied.pieces.into_iter().for_each(|piece| conversation.ready.push_piece(piece));
-        let slots = Some(wire::span_out(slot, slot));
-        conversation.ready.push(Frame::Copied(SlotsCopied { slots }));
-        Some(())
+        copier.take().map_or(Next::Nothing, |copier| Next::Copy(copier, budget))
     }
 }

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_cluster::migration::Limits;
@@ -276,7 +276,7 @@ async fn read_aside(core: &Shares, id: MigrationId, job: Job, end: ReplicationOf
     if let (Ok((reading, reader)), Some(outgoing)) = (done, core.migrations.outgoing.get_mut(&id)) {
         outgoing.reader = Some(reader);
         // What is still lacking the next job finds again.
-        core.note_read(id, job, clock::monotonic(), reading);
+        core.note_read(id, job, reading);
     }
 }
 
@@ -356,7 +356,7 @@ impl Core {
         }
         let end = outgoing.shut.unwrap_or(log_end);
         let Some(reader) = &outgoing.reader else { return Next::Over };
-        let (shut, rests) = (outgoing.shut.is_some(), self.migrations.pace.rests());
+        let (shut, rests) = (outgoing.shut.is_some(), self.migrations.pace.pauses(clock::monotonic()));
         let facts = Facts { shut, others_wait, rests, ..reader.facts(end) };
         let keys = reader.keys();
         outgoing.report(&facts, keys);
@@ -383,23 +383,21 @@ impl Core {
 
     /// Does a job as far as that is quick; what comes of it, if anything.
     fn read_for(&mut self, id: MigrationId, job: Job, end: ReplicationOffset) -> Option<Next> {
-        let began = clock::monotonic();
         let origin = Origin { engine: &self.engine, seat: &self.seat, log: &self.feed.log, end };
         let reading = self.migrations.outgoing.get_mut(&id)?.reader.as_mut()?.read(job, origin, None);
-        match self.note_read(id, job, began, reading) {
+        match self.note_read(id, job, reading) {
             Some(lacks) => Some(Next::Aside(job, end, lacks)),
             None => self.migrations.outgoing.get_mut(&id)?.ready.pop_front().map(Next::Frame),
         }
     }
 
-    /// [`Outgoing::say`], and the rest that this thread's work since then has earned.
-    fn note_read(&mut self, id: MigrationId, job: Job, began: Instant, reading: Reading) -> Option<usize> {
+    /// [`Outgoing::say`], and the pause that the reading has earned.
+    fn note_read(&mut self, id: MigrationId, job: Job, reading: Reading) -> Option<usize> {
         let outgoing = self.migrations.outgoing.get_mut(&id)?;
         let (before, lacks) = (outgoing.sent, outgoing.say(reading));
         if job == Job::Read {
-            let (rate, served) =
-                (self.shared.rules().migration_max_rate, self.shared.replication.serves_clients());
-            self.migrations.pace.worked(began, outgoing.sent - before, rate, served);
+            let rate = self.shared.rules().migration_max_rate;
+            self.migrations.pace.copied(clock::monotonic(), outgoing.sent - before, rate);
         }
         lacks
     }

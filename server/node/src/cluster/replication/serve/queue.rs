@@ -39,6 +39,8 @@ enum Item {
     },
     /// Keys, of which the same is so.
     Piece(SlotPiece),
+    /// And so it is of records that build slots.
+    SlotRecords(Bytes),
 }
 
 /// See the module.
@@ -74,6 +76,10 @@ impl Queue {
         self.items.push_back(Item::Piece(piece));
     }
 
+    pub(super) fn push_slot_records(&mut self, records: Bytes) {
+        self.items.push_back(Item::SlotRecords(records));
+    }
+
     /// Has a ping sent next, unless what is next says as much.
     pub(super) fn ping(&mut self) {
         self.ping = true;
@@ -87,28 +93,33 @@ impl Queue {
                 self.ping = false;
                 false
             }
-            Some(Item::Frame(_) | Item::Records { .. } | Item::Piece(_)) | None => self.ping,
+            Some(Item::Frame(_) | Item::Records { .. } | Item::Piece(_) | Item::SlotRecords(_)) | None => {
+                self.ping
+            }
         };
         if is_ping_next {
             self.ping = false;
             return Some(Ready::Append { start: self.told, end: self.told, records: Bytes::new() });
         }
         match self.items.front_mut() {
-            Some(Item::Records { rest: long, .. } | Item::Piece(SlotPiece { keys: long, .. }))
-                if long.len() > LONG =>
-            {
+            Some(
+                Item::Records { rest: long, .. }
+                | Item::Piece(SlotPiece { keys: long, .. })
+                | Item::SlotRecords(long),
+            ) if long.len() > LONG => {
                 let frame = match std::mem::replace(&mut self.is_announced, true) {
                     true => Frame::Part(long.split_to(PART)),
                     false => Frame::Length(long.len() as u64),
                 };
                 return Some(Ready::Frame(frame));
             }
-            Some(Item::Frame(_) | Item::Records { .. } | Item::Piece(_)) | None => {}
+            Some(Item::Frame(_) | Item::Records { .. } | Item::Piece(_) | Item::SlotRecords(_)) | None => {}
         }
         self.is_announced = false;
         Some(match self.items.pop_front()? {
             Item::Frame(frame) => Ready::Frame(frame),
             Item::Piece(piece) => Ready::Frame(Frame::Piece(piece)),
+            Item::SlotRecords(records) => Ready::Frame(Frame::SlotRecords(records)),
             Item::Records { start, end, rest } => {
                 self.told = end;
                 Ready::Append { start, end, records: rest }
