@@ -1,34 +1,54 @@
-//! The client itself: a handle to share, one call that follows redirections, and typed commands on top of it.
+//! The client itself: a handle to share, and the calls that need no module of their own.
 //!
-//! Here the pieces meet, and only here: a request is made ready (`request.rs`), its node is looked up (`topology.rs`), it
-//! goes through that node's queue (`connection.rs`), and what comes back decides what is next (`router.rs`) until it is
-//! an answer or the deadline is near. All of it runs on the caller's own task; nothing is handed to a central one.
+//! All work runs on the caller's own task, up to the queue of a connection; `call.rs` has the path of a request.
 
 pub(crate) mod builder;
+pub(crate) mod call;
 mod commands;
 pub(crate) mod pipeline;
+mod scan;
+pub(crate) mod settings;
+pub(crate) mod transaction;
+mod url;
+mod wait;
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
-use crate::connection::{Failure, Node};
+use self::builder::Builder;
+use self::pipeline::Pipeline;
+use self::settings::{DefaultDurability, Settings};
+use self::wait::Writers;
+use crate::backoff::after;
+use crate::command::Command;
 use crate::error::{Effect, Error, ErrorKind};
+use crate::load::Flights;
 use crate::request::Request;
-use crate::router::{Course, Step};
 use crate::snapshot::Snapshot;
-use crate::topology::{Cluster, address_from};
-use builder::Builder;
-use pipeline::Pipeline;
+use crate::statistics::{Counters, Statistics};
+use crate::topology::Cluster;
+
+/// What the clones of a client share besides the cluster.
+pub(crate) struct State {
+    durability: DefaultDurability,
+    writers: Writers,
+    pub(crate) flights: Flights,
+    #[cfg(feature = "near-cache")]
+    pub(crate) cache: Option<Arc<crate::near_cache::Store>>,
+}
 
 /// A handle to a cluster, or to a single server. Clones share everything; calls need no `&mut`.
 ///
 /// A call that is dropped before its request was written is not sent; later it may run all the same.
 #[derive(Clone)]
 pub struct Client {
-    cluster: Arc<Cluster>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) state: Arc<State>,
+    pub(crate) settings: Settings,
 }
 
 impl std::fmt::Debug for Client {
@@ -38,13 +58,26 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// Sets up a client that learns the cluster from any of these nodes (`host:port`).
+    /// Sets up a client that learns the cluster from any of these nodes: `host:port`, or the absolute path of a Unix socket.
     pub fn builder<S: AsRef<str>>(seeds: impl IntoIterator<Item = S>) -> Builder {
         Builder::new(seeds.into_iter().map(|seed| seed.as_ref().into()).collect())
     }
 
+    /// Connects with default options to the servers in a URL; see [`Builder::from_url`].
+    pub async fn connect(url: &str) -> Result<Self, Error> {
+        Builder::from_url(url)?.connect().await
+    }
+
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster }
+        let options = cluster.options();
+        let state = State {
+            durability: DefaultDurability::new(options.durability),
+            writers: Writers::default(),
+            flights: Flights::default(),
+            #[cfg(feature = "near-cache")]
+            cache: options.near_cache.map(|cache| crate::near_cache::Store::new(cache, &cluster.environment)),
+        };
+        Self { settings: Settings::new(options), state: Arc::new(state), cluster }
     }
 
     /// Runs any command, its name first, at the owner of its first key, or at any node if it has none. An error reply
@@ -52,20 +85,20 @@ impl Client {
     ///
     /// Commands that change the connection (`SELECT`, `MULTI`, `SUBSCRIBE`...) or do not have exactly one reply
     /// (`UNSUBSCRIBE`, `SYNC`...) are refused: others use the connection too.
+    ///
+    /// Three kinds get special treatment:
+    /// - A blocking command runs on a connection of its own, and its timeout is added to the deadline.
+    /// - `CLIENT DURABILITY` sets the level for all clones, on all present and future connections.
+    /// - `WAIT` and `WAITAOF` go to every connection with unconfirmed writes of any clone, except blocking pops, and
+    ///   return the lowest count: 0 if such a connection was lost. [`Durability::Replicas`](crate::Durability::Replicas)
+    ///   confirms one particular write.
     pub async fn command(&self, arguments: &[impl AsRef<[u8]>]) -> Result<Frame, Error> {
-        let request = Request::new(arguments)?;
-        let deadline = self.deadline();
-        let node = self.cluster.target(request.slot);
-        let outcome = self.cluster.call(&node, request.bytes.clone(), 1, deadline).await.into_last();
-        self.settle(&request, node, outcome, deadline).await
+        self.execute(&Request::new(arguments)?).await
     }
 
     /// Runs a command at that node, known or not, and follows no redirection.
     pub async fn command_at(&self, address: &str, arguments: &[impl AsRef<[u8]>]) -> Result<Frame, Error> {
-        let request = Request::new(arguments)?;
-        let node = self.cluster.node(address);
-        let outcome = self.cluster.call(&node, request.bytes.clone(), 1, self.deadline()).await.into_last();
-        conclude(&request, &node, outcome)
+        self.execute_at(&Request::new(arguments)?, self.cluster.node(address)).await
     }
 
     /// The addresses of the nodes that own slots, as far as is known.
@@ -92,7 +125,7 @@ impl Client {
     /// transfer fails when the node is silent for the [stall timeout](Builder::stall_timeout).
     pub async fn snapshot(&self, address: &str) -> Result<Snapshot, Error> {
         let address = address.into();
-        Snapshot::request(&address, &self.cluster.options).await.map_err(|kind| {
+        Snapshot::request(&address, self.cluster.options()).await.map_err(|kind| {
             let effect =
                 if matches!(kind, ErrorKind::Server(_)) { Effect::Rejected } else { Effect::Unknown };
             Error::new(kind, effect).at(&address, None)
@@ -104,76 +137,62 @@ impl Client {
         Pipeline::new(self.clone())
     }
 
-    fn deadline(&self) -> Instant {
-        Instant::now() + self.cluster.options.deadline
+    /// Runs a typed command from [`cmd`](crate::cmd).
+    pub async fn run<T>(&self, command: Command<T>) -> Result<T, Error> {
+        match &command.request {
+            Ok(request) => self.execute(request).await.and_then(command.parse),
+            Err(error) => Err(error.clone()),
+        }
     }
 
-    /// Follows a request from its first outcome, which `node` gave, to its end.
-    async fn settle(
-        &self,
-        request: &Request,
-        mut node: Arc<Node>,
-        mut outcome: Result<Frame, Failure>,
-        deadline: Instant,
-    ) -> Result<Frame, Error> {
-        let mut course = Course::default();
-        loop {
-            let step = match &outcome {
-                _ if self.cluster.options.direct => Step::Done,
-                Ok(reply) if request.is_in_doubt(reply) => Step::Done,
-                Ok(reply) => course.after_reply(reply),
-                Err(failure) if failure.kind.is_final() => Step::Done,
-                Err(failure) => course.after_failure(failure.unsent, request.repeatable),
-            };
-            (node, outcome) = match step {
-                Step::Done => return conclude(request, &node, outcome),
-                Step::GiveUp => return Err(led_nowhere(request, &node, &outcome)),
-                Step::Follow { endpoint, moved } => {
-                    let address = address_from(&endpoint, &node);
-                    let next = self.cluster.node(&address);
-                    let exchange = match moved {
-                        Some(slot) => {
-                            self.cluster.moved(slot, &address);
-                            self.cluster.call(&next, request.bytes.clone(), 1, deadline).await
-                        }
-                        None => self.cluster.call(&next, request.asking(), 2, deadline).await,
-                    };
-                    (next, exchange.into_last())
-                }
-                Step::Again { pause } => {
-                    self.cluster.suspect();
-                    let resume = Instant::now() + pause;
-                    if resume >= deadline {
-                        return conclude(request, &node, outcome);
-                    }
-                    if !pause.is_zero() {
-                        sleep_until(resume).await;
-                    }
-                    let next = self.cluster.target(request.slot);
-                    let exchange = self.cluster.call(&next, request.bytes.clone(), 1, deadline).await;
-                    (next, exchange.into_last())
-                }
-            };
+    /// Runs a command on every primary at once. Fails if it fails on any.
+    pub async fn run_on_primaries<T>(&self, command: Command<T>) -> Result<Vec<T>, Error> {
+        let replies = self.on_primaries(&command.request?).await;
+        replies.into_iter().map(|reply| reply.and_then(command.parse)).collect()
+    }
+
+    pub(crate) async fn on_primaries(&self, request: &Request) -> Vec<Result<Frame, Error>> {
+        let nodes = self.cluster.nodes();
+        let mut replies = join_all(nodes.into_iter().map(|node| self.execute_at(request, node))).await;
+        if request.writes {
+            mark_partial_write(&mut replies);
         }
+        replies
+    }
+
+    /// Counters of what this client and its clones have done.
+    pub fn statistics(&self) -> Statistics {
+        let mut statistics = self.counters().snapshot();
+        statistics.queued_bytes = self.cluster.queued_bytes() as u64;
+        #[cfg(feature = "near-cache")]
+        if let Some(cache) = &self.state.cache {
+            statistics.cache_bytes = cache.bytes();
+        }
+        statistics
+    }
+
+    pub(crate) fn counters(&self) -> &Counters {
+        &self.cluster.environment.counters
+    }
+
+    pub(crate) fn deadline(&self) -> Instant {
+        after(self.settings.deadline)
+    }
+
+    /// Nothing is cached without the feature.
+    #[cfg(not(feature = "near-cache"))]
+    pub(crate) fn invalidate_after(&self, _: &Request) -> Option<()> {
+        None
     }
 }
 
-/// The end of a request: its reply, or an error that says what became of it.
-fn conclude(request: &Request, node: &Node, outcome: Result<Frame, Failure>) -> Result<Frame, Error> {
-    let (kind, effect) = match outcome {
-        Ok(Frame::Error(text)) => {
-            let effect = request.atomicity.effect_of(&text);
-            (ErrorKind::Server(text), effect)
-        }
-        Ok(reply) => return Ok(reply),
-        Err(Failure { kind, unsent: true }) => (kind, Effect::NotSent),
-        Err(Failure { kind, unsent: false }) => (kind, Effect::Unknown),
-    };
-    Err(Error::new(kind, effect).at(node.address(), request.slot))
+fn may_have_run(result: &Result<Frame, Error>) -> bool {
+    result.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown)
 }
 
-fn led_nowhere(request: &Request, node: &Node, outcome: &Result<Frame, Failure>) -> Error {
-    let last = outcome.as_ref().ok().and_then(Frame::as_error).unwrap_or_default();
-    let kind = ErrorKind::TooManyRedirections(last.to_owned());
-    Error::new(kind, Effect::Rejected).at(node.address(), request.slot)
+/// A write that was split has not run only if none of its parts has.
+fn mark_partial_write(parts: &mut [Result<Frame, Error>]) {
+    if parts.iter().any(may_have_run) {
+        parts.iter_mut().filter_map(|part| part.as_mut().err()).for_each(Error::mark_unknown);
+    }
 }

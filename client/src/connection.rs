@@ -1,26 +1,48 @@
-//! A node as its callers see it: a queue that ends in a connection, which is made when it is needed.
+//! A connection as its callers see it: a bounded queue that one task ([`session`]) writes to the socket.
 //!
-//! [`Node::call`] puts a request into the node's bounded queue and waits for the replies, both until the deadline. The
-//! queue belongs to a task with one connection ([`session`]); when that ends, for whatever reason, the next call starts
-//! another. A node is therefore never "down" for good, and none waits for another.
-//!
-//! A request's fate is decided by one atomic: the task marks it as taken before it puts its bytes into the output, the
-//! caller marks it as given up when its deadline passes. Whoever comes first wins, so a request that was given up in
-//! time is never sent.
+//! The task also enforces the deadlines, with one timer for all requests. It alone knows whether a request was written,
+//! so it alone decides between "not sent" and "unknown". A closed connection stays closed; its node opens another.
 
-pub(crate) mod session;
+mod session;
+pub(crate) mod wire;
 
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 
-use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use nuthatch_proto::resp::Frame;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 
+use self::session::Session;
+use self::wire::Wire;
 use crate::client::builder::Options;
 use crate::error::ErrorKind;
+use crate::statistics::Counters;
+
+/// No invariant of this crate spans a panic under a lock, so poisoning is ignored.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// What all connections of a client share.
+#[derive(Debug)]
+pub(crate) struct Environment {
+    pub(crate) options: Options,
+    pub(crate) counters: Counters,
+    /// Asks for a refresh of the slot map.
+    pub(crate) hint: Notify,
+    pub(crate) clustered: AtomicBool,
+}
+
+impl Environment {
+    pub(crate) fn new(options: Options) -> Arc<Self> {
+        let (counters, hint, clustered) = Default::default();
+        Arc::new(Self { options, counters, hint, clustered })
+    }
+}
 
 /// How a call failed on its way to or from a node.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,120 +52,184 @@ pub(crate) struct Failure {
     pub(crate) unsent: bool,
 }
 
-/// What came of a request: its replies, fewer than expected if there is a failure.
-#[derive(Debug, Default)]
+/// Encoded commands that are written in one piece.
+#[derive(Debug)]
+pub(crate) struct Payload {
+    pub(crate) bytes: Bytes,
+    pub(crate) replies: usize,
+    /// The server may hold back the reply, so silence is no sign of failure.
+    pub(crate) blocks: bool,
+}
+
+impl Payload {
+    pub(crate) fn new(bytes: Bytes, replies: usize) -> Self {
+        Self { bytes, replies, blocks: false }
+    }
+}
+
+/// What came of a payload.
+#[derive(Debug)]
 pub(crate) struct Exchange {
-    pub(crate) frames: Vec<Frame>,
-    pub(crate) failure: Option<Failure>,
+    /// All replies but the last, or those that arrived before the failure.
+    pub(crate) earlier: Vec<Frame>,
+    pub(crate) last: Result<Frame, Failure>,
+    /// The replicas that the durability level asks for did not confirm the writes.
+    pub(crate) unconfirmed: bool,
 }
 
 impl Exchange {
-    fn failed(kind: ErrorKind, unsent: bool) -> Self {
-        Self { frames: Vec::new(), failure: Some(Failure { kind, unsent }) }
+    fn new(earlier: Vec<Frame>, last: Result<Frame, Failure>) -> Self {
+        Self { earlier, last, unconfirmed: false }
     }
 
-    /// The last reply, or why it is missing.
-    pub(crate) fn into_last(mut self) -> Result<Frame, Failure> {
-        match self.failure {
-            Some(failure) => Err(failure),
-            // A session answers in full or says why not.
-            None => self.frames.pop().ok_or(Failure { kind: ErrorKind::Unsolicited, unsent: false }),
-        }
+    pub(crate) fn failed(kind: ErrorKind, unsent: bool) -> Self {
+        Self::new(Vec::new(), Err(Failure { kind, unsent }))
     }
 }
 
-/// Who owns a request in a queue.
-#[derive(Debug, Default)]
-struct Claim(AtomicU8);
-
-impl Claim {
-    const WAITING: u8 = 0;
-    const TAKEN: u8 = 1;
-    const GIVEN_UP: u8 = 2;
-
-    /// Settles the claim; false if the other side was faster.
-    fn settle(&self, to: u8) -> bool {
-        self.0.compare_exchange(Self::WAITING, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
-    }
+/// Receives a connection's pushes, in order with its replies.
+pub(crate) trait Observer: Send + Sync {
+    fn pushed(&self, push: &[Frame]);
+    fn closed(&self);
 }
 
-/// A request on its way to a session.
 #[derive(Debug)]
-pub(crate) struct Envelope {
-    bytes: Bytes,
-    expected: usize,
-    claim: Arc<Claim>,
+struct Envelope {
+    payload: Payload,
+    deadline: Instant,
     answer: oneshot::Sender<Exchange>,
 }
 
 impl Envelope {
-    /// Takes the request for sending; false if nobody waits for it any more.
-    fn take(&self) -> bool {
-        !self.answer.is_closed() && self.claim.settle(Claim::TAKEN)
-    }
-
     fn refuse(self, kind: ErrorKind) {
-        // Nobody may be waiting any more, which is as well.
+        // The caller may be gone.
         let _ = self.answer.send(Exchange::failed(kind, true));
     }
 }
 
-/// One node of the cluster.
-#[derive(Debug)]
-pub(crate) struct Node {
-    address: Arc<str>,
-    options: Arc<Options>,
-    lane: ArcSwapOption<mpsc::Sender<Envelope>>,
-    /// Held while a lane is opened, so that there is one at a time.
-    opening: Mutex<()>,
+#[derive(Debug, Default)]
+struct Queue {
+    envelopes: VecDeque<Envelope>,
+    bytes: usize,
+    /// The earliest deadline that the session has not seen yet.
+    earliest: Option<Instant>,
+    /// A caller waits for space.
+    contended: bool,
+    /// The node has left the slot map, and the session has not seen that yet.
+    retired: bool,
+    closed: Option<ErrorKind>,
+    session: Option<Waker>,
 }
 
-impl Node {
-    pub(crate) fn new(address: Arc<str>, options: Arc<Options>) -> Self {
-        Self { address, options, lane: ArcSwapOption::empty(), opening: Mutex::new(()) }
+/// The state between a connection's callers and its session.
+#[derive(Debug)]
+struct Shared {
+    environment: Arc<Environment>,
+    queue: Mutex<Queue>,
+    open: AtomicBool,
+    space: Notify,
+}
+
+impl Shared {
+    /// Changes the queue and wakes the session.
+    fn update(mut queue: MutexGuard<'_, Queue>, change: impl FnOnce(&mut Queue)) {
+        change(&mut queue);
+        let session = queue.session.take();
+        drop(queue);
+        if let Some(session) = session {
+            session.wake();
+        }
+    }
+}
+
+/// A connection, established or on its way. Dropping it closes it.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    shared: Arc<Shared>,
+    /// Lines up the callers that found the queue full.
+    line: tokio::sync::Mutex<()>,
+    /// How many writes it has carried.
+    pub(crate) writes: AtomicU64,
+}
+
+impl Connection {
+    pub(crate) fn spawn(
+        environment: &Arc<Environment>,
+        connect: impl Future<Output = Result<Wire, ErrorKind>> + Send + 'static,
+        observer: Option<Box<dyn Observer>>,
+    ) -> Self {
+        let (environment, open) = (Arc::clone(environment), AtomicBool::new(true));
+        let shared = Arc::new(Shared { environment, queue: Mutex::default(), open, space: Notify::new() });
+        tokio::spawn(Session::new(Arc::clone(&shared), observer).run(connect));
+        Self { shared, line: tokio::sync::Mutex::default(), writes: AtomicU64::new(0) }
     }
 
-    pub(crate) fn address(&self) -> &Arc<str> {
-        &self.address
+    pub(crate) fn is_open(&self) -> bool {
+        self.shared.open.load(Ordering::Acquire)
     }
 
-    /// Sends a request that has that many replies, and waits for them.
-    pub(crate) async fn call(&self, bytes: Bytes, expected: usize, deadline: Instant) -> Exchange {
+    pub(crate) fn queued_bytes(&self) -> usize {
+        lock(&self.shared.queue).bytes
+    }
+
+    /// Sends a payload and waits for its replies. If the future is dropped while the payload is queued, it is not sent.
+    pub(crate) async fn call(&self, payload: Payload, deadline: Instant) -> Exchange {
         let (answer, answered) = oneshot::channel();
-        let claim = Arc::new(Claim::default());
-        let envelope = Envelope { bytes, expected, claim: Arc::clone(&claim), answer };
-        match timeout_at(deadline, self.lane().send(envelope)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_closed)) => {
-                return Exchange::failed(ErrorKind::Lost("the connection was already closed".into()), true);
-            }
-            Err(_elapsed) => return Exchange::failed(ErrorKind::Deadline, true),
+        if let Some(envelope) = self.offer(Envelope { payload, deadline, answer })
+            && Box::pin(timeout_at(deadline, self.wait_for_space(envelope))).await.is_err()
+        {
+            return Exchange::failed(ErrorKind::Deadline, true);
         }
-        match timeout_at(deadline, answered).await {
-            Ok(Ok(exchange)) => exchange,
-            // The session's task was dropped with its runtime.
-            Ok(Err(_)) => {
-                let unsent = claim.settle(Claim::GIVEN_UP);
-                Exchange::failed(ErrorKind::Lost("the runtime is shutting down".into()), unsent)
-            }
-            Err(_elapsed) => Exchange::failed(ErrorKind::Deadline, claim.settle(Claim::GIVEN_UP)),
+        answered.await.unwrap_or_else(|_| Exchange::failed(shutting_down(), false))
+    }
+
+    /// Queues the envelope, or returns it if the queue is full. The byte limit can be exceeded by one request.
+    fn offer(&self, envelope: Envelope) -> Option<Envelope> {
+        let options = &self.shared.environment.options;
+        let mut queue = lock(&self.shared.queue);
+        if let Some(reason) = &queue.closed {
+            envelope.refuse(reason.clone());
+        } else if queue.envelopes.len() >= options.queue || queue.bytes >= options.queue_bytes {
+            queue.contended = true;
+            return Some(envelope);
+        } else {
+            Shared::update(queue, |queue| {
+                queue.bytes += envelope.payload.bytes.len();
+                queue.earliest =
+                    Some(queue.earliest.map_or(envelope.deadline, |at| at.min(envelope.deadline)));
+                queue.envelopes.push_back(envelope);
+            });
+        }
+        None
+    }
+
+    async fn wait_for_space(&self, mut envelope: Envelope) {
+        let _first = self.line.lock().await;
+        while let Some(returned) = self.offer(envelope) {
+            envelope = returned;
+            self.shared.space.notified().await;
         }
     }
 
-    /// The queue of the connection there is, or of one that is being made.
-    fn lane(&self) -> Arc<mpsc::Sender<Envelope>> {
-        let open = || self.lane.load_full().filter(|lane| !lane.is_closed());
-        if let Some(lane) = open() {
-            return lane;
-        }
-        let _opening = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(lane) = open() {
-            return lane;
-        }
-        let (lane, queue) = mpsc::channel(self.options.queue);
-        tokio::spawn(session::run(Arc::clone(&self.address), Arc::clone(&self.options), queue));
-        let lane = Arc::new(lane);
-        self.lane.store(Some(Arc::clone(&lane)));
-        lane
+    /// Closes the connection soon if requests are waiting and the server stays silent.
+    pub(crate) fn retire(&self) {
+        Shared::update(lock(&self.shared.queue), |queue| queue.retired = true);
     }
+
+    pub(crate) fn close(&self) {
+        self.shared.open.store(false, Ordering::Release);
+        Shared::update(lock(&self.shared.queue), |queue| {
+            queue.closed.get_or_insert_with(|| ErrorKind::Lost("closed by the client".into()));
+        });
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+fn shutting_down() -> ErrorKind {
+    ErrorKind::Lost("the runtime is shutting down".into())
 }

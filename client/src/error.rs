@@ -28,9 +28,11 @@ pub enum Effect {
 
 /// A call that failed.
 #[derive(Debug, Clone, ThisError)]
-#[error("{kind}{}", Place(self))]
+#[error("{}", Description(self))]
 pub struct Error {
     kind: ErrorKind,
+    /// Shown instead of the kind, where it says more.
+    message: Option<Arc<str>>,
     node: Option<Arc<str>>,
     slot: Option<Slot>,
     effect: Effect,
@@ -38,7 +40,22 @@ pub struct Error {
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, effect: Effect) -> Self {
-        Self { kind, node: None, slot: None, effect }
+        Self { kind, message: None, node: None, slot: None, effect }
+    }
+
+    /// The error of a [`FromReply`](crate::FromReply) conversion: the reply is not what is `expected`.
+    pub fn unexpected(expected: &'static str) -> Self {
+        Self::new(ErrorKind::Unexpected { expected }, Effect::Unknown)
+    }
+
+    /// No command could be built from what the caller gave.
+    pub(crate) fn invalid(message: &str) -> Self {
+        Self::new(ErrorKind::Empty, Effect::NotSent).described(message)
+    }
+
+    pub(crate) fn described(mut self, message: &str) -> Self {
+        self.message = Some(message.into());
+        self
     }
 
     pub(crate) fn at(mut self, node: &Arc<str>, slot: Option<Slot>) -> Self {
@@ -54,6 +71,11 @@ impl Error {
     /// What went wrong.
     pub fn kind(&self) -> &ErrorKind {
         &self.kind
+    }
+
+    /// The first word of the server's error, such as `WRONGTYPE`.
+    pub fn code(&self) -> Option<&str> {
+        if let ErrorKind::Server(text) = &self.kind { text.split(' ').next() } else { None }
     }
 
     /// The address of the last node that was asked.
@@ -72,11 +94,15 @@ impl Error {
     }
 }
 
-/// Where it went wrong, in words behind the reason.
-struct Place<'a>(&'a Error);
+/// The reason, and where it went wrong.
+struct Description<'a>(&'a Error);
 
-impl fmt::Display for Place<'_> {
+impl fmt::Display for Description<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0.message {
+            Some(message) => f.write_str(message)?,
+            None => self.0.kind.fmt(f)?,
+        }
         if let Some(slot) = self.0.slot {
             write!(f, " (slot {slot})")?;
         }
@@ -126,7 +152,7 @@ pub enum ErrorKind {
     /// The command changes the connection, which is not the caller's alone.
     #[error("{0} is not allowed on a shared connection")]
     NotShared(String),
-    /// A command without so much as a name.
+    /// There is no command to send: it has no name, or its arguments could not be encoded.
     #[error("the command is empty")]
     Empty,
 }

@@ -1,43 +1,84 @@
 //! A client of Nuthatch, and of any other server that speaks Redis's protocol, clustered or not.
 //!
-//! One [`Client`] serves a whole program: it is cheap to clone, every call takes `&self`, and there is no pool to size.
-//! A call finds its node on the caller's own thread, in a map of the slots that is read without a lock; each node has
-//! one connection with a task and a bounded queue of its own. Nothing is shared between nodes but that map, so a node
-//! that is dead or slow holds up its own callers only.
-//!
-//! Every error says what became of the command ([`Effect`]): whether it was never sent, was refused, or may have run.
-//!
-//! ```no_run
-//! # async fn example() -> Result<(), nuthatch_client::Error> {
-//! use nuthatch_client::Client;
-//!
-//! let client = Client::builder(["10.0.0.1:6379", "10.0.0.2:6379"]).connect().await?;
-//! client.set("user:1", "Ada").await?;
-//! assert_eq!(client.get("user:1").await?.as_deref(), Some(&b"Ada"[..]));
-//! # Ok(())
-//! # }
-//! ```
-
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod args;
 mod atomicity;
+mod backoff;
+mod batch;
 mod client;
+pub mod cmd;
+mod command;
 mod connection;
+mod consumer;
 mod error;
+#[cfg(feature = "json")]
+mod json;
+mod load;
+#[cfg(feature = "near-cache")]
+mod near_cache;
+mod node;
+mod reply;
 mod request;
 mod router;
+mod script;
 mod snapshot;
+mod statistics;
+mod subscription;
 mod topology;
+mod trace;
 
+pub use args::{ArgList, Args, Pair, PairList, ToArg};
+pub use batch::Batch;
+pub use bytes::Bytes;
 pub use client::Client;
 pub use client::builder::Builder;
 pub use client::pipeline::Pipeline;
+pub use client::settings::{Durability, ReadFrom};
+pub use client::transaction::Watch;
+pub use command::{Command, Fallible};
+pub use consumer::Consumer;
 pub use error::{Effect, Error, ErrorKind};
+#[cfg(feature = "json")]
+pub use json::Json;
+pub use load::{LoadError, LoadOptions};
+#[cfg(feature = "near-cache")]
+pub use near_cache::NearCache;
 pub use nuthatch_proto::resp::Frame;
 pub use nuthatch_proto::slot::Slot;
+pub use reply::FromReply;
+pub use script::Script;
 pub use snapshot::Snapshot;
+pub use statistics::Statistics;
+pub use subscription::{Event, Message, Subscription};
 
 /// What [`Builder::tls`] needs.
 pub mod tls {
     pub use nuthatch_tls::{Connector, Error, Identity, Pem, Roots, Versions};
+}
+
+/// Complete programs. Each takes a server's URL as its argument.
+#[cfg(doc)]
+pub mod examples {
+    /// Cache-aside with `get_or_load` and the near cache.
+    ///
+    #[doc = concat!("```no_run\n", include_str!("../examples/cache_aside.rs"), "```")]
+    #[cfg(all(feature = "json", feature = "near-cache"))]
+    pub mod cache_aside {}
+
+    /// A login store for axum.
+    ///
+    #[doc = concat!("```no_run\n", include_str!("../examples/login_store.rs"), "```")]
+    pub mod login_store {}
+
+    /// A rate limiter in a script.
+    ///
+    #[doc = concat!("```no_run\n", include_str!("../examples/rate_limiter.rs"), "```")]
+    pub mod rate_limiter {}
+
+    /// Workers on a consumer group.
+    ///
+    #[doc = concat!("```no_run\n", include_str!("../examples/queue_worker.rs"), "```")]
+    pub mod queue_worker {}
 }

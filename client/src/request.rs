@@ -7,82 +7,192 @@
 //! after a `MULTI` or a `CLIENT REPLY OFF` nobody's replies would be his own. So are commands that do not have exactly one
 //! reply, such as `UNSUBSCRIBE`: replies are matched to callers by their order.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use nuthatch_proto::command_table::{self, CommandSpec, Flags};
+use nuthatch_proto::command_table::{self, CommandSpec, Flags, Group, Handler};
+use nuthatch_proto::resp::Frame;
 use nuthatch_proto::resp::args::OwnedArgs;
-use nuthatch_proto::resp::{Frame, encode_request};
 use nuthatch_proto::slot::Slot;
 
+use crate::args::{Args, Words};
 use crate::atomicity::Atomicity;
 use crate::error::{Effect, Error, ErrorKind};
 
-/// A command made ready to send.
-#[derive(Debug)]
+pub(crate) const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
+const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+
+/// What a request needs from the connection that carries it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// Nothing: any shared connection will do.
+    Plain,
+    /// A connection of its own, for up to that long.
+    Blocking(Duration),
+    /// `WAIT` or `WAITAOF`: the connections that carried the writes.
+    Wait,
+    /// `CLIENT DURABILITY`: all connections, future ones too.
+    Durability,
+}
+
+/// A command made ready to send, or a whole transaction.
+#[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub(crate) bytes: Bytes,
+    /// More than one for a transaction.
+    pub(crate) replies: usize,
     /// The slot of the first key; a command without one goes to any node.
     pub(crate) slot: Option<Slot>,
     /// Whether running it twice does no harm, so that it may be sent again when its fate is unknown.
     pub(crate) repeatable: bool,
+    /// Whether it may change data.
+    pub(crate) writes: bool,
     pub(crate) atomicity: Atomicity,
+    pub(crate) class: Class,
+    pub(crate) spec: Option<&'static CommandSpec>,
+    /// The source of the script that an `EVALSHA` names.
+    pub(crate) script: Option<Bytes>,
 }
 
 impl Request {
-    /// Refuses what would change the connection under everyone else's feet.
     pub(crate) fn new(arguments: &[impl AsRef<[u8]>]) -> Result<Self, Error> {
-        let arguments: Vec<&[u8]> = arguments.iter().map(AsRef::as_ref).collect();
-        let name = arguments.first().ok_or_else(|| Error::new(ErrorKind::Empty, Effect::NotSent))?;
-        if changes_connection(name, arguments.get(1).copied().unwrap_or_default()) {
-            let name = String::from_utf8_lossy(name).to_ascii_uppercase();
-            return Err(Error::new(ErrorKind::NotShared(name), Effect::NotSent));
+        Self::from_args(Args::default().args(arguments.iter().map(AsRef::as_ref)))
+    }
+
+    /// Refuses what would change the connection under everyone else's feet.
+    pub(crate) fn from_args(args: Args) -> Result<Self, Error> {
+        let request = Self::unchecked(args)?;
+        if !request.spec.is_some_and(|spec| matches!(spec.handler, Handler::Data(_))) {
+            let mut words = request.words();
+            let name = words.next().unwrap_or_default();
+            if changes_connection(name, words.next().unwrap_or_default()) {
+                let name = String::from_utf8_lossy(name).to_ascii_uppercase();
+                return Err(Error::new(ErrorKind::NotShared(name), Effect::NotSent));
+            }
         }
-        let spec = spec(&arguments);
-        let mut bytes = Vec::with_capacity(32 + arguments.iter().map(|a| a.len() + 8).sum::<usize>());
-        encode_request(&mut bytes, &arguments);
+        Ok(request)
+    }
+
+    /// For a connection that the caller has to itself.
+    pub(crate) fn unchecked(args: Args) -> Result<Self, Error> {
+        let bytes = args.finish()?;
+        let words = Words::of(&bytes);
+        let name = words.clone().next().ok_or_else(|| Error::new(ErrorKind::Empty, Effect::NotSent))?;
+        let spec = spec(name, words.clone());
+        let has = |flag| spec.is_some_and(|spec| spec.flags.contains(flag));
+        let atomicity = Atomicity::of(name, has(Flags::ADMIN));
+        let class = spec.map_or(Class::Plain, |spec| class(spec, words.clone()));
         Ok(Self {
-            bytes: bytes.into(),
-            slot: first_key(spec, &arguments).map(Slot::of_key),
-            repeatable: spec.is_some_and(|spec| spec.flags.contains(Flags::READONLY)),
-            atomicity: Atomicity::of(name, spec.is_some_and(|spec| spec.flags.contains(Flags::ADMIN))),
+            replies: 1,
+            slot: first_key(spec, words).map(Slot::of_key),
+            // A second `XREAD BLOCK ... $` would skip what arrived in between.
+            repeatable: has(Flags::READONLY) && class == Class::Plain,
+            writes: has(Flags::WRITE) || spec.is_none() || atomicity == Atomicity::Partial,
+            atomicity,
+            class,
+            spec,
+            script: None,
+            bytes,
         })
+    }
+
+    /// The commands between `MULTI` and `EXEC`, for the owner of `slot`.
+    pub(crate) fn transaction(commands: &[Self], slot: Option<Slot>) -> Self {
+        let mut bytes = MULTI.to_vec();
+        commands.iter().for_each(|command| bytes.extend_from_slice(&command.bytes));
+        bytes.extend_from_slice(EXEC);
+        Self {
+            bytes: bytes.into(),
+            replies: commands.len() + 2,
+            slot,
+            repeatable: commands.iter().all(|command| command.repeatable),
+            writes: commands.iter().any(|command| command.writes),
+            atomicity: Atomicity::AllOrNothing,
+            class: Class::Plain,
+            spec: command_table::lookup(b"MULTI"),
+            script: None,
+        }
+    }
+
+    pub(crate) fn words(&self) -> Words<'_> {
+        Words::of(&self.bytes)
+    }
+
+    /// Turns `EVALSHA` into `EVAL`, if the source is known.
+    pub(crate) fn inline_script(mut self) -> Self {
+        if let Some(source) = self.script.take() {
+            let name = if self.writes { "EVAL" } else { "EVAL_RO" };
+            if let Ok(bytes) = Args::new(name).arg(source).args(self.words().skip(2)).finish() {
+                self.bytes = bytes;
+            }
+        }
+        self
+    }
+
+    /// Whether a replica may answer. A scan's cursor is valid only on the node that returned it.
+    pub(crate) fn suits_replica(&self) -> bool {
+        let reads = |spec: &CommandSpec| spec.flags.contains(Flags::READONLY) && !spec.name.ends_with("scan");
+        self.slot.is_some() && self.class == Class::Plain && self.spec.is_some_and(reads)
     }
 
     /// Whether the reply is an error after which the command may have run.
     pub(crate) fn is_in_doubt(&self, reply: &Frame) -> bool {
         reply.as_error().is_some_and(|error| self.atomicity.effect_of(error) == Effect::Unknown)
     }
-
-    /// The request behind an ASKING, which has a reply of its own.
-    pub(crate) fn asking(&self) -> Bytes {
-        let mut bytes = Vec::with_capacity(self.bytes.len() + 24);
-        encode_request(&mut bytes, &["ASKING"]);
-        bytes.extend_from_slice(&self.bytes);
-        bytes.into()
-    }
 }
 
 /// The command's row, or its subcommand's.
-fn spec(arguments: &[&[u8]]) -> Option<&'static CommandSpec> {
-    let spec = command_table::lookup(arguments.first()?)?;
+fn spec(name: &[u8], mut words: Words<'_>) -> Option<&'static CommandSpec> {
+    let spec = command_table::lookup(name)?;
     if spec.subcommands.is_empty() {
         return Some(spec);
     }
-    arguments.get(1).and_then(|name| spec.subcommand(name)).or(Some(spec))
+    words.nth(1).and_then(|name| spec.subcommand(name)).or(Some(spec))
 }
 
 /// The first key. Of a command that the table does not know, the first argument is taken for it: where that is wrong,
 /// the server says where to go.
-fn first_key<'a>(spec: Option<&CommandSpec>, arguments: &[&'a [u8]]) -> Option<&'a [u8]> {
-    let Some(spec) = spec else { return arguments.get(1).copied() };
+fn first_key<'a>(spec: Option<&CommandSpec>, mut words: Words<'a>) -> Option<&'a [u8]> {
+    let Some(spec) = spec else { return words.nth(1) };
     let position = match spec.first_key() {
         Some(position) => position,
         None if spec.keys.is_empty() => return None,
+        None if spec.group == Group::PubSub => 1,
         None => {
-            let owned: OwnedArgs = arguments.iter().collect();
+            let owned: OwnedArgs = words.clone().collect();
             command_table::keys(spec, owned.as_args()).ok()?.next()?
         }
     };
-    arguments.get(position).copied()
+    words.nth(position)
+}
+
+fn class(spec: &CommandSpec, mut words: Words<'_>) -> Class {
+    let (timeout, per_second) = match spec.name {
+        "wait" | "waitaof" => return Class::Wait,
+        "durability" => return Class::Durability,
+        _ if !spec.flags.contains(Flags::BLOCKING) => return Class::Plain,
+        "blmpop" | "bzmpop" => (words.nth(1), 1.0),
+        "xread" | "xreadgroup" => (block_option(words), 1000.0),
+        _ => (words.last(), 1.0),
+    };
+    let Some(timeout) = timeout else { return Class::Plain };
+    // The server refuses a malformed timeout at once, so waiting forever is safe for that too.
+    let timeout = str::from_utf8(timeout).ok().and_then(|text| text.parse::<f64>().ok());
+    let timeout = timeout.filter(|&n| n > 0.0).and_then(|n| Duration::try_from_secs_f64(n / per_second).ok());
+    Class::Blocking(timeout.unwrap_or(Duration::MAX))
+}
+
+/// The value of `BLOCK` in `XREAD` or `XREADGROUP`.
+fn block_option(mut words: Words<'_>) -> Option<&[u8]> {
+    loop {
+        match &words.next()?.to_ascii_uppercase()[..] {
+            b"BLOCK" => return words.next(),
+            b"STREAMS" => return None,
+            b"GROUP" => drop(words.nth(1)),
+            _ => {}
+        }
+    }
 }
 
 fn changes_connection(name: &[u8], subcommand: &[u8]) -> bool {
@@ -134,6 +244,7 @@ mod tests {
         check(&["SET", "{tag}k", "v"], Some("tag"), false);
         check(&["MGET", "a", "b"], Some("a"), true);
         check(&["PING"], None, false);
+        check(&["SPUBLISH", "news", "x"], Some("news"), false);
         check(&["DBSIZE"], None, true);
         check(&["CLUSTER", "SLOTS"], None, false);
         check(&["CONFIG", "GET", "x"], None, false);
@@ -154,8 +265,20 @@ mod tests {
     }
 
     #[test]
-    fn asking_goes_first() {
-        let request = Request::new(&["GET", "k"]).expect("allowed");
-        assert_eq!(&request.asking()[..], b"*1\r\n$6\r\nASKING\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n");
+    fn blocking_commands_are_recognised_with_their_timeouts() {
+        let blocking = |millis| Class::Blocking(Duration::from_millis(millis));
+        for (command, class) in [
+            ("BLPOP a b 1.5", blocking(1500)),
+            ("blmove a b LEFT RIGHT 0", Class::Blocking(Duration::MAX)),
+            ("BZMPOP 2 1 k MIN", blocking(2000)),
+            ("XREAD COUNT 1 block 250 STREAMS k $", blocking(250)),
+            ("XREAD STREAMS block 0", Class::Plain),
+            ("XREADGROUP GROUP block streams BLOCK 500 STREAMS k >", blocking(500)),
+            ("WAIT 1 0", Class::Wait),
+            ("client durability insync", Class::Durability),
+        ] {
+            let words: Vec<_> = command.split(' ').collect();
+            assert_eq!(Request::new(&words).unwrap().class, class, "{command}");
+        }
     }
 }

@@ -16,11 +16,10 @@ use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
+use crate::backoff::Backoff;
+
 /// How many redirections one request follows.
 const REDIRECTIONS_MAX: u8 = 16;
-/// The first pause; the one before it is none.
-const PAUSE_FIRST: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// No node owns the slot.
 const NOBODY: u16 = u16::MAX;
@@ -32,6 +31,8 @@ pub(crate) struct SlotMap {
     nodes: Vec<Arc<str>>,
     /// Asked for the map too: after a failover no known primary may be left.
     replicas: Vec<Arc<str>>,
+    /// Pairs of an index into `nodes` and one of that primary's replicas.
+    shards: Vec<(u16, Arc<str>)>,
     /// For each slot an index into `nodes`, or `NOBODY`.
     owners: Box<[u16]>,
     /// Whether the slots mean anything; a server that is no cluster takes keys of different ones together.
@@ -44,6 +45,7 @@ impl SlotMap {
         Self {
             nodes: vec![Arc::clone(node)],
             replicas: Vec::new(),
+            shards: Vec::new(),
             owners: vec![0; usize::from(SLOT_COUNT)].into(),
             clustered: false,
         }
@@ -54,6 +56,7 @@ impl SlotMap {
         Self {
             nodes,
             replicas: Vec::new(),
+            shards: Vec::new(),
             owners: vec![NOBODY; usize::from(SLOT_COUNT)].into(),
             clustered: true,
         }
@@ -70,9 +73,13 @@ impl SlotMap {
                 return None;
             }
             let owner = map.index_of(&address(primary, asked)?)?;
-            map.replicas.extend(replicas.iter().filter_map(|replica| address(replica, asked)).map(Arc::from));
+            let replicas = replicas.iter().filter_map(|replica| address(replica, asked));
+            map.shards.extend(replicas.map(|replica| (owner, replica.into())));
             map.owners.get_mut(first.index()..=last.index())?.fill(owner);
         }
+        map.shards.sort_unstable();
+        map.shards.dedup();
+        map.replicas = map.shards.iter().map(|(_, replica)| Arc::clone(replica)).collect();
         map.replicas.sort_unstable();
         map.replicas.dedup();
         if map.nodes.is_empty() {
@@ -94,6 +101,16 @@ impl SlotMap {
     /// The replicas' addresses.
     pub(crate) fn replicas(&self) -> &[Arc<str>] {
         &self.replicas
+    }
+
+    /// The replicas of the primary at that index in [`Self::nodes`].
+    pub(crate) fn replicas_of(&self, primary: usize) -> impl Iterator<Item = &Arc<str>> {
+        self.shards.iter().filter(move |(of, _)| usize::from(*of) == primary).map(|(_, replica)| replica)
+    }
+
+    /// Whether the node is a primary or a replica.
+    pub(crate) fn has(&self, address: &Arc<str>) -> bool {
+        self.nodes.contains(address) || self.replicas.contains(address)
     }
 
     /// The index in [`Self::nodes`] of the slot's owner.
@@ -139,7 +156,7 @@ fn address(node: &Frame, asked: &str) -> Option<String> {
 }
 
 /// A field of a map, which RESP2 sends as a flat array.
-fn field<'a>(map: &'a Frame, name: &str) -> Option<&'a str> {
+pub(crate) fn field<'a>(map: &'a Frame, name: &str) -> Option<&'a str> {
     if let Frame::Map(pairs) = map {
         return pairs.iter().find(|(key, _)| key.as_text() == Some(name))?.1.as_text();
     }
@@ -182,7 +199,7 @@ pub(crate) enum Step {
 #[derive(Debug, Default)]
 pub(crate) struct Course {
     redirections: u8,
-    pauses: u32,
+    backoff: Backoff,
 }
 
 impl Course {
@@ -215,16 +232,14 @@ impl Course {
     }
 
     fn again(&mut self) -> Step {
-        let doublings = self.pauses.checked_sub(1);
-        self.pauses = self.pauses.saturating_add(1);
-        let pause = doublings.map_or(Duration::ZERO, |n| PAUSE_FIRST.saturating_mul(1 << n.min(16)));
-        Step::Again { pause: pause.min(PAUSE_MAX) }
+        Step::Again { pause: self.backoff.next() }
     }
 }
 
 /// Whether the server refused for a reason of its own that is likely to be gone soon.
 fn passes_with_time(error: &str) -> bool {
     matches!(error.split(' ').next(), Some("LOADING" | "MASTERDOWN" | "READONLY"))
+        || (error.starts_with("UNBLOCKED ") && error.contains("instance state changed"))
 }
 
 #[cfg(test)]
@@ -355,10 +370,10 @@ mod tests {
         let mut course = Course::default();
         let errors =
             ["TRYAGAIN x", "CLUSTERDOWN Hash slot not served", "LOADING x", "READONLY x", "MASTERDOWN x"];
-        let pauses = errors.map(|error| after(&mut course, error));
-        assert_eq!(pauses, [0, 1, 2, 4, 8].map(|n| Step::Again { pause: Duration::from_millis(n) }));
-        (0..100).for_each(|_| drop(course.after_failure(true, false)));
-        assert_eq!(course.after_failure(true, false), Step::Again { pause: PAUSE_MAX });
+        for (error, most) in errors.into_iter().zip([0, 1, 2, 4, 8].map(Duration::from_millis)) {
+            let step = after(&mut course, error);
+            assert!(matches!(step, Step::Again { pause } if (most / 2..=most).contains(&pause)), "{step:?}");
+        }
     }
 
     #[test]

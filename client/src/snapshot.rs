@@ -7,13 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use nuthatch_proto::resp::encode_request;
-use nuthatch_tls::Stream;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::client::builder::Options;
-use crate::connection::session::{self, ended, lost};
+use crate::connection::wire::{Socket, Wire, ended, stalled};
 use crate::error::{Effect, Error, ErrorKind};
 
 const CHUNK_MAX: u64 = 256 * 1024;
@@ -23,7 +21,7 @@ const LINE_MAX: u64 = 4096;
 #[derive(Debug)]
 pub struct Snapshot {
     address: Arc<str>,
-    stream: BufReader<Stream>,
+    stream: BufReader<Socket>,
     stall_timeout: Duration,
     size: u64,
     remaining: u64,
@@ -32,15 +30,13 @@ pub struct Snapshot {
 impl Snapshot {
     pub(crate) async fn request(address: &Arc<str>, options: &Options) -> Result<Self, ErrorKind> {
         let stall_timeout = options.stall_timeout;
-        let mut session = session::open(address, options).await?;
-        let refusal = timeout(stall_timeout, session.ask(&["REPLCONF", "rdb-only", "1"])).await;
-        if let Some(refusal) = refusal.map_err(|_| session::stalled())?? {
-            return Err(ErrorKind::Server(refusal));
+        let mut wire = Wire::open(address, options, &[]).await?;
+        let reply = timeout(stall_timeout, wire.ask(&["REPLCONF", "rdb-only", "1"])).await;
+        if let Some(refusal) = reply.map_err(|_| stalled())??.as_error() {
+            return Err(ErrorKind::Server(refusal.to_owned()));
         }
-        let mut stream = BufReader::new(session.into_stream());
-        let mut request = Vec::new();
-        encode_request(&mut request, &["SYNC"]);
-        stream.get_mut().send(&request).await.map_err(|error| lost(&error))?;
+        wire.send(&["SYNC"]).await?;
+        let mut stream = BufReader::new(wire.socket);
         let size = read_size(&mut stream, stall_timeout).await?;
         Ok(Self { address: Arc::clone(address), stream, stall_timeout, size, remaining: size })
     }
@@ -58,18 +54,18 @@ impl Snapshot {
         }
         let mut chunk = BytesMut::with_capacity(wanted as usize);
         let read = timeout(self.stall_timeout, (&mut self.stream).take(wanted).read_buf(&mut chunk)).await;
-        let read = read.map_err(|_| session::stalled()).and_then(ended);
+        let read = read.map_err(|_| stalled()).and_then(ended);
         let read = read.map_err(|kind| Error::new(kind, Effect::Unknown).at(&self.address, None))?;
         self.remaining -= read as u64;
         Ok(Some(chunk.freeze()))
     }
 }
 
-async fn read_size(stream: &mut BufReader<Stream>, stall_timeout: Duration) -> Result<u64, ErrorKind> {
+async fn read_size(stream: &mut BufReader<Socket>, stall_timeout: Duration) -> Result<u64, ErrorKind> {
     loop {
         let mut line = Vec::new();
         let read = timeout(stall_timeout, stream.take(LINE_MAX).read_until(b'\n', &mut line)).await;
-        ended(read.map_err(|_| session::stalled())?)?;
+        ended(read.map_err(|_| stalled())?)?;
         let line = String::from_utf8_lossy(line.trim_ascii_end());
         if let Some(refusal) = line.strip_prefix('-') {
             return Err(ErrorKind::Server(refusal.to_owned()));

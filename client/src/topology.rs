@@ -6,21 +6,23 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use nuthatch_proto::slot::Slot;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::backoff::after;
 use crate::client::builder::Options;
-use crate::connection::{Exchange, Node};
+use crate::client::settings::ReadFrom;
+use crate::connection::{Connection, Environment, Exchange, Payload, lock};
 use crate::error::{Effect, Error, ErrorKind};
+use crate::node::{Node, Profile};
 use crate::request::Request;
-use crate::router::{SlotMap, resolve};
+use crate::router::SlotMap;
 
 /// How many nodes are asked for the slots at once.
 const ASKED_AT_ONCE: usize = 3;
@@ -32,15 +34,24 @@ struct View {
     /// Never without nodes.
     map: SlotMap,
     nodes: Vec<Arc<Node>>,
+    /// The replicas of each of `nodes`.
+    replicas: Vec<Vec<Arc<Node>>>,
 }
 
-/// What all clones of a client share.
+impl View {
+    fn members(&self) -> impl Iterator<Item = &Arc<Node>> {
+        self.nodes.iter().chain(self.replicas.iter().flatten())
+    }
+}
+
+/// The nodes of a client, and which slots they serve.
 pub(crate) struct Cluster {
-    pub(crate) options: Arc<Options>,
+    pub(crate) environment: Arc<Environment>,
     view: ArcSwap<View>,
     /// Every node that was met; those that are neither in the map nor seeds are forgotten with the next full map.
     nodes: Mutex<HashMap<Arc<str>, Arc<Node>>>,
-    hint: Arc<Notify>,
+    /// Notified when the map has changed.
+    pub(crate) changed: Notify,
     /// Whose turn it is to take a request that any node can take.
     turn: AtomicUsize,
 }
@@ -48,7 +59,7 @@ pub(crate) struct Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         // Lets the refresher see that it is not needed any more.
-        self.hint.notify_one();
+        self.suspect();
     }
 }
 
@@ -65,30 +76,37 @@ impl Drop for RefreshOnDrop<'_> {
 
 impl Cluster {
     /// Asks the seeds for the slots and starts the refresher.
-    pub(crate) async fn discover(options: Arc<Options>) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn discover(options: Options) -> Result<Arc<Self>, Error> {
         if options.seeds.is_empty() {
             return Err(Error::new(
                 ErrorKind::NoCluster("no seed addresses were given".into()),
                 Effect::NotSent,
             ));
         }
-        let seeds = options.seeds.iter().map(|seed| (Arc::clone(seed), new_node(seed, &options)));
-        let nodes: HashMap<_, _> = seeds.collect();
+        let environment = Environment::new(options);
+        let seeds = environment.options.seeds.iter();
+        let nodes: HashMap<_, _> =
+            seeds.map(|seed| (Arc::clone(seed), Node::new(seed, &environment))).collect();
         let view = View {
             map: SlotMap::unknown(nodes.keys().cloned().collect()),
             nodes: nodes.values().cloned().collect(),
+            replicas: vec![Vec::new(); nodes.len()],
         };
         let cluster = Self {
-            options,
+            environment: Arc::clone(&environment),
             view: ArcSwap::from_pointee(view),
             nodes: Mutex::new(nodes),
-            hint: Arc::default(),
-            turn: AtomicUsize::new(0),
+            changed: Notify::new(),
+            turn: AtomicUsize::new(crate::backoff::random() as usize),
         };
         cluster.refresh().await?;
         let cluster = Arc::new(cluster);
-        tokio::spawn(refresher(Arc::downgrade(&cluster), Arc::clone(&cluster.hint)));
+        tokio::spawn(refresher(Arc::downgrade(&cluster), environment));
         Ok(cluster)
+    }
+
+    pub(crate) fn options(&self) -> &Options {
+        &self.environment.options
     }
 
     /// The node to ask: the slot's owner, or any for what has no slot or nobody is known to own.
@@ -99,19 +117,42 @@ impl Cluster {
         Arc::clone(&view.nodes[index])
     }
 
+    /// The replica to read the slot from, or none if its primary suits better.
+    pub(crate) fn replica(&self, slot: Slot, reads: ReadFrom) -> Option<Arc<Node>> {
+        let view = self.view.load();
+        let owner = view.map.owner(slot)?;
+        let pick = |in_zone: bool| {
+            let suits = |node: &&Arc<Node>| (!in_zone || node.is_in_zone()) && !node.is_quarantined();
+            let candidates = view.replicas[owner].iter().filter(suits);
+            let turn = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(candidates.clone().count())?;
+            candidates.clone().nth(turn).cloned()
+        };
+        match reads {
+            ReadFrom::Primary => None,
+            ReadFrom::Nearest if view.nodes[owner].is_in_zone() => None,
+            ReadFrom::Nearest => pick(true),
+            ReadFrom::Replica if self.options().zone.is_some() => pick(true).or_else(|| pick(false)),
+            ReadFrom::Replica => pick(false),
+        }
+    }
+
     pub(crate) fn owner(&self, slot: Slot) -> Option<String> {
         let view = self.view.load();
         view.map.owner(slot).map(|index| view.map.nodes()[index].to_string())
     }
 
+    /// Whether the map has that node, as a primary or a replica.
+    pub(crate) fn has(&self, node: &Node) -> bool {
+        self.view.load().map.has(node.address())
+    }
+
     /// The node at that address, whether or not it is known to be in the cluster.
     pub(crate) fn node(&self, address: &str) -> Arc<Node> {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        self.node_in(&mut nodes, &address.into())
+        self.node_in(&mut lock(&self.nodes), &address.into())
     }
 
     fn node_in(&self, nodes: &mut HashMap<Arc<str>, Arc<Node>>, address: &Arc<str>) -> Arc<Node> {
-        Arc::clone(nodes.entry(Arc::clone(address)).or_insert_with(|| new_node(address, &self.options)))
+        Arc::clone(nodes.entry(Arc::clone(address)).or_insert_with(|| Node::new(address, &self.environment)))
     }
 
     /// Whether the keys of one command have to be in one slot.
@@ -119,61 +160,93 @@ impl Cluster {
         self.view.load().map.clustered()
     }
 
-    /// The nodes of the map.
+    /// The primaries of the map.
     pub(crate) fn nodes(&self) -> Vec<Arc<Node>> {
         self.view.load().nodes.clone()
+    }
+
+    pub(crate) fn queued_bytes(&self) -> usize {
+        let nodes = lock(&self.nodes);
+        nodes.values().flat_map(|node| node.connections()).map(|connection| connection.queued_bytes()).sum()
     }
 
     /// Takes note that the slot has another owner, and has the whole map asked for.
     pub(crate) fn moved(&self, slot: Slot, address: &str) {
         self.publish(|map| map.moved(slot, address));
-        self.hint.notify_one();
+        self.suspect();
     }
 
     /// Calls a node, and refreshes the map if the call fails, times out or is cancelled. A host that has vanished causes
     /// no connection error, so a missing reply may be the only sign of a failover.
     pub(crate) async fn call(
         &self,
-        node: &Node,
-        bytes: Bytes,
-        expected: usize,
+        connection: &Connection,
+        payload: Payload,
         deadline: Instant,
     ) -> Exchange {
         let mut refresh = RefreshOnDrop(Some(self));
-        let exchange = node.call(bytes, expected, deadline).await;
-        refresh.0.take_if(|_| exchange.failure.is_none());
+        let exchange = connection.call(payload, deadline).await;
+        refresh.0.take_if(|_| exchange.last.is_ok());
         exchange
     }
 
     /// Has the map asked for soon.
     pub(crate) fn suspect(&self) {
-        self.hint.notify_one();
+        self.environment.hint.notify_one();
+    }
+
+    /// Pauses before a retry, but no longer than until the map changes.
+    pub(crate) async fn pause(&self, pause: Duration) {
+        if !pause.is_zero() {
+            let _ = timeout(pause, self.changed.notified()).await;
+        }
     }
 
     /// Replaces the map by what `change` makes of it.
     fn publish(&self, change: impl FnOnce(&SlotMap) -> Option<SlotMap>) {
         // The lock makes changes follow each other; readers never take it.
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(map) = change(&self.view.load().map) else { return };
-        let members = map.nodes().iter().map(|address| self.node_in(&mut nodes, address)).collect();
-        self.view.store(Arc::new(View { map, nodes: members }));
+        let mut known = lock(&self.nodes);
+        let old = self.view.load_full();
+        let Some(map) = change(&old.map).filter(|map| *map != old.map) else { return };
+        let mut node = |address: &Arc<str>| self.node_in(&mut known, address);
+        let nodes = map.nodes().iter().map(&mut node).collect();
+        let replicas =
+            (0..map.nodes().len()).map(|at| map.replicas_of(at).map(&mut node).collect()).collect();
+        let view = Arc::new(View { map, nodes, replicas });
+        self.view.store(Arc::clone(&view));
+        self.environment.clustered.store(view.map.clustered(), Ordering::Relaxed);
+        self.environment.counters.topology_changes.add(1);
+        // Callers that wait for a failed primary need not sit out their deadlines.
+        for departed in old.members().filter(|node| view.map.clustered() && !view.map.has(node.address())) {
+            departed.connections().iter().for_each(|connection| connection.retire());
+        }
+        self.changed.notify_waiters();
     }
 
     /// Forgets the nodes that are neither in the map nor seeds.
     fn forget_strangers(&self) {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = lock(&self.nodes);
         let view = self.view.load();
-        let known = [view.map.nodes(), view.map.replicas(), &self.options.seeds];
-        nodes.retain(|address, _| known.iter().any(|addresses| addresses.contains(address)));
+        nodes.retain(|address, _| view.map.has(address) || self.options().seeds.contains(address));
+    }
+
+    /// Connects to every member, because a node names its zone in the handshake.
+    fn learn_zones(&self) {
+        if self.options().zone.is_some() {
+            let view = self.view.load();
+            view.nodes.iter().for_each(|node| drop(node.shared(Profile::Default)));
+            view.replicas.iter().flatten().for_each(|node| drop(node.shared(Profile::Replica)));
+        }
     }
 
     /// Asks for the whole map, a few nodes at a time, until one answers.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
+        let options = self.options();
         let mut candidates = self.nodes();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % candidates.len().max(1);
         candidates.rotate_left(turn);
         let view = self.view.load_full();
-        for address in self.options.seeds.iter().chain(view.map.replicas()) {
+        for address in options.seeds.iter().chain(view.map.replicas()) {
             if !candidates.iter().any(|node| node.address() == address) {
                 candidates.push(self.node(address));
             }
@@ -185,12 +258,13 @@ impl Cluster {
             while asked.len() < ASKED_AT_ONCE
                 && let Some(node) = candidates.next()
             {
-                asked.spawn(ask_for_slots(node, self.options.direct, Instant::now() + self.options.deadline));
+                asked.spawn(ask_for_slots(node, options.direct, after(options.deadline)));
             }
             match asked.join_next().await {
                 Some(Ok(Ok(map))) => {
                     self.publish(|_| Some(map));
                     self.forget_strangers();
+                    self.learn_zones();
                     return Ok(());
                 }
                 Some(Ok(Err(kind))) => reason = kind,
@@ -199,10 +273,6 @@ impl Cluster {
             }
         }
     }
-}
-
-fn new_node(address: &Arc<str>, options: &Arc<Options>) -> Arc<Node> {
-    Arc::new(Node::new(Arc::clone(address), Arc::clone(options)))
 }
 
 /// A refused password stays what it is; all else means that there is no cluster.
@@ -217,7 +287,8 @@ fn unreachable_cluster(reason: ErrorKind) -> ErrorKind {
 async fn ask_for_slots(node: Arc<Node>, direct: bool, deadline: Instant) -> Result<SlotMap, ErrorKind> {
     let command: &[&str] = if direct { &["PING"] } else { &["CLUSTER", "SLOTS"] };
     let request = Request::new(command).map_err(|error| error.kind().clone())?;
-    let reply = node.call(request.bytes, 1, deadline).await.into_last().map_err(|failure| failure.kind)?;
+    let exchange = node.shared(Profile::Default).call(Payload::new(request.bytes, 1), deadline).await;
+    let reply = exchange.last.map_err(|failure| failure.kind)?;
     if direct {
         return Ok(SlotMap::single(node.address()));
     }
@@ -234,19 +305,14 @@ async fn ask_for_slots(node: Arc<Node>, direct: bool, deadline: Instant) -> Resu
 }
 
 /// Refreshes the view until the last client is gone.
-async fn refresher(cluster: Weak<Cluster>, hint: Arc<Notify>) {
-    while let Some(interval) = cluster.upgrade().map(|cluster| cluster.options.refresh_interval) {
+async fn refresher(cluster: Weak<Cluster>, environment: Arc<Environment>) {
+    while cluster.strong_count() > 0 {
         // Both a hint and its absence are reasons to refresh.
-        let _ = timeout(interval, hint.notified()).await;
+        let _ = timeout(environment.options.refresh_interval, environment.hint.notified()).await;
         if let Some(cluster) = cluster.upgrade() {
             // If nobody answers, the view stays as it is, and the next failing call hints again.
             let _ = cluster.refresh().await;
         }
         sleep(REFRESH_PAUSE).await;
     }
-}
-
-/// The address behind an endpoint that `node` named.
-pub(crate) fn address_from(endpoint: &str, node: &Node) -> String {
-    resolve(endpoint, node.address())
 }

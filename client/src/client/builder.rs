@@ -1,6 +1,6 @@
 //! How a client is set up: addresses to begin with, credentials, and how long things may take.
 //!
-//! There are few options on purpose. The one that matters is the deadline, which covers a whole call with everything
+//! The time that matters is the deadline, which covers a whole call with everything
 //! that is tried on its behalf; all other times only bound how long the client itself believes in a connection or a
 //! map, and need no tuning for correctness.
 
@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use nuthatch_tls::Connector;
 
-use super::Client;
+use super::settings::{Durability, ReadFrom};
+use super::{Client, url};
 use crate::error::Error;
 use crate::topology::Cluster;
 
@@ -27,6 +28,16 @@ pub(crate) struct Options {
     pub(crate) database: usize,
     pub(crate) direct: bool,
     pub(crate) tls: Option<Connector>,
+    /// A `rediss://` URL asked for TLS and named no CA.
+    pub(crate) system_roots: bool,
+    pub(crate) name: Option<String>,
+    pub(crate) queue_bytes: usize,
+    pub(crate) dedicated_connections: usize,
+    pub(crate) durability: Option<Durability>,
+    pub(crate) reads: ReadFrom,
+    pub(crate) zone: Option<String>,
+    #[cfg(feature = "near-cache")]
+    pub(crate) near_cache: Option<crate::NearCache>,
 }
 
 impl std::fmt::Debug for Options {
@@ -40,7 +51,7 @@ impl std::fmt::Debug for Options {
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Builder {
-    options: Options,
+    pub(super) options: Options,
 }
 
 impl Builder {
@@ -58,8 +69,30 @@ impl Builder {
                 database: 0,
                 direct: false,
                 tls: None,
+                system_roots: false,
+                name: None,
+                queue_bytes: 16 * 1024 * 1024,
+                dedicated_connections: 1024,
+                durability: None,
+                reads: ReadFrom::Primary,
+                zone: None,
+                #[cfg(feature = "near-cache")]
+                near_cache: None,
             },
         }
+    }
+
+    /// Takes the seeds, credentials, database and TLS settings from a URL.
+    ///
+    /// ```text
+    /// redis://[[user]:password@]host[:port][,host[:port]...][/database]
+    /// rediss://...[?cacert=FILE][&cert=FILE&key=FILE]
+    /// unix:///path/to/socket[?db=N][&user=NAME][&password=SECRET]
+    /// ```
+    ///
+    /// Reserved characters are percent-encoded. Without `cacert`, `rediss://` trusts the system's CA bundle.
+    pub fn from_url(url: &str) -> Result<Self, Error> {
+        url::parse(url)
     }
 
     /// The password to authenticate with, on every node.
@@ -139,9 +172,57 @@ impl Builder {
         self
     }
 
+    /// How many bytes may wait for one connection before callers have to wait themselves, and how many bytes of messages
+    /// a [`Subscription`](crate::Subscription) buffers; 16 MiB by default. One request may exceed it.
+    pub fn queue_bytes(mut self, bytes: usize) -> Self {
+        self.options.queue_bytes = bytes.max(1);
+        self
+    }
+
+    /// How many connections to one node may serve blocking commands, `WATCH` and [`Durability::Replicas`] at a time;
+    /// 1,024 by default. Further callers wait until their deadline.
+    pub fn dedicated_connections(mut self, limit: usize) -> Self {
+        self.options.dedicated_connections = limit.clamp(1, tokio::sync::Semaphore::MAX_PERMITS);
+        self
+    }
+
+    /// The name of the client's connections in `CLIENT LIST`.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.options.name = Some(name.into());
+        self
+    }
+
+    /// When writes are acknowledged, on every node; the server's setting by default.
+    pub fn durability(mut self, durability: Durability) -> Self {
+        self.options.durability = Some(durability);
+        self
+    }
+
+    /// Which nodes of a cluster serve reads; primaries by default.
+    pub fn read_from(mut self, reads: ReadFrom) -> Self {
+        self.options.reads = reads;
+        self
+    }
+
+    /// The availability zone that this program runs in; see [`ReadFrom`].
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.options.zone = Some(zone.into());
+        self
+    }
+
+    /// Keeps replies in this process for [`Client::cached`].
+    #[cfg(feature = "near-cache")]
+    pub fn near_cache(mut self, cache: crate::NearCache) -> Self {
+        self.options.near_cache = Some(cache);
+        self
+    }
+
     /// Asks the seeds for the cluster's slots, one after another's failure, and gives the client once one answers.
-    pub async fn connect(self) -> Result<Client, Error> {
-        Cluster::discover(Arc::new(self.options)).await.map(Client::new)
+    pub async fn connect(mut self) -> Result<Client, Error> {
+        if self.options.system_roots && self.options.tls.is_none() {
+            self.options.tls = Some(url::connector(None, None)?);
+        }
+        Cluster::discover(self.options).await.map(Client::new)
     }
 
     #[cfg(test)]

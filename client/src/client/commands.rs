@@ -1,29 +1,33 @@
-//! The commands that most programs need, with types.
+//! Typed commands whose method is more than its constructor in [`cmd`].
 //!
-//! They add nothing to [`Client::command`] but the reading of its reply; whatever is missing here can be called there.
-//! Each is one command of the server of the same name, and fails as that does. Those with several keys are split by
-//! slot where the server is a cluster: then each slot's part is atomic, not the whole.
+//! Those with several keys are split by slot where the server is a cluster: then each slot's part is atomic, not the
+//! whole. Those on the whole keyspace go to every primary.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_proto::command_table::{Flags, lookup};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
 
-use super::Client;
-use crate::error::{Effect, Error, ErrorKind};
+use super::{Client, mark_partial_write};
+use crate::request::Request;
+use crate::{Args, Error, FromReply, ToArg, cmd};
 
 impl Client {
     /// The value of `key`.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
-        self.command(&[&b"GET"[..], key.as_ref()]).await.and_then(bytes_or_null)
+        self.run(cmd::get(key.as_ref())).await
+    }
+
+    /// The value of `key`, converted to `T`.
+    pub async fn get_as<T: FromReply>(&self, key: impl ToArg) -> Result<Option<T>, Error> {
+        self.run(cmd::get(key).decode()).await
     }
 
     /// Sets `key` to `value`, without an expiry.
     pub async fn set(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.command(&[&b"SET"[..], key.as_ref(), value.as_ref()]).await.and_then(ok)
+        self.run(cmd::set(key.as_ref(), value.as_ref())).await
     }
 
     /// Sets `key` to `value` for that long, which is counted in milliseconds.
@@ -33,37 +37,32 @@ impl Client {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<(), Error> {
-        let ttl = ttl.as_millis().to_string();
-        self.command(&[&b"SET"[..], key.as_ref(), value.as_ref(), b"PX", ttl.as_bytes()]).await.and_then(ok)
+        self.run(cmd::set_for(key.as_ref(), value.as_ref(), ttl)).await
     }
 
     /// Sets `key` to `value` if it does not exist; whether it did.
     pub async fn set_if_absent(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<bool, Error> {
-        let reply = self.command(&[&b"SET"[..], key.as_ref(), value.as_ref(), b"NX"]).await?;
-        if reply == Frame::Null { Ok(false) } else { ok(reply).map(|()| true) }
+        self.run(cmd::set_if_absent(key.as_ref(), value.as_ref())).await
     }
 
     /// Adds 1 to the number at `key`; the sum.
     pub async fn incr(&self, key: impl AsRef<[u8]>) -> Result<i64, Error> {
-        self.command(&[&b"INCR"[..], key.as_ref()]).await.and_then(integer)
+        self.run(cmd::incr(key.as_ref())).await
     }
 
     /// Adds to the number at `key`; the sum.
     pub async fn incr_by(&self, key: impl AsRef<[u8]>, increment: i64) -> Result<i64, Error> {
-        let increment = increment.to_string();
-        self.command(&[&b"INCRBY"[..], key.as_ref(), increment.as_bytes()]).await.and_then(integer)
+        self.run(cmd::incr_by(key.as_ref(), increment)).await
     }
 
     /// Has `key` expire after that long; false if there is no such key.
     pub async fn expire(&self, key: impl AsRef<[u8]>, ttl: Duration) -> Result<bool, Error> {
-        let ttl = ttl.as_millis().to_string();
-        self.command(&[&b"PEXPIRE"[..], key.as_ref(), ttl.as_bytes()]).await.and_then(integer).map(|n| n == 1)
+        self.run(cmd::expire(key.as_ref(), ttl)).await
     }
 
     /// How long `key` will exist; nothing if there is no such key, or it does not expire.
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<Duration>, Error> {
-        let left = self.command(&[&b"PTTL"[..], key.as_ref()]).await.and_then(integer)?;
-        Ok(u64::try_from(left).ok().map(Duration::from_millis))
+        self.run(cmd::ttl(key.as_ref())).await
     }
 
     /// Deletes keys; how many existed.
@@ -71,35 +70,38 @@ impl Client {
         self.sum("DEL", keys).await
     }
 
+    /// Deletes keys and frees their memory in the background; how many existed.
+    pub async fn unlink(&self, keys: &[impl AsRef<[u8]>]) -> Result<i64, Error> {
+        self.sum("UNLINK", keys).await
+    }
+
     /// How many of the keys exist.
     pub async fn exists(&self, keys: &[impl AsRef<[u8]>]) -> Result<i64, Error> {
         self.sum("EXISTS", keys).await
     }
 
+    /// Marks keys as recently used; how many exist.
+    pub async fn touch(&self, keys: &[impl AsRef<[u8]>]) -> Result<i64, Error> {
+        self.sum("TOUCH", keys).await
+    }
+
     /// The values of the keys, in their order.
     pub async fn mget(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         let mut values = vec![None; keys.len()];
-        for (members, reply) in self.by_slot("MGET", keys, |key| vec![key]).await {
-            let Frame::Array(found) = reply? else { return Err(unexpected("an array")) };
+        for (members, reply) in self.by_slot("MGET", keys, |key| [key.as_ref()]).await {
+            let found = Vec::<Option<Bytes>>::from_reply(reply?)?;
             if found.len() != members.len() {
-                return Err(unexpected("as long as the list of keys"));
+                return Err(Error::unexpected("as long as the list of keys"));
             }
-            for (member, value) in members.into_iter().zip(found) {
-                values[member] = bytes_or_null(value)?;
-            }
+            members.into_iter().zip(found).for_each(|(member, value)| values[member] = value);
         }
         Ok(values)
     }
 
     /// Sets keys to values.
     pub async fn mset(&self, pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Result<(), Error> {
-        let keys: Vec<&[u8]> = pairs.iter().map(|(key, _)| key.as_ref()).collect();
-        let values: Vec<&[u8]> = pairs.iter().map(|(_, value)| value.as_ref()).collect();
-        let members = (0..pairs.len()).collect::<Vec<_>>();
-        for (_, reply) in self.by_slot("MSET", &members, |&at| vec![keys[at], values[at]]).await {
-            reply.and_then(ok)?;
-        }
-        Ok(())
+        let parts = self.by_slot("MSET", pairs, |(key, value)| [key.as_ref(), value.as_ref()]).await;
+        parts.into_iter().try_for_each(|(_, reply)| reply.map(drop))
     }
 
     /// Sets fields of the hash at `key`; how many are new.
@@ -108,155 +110,103 @@ impl Client {
         key: impl AsRef<[u8]>,
         fields: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)],
     ) -> Result<i64, Error> {
-        let mut arguments = vec![&b"HSET"[..], key.as_ref()];
-        arguments.extend(fields.iter().flat_map(|(field, value)| [field.as_ref(), value.as_ref()]));
-        self.command(&arguments).await.and_then(integer)
+        let command =
+            cmd::hset(key.as_ref(), fields.iter().map(|(field, value)| (field.as_ref(), value.as_ref())));
+        self.run(command).await
     }
 
     /// One field of the hash at `key`.
     pub async fn hget(&self, key: impl AsRef<[u8]>, field: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
-        self.command(&[&b"HGET"[..], key.as_ref(), field.as_ref()]).await.and_then(bytes_or_null)
+        self.run(cmd::hget(key.as_ref(), field.as_ref())).await
     }
 
     /// All fields of the hash at `key`, in no order.
     pub async fn hgetall(&self, key: impl AsRef<[u8]>) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let reply = self.command(&[&b"HGETALL"[..], key.as_ref()]).await?;
-        let flat = if let Frame::Map(pairs) = reply {
-            pairs.into_iter().flat_map(|(field, value)| [field, value]).collect()
-        } else {
-            elements(reply)?
-        };
-        let mut flat = flat.into_iter().map(bytes);
-        let mut pairs = Vec::with_capacity(flat.len() / 2);
-        while let (Some(field), Some(value)) = (flat.next(), flat.next()) {
-            pairs.push((field?, value?));
-        }
-        Ok(pairs)
+        self.run(cmd::hgetall(key.as_ref())).await
     }
 
-    /// Adds an element to the end of the list at `key`; its length then.
+    /// Adds an element to the end of the list at `key`; its length then. [`cmd::rpush`] adds several.
     pub async fn rpush(&self, key: impl AsRef<[u8]>, element: impl AsRef<[u8]>) -> Result<i64, Error> {
-        self.command(&[&b"RPUSH"[..], key.as_ref(), element.as_ref()]).await.and_then(integer)
+        self.run(cmd::rpush(key.as_ref(), [element.as_ref()])).await
+    }
+
+    /// Adds an element to the start of the list at `key`; its length then. [`cmd::lpush`] adds several.
+    pub async fn lpush(&self, key: impl ToArg, element: impl ToArg) -> Result<i64, Error> {
+        self.run(cmd::lpush(key, [element])).await
     }
 
     /// Takes the first element of the list at `key`.
     pub async fn lpop(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
-        self.command(&[&b"LPOP"[..], key.as_ref()]).await.and_then(bytes_or_null)
+        self.run(cmd::lpop(key.as_ref())).await
     }
 
     /// The elements of the list at `key` from `first` to `last`, both included; negative ones count from the end.
     pub async fn lrange(&self, key: impl AsRef<[u8]>, first: i64, last: i64) -> Result<Vec<Bytes>, Error> {
-        let (first, last) = (first.to_string(), last.to_string());
-        let reply = self.command(&[&b"LRANGE"[..], key.as_ref(), first.as_bytes(), last.as_bytes()]).await?;
-        elements(reply)?.into_iter().map(bytes).collect()
+        self.run(cmd::lrange(key.as_ref(), first, last)).await
     }
 
-    /// Adds a member to the set at `key`; whether it is new.
+    /// Adds a member to the set at `key`; whether it is new. [`cmd::sadd`] adds several.
     pub async fn sadd(&self, key: impl AsRef<[u8]>, member: impl AsRef<[u8]>) -> Result<bool, Error> {
-        self.command(&[&b"SADD"[..], key.as_ref(), member.as_ref()]).await.and_then(integer).map(|n| n == 1)
+        self.run(cmd::sadd(key.as_ref(), [member.as_ref()]).decode()).await
     }
 
     /// The members of the set at `key`, in no order.
     pub async fn smembers(&self, key: impl AsRef<[u8]>) -> Result<Vec<Bytes>, Error> {
-        let reply = self.command(&[&b"SMEMBERS"[..], key.as_ref()]).await?;
-        elements(reply)?.into_iter().map(bytes).collect()
+        self.run(cmd::smembers(key.as_ref())).await
+    }
+
+    /// The number of keys on all primaries.
+    pub async fn dbsize(&self) -> Result<i64, Error> {
+        Ok(self.run_on_primaries(cmd::dbsize()).await?.into_iter().fold(0, i64::saturating_add))
+    }
+
+    /// The keys on all primaries that match a glob pattern. [`Self::scan`] does not block the servers.
+    pub async fn keys(&self, pattern: impl ToArg) -> Result<Vec<Bytes>, Error> {
+        Ok(self.run_on_primaries(cmd::keys(pattern)).await?.concat())
+    }
+
+    /// Deletes the keys of the selected database on all primaries.
+    pub async fn flushdb(&self) -> Result<(), Error> {
+        self.run_on_primaries(cmd::flushdb()).await.map(drop)
+    }
+
+    /// Deletes the keys of all databases on all primaries.
+    pub async fn flushall(&self) -> Result<(), Error> {
+        self.run_on_primaries(cmd::flushall()).await.map(drop)
     }
 
     /// The sum of the replies to a command on these keys.
     async fn sum(&self, name: &str, keys: &[impl AsRef<[u8]>]) -> Result<i64, Error> {
-        let mut sum = 0;
-        for (_, reply) in self.by_slot(name, keys, |key| vec![key]).await {
-            sum += reply.and_then(integer)?;
-        }
-        Ok(sum)
+        let parts = self.by_slot(name, keys, |key| [key.as_ref()]).await;
+        parts.into_iter().try_fold(0, |sum, (_, reply)| Ok(i64::from_reply(reply?)?.saturating_add(sum)))
     }
 
     /// Runs a command on many items, each of which gives some arguments, a key first: once for each slot, or once for
     /// all where slots mean nothing. Which items went together, and the reply.
-    async fn by_slot<'a, T, A: AsRef<[u8]> + ?Sized + 'a>(
+    async fn by_slot<T, const N: usize>(
         &self,
         name: &str,
-        items: &'a [T],
-        arguments: impl Fn(&'a T) -> Vec<&'a A>,
+        items: &[T],
+        arguments: impl Fn(&T) -> [&[u8]; N],
     ) -> Vec<(Vec<usize>, Result<Frame, Error>)> {
         let clustered = self.cluster.clustered();
-        let mut groups: Vec<(Vec<usize>, Vec<&[u8]>)> = Vec::new();
+        let (mut members, mut commands) = (Vec::<Vec<usize>>::new(), Vec::new());
         let mut of_slot: HashMap<Option<Slot>, usize> = HashMap::new();
         for (index, item) in items.iter().enumerate() {
             let arguments = arguments(item);
-            let slot = arguments.first().filter(|_| clustered).map(|key| Slot::of_key(key.as_ref()));
-            let group = *of_slot.entry(slot).or_insert_with(|| {
-                groups.push((Vec::new(), vec![name.as_bytes()]));
-                groups.len() - 1
+            let group = *of_slot.entry(clustered.then(|| Slot::of_key(arguments[0]))).or_insert_with(|| {
+                members.push(Vec::new());
+                commands.push(Args::new(name));
+                commands.len() - 1
             });
-            groups[group].0.push(index);
-            groups[group].1.extend(arguments.into_iter().map(AsRef::as_ref));
+            members[group].push(index);
+            arguments.iter().for_each(|argument| commands[group].push(argument));
         }
-        let mut pipeline = self.pipeline();
-        for (_, command) in &groups {
-            pipeline.command(command);
-        }
-        let mut replies = pipeline.run().await;
-        if lookup(name.as_bytes()).is_some_and(|spec| spec.flags.contains(Flags::WRITE)) {
+        let requests: Vec<_> = commands.into_iter().map(Request::from_args).collect();
+        let mut replies = self.execute_all(&requests).await;
+        if requests.iter().flatten().any(|request| request.writes) {
             mark_partial_write(&mut replies);
         }
-        groups.into_iter().map(|(members, _)| members).zip(replies).collect()
-    }
-}
-
-/// A write that was split by slot has not run only if none of its parts has.
-fn mark_partial_write(parts: &mut [Result<Frame, Error>]) {
-    if parts.iter().any(|part| part.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown)) {
-        parts.iter_mut().filter_map(|part| part.as_mut().err()).for_each(Error::mark_unknown);
-    }
-}
-
-fn unexpected(expected: &'static str) -> Error {
-    Error::new(ErrorKind::Unexpected { expected }, Effect::Unknown)
-}
-
-fn ok(reply: Frame) -> Result<(), Error> {
-    if reply.as_text() == Some("OK") { Ok(()) } else { Err(unexpected("OK")) }
-}
-
-fn integer(reply: Frame) -> Result<i64, Error> {
-    reply.as_integer().ok_or_else(|| unexpected("an integer"))
-}
-
-fn bytes(reply: Frame) -> Result<Bytes, Error> {
-    bytes_or_null(reply)?.ok_or_else(|| unexpected("a string"))
-}
-
-fn bytes_or_null(reply: Frame) -> Result<Option<Bytes>, Error> {
-    match reply {
-        Frame::Null => Ok(None),
-        Frame::Bulk(bytes) | Frame::Verbatim { text: bytes, .. } => Ok(Some(bytes)),
-        Frame::Simple(text) => Ok(Some(text.into())),
-        Frame::Error(_)
-        | Frame::Integer(_)
-        | Frame::Array(_)
-        | Frame::Map(_)
-        | Frame::Set(_)
-        | Frame::Push(_)
-        | Frame::Double(_)
-        | Frame::Boolean(_)
-        | Frame::BigNumber(_) => Err(unexpected("a string or null")),
-    }
-}
-
-fn elements(reply: Frame) -> Result<Vec<Frame>, Error> {
-    match reply {
-        Frame::Array(elements) | Frame::Set(elements) => Ok(elements),
-        Frame::Null => Ok(Vec::new()),
-        Frame::Simple(_)
-        | Frame::Error(_)
-        | Frame::Integer(_)
-        | Frame::Bulk(_)
-        | Frame::Map(_)
-        | Frame::Push(_)
-        | Frame::Double(_)
-        | Frame::Boolean(_)
-        | Frame::BigNumber(_)
-        | Frame::Verbatim { .. } => Err(unexpected("an array")),
+        members.into_iter().zip(replies).collect()
     }
 }

@@ -1,21 +1,26 @@
 //! Commands that are sent together: to each node its own in one piece, all nodes at once.
 //!
-//! The first round goes out in groups; whatever comes back without being an answer (a redirection, a lost connection)
-//! is then followed command by command, in order, exactly as a single call would be. So a pipeline over a cluster that
-//! changes is slower, but never wrong about which reply belongs to which command, or about what may have run.
+//! Whatever comes back without being an answer (a redirection, a lost connection) goes into the next round, in order,
+//! under the same rules as a single call. A command that needs a particular connection, such as `BLPOP` or `WAIT`, runs
+//! alone, after the commands before it and before those after it.
 
-use bytes::Bytes;
-use nuthatch_proto::resp::Frame;
 use std::sync::Arc;
-use tokio::task::JoinSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nuthatch_proto::resp::Frame;
 use tokio::time::Instant;
 
-use super::Client;
-use crate::connection::{Exchange, Failure, Node};
-use crate::error::{Error, ErrorKind};
-use crate::request::Request;
+use super::call::{Next, Outcome, Target, confirmed};
+use super::{Client, may_have_run};
+use crate::batch::{Batch, Replies, Requests};
+use crate::connection::{Exchange, Payload};
+use crate::error::Error;
+use crate::request::{ASKING, Class, Request};
+use crate::router::Course;
+use crate::trace;
 
-/// Commands that are sent together; see [`Client::pipeline`].
+/// Commands that are sent together; see [`Client::pipeline`]. [`Client::batch`] is the typed form.
 ///
 /// The results stand in the order of the commands. Commands on the same slot run in that order, unless the slot is
 /// moving to another node just then; commands on different slots run in any order.
@@ -24,14 +29,6 @@ use crate::request::Request;
 pub struct Pipeline {
     client: Client,
     requests: Vec<Result<Request, Error>>,
-}
-
-/// The commands for one node.
-struct Group {
-    node: Arc<Node>,
-    /// Which commands they are.
-    members: Vec<usize>,
-    bytes: Vec<u8>,
 }
 
 impl Pipeline {
@@ -47,74 +44,129 @@ impl Pipeline {
 
     /// Sends all commands and collects their results, in order, before one common deadline.
     pub async fn run(self) -> Vec<Result<Frame, Error>> {
-        let Self { client, requests } = self;
-        let deadline = client.deadline();
-        let groups = grouped(&client, &requests);
-        let mut outcomes = exchange(&client, &groups, requests.len(), deadline).await;
-        let mut results = Vec::with_capacity(requests.len());
-        for (index, request) in requests.into_iter().enumerate() {
-            // What was answered is settled at once; only what was not needs time.
-            let result = match (request, outcomes[index].take()) {
-                (Err(error), _) => Err(error),
-                (Ok(request), Some((node, outcome))) => {
-                    client.settle(&request, node, outcome, deadline).await
-                }
-                (Ok(request), None) => {
-                    let node = client.cluster.target(request.slot);
-                    client.settle(&request, node, Err(lost()), deadline).await
-                }
-            };
-            results.push(result);
-        }
-        results
+        self.client.execute_all(&self.requests).await
     }
 }
 
-fn grouped(client: &Client, requests: &[Result<Request, Error>]) -> Vec<Group> {
-    let mut groups: Vec<Group> = Vec::new();
-    for (index, request) in requests.iter().enumerate() {
-        let Ok(request) = request else { continue };
-        let node = client.cluster.target(request.slot);
-        let found = groups.iter().position(|group| Arc::ptr_eq(&group.node, &node));
-        let at = found.unwrap_or_else(|| {
-            groups.push(Group { node, members: Vec::new(), bytes: Vec::new() });
-            groups.len() - 1
+/// A command that has no result yet.
+struct Pending<'a> {
+    index: usize,
+    request: &'a Request,
+    target: Option<Target>,
+    course: Course,
+}
+
+type Results = [Option<Result<Frame, Error>>];
+
+impl Client {
+    /// Sends typed commands together, split by node, and returns their replies in the shape of the [`Batch`].
+    ///
+    /// ```no_run
+    /// # async fn example(client: nuthatch_client::Client) -> Result<(), nuthatch_client::Error> {
+    /// use nuthatch_client::cmd;
+    ///
+    /// let (name, visits) = client.batch((cmd::get("name"), cmd::incr("visits"))).await?;
+    /// let lengths = client.batch(["a", "b", "c"].map(cmd::llen)).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The order is that of a [`Pipeline`]. The first error fails the call, with [`Effect::Unknown`](crate::Effect::Unknown)
+    /// if any write may have run; [`Command::fallible`](crate::Command::fallible) keeps an error to its command.
+    pub async fn batch<B: Batch>(&self, batch: B) -> Result<B::Output, Error> {
+        let requests = Requests::of(&batch);
+        let results = self.execute_all(&requests).await;
+        let wrote = requests.iter().zip(&results).any(|(request, result)| {
+            request.as_ref().is_ok_and(|request| request.writes) && may_have_run(result)
         });
-        groups[at].members.push(index);
-        groups[at].bytes.extend_from_slice(&request.bytes);
+        Replies::parse(batch, results, wrote)
     }
-    groups
-}
 
-type Outcome = (Arc<Node>, Result<Frame, Failure>);
-
-/// Sends all groups at once; what came of each command.
-async fn exchange(
-    client: &Client,
-    groups: &[Group],
-    count: usize,
-    deadline: Instant,
-) -> Vec<Option<Outcome>> {
-    let mut calls = JoinSet::new();
-    for (number, group) in groups.iter().enumerate() {
-        let (node, bytes) = (Arc::clone(&group.node), Bytes::copy_from_slice(&group.bytes));
-        let (cluster, expected) = (Arc::clone(&client.cluster), group.members.len());
-        calls.spawn(async move { (number, cluster.call(&node, bytes, expected, deadline).await) });
+    pub(super) async fn execute_all(&self, requests: &[Result<Request, Error>]) -> Vec<Result<Frame, Error>> {
+        let _invalidate: Vec<_> =
+            requests.iter().flatten().filter_map(|r| self.invalidate_after(r)).collect();
+        let span = trace::batch(self, "PIPELINE", requests.len());
+        let mut results = vec![None; requests.len()];
+        let run = async {
+            let mut pending = Vec::new();
+            for (index, request) in requests.iter().enumerate() {
+                match request {
+                    Err(error) => results[index] = Some(Err(error.clone())),
+                    Ok(request) if request.class == Class::Plain => {
+                        pending.push(Pending { index, request, target: None, course: Course::default() });
+                    }
+                    Ok(request) => {
+                        self.rounds(std::mem::take(&mut pending), &mut results).await;
+                        results[index] = Some(self.dispatch(request, &span).await);
+                    }
+                }
+            }
+            self.rounds(pending, &mut results).await;
+        };
+        span.instrument(run).await;
+        results.into_iter().flatten().inspect(|result| self.record(&span, result)).collect()
     }
-    let mut outcomes: Vec<Option<Outcome>> = (0..count).map(|_| None).collect();
-    while let Some(done) = calls.join_next().await {
-        let Ok((number, Exchange { frames, failure })) = done else { continue };
-        let group = &groups[number];
-        let mut frames = frames.into_iter();
-        for &member in &group.members {
-            let outcome = frames.next().ok_or_else(|| failure.clone().unwrap_or_else(lost));
-            outcomes[member] = Some((Arc::clone(&group.node), outcome));
+
+    /// Sends the commands until each has its result.
+    async fn rounds(&self, mut pending: Vec<Pending<'_>>, results: &mut Results) {
+        let deadline = self.deadline();
+        // A read must not overtake a write on its way to a replica.
+        if pending.iter().all(|one| !one.request.writes) {
+            pending.iter_mut().for_each(|one| one.target = Some(self.first_target(one.request)));
+        }
+        while !pending.is_empty() {
+            let groups = self.grouped(std::mem::take(&mut pending));
+            let outcomes = join_all(groups.iter().map(|group| self.send_group(group, deadline))).await;
+            let mut longest = Duration::ZERO;
+            for ((target, mut one), outcome) in
+                groups.into_iter().flatten().zip(outcomes.into_iter().flatten())
+            {
+                match self.next(one.request, &mut one.course, &target, outcome, deadline) {
+                    Next::Finish(result) => results[one.index] = Some(result),
+                    Next::Attempt(target, pause) => {
+                        longest = longest.max(pause);
+                        pending.push(Pending { target, ..one });
+                    }
+                }
+            }
+            pending.sort_by_key(|one| one.index);
+            self.cluster.pause(longest).await;
         }
     }
-    outcomes
-}
 
-/// What can only be said of a call whose task was dropped with its runtime.
-fn lost() -> Failure {
-    Failure { kind: ErrorKind::Lost("the runtime is shutting down".into()), unsent: false }
+    /// The commands by connection.
+    fn grouped<'a>(&self, pending: Vec<Pending<'a>>) -> Vec<Vec<(Target, Pending<'a>)>> {
+        let mut groups: Vec<Vec<(Target, Pending<'a>)>> = Vec::new();
+        for mut one in pending {
+            let target =
+                one.target.take().unwrap_or_else(|| Target::primary(self.cluster.target(one.request.slot)));
+            let same =
+                |other: &Target| Arc::ptr_eq(&other.node, &target.node) && other.replica == target.replica;
+            match groups.iter_mut().find(|group| same(&group[0].0)) {
+                Some(group) => group.push((target, one)),
+                None => groups.push(vec![(target, one)]),
+            }
+        }
+        groups
+    }
+
+    async fn send_group(&self, group: &[(Target, Pending<'_>)], deadline: Instant) -> Vec<Outcome> {
+        let (mut bytes, mut replies) = (Vec::new(), group.len());
+        for (target, one) in group {
+            if target.asking {
+                bytes.extend_from_slice(ASKING);
+                replies += 1;
+            }
+            bytes.extend_from_slice(&one.request.bytes);
+        }
+        let writes = group.iter().any(|(_, one)| one.request.writes);
+        let Exchange { earlier, last, unconfirmed } =
+            self.exchange(&group[0].0, Payload::new(bytes.into(), replies), writes, deadline).await;
+        let mut earlier = earlier.into_iter();
+        let outcome = |(target, one): &(Target, Pending<'_>)| {
+            let reply = earlier.nth(usize::from(target.asking)).map_or_else(|| last.clone(), Ok);
+            reply.map(|reply| confirmed(one.request, reply, unconfirmed))
+        };
+        group.iter().map(outcome).collect()
+    }
 }

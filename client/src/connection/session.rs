@@ -1,308 +1,359 @@
-//! One connection from its first word to its end, in one task that reads and writes.
+//! The task behind a connection: writes queued requests, matches replies to them in order, and watches the time.
 //!
-//! Requests are taken from the queue as long as little is waiting to be written, and their waiters stand in the order
-//! of their bytes: each complete reply goes to the first of them. When the connection ends, what is still in the queue
-//! was not sent, and neither was a request whose last byte had not been handed to the system; of all others it is not
-//! known. A connection on which the oldest request waits too long is taken for dead.
+//! Requests leave the queue only while little output is pending, so those of callers that have gone are mostly never
+//! written. When the connection ends, a request counts as not sent if it is still queued, or if it is a single command
+//! whose last byte was not written.
 
 use std::collections::VecDeque;
-use std::pin::pin;
+use std::future::poll_fn;
+use std::mem::take;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use nuthatch_proto::resp::{Frame, FrameDecoder, encode_request};
-use nuthatch_tls::Stream;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
+use nuthatch_proto::resp::Frame;
+use tokio::io::AsyncWrite;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, Sleep, sleep};
 
-use super::{Envelope, Exchange, Failure};
-use crate::client::builder::Options;
+use super::wire::{BUFFER_KEPT, Wire, ended, lost, stalled};
+use super::{Envelope, Exchange, Failure, Observer, Queue, Shared, lock, shutting_down};
 use crate::error::ErrorKind;
 
 /// No more requests are taken while so many bytes wait to be written.
 const OUTPUT_HIGH: usize = 64 * 1024;
-/// Requests that are taken at once.
-const BATCH: usize = 128;
+/// How often a connection with pending requests checks for silence.
+const TICK: Duration = Duration::from_millis(50);
+const BLOCKED_TICK: Duration = Duration::from_secs(1);
+/// After this much silence the node may have failed: the slot map is refreshed, and a node that has left it is dropped.
+const SILENCE: Duration = Duration::from_millis(100);
 
-/// Connects, serves the queue until the connection or the queue ends, and refuses what is left.
-pub(super) async fn run(address: Arc<str>, options: Arc<Options>, mut queue: mpsc::Receiver<Envelope>) {
-    let reason = match open(&address, &options).await {
-        Ok(session) => session.serve(&mut queue, &options).await,
-        Err(kind) => Some(kind),
-    };
-    queue.close();
-    let reason = reason.unwrap_or(ErrorKind::Lost("closed while idle".into()));
-    while let Some(envelope) = queue.recv().await {
-        envelope.refuse(reason.clone());
-    }
-}
-
-/// Connects and completes the handshake within the connect timeout.
-pub(crate) async fn open(address: &str, options: &Options) -> Result<Session<Stream>, ErrorKind> {
-    let connected = timeout(options.connect_timeout, connect(address, options)).await;
-    connected.map_err(|_| ErrorKind::Connect("timed out".into()))?
-}
-
-async fn connect(address: &str, options: &Options) -> Result<Session<Stream>, ErrorKind> {
-    let failed = |error: std::io::Error| ErrorKind::Connect(error.to_string());
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
-    let port = port.parse().map_err(|_| ErrorKind::Connect(format!("invalid port {port}")))?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let stream = Stream::connect(host, port, options.tls.as_ref()).await.map_err(failed)?;
-    let mut session = Session::new(stream);
-    session.introduce(options).await?;
-    if options.database != 0
-        && let Some(refusal) = session.ask(&["SELECT", &options.database.to_string()]).await?
-    {
-        return Err(ErrorKind::Handshake(refusal));
-    }
-    Ok(session)
-}
-
-/// Someone who waits for replies.
+/// A request in the output or at the server.
 struct Waiter {
-    /// How many are missing.
     missing: usize,
-    frames: Vec<Frame>,
-    answer: oneshot::Sender<Exchange>,
-    /// The places of the request's first byte and of the one behind its last, counted from the connection's first.
-    begin: u64,
-    end: u64,
-    /// Whether the request is a single command, which a server cannot run without its last byte.
-    single: bool,
-    since: Instant,
+    earlier: Vec<Frame>,
+    /// Taken when the deadline passes. The replies are still to be read.
+    answer: Option<oneshot::Sender<Exchange>>,
+    /// The request cannot have run before the connection has written this many bytes.
+    runs_from: u64,
+    blocks: bool,
+    deadline: Instant,
 }
 
-/// A connection and what is under way on it.
-pub(crate) struct Session<S> {
-    stream: S,
-    decoder: FrameDecoder,
-    input: BytesMut,
+impl Waiter {
+    fn finish(&mut self, last: Result<Frame, Failure>) {
+        if let Some(answer) = self.answer.take() {
+            // The caller may be gone.
+            let _ = answer.send(Exchange::new(take(&mut self.earlier), last));
+        }
+    }
+}
+
+pub(super) struct Session {
+    shared: Arc<Shared>,
+    observer: Option<Box<dyn Observer>>,
+    connected: bool,
+    /// Why it ended.
+    reason: ErrorKind,
     output: BytesMut,
-    /// Bytes handed to the system so far.
     written: u64,
+    /// TLS may still hold written bytes.
+    unflushed: bool,
     waiting: VecDeque<Waiter>,
+    /// Callers answered since the last write.
+    answered: usize,
+    timer: Pin<Box<Sleep>>,
+    /// When the timer fires; it rests while nothing is pending.
+    alarm: Option<Instant>,
+    /// Whether the server has shown signs of life since the last tick.
+    progress: bool,
+    silent_since: Instant,
+    retired_at: Option<Instant>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
-    pub(super) fn new(stream: S) -> Self {
+impl Session {
+    pub(super) fn new(shared: Arc<Shared>, observer: Option<Box<dyn Observer>>) -> Self {
         Self {
-            stream,
-            decoder: FrameDecoder::default(),
-            input: BytesMut::new(),
+            shared,
+            observer,
+            connected: false,
+            reason: shutting_down(),
             output: BytesMut::new(),
             written: 0,
+            unflushed: false,
             waiting: VecDeque::new(),
+            answered: 0,
+            timer: Box::pin(sleep(Duration::ZERO)),
+            alarm: None,
+            progress: false,
+            silent_since: Instant::now(),
+            retired_at: None,
         }
     }
 
-    /// The socket of a session with no request in flight.
-    pub(crate) fn into_stream(self) -> S {
-        self.stream
+    pub(super) async fn run(mut self, connect: impl Future<Output = Result<Wire, ErrorKind>>) {
+        let mut connect = pin!(connect);
+        let opened = poll_fn(|cx| {
+            self.poll_queue(cx)?;
+            self.poll_timer(cx)?;
+            connect.as_mut().poll(cx)
+        });
+        self.reason = match opened.await {
+            Ok(mut wire) => {
+                (self.connected, self.progress, self.retired_at) = (true, true, None);
+                self.shared.environment.counters.connections_opened.add(1);
+                poll_fn(|cx| self.poll(&mut wire, cx).err().map_or(Poll::Pending, Poll::Ready)).await
+            }
+            Err(reason) => reason,
+        };
     }
 
-    /// Agrees on RESP3 and authenticates; falls back to RESP2 with a server that does not know `HELLO 3`.
-    async fn introduce(&mut self, options: &Options) -> Result<(), ErrorKind> {
-        let user = options.username.as_deref().unwrap_or("default");
-        let hello: &[&str] = match options.password.as_deref() {
-            Some(password) => &["HELLO", "3", "AUTH", user, password],
-            None => &["HELLO", "3"],
-        };
-        let Some(refusal) = self.ask(hello).await? else { return Ok(()) };
-        if !knows_no_resp3(&refusal) {
-            return Err(ErrorKind::Handshake(refusal));
+    /// Does all that can be done without waiting.
+    fn poll(&mut self, wire: &mut Wire, cx: &mut Context<'_>) -> Result<(), ErrorKind> {
+        let answered_before = take(&mut self.answered);
+        while let Poll::Ready(frame) = wire.poll_frame(cx) {
+            self.deliver(frame?)?;
         }
-        let auth: &[&str] = match (options.username.as_deref(), options.password.as_deref()) {
-            (_, None) => return Ok(()),
-            (None, Some(password)) => &["AUTH", password],
-            (Some(user), Some(password)) => &["AUTH", user, password],
-        };
-        self.ask(auth).await?.map_or(Ok(()), |refusal| Err(ErrorKind::Handshake(refusal)))
-    }
-
-    /// Sends one request alone; its error, if that is the reply.
-    pub(crate) async fn ask(&mut self, arguments: &[&str]) -> Result<Option<String>, ErrorKind> {
-        let mut request = Vec::new();
-        encode_request(&mut request, arguments);
-        self.stream.write_all(&request).await.map_err(|error| lost(&error))?;
-        self.stream.flush().await.map_err(|error| lost(&error))?;
+        if take(&mut wire.received) {
+            (self.progress, self.retired_at) = (true, None);
+        }
+        // Callers that were just answered tend to send again. Tokio would run this task right after the first of them;
+        // going to the back of the run queue once lets one write carry all their requests.
+        if answered_before > 1
+            && self.answered == 0
+            && lock(&self.shared.queue).envelopes.len() < answered_before
+        {
+            cx.waker().wake_by_ref();
+            return Ok(());
+        }
         loop {
-            match self.next_frame()? {
-                Some(Frame::Push(_)) => {}
-                Some(Frame::Error(text)) => return Ok(Some(text)),
-                Some(_) => return Ok(None),
-                None => {
-                    let read = self.stream.read_buf(&mut self.input).await;
-                    ended(read)?;
-                }
+            let more = self.poll_queue(cx)?;
+            self.poll_write(wire, cx)?;
+            if !more || self.output.len() >= OUTPUT_HIGH {
+                return self.poll_timer(cx);
             }
         }
     }
 
-    /// The next complete frame of the input.
-    fn next_frame(&mut self) -> Result<Option<Frame>, ErrorKind> {
-        let (read, frame) = self.decoder.decode(&self.input)?;
-        self.input.advance(read);
-        Ok(frame)
-    }
-
-    /// Serves the queue until the connection ends, which is told, or the queue does.
-    pub(super) async fn serve(
-        mut self,
-        queue: &mut mpsc::Receiver<Envelope>,
-        options: &Options,
-    ) -> Option<ErrorKind> {
-        let reason = self.exchange(queue, options).await.err();
-        let kind = reason.clone().unwrap_or(ErrorKind::Lost("the client was dropped".into()));
-        for waiter in self.waiting.drain(..) {
-            let unsent = waiter.begin >= self.written || (waiter.single && waiter.end > self.written);
-            let failure = Some(Failure { kind: kind.clone(), unsent });
-            // Nobody may be waiting any more, which is as well.
-            let _ = waiter.answer.send(Exchange { frames: waiter.frames, failure });
+    fn deliver(&mut self, frame: Frame) -> Result<(), ErrorKind> {
+        if let Frame::Push(push) = &frame {
+            self.observer.iter().for_each(|observer| observer.pushed(push));
+            return Ok(());
         }
-        reason
-    }
-
-    async fn exchange(
-        &mut self,
-        queue: &mut mpsc::Receiver<Envelope>,
-        options: &Options,
-    ) -> Result<(), ErrorKind> {
-        let mut batch = Vec::new();
-        let mut used = true;
-        let mut needs_flush = false;
-        let mut watch = pin!(sleep_until(Instant::now() + options.stall_timeout));
-        while used || !self.waiting.is_empty() {
-            let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
-            tokio::select! {
-                read = reader.read_buf(&mut self.input) => {
-                    ended(read)?;
-                    self.hand_out()?;
-                }
-                wrote = write_or_flush(&mut writer, &self.output), if needs_flush || !self.output.is_empty() => {
-                    let wrote = wrote?;
-                    needs_flush = wrote > 0 && options.tls.is_some();
-                    self.output.advance(wrote);
-                    self.written += wrote as u64;
-                }
-                taken = queue.recv_many(&mut batch, BATCH), if used && self.output.len() < OUTPUT_HIGH => {
-                    used = taken > 0;
-                    self.accept(&mut batch);
-                }
-                () = &mut watch => {
-                    let now = Instant::now();
-                    let oldest = self.waiting.front().map_or(now, |waiter| waiter.since);
-                    if oldest + options.stall_timeout <= now {
-                        return Err(stalled());
-                    }
-                    watch.as_mut().reset(oldest + options.stall_timeout);
-                }
-            }
+        let first = self.waiting.front_mut().ok_or(ErrorKind::Unsolicited)?;
+        first.missing -= 1;
+        if first.missing > 0 {
+            first.earlier.push(frame);
+        } else {
+            first.finish(Ok(frame));
+            self.waiting.pop_front();
+            self.answered += 1;
         }
         Ok(())
     }
 
-    /// Takes requests for sending, except those that nobody waits for any more.
-    fn accept(&mut self, batch: &mut Vec<Envelope>) {
-        let since = Instant::now();
-        for envelope in batch.drain(..).filter(Envelope::take) {
+    /// Moves requests from the queue to the output. Returns whether some are left.
+    fn poll_queue(&mut self, cx: &Context<'_>) -> Result<bool, ErrorKind> {
+        let mut queue = lock(&self.shared.queue);
+        if let Some(reason) = &queue.closed {
+            return Err(reason.clone());
+        }
+        queue.session.get_or_insert_with(|| cx.waker().clone());
+        let mut commands = 0;
+        while self.connected
+            && self.output.len() < OUTPUT_HIGH
+            && let Some(Envelope { payload, deadline, answer }) = queue.envelopes.pop_front()
+        {
+            queue.bytes -= payload.bytes.len();
+            if answer.is_closed() {
+                continue;
+            }
             let begin = self.written + self.output.len() as u64;
-            self.output.extend_from_slice(&envelope.bytes);
+            self.output.extend_from_slice(&payload.bytes);
             self.waiting.push_back(Waiter {
-                missing: envelope.expected,
-                frames: Vec::with_capacity(envelope.expected),
-                answer: envelope.answer,
-                begin,
-                end: begin + envelope.bytes.len() as u64,
-                single: envelope.expected == 1,
-                since,
+                missing: payload.replies,
+                earlier: Vec::new(),
+                answer: Some(answer),
+                runs_from: begin + if payload.replies == 1 { payload.bytes.len() as u64 } else { 1 },
+                blocks: payload.blocks,
+                deadline,
             });
+            commands += payload.replies;
         }
+        if self.connected && take(&mut queue.contended) {
+            self.shared.space.notify_one();
+        }
+        let (earliest, retired) = (queue.earliest.take(), take(&mut queue.retired));
+        let more = !queue.envelopes.is_empty();
+        drop(queue);
+        if commands > 0 {
+            self.shared.environment.counters.commands.add(commands);
+        }
+        if let Some(deadline) = earliest {
+            self.arm(deadline);
+        }
+        if retired && self.alarm.is_some() {
+            let since = *self.retired_at.get_or_insert_with(Instant::now);
+            self.arm(since + SILENCE);
+        }
+        Ok(more)
     }
 
-    /// Hands the replies that are there to those who wait for them.
-    fn hand_out(&mut self) -> Result<(), ErrorKind> {
-        while let Some(frame) = self.next_frame()? {
-            if matches!(frame, Frame::Push(_)) {
-                continue;
+    fn poll_write(&mut self, wire: &mut Wire, cx: &mut Context<'_>) -> Result<(), ErrorKind> {
+        while !self.output.is_empty() {
+            let Poll::Ready(wrote) = Pin::new(&mut wire.socket).poll_write(cx, &self.output) else { break };
+            let wrote = ended(wrote)?;
+            // A large request takes time to upload, during which the server has nothing to say.
+            self.progress |= self.waiting.front().is_some_and(|first| first.runs_from > self.written);
+            self.output.advance(wrote);
+            self.written += wrote as u64;
+            self.unflushed = true;
+            if self.output.is_empty() && self.output.try_reclaim(BUFFER_KEPT) {
+                self.output = BytesMut::new();
             }
-            let Some(first) = self.waiting.front_mut() else { return Err(ErrorKind::Unsolicited) };
-            first.frames.push(frame);
-            first.missing -= 1;
-            if first.missing > 0 {
-                continue;
+        }
+        if self.unflushed
+            && let Poll::Ready(flushed) = Pin::new(&mut wire.socket).poll_flush(cx)
+        {
+            flushed.map_err(|error| lost(&error))?;
+            self.unflushed = false;
+        }
+        Ok(())
+    }
+
+    /// Makes the timer fire at `deadline` or before.
+    fn arm(&mut self, deadline: Instant) {
+        let at = match self.alarm {
+            Some(alarm) if alarm <= deadline => return,
+            Some(_) => deadline,
+            None => {
+                self.silent_since = Instant::now();
+                deadline.min(self.silent_since + TICK)
             }
-            if let Some(waiter) = self.waiting.pop_front() {
-                // Nobody may be waiting any more, which is as well.
-                let _ = waiter.answer.send(Exchange { frames: waiter.frames, failure: None });
+        };
+        self.alarm = Some(at);
+        self.timer.as_mut().reset(at);
+    }
+
+    fn poll_timer(&mut self, cx: &mut Context<'_>) -> Result<(), ErrorKind> {
+        while self.alarm.is_some() && self.timer.as_mut().poll(cx).is_ready() {
+            self.alarm = self.tick(Instant::now())?;
+            match self.alarm {
+                Some(at) => self.timer.as_mut().reset(at),
+                None => self.retired_at = None,
             }
         }
         Ok(())
     }
-}
 
-/// Writes some of the output. If there is none, sends what TLS still holds and returns 0.
-async fn write_or_flush(writer: &mut (impl AsyncWrite + Unpin), output: &[u8]) -> Result<usize, ErrorKind> {
-    if output.is_empty() {
-        return writer.flush().await.map(|()| 0).map_err(|error| lost(&error));
+    /// Fails overdue requests and reacts to silence. Returns when to look again.
+    fn tick(&mut self, now: Instant) -> Result<Option<Instant>, ErrorKind> {
+        let earliest = self.expire(now);
+        if earliest.is_none() && self.waiting.is_empty() {
+            return Ok(None);
+        }
+        let blocked = self.waiting.front().is_some_and(|first| first.blocks);
+        if take(&mut self.progress) || blocked {
+            self.silent_since = now;
+        }
+        let (environment, silence) = (&self.shared.environment, now - self.silent_since);
+        if self.connected && silence >= environment.options.stall_timeout {
+            return Err(stalled());
+        }
+        let dropped_at = self.retired_at.map(|at| at + SILENCE);
+        if dropped_at.is_some_and(|at| at <= now) {
+            return Err(ErrorKind::Lost("the node has left the cluster and is not responding".into()));
+        }
+        if silence >= SILENCE && earliest.is_some() && environment.clustered.load(Ordering::Relaxed) {
+            environment.hint.notify_one();
+        }
+        Ok([earliest, dropped_at, Some(now + if blocked { BLOCKED_TICK } else { TICK })]
+            .into_iter()
+            .flatten()
+            .min())
     }
-    ended(writer.write(output).await)
-}
 
-pub(crate) fn stalled() -> ErrorKind {
-    ErrorKind::Lost("the server is not responding".into())
-}
-
-pub(crate) fn lost(error: &std::io::Error) -> ErrorKind {
-    ErrorKind::Lost(error.to_string())
-}
-
-/// How many bytes moved; none at all means that the server closed the connection.
-pub(crate) fn ended(moved: std::io::Result<usize>) -> Result<usize, ErrorKind> {
-    match moved {
-        Ok(0) => Err(ErrorKind::Lost("closed by the server".into())),
-        Ok(moved) => Ok(moved),
-        Err(error) => Err(lost(&error)),
+    /// Fails overdue requests and drops abandoned ones. Returns the earliest deadline of the callers that still wait.
+    fn expire(&mut self, now: Instant) -> Option<Instant> {
+        for waiter in self.waiting.iter_mut().filter(|waiter| waiter.deadline <= now) {
+            waiter.finish(Err(Failure { kind: ErrorKind::Deadline, unsent: false }));
+        }
+        let mut queue = lock(&self.shared.queue);
+        let Queue { envelopes, bytes, contended, .. } = &mut *queue;
+        for _ in 0..envelopes.len() {
+            let Some(envelope) = envelopes.pop_front() else { break };
+            if envelope.deadline > now && !envelope.answer.is_closed() {
+                envelopes.push_back(envelope);
+            } else {
+                *bytes -= envelope.payload.bytes.len();
+                envelope.refuse(ErrorKind::Deadline);
+            }
+        }
+        if take(contended) {
+            self.shared.space.notify_one();
+        }
+        let awaited = |waiter: &&Waiter| waiter.answer.as_ref().is_some_and(|answer| !answer.is_closed());
+        let sent = self.waiting.iter().filter(awaited).map(|waiter| waiter.deadline);
+        sent.chain(envelopes.iter().map(|envelope| envelope.deadline)).min()
     }
 }
 
-/// Whether the refusal of `HELLO 3` means that only RESP2 is spoken, not that the client is unwelcome.
-fn knows_no_resp3(refusal: &str) -> bool {
-    refusal.starts_with("NOPROTO") || (refusal.starts_with("ERR") && refusal.contains("unknown"))
+/// Also runs when the runtime drops the task.
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.shared.open.store(false, Ordering::Release);
+        let mut queue = lock(&self.shared.queue);
+        (queue.closed, queue.bytes) = (Some(self.reason.clone()), 0);
+        let envelopes = take(&mut queue.envelopes);
+        drop(queue);
+        self.shared.space.notify_one();
+        self.shared.environment.counters.connections_closed.add(usize::from(self.connected));
+        self.observer.iter().for_each(|observer| observer.closed());
+        for waiter in &mut self.waiting {
+            waiter
+                .finish(Err(Failure { kind: self.reason.clone(), unsent: self.written < waiter.runs_from }));
+        }
+        envelopes.into_iter().for_each(|envelope| envelope.refuse(self.reason.clone()));
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{DuplexStream, duplex};
+    use futures_util::FutureExt;
+    use nuthatch_proto::resp::FrameError;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+    use tokio::task::{JoinHandle, yield_now};
 
-    use super::super::Claim;
+    use super::super::{Connection, Environment, Payload};
     use super::*;
+    use crate::backoff::after;
     use crate::client::Client;
 
-    /// A session whose server is the other end of a pipe that holds so many bytes.
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// A connection whose server is the other end of a pipe that holds so many bytes.
     struct Pipe {
         server: DuplexStream,
-        queue: mpsc::Sender<Envelope>,
-        session: tokio::task::JoinHandle<Option<ErrorKind>>,
+        connection: Arc<Connection>,
     }
 
     impl Pipe {
         fn new(capacity: usize) -> Self {
             let (client, server) = duplex(capacity);
-            let (queue, mut requests) = mpsc::channel(8);
-            let options = Client::builder(["unused:1"]).into_options();
-            let session =
-                tokio::spawn(async move { Session::new(client).serve(&mut requests, &options).await });
-            Self { server, queue, session }
+            let environment = Environment::new(Client::builder(["unused:1"]).queue_bytes(100).into_options());
+            let connection = Connection::spawn(&environment, async { Ok(Wire::new(Box::new(client))) }, None);
+            Self { server, connection: Arc::new(connection) }
         }
 
-        /// Queues a request of so many bytes and replies.
-        async fn send(&self, text: &str, expected: usize, claim: &Arc<Claim>) -> oneshot::Receiver<Exchange> {
-            let (answer, answered) = oneshot::channel();
-            let (bytes, claim) = (text.to_owned().into(), Arc::clone(claim));
-            self.queue.send(Envelope { bytes, expected, claim, answer }).await.expect("the session runs");
-            answered
+        async fn send(&self, text: &str, replies: usize, timeout: Duration) -> JoinHandle<Exchange> {
+            let (connection, payload) =
+                (Arc::clone(&self.connection), Payload::new(text.to_owned().into(), replies));
+            let call = tokio::spawn(async move { connection.call(payload, after(timeout)).await });
+            yield_now().await;
+            call
         }
 
         async fn read(&mut self, text: &str) {
@@ -316,91 +367,110 @@ mod tests {
         }
     }
 
-    async fn failure(answer: oneshot::Receiver<Exchange>) -> Option<Failure> {
-        answer.await.expect("every request is answered").failure
+    async fn failure(call: JoinHandle<Exchange>) -> Failure {
+        call.await.unwrap().last.unwrap_err()
     }
 
-    #[tokio::test]
+    fn simple(text: &str) -> Frame {
+        Frame::Simple(text.into())
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn replies_go_to_those_who_wait_in_order() {
         let mut pipe = Pipe::new(64);
-        let first = pipe.send("one", 1, &Arc::default()).await;
-        let second = pipe.send("two", 2, &Arc::default()).await;
+        let (first, second) = (pipe.send("one", 1, HOUR).await, pipe.send("two", 2, HOUR).await);
         pipe.read("onetwo").await;
         pipe.write("+1\r\n>1\r\n+push\r\n+2\r\n+3\r\n").await;
-        let text = |text: &str| Frame::Simple(text.into());
-        assert_eq!(first.await.expect("answered").frames, [text("1")]);
-        assert_eq!(second.await.expect("answered").frames, [text("2"), text("3")]);
+        assert_eq!(first.await.unwrap().last, Ok(simple("1")));
+        let second = second.await.unwrap();
+        assert_eq!((second.earlier, second.last), (vec![simple("2")], Ok(simple("3"))));
     }
 
-    #[tokio::test]
-    async fn a_request_given_up_in_time_is_not_sent() {
+    #[tokio::test(start_paused = true)]
+    async fn a_late_reply_does_not_go_to_the_next_caller() {
         let mut pipe = Pipe::new(64);
-        let claim = Arc::new(Claim::default());
-        assert!(claim.settle(Claim::GIVEN_UP));
-        let _given_up = pipe.send("given up", 1, &claim).await;
-        drop(pipe.send("dropped", 1, &Arc::default()).await);
-        let claim = Arc::default();
-        let _wanted = pipe.send("wanted", 1, &claim).await;
-        pipe.read("wanted").await;
-        assert!(!claim.settle(Claim::GIVEN_UP), "it is too late to give it up");
+        let late = pipe.send("late", 1, Duration::from_millis(10)).await;
+        assert_eq!(failure(late).await, Failure { kind: ErrorKind::Deadline, unsent: false });
+        let next = pipe.send("next", 1, HOUR).await;
+        pipe.read("latenext").await;
+        pipe.write("+1\r\n+2\r\n").await;
+        assert_eq!(next.await.unwrap().last, Ok(simple("2")));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
+    async fn the_queue_is_bounded_in_bytes_and_abandoned_requests_are_not_sent() {
+        let mut pipe = Pipe::new(64);
+        let (large, queued) = ("x".repeat(2 * OUTPUT_HIGH), "y".repeat(60));
+        let _in_the_output = pipe.send(&large, 1, HOUR).await;
+        pipe.read("x").await;
+        let overdue = pipe.send(&queued, 1, Duration::from_secs(1)).await;
+        let cancelled = pipe.send(&queued, 1, HOUR).await;
+        let kept_out = pipe.send(&queued, 1, Duration::from_millis(1)).await;
+        let _wanted = pipe.send("wanted", 1, HOUR).await;
+        assert_eq!(pipe.connection.queued_bytes(), 120);
+        for call in [kept_out, overdue] {
+            assert_eq!(failure(call).await, Failure { kind: ErrorKind::Deadline, unsent: true });
+        }
+        cancelled.abort();
+        pipe.read(&format!("{}wanted", &large[1..])).await;
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn only_what_was_written_in_full_may_have_run() {
         let mut pipe = Pipe::new(10);
-        let whole = pipe.send("whole", 1, &Arc::default()).await;
+        let whole = pipe.send("whole", 1, HOUR).await;
         pipe.read("whole").await;
-        let cut = pipe.send("cut in the middle", 1, &Arc::default()).await;
-        let pipelined = pipe.send("behind it", 2, &Arc::default()).await;
+        let cut = pipe.send("cut in the middle", 1, HOUR).await;
+        let pipelined = pipe.send("behind it", 2, HOUR).await;
         pipe.read("cut").await;
         drop(pipe.server);
-        let kinds = [failure(whole).await, failure(cut).await, failure(pipelined).await];
-        assert_eq!(kinds.map(|failure| failure.map(|f| f.unsent)), [Some(false), Some(true), Some(true)]);
+        let failures = [failure(whole).await, failure(cut).await, failure(pipelined).await];
+        assert_eq!(failures.map(|failure| failure.unsent), [false, true, true]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn part_of_a_pipeline_may_have_run() {
         let mut pipe = Pipe::new(10);
-        let cut = pipe.send("two commands, cut", 2, &Arc::default()).await;
+        let cut = pipe.send("two commands, and the second is cut", 2, HOUR).await;
         pipe.read("two commands").await;
         pipe.write("+1\r\n").await;
         drop(pipe.server);
-        let exchange = cut.await.expect("answered");
-        assert_eq!(exchange.frames, [Frame::Simple("1".into())]);
-        assert_eq!(exchange.failure.map(|failure| failure.unsent), Some(false));
+        let exchange = cut.await.unwrap();
+        assert_eq!((exchange.earlier, exchange.last.unwrap_err().unsent), (vec![simple("1")], false));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_server_that_breaks_the_protocol_is_left() {
         for (words, kind) in [
             ("+nobody asked\r\n", ErrorKind::Unsolicited),
-            ("x", ErrorKind::Protocol(nuthatch_proto::resp::FrameError::UnknownKind(b'x'))),
+            ("x", ErrorKind::Protocol(FrameError::UnknownKind(b'x'))),
         ] {
             let mut pipe = Pipe::new(64);
             pipe.write(words).await;
-            assert_eq!(pipe.session.await.expect("no panic"), Some(kind));
+            assert_eq!(pipe.server.read(&mut [0]).await.unwrap(), 0);
+            assert_eq!(failure(pipe.send("after", 1, HOUR).await).await, Failure { kind, unsent: true });
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_server_that_does_not_answer_is_left() {
-        let mut pipe = Pipe::new(64);
-        let waiting = pipe.send("hello?", 1, &Arc::default()).await;
-        pipe.read("hello?").await;
-        let failure = failure(waiting).await.expect("no reply");
-        assert!(!failure.unsent);
-        assert_eq!(failure.kind, ErrorKind::Lost("the server is not responding".into()));
+        let pipe = Pipe::new(64);
+        let waiting = pipe.send("hello?", 1, HOUR).await;
+        assert_eq!(failure(waiting).await, Failure { kind: stalled(), unsent: false });
     }
 
-    #[tokio::test]
-    async fn a_session_ends_with_its_queue_once_all_is_answered() {
+    #[tokio::test(start_paused = true)]
+    async fn a_retired_connection_is_closed_only_if_it_is_silent() {
         let mut pipe = Pipe::new(64);
-        let last = pipe.send("last", 1, &Arc::default()).await;
-        drop(pipe.queue);
-        let mut buffer = [0; 4];
-        pipe.server.read_exact(&mut buffer).await.expect("the session writes");
-        pipe.server.write_all(b"+OK\r\n").await.expect("the session reads");
-        assert_eq!(failure(last).await, None);
-        assert_eq!(pipe.session.await.expect("no panic"), None);
+        let (answered, next) = (pipe.send("a", 1, HOUR).await, pipe.send("b", 1, HOUR).await);
+        pipe.connection.retire();
+        sleep(SILENCE / 2).await;
+        pipe.write("+1\r\n").await;
+        assert_eq!(answered.await.unwrap().last, Ok(simple("1")));
+        sleep(2 * SILENCE).await;
+        assert!(pipe.connection.is_open());
+        pipe.connection.retire();
+        sleep(2 * SILENCE).await;
+        assert!(!failure(next).now_or_never().expect("it has failed").unsent);
     }
 }

@@ -2,8 +2,12 @@
 //!
 //! `bar` is in slot 5061 and `foo` in slot 12182: of two nodes the first owns `bar`, the second `foo`.
 
+#[cfg(feature = "near-cache")]
+mod caching;
 mod effects;
 mod refresh;
+#[cfg(feature = "tracing")]
+mod spans;
 mod stub;
 mod tools;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nuthatch_client::{Client, ErrorKind};
+use nuthatch_client::{Client, Effect};
 use tokio::time::{sleep, timeout};
 
 use crate::patient;
@@ -34,12 +34,12 @@ async fn check(failure: fn() -> Reply, call: impl AsyncFnOnce(&Client)) {
 }
 
 #[tokio::test]
-async fn after_a_deadline() {
+async fn after_silence() {
     let single = async |client: &Client| {
-        assert_eq!(client.incr("foo").await.unwrap_err().kind(), &ErrorKind::Deadline);
+        assert_eq!(client.incr("foo").await.unwrap_err().effect(), Effect::Unknown);
     };
     let pipelined = async |client: &Client| {
-        assert_eq!(client.del(&["foo", "bar"]).await.unwrap_err().kind(), &ErrorKind::Deadline);
+        assert_eq!(client.del(&["foo", "bar"]).await.unwrap_err().effect(), Effect::Unknown);
     };
     tokio::join!(check(|| Reply::Nothing, single), check(|| Reply::Nothing, pipelined));
 }

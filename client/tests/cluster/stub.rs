@@ -19,7 +19,7 @@ pub(crate) enum Reply {
     Moved(u16, usize),
     /// Say that this slot is at that node for once.
     Ask(u16, usize),
-    /// Read on and say nothing.
+    /// Read on and say nothing more on this connection.
     Nothing,
     /// Close the connection.
     Close,
@@ -128,6 +128,7 @@ async fn accept(shared: Arc<Shared>, node: usize, listener: TcpListener) {
 
 async fn serve(shared: &Shared, node: usize, mut stream: TcpStream) {
     let (mut decoder, mut buffer, mut spans) = (Decoder::default(), Vec::new(), Vec::new());
+    let mut is_silent = false;
     loop {
         spans.clear();
         let decoded = decoder.decode(&mut buffer, 0, &Limits::default(), &mut spans);
@@ -137,7 +138,8 @@ async fn serve(shared: &Shared, node: usize, mut stream: TcpStream) {
                     Args::new(&buffer, &spans).iter().map(String::from_utf8_lossy).collect::<Vec<_>>();
                 let Some(reply) = shared.answer(node, &words.join(" ")) else { return };
                 buffer.drain(..end);
-                if stream.write_all(&reply).await.is_err() {
+                is_silent |= reply.is_empty();
+                if !is_silent && stream.write_all(&reply).await.is_err() {
                     return;
                 }
             }

@@ -1,0 +1,174 @@
+//! A socket to a server: connecting, the handshake, and reading frames.
+
+use std::fmt::Debug;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, BytesMut};
+use nuthatch_proto::resp::{Frame, FrameDecoder, encode_request};
+use nuthatch_tls::Stream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+
+use crate::client::builder::Options;
+use crate::error::ErrorKind;
+use crate::router::field;
+
+const READ_SIZE: usize = 16 * 1024;
+/// An empty buffer that has grown beyond this is freed.
+pub(super) const BUFFER_KEPT: usize = 1024 * 1024;
+
+pub(crate) trait Io: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Io for T {}
+
+/// TCP, TLS or a Unix socket.
+pub(crate) type Socket = Box<dyn Io>;
+
+/// An established connection.
+pub(crate) struct Wire {
+    pub(crate) socket: Socket,
+    /// Whether the server speaks RESP3, and so can push.
+    pub(crate) resp3: bool,
+    /// The availability zone that the server announced.
+    pub(crate) zone: Option<String>,
+    /// Set whenever bytes arrive.
+    pub(super) received: bool,
+    decoder: FrameDecoder,
+    input: BytesMut,
+}
+
+impl Wire {
+    pub(super) fn new(socket: Socket) -> Self {
+        let (decoder, input) = Default::default();
+        Self { socket, resp3: false, zone: None, received: false, decoder, input }
+    }
+
+    /// Connects, authenticates and runs the `setup` commands, all within the connect timeout.
+    pub(crate) async fn open(address: &str, options: &Options, setup: &[&[&str]]) -> Result<Self, ErrorKind> {
+        let open = async {
+            let socket = connect(address, options).await;
+            let mut wire = Self::new(socket.map_err(|error| ErrorKind::Connect(error.to_string()))?);
+            wire.hello(options).await?;
+            if options.database != 0 {
+                wire.require(&["SELECT", &options.database.to_string()]).await?;
+            }
+            if let Some(name) = &options.name {
+                wire.require(&["CLIENT", "SETNAME", name]).await?;
+            }
+            for command in setup {
+                wire.require(command).await?;
+            }
+            Ok(wire)
+        };
+        timeout(options.connect_timeout, open).await.map_err(|_| ErrorKind::Connect("timed out".into()))?
+    }
+
+    /// Agrees on RESP3 and authenticates; falls back to RESP2 with a server that does not know `HELLO 3`.
+    async fn hello(&mut self, options: &Options) -> Result<(), ErrorKind> {
+        let user = options.username.as_deref().unwrap_or("default");
+        let hello: &[&str] = match options.password.as_deref() {
+            Some(password) => &["HELLO", "3", "AUTH", user, password],
+            None => &["HELLO", "3"],
+        };
+        let reply = self.ask(hello).await?;
+        let Some(refusal) = reply.as_error() else {
+            self.resp3 = true;
+            self.zone = field(&reply, "availability_zone").map(str::to_owned);
+            return Ok(());
+        };
+        if !knows_no_resp3(refusal) {
+            return Err(ErrorKind::Handshake(refusal.to_owned()));
+        }
+        match (options.username.as_deref(), options.password.as_deref()) {
+            (_, None) => Ok(()),
+            (None, Some(password)) => self.require(&["AUTH", password]).await,
+            (Some(user), Some(password)) => self.require(&["AUTH", user, password]).await,
+        }
+    }
+
+    async fn require(&mut self, command: &[&str]) -> Result<(), ErrorKind> {
+        let reply = self.ask(command).await?;
+        reply.as_error().map_or(Ok(()), |refusal| Err(ErrorKind::Handshake(refusal.to_owned())))
+    }
+
+    /// Sends one command and reads its reply.
+    pub(crate) async fn ask(&mut self, command: &[&str]) -> Result<Frame, ErrorKind> {
+        self.send(command).await?;
+        loop {
+            let frame = self.frame().await?;
+            if !matches!(frame, Frame::Push(_)) {
+                return Ok(frame);
+            }
+        }
+    }
+
+    pub(crate) async fn send(&mut self, command: &[impl AsRef<[u8]>]) -> Result<(), ErrorKind> {
+        let mut request = Vec::new();
+        encode_request(&mut request, command);
+        self.socket.write_all(&request).await.map_err(|error| lost(&error))?;
+        self.socket.flush().await.map_err(|error| lost(&error))
+    }
+
+    /// The next reply or push. Cancel-safe.
+    pub(crate) async fn frame(&mut self) -> Result<Frame, ErrorKind> {
+        poll_fn(|cx| self.poll_frame(cx)).await
+    }
+
+    pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<Frame, ErrorKind>> {
+        loop {
+            if !self.input.is_empty() {
+                let (read, frame) = self.decoder.decode(&self.input)?;
+                self.input.advance(read);
+                if let Some(frame) = frame {
+                    return Poll::Ready(Ok(frame));
+                }
+            }
+            if self.input.is_empty() && self.input.try_reclaim(BUFFER_KEPT) {
+                self.input = BytesMut::new();
+            }
+            self.input.reserve(READ_SIZE);
+            ended(ready!(pin!(self.socket.read_buf(&mut self.input)).poll(cx)))?;
+            self.received = true;
+        }
+    }
+}
+
+/// An address is `host:port`, or the absolute path of a Unix socket.
+async fn connect(address: &str, options: &Options) -> io::Result<Socket> {
+    #[cfg(unix)]
+    if address.starts_with('/') {
+        if options.tls.is_some() {
+            return Err(io::Error::other("TLS is not supported on a Unix socket"));
+        }
+        return Ok(Box::new(tokio::net::UnixStream::connect(address).await?));
+    }
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
+    let port = port.parse().map_err(|_| io::Error::other(format!("invalid port {port}")))?;
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    Ok(Box::new(Stream::connect(host, port, options.tls.as_ref()).await?))
+}
+
+pub(crate) fn stalled() -> ErrorKind {
+    ErrorKind::Lost("the server is not responding".into())
+}
+
+pub(super) fn lost(error: &io::Error) -> ErrorKind {
+    ErrorKind::Lost(error.to_string())
+}
+
+/// How many bytes moved; none at all means that the server closed the connection.
+pub(crate) fn ended(moved: io::Result<usize>) -> Result<usize, ErrorKind> {
+    match moved {
+        Ok(0) => Err(ErrorKind::Lost("closed by the server".into())),
+        Ok(moved) => Ok(moved),
+        Err(error) => Err(lost(&error)),
+    }
+}
+
+/// Whether the refusal of `HELLO 3` means that only RESP2 is spoken, not that the client is unwelcome.
+fn knows_no_resp3(refusal: &str) -> bool {
+    refusal.starts_with("NOPROTO") || (refusal.starts_with("ERR") && refusal.contains("unknown"))
+}

@@ -1,0 +1,378 @@
+//! A cache of replies in the client's process, kept coherent by `CLIENT TRACKING`.
+//!
+//! Each node has one tracking connection, a [`Source`]. A cached reply is served only while its source is open, still owns
+//! the slot, and has recently answered a read of a key: a node that is cut off or deposed sends no invalidations, but it
+//! stops answering reads. An entry is created before its read is sent and filled only if it still exists, so an
+//! invalidation can overtake a reply without harm.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use nuthatch_proto::command_table::{self, Flags, Group, Handler};
+use nuthatch_proto::resp::Frame;
+use nuthatch_proto::resp::args::OwnedArgs;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+use tokio::time::Instant;
+
+use crate::backoff::after;
+use crate::client::call::conclude;
+use crate::connection::{Connection, Environment, Observer, Payload, lock};
+use crate::node::Node;
+use crate::request::{Class, Request};
+use crate::{Args, Client, Error};
+
+const SHARDS: usize = 8;
+/// How many different reads of one key are kept.
+const READS_PER_KEY: usize = 64;
+/// The memory of an entry or a cached read besides its bytes.
+const OVERHEAD: usize = 160;
+
+/// Reads whose reply changes without a write.
+const UNSTABLE: [&str; 6] = ["ttl", "pttl", "httl", "hpttl", "touch", "sort_ro"];
+
+/// The limits of a near cache; see [`Client::cached`].
+#[derive(Debug, Clone, Copy)]
+#[must_use]
+pub struct NearCache {
+    bytes: usize,
+    max_age: Duration,
+    max_staleness: Duration,
+}
+
+impl NearCache {
+    /// A cache of at most that many bytes. Replies above about a tenth of that are not kept.
+    pub fn new(bytes: usize) -> Self {
+        Self { bytes, max_age: Duration::from_secs(300), max_staleness: Duration::from_secs(1) }
+    }
+
+    /// How long a reply is kept at most; 5 minutes by default.
+    pub fn max_age(self, max_age: Duration) -> Self {
+        Self { max_age, ..self }
+    }
+
+    /// How long after a node's last answer its replies are still served; 1 second by default. This bounds staleness when
+    /// the network or the node fails silently. While there are hits, the client checks the node four times in this period.
+    pub fn max_staleness(self, max_staleness: Duration) -> Self {
+        Self { max_staleness, ..self }
+    }
+}
+
+/// The tracking connection to one node.
+struct Source {
+    id: u64,
+    address: Arc<str>,
+    connection: Arc<Connection>,
+    /// When the last answered read was sent. The invalidations of earlier writes have arrived.
+    verified: Mutex<Instant>,
+    probing: AtomicBool,
+}
+
+impl Source {
+    fn verify(&self, sent: Instant) {
+        let mut verified = lock(&self.verified);
+        *verified = sent.max(*verified);
+    }
+}
+
+struct Read {
+    request: Bytes,
+    reply: Frame,
+    expires: Instant,
+    bytes: usize,
+}
+
+/// The cached reads of one key.
+#[derive(Clone)]
+struct Entry {
+    id: u64,
+    source: Arc<Source>,
+    reads: Vec<Arc<Read>>,
+}
+
+#[derive(Clone)]
+struct ByBytes;
+
+impl Weighter<Bytes, Entry> for ByBytes {
+    fn weight(&self, key: &Bytes, entry: &Entry) -> u64 {
+        (OVERHEAD + key.len() + entry.reads.iter().map(|read| read.bytes).sum::<usize>()) as u64
+    }
+}
+
+pub(crate) struct Store {
+    limits: NearCache,
+    environment: Arc<Environment>,
+    hasher: RandomState,
+    shards: [Mutex<Cache<Bytes, Entry, ByBytes>>; SHARDS],
+    sources: Mutex<HashMap<Arc<str>, Arc<Source>>>,
+    ids: AtomicU64,
+}
+
+impl Store {
+    pub(crate) fn new(limits: NearCache, environment: &Arc<Environment>) -> Arc<Self> {
+        let bytes = limits.bytes / SHARDS;
+        // The estimate sizes the history of evicted keys.
+        let shard =
+            |_| Mutex::new(Cache::with_weighter((bytes / 1024).clamp(16, 1 << 20), bytes as u64, ByBytes));
+        let (environment, (hasher, sources, ids)) = (Arc::clone(environment), Default::default());
+        Arc::new(Self { limits, environment, hasher, shards: std::array::from_fn(shard), sources, ids })
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.shards.iter().map(|shard| lock(shard).weight()).sum()
+    }
+
+    fn shard(&self, key: &[u8]) -> &Mutex<Cache<Bytes, Entry, ByBytes>> {
+        &self.shards[self.hasher.hash_one(key) as usize % SHARDS]
+    }
+
+    fn remove(&self, key: &[u8]) {
+        lock(self.shard(key)).remove(key);
+    }
+
+    fn retain(&self, keep: impl Fn(&Entry) -> bool) {
+        self.shards.iter().for_each(|shard| lock(shard).retain(|_, entry| keep(entry)));
+    }
+
+    fn source(self: &Arc<Self>, node: &Node) -> Arc<Source> {
+        let mut sources = lock(&self.sources);
+        if let Some(source) = sources.get(node.address()).filter(|source| source.connection.is_open()) {
+            return Arc::clone(source);
+        }
+        sources.retain(|_, source| source.connection.is_open());
+        let id = self.ids.fetch_add(1, Ordering::Relaxed);
+        let observer = Box::new(Invalidations { store: Arc::downgrade(self), source: id });
+        let source = Arc::new(Source {
+            id,
+            address: Arc::clone(node.address()),
+            connection: node.open(&[&["CLIENT", "TRACKING", "ON"]], Some(observer)),
+            verified: Mutex::new(Instant::now()),
+            probing: AtomicBool::new(false),
+        });
+        sources.insert(Arc::clone(node.address()), Arc::clone(&source));
+        source
+    }
+
+    fn lookup(&self, key: &[u8], request: &Request, owner: &Node) -> Option<Frame> {
+        let (source, read) = {
+            let shard = lock(self.shard(key));
+            let entry = shard.get(key)?;
+            (
+                Arc::clone(&entry.source),
+                Arc::clone(entry.reads.iter().find(|read| read.request == request.bytes)?),
+            )
+        };
+        let now = Instant::now();
+        let silence = now.saturating_duration_since(*lock(&source.verified));
+        let is_current = source.connection.is_open() && source.address == *owner.address();
+        if !is_current || now >= read.expires || silence >= self.limits.max_staleness {
+            return None;
+        }
+        if silence >= self.limits.max_staleness / 4 && !source.probing.swap(true, Ordering::Relaxed) {
+            tokio::spawn(probe(source, Args::new("PTTL").arg(key), after(self.limits.max_staleness)));
+        }
+        Some(read.reply.clone())
+    }
+
+    /// Makes sure that the key has an entry from this source, and returns the entry's id.
+    fn reserve(&self, key: &[u8], source: &Arc<Source>) -> u64 {
+        let mut shard = lock(self.shard(key));
+        if let Some(entry) = shard.peek(key).filter(|entry| entry.source.id == source.id) {
+            return entry.id;
+        }
+        let id = self.ids.fetch_add(1, Ordering::Relaxed);
+        shard
+            .insert(Bytes::copy_from_slice(key), Entry { id, source: Arc::clone(source), reads: Vec::new() });
+        id
+    }
+
+    fn fill(&self, key: &[u8], id: u64, read: Read) {
+        let mut shard = lock(self.shard(key));
+        let Some(mut entry) = shard.peek(key).filter(|entry| entry.id == id).cloned() else { return };
+        entry.reads.retain(|older| older.request != read.request);
+        if entry.reads.len() == READS_PER_KEY {
+            entry.reads.remove(0);
+        }
+        entry.reads.push(Arc::new(read));
+        shard.insert(Bytes::copy_from_slice(key), entry);
+    }
+}
+
+/// Checks that the source still serves a key.
+async fn probe(source: Arc<Source>, command: Args, deadline: Instant) {
+    let sent = Instant::now();
+    if let Ok(bytes) = command.finish() {
+        match source.connection.call(Payload::new(bytes, 1), deadline).await.last {
+            Ok(Frame::Integer(_)) => source.verify(sent),
+            // It has lost the slot or its lease, and may not have sent invalidations.
+            Ok(_) => source.connection.close(),
+            Err(_) => {}
+        }
+    }
+    source.probing.store(false, Ordering::Relaxed);
+}
+
+struct Invalidations {
+    store: Weak<Store>,
+    source: u64,
+}
+
+impl Observer for Invalidations {
+    fn pushed(&self, push: &[Frame]) {
+        let (Some(store), [kind, keys]) = (self.store.upgrade(), push) else { return };
+        match (kind.as_text(), keys.as_elements()) {
+            (Some("invalidate"), Some(keys)) => {
+                store.environment.counters.cache_invalidations.add(keys.len());
+                keys.iter().filter_map(Frame::as_bytes).for_each(|key| store.remove(key));
+            }
+            // Null stands for all keys.
+            (Some("invalidate"), None) => self.closed(),
+            _ => {}
+        }
+    }
+
+    fn closed(&self) {
+        if let Some(store) = self.store.upgrade() {
+            store.retain(|entry| entry.source.id != self.source);
+        }
+    }
+}
+
+/// Drops the keys of a write from the cache when the write has ended, so that its caller reads it back even if the
+/// server's invalidation is still on its way.
+pub(crate) struct InvalidateOnDrop<'a> {
+    store: &'a Store,
+    request: &'a Request,
+}
+
+impl Drop for InvalidateOnDrop<'_> {
+    fn drop(&mut self) {
+        let Some(spec) = self.request.spec else {
+            return self.request.words().nth(1).into_iter().for_each(|key| self.store.remove(key));
+        };
+        if matches!(spec.handler, Handler::Keyspace(_)) {
+            return self.store.retain(|_| false);
+        }
+        let owned: OwnedArgs = self.request.words().collect();
+        let keys = command_table::keys(spec, owned.as_args()).into_iter().flatten();
+        keys.filter_map(|position| owned.as_args().get(position)).for_each(|key| self.store.remove(key));
+    }
+}
+
+/// The key of a read whose reply depends on that key's value alone.
+fn cacheable(request: &Request) -> Option<&[u8]> {
+    let spec = request.spec.filter(|spec| spec.flags.contains(Flags::READONLY) && spec.has_one_key())?;
+    let is_stable = !UNSTABLE.contains(&spec.name)
+        && !spec.tips.contains(&"nondeterministic_output")
+        && (spec.group != Group::Stream || matches!(spec.name, "xrange" | "xrevrange" | "xlen"));
+    // Subcommands have their key second, and report on the server rather than the value.
+    (is_stable && request.class == Class::Plain && spec.first_key() == Some(1))
+        .then(|| request.words().nth(1))?
+}
+
+fn size(frame: &Frame) -> usize {
+    let pairs =
+        if let Frame::Map(pairs) = frame { pairs.iter().map(|(k, v)| size(k) + size(v)).sum() } else { 0 };
+    let elements: usize = frame.as_elements().unwrap_or_default().iter().map(size).sum();
+    size_of::<Frame>() + frame.as_bytes().map_or(0, <[u8]>::len) + elements + pairs
+}
+
+impl Client {
+    /// A clone whose single-key reads, such as `GET` and `HGETALL`, go through the
+    /// [near cache](crate::Builder::near_cache). Batches and all other commands go to the servers.
+    ///
+    /// A write by any clone of this client is visible at once. A write by another client is visible when its invalidation
+    /// arrives, and after [`NearCache::max_staleness`] at the latest. A node's entries are dropped with its connection.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), nuthatch_client::Error> {
+    /// use nuthatch_client::{Client, NearCache};
+    ///
+    /// let client = Client::builder(["127.0.0.1:6379"]).near_cache(NearCache::new(64 << 20)).connect().await?;
+    /// let flags = client.cached().hgetall("feature-flags").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn cached(&self) -> Self {
+        let mut client = self.clone();
+        client.settings.cached = true;
+        client
+    }
+
+    pub(crate) fn invalidate_after<'a>(&'a self, request: &'a Request) -> Option<InvalidateOnDrop<'a>> {
+        let store = self.state.cache.as_deref().filter(|_| request.writes)?;
+        Some(InvalidateOnDrop { store, request })
+    }
+
+    /// The result from the cache or through it. Without one, the request takes the usual path, with redirections and retries.
+    pub(crate) async fn read_cached(
+        &self,
+        request: &Request,
+        deadline: Instant,
+    ) -> Option<Result<Frame, Error>> {
+        let (store, key) = (self.state.cache.as_ref()?, cacheable(request)?);
+        let node = self.cluster.target(request.slot);
+        if let Some(reply) = store.lookup(key, request, &node) {
+            self.counters().cache_hits.add(1);
+            return Some(Ok(reply));
+        }
+        self.counters().cache_misses.add(1);
+        let source = store.source(&node);
+        let (id, sent) = (store.reserve(key, &source), Instant::now());
+        // Redis can announce an expiry long after it happened.
+        let bytes = [&request.bytes[..], &Args::new("PTTL").arg(key).finish().ok()?].concat();
+        let mut exchange =
+            self.cluster.call(&source.connection, Payload::new(bytes.into(), 2), deadline).await;
+        let left = match exchange.last {
+            Ok(left) => left.as_integer(),
+            Err(failure) if failure.kind.is_final() => return Some(conclude(request, &node, Err(failure))),
+            Err(_) => return None,
+        };
+        let reply = exchange.earlier.pop().filter(|reply| reply.as_error().is_none())?;
+        if let Some(left) = left {
+            source.verify(sent);
+            let left = u64::try_from(left).map_or(Duration::MAX, Duration::from_millis);
+            let expires = after(left.min(store.limits.max_age).saturating_sub(sent.elapsed()));
+            let (request, bytes) =
+                (Bytes::copy_from_slice(&request.bytes), OVERHEAD + request.bytes.len() + size(&reply));
+            store.fill(key, id, Read { request, reply: reply.clone(), expires, bytes });
+        }
+        Some(Ok(reply))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_reads_that_depend_on_one_value_are_cached() {
+        let is_cached = |command: &str| {
+            cacheable(&Request::new(&command.split(' ').collect::<Vec<_>>()).unwrap()).is_some()
+        };
+        for command in ["GET k", "HGETALL k", "SMEMBERS k", "ZRANGE k 0 1", "XRANGE k - +"] {
+            assert!(is_cached(command), "{command}");
+        }
+        for command in [
+            "SET k v",
+            "MGET a b",
+            "PTTL k",
+            "SRANDMEMBER k",
+            "HRANDFIELD k",
+            "ZRANDMEMBER k",
+            "HSCAN k 0",
+            "XPENDING k g",
+            "OBJECT FREQ k",
+            "EVAL_RO s 1 k",
+            "DBSIZE",
+            "GET",
+        ] {
+            assert!(!is_cached(command), "{command}");
+        }
+    }
+}
