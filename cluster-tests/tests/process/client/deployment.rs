@@ -1,0 +1,157 @@
+//! The servers of a test, and the faults that it can cause.
+
+use nuthatch_client::{Builder, Client, Slot};
+use nuthatch_harness::{Peer, Server, TIMEOUT, eventually};
+
+use super::SERVER;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Standalone,
+    Cluster,
+    Valkey,
+}
+
+/// One server, or three primaries. A fourth node is the replica of the first.
+pub(crate) struct Deployment {
+    pub(crate) kind: Kind,
+    pub(crate) nodes: Vec<Server>,
+}
+
+/// A client that a busy machine does not make time out.
+pub(crate) fn patient(builder: Builder) -> Builder {
+    builder.deadline(TIMEOUT).connect_timeout(TIMEOUT).stall_timeout(TIMEOUT)
+}
+
+fn start_node(kind: Kind) -> Server {
+    match kind {
+        Kind::Standalone => Server::standalone(SERVER, &[]),
+        Kind::Cluster => Server::start(SERVER, &[]),
+        Kind::Valkey => {
+            let options = ["--cluster-enabled", "yes", "--save", "", "--repl-diskless-sync-delay", "0"];
+            Server::peer(Peer::Valkey, &options)
+        }
+    }
+}
+
+impl Deployment {
+    pub(crate) fn start(kind: Kind) -> Self {
+        if kind == Kind::Standalone {
+            return Self { kind, nodes: vec![start_node(kind)] };
+        }
+        let deployment = Self { kind, nodes: (0..3).map(|_| start_node(kind)).collect() };
+        for (node, range) in deployment.nodes.iter().zip(["0 5460", "5461 10922", "10923 16383"]) {
+            node.ok(&format!("CLUSTER ADDSLOTSRANGE {range}"));
+        }
+        deployment.nodes[1..].iter().for_each(|node| node.meet(&deployment.nodes[0]));
+        deployment.settle();
+        deployment
+    }
+
+    fn settle(&self) {
+        eventually("the cluster is up", || {
+            self.nodes.iter().all(|node| {
+                node.cluster_info("cluster_state") == "ok"
+                    && node.signature().len() == self.nodes.len()
+                    && !node.command("CLUSTER NODES").contains("handshake")
+            })
+        });
+    }
+
+    pub(crate) fn add_replica(&mut self) {
+        let replica = start_node(self.kind);
+        replica.meet(&self.nodes[0]);
+        self.nodes.push(replica);
+        self.settle();
+        self.nodes[3].replicate(&self.nodes[0]);
+        // Valkey lists a replica only once its offset has moved.
+        eventually("the primary takes writes", || self.nodes[0].command("SET {b}replicated 1") == "OK");
+        self.nodes[0].command("DEL {b}replicated");
+        let id = self.nodes[3].id();
+        eventually("all list the replica", || {
+            self.nodes.iter().all(|node| node.command("CLUSTER SLOTS").contains(&id))
+        });
+        let votes =
+            |node: &Server| node.cluster_info("cluster_metadata_voters").parse().is_ok_and(|n: u8| n >= 3);
+        eventually("three nodes vote", || self.kind == Kind::Valkey || self.nodes.iter().all(votes));
+    }
+
+    /// Pauses the first primary, which closes no connection, and waits until its replica has taken over.
+    pub(crate) fn fail_over(&self) {
+        self.nodes[0].signal("STOP");
+        if self.kind == Kind::Valkey {
+            self.nodes[3].ok("CLUSTER FAILOVER TAKEOVER");
+        }
+        eventually("the replica takes over", || self.nodes[3].info("role") == "master");
+    }
+
+    /// Starts to move the slot of `key` in the classic way, so that the source answers ASK for missing keys.
+    pub(crate) fn begin_asking(&self, key: &str, from: usize, to: usize) {
+        let (slot, source, target) = (Slot::of_key(key.as_bytes()), &self.nodes[from], &self.nodes[to]);
+        target.ok(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", source.id()));
+        source.ok(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", target.id()));
+    }
+
+    pub(crate) fn migrate_key(&self, key: &str, from: usize, to: usize) {
+        self.nodes[from].ok(&format!("MIGRATE 127.0.0.1 {} {key} 0 60000", self.nodes[to].port));
+    }
+
+    /// Moves the slot of `key` and waits until all nodes know.
+    pub(crate) fn move_slot(&self, key: &str, from: usize, to: usize) {
+        let (slot, source, id) = (Slot::of_key(key.as_bytes()), &self.nodes[from], self.nodes[to].id());
+        if self.kind == Kind::Valkey {
+            self.begin_asking(key, from, to);
+            let keys = source.try_command(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), "10000"]);
+            for key in keys.expect("it answers").as_elements().expect("a list") {
+                self.migrate_key(key.as_text().expect("text"), from, to);
+            }
+            [to, from]
+                .iter()
+                .for_each(|&node| self.nodes[node].ok(&format!("CLUSTER SETSLOT {slot} NODE {id}")));
+        } else {
+            source.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {id}"));
+        }
+        let port = format!(":{}", self.nodes[to].port);
+        eventually("the slot has moved", || {
+            self.nodes.iter().enumerate().all(|(index, node)| {
+                let reply = node.command(&format!("EXISTS {key}"));
+                if index == to {
+                    reply.len() == 1
+                } else {
+                    reply.starts_with("MOVED") && reply.ends_with(&port)
+                }
+            })
+        });
+    }
+
+    /// Closes the connections of all clients.
+    pub(crate) fn disconnect_clients(&self) {
+        for node in &self.nodes {
+            node.command("CLIENT KILL TYPE normal");
+            node.command("CLIENT KILL TYPE pubsub");
+        }
+    }
+
+    /// The primary of `KEYS[shard]`.
+    pub(crate) fn primary(&self, shard: usize) -> &Server {
+        &self.nodes[shard % self.nodes.len()]
+    }
+
+    /// How often a node has run a command.
+    pub(crate) fn calls(&self, node: usize, command: &str) -> u64 {
+        let (stats, prefix) =
+            (self.nodes[node].command("INFO commandstats"), format!("cmdstat_{command}:calls="));
+        stats
+            .lines()
+            .find_map(|line| line.strip_prefix(&prefix)?.split(',').next()?.parse().ok())
+            .unwrap_or(0)
+    }
+
+    pub(crate) fn builder(&self) -> Builder {
+        patient(Client::builder([self.nodes[0].address().to_string()]))
+    }
+
+    pub(crate) async fn client(&self) -> Client {
+        self.builder().connect().await.expect("the first node answers")
+    }
+}
