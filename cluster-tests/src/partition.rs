@@ -16,9 +16,10 @@
 //! was written, [`judgement`] asks the checkers, [`report`] and [`page`] are for people, [`edn`] for Jepsen's checkers. Clients are made of
 //! a [`connection`], a [`caller`] who knows whom to ask, and what they do: [`client`] writes and reads, [`composer`] does all
 //! else, which are [`transaction`]s, [`messages`] are published and heard, the metadata group has a register on which nodes
-//! are [`agreed`], [`observer`] and [`tally`] only look.
+//! are [`agreed`], [`cached`] counters go through the Rust client, [`observer`] and [`tally`] only look.
 
 pub mod agreed;
+pub mod cached;
 pub mod caller;
 pub mod checkers;
 pub mod client;

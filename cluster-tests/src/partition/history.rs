@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::agreed::Agreement;
+use super::cached::Access;
 use super::keys::Key;
 use super::messages::{Hearing, Publication};
 use super::tally::Tally;
@@ -383,6 +384,8 @@ pub struct History {
     pub hearings: Vec<Hearing>,
     /// What was asked of the metadata group's register, and heard.
     pub agreements: Vec<Agreement>,
+    /// The increments and cache hits of the `cache` workload.
+    pub accesses: Vec<Access>,
 }
 
 impl History {
@@ -402,6 +405,7 @@ impl History {
             publications,
             hearings,
             agreements,
+            accesses: Vec::new(),
         }
     }
 
@@ -432,6 +436,7 @@ impl History {
             self.publications.iter().try_for_each(|message| line(serde_json::to_string(message)))?;
             self.hearings.iter().try_for_each(|hearing| line(serde_json::to_string(hearing)))?;
             self.agreements.iter().try_for_each(|agreement| line(serde_json::to_string(agreement)))?;
+            self.accesses.iter().try_for_each(|access| line(serde_json::to_string(access)))?;
             writeln!(file, "{}", serde_json::to_string(&End { lines })?)?;
             file.flush()
         };
@@ -464,6 +469,7 @@ impl History {
                 Line::Publication(publication) => history.publications.push(publication),
                 Line::Hearing(hearing) => history.hearings.push(hearing),
                 Line::Agreement(agreement) => history.agreements.push(agreement),
+                Line::Access(access) => history.accesses.push(access),
                 Line::Epoch(sight) => history.epochs.push(sight),
                 Line::Holding(holding) => history.holdings.push(holding),
                 Line::Measure(measure) => history.measures.push(measure),
@@ -503,6 +509,7 @@ enum Line {
     Publication(Publication),
     Hearing(Hearing),
     Agreement(Agreement),
+    Access(Access),
     Epoch(Sight),
     Holding(Holding),
     Measure(Measure),

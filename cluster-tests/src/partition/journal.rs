@@ -7,6 +7,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::agreed::Agreement;
+use super::cached::Access;
 use super::history::{Action, Effect, History, Holding, Measure, Micros, Operation, Sight};
 use super::keys::Pools;
 use super::messages::{Hearing, Publication};
@@ -29,6 +30,7 @@ pub struct Journal {
     publications: Mutex<Vec<Publication>>,
     hearings: Mutex<Vec<Hearing>>,
     agreements: Mutex<Vec<Agreement>>,
+    accesses: Mutex<Vec<Access>>,
     tally: Mutex<Tally>,
     /// The terms of the metadata group, and when somebody first told of each.
     terms: Mutex<Vec<(u64, Micros)>>,
@@ -58,6 +60,7 @@ impl Journal {
             hearings,
             agreements,
             tally,
+            accesses: Mutex::default(),
             terms: Mutex::default(),
             written,
             stall,
@@ -107,6 +110,11 @@ impl Journal {
     /// Notes what was asked of the metadata group's register.
     pub fn note_agreement(&self, agreement: Agreement) {
         self.agreements.lock().push(agreement);
+    }
+
+    /// Notes an increment or a cache hit.
+    pub fn note_access(&self, access: Access) {
+        self.accesses.lock().push(access);
     }
 
     /// Counts what a node has done between two looks.
@@ -184,5 +192,6 @@ impl Journal {
         history.publications = std::mem::take(&mut *self.publications.lock());
         history.hearings = std::mem::take(&mut *self.hearings.lock());
         history.agreements = std::mem::take(&mut *self.agreements.lock());
+        history.accesses = std::mem::take(&mut *self.accesses.lock());
     }
 }

@@ -20,6 +20,7 @@ use super::scenario;
 use super::transaction::Transaction;
 use crate::conformance::Trouble;
 
+mod caches;
 mod calm;
 mod contested;
 mod exposed;
@@ -83,6 +84,7 @@ impl Judgement {
         let (transactions, lists, suspects) = verdicts.of_transactions(transactions);
         verdicts.of_messages();
         verdicts.of_metadata();
+        verdicts.of_caches();
         verdicts.of_forgotten();
         verdicts.of_faults();
         verdicts.of_refusals();

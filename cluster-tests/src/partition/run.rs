@@ -257,8 +257,10 @@ fn strikes(
         holders = became_whole?;
         if let Act::Move(mishap) = scenario.act {
             nemesis.await_arrival(mishap, shard)?;
+            let_caches_show(plan);
             nemesis.bring_home(&holders)?;
         }
+        let_caches_show(plan);
         let new = journal.since(seen);
         seen += new.len();
         sweep(cluster, journal, &new);
@@ -267,6 +269,13 @@ fn strikes(
         nemesis.wait(MESSAGES_CALM..MESSAGES_CALM + 1);
     }
     Ok(())
+}
+
+/// Leaves the cluster as it is for long enough that a missed invalidation shows, before the next change can hide it.
+fn let_caches_show(plan: &Plan) {
+    if plan.pace.caches {
+        interruption::sleep(CALM);
+    }
 }
 
 /// Has another nemesis strike another shard while the first one is at work.

@@ -195,6 +195,8 @@ pub struct Scenario {
     pub options: &'static [(&'static str, &'static str)],
     /// For how long slots may be without writes, in milliseconds; none where that depends on who comes back.
     pub bound: Option<u64>,
+    /// Whether clients also read through client-side caches.
+    pub caches: bool,
 }
 
 /// For how long a failover may take on a busy machine, in milliseconds.
@@ -220,12 +222,28 @@ const SNAPSHOTS: Options = &[("save", "3600 1")];
 
 const fn row(number: u32, name: &'static str, act: Act, hold: u64, about: &'static str) -> Scenario {
     let (mode, hold) = (Mode::InSync, Duration::from_millis(hold));
-    Scenario { number, name, about, act, hold, mode, replicas: 1, options: &[], bound: Some(FAILOVER_MAX) }
+    Scenario {
+        number,
+        name,
+        about,
+        act,
+        hold,
+        mode,
+        replicas: 1,
+        options: &[],
+        bound: Some(FAILOVER_MAX),
+        caches: false,
+    }
 }
 
 impl Scenario {
     const fn in_async(mut self) -> Self {
         self.mode = Mode::Async;
+        self
+    }
+
+    const fn cached(mut self) -> Self {
+        self.caches = true;
         self
     }
 
@@ -413,7 +431,7 @@ impl Scenario {
 
 /// All there are. docs/TESTING.md says where the others of the list are tried; above 40 are more. A number that asks for both modes has a row for
 /// each, the first of which is meant by the number alone.
-pub const ALL: [Scenario; 52] = [
+pub const ALL: [Scenario; 55] = [
     row(1, "kill", Act::Kill, 0, "kill -9 of a primary: a replica takes over"),
     row(2, "kill-async", Act::Kill, 0, "the same; what is lost was on its way").in_async(),
     row(3, "kill-two", Act::KillTwo, 2000, "kill -9 of a primary and a replica of three copies")
@@ -622,6 +640,23 @@ pub const ALL: [Scenario; 52] = [
     )
     .stored(SNAPSHOTS)
     .in_async(),
+    row(
+        70,
+        "cache-move",
+        Act::Move(Mishap::StopSource),
+        5000,
+        "client-side caches while slots move and their source pauses",
+    )
+    .cached(),
+    row(71, "cache-switch", Act::Switch, 0, "client-side caches during planned failovers").goes_on().cached(),
+    row(
+        72,
+        "cache-isolate",
+        Act::Cut(Shape::Isolate),
+        3000,
+        "client-side caches at a primary that is cut off and replaced",
+    )
+    .cached(),
 ];
 
 /// The numbers of the list that are not tried here: what they are, and where they are tried.

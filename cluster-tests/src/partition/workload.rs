@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, Interval, timeout};
 
 use super::agreed::agree;
+use super::cached;
 use super::caller::Caller;
 use super::client::Client;
 use super::composer::{Beat, Composer};
@@ -54,6 +55,9 @@ pub const MESSAGES: &str = "messages";
 /// The same.
 pub const METADATA: &str = "metadata";
 
+/// The same.
+pub const CACHE: &str = "cache";
+
 /// What the clients are to do.
 #[derive(Debug, Clone)]
 pub struct Pace {
@@ -67,6 +71,8 @@ pub struct Pace {
     pub publishes: bool,
     /// Whether the metadata group's register is set and read.
     pub agrees: bool,
+    /// Whether counters are read through client-side caches.
+    pub caches: bool,
     /// Whether the last slots of each shard change hands: then half of the clients use no others.
     pub moves: bool,
     /// Whether any slot may go anywhere.
@@ -85,6 +91,7 @@ impl Pace {
             // Messages are judged while nothing is broken, which there is never.
             publishes: !grows,
             agrees: scenario.asks_metadata(),
+            caches: scenario.caches,
             moves: matches!(scenario.act, Act::Move(_)),
             scatters: grows,
         }
@@ -92,7 +99,7 @@ impl Pace {
 
     /// What clients do beside reading and writing, as `--workload` names it.
     pub fn names(&self) -> Vec<String> {
-        let beside = [(self.publishes, MESSAGES), (self.agrees, METADATA)];
+        let beside = [(self.publishes, MESSAGES), (self.agrees, METADATA), (self.caches, CACHE)];
         let beside = beside.into_iter().filter_map(|(is_asked, name)| is_asked.then_some(name));
         self.kinds.iter().map(|kind| kind.name()).chain(beside).map(str::to_owned).collect()
     }
@@ -186,6 +193,13 @@ impl Workload {
             let id = identity(clients + addresses.len() + composers + shards + node);
             let caller = Caller::fixed(addresses, node, Random::new(0));
             tasks.push(runtime.spawn(agree(id, caller, Arc::clone(journal), Arc::clone(&stop))));
+        }
+        if pace.caches {
+            tasks.push(runtime.spawn(cached::work(
+                addresses.to_vec(),
+                Arc::clone(journal),
+                Arc::clone(&stop),
+            )));
         }
         let readers = readers(journal, addresses, pace.moves, clients + composers + shards, &mut random);
         for (begin, client) in readers {
