@@ -1,9 +1,12 @@
-//! Spreads each shard's copies over availability zones by swapping replicas between shards.
+//! Where replicas go: `replicas` assigns them, and [`next_swap`] spreads each shard's copies over availability zones.
 //!
 //! A swap keeps the number of copies of both shards. It must add a zone to one shard and take none from the other,
 //! so the swaps come to an end. Both replicas need a full resync, so one swap runs at a time, and only while every
 //! copy in the cluster is in sync and no slots move.
 
+mod replicas;
+
+pub use self::replicas::{REPLICAS, assign_replicas};
 use crate::topology::{Grant, Migration, Node, Shard, Topology, TopologyChange};
 
 /// Two replicas that should trade shards.
@@ -70,11 +73,11 @@ mod tests {
     use crate::topology::arbitrary::{after, alone, joiner, life, node_id};
     use crate::topology::{ClusterVersion, Profile, Role, SlotRange};
 
-    fn apply(topology: Topology, changes: &[TopologyChange]) -> Topology {
+    pub(super) fn apply(topology: Topology, changes: &[TopologyChange]) -> Topology {
         changes.iter().fold(topology, |topology, change| after(&topology, change).unwrap())
     }
 
-    fn sync_all(mut topology: Topology) -> Topology {
+    pub(super) fn sync_all(mut topology: Topology) -> Topology {
         for node in topology.shards().iter().flat_map(|shard| shard.replicas.clone()).collect::<Vec<_>>() {
             let &Shard { id: shard, epoch, isr_version, primary: by, .. } = topology.shard_of(node).unwrap();
             let member = life(&topology, node);

@@ -110,21 +110,24 @@ pub struct Declared {
 }
 
 impl Declared {
-    pub(crate) fn read(lines: &[Line], settings: &AclSettings) -> Result<Self, ConfigError> {
-        let mut declared = Self { users: users(lines, settings)?, ..Self::default() };
+    pub(crate) fn read(lines: &[Line], settings: &AclSettings, errors: &mut Vec<ConfigError>) -> Self {
+        let mut declared = Self { users: users(lines, settings, errors), ..Self::default() };
         for Line { words, place, .. } in named(lines, "rename-command") {
             let invalid = |reason: &str| ConfigError::Conflict {
                 name: "rename-command",
                 reason: format!("{place}: {reason}"),
             };
             let [old, new] = &words[..] else {
-                return Err(invalid("expected a command and its new name, or \"\" to disable it"));
+                errors.push(invalid("expected a command and its new name, or \"\" to disable it"));
+                continue;
             };
-            if !declared.renames.rename(old, new).map_err(|error| invalid(&error.to_string()))? {
-                declared.unknown_renames.push(old.clone());
+            match declared.renames.rename(old, new) {
+                Ok(true) => {}
+                Ok(false) => declared.unknown_renames.push(old.clone()),
+                Err(error) => errors.push(invalid(&error.to_string())),
             }
         }
-        Ok(declared)
+        declared
     }
 }
 
@@ -134,14 +137,16 @@ fn named<'a>(lines: &'a [Line], name: &'a str) -> impl Iterator<Item = &'a Line>
     })
 }
 
-fn users(lines: &[Line], settings: &AclSettings) -> Result<Users, ConfigError> {
+fn users(lines: &[Line], settings: &AclSettings, errors: &mut Vec<ConfigError>) -> Users {
     let lines: Vec<_> = named(lines, "user").collect();
     if let Some(path) = &settings.file {
         let users = match lines.first() {
             Some(line) => Err(format!("{} declares a user too; move it to the ACL file", line.place)),
             None => read_acl_file(path, settings.options),
         };
-        return users.map_err(|reason| ConfigError::Conflict { name: "aclfile", reason });
+        return users
+            .map_err(|reason| errors.push(ConfigError::Conflict { name: "aclfile", reason }))
+            .unwrap_or_default();
     }
     let source = |line: &Line| match &line.place {
         Place::File { path, .. } => Some(path.clone()),
@@ -152,11 +157,13 @@ fn users(lines: &[Line], settings: &AclSettings) -> Result<Users, ConfigError> {
     for lines in lines.chunk_by(|a, b| source(a) == source(b)) {
         let mut users = Users::new();
         for Line { words, place, .. } in lines {
-            file::declare(words.iter().map(String::as_bytes), settings.options, &mut users).map_err(
-                |reason| ConfigError::Conflict { name: "user", reason: format!("{place}: {reason}") },
-            )?;
+            if let Err(reason) =
+                file::declare(words.iter().map(String::as_bytes), settings.options, &mut users)
+            {
+                errors.push(ConfigError::Conflict { name: "user", reason: format!("{place}: {reason}") });
+            }
         }
         all.extend(users);
     }
-    Ok(all)
+    all
 }

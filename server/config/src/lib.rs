@@ -13,6 +13,8 @@ mod options;
 mod persistence;
 pub mod reference;
 mod rewrite;
+mod secrets;
+mod service;
 mod settings;
 mod source;
 mod text;
@@ -21,7 +23,8 @@ mod tuning;
 mod values;
 mod words;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -38,6 +41,7 @@ pub use self::memory::{DefragSettings, SystemMemory};
 use self::options::{Change, Effect, OptionId, Shown};
 pub use self::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};
 pub use self::rewrite::replace_private_file;
+pub use self::service::{LogFormat, ServiceSettings, Supervised};
 pub use self::settings::{
     ClusterSettings, LatencySettings, LogLevel, OutputLimit, Permission, ReplicationSettings, Settings,
     SizeLog, SlowlogSettings,
@@ -63,29 +67,55 @@ pub struct Config {
     file: Option<PathBuf>,
     values: Mutex<Values>,
     declared: Declared,
+    /// The secrets that came from their own files or the environment.
+    external: Vec<OptionId>,
     settings: ArcSwap<Settings>,
 }
 
 impl Config {
-    /// Reads the arguments of `nuthatch server`, and the file they name.
+    /// Reads the arguments of `nuthatch server`, the files they name, and secrets from the environment.
     pub fn from_arguments(arguments: &[String]) -> Result<Request, ConfigError> {
-        let (file, lines) = match source::from_arguments(arguments)? {
-            source::Asked::Version => return Ok(Request::Version),
-            source::Asked::Help => return Ok(Request::Help),
+        let mut errors = Vec::new();
+        match Self::load(arguments, |name| std::env::var_os(name), &mut errors) {
+            Some(request) if errors.is_empty() => Ok(request),
+            Some(_) | None => Err(errors.swap_remove(0)),
+        }
+    }
+
+    /// Like [`Self::from_arguments`], but goes on after an error. The configuration has the lines that are valid.
+    pub fn check(arguments: &[String]) -> (Option<Self>, Vec<ConfigError>) {
+        let mut errors = Vec::new();
+        match Self::load(arguments, |name| std::env::var_os(name), &mut errors) {
+            Some(Request::Run(config)) => (Some(*config), errors),
+            Some(Request::Version | Request::Help) | None => (None, errors),
+        }
+    }
+
+    /// Returns `None` only after adding an error.
+    fn load(
+        arguments: &[String],
+        environment: impl Fn(&str) -> Option<OsString>,
+        errors: &mut Vec<ConfigError>,
+    ) -> Option<Request> {
+        let asked = source::from_arguments(arguments, errors);
+        let (file, lines) = match asked.map_err(|error| errors.push(error)).ok()? {
+            source::Asked::Version => return Some(Request::Version),
+            source::Asked::Help => return Some(Request::Help),
             source::Asked::Run { file, lines } => (file, lines),
         };
         let mut values = Values::default();
-        for line in &lines {
-            values.apply(line)?;
-        }
+        errors.extend(lines.iter().filter_map(|line| values.apply(line).err()));
         values.make_paths_absolute();
-        let settings = values.settings()?;
-        Ok(Request::Run(Box::new(Self {
-            file,
-            values: Mutex::new(values),
-            declared: Declared::read(&lines, &settings.acl)?,
-            settings: ArcSwap::from_pointee(settings),
-        })))
+        let external = secrets::resolve(&mut values, &lines, environment, errors);
+        let settings = values.settings().map_err(|first| {
+            let mut seen = BTreeSet::new();
+            errors.extend(
+                [first].into_iter().chain(values.conflicts()).filter(|error| seen.insert(error.to_string())),
+            );
+        });
+        let declared = Declared::read(&lines, &values.acl(), errors);
+        let settings = ArcSwap::from_pointee(settings.ok()?);
+        Some(Request::Run(Box::new(Self { file, values: Mutex::new(values), declared, external, settings })))
     }
 
     /// The settings as they are now.
@@ -216,7 +246,8 @@ impl Config {
 
     fn write(&self, users: Option<&Users>) -> Result<(), SetError> {
         let Some(file) = &self.file else { return Err(SetError::NoFile) };
-        rewrite::rewrite(file, &self.values.lock(), users).map_err(|source| SetError::Rewrite { source })
+        rewrite::rewrite(file, &self.values.lock(), &self.external, users)
+            .map_err(|source| SetError::Rewrite { source })
     }
 
     /// The users and renamed commands as they were at startup.
@@ -240,6 +271,16 @@ impl Config {
             .filter(|s| s.effect == Effect::Kept)
             .map(|s| s.name)
             .collect()
+    }
+
+    /// The main name of the option with that name or alias.
+    pub fn canonical_name(name: &str) -> Option<&'static str> {
+        options::find(name).map(|id| id.spec().name)
+    }
+
+    /// What happens instead, for an option without effect that does more than tune Redis.
+    pub fn consequence(name: &str) -> Option<&'static str> {
+        options::consequences::of(name)
     }
 }
 

@@ -5,6 +5,7 @@
 //! them, and the node says once that they do nothing.
 
 mod acl;
+pub(crate) mod consequences;
 mod defrag;
 mod http;
 mod observation;
@@ -13,6 +14,7 @@ mod peers;
 mod persistence;
 mod redis;
 mod replication;
+mod service;
 mod tls;
 mod values;
 
@@ -144,6 +146,7 @@ static ROWS: LazyLock<Vec<&'static OptionSpec>> = LazyLock::new(|| {
         .chain(persistence::OPTIONS)
         .chain(tls::OPTIONS)
         .chain(acl::OPTIONS)
+        .chain(service::OPTIONS)
         .chain(http::OPTIONS);
     own.chain(redis::OPTIONS).chain(peers::OPTIONS).collect()
 });

@@ -4,7 +4,7 @@
 //! `NUTHATCH_UPDATE_DOCS=1`.
 
 use crate::kind::Kind;
-use crate::options::{self, Change, Effect, OptionId, OptionSpec};
+use crate::options::{self, Change, Effect, OptionId, OptionSpec, consequences};
 
 fn works(spec: &OptionSpec) -> bool {
     spec.effect == Effect::Works
@@ -72,10 +72,17 @@ pub fn markdown() -> String {
         text.push_str(&format!("| `{name}` | {values} | {default} | {change} | {doc} |\n"));
     }
     text.push_str(
-        "\n## Redis options without effect\n\nThe node accepts these, returns them from `CONFIG GET` \
-         and logs a warning when they are set: ",
+        "\n## Redis options without effect\n\nThe node accepts these and returns them from `CONFIG GET`. When one \
+         differs from its default, the node logs a warning, at startup and at `CONFIG SET`.\n\n\
+         | Option | Consequence |\n|---|---|\n",
     );
-    let kept = options::all().map(OptionId::spec).filter(|spec| !works(spec));
+    for (names, consequence) in consequences::CONSEQUENCES {
+        text.push_str(&format!("| {} | {consequence}. |\n", in_quotes(names)));
+    }
+    text.push_str("\nThe others only tune or debug Redis: ");
+    let kept = options::all()
+        .map(OptionId::spec)
+        .filter(|spec| !works(spec) && consequences::of(spec.name).is_none());
     text.push_str(&in_quotes(&kept.map(|spec| spec.name).collect::<Vec<_>>()));
     text.push_str(".\n");
     text

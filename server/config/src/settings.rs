@@ -77,6 +77,8 @@ pub struct ClusterSettings {
     pub alternate_secret: Option<String>,
     /// Members to join through, as `host:port` of their ports for clients (`join`).
     pub join: Vec<String>,
+    /// The wanted replicas per shard, unless the cluster has agreed on a number (`cluster-replicas`).
+    pub replicas: usize,
     /// Whether the node is there for its vote alone (`witness`).
     pub witness: bool,
     /// The node's zone, or empty (`availability-zone`).
@@ -288,6 +290,8 @@ pub struct Settings {
     pub save_points: Vec<(u64, u64)>,
     /// What concerns the append log, failed saves and shutdown.
     pub persistence: PersistenceSettings,
+    /// How the process behaves as a service.
+    pub service: crate::ServiceSettings,
     /// What concerns TLS.
     pub tls: TlsSettings,
     /// What concerns the cluster.

@@ -43,8 +43,17 @@ pub(crate) enum Asked {
     Help,
 }
 
-/// Reads the arguments, and the file they name.
-pub(crate) fn from_arguments(arguments: &[String]) -> Result<Asked, ConfigError> {
+/// The lines so far, and the errors of those that cannot be read.
+struct Reader<'a> {
+    lines: Vec<Line>,
+    errors: &'a mut Vec<ConfigError>,
+}
+
+/// Reads the arguments, and the file they name. A line that cannot be read is skipped and added to `errors`.
+pub(crate) fn from_arguments(
+    arguments: &[String],
+    errors: &mut Vec<ConfigError>,
+) -> Result<Asked, ConfigError> {
     match arguments {
         [word] if word == "-v" || word == "--version" => return Ok(Asked::Version),
         [word, ..] if word == "-h" || word == "--help" => return Ok(Asked::Help),
@@ -54,12 +63,12 @@ pub(crate) fn from_arguments(arguments: &[String]) -> Result<Asked, ConfigError>
         Some((file, rest)) if !file.starts_with('-') => (Some(PathBuf::from(file)), rest),
         Some(_) | None => (None, arguments),
     };
-    let mut lines = Vec::new();
+    let mut reader = Reader { lines: Vec::new(), errors };
     let file = match file {
         Some(path) => {
             let failed = |source| ConfigError::File { path: path.clone(), source };
             let text = fs::read(&path).map_err(failed)?;
-            read(&text, |line| Place::File { path: path.clone(), line }, 0, &mut lines)?;
+            reader.read(&text, |line| Place::File { path: path.clone(), line }, 0)?;
             Some(std::path::absolute(&path).unwrap_or(path))
         }
         None => None,
@@ -69,15 +78,15 @@ pub(crate) fn from_arguments(arguments: &[String]) -> Result<Asked, ConfigError>
         [word, options @ ..] | [options @ .., word] if word == STDIN => {
             let mut text = Vec::new();
             io::stdin().lock().read_to_end(&mut text).map_err(|source| ConfigError::Stdin { source })?;
-            read(&text, |line| Place::Stdin { line }, 0, &mut lines)?;
+            reader.read(&text, |line| Place::Stdin { line }, 0)?;
             options
         }
         options => options,
     };
     for line in option_lines(options)? {
-        take(line, 0, &mut lines)?;
+        reader.take(line, 0)?;
     }
-    Ok(Asked::Run { file, lines })
+    Ok(Asked::Run { file, lines: reader.lines })
 }
 
 /// The lines that the options of the command line stand for.
@@ -104,53 +113,56 @@ fn option_lines(options: &[String]) -> Result<Vec<Line>, ConfigError> {
     Ok(lines)
 }
 
-/// Reads the lines of a text. `place` says where a line of it stands.
-fn read(
-    text: &[u8],
-    place: impl Fn(usize) -> Place,
-    depth: usize,
-    lines: &mut Vec<Line>,
-) -> Result<(), ConfigError> {
-    for (number, text) in crate::text::normalize(text).split(|&byte| byte == b'\n').enumerate() {
-        let place = place(number + 1);
-        let text = text.trim_ascii();
-        if text.is_empty() || text.starts_with(b"#") {
-            continue;
+impl Reader<'_> {
+    /// Reads the lines of a text. `place` says where a line of it stands.
+    fn read(&mut self, text: &[u8], place: impl Fn(usize) -> Place, depth: usize) -> Result<(), ConfigError> {
+        for (number, text) in crate::text::normalize(text).split(|&byte| byte == b'\n').enumerate() {
+            match parse(text.trim_ascii(), place(number + 1)) {
+                Ok(Some(line)) => self.take(line, depth)?,
+                Ok(None) => {}
+                Err(error) => self.errors.push(error),
+            }
         }
-        let Ok(text) = std::str::from_utf8(text) else {
-            let name = text.split(u8::is_ascii_whitespace).next().unwrap_or_default();
-            return Err(ConfigError::Encoding { name: String::from_utf8_lossy(name).into_owned(), place });
-        };
-        let words = split(text).map_err(|source| ConfigError::Quotes { place: place.clone(), source })?;
-        if let Some((name, words)) = words.split_first() {
-            take(Line { name: name.clone(), words: words.to_vec(), place }, depth, lines)?;
-        }
+        Ok(())
     }
-    Ok(())
+
+    /// Takes a line, or those of the files that it includes.
+    fn take(&mut self, line: Line, depth: usize) -> Result<(), ConfigError> {
+        if !line.name.eq_ignore_ascii_case("include") {
+            self.lines.push(line);
+            return Ok(());
+        }
+        let Line { words, place, .. } = line;
+        if depth >= INCLUDE_DEPTH_MAX {
+            return Err(ConfigError::TooDeep { place });
+        }
+        let failed = |path: PathBuf, source| ConfigError::Included { path, place: place.clone(), source };
+        for word in &words {
+            let paths = included(word).map_err(|source| self.errors.push(failed(word.into(), source)));
+            for path in paths.unwrap_or_default() {
+                match fs::read(&path) {
+                    Ok(text) => {
+                        self.read(&text, |line| Place::File { path: path.clone(), line }, depth + 1)?
+                    }
+                    Err(source) => self.errors.push(failed(path, source)),
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Takes a line, or those of the files that it includes.
-fn take(line: Line, depth: usize, lines: &mut Vec<Line>) -> Result<(), ConfigError> {
-    if !line.name.eq_ignore_ascii_case("include") {
-        lines.push(line);
-        return Ok(());
+/// `None` for an empty line or a comment.
+fn parse(text: &[u8], place: Place) -> Result<Option<Line>, ConfigError> {
+    if text.starts_with(b"#") {
+        return Ok(None);
     }
-    let Line { words, place, .. } = line;
-    if depth >= INCLUDE_DEPTH_MAX {
-        return Err(ConfigError::TooDeep { place });
-    }
-    for word in &words {
-        let failed = |path: &Path, source| ConfigError::Included {
-            path: path.to_owned(),
-            place: place.clone(),
-            source,
-        };
-        for path in included(word).map_err(|source| failed(Path::new(word), source))? {
-            let text = fs::read(&path).map_err(|source| failed(&path, source))?;
-            read(&text, |line| Place::File { path: path.clone(), line }, depth + 1, lines)?;
-        }
-    }
-    Ok(())
+    let Ok(text) = std::str::from_utf8(text) else {
+        let name = text.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+        return Err(ConfigError::Encoding { name: String::from_utf8_lossy(name).into_owned(), place });
+    };
+    let words = split(text).map_err(|source| ConfigError::Quotes { place: place.clone(), source })?;
+    Ok(words.split_first().map(|(name, words)| Line { name: name.clone(), words: words.to_vec(), place }))
 }
 
 /// The files that a word of `include` stands for, in the order of their names: one, or whatever a pattern finds.
@@ -209,7 +221,9 @@ mod tests {
 
     fn lines(arguments: &[&str]) -> Result<Vec<String>, String> {
         let arguments: Vec<_> = arguments.iter().map(|&a| a.to_owned()).collect();
-        match from_arguments(&arguments) {
+        let mut errors = Vec::new();
+        match from_arguments(&arguments, &mut errors) {
+            Ok(_) if !errors.is_empty() => Err(errors[0].to_string()),
             Ok(Asked::Run { lines, .. }) => {
                 Ok(lines.iter().map(|line| format!("{}={}", line.name, line.words.join(","))).collect())
             }

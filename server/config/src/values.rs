@@ -54,6 +54,11 @@ impl Values {
         Ok(())
     }
 
+    /// Returns an option to its default.
+    pub(crate) fn reset(&mut self, id: OptionId) {
+        self.0[id.index()] = None;
+    }
+
     /// Writes directories from the root on, as Redis does: nobody who asks needs to know where the process was started.
     pub(crate) fn make_paths_absolute(&mut self) {
         for id in options::all().filter(|id| id.spec().kind == Kind::Directory) {
@@ -104,11 +109,6 @@ impl Values {
 
     /// The typed form; an error if options do not go together.
     pub(crate) fn settings(&self) -> Result<Settings, ConfigError> {
-        if self.yes("daemonize") {
-            let reason = "the node runs only in the foreground; remove the option and use a service manager"
-                .to_owned();
-            return Err(ConfigError::Conflict { name: "daemonize", reason });
-        }
         let tls = self.tls()?;
         if self.number::<u16>("port") == 0
             && tls.port == 0
@@ -180,10 +180,17 @@ impl Values {
             replication,
             dbfilename: self.text("dbfilename").to_owned(),
             persistence: self.persistence()?,
+            service: self.service(),
             tls,
             save_points: save_points(self.text("save")),
             cluster,
         })
+    }
+
+    /// The first conflict in each independent group of options. [`Self::settings`] stops at the first of all.
+    pub(crate) fn conflicts(&self) -> impl Iterator<Item = ConfigError> {
+        let groups = [self.tls().err(), self.cluster().err(), self.source().err(), self.replication().err()];
+        groups.into_iter().chain([self.persistence().err(), self.unixsocket_mode().err()]).flatten()
     }
 
     fn maxmemory_clients(&self, maxmemory: u64) -> u64 {
@@ -342,6 +349,7 @@ impl Values {
             secret: self.optional("cluster-secret"),
             alternate_secret: self.optional("cluster-secret-alternate"),
             join,
+            replicas: self.number("cluster-replicas"),
             witness: self.yes("witness"),
             zone: self.text("availability-zone").to_owned(),
             allow_replica_migration: self.yes("cluster-allow-replica-migration"),
@@ -446,10 +454,6 @@ mod tests {
         refused(
             &["port"],
             "the command line: option 'port' takes one value: put it in quotes if it has spaces, or \"\" if it is empty",
-        );
-        refused(
-            &["daemonize yes"],
-            "option 'daemonize': the node runs only in the foreground; remove the option and use a service manager",
         );
         refused(&["join a:1"], "option 'join': requires cluster-enabled yes");
         refused(

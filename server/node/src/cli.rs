@@ -4,7 +4,9 @@
 //! several words, and a file may come first); the configuration reads them itself. `server` may be left out before an
 //! option or a file, so that the binary can stand in for redis-server's.
 
+mod check;
 mod dev;
+mod serve;
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -12,10 +14,8 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
-use nuthatch_config::{Config, Request, reference};
 use nuthatch_proto::REDIS_VERSION;
 
-use crate::server::Prepared;
 use crate::sys::{clock, mutation, panics};
 use crate::telemetry::escape::Escaped;
 
@@ -42,6 +42,9 @@ enum Command {
     Backup(nuthatch_backup::Backup),
     /// Restore a backup or RDB files into a server or a cluster of any size
     Restore(nuthatch_backup::Restore),
+    /// Work with configuration files
+    #[command(subcommand)]
+    Config(check::Command),
     /// Print the completion script for a shell
     Completions { shell: clap_complete::Shell },
     /// A child process of `dev`: its parent's process ID, then the arguments of `server`
@@ -73,7 +76,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Err(help) => return say(&help.to_string()),
     };
     match command {
-        Command::Server(raw) => server(&raw.arguments),
+        Command::Server(raw) => serve::run(&raw.arguments, true),
         Command::Dev(arguments) => finish("dev", dev::run(&arguments)),
         Command::Control(command) => match command.run() {
             Ok(exit) => exit.into(),
@@ -82,10 +85,13 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
                 error.exit().into()
             }
         },
+        Command::Config(command) => check::run(&command),
         Command::Completions { shell } => say(&completions(shell)),
         Command::Backup(backup) => report("backup", backup.run()),
         Command::Restore(restore) => report("restore", restore.run()),
-        Command::DevNode(raw) => dev::run_as_child(&raw.arguments).map_or(ExitCode::FAILURE, server),
+        Command::DevNode(raw) => {
+            dev::run_as_child(&raw.arguments).map_or(ExitCode::FAILURE, |rest| serve::run(rest, false))
+        }
     }
 }
 
@@ -127,23 +133,6 @@ fn version() -> String {
         env!("CARGO_PKG_VERSION"),
         usize::BITS
     )
-}
-
-fn server(arguments: &[String]) -> ExitCode {
-    let config = match Config::from_arguments(arguments) {
-        Ok(Request::Run(config)) => *config,
-        Ok(Request::Version) => return say(&version()),
-        Ok(Request::Help) => {
-            let usage = "Usage: nuthatch server [file] [-] [--option value ...]\n\nOptions can also be given as `option value` \
-                         lines in the file, or on standard input (-):\n";
-            return say(&format!("{usage}{}", reference::help()));
-        }
-        Err(error) => return fail(&format!("nuthatch: {error}\n")),
-    };
-    match Prepared::new(config).and_then(Prepared::run) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&format!("nuthatch: {error}\n")),
-    }
 }
 
 fn say(text: &str) -> ExitCode {

@@ -8,9 +8,9 @@
 
 mod data;
 mod http_port;
+mod service;
 pub(crate) mod upkeep;
 
-use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -26,6 +26,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::data::Loading;
+use self::service::Service;
 use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::cluster::control::settings::control_options;
@@ -44,6 +45,7 @@ use crate::state::{Node, Security};
 use crate::storage::load::CannotLoad;
 use crate::sys::clock::{self};
 use crate::sys::memory::{self};
+use crate::sys::supervisor::Supervisor;
 use crate::sys::{huge_pages, limits, start_pages};
 use crate::telemetry::audit::AuditLog;
 use crate::telemetry::log;
@@ -118,6 +120,7 @@ impl Prepared {
     /// Takes the configured addresses and builds the parts.
     pub fn new(config: Config) -> Result<Self, StartError> {
         let settings = config.settings();
+        log::set_format(settings.service.log_format);
         if let Some(path) = &settings.logfile {
             let failed = |source| StartError::File { option: "logfile", path: path.clone(), source };
             log::start(settings.loglevel, Some(path)).map_err(failed)?;
@@ -199,14 +202,18 @@ impl Prepared {
 
     /// Serves until the node is asked to end, by a signal, by SHUTDOWN or by [`Node::stop`].
     pub fn run(self) -> Result<(), StartError> {
+        self.run_with(|| ())
+    }
+
+    /// Like [`Self::run`], and calls `on_ready` once the data is loaded.
+    pub(crate) fn run_with(self, on_ready: impl FnOnce()) -> Result<(), StartError> {
         let Self { node, control, loading, listeners, http, unix } = self;
         let settings = Arc::clone(&node.config.settings());
-        if let Some(path) = &settings.pidfile {
-            // Redis goes on without it, too: Debian's configuration names a directory that only its service makes.
-            if let Err(error) = fs::write(path, format!("{}\n", std::process::id())) {
-                tracing::warn!(path = %path.display(), %error, "Cannot write the pidfile");
-            }
-        }
+        let service = Service::start(&settings);
+        let on_ready = || {
+            on_ready();
+            service.supervisor.ready();
+        };
         let (scripts, script_thread) = script_thread::start(Arc::clone(&node))?;
         let feed = Arc::clone(&node.feed);
         let syncer =
@@ -220,7 +227,10 @@ impl Prepared {
         let threads = Arc::new(threads);
         start_pages::give_back();
         let (served, link) = runtime.block_on(async {
-            tokio::join!(serve(&node, listeners, http, unix.as_ref(), &threads), become_ready(&node, loading))
+            tokio::join!(
+                serve(&node, listeners, http, unix.as_ref(), &threads),
+                become_ready(&node, loading, on_ready)
+            )
         });
         // Whoever waits for a script to end would wait for good.
         node.scripts.running.stop();
@@ -240,10 +250,6 @@ impl Prepared {
         let closed = data::close(&node, scripts_ended);
         let _ = syncer.join();
         node.users.audit.iter().for_each(AuditLog::flush);
-        if let Some(path) = &settings.pidfile {
-            // Somebody may have removed it.
-            let _ = fs::remove_file(path);
-        }
         started.and(closed)?;
         tracing::info!("Nuthatch is now ready to exit, bye bye...");
         Ok(())
@@ -251,12 +257,17 @@ impl Prepared {
 }
 
 /// Waits for the data to load, then starts the link to a primary, which may replace it. Stops the node if either fails.
-async fn become_ready(node: &Arc<Node>, loading: Loading) -> Result<Option<JoinHandle<()>>, StartError> {
+async fn become_ready(
+    node: &Arc<Node>,
+    loading: Loading,
+    on_ready: impl FnOnce(),
+) -> Result<Option<JoinHandle<()>>, StartError> {
     if !loading.finish(node).await.inspect_err(|_| node.stop())? {
         return Ok(None);
     }
     let link = redis_link::start(Arc::clone(node)).inspect_err(|_| node.stop())?;
     tracing::info!("Ready to accept connections tcp");
+    on_ready();
     Ok(Some(link))
 }
 
@@ -372,6 +383,7 @@ async fn serve(
             obeying = Some(tasks.spawn(async move { _ = ending.await }));
         }
     }
+    Supervisor::detect(node.config.settings().service.supervised).stopping();
     if let Some(handle) = &node.cluster {
         tokio::select! {
             () = handle.leave() => {}
@@ -388,9 +400,7 @@ async fn serve(
 
 fn announce(config: &Config) {
     let settings = config.settings();
-    for name in config.without_effect() {
-        tracing::warn!(option = %name, "This Redis option has no effect");
-    }
+    config.without_effect().into_iter().for_each(log::no_effect);
     for command in &config.declared().unknown_renames {
         tracing::warn!(%command, "Ignoring rename-command for an unknown command");
     }

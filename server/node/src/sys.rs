@@ -5,6 +5,7 @@
 pub(crate) mod allocator;
 mod before_main;
 pub(crate) mod clock;
+pub(crate) mod daemon;
 pub(crate) mod defrag;
 pub(crate) mod failpoints;
 pub(crate) mod freeing;
@@ -15,5 +16,7 @@ pub(crate) mod limits;
 mod mappings;
 pub(crate) mod memory;
 pub(crate) mod mutation;
+pub(crate) mod os;
 pub(crate) mod panics;
 pub(crate) mod start_pages;
+pub(crate) mod supervisor;

@@ -130,20 +130,6 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     )
     .fixed(),
     works("lazyfree-lazy-user-flush", Kind::Bool, "no", "Make ASYNC the default for FLUSHALL and FLUSHDB."),
-    works("daemonize", Kind::Bool, "no", "Must be `no`: run the node under a service manager.").fixed(),
-    works(
-        "supervised",
-        Kind::Word(&["upstart", "systemd", "auto", "no"]),
-        "no",
-        "Ignored: the node sends no readiness notification.",
-    )
-    .fixed(),
-    works(
-        "proc-title-template",
-        Kind::Title,
-        "{title} {listen-addr} {server-mode}",
-        "Ignored: the process title does not change.",
-    ),
     works("cluster-enabled", Kind::Bool, "no", "Run as a cluster node.").fixed(),
     works(
         "cluster-port",
@@ -167,6 +153,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
          `host:port@cluster-port` for a non-default cluster port.",
     )
     .only_restart(),
+    works("cluster-replicas", Kind::Integer(0, 63), "0", "Replicas per shard, which the cluster assigns from the nodes that join. Give all nodes the same value. 0: replicas are assigned by hand.").together(),
     works(
         "availability-zone",
         Kind::Label,
@@ -177,7 +164,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
         "cluster-allow-replica-migration",
         Kind::Bool,
         "yes",
-        "Whether this replica may be moved to another shard to spread copies over zones.",
+        "Whether this replica may be moved to another shard, to spread copies over zones or to fill a missing replica.",
     ),
     works(
         "cluster-replica-no-failover",
@@ -227,13 +214,4 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
         "15000",
         "Milliseconds of silence before a node is marked as failed. Failover does not wait for this.",
     ),
-    works(
-        "cluster-config-file",
-        Kind::Text,
-        "nodes.conf",
-        "Ignored: cluster state is stored in `metadata.redb`.",
-    )
-    .fixed(),
-    works("set-proc-title", Kind::Bool, "yes", "Ignored: the process title does not change.").fixed(),
-    works("always-show-logo", Kind::Bool, "no", "Ignored: there is no logo.").fixed(),
 ];

@@ -58,7 +58,6 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("hash-seed", TEXT, ""),
     kept("import-mode", BOOL, "no"),
     kept("io-threads-always-active", BOOL, "no").hidden(),
-    kept("log-format", Kind::Word(&["legacy", "logfmt", "json"]), "legacy"),
     kept("log-timestamp-format", Kind::Word(&["legacy", "iso8601", "milliseconds"]), "legacy"),
     kept("min-io-threads-avoid-copy-reply", NUMBER, "7").hidden(),
     kept("min-string-size-avoid-copy-reply", MEMORY, "16384").hidden(),

@@ -67,6 +67,9 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     match call.node.config.set(&pairs, protected, |old, new| prepare(call.node, old, new, tls_option)) {
         Ok(()) => {
             apply(call.node);
+            let is_set =
+                |option: &&str| pairs.iter().any(|(name, _)| Config::canonical_name(name) == Some(option));
+            call.node.config.without_effect().into_iter().filter(is_set).for_each(log::no_effect);
             reply.ok();
         }
         Err(SetError::Unknown { name }) => {
@@ -124,6 +127,7 @@ fn prepare(node: &Node, old: &Settings, new: &Settings, tls_option: Option<&str>
 pub(super) fn apply(node: &Node) {
     let settings = node.config.settings();
     log::set_level(settings.loglevel);
+    log::set_format(settings.service.log_format);
     node.clients.configure(&settings);
     node.users.configure(&node.config);
     append_log::reconfigure(node);

@@ -354,7 +354,11 @@ mod tests {
             let socket = TcpListener::bind(("127.0.0.1", self.cluster_port)).expect("a free port");
             self.cluster_port = socket.local_addr().expect("bound").port();
             let options = ControlOptions {
-                member: MemberOptions { profile: Default::default(), max_version: ClusterVersion::LATEST },
+                member: MemberOptions {
+                    profile: Default::default(),
+                    max_version: ClusterVersion::LATEST,
+                    replicas: 0,
+                },
                 directory: self.directory.path().to_owned(),
                 sockets: vec![socket],
                 announce: Announce {

@@ -1,17 +1,19 @@
-//! The log: one line per event, `2026-11-22T14:11:54.591Z 4711 notice Message field=value`, to the standard output or a file.
+//! The log: one line per event, to the standard output or a file.
 //!
 //! Levels are Redis's, mapped onto tracing's: `debug` shows everything of ours, `notice` what an operator wants to
 //! read, and libraries are heard from `warning` on.
 
+mod file;
+mod format;
+
 use std::fmt;
-use std::fs::OpenOptions;
 use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::UNIX_EPOCH;
 
-use nuthatch_config::LogLevel;
-use tracing::field::{Field, Visit};
+use nuthatch_config::{Config, LogFormat, LogLevel};
+use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
@@ -22,10 +24,12 @@ use tracing_subscriber::registry::{LookupSpan, Registry};
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use super::escape::Escaped;
+use self::file::LogFile;
+use self::format::Line;
 use crate::sys::clock;
 
 static LEVEL: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+static FORMAT: Mutex<LogFormat> = Mutex::new(LogFormat::Legacy);
 
 fn filter(level: LogLevel) -> Targets {
     let ours = match level {
@@ -41,10 +45,7 @@ fn filter(level: LogLevel) -> Targets {
 /// Starts the log of the process. A second call changes nothing: there is one log.
 pub(crate) fn start(level: LogLevel, file: Option<&Path>) -> io::Result<()> {
     match file {
-        Some(path) => {
-            let file = OpenOptions::new().create(true).append(true).open(path)?;
-            init(level, std::sync::Mutex::new(file));
-        }
+        Some(path) => init(level, std::sync::Mutex::new(LogFile::open(path)?)),
         None => init(level, io::stdout),
     }
     Ok(())
@@ -52,7 +53,7 @@ pub(crate) fn start(level: LogLevel, file: Option<&Path>) -> io::Result<()> {
 
 fn init(level: LogLevel, writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static) {
     let (filter, handle) = reload::Layer::new(filter(level));
-    let lines = layer().event_format(Plain).with_writer(writer);
+    let lines = layer().event_format(Lines).with_writer(writer);
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
         // The first log is the only one, so nobody else has set this.
         let _ = LEVEL.set(handle);
@@ -67,10 +68,22 @@ pub(crate) fn set_level(level: LogLevel) {
     }
 }
 
-/// The form of a line.
-struct Plain;
+pub(crate) fn set_format(format: LogFormat) {
+    *FORMAT.lock() = format;
+}
 
-impl<S, N> FormatEvent<S, N> for Plain
+/// Warns that an option is ignored, with the consequence if it does more than tune Redis.
+pub(crate) fn no_effect(option: &str) {
+    match Config::consequence(option) {
+        Some(consequence) => tracing::warn!(option, "This Redis option has no effect. {consequence}"),
+        None => tracing::warn!(option, "This Redis option has no effect"),
+    }
+}
+
+/// Formats events as `log-format` says.
+struct Lines;
+
+impl<S, N> FormatEvent<S, N> for Lines
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -86,31 +99,8 @@ where
         let time = humantime::format_rfc3339_millis(UNIX_EPOCH + clock::since_epoch());
         let mut line = Line::default();
         event.record(&mut line);
-        writeln!(out, "{time} {} {level} {}{}", std::process::id(), Escaped::new(line.message), line.fields)
-    }
-}
-
-/// An event's message, and its other fields in logfmt.
-#[derive(Default)]
-struct Line {
-    message: String,
-    fields: String,
-}
-
-impl Visit for Line {
-    fn record_str(&mut self, field: &Field, value: &str) {
-        if field.name() == "message" {
-            value.clone_into(&mut self.message);
-            return;
-        }
-        let value = Escaped::with_delimiters(value, &['"', '\\']).to_string();
-        let quote = if value.is_empty() || value.contains([' ', '=', '\\']) { "\"" } else { "" };
-        self.fields.push_str(&format!(" {field}={quote}{value}{quote}"));
-    }
-
-    // Messages, numbers and `%` fields arrive here, and their Debug form is their Display form.
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.record_str(field, &format!("{value:?}"));
+        let format = *FORMAT.lock();
+        line.write(format, time, level, &mut out)
     }
 }
 
@@ -118,7 +108,7 @@ impl Visit for Line {
 #[cfg(test)]
 pub(crate) fn capture(work: impl FnOnce()) -> Vec<String> {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let lines = layer().event_format(Plain).with_writer(file.reopen().expect("it exists"));
+    let lines = layer().event_format(Lines).with_writer(file.reopen().expect("it exists"));
     // With a single dispatcher, tracing lets another test's thread cache a call site as disabled.
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), work);

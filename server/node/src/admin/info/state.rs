@@ -9,6 +9,7 @@ use nuthatch_proto::REDIS_VERSION;
 use super::{Page, Source, system};
 use crate::cluster::metadata::migration::progress::Migrations;
 use crate::sys::clock;
+use crate::sys::supervisor::Supervisor;
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
@@ -36,7 +37,7 @@ pub(super) fn server(page: &mut Page, source: &Source<'_>) {
         ("monotonic_clock", &"POSIX clock_gettime"),
         ("multiplexing_api", &"epoll"),
         ("process_id", &std::process::id()),
-        ("process_supervised", &"no"),
+        ("process_supervised", &Supervisor::detect(settings.service.supervised).name()),
         ("run_id", &source.node.run_id),
         ("tcp_port", &settings.client_port(false)),
         ("server_time_usec", &now.as_micros()),

@@ -76,6 +76,7 @@ pub(crate) fn member_options(settings: &Settings) -> MemberOptions {
             pinned: !cluster.allow_replica_migration,
             tls_port: announced_tls_port(settings),
         },
+        replicas: cluster.replicas,
         max_version: match cluster.max_version {
             0 => ClusterVersion::LATEST,
             limit => ClusterVersion(limit).min(ClusterVersion::LATEST),

@@ -1,4 +1,4 @@
-//! Publishes this node's zone and failover options, and on the leader spreads replicas over the zones.
+//! Publishes this node's zone and failover options, and on the leader assigns replicas and spreads them over the zones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use nuthatch_cluster::topology::TopologyChange;
 use tokio::time::sleep;
 
 use super::presence;
-use super::shared::Shared;
+use super::shared::{Shared, View};
 
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -31,6 +31,14 @@ pub(crate) async fn publish_profile(shared: Arc<Shared>) {
             tracing::debug!(%error, "Zone and failover options not published yet");
         }
     }
+}
+
+/// The changes that give every shard `cluster-replicas` replicas. The planner makes them before it hands out slots.
+pub(super) fn missing_replicas(shared: &Shared, view: &View) -> Vec<TopologyChange> {
+    let agreed = view.topology.setting(placement::REPLICAS).and_then(|number| number.parse().ok());
+    let wanted = agreed.unwrap_or_else(|| shared.options.lock().replicas);
+    let min_copies = shared.rules().policy.agreed(&view.topology).min_insync;
+    placement::assign_replicas(&view.topology, wanted, min_copies, |node| !shared.presence.is_missing(node))
 }
 
 /// Runs on every node and acts on the metadata leader.

@@ -9,7 +9,8 @@
 //! restart of the whole cluster under new addresses nobody else could tell.
 //!
 //! Seeds that do not answer may be the very ones that already form a cluster, so before two looking nodes found one
-//! they wait for all seeds, up to [`PATIENCE`].
+//! they wait for all seeds, up to [`PATIENCE`]. With `cluster-replicas` they wait for a majority of the seeds without
+//! limit: nodes that start together often cannot resolve each other's names at first, and would found several clusters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,7 +83,8 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
                 );
                 logged = true;
             }
-            let patient = answers.len() < seeds.len() && begun.elapsed() < PATIENCE;
+            let lacks_majority = shared.options.lock().replicas > 0 && answers.len() * 2 <= seeds.len();
+            let patient = lacks_majority || (answers.len() < seeds.len() && begun.elapsed() < PATIENCE);
             let advice = advise(shared.view().me, &answers, patient);
             shared.set_will_join(advice != Advice::Stay);
             if let Advice::Join(target) = advice {

@@ -235,6 +235,8 @@ pub(crate) struct MemberOptions {
     pub(crate) profile: Profile,
     /// The highest cluster version that it agrees to.
     pub(crate) max_version: ClusterVersion,
+    /// The wanted replicas per shard, unless the cluster has agreed on a number.
+    pub(crate) replicas: usize,
 }
 
 /// What does not change while the process lives.

@@ -15,6 +15,7 @@ use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{sleep, timeout};
 
+use crate::cluster::metadata::placement;
 use crate::cluster::metadata::shared::{Shared, View};
 use crate::sys::clock;
 
@@ -81,6 +82,10 @@ pub(crate) async fn plan(shared: Arc<Shared>) {
 }
 
 async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) {
+    let replicas = placement::missing_replicas(shared, view);
+    if !replicas.is_empty() {
+        return propose(shared, replicas, "assign replicas").await;
+    }
     let topology = &view.topology;
     let automatic = topology.setting(AUTOMATIC) == Some("yes");
     let unowned = topology.assigned() < usize::from(SLOT_COUNT);

@@ -1,0 +1,34 @@
+//! A replicated cluster from identical command lines (`cluster-replicas`).
+
+use nuthatch_harness::{Kind, Server, eventually};
+
+use crate::SERVER;
+use crate::subcommands::report;
+
+/// For each shard, how many of its nodes are online. Empty while some slots are not served.
+fn shape(node: &Server) -> Vec<usize> {
+    let (_, status) = report("status", node, "");
+    let online = |shard: &serde_json::Value| {
+        shard["nodes"].as_array().unwrap().iter().filter(|node| node["health"] == "online").count()
+    };
+    status["shards"].as_array().unwrap().iter().filter(|_| status["state"] != "down").map(online).collect()
+}
+
+#[test]
+fn nodes_form_pairs_and_a_later_node_replaces_a_lost_one() {
+    let mut nodes = [(); 5].map(|()| Server::stopped(Kind::Node, SERVER, &[]));
+    let seeds = nodes[..3].iter().map(|node| node.address().to_string()).collect::<Vec<_>>().join(",");
+    nodes.iter_mut().for_each(|node| node.set_options(&["--join", &seeds, "--cluster-replicas", "1"]));
+    let [first @ .., later] = &mut nodes;
+    first.iter_mut().for_each(Server::restart);
+    eventually("slots are assigned", || first.iter().all(|node| node.cluster_info("cluster_state") == "ok"));
+    eventually("two pairs serve", || shape(&first[0]) == [2, 2]);
+
+    let primary = first.iter_mut().find(|node| node.command("SET key value") == "OK").expect("an owner");
+    assert_eq!(primary.converse(&["SET key value", "WAIT 1 0"]), ["+OK", ":1"]);
+    eventually("three nodes vote", || primary.cluster_info("cluster_metadata_voters") == "3");
+    primary.kill();
+    later.restart();
+    eventually("the later node has the shard's data", || later.is_linked() && later.command("DBSIZE") == "1");
+    eventually("two pairs serve again", || shape(later) == [2, 2]);
+}

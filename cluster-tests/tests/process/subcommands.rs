@@ -1,0 +1,137 @@
+//! `nuthatch status`, `doctor`, `rebalance`, `drain`, `remove`, `failover` and `completions`, against real nodes.
+
+use std::fs;
+use std::process::Command;
+
+use nuthatch_harness::{Server, eventually, free_port};
+use serde_json::{Value, json};
+
+use crate::{SERVER, join, shard};
+
+/// The exit status, and standard output followed by standard error.
+pub(crate) fn nuthatch(line: &str) -> (i32, String) {
+    let output = Command::new(SERVER)
+        .args(line.split_whitespace())
+        .env_remove("REDISCLI_AUTH")
+        .output()
+        .expect("it runs");
+    (
+        output.status.code().expect("it exits"),
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("text"),
+    )
+}
+
+/// Runs a subcommand at the node with `--json`.
+#[track_caller]
+pub(crate) fn report(subcommand: &str, node: &Server, rest: &str) -> (i32, Value) {
+    let (status, text) = nuthatch(&format!("{subcommand} {} {rest} --json", node.address()));
+    (status, serde_json::from_str(&text).unwrap_or_else(|_| panic!("{subcommand} {rest}: {text}")))
+}
+
+#[track_caller]
+fn done(subcommand: &str, node: &Server, rest: &str) -> Value {
+    let (status, report) = report(subcommand, node, rest);
+    assert_eq!(status, 0, "{report}");
+    report
+}
+
+fn checks(node: &Server, rest: &str) -> (i32, String) {
+    let (status, report) = report("doctor", node, rest);
+    let findings = report["findings"].as_array().expect("a list").iter();
+    (status, findings.filter_map(|finding| finding["check"].as_str()).collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn a_shard_is_failed_over_drained_and_shrunk() {
+    let [first, mut second, other] = shard(&["--availability-zone", "north"]);
+    assert_eq!(first.converse(&["SET key value", "WAIT 1 0"]), ["+OK", ":1"]);
+    eventually("all is well", || report("status", &other, "").0 == 0);
+    let nodes = &done("status", &other, "")["shards"][0]["nodes"];
+    assert_eq!(
+        [&nodes[0]["keys"], &nodes[1]["role"], &nodes[1]["id"]],
+        [&json!(1), &json!("replica"), &json!(second.id())]
+    );
+    eventually("doctor names the zone", || checks(&other, "").1.contains("one-zone"));
+
+    done("failover", &first, "--dry-run");
+    assert_eq!(first.info("role"), "master");
+    assert_eq!(done("failover", &first, "")["new_primary"], second.address().to_string());
+    assert_eq!(second.command("GET key"), "value");
+
+    eventually("the old primary is in sync", || report("status", &second, "").0 == 0);
+    assert_eq!(done("drain", &second, "")["failover"], true);
+    eventually("the first node serves again", || first.command("GET key") == "value");
+    let id = second.id();
+    second.kill();
+    eventually("the loss shows", || report("status", &first, "").1["state"] == "degraded");
+    assert_eq!(report("status", &first, "").0, 2);
+    done("remove", &first, &id[..8]);
+    eventually("the node is gone", || first.signature().len() == 2);
+    assert!(checks(&first, "").1.contains("no-replica"));
+    let (status, text) = nuthatch(&format!("failover {}", first.address()));
+    assert!(status == 1 && text.contains("has no replica"), "{text}");
+}
+
+#[test]
+fn slots_follow_the_ring_a_plan_and_a_removal() {
+    let [first, second] = join([(); 2].map(|()| Server::start(SERVER, &[])));
+    // Slots 12182 and 5061.
+    ["SET foo 1", "SET bar 2"].iter().for_each(|line| first.ok(line));
+    // A small share keeps the test short.
+    first.ok(&format!("CLUSTER NODE WEIGHT {} 1", second.id()));
+    let planned = done("rebalance", &first, "--dry-run");
+    assert_eq!(planned["moves"][0]["to"], second.id());
+    assert_eq!(first.cluster_info("cluster_size"), "1");
+    assert_eq!(done("rebalance", &first, "")["moves"], planned["moves"]);
+    assert_eq!(done("status", &first, "")["migrations"], json!([]));
+    assert_eq!(done("rebalance", &first, "--dry-run")["moves"], json!([]));
+
+    let path = first.dir().join("plan.json");
+    let plan =
+        json!({"moves": [{"from": first.id(), "to": second.id(), "slots": [[5061, 5061], [12182, 12182]]}]});
+    fs::write(&path, plan.to_string()).unwrap();
+    done("rebalance", &first, &format!("--plan {}", path.display()));
+    eventually("the keys have moved", || second.command("DBSIZE") == "2");
+    assert_eq!(done("rebalance", &first, &format!("--plan {}", path.display()))["moves"], json!([]));
+
+    let (status, text) = nuthatch(&format!("drain {} --timeout 0", second.address()));
+    assert!(status == 4 && text.contains("slots are left"), "{text}");
+    done("remove", &second, "");
+    assert_eq!([first.command("GET foo"), first.command("GET bar")], ["1", "2"]);
+    assert_eq!(first.signature().len(), 1);
+    let (status, text) = nuthatch(&format!("remove {}", first.address()));
+    assert!(status == 1 && text.contains("no other shard"), "{text}");
+}
+
+#[test]
+fn a_standalone_server_is_examined_with_its_password() {
+    let server = Server::standalone(SERVER, &["--maxmemory", "1gb", "--appendonly", "yes"]);
+    assert_eq!(checks(&server, ""), (2, "no-password debug-enabled".to_owned()));
+    server.ok("CONFIG SET requirepass secret");
+    let (status, text) = nuthatch(&format!("status {}", server.address()));
+    assert!(status == 1 && text.contains("REDISCLI_AUTH"), "{text}");
+    assert_eq!(checks(&server, "-a secret").1, "debug-enabled");
+    assert_eq!(done("status", &server, "-a secret")["mode"], "standalone");
+}
+
+#[test]
+fn a_new_node_is_down_and_an_absent_one_is_an_error() {
+    let node = Server::start(SERVER, &[]);
+    let (status, report) = report("status", &node, "");
+    assert_eq!((status, &report["unserved_slots"]), (3, &json!(16384)));
+    assert_eq!(checks(&node, "").0, 3);
+    done("rebalance", &node, "");
+    eventually("it serves", || node.command("SET key value") == "OK");
+
+    let (status, text) = nuthatch(&format!("status 127.0.0.1:{}", free_port()));
+    assert!(status == 1 && text.contains("cannot connect"), "{text}");
+    assert!(nuthatch("status localhost").1.contains("expected a host and a port"));
+}
+
+#[test]
+fn completions_name_the_subcommands() {
+    for shell in ["bash", "zsh", "fish"] {
+        let (status, script) = nuthatch(&format!("completions {shell}"));
+        assert!(status == 0 && script.contains("rebalance") && script.contains("dry-run"), "{shell}");
+    }
+}

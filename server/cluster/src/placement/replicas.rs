@@ -1,0 +1,241 @@
+//! Gives every shard the wanted number of replicas, from nodes that have joined and have no role yet.
+//!
+//! Such a *spare* first fills a missing replica. It founds a shard only if that shard can be complete, with other spares
+//! or with surplus replicas; otherwise it becomes a surplus replica itself. So the planner never gives slots to a new
+//! shard without replicas, and the result does not depend on the order in which nodes arrive.
+
+use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::slot::SLOT_COUNT;
+
+use crate::rebalance::is_served;
+use crate::topology::{Grant, Node, NodeState, Shard, Topology, TopologyChange};
+
+/// The cluster's setting for the number of replicas per shard.
+pub const REPLICAS: &str = "cluster-replicas";
+
+/// A shard as it will be after the changes so far.
+struct Group<'a> {
+    /// The primary, then the replicas that respond and are not drained.
+    members: Vec<&'a Node>,
+    /// Replicas that are silent but not declared failed. A new node replaces them; a replica of another shard does not,
+    /// because it would have to give up its data for what may be a restart.
+    silent: usize,
+    /// The replicas that have the shard's data.
+    in_sync: Vec<&'a Node>,
+}
+
+struct Plan<'a> {
+    wanted: usize,
+    /// How many in-sync replicas a shard keeps when it gives one away.
+    kept: usize,
+    groups: Vec<Group<'a>>,
+    spares: Vec<&'a Node>,
+    changes: Vec<TopologyChange>,
+}
+
+/// The changes that bring every shard to `wanted` replicas, as far as the nodes allow. No shard falls below `min_copies`
+/// in-sync copies.
+pub fn assign_replicas(
+    topology: &Topology,
+    wanted: usize,
+    min_copies: usize,
+    responds: impl Fn(NodeId) -> bool,
+) -> Vec<TopologyChange> {
+    // While some slots have no owner, a node without slots may still hold their keys.
+    if wanted == 0 || (1..usize::from(SLOT_COUNT)).contains(&topology.assigned()) {
+        return Vec::new();
+    }
+    let kept = wanted.max(min_copies.saturating_sub(1));
+    let mut plan = Plan { wanted, kept, groups: Vec::new(), spares: Vec::new(), changes: Vec::new() };
+    for shard in topology.shards().iter().filter(|shard| shard.weight > 0) {
+        let Some(primary) = topology.node(shard.primary.node).filter(|node| !node.witness) else { continue };
+        let mut migrations = topology.migrations().iter().filter(|migration| !migration.has_ended());
+        let has_data =
+            topology.has_slots(shard.id) || migrations.any(|one| [one.from, one.to].contains(&shard.id));
+        let is_served = is_served(topology, shard);
+        if has_data || (is_served && !shard.replicas.is_empty()) {
+            plan.groups.push(Group::new(
+                topology,
+                shard,
+                primary,
+                is_served && responds(primary.id),
+                &responds,
+            ));
+        } else if is_served {
+            plan.spares.push(primary);
+        }
+    }
+    while plan.step().is_some() {}
+    plan.changes
+}
+
+impl<'a> Group<'a> {
+    fn new(
+        topology: &'a Topology,
+        shard: &Shard,
+        primary: &'a Node,
+        is_up: bool,
+        responds: impl Fn(NodeId) -> bool,
+    ) -> Self {
+        let grant = |node: &Node| Grant { node: node.id, incarnation: node.incarnation };
+        let replicas = shard.replicas.iter().filter_map(|id| topology.node(*id));
+        let staying =
+            replicas.filter(|node| node.state == NodeState::Active && !shard.is_drained(grant(node)));
+        let (live, silent): (Vec<_>, Vec<_>) = staying.partition(|node| responds(node.id));
+        let in_sync = live.iter().copied().filter(|node| is_up && shard.is_in_sync(grant(node))).collect();
+        Self { members: [primary].into_iter().chain(live).collect(), silent: silent.len(), in_sync }
+    }
+
+    fn replicas(&self) -> usize {
+        self.members.len() - 1
+    }
+
+    fn movable(&self) -> impl Iterator<Item = &'a Node> {
+        self.in_sync.iter().copied().filter(|node| !node.profile.pinned)
+    }
+}
+
+/// How many of `nodes` share the zone of `node`, and how many its host.
+fn neighbours<'a>(node: &Node, nodes: impl Iterator<Item = &'a Node> + Clone) -> (usize, usize) {
+    let in_zone = nodes.clone().filter(|other| other.profile.zone == node.profile.zone).count();
+    (in_zone, nodes.filter(|other| other.address.host == node.address.host).count())
+}
+
+impl<'a> Plan<'a> {
+    /// Places one node. `None` when nothing is left to do.
+    fn step(&mut self) -> Option<()> {
+        let (wanted, has_spare) = (self.wanted, !self.spares.is_empty());
+        let size = |group: &Group<'_>| group.replicas() + if has_spare { 0 } else { group.silent };
+        let smallest = (0..self.groups.len()).min_by_key(|&group| size(&self.groups[group]));
+        let surplus =
+            |group: &Group<'_>| group.in_sync.len().saturating_sub(self.kept).min(group.movable().count());
+        let available = self.spares.len() + self.groups.iter().map(surplus).sum::<usize>();
+        match smallest {
+            Some(group) if size(&self.groups[group]) < wanted => self.add_replica(group),
+            Some(group) if has_spare && available <= wanted => self.add_replica(group),
+            Some(_) | None => self.found(),
+        }
+    }
+
+    /// Makes a spare the primary of a new shard, away from the other primaries.
+    fn found(&mut self) -> Option<()> {
+        let primaries = self.groups.iter().map(|group| group.members[0]);
+        let primary = *self.spares.iter().min_by_key(|node| neighbours(node, primaries.clone()))?;
+        self.spares.retain(|node| node.id != primary.id);
+        self.groups.push(Group { members: vec![primary], silent: 0, in_sync: Vec::new() });
+        Some(())
+    }
+
+    /// Adds a spare, or else a surplus replica, away from the group's members.
+    fn add_replica(&mut self, to: usize) -> Option<()> {
+        let donors =
+            self.groups.iter().filter(|group| self.spares.is_empty() && group.in_sync.len() > self.kept);
+        let candidates = self.spares.iter().copied().chain(donors.flat_map(Group::movable));
+        // Taking from the zone with the most spares keeps a choice for the last shards.
+        let plenty = |node: &Node| std::cmp::Reverse(neighbours(node, self.spares.iter().copied()));
+        let node = candidates
+            .min_by_key(|node| (neighbours(node, self.groups[to].members.iter().copied()), plenty(node)))?;
+        let lists = self.groups.iter_mut().flat_map(|group| [&mut group.members, &mut group.in_sync]);
+        lists.chain([&mut self.spares]).for_each(|list| list.retain(|other| other.id != node.id));
+        self.groups[to].members.push(node);
+        self.changes
+            .push(TopologyChange::Replicate { node: node.id, primary: self.groups[to].members[0].id });
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::super::tests::{apply, sync_all};
+    use super::*;
+    use crate::topology::arbitrary::{alone, joiner, node_id};
+    use crate::topology::{ClusterVersion, Profile, Role, SlotRange};
+
+    fn join(topology: Topology, numbers: std::ops::RangeInclusive<u8>) -> Topology {
+        let join = |number| TopologyChange::Join { joiner: joiner(number, Vec::new()), role: Role::Watcher };
+        apply(topology, &numbers.map(join).collect::<Vec<_>>())
+    }
+
+    fn settle(topology: Topology, wanted: usize) -> Topology {
+        let changes = assign_replicas(&topology, wanted, 1, |_| true);
+        let settled = sync_all(apply(apply(topology, &changes), &[TopologyChange::AssignByRing]));
+        assert_eq!(assign_replicas(&settled, wanted, 1, |_| true), [], "one round is enough");
+        settled
+    }
+
+    fn sizes(topology: &Topology) -> Vec<usize> {
+        let mut sizes: Vec<_> = topology.shards().iter().map(|shard| shard.members().count()).collect();
+        sizes.sort_unstable();
+        sizes
+    }
+
+    #[test]
+    fn a_later_node_replaces_a_silent_replica_but_a_surplus_replica_waits_for_the_verdict() {
+        let formed = settle(join(alone(), 2..=5), 1);
+        assert_eq!(sizes(&formed), [2, 3]);
+        let small = formed.shards().iter().find(|shard| shard.replicas.len() == 1).unwrap();
+        let (lost, primary) = (small.replicas[0], small.primary.node);
+        let plan =
+            |topology: &Topology, min_copies| assign_replicas(topology, 1, min_copies, |id| id != lost);
+        assert_eq!(plan(&formed, 1), []);
+        assert_eq!(
+            plan(&join(formed.clone(), 6..=6), 1),
+            [TopologyChange::Replicate { node: node_id(6), primary }]
+        );
+
+        let incarnation = formed.node(lost).unwrap().incarnation;
+        let failed =
+            apply(formed, &[TopologyChange::SetState { node: lost, incarnation, state: NodeState::Failed }]);
+        assert!(
+            matches!(plan(&failed, 1)[..], [TopologyChange::Replicate { primary: to, .. }] if to == primary)
+        );
+        assert_eq!(plan(&failed, 3), []);
+    }
+
+    #[test]
+    fn witnesses_drained_nodes_and_possible_holders_of_keys_stay() {
+        let two = join(settle(alone(), 1), 2..=2);
+        assert_eq!(assign_replicas(&two, 1, 1, |_| true).len(), 1);
+        assert_eq!(assign_replicas(&two, 0, 1, |_| true), []);
+        let ranges = Vec::from_iter(SlotRange::from_numbers(0, 0));
+        let partial = apply(join(alone(), 2..=2), &[TopologyChange::AddSlots { node: node_id(1), ranges }]);
+        for topology in [
+            apply(two.clone(), &[TopologyChange::SetWitness { node: node_id(2), witness: true }]),
+            apply(two, &[TopologyChange::SetWeight { node: node_id(2), weight: 0 }]),
+            partial,
+        ] {
+            assert_eq!(assign_replicas(&topology, 1, 1, |_| true), []);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        #[test]
+        fn the_shape_depends_only_on_the_number_of_nodes(wanted in 1..3usize, arrivals in prop::collection::vec(1..5u8, 1..5)) {
+            let (mut topology, mut count) = (alone(), 1);
+            for arrived in arrivals {
+                topology = settle(join(topology, count + 1..=count + arrived), wanted);
+                count += arrived;
+                let sizes = sizes(&topology);
+                prop_assert_eq!(sizes.len(), (usize::from(count) / (wanted + 1)).max(1));
+                prop_assert!(sizes[0] > wanted || sizes.len() == 1);
+                prop_assert_eq!(topology.broken_invariant(), None);
+            }
+        }
+
+        #[test]
+        fn six_nodes_in_three_zones_share_no_zone_within_a_shard(zones in Just(b"aabbcc".to_vec()).prop_shuffle()) {
+            let place = |(number, zone): (u8, &u8)| TopologyChange::SetProfile {
+                node: node_id(number),
+                profile: Profile { zone: zone.to_string(), ..Profile::default() },
+            };
+            let changes: Vec<_> = (1..).zip(&zones).map(place).collect();
+            let formed = settle(apply(join(alone().at_version(ClusterVersion::V2), 2..=6), &changes), 1);
+            let zone = |id| &formed.node(id).unwrap().profile.zone;
+            prop_assert!(formed.shards().iter().all(|shard| zone(shard.primary.node) != zone(shard.replicas[0])));
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Secrets that come from a file (`requirepass-file`) or the environment (`NUTHATCH_REQUIREPASS`).
+//!
+//! The command line overrides the environment, which overrides the configuration file. Between an option and its
+//! `-file` form, the later line wins. An empty secret is an error, because it would turn authentication off.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use crate::error::{ConfigError, Place};
+use crate::options::{self, OptionId};
+use crate::source::Line;
+use crate::values::Values;
+
+/// Each option, its file option and its variable.
+const SECRETS: [(&str, &str, &str); 4] = [
+    ("requirepass", "requirepass-file", "NUTHATCH_REQUIREPASS"),
+    ("masterauth", "masterauth-file", "NUTHATCH_MASTERAUTH"),
+    ("cluster-secret", "cluster-secret-file", "NUTHATCH_CLUSTER_SECRET"),
+    ("cluster-secret-alternate", "cluster-secret-alternate-file", "NUTHATCH_CLUSTER_SECRET_ALTERNATE"),
+];
+
+const FILE_BYTES_MAX: usize = 16 << 10;
+
+/// Sets the secrets that come from outside the configuration, and returns their options.
+pub(crate) fn resolve(
+    values: &mut Values,
+    lines: &[Line],
+    environment: impl Fn(&str) -> Option<OsString>,
+    errors: &mut Vec<ConfigError>,
+) -> Vec<OptionId> {
+    let mut external = Vec::new();
+    for (name, file_name, variable) in SECRETS {
+        let Some((id, file_id)) = options::find(name).zip(options::find(file_name)) else { continue };
+        let is_inline = |line: &Line| options::find(&line.name) == Some(id);
+        let names_file = |line: &Line| line.name.eq_ignore_ascii_case(file_name) && line.words != [""];
+        let last = lines.iter().rfind(|line| is_inline(line) || names_file(line));
+        let from_environment =
+            environment(variable).filter(|_| last.is_none_or(|line| line.place != Place::Arguments));
+        let (blamed, secret) = if let Some(value) = from_environment {
+            (name, parse(value.as_encoded_bytes()).map_err(|problem| format!("{variable} {problem}")))
+        } else if last.is_some_and(names_file) && !values.get(file_id).is_empty() {
+            (file_name, read(&Path::new(values.text("dir")).join(values.get(file_id))))
+        } else {
+            // CONFIG REWRITE may reorder lines, which must not bring an overridden file back.
+            values.reset(file_id);
+            continue;
+        };
+        external.push(id);
+        if let Err(reason) = secret.and_then(|secret| values.set(id, &secret)) {
+            errors.push(ConfigError::Conflict { name: blamed, reason });
+        }
+    }
+    external
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(format!("{} is larger than {FILE_BYTES_MAX} bytes", path.display()));
+    }
+    parse(&crate::text::normalize(&bytes)).map_err(|problem| format!("{} {problem}", path.display()))
+}
+
+/// One line of text, without its line end.
+fn parse(bytes: &[u8]) -> Result<String, &'static str> {
+    match str::from_utf8(bytes).map_err(|_| "is not valid UTF-8")?.trim_end_matches(['\r', '\n']) {
+        "" => Err("is empty"),
+        secret if secret.contains(['\r', '\n']) => Err("has several lines; it must hold only the secret"),
+        secret => Ok(secret.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use crate::{Config, Request};
+
+    /// The password with that configuration file, flags and variable, and the file after a rewrite.
+    fn password(text: &str, flags: &str, variable: Option<&str>) -> Result<(String, String), String> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("node.conf");
+        for (name, text) in
+            [("node.conf", text), ("secret", "\u{feff}from file\r\n"), ("empty", "\n"), ("two", "a\nb")]
+        {
+            fs::write(dir.path().join(name), text).unwrap();
+        }
+        let arguments = format!("{} --dir {} {flags}", path.display(), dir.path().display());
+        let arguments: Vec<_> = arguments.split_whitespace().map(str::to_owned).collect();
+        let environment = |name: &str| variable.filter(|_| name == "NUTHATCH_REQUIREPASS").map(Into::into);
+        let mut errors = Vec::new();
+        let (Some(Request::Run(config)), []) =
+            (Config::load(&arguments, environment, &mut errors), &errors[..])
+        else {
+            return Err(errors[0].to_string());
+        };
+        config.rewrite().unwrap();
+        Ok((config.settings().requirepass.clone().unwrap_or_default(), fs::read_to_string(path).unwrap()))
+    }
+
+    #[test]
+    fn flags_override_the_environment_which_overrides_the_file() {
+        for (text, flags, variable, expected) in [
+            ("requirepass inline\nrequirepass-file secret", "", None, "from file"),
+            ("requirepass-file secret\nrequirepass inline", "", None, "inline"),
+            ("requirepass inline\nrequirepass-file \"\"", "", None, "inline"),
+            ("requirepass-file secret", "", Some("from env"), "from env"),
+            ("requirepass inline", "", Some("from env"), "from env"),
+            ("", "--requirepass flag", Some("from env"), "flag"),
+            ("", "--requirepass-file secret", Some("from env"), "from file"),
+        ] {
+            let (found, rewritten) = password(text, flags, variable).unwrap();
+            assert_eq!(found, expected, "{text} {flags}");
+            assert!(!rewritten.contains("from "), "{rewritten}");
+            assert_eq!(password(&rewritten, flags, variable).unwrap().0, expected, "{rewritten}");
+        }
+    }
+
+    #[test]
+    fn a_missing_secret_never_means_no_password() {
+        for (text, variable, expected) in [
+            ("requirepass-file empty", None, "empty is empty"),
+            ("requirepass-file two", None, "several lines"),
+            ("requirepass-file gone", None, "option 'requirepass-file': cannot read"),
+            ("requirepass-file /dev/zero", None, "is larger than"),
+            ("", Some(""), "NUTHATCH_REQUIREPASS is empty"),
+        ] {
+            assert!(password(text, "", variable).unwrap_err().contains(expected), "{expected}");
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The typed form of the options for running as a service.
+
+use crate::values::Values;
+
+/// Which service manager to notify (`supervised`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each is the value of its name")]
+pub enum Supervised {
+    No,
+    Auto,
+    Systemd,
+    Upstart,
+}
+
+/// The format of log lines (`log-format`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each is the value of its name")]
+pub enum LogFormat {
+    Legacy,
+    Logfmt,
+    Json,
+}
+
+/// How the process behaves as a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServiceSettings {
+    /// `daemonize`.
+    pub daemonize: bool,
+    /// `supervised`.
+    pub supervised: Supervised,
+    /// `log-format`.
+    pub log_format: LogFormat,
+}
+
+impl Values {
+    pub(crate) fn service(&self) -> ServiceSettings {
+        ServiceSettings {
+            daemonize: self.yes("daemonize"),
+            supervised: match self.text("supervised") {
+                "auto" => Supervised::Auto,
+                "systemd" => Supervised::Systemd,
+                "upstart" => Supervised::Upstart,
+                _ => Supervised::No,
+            },
+            log_format: match self.text("log-format") {
+                "logfmt" => LogFormat::Logfmt,
+                "json" => LogFormat::Json,
+                _ => LogFormat::Legacy,
+            },
+        }
+    }
+}
