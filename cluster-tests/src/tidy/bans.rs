@@ -48,19 +48,24 @@ const EVERYWHERE: [Ban; 5] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 7] = [
+const UNSAFE_FILES: [&str; 10] = [
     // Pointers of six bytes, for small collections.
     "server/engine/src/value/narrow.rs",
     // One allocation per key, with its value and its deadline.
     "server/engine/src/store/entry.rs",
     // Hints to the processor.
     "server/engine/src/store/prefetch.rs",
+    // Lua's C API, for calls and for their values.
+    "server/lua/src/machine.rs",
+    "server/lua/src/stack.rs",
     // The allocator's interface is unsafe.
     "server/node/src/sys/allocator.rs",
     // The kernel is asked to copy memory into huge pages.
     "server/node/src/sys/full_memory.rs",
     // And told which of the program's pages are not needed.
     "server/node/src/sys/start_pages.rs",
+    // `daemonize` forks and replaces the standard streams.
+    "server/node/src/sys/daemon.rs",
     // What runs before `main`.
     "server/node/src/sys/before_main.rs",
 ];

@@ -21,6 +21,7 @@ mod persistence;
 mod placement;
 mod planned_failover;
 mod restarts;
+mod scripts;
 mod service;
 mod stopping;
 mod subcommands;

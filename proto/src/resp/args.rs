@@ -110,6 +110,13 @@ impl OwnedArgs {
         self.spans.push(Span { start: place(self.buffer.len()), len: place(argument.len()) });
         self.buffer.extend_from_slice(argument);
     }
+
+    /// Removes all arguments, and keeps the memory for at most so many bytes of them.
+    pub fn clear(&mut self, bytes_kept: usize) {
+        self.spans.clear();
+        self.buffer.clear();
+        self.buffer.shrink_to(bytes_kept);
+    }
 }
 
 impl From<Args<'_>> for OwnedArgs {

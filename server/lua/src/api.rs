@@ -1,4 +1,4 @@
-//! The functions that scripts have beside Lua's: the table `redis`, but for `call`, `pcall` and `acl_check_cmd`, which belong to a run.
+//! The functions that scripts have beside Lua's: the table `redis`, but for `call`, `pcall` and `acl_check_cmd` ([`crate::machine`]).
 //!
 //! Texts, constants and the treatment of wrong arguments are Redis's. Debugging and the choice of what is replicated do
 //! not exist here; the functions are there because scripts call them.
@@ -8,11 +8,12 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use mlua::{Error, Lua, MultiValue, Result, Table, Value};
+use mlua::{Lua, MultiValue, Result, Table, Value};
 use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::resp::Protocol;
 
 use crate::failure::{self, raise};
+use crate::machine::{self, Exchange};
 use crate::source::Digest;
 
 /// What is replicated, as a script may say (`redis.set_repl`).
@@ -33,9 +34,10 @@ const CONSTANTS: [(&str, i64); 9] = [
     ("REPL_ALL", REPL_ALL),
 ];
 
-/// The table `redis`; `protocol` is what the running script has chosen.
-pub(crate) fn table(lua: &Lua, protocol: &Rc<Cell<Protocol>>) -> Result<Table> {
+/// The table `redis`.
+pub(crate) fn table(lua: &Lua, exchange: &Rc<Exchange>) -> Result<Table> {
     let redis = lua.create_table()?;
+    machine::register(lua, &redis)?;
     for (name, value) in CONSTANTS {
         redis.raw_set(name, value)?;
     }
@@ -45,8 +47,11 @@ pub(crate) fn table(lua: &Lua, protocol: &Rc<Cell<Protocol>>) -> Result<Table> {
     redis.raw_set("status_reply", lua.create_function(status_reply)?)?;
     redis.raw_set("sha1hex", lua.create_function(sha1hex)?)?;
     redis.raw_set("log", lua.create_function(|_, arguments| log(&arguments))?)?;
-    let chosen = Rc::clone(protocol);
-    redis.raw_set("setresp", lua.create_function(move |_, arguments| setresp(&arguments, &chosen))?)?;
+    let exchange = Rc::clone(exchange);
+    redis.raw_set(
+        "setresp",
+        lua.create_function(move |_, arguments| setresp(&arguments, &exchange.protocol))?,
+    )?;
     redis.raw_set("set_repl", lua.create_function(|_, arguments| set_repl(&arguments))?)?;
     redis.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
     redis.raw_set("breakpoint", lua.create_function(|_, ()| Ok(false))?)?;
@@ -155,11 +160,6 @@ fn set_repl(arguments: &MultiValue) -> Result<()> {
         Some(0..=REPL_ALL) => Ok(()),
         _ => Err(raise("Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")),
     }
-}
-
-/// A command without a name.
-pub(crate) fn no_arguments() -> Error {
-    raise("Please specify at least one argument for this redis lib call")
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 //!
 //! Scripts from SCRIPT LOAD stay until SCRIPT FLUSH. Texts that came only with EVAL are bounded in number and bytes, and the
 //! least recently used one is evicted: some applications generate a new text for every call.
+//!
+//! An interpreter that has compiled a script takes no lock to run it again: it checks and stamps the [`Source`] itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,7 +36,9 @@ pub struct Scripts {
     cache: Mutex<Cache>,
     /// The bytes of all interpreters' heaps.
     heaps: AtomicU64,
-    /// The script that runs.
+    /// The clock of the stamps: twice the number of scripts that were added.
+    clock: AtomicU64,
+    /// The scripts that run.
     pub running: Running,
     /// Whether scripts may run what they may not (DEBUG SET-DISABLE-DENY-SCRIPTS).
     pub undenied: AtomicBool,
@@ -43,35 +47,27 @@ pub struct Scripts {
 #[derive(Debug, Default)]
 struct Cache {
     pinned: HashMap<Digest, Arc<Source>>,
-    /// Each with the value of `uses` at its last use.
-    evictable: HashMap<Digest, (Arc<Source>, u64)>,
+    evictable: HashMap<Digest, Arc<Source>>,
     evictable_bytes: usize,
-    uses: u64,
     evicted: u64,
     flushed: u64,
 }
 
 impl Cache {
-    fn remove_evictable(&mut self, digest: Digest) {
-        if let Some((source, _)) = self.evictable.remove(&digest) {
-            self.evictable_bytes -= source.bytes();
-        }
+    fn remove_evictable(&mut self, digest: Digest) -> Option<Arc<Source>> {
+        self.evictable.remove(&digest).inspect(|source| self.evictable_bytes -= source.bytes())
     }
 
     fn insert_evictable(&mut self, source: &Arc<Source>) {
-        self.uses += 1;
-        if let Some((_, used)) = self.evictable.get_mut(&source.digest) {
-            *used = self.uses;
-            return;
-        }
         self.evictable_bytes += source.bytes();
         while (self.evictable.len() >= EVAL_COUNT_MAX || self.evictable_bytes > EVAL_BYTES_MAX)
-            && let Some((&oldest, _)) = self.evictable.iter().min_by_key(|(_, (_, used))| *used)
+            && let Some(oldest) = self.evictable.values().min_by_key(|source| source.used.load(Relaxed))
         {
-            self.remove_evictable(oldest);
+            oldest.used.store(0, Relaxed);
+            self.remove_evictable(oldest.digest);
             self.evicted += 1;
         }
-        self.evictable.insert(source.digest, (Arc::clone(source), self.uses));
+        self.evictable.insert(source.digest, Arc::clone(source));
     }
 }
 
@@ -79,7 +75,7 @@ impl Scripts {
     /// A script, if it is known.
     pub fn get(&self, digest: Digest) -> Option<Arc<Source>> {
         let cache = self.cache.lock();
-        cache.pinned.get(&digest).or_else(|| cache.evictable.get(&digest).map(|(source, _)| source)).cloned()
+        cache.pinned.get(&digest).or_else(|| cache.evictable.get(&digest)).cloned()
     }
 
     /// What the script declares that a command runs, if it runs one and that declares something.
@@ -101,23 +97,34 @@ impl Scripts {
             ScriptCommand::Eval | ScriptCommand::EvalRo => source::names_keyspace_command(script),
             ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => Digest::parse(script)
                 .and_then(|digest| self.get(digest))
-                .is_some_and(|source| source::names_keyspace_command(source.lua())),
+                .is_some_and(|source| source.names_keyspace_command),
             ScriptCommand::Load => return false,
         };
         in_text || args.iter().skip(3).any(source::is_keyspace_command)
     }
 
-    /// Caches a script, or marks it as just used.
-    pub fn keep(&self, source: &Arc<Source>, retention: Retention) {
-        let mut cache = self.cache.lock();
-        match retention {
-            _ if cache.pinned.contains_key(&source.digest) => {}
-            Retention::Pinned => {
-                cache.remove_evictable(source.digest);
-                cache.pinned.insert(source.digest, Arc::clone(source));
+    /// Caches a script, or marks it as just used. Returns the copy that the cache has.
+    pub fn keep(&self, source: Arc<Source>, retention: Retention) -> Arc<Source> {
+        let (mut cache, digest) = (self.cache.lock(), source.digest);
+        let known = cache.pinned.get(&digest).or_else(|| cache.evictable.get(&digest)).cloned();
+        match (&known, retention) {
+            (Some(_), Retention::Evictable) => {}
+            (None, Retention::Evictable) => cache.insert_evictable(&source),
+            (known, Retention::Pinned) => {
+                cache.remove_evictable(digest);
+                cache.pinned.insert(digest, Arc::clone(known.as_ref().unwrap_or(&source)));
             }
-            Retention::Evictable => cache.insert_evictable(source),
         }
+        let source = known.unwrap_or(source);
+        source.used.store(self.clock.fetch_add(2, Relaxed) + 2, Relaxed);
+        source
+    }
+
+    /// Marks a script as just used; `false` if it is no longer in the cache. Writes nothing while no script is added.
+    #[inline]
+    pub(crate) fn touch(&self, source: &Source) -> bool {
+        let now = self.clock.load(Relaxed) + 1;
+        source.used.fetch_update(Relaxed, Relaxed, |used| (used != 0 && used < now).then_some(now)) != Err(0)
     }
 
     /// Whether a script is known.
@@ -128,6 +135,11 @@ impl Scripts {
     /// Forgets all of them.
     pub fn flush(&self) {
         let mut cache = self.cache.lock();
+        cache
+            .pinned
+            .values()
+            .chain(cache.evictable.values())
+            .for_each(|source| source.used.store(0, Relaxed));
         *cache = Cache { evicted: cache.evicted, flushed: cache.flushed + 1, ..Cache::default() };
     }
 
@@ -171,7 +183,7 @@ mod tests {
 
     fn keep(scripts: &Scripts, name: &str, len: usize, retention: Retention) -> Digest {
         let digest = Digest::of(name.as_bytes());
-        scripts.keep(&Arc::new(Source::new(digest, &vec![b' '; len]).unwrap()), retention);
+        scripts.keep(Arc::new(Source::new(digest, &vec![b' '; len]).unwrap()), retention);
         digest
     }
 

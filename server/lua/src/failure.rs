@@ -1,7 +1,7 @@
 //! Errors on their way through Lua.
 //!
 //! A script sees an error of the server as a table whose field `err` is the text, its code first, as Redis has it. A
-//! function of ours cannot raise a table: it raises [`Raised`], which becomes one where a script catches it or where it
+//! function made by mlua cannot raise a table: it raises [`Raised`], which becomes one where a script catches it or where it
 //! ends the script. Errors of Lua itself are texts, and become tables only when they end the script. Then it is also
 //! noted where that was.
 
@@ -10,6 +10,8 @@
 use std::fmt;
 
 use mlua::{Error, Lua, Table, Value};
+
+use crate::stack::{Field, Item, TableRef};
 
 /// What the prelude is called in errors.
 pub(crate) const PRELUDE_NAME: &str = "=prelude";
@@ -31,10 +33,8 @@ impl fmt::Display for Raised {
 
 impl std::error::Error for Raised {}
 
-/// The script is to end, whatever it does about errors.
-#[derive(Debug, thiserror::Error)]
-#[error("Script killed by user with SCRIPT KILL...")]
-pub(crate) struct Killed;
+/// The error of a script that is to end, whatever it does about errors.
+pub(crate) const KILLED: &str = "Script killed by user with SCRIPT KILL...";
 
 /// An error with the general code.
 pub(crate) fn raise(message: &str) -> Error {
@@ -117,18 +117,20 @@ pub(crate) struct Failure {
 
 impl Failure {
     /// Reads the table that [`last`] made, or that the script raised.
-    pub(crate) fn read(table: &Table) -> mlua::Result<Self> {
-        let text = match table.raw_get::<Value>("err")? {
-            Value::String(text) => text.as_bytes().to_vec(),
-            _ => b"ERR unknown error".to_vec(),
+    pub(crate) fn read(table: TableRef<'_>) -> Self {
+        let string = |field| {
+            table
+                .field(field, |value| if let Item::String(text) = value { Some(text.to_vec()) } else { None })
         };
-        let place = match (table.raw_get::<Value>("source")?, table.raw_get::<Value>("line")?) {
-            (Value::String(source), Value::Integer(line)) => Some((source.as_bytes().to_vec(), line)),
-            (Value::String(source), Value::Number(line)) => Some((source.as_bytes().to_vec(), line as i64)),
-            _ => None,
-        };
-        let counted = matches!(table.raw_get("ignore_error_stats_update")?, Value::Boolean(true));
-        Ok(Self { text, place, counted })
+        let line = table
+            .field(Field::Line, |line| if let Item::Number(line) = line { Some(line as i64) } else { None });
+        let text = string(Field::Err).unwrap_or_else(|| b"ERR unknown error".to_vec());
+        Self { text, place: string(Field::Source).zip(line), counted: Self::is_counted(table) }
+    }
+
+    /// Whether the error in that table has been counted already.
+    pub(crate) fn is_counted(table: TableRef<'_>) -> bool {
+        table.field(Field::Counted, |counted| matches!(counted, Item::Boolean(true)))
     }
 
     /// What the client is told.

@@ -15,18 +15,21 @@ mod bit;
 mod cache;
 mod cjson;
 mod cmsgpack;
+mod confinement;
 mod failure;
+mod machine;
 mod output;
 mod packing;
 mod running;
 mod source;
+mod stack;
 mod values;
 mod vm;
 
 pub use self::cache::{Retention, Scripts};
-pub use self::running::{Kill, Running};
+pub use self::running::{Kill, Progress, Running};
 pub use self::source::{Digest, ScriptFlags, Source};
-pub use self::vm::{Host, Invocation, Rejected, Script, Vm};
+pub use self::vm::{Control, Host, Invocation, NotRun, Outcome, Rejected, Script, Vm};
 
 #[cfg(test)]
 mod tests;

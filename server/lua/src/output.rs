@@ -50,22 +50,22 @@ pub(super) fn reserve(lua: &Lua, out: &mut Vec<u8>, more: usize) -> Result<()> {
 pub(super) struct Repeats(HashMap<(*const c_void, usize), Range<usize>>);
 
 impl Repeats {
-    pub(super) fn find(&self, table: &Table, depth: usize) -> Option<Range<usize>> {
-        self.0.get(&(table.to_pointer(), depth)).cloned()
+    pub(super) fn find(&self, table: *const c_void, depth: usize) -> Option<Range<usize>> {
+        self.0.get(&(table, depth)).cloned()
     }
 
-    pub(super) fn note(&mut self, table: &Table, depth: usize, written: Range<usize>) {
+    pub(super) fn note(&mut self, table: *const c_void, depth: usize, written: Range<usize>) {
         if depth > 0 && written.len() >= REPEAT_MIN {
             if self.0.len() == REPEATS_MAX {
                 self.0.clear();
             }
-            self.0.insert((table.to_pointer(), depth), written);
+            self.0.insert((table, depth), written);
         }
     }
 
     /// Appends a table that was written before; whether it was.
     pub(super) fn copy(&self, lua: &Lua, out: &mut Vec<u8>, table: &Table, depth: usize) -> Result<bool> {
-        let Some(range) = self.find(table, depth) else { return Ok(false) };
+        let Some(range) = self.find(table.to_pointer(), depth) else { return Ok(false) };
         reserve(lua, out, range.len())?;
         out.extend_from_within(range);
         Ok(true)

@@ -185,4 +185,4 @@ setmetatable(globals, {
 local environment = view(globals)
 globals._G = environment
 
-return environment, globals, xpcall
+return environment, globals

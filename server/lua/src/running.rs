@@ -1,11 +1,15 @@
-//! The script that runs now: at most one, because all other threads stand still for it.
+//! The scripts that run now: one at most for each interpreter.
 //!
-//! Others see how long it has been running and whether it has written, and may ask it to end. It looks now and then
-//! whether it was asked.
+//! Other threads see how long each has been running and whether it has written, and may ask it to end.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use nuthatch_proto::ids::Timestamp;
+use parking_lot::Mutex;
+
+/// SCRIPT KILL spares a script that has run for fewer milliseconds, unless it is busy.
+const KILLABLE_FROM: u64 = 10;
 
 /// What became of the wish that the script end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,22 +22,23 @@ pub enum Kill {
     HasWritten,
 }
 
-/// The script that runs.
+const READING: u8 = 0;
+const WRITTEN: u8 = 1;
+const KILLED: u8 = 2;
+
+/// What one interpreter is doing. On a cache line of its own, because every script writes it.
 #[derive(Debug, Default)]
-pub struct Running {
-    /// When it began, in milliseconds since the epoch; 0 if there is none.
+#[repr(align(64))]
+pub struct Progress {
+    /// When its script began, in milliseconds since the epoch; 0 if there is none.
     since: AtomicU64,
-    wrote: AtomicBool,
-    killed: AtomicBool,
-    /// The node is ending: no script is to run on.
-    stopped: AtomicBool,
+    phase: AtomicU8,
 }
 
-impl Running {
+impl Progress {
     /// A script begins.
     pub fn begin(&self, now: Timestamp) {
-        self.wrote.store(false, Ordering::Release);
-        self.killed.store(false, Ordering::Release);
+        self.phase.store(READING, Ordering::Relaxed);
         self.since.store(now.0.max(1), Ordering::Release);
     }
 
@@ -42,47 +47,95 @@ impl Running {
         self.since.store(0, Ordering::Release);
     }
 
-    /// It is about to write.
-    pub fn writes(&self) {
-        self.wrote.store(true, Ordering::Release);
+    /// It is about to write, and cannot be killed from now on. `false` if it has been.
+    pub fn begin_write(&self) -> bool {
+        self.has_written() || self.leave_reading(WRITTEN)
     }
 
     /// Whether it has written.
     pub fn has_written(&self) -> bool {
-        self.wrote.load(Ordering::Acquire)
-    }
-
-    /// Whether one has been running for that many milliseconds.
-    pub fn is_busy(&self, now: Timestamp, milliseconds: u64) -> bool {
-        let since = self.since.load(Ordering::Acquire);
-        since != 0 && now.0.saturating_sub(since) >= milliseconds
-    }
-
-    /// Asks it to end.
-    pub fn kill(&self) -> Kill {
-        if self.since.load(Ordering::Acquire) == 0 {
-            Kill::NotRunning
-        } else if self.wrote.load(Ordering::Acquire) {
-            Kill::HasWritten
-        } else {
-            self.killed.store(true, Ordering::Release);
-            Kill::Done
-        }
-    }
-
-    /// Ends it, whatever it has done, and all that come after it: the node ends.
-    pub fn stop(&self) {
-        self.stopped.store(true, Ordering::Release);
-    }
-
-    /// Whether the node ends, and may have cut it short.
-    pub fn is_stopped(&self) -> bool {
-        self.stopped.load(Ordering::Acquire)
+        self.phase.load(Ordering::Relaxed) == WRITTEN
     }
 
     /// Whether it was asked to end.
     pub fn is_killed(&self) -> bool {
-        self.killed.load(Ordering::Acquire) || self.is_stopped()
+        self.phase.load(Ordering::Relaxed) == KILLED
+    }
+
+    fn leave_reading(&self, phase: u8) -> bool {
+        self.phase.compare_exchange(READING, phase, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    }
+
+    /// For how many milliseconds its script has been running.
+    fn age(&self, now: Timestamp) -> Option<u64> {
+        Some(self.since.load(Ordering::Acquire))
+            .filter(|&since| since != 0)
+            .map(|since| now.0.saturating_sub(since))
+    }
+}
+
+/// The scripts that run.
+#[derive(Debug, Default)]
+pub struct Running {
+    interpreters: Mutex<Vec<Arc<Progress>>>,
+    /// What [`Self::is_busy`] found last.
+    was_busy: AtomicBool,
+    /// The node is ending: no script is to run on.
+    stopped: AtomicBool,
+}
+
+impl Running {
+    /// The entry for a new interpreter.
+    pub fn register(&self) -> Arc<Progress> {
+        let (progress, mut interpreters) = (Arc::default(), self.interpreters.lock());
+        interpreters.retain(|progress| Arc::strong_count(progress) > 1);
+        interpreters.push(Arc::clone(&progress));
+        progress
+    }
+
+    /// Whether one has been running for that many milliseconds.
+    pub fn has_run_for(&self, now: Timestamp, milliseconds: u64) -> bool {
+        self.interpreters.lock().iter().any(|progress| progress.age(now) >= Some(milliseconds))
+    }
+
+    /// The same for `busy-reply-threshold`. The answer is remembered for [`Self::was_busy`].
+    pub fn is_busy(&self, now: Timestamp, threshold: u64) -> bool {
+        let is_busy = self.has_run_for(now, threshold.max(1));
+        if is_busy != self.was_busy() {
+            self.was_busy.store(is_busy, Ordering::Relaxed);
+        }
+        is_busy
+    }
+
+    /// A hint that costs one load.
+    #[inline]
+    pub fn was_busy(&self) -> bool {
+        self.was_busy.load(Ordering::Relaxed)
+    }
+
+    /// Asks the scripts that are busy to end, or else the one that has run longest.
+    pub fn kill(&self, now: Timestamp, threshold: u64) -> Kill {
+        let interpreters = self.interpreters.lock();
+        let oldest = interpreters.iter().filter_map(|progress| progress.age(now)).max().unwrap_or(0);
+        let from = oldest.max(KILLABLE_FROM).min(threshold.max(1));
+        let targets = interpreters.iter().filter(|progress| progress.age(now) >= Some(from));
+        let killed = targets.map(|progress| progress.leave_reading(KILLED) || progress.is_killed());
+        match killed.reduce(|any, this| any | this) {
+            Some(true) => Kill::Done,
+            Some(false) => Kill::HasWritten,
+            None => Kill::NotRunning,
+        }
+    }
+
+    /// Ends them, whatever they have done, and all that come after them: the node ends.
+    pub fn stop(&self) {
+        self.stopped.store(true, Ordering::Release);
+    }
+
+    /// Whether the node ends, and may have cut them short.
+    #[inline]
+    pub fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Acquire)
     }
 }
 
@@ -93,17 +146,32 @@ mod tests {
     #[test]
     fn only_a_script_that_has_not_written_is_ended() {
         let running = Running::default();
-        assert_eq!(running.kill(), Kill::NotRunning);
-        running.begin(Timestamp(1000));
+        let script = running.register();
+        assert_eq!(running.kill(Timestamp(1000), 10), Kill::NotRunning);
+        script.begin(Timestamp(1000));
         assert!(!running.is_busy(Timestamp(1009), 10) && running.is_busy(Timestamp(1010), 10));
-        assert_eq!((running.kill(), running.is_killed()), (Kill::Done, true));
-        running.begin(Timestamp(2000));
-        assert!(!running.is_killed());
-        running.writes();
-        assert_eq!((running.kill(), running.is_killed()), (Kill::HasWritten, false));
-        running.stop();
-        assert!(running.is_killed());
-        running.end();
-        assert!(!running.is_busy(Timestamp(9000), 10));
+        assert_eq!((running.kill(Timestamp(1010), 10), script.is_killed()), (Kill::Done, true));
+        assert!(!script.begin_write());
+        script.begin(Timestamp(2000));
+        assert!(!script.is_killed() && script.begin_write());
+        assert_eq!((running.kill(Timestamp(2010), 10), script.is_killed()), (Kill::HasWritten, false));
+        script.end();
+        assert!(!running.is_busy(Timestamp(9000), 10) && !running.was_busy());
+    }
+
+    #[test]
+    fn a_kill_spares_the_scripts_that_run_beside_a_long_one() {
+        let running = Running::default();
+        let scripts = [1000, 1500, 1995].map(|since| {
+            let script = running.register();
+            script.begin(Timestamp(since));
+            script
+        });
+        let killed = |threshold| {
+            assert_eq!(running.kill(Timestamp(2000), threshold), Kill::Done);
+            scripts.each_ref().map(|script| script.is_killed())
+        };
+        assert_eq!(killed(5000), [true, false, false]);
+        assert_eq!(killed(100), [true, true, false]);
     }
 }

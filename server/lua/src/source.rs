@@ -6,9 +6,13 @@
 //! Source: the documentation of Redis, "Eval flags" and "Script flags".
 
 use std::fmt;
+use std::sync::atomic::AtomicU64;
 
 use bitflags::bitflags;
 use nuthatch_proto::command_table::{Handler, lookup};
+use nuthatch_proto::resp::Args;
+
+use crate::confinement;
 
 /// The SHA1 of a script's text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -18,11 +22,6 @@ impl Digest {
     /// The digest of a text.
     pub fn of(text: &[u8]) -> Self {
         Self(sha1_smol::Sha1::from(text).digest().bytes())
-    }
-
-    /// Its bytes.
-    pub(crate) fn bytes(&self) -> &[u8] {
-        &self.0
     }
 
     /// Reads forty hexadecimal digits in any case.
@@ -80,6 +79,12 @@ pub struct Source {
     begin: usize,
     /// What it declares; nothing if it has no such line.
     pub flags: Option<ScriptFlags>,
+    /// Its text shows that its commands name no keys but those in `KEYS`.
+    pub uses_only_declared_keys: bool,
+    /// Its text names a command on the whole keyspace.
+    pub(crate) names_keyspace_command: bool,
+    /// When it was last used, by the cache's count; 0 while it is not in the cache.
+    pub(crate) used: AtomicU64,
 }
 
 impl Source {
@@ -89,7 +94,25 @@ impl Source {
             None => (0, None),
             Some((begin, flags)) => (begin, Some(flags)),
         };
-        Ok(Self { digest, text: text.into(), begin, flags })
+        Ok(Self {
+            digest,
+            text: text.into(),
+            begin,
+            flags,
+            uses_only_declared_keys: confinement::uses_only_declared_keys(&text[begin..]),
+            names_keyspace_command: names_keyspace_command(text),
+            used: AtomicU64::new(0),
+        })
+    }
+
+    /// The whole text.
+    pub fn text(&self) -> &[u8] {
+        &self.text
+    }
+
+    /// Whether it or one of these arguments names a command on the whole keyspace, such as SCAN.
+    pub fn may_run_keyspace_command(&self, args: Args<'_>) -> bool {
+        self.names_keyspace_command || args.iter().any(is_keyspace_command)
     }
 
     /// What Lua is to compile.

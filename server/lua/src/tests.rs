@@ -1,24 +1,20 @@
 //! Scripts against a host that knows a few words: what they return, what they see, what they may not do.
 
-use std::cell::Cell;
-use std::rc::Rc;
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
-use crate::Digest;
-use crate::Host;
-use crate::Invocation;
-use crate::Rejected;
-use crate::Source;
-use crate::Vm;
-use crate::cache::Scripts;
+use crate::{Control, Digest, Host, Invocation, NotRun, Outcome, Rejected, Retention, Scripts, Source, Vm};
 
 /// Answers to a few words as a server would.
+#[derive(Default)]
 struct Words {
     /// Set by the word `kill`.
-    killed: Rc<Cell<bool>>,
+    killed: bool,
+    /// Whether the last command was put off. Each is, once.
+    has_waited: bool,
 }
 
 impl Host for Words {
@@ -26,7 +22,15 @@ impl Host for Words {
         Some(true)
     }
 
-    fn call(&mut self, args: Args<'_>, protocol: Protocol, reply: &mut Vec<u8>) -> Result<(), Rejected> {
+    fn poll(&mut self) -> Control {
+        if self.killed { Control::Kill } else { Control::Suspend }
+    }
+
+    fn call(&mut self, args: Args<'_>, protocol: Protocol, reply: &mut Vec<u8>) -> Result<(), NotRun> {
+        self.has_waited = !self.has_waited;
+        if self.has_waited {
+            return Err(NotRun::Later);
+        }
         let mut writer = ReplyWriter::new(reply, protocol);
         match args.at(0) {
             b"echo" => writer.bulk(args.at(1)),
@@ -47,8 +51,8 @@ impl Host for Words {
                 writer.bulk(b"k");
                 writer.bulk(b"v");
             }
-            b"kill" => self.killed.set(true),
-            _ => return Err(Rejected(b"ERR no such word".to_vec())),
+            b"kill" => self.killed = true,
+            _ => return Err(NotRun::Rejected(Rejected(b"ERR no such word".to_vec()))),
         }
         Ok(())
     }
@@ -56,25 +60,24 @@ impl Host for Words {
 
 /// One interpreter, and the scripts that were run on it.
 struct Bench {
-    vm: Vm,
-    killed: Rc<Cell<bool>>,
+    vm: RefCell<Vm>,
+    scripts: Scripts,
     protocol: Protocol,
 }
 
 impl Bench {
     fn new() -> Self {
-        let killed = Rc::new(Cell::new(false));
-        let seen = Rc::clone(&killed);
-        let vm = Vm::new(move || seen.get()).expect("an interpreter");
+        let mut vm = Vm::new().expect("an interpreter");
         vm.set_limit(1 << 30);
-        Self { vm, killed, protocol: Protocol::Resp2 }
+        Self { vm: RefCell::new(vm), scripts: Scripts::default(), protocol: Protocol::Resp2 }
     }
 
     /// The reply of a script, its line ends as spaces; the script's name in errors as `SHA`.
     fn run(&self, code: &str, words: &[&str], keys: usize) -> String {
         let digest = Digest::of(code.as_bytes());
         let source = Source::new(digest, code.as_bytes()).map(Arc::new).expect("a first line");
-        let script = match self.vm.compile(&source) {
+        let mut vm = self.vm.borrow_mut();
+        let script = match vm.compile(source, &self.scripts, Retention::Evictable) {
             Ok(script) => script,
             Err(error) => return String::from_utf8_lossy(&error).into_owned(),
         };
@@ -82,9 +85,12 @@ impl Bench {
         let (keys, args) = (words.as_args().take(keys), words.as_args().skip(keys));
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, self.protocol).fallible(|bytes| bytes < 64 << 20);
-        let mut host = Words { killed: Rc::clone(&self.killed) };
-        self.vm.run(&Invocation { script: &script, keys, args }, &mut host, &mut reply);
-        self.vm.tidy();
+        let mut host = Words::default();
+        let mut outcome = vm.run(Invocation { script, keys, args }, &mut host, &mut reply);
+        while outcome == Outcome::Suspended {
+            outcome = vm.resume(&mut host, &mut reply);
+        }
+        vm.tidy();
         let text = String::from_utf8_lossy(&out).replace("\r\n", " ");
         text.trim_end().replace(&digest.to_string(), "SHA")
     }
@@ -248,7 +254,6 @@ fn no_script_outlives_its_end() {
     ] {
         let reply = bench.run(code, &[], 0);
         assert!(reply.contains("Script killed by user with SCRIPT KILL..."), "{code}: {reply}");
-        bench.killed.set(false);
         bench.check("return 1", ":1");
     }
 }
@@ -262,7 +267,7 @@ fn memory_has_a_limit_and_the_interpreter_goes_on() {
     bench.check(code, ":125829372");
     let reply = bench.run("local s = string.rep('x', 1024 * 1024) while true do s = s .. s end", &[], 0);
     assert!(reply.contains("not enough memory"), "{reply}");
-    assert!(bench.vm.memory() < 64 * 1024 * 1024, "what it left is collected");
+    assert!(bench.vm.borrow().memory() < 64 * 1024 * 1024, "what it left is collected");
     // What it left is garbage, and no burden of the next one.
     bench.check("return #string.rep('x', 32 * 1024 * 1024)", ":33554432");
     let reply = bench.run("local function f() return f() + 1 end return f()", &[], 0);
@@ -273,19 +278,56 @@ fn memory_has_a_limit_and_the_interpreter_goes_on() {
 }
 
 #[test]
-fn any_number_of_scripts_is_kept_compiled() {
+fn a_compiled_script_is_found_while_it_is_cached() {
     let bench = Bench::new();
+    let is_found = |text: &str| {
+        let (vm, text) = (bench.vm.borrow(), text.as_bytes());
+        [vm.find(Digest::of(text), &bench.scripts), vm.find_text(text, &bench.scripts)]
+            .map(|found| found.is_some())
+    };
     for number in 0..10_000 {
         bench.check(&format!("return {number}"), &format!(":{number}"));
+        assert_eq!(is_found("return 0"), [true; 2], "it is used all the time");
     }
-    let source = Source::new(Digest::of(b"return 7"), b"return 7").map(Arc::new).expect("a first line");
-    assert!(bench.vm.compiled(&source, 0).is_some() && bench.vm.compiled(&source, 1).is_none());
+    assert_eq!([is_found("return 7"), is_found("return 9999")], [[false; 2], [true; 2]]);
+    bench.scripts.flush();
+    assert_eq!(is_found("return 9999"), [false; 2]);
+}
+
+#[test]
+fn a_script_can_be_suspended_where_lua_cannot_yield() {
+    let bench = Bench::new();
+    let spin = "local function spin(word) for i = 1, 200000 do end return redis.call('echo', word) end";
+    for (code, expected) in [
+        ("return select(2, pcall(spin, 'a'))", "$1 a"),
+        ("return (('ab'):gsub('.', spin))", "$2 ab"),
+        (
+            "local t = {'b', 'a'} table.sort(t, function(x, y) return spin(x) < spin(y) end) return t",
+            "*2 $1 a $1 b",
+        ),
+        ("return setmetatable({}, {__index = function(_, key) return spin(key) end}).a", "$1 a"),
+        ("return coroutine.wrap(spin)('a')", "$1 a"),
+    ] {
+        bench.check(&format!("{spin} {code}"), expected);
+    }
+}
+
+#[test]
+fn an_interpreter_can_be_dropped_with_a_suspended_script() {
+    let (mut vm, scripts, text) =
+        (Vm::new().unwrap(), Scripts::default(), b"while true do pcall(redis.call, 'ok') end");
+    let source = Arc::new(Source::new(Digest::of(text), text).unwrap());
+    let (script, none) = (vm.compile(source, &scripts, Retention::Pinned).unwrap(), OwnedArgs::default());
+    let (invocation, mut out) =
+        (Invocation { script, keys: none.as_args(), args: none.as_args() }, Vec::new());
+    let outcome = vm.run(invocation, &mut Words::default(), &mut ReplyWriter::new(&mut out, Protocol::Resp2));
+    assert_eq!((outcome, out.len()), (Outcome::Suspended, 0));
 }
 
 #[test]
 fn small_values_with_huge_serialisations_are_refused() {
     let bench = Bench::new();
-    bench.vm.set_limit(4 << 20);
+    bench.vm.borrow_mut().set_limit(4 << 20);
     let values = "local s, many, tree = ('\\0'):rep(800000), {}, {} for i = 1, 5000 do many[i] = s end \
         for i = 1, 15 do tree = {tree, tree, tree, tree, tree, tree} end";
     for (expression, error) in [
@@ -321,10 +363,15 @@ fn a_shared_table_is_written_like_its_copies() {
 
 #[test]
 fn functions_of_evicted_scripts_leave_the_heap() {
-    let (bench, scripts) = (Bench::new(), Scripts::default());
-    for n in 0..500 {
+    let bench = Bench::new();
+    for n in 0..1500 {
         bench.check(&format!("return #'{n:010000}'"), ":10000");
-        bench.vm.reconcile(&scripts);
+        bench.vm.borrow_mut().report(&bench.scripts);
     }
-    assert!((1..2 << 20).contains(&scripts.interpreter()), "{}", scripts.interpreter());
+    // The cache keeps 500 of them, and garbage may double that.
+    assert!(
+        (5_000_000..12_000_000).contains(&bench.scripts.interpreter()),
+        "{}",
+        bench.scripts.interpreter()
+    );
 }

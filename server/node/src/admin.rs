@@ -94,7 +94,7 @@ pub(crate) enum Deferral {
     Import,
     /// Any command, because of CLIENT PAUSE: afterwards it is still to be run.
     Paused,
-    /// A script, which runs on a thread of its own.
+    /// A script that is suspended, or the transaction that it belongs to.
     Script,
     /// A command under the name from `rename-command`: it is still to be run, under its original name.
     Renamed,

@@ -25,10 +25,10 @@ pub(crate) mod intake;
 pub(crate) mod ledger;
 mod migrate;
 mod nested;
+mod obstacle;
 mod reply;
 mod route;
-mod script;
-pub(crate) mod script_thread;
+pub(crate) mod script;
 pub(crate) mod thread;
 pub(crate) mod transaction;
 mod window;
@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_acl::Resolved;
-use nuthatch_engine::Engine;
+use nuthatch_engine::{Conflict, Engine};
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Handler, KeyspaceCommand, NodeCommand, TransactionCommand,
 };
@@ -48,7 +48,7 @@ use nuthatch_proto::resp::{Args, Decoder, Limits, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use self::account::Span;
-use self::deferred::Deferred;
+use self::deferred::{Awaited, Deferred};
 use self::hindrance::is_limited;
 use self::thread::{EngineSide, REPLIES_MAX, Thread};
 pub(crate) use self::window::Window;
@@ -134,6 +134,8 @@ pub(crate) struct Batch<'a> {
     replies_max: usize,
     /// Whether the reply of the command that runs is an error which was counted where it came from.
     error_counted: bool,
+    /// What the command waits for that is being deferred, if a script is the reason.
+    awaited: Option<Awaited>,
 }
 
 impl<'a> Batch<'a> {
@@ -152,7 +154,10 @@ impl<'a> Batch<'a> {
         #[cfg(debug_assertions)]
         crate::sys::failpoints::be_late();
         let turn = thread.seat.try_turn().or_else(|| script::wait_for_turn(thread, &engine.settings));
-        let busy = turn.is_none();
+        let running = &thread.node.scripts.running;
+        let may_be_busy = thread.node.engine.has_suspended_scripts() || running.was_busy();
+        let busy =
+            turn.is_none() || (may_be_busy && running.is_busy(now, engine.settings.busy_reply_threshold));
         let view = thread.node.cluster.as_ref().map(MetadataHandle::view);
         let reign = view.as_ref().map(|view| &view.replication.reign);
         let insync = reign.is_some_and(|reign| reign.is_insync(session.durability));
@@ -180,6 +185,7 @@ impl<'a> Batch<'a> {
             counted: false,
             replies_max,
             error_counted: false,
+            awaited: None,
         }
     }
 
@@ -321,7 +327,7 @@ impl<'a> Batch<'a> {
     }
 
     #[cold]
-    fn defer(&self, command: Deferral, args: Args<'_>) -> Deferred {
+    fn defer(&mut self, command: Deferral, args: Args<'_>) -> Deferred {
         let stake = self.engine.ledger.basis();
         let original = (command == Deferral::Renamed).then(|| self.unalias(args)).flatten();
         let _exempt = Exempt::new(args.bytes() + 8 * args.len());
@@ -330,6 +336,7 @@ impl<'a> Batch<'a> {
             args: original.unwrap_or_else(|| args.into()),
             began: self.started,
             stake,
+            awaited: self.awaited.take().into(),
             _exempt,
         }
     }
@@ -501,11 +508,6 @@ impl<'a> Batch<'a> {
                 flow
             }
             Handler::Transaction(command) => self.transact(command, spec, args, &mut reply),
-            // It is run elsewhere, and counted there.
-            Handler::Script(_) if self.thread.scripts.is_some() => {
-                self.session.last_command = counters::place(spec.handler);
-                return Flow::Defer(Deferral::Script);
-            }
             Handler::Script(command) => self.run_script(command, spec, args, &mut reply),
             Handler::Container => Flow::Done,
         };
@@ -525,8 +527,9 @@ impl<'a> Batch<'a> {
         flow: Flow,
     ) -> Flow {
         self.session.last_command = counters::place(spec.handler);
-        if flow == Flow::Defer(Deferral::Paused) {
-            // It has not run.
+        let is_suspended = flow == script::SUSPENDED && matches!(spec.handler, Handler::Script(_));
+        if flow == Flow::Defer(Deferral::Paused) || is_suspended {
+            // It has not run, or is counted when it ends.
             return flow;
         }
         self.count(spec, &replies[begin..]);
@@ -610,14 +613,30 @@ impl<'a> Batch<'a> {
             let keep_expired = !self.free && self.keeps_expired(spec);
             let mut cx = self.engine.context(self.thread, self.now);
             cx.keep_expired = keep_expired;
-            match self.thread.node.engine.execute(&mut cx, self.session.db, command, args, slot, reply) {
-                Ok(()) => return Flow::Done,
-                Err(_refused) if self.is_leaving(slot) => return Flow::Defer(Deferral::Paused),
-                Err(_refused) => self.view = self.thread.node.cluster.as_ref().map(MetadataHandle::view),
+            if self.thread.node.engine.execute(&mut cx, self.session.db, command, args, slot, reply).is_ok() {
+                return Flow::Done;
+            }
+            let conflict = cx.take_conflict();
+            drop(cx);
+            if let Some(flow) = self.after_refusal(conflict, slot) {
+                return flow;
             }
         }
         reply.error(&route::while_shut(self.view.as_deref(), self.redirector(), slot).to_string());
         Flow::Done
+    }
+
+    /// The engine has refused a command: how it waits, or `None` if it is to be routed again at once.
+    #[cold]
+    fn after_refusal(&mut self, conflict: Option<Conflict>, slot: Slot) -> Option<Flow> {
+        match conflict {
+            Some(conflict) => Some(self.wait_for(conflict)),
+            None if self.is_leaving(slot) => Some(Flow::Defer(Deferral::Paused)),
+            None => {
+                self.look_again();
+                None
+            }
+        }
     }
 
     /// A command on whole databases.
@@ -635,15 +654,19 @@ impl<'a> Batch<'a> {
             cx.keep_expired = keep_expired;
             engine.execute_keyspace(&mut cx, db, command, args, reply);
         };
-        if !engine.wants_moment(db, command) {
-            let begin = reply.mark();
+        if command != KeyspaceCommand::SwapDb && !engine.wants_moment(db, command) {
+            let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
             run(self.engine, reply);
             // Slots may have been shut while it went through them.
             if !spec.flags.contains(Flags::WRITE) && thread.node.pause.has_it_miss_slots(now) {
                 reply.rewind(begin);
                 return Flow::Defer(Deferral::Paused);
             }
-            return Flow::Done;
+            if engine.dirty_reads() == dirty_reads {
+                return Flow::Done;
+            }
+            // It may have seen a part of what a script does.
+            reply.rewind(begin);
         }
         let at_one_moment = || {
             // Slots may have been shut since it was last asked: what they hold is with their new owner.
@@ -658,23 +681,7 @@ impl<'a> Batch<'a> {
             false => engine.alone_to_read(&thread.seat, at_one_moment),
         };
         // Otherwise somebody else is about to have everybody stand still, and may wait for this batch to end.
-        flow.unwrap_or(Flow::Defer(Deferral::Paused))
-    }
-
-    /// Goes on after others stood still. They may have done so before this node did: what the batch goes by is read anew.
-    fn take_turn_again(&mut self) {
-        self.turn = Some(self.thread.seat.turn());
-        if self.is_overtaken() {
-            self.copy = !self.copy;
-            self.look_again();
-        }
-        self.look_at_shard();
-    }
-
-    /// Whether the node has become a copy of another one's data, or no longer is one, since the batch was routed. Such a
-    /// command is held back and routed anew.
-    fn is_overtaken(&self) -> bool {
-        self.thread.node.engine.is_passive() != self.copy
+        flow.unwrap_or_else(|| self.wait_for(Conflict::SUSPENDED))
     }
 
     /// Whether the answer that begins at `begin` waits until the memory of what was flushed is free.

@@ -31,10 +31,9 @@ use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::cluster::control::settings::control_options;
 use crate::cluster::control::{self, Control, ControlError};
-use crate::dispatch::script_thread;
 use crate::effects::feed::Feed;
 use crate::http;
-use crate::net::io_thread::IoThread;
+use crate::net::io_thread::{self, IoThread};
 use crate::net::listener;
 use crate::net::listener::Listener;
 use crate::ops::inspect::Inspector;
@@ -214,14 +213,12 @@ impl Prepared {
             on_ready();
             service.supervisor.ready();
         };
-        let (scripts, script_thread) = script_thread::start(Arc::clone(&node))?;
         let feed = Arc::clone(&node.feed);
         let syncer =
             thread::Builder::new().name("nuthatch-fsync".to_owned()).spawn(move || feed.disk().log.run())?;
         let started: Vec<_> = (0..settings.io_threads)
-            .map(|index| IoThread::start(index, Arc::clone(&node), scripts.clone()))
+            .map(|index| IoThread::start(index, Arc::clone(&node)))
             .collect::<io::Result<_>>()?;
-        drop(scripts);
         let (threads, handles): (Vec<_>, Vec<_>) = started.into_iter().unzip();
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let threads = Arc::new(threads);
@@ -239,13 +236,8 @@ impl Prepared {
         drop(runtime);
         drop(threads);
         let (link, started) = link.map_or_else(|error| (None, Err(error)), |link| (link, Ok(())));
-        let script_thread = script_thread::ended(script_thread);
-        let scripts_ended = script_thread.is_some();
-        for handle in handles.into_iter().chain(link).chain(script_thread) {
-            if handle.join().is_err() {
-                tracing::error!("An IO thread panicked");
-            }
-        }
+        let scripts_ended =
+            io_thread::join_all(handles.into_iter().chain(link).collect(), &node.scripts.running);
         control.into_iter().for_each(Control::stop);
         let closed = data::close(&node, scripts_ended);
         let _ = syncer.join();

@@ -79,6 +79,8 @@ pub struct Node {
     pub(crate) startup_memory: u64,
     /// The scripts that are known.
     pub(crate) scripts: Scripts,
+    /// Tells the commands that wait for a script that one has released its slots.
+    pub(crate) released: tokio::sync::Notify,
     /// Where clients find it.
     pub(crate) listening: Listening,
     pub(crate) tls: Arc<Tls>,
@@ -140,6 +142,7 @@ impl Node {
             peak: Peak::default(),
             startup_memory,
             scripts: Scripts::default(),
+            released: tokio::sync::Notify::new(),
             listening: Listening::default(),
             tls,
             ending: Ending::default(),
@@ -198,5 +201,15 @@ impl Node {
     /// Whether somebody has.
     pub(crate) fn is_ending(&self) -> bool {
         *self.stopping.borrow()
+    }
+}
+
+/// Repeats an attempt at the global lock until no script is in its way, without blocking a thread that may be the script's own.
+pub(crate) async fn outwait_scripts<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
+    loop {
+        match attempt() {
+            Some(done) => return done,
+            None => tokio::time::sleep(std::time::Duration::from_millis(1)).await,
+        }
     }
 }

@@ -124,7 +124,7 @@ impl Encoder<'_> {
     fn end(&mut self, table: &Table, bracket: u8) {
         self.out.push(bracket);
         if let Some(start) = self.starts.pop() {
-            self.repeats.note(table, self.open.len(), start..self.out.len());
+            self.repeats.note(table.to_pointer(), self.open.len(), start..self.out.len());
         }
     }
 

@@ -39,7 +39,7 @@ pub(super) fn value(
             if !repeats.copy(lua, out, table, depth)? {
                 let start = out.len();
                 self::table(lua, out, repeats, table, depth)?;
-                repeats.note(table, depth, start..out.len());
+                repeats.note(table.to_pointer(), depth, start..out.len());
             }
         }
         _ => out.push(NIL),

@@ -28,7 +28,7 @@ pub(super) fn flush(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
 }
 
 pub(super) fn kill(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
-    match call.node.scripts.running.kill() {
+    match call.node.scripts.running.kill(call.now, call.node.config.settings().busy_reply_threshold) {
         Kill::Done => reply.ok(),
         Kill::NotRunning => reply.error("NOTBUSY No scripts in execution right now."),
         Kill::HasWritten => reply.error(

@@ -23,6 +23,9 @@ use crate::admin::{Deferral, Flow, refuse, text};
 use crate::state::session::Session;
 use crate::sys::clock;
 
+/// How long a command waits before it tries again, if a client's script is in its way.
+const SCRIPT_POLL: std::time::Duration = std::time::Duration::from_micros(200);
+
 /// How much of an error of ours is kept.
 const REASON_MAX: usize = 300;
 
@@ -99,6 +102,7 @@ impl<'a> Batch<'a> {
             counted: false,
             replies_max: usize::MAX,
             error_counted: false,
+            awaited: None,
         }
     }
 
@@ -203,6 +207,9 @@ impl<'a> Batch<'a> {
                 // It has not run: somebody else has everybody stand still first, this thread too.
                 replies.clear();
                 self.turn = None;
+                if self.awaited.take().is_some() {
+                    std::thread::sleep(SCRIPT_POLL);
+                }
                 self.turn = Some(self.thread.seat.turn());
             }
         };

@@ -11,7 +11,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::{Batch, REROUTES_MAX, route};
-use crate::admin::{Deferral, Flow};
+use crate::admin::Flow;
 use crate::clients::admit_registrations;
 use crate::state::blocked::{Blocked, Letterbox};
 use crate::sys::clock;
@@ -42,7 +42,10 @@ impl Batch<'_> {
             let mut cx = self.engine.context(self.thread, self.now);
             let (engine, call) = (&self.thread.node.engine, (command, args, slot));
             let mailbox = letterbox.clone();
-            match engine.execute_or_wait(&mut cx, self.session.db, call, mailbox, reply) {
+            let tried = engine.execute_or_wait(&mut cx, self.session.db, call, mailbox, reply);
+            let conflict = cx.take_conflict();
+            drop(cx);
+            match tried {
                 Ok(None) => return Flow::Done,
                 Ok(Some(wait)) => {
                     self.session.client.set_awaited_keys(cost);
@@ -55,8 +58,11 @@ impl Batch<'_> {
                         Some(Box::new(Blocked { wait, letterbox, took, stake: self.engine.ledger.basis() }));
                     return Flow::Block;
                 }
-                Err(_refused) if self.is_leaving(slot) => return Flow::Defer(Deferral::Paused),
-                Err(_refused) => self.look_again(),
+                Err(_refused) => {
+                    if let Some(flow) = self.after_refusal(conflict, slot) {
+                        return flow;
+                    }
+                }
             }
         }
         reply.error(&route::while_shut(self.view.as_deref(), self.redirector(), slot).to_string());

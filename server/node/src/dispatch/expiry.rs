@@ -31,6 +31,8 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
         if let Some(cluster) = &thread.node.cluster {
             cluster.replication().note_latency(due.elapsed());
         }
+        // Other threads learn here of a script that is stuck in a call of Lua's own.
+        thread.node.scripts.running.is_busy(clock::now(), thread.node.config.settings().busy_reply_threshold);
         while expire_some(&thread) >= EXPIRE_BUDGET {
             tokio::task::yield_now().await;
         }

@@ -47,7 +47,7 @@ impl Batch<'_> {
         if self.session.client.is_restricted() && self.is_refused_in_mode(spec, args, reply) {
             return Some(Flow::Done);
         }
-        if self.busy && script::waits_for_scripts(spec) {
+        if self.busy && self.waits_for_scripts(spec) {
             self.reject(Some(spec), script::BUSY, reply);
             return Some(Flow::Done);
         }

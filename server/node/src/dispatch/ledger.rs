@@ -150,6 +150,11 @@ impl Ledger {
         }
     }
 
+    /// What a transaction or a script has done so far.
+    pub(super) fn within(&self) -> Option<Deed> {
+        self.within
+    }
+
     /// A transaction or a script has done that, among other things.
     #[inline]
     pub(super) fn add(&mut self, deed: Option<Deed>) {

@@ -9,13 +9,14 @@
 use std::io;
 use std::time::Duration;
 
-use nuthatch_engine::{Engine, Parcel, Refused, Turn};
+use nuthatch_engine::{Conflict, Engine, Parcel, Refused, Turn};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use nuthatch_tls::{Connector, Stream};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::timeout;
 
+use super::obstacle::Obstacle;
 use super::thread::Thread;
 use crate::admin::{NOT_INTEGER, SYNTAX_ERROR, text};
 use crate::state::session::Session;
@@ -51,6 +52,8 @@ enum Failure {
          target instance"
     )]
     Demoted,
+    #[error("BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.")]
+    Reserved(Conflict),
 }
 
 impl Failure {
@@ -217,7 +220,7 @@ async fn move_key(
 ) -> Result<(), Failure> {
     let mut replace = order.replace;
     let mut attempts = 0..ATTEMPTS;
-    while let Some(mut packed) = pack(thread, session, key)? {
+    while let Some(mut packed) = pack_when_free(thread, session, key).await? {
         let Some(parcel) = packed.parcel.as_ref().filter(|_| attempts.next().is_some()) else {
             return Err(Failure::Restless);
         };
@@ -263,6 +266,19 @@ impl Drop for Packed<'_> {
     }
 }
 
+async fn pack_when_free<'a>(
+    thread: &'a Thread,
+    session: &Session,
+    key: &[u8],
+) -> Result<Option<Packed<'a>>, Failure> {
+    loop {
+        match pack(thread, session, key) {
+            Err(Failure::Reserved(conflict)) if Obstacle::from(conflict).wait(thread).await => {}
+            packed => return packed,
+        }
+    }
+}
+
 /// Copies a key, if it is there.
 fn pack<'a>(thread: &'a Thread, session: &Session, key: &[u8]) -> Result<Option<Packed<'a>>, Failure> {
     let slot = Slot::of_key(key);
@@ -274,7 +290,10 @@ fn pack<'a>(thread: &'a Thread, session: &Session, key: &[u8]) -> Result<Option<
         return Err(Failure::Bad("OOM the key is too large to copy in the memory available to the server"));
     }
     let packed = thread.node.engine.pack(&mut cx, session.db, slot, key);
-    let parcel = packed.map_err(|refused: Refused| Failure::NotHere(format!("ERR {refused}")))?;
+    let failure = |refused: Refused| {
+        cx.take_conflict().map_or_else(|| Failure::NotHere(format!("ERR {refused}")), Failure::Reserved)
+    };
+    let parcel = packed.map_err(failure)?;
     Ok(parcel.map(|parcel| Packed { engine: &thread.node.engine, parcel: Some(parcel) }))
 }
 

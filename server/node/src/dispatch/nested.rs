@@ -1,6 +1,6 @@
 //! A command within a transaction or a script: it runs, is counted and is shown to monitors like any other.
 //!
-//! Invariant: it never waits, for others stand still or wait for its locks. `transaction` and `script` see to those.
+//! Invariant: it never waits, for others wait for its slots. `transaction` and `script` see to those.
 
 use nuthatch_engine::{HeldBack, Transaction};
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler};

@@ -1,21 +1,20 @@
 //! The state of a thread that runs commands: its buffers, its counters and its context for the engine.
 //!
-//! IO threads, the script thread and the link to a Redis primary each have one.
+//! IO threads and the link to a Redis primary each have one.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::RefCell;
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
 
 use nuthatch_config::Settings;
 use nuthatch_engine::{Chart, Context, Rng, Seat, Stats};
-use nuthatch_lua::Vm;
 use nuthatch_proto::ids::Timestamp;
 
 use super::Window;
 use super::gather::Gather;
 use super::intake::Intake;
 use super::ledger::Ledger;
-use super::script_thread::Job;
+use super::script::runner::Runners;
+use super::script::suspended::Suspended;
 use crate::cluster::shard::waiting::Waiting;
 use crate::effects::feed::tap::Tap;
 use crate::state::Node;
@@ -36,10 +35,9 @@ pub(crate) struct Thread {
     pub(crate) gather: Arc<Gather>,
     /// Its connections that hold replies back.
     pub(crate) waiting: Waiting,
-    /// Its interpreter of scripts, from the first of them on.
-    pub(crate) vm: OnceCell<Vm>,
-    /// Where scripts are handed over; nothing on the thread that runs them.
-    pub(crate) scripts: Option<Sender<Job>>,
+    /// Its interpreters of scripts.
+    pub(crate) runners: Runners,
+    pub(crate) suspended: Suspended,
 }
 
 impl Thread {
@@ -53,8 +51,8 @@ impl Thread {
             scratch: RefCell::new(Scratch::new(seed, Arc::clone(&node.config.settings()))),
             gather: Arc::default(),
             waiting: Waiting::default(),
-            vm: OnceCell::new(),
-            scripts: None,
+            runners: Runners::default(),
+            suspended: Suspended::default(),
             node,
         }
     }

@@ -5,6 +5,7 @@
 //!
 //! - commands on keys, and those that touch no data, under the locks of all their slots ([`Engine::begin`]);
 //! - if there is anything else among them, while all other threads stand still ([`Engine::stand_still`]).
+//!   If one of its scripts is suspended, the transaction reserves all slots instead, and the rest of it runs when that has ended.
 //!
 //! Those that are all about the cluster are run by `admin/cluster`: what they change is agreed at once or not at all.
 //!
@@ -17,7 +18,7 @@
 use std::mem;
 
 use nuthatch_cluster::routing::Access;
-use nuthatch_engine::{HeldBack, Refused, Transaction, Watching};
+use nuthatch_engine::{Conflict, HeldBack, Refused, Transaction, Watching};
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand, keys};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
@@ -26,6 +27,9 @@ use nuthatch_proto::slot::Slot;
 use super::ledger::Deed;
 use super::nested::Nested;
 use super::reply::forbid_retry;
+use super::script::runner::{Isolation, Runner};
+use super::script::suspended::Work;
+use super::script::{BUSY, SUSPENDED};
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow, pubsub};
 use crate::clients::monitors::Sender;
@@ -39,6 +43,19 @@ use crate::telemetry::counters;
 
 const EXEC_ABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
 pub(super) const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
+
+/// Why the engine has not let a transaction begin.
+type Refusal = (Option<Conflict>, Refused);
+
+/// What the commands of a transaction run under.
+pub(super) enum Scope<'s, 'e> {
+    /// The locks of their slots.
+    Locks(&'s mut Transaction<'e>),
+    /// The global lock.
+    Alone(&'s HeldBack),
+    /// The same, or the reservation that has replaced it, with an interpreter.
+    Scripts(&'s mut Runner),
+}
 
 /// Whether the command waits for EXEC if a transaction has begun.
 pub(super) fn waits(spec: &CommandSpec) -> bool {
@@ -59,7 +76,7 @@ pub(super) fn first_slot(spec: &CommandSpec, args: Args<'_>) -> Option<Slot> {
     args.get(index).map(Slot::of_key)
 }
 
-impl Batch<'_> {
+impl<'a> Batch<'a> {
     /// Keeps a command for EXEC, or refuses it.
     #[cold]
     pub(super) fn enqueue(
@@ -219,8 +236,15 @@ impl Batch<'_> {
                     reply.ok();
                     return if self.may_buffer(bytes) { Flow::Done } else { Flow::Close };
                 }
-                Err(refused) if self.is_leaving(refused.slot) => return Flow::Defer(Deferral::Paused),
-                Err(_refused) => self.look_again(),
+                Err((Some(_), _)) if self.busy => {
+                    reply.error_bytes(BUSY);
+                    return Flow::Done;
+                }
+                Err((conflict, refused)) => {
+                    if let Some(flow) = self.after_refusal(conflict, refused.slot) {
+                        return flow;
+                    }
+                }
             }
         }
         reply.error(
@@ -229,7 +253,7 @@ impl Batch<'_> {
         Flow::Done
     }
 
-    fn watch_keys(&mut self, args: Args<'_>) -> Result<(), Refused> {
+    fn watch_keys(&mut self, args: Args<'_>) -> Result<(), Refusal> {
         let engine = &self.thread.node.engine;
         let mut watching = match self.session.watching.take() {
             Some(watching) => watching,
@@ -242,7 +266,7 @@ impl Batch<'_> {
             .iter()
             .try_for_each(|key| engine.watch(&mut cx, &mut watching, db, Slot::of_key(key), key));
         self.session.watching = Some(watching);
-        done
+        done.map_err(|refused| (cx.take_conflict(), refused))
     }
 
     /// Takes the newest topology: the one that the batch began with has been overtaken.
@@ -307,13 +331,13 @@ impl Batch<'_> {
                     };
                     match ran {
                         Ok(flow) => Ok(flow),
-                        Err(refused) if self.is_leaving(refused.slot) => Ok(Flow::Defer(Deferral::Paused)),
-                        Err(refused) => {
-                            self.look_again();
-                            done =
-                                Err(route::while_shut(self.view.as_deref(), self.redirector(), refused.slot));
-                            continue;
-                        }
+                        Err((conflict, Refused { slot })) => match self.after_refusal(conflict, slot) {
+                            Some(flow) => Ok(flow),
+                            None => {
+                                done = Err(route::while_shut(self.view.as_deref(), self.redirector(), slot));
+                                continue;
+                            }
+                        },
                     }
                 }
             };
@@ -355,24 +379,36 @@ impl Batch<'_> {
         queue: &Queue,
         watching: Option<&Watching>,
         reply: &mut ReplyWriter<'_>,
-    ) -> Result<Flow, Refused> {
+    ) -> Result<Flow, Refusal> {
         let thread = self.thread;
-        let engine = &thread.node.engine;
-        let places = queue.places(engine, self.session.db);
-        let mut cx = self.engine.context(self.thread, self.now);
-        let begun = engine.begin(&mut cx, &places, watching)?;
-        drop(cx);
-        self.engine.ledger.add(watching.map(|_| Deed::Read));
-        let Some(mut transaction) = begun else {
-            reply.null_array();
-            return Ok(Flow::Done);
-        };
+        let Some(mut transaction) = self.begin(queue, watching, reply)? else { return Ok(Flow::Done) };
         self.open_reply(queue.len(), reply);
         let together = thread.tap.gather();
-        let flow = self.run_all(queue, Some(&mut transaction), None, reply);
+        let (flow, _) =
+            self.run_all(&queue.commands, queue.writes(), &mut Scope::Locks(&mut transaction), reply);
         drop(together);
         transaction.end(&mut self.engine.context(self.thread, self.now));
         Ok(flow)
+    }
+
+    /// Locks the slots of the queue. `None` if a watched key has changed, which is the reply then.
+    fn begin(
+        &mut self,
+        queue: &Queue,
+        watching: Option<&Watching>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<Option<Transaction<'a>>, Refusal> {
+        let engine = &self.thread.node.engine;
+        let places = queue.places(engine, self.session.db);
+        let mut cx = self.engine.context(self.thread, self.now);
+        let begun =
+            engine.begin(&mut cx, &places, watching).map_err(|refused| (cx.take_conflict(), refused))?;
+        drop(cx);
+        self.engine.ledger.add(watching.map(|_| Deed::Read));
+        if begun.is_none() {
+            reply.null_array();
+        }
+        Ok(begun)
     }
 
     /// Runs commands that lock slots themselves, or may do so, while no other thread runs any.
@@ -381,7 +417,7 @@ impl Batch<'_> {
         queue: &Queue,
         watching: Option<&Watching>,
         reply: &mut ReplyWriter<'_>,
-    ) -> Result<Flow, Refused> {
+    ) -> Result<Flow, Refusal> {
         let thread = self.thread;
         let node = &*thread.node;
         let ran = node.engine.alone(&thread.seat, || {
@@ -392,46 +428,72 @@ impl Batch<'_> {
             if self.in_handover && (queue.is_about_all_slots() || queue.requests().any(scans)) {
                 return Ok(Flow::Defer(Deferral::Paused));
             }
-            let places = queue.places(&node.engine, self.session.db);
-            let mut cx = self.engine.context(self.thread, self.now);
-            let may_run = node.engine.begin(&mut cx, &places, watching)?.is_some();
-            drop(cx);
-            self.engine.ledger.add(watching.map(|_| Deed::Read));
-            if !may_run {
-                reply.null_array();
+            if self.begin(queue, watching, reply)?.is_none() {
                 return Ok(Flow::Done);
             }
-            let (begin, held) = (reply.mark(), HeldBack::default());
+            if queue.specs().any(|spec| matches!(spec.handler, Handler::Script(_))) {
+                return Ok(self.run_with_scripts(queue, reply));
+            }
+            let held = HeldBack::default();
             self.open_reply(queue.len(), reply);
             let together = thread.tap.gather();
-            let flow = self.run_all(queue, None, Some(&held), reply);
+            let (flow, _) = self.run_all(&queue.commands, queue.writes(), &mut Scope::Alone(&held), reply);
             drop(together);
-            if node.feed.is_closed() {
-                reply.rewind(begin);
-                return Ok(Flow::Close);
-            }
             // For its commands time stood still, however long they took; not for those who waited for them.
             self.now = clock::now();
             node.engine.release(&mut self.engine.context(self.thread, self.now), held);
             Ok(flow)
         });
-        // Otherwise somebody else is about to have everybody stand still, and may wait for this batch to end.
-        ran.unwrap_or(Ok(Flow::Defer(Deferral::Paused)))
+        // Otherwise a script is suspended, or another thread wants the global lock and may wait for this batch to end.
+        ran.unwrap_or_else(|| Ok(self.wait_for(Conflict::SUSPENDED)))
     }
 
-    /// Runs the commands one after the other. Those behind one that ends the client run too, and are not answered.
-    fn run_all(
+    /// The thread holds the global lock.
+    fn run_with_scripts(&mut self, queue: &Queue, reply: &mut ReplyWriter<'_>) -> Flow {
+        let thread = self.thread;
+        let mut runner = match thread.runners.take(&thread.node) {
+            Ok(runner) => runner.expect("no script is suspended under the global lock"),
+            Err(error) => {
+                reply.error(&error);
+                return Flow::Done;
+            }
+        };
+        // What follows a suspended script runs without the connection's own session.
+        let may_suspend =
+            !self.engine.sees_expired && self.session.replies == Replies::On && queue.leaves_session_alone();
+        runner.isolation = Isolation::GlobalLock { may_suspend };
+        let begin = reply.mark();
+        self.open_reply(queue.len(), reply);
+        let together = thread.tap.gather();
+        let (flow, left) =
+            self.run_all(&queue.commands, queue.writes(), &mut Scope::Scripts(&mut runner), reply);
+        if flow == SUSPENDED {
+            let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
+            reply.refuse(begin);
+            reply.rewind(begin);
+            return self.suspend(runner, work);
+        }
+        drop(together);
+        self.now = clock::now();
+        self.release(runner, flow)
+    }
+
+    /// Runs the commands one after the other. Those behind one that ends the client run too, and are not answered. If a script is
+    /// suspended, returns it and the commands behind it.
+    pub(super) fn run_all<'q>(
         &mut self,
-        queue: &Queue,
-        mut transaction: Option<&mut Transaction<'_>>,
-        held: Option<&HeldBack>,
+        commands: &'q [Queued],
+        writes: bool,
+        scope: &mut Scope<'_, '_>,
         reply: &mut ReplyWriter<'_>,
-    ) -> Flow {
+    ) -> (Flow, &'q [Queued]) {
         let mut flow = Flow::Done;
-        let writes = queue.flags().intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
-        for queued in &queue.commands {
+        for (index, queued) in commands.iter().enumerate() {
             let begin = reply.mark();
-            let next = self.run_queued(queued, transaction.as_deref_mut(), held, reply);
+            let next = self.run_queued(queued, scope, reply);
+            if next == SUSPENDED {
+                return (next, &commands[index..]);
+            }
             if writes {
                 forbid_retry(reply, begin);
             }
@@ -441,25 +503,30 @@ impl Batch<'_> {
                 flow = next;
             }
         }
-        flow
+        (flow, &[])
     }
 
     /// Runs one command of a transaction and counts it.
     fn run_queued(
         &mut self,
         queued: &Queued,
-        transaction: Option<&mut Transaction<'_>>,
-        held: Option<&HeldBack>,
+        scope: &mut Scope<'_, '_>,
         reply: &mut ReplyWriter<'_>,
     ) -> Flow {
         let (spec, args) = (queued.spec, queued.args.as_args());
         if !self.authorize_queued(spec, args, reply) {
             return Flow::Done;
         }
-        if let (Handler::Script(command), Some(held)) = (spec.handler, held) {
-            return self.script_in_transaction(command, spec, args, held, reply);
-        }
         let nested = Nested { spec, args, slot: queued.slot.unwrap_or(NO_SLOT), sender: Sender::Client };
-        self.run_nested(nested, transaction, held, reply)
+        match (scope, spec.handler) {
+            (Scope::Locks(transaction), _) => self.run_nested(nested, Some(transaction), None, reply),
+            (Scope::Alone(held), _) => self.run_nested(nested, None, Some(held), reply),
+            (Scope::Scripts(runner), Handler::Script(command)) => {
+                self.script_in_transaction(runner, (command, spec), args, reply)
+            }
+            (Scope::Scripts(runner), _) => {
+                self.run_nested(nested, None, Some(runner.reservation.held()), reply)
+            }
+        }
     }
 }

@@ -208,7 +208,7 @@ impl Feed {
     }
 
     /// Has nobody hear of any change any more, nor be answered: the end of the node has cut a script short, and what others would
-    /// see is a half of what it does. To be called while no other thread has a turn.
+    /// see is a half of what it does. To be called before its slots are released; connections check before they send.
     pub(crate) fn close(&self) {
         self.set(CLOSED, true);
     }
@@ -261,19 +261,19 @@ impl Feed {
         }
     }
 
-    /// The client follows no longer, if it did. The caller has no turn.
-    pub(crate) fn leave(&self, engine: &Engine, client: &Client) {
+    /// The client follows no longer, if it did. The caller has no turn. `None`: a script is in the way, and it is to be called again.
+    pub(crate) fn leave(&self, engine: &Engine, client: &Client) -> Option<()> {
         if !client.is_follower() {
-            return;
+            return Some(());
         }
-        engine.stand_still(|| {
+        engine.try_stand_still(|| {
             let mut stream = self.stream.lock();
             stream.followers.retain(|place| place.follower.client.id != client.id);
             if stream.followers.is_empty() {
                 self.set(FOLLOWED, false);
                 engine.follow(false);
             }
-        });
+        })
     }
 
     /// Writes what a unit says. Called under the locks of its slots.

@@ -36,6 +36,7 @@ use crate::dispatch::gather::LastRound;
 use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Scratch, Thread};
 use crate::dispatch::{Batch, Turn, account};
+use crate::state::outwait_scripts;
 use crate::state::session::Session;
 use crate::sys::clock;
 use crate::sys::memory::Exempt;
@@ -65,8 +66,8 @@ pub(crate) async fn run(stream: Accepted, thread: &Thread) {
     connection.session.end(&thread.node.engine);
     thread.node.pubsub.forget(&client);
     thread.node.monitors.remove(&client);
-    thread.node.feed.leave(&thread.node.engine, &client);
     thread.node.clients.remove(client.id);
+    outwait_scripts(|| thread.node.feed.leave(&thread.node.engine, &client)).await;
 }
 
 impl<'a> Connection<'a> {
@@ -231,9 +232,7 @@ impl<'a> Connection<'a> {
         let stake = deferred.stake.or_else(|| self.stake()).filter(|_| writes);
         let Self { thread, socket, session, .. } = self;
         let client = Arc::clone(&session.client);
-        // What only waits has nothing to finish for a client that goes away.
-        let only_waits = matches!(deferred.command, Deferral::Wait | Deferral::WaitAof | Deferral::Paused);
-        let on_eof = if only_waits { OnEof::Close } else { OnEof::Continue };
+        let on_eof = if deferred.only_waits() { OnEof::Close } else { OnEof::Continue };
         // What a script publishes comes behind its reply, also to its own client, who is told of nothing else meanwhile.
         let may_push = deferred.command != Deferral::Script;
         let (mut replies, mut held) = (Vec::new(), None);

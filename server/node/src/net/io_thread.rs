@@ -10,9 +10,10 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::Sender;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
+use nuthatch_lua::Running;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::spawn_local;
@@ -22,11 +23,14 @@ use crate::cluster::control::MetadataHandle;
 use crate::cluster::shard::waiting::Waiting;
 use crate::dispatch::expiry;
 use crate::dispatch::gather::Gather;
-use crate::dispatch::script_thread::Job;
+use crate::dispatch::script::suspended;
 use crate::dispatch::thread::Thread;
 use crate::state::Node;
 use crate::sys::clock;
 use crate::transport::stream::Accepted;
+
+/// How long the end of the node waits for a script that was told to end.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The listener's end of an IO thread.
 pub(crate) struct IoThread {
@@ -37,11 +41,7 @@ pub(crate) struct IoThread {
 
 impl IoThread {
     /// Starts the thread. It ends when the handle is dropped.
-    pub(crate) fn start(
-        index: usize,
-        node: Arc<Node>,
-        scripts: Sender<Job>,
-    ) -> io::Result<(Self, JoinHandle<()>)> {
+    pub(crate) fn start(index: usize, node: Arc<Node>) -> io::Result<(Self, JoinHandle<()>)> {
         let (queue, incoming) = unbounded_channel();
         let connections = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&connections);
@@ -49,7 +49,7 @@ impl IoThread {
         let thread = thread::Builder::new().name(format!("io-{index}")).spawn(move || {
             let waiting =
                 Waiting::new(node.cluster.as_ref().map(MetadataHandle::replication), Arc::clone(&node.feed));
-            let thread = Rc::new(Thread { waiting, scripts: Some(scripts), ..Thread::new(node, seed) });
+            let thread = Rc::new(Thread { waiting, ..Thread::new(node, seed) });
             thread.scratch.borrow_mut().window.renames = thread.node.config.declared().renames.clone();
             let runtime = runtime(Arc::clone(&thread.gather));
             match runtime {
@@ -89,6 +89,7 @@ fn runtime(gather: Arc<Gather>) -> io::Result<LocalRuntime> {
 
 async fn serve(mut incoming: UnboundedReceiver<Accepted>, thread: Rc<Thread>, count: Arc<AtomicUsize>) {
     spawn_local(expiry::expire(Rc::clone(&thread)));
+    spawn_local(suspended::resume(Rc::clone(&thread)));
     if let Some(cluster) = &thread.node.cluster {
         let (own, handle) = (Rc::clone(&thread), cluster.clone());
         spawn_local(async move { own.waiting.attend(&handle.replication().reign).await });
@@ -102,4 +103,22 @@ async fn serve(mut incoming: UnboundedReceiver<Accepted>, thread: Rc<Thread>, co
             count.fetch_sub(1, Ordering::Relaxed);
         });
     }
+    suspended::abort_all(&thread);
+}
+
+/// Waits for threads that were told to end. `false` if a script is within one call of Lua's own, which nothing interrupts: its thread
+/// ends with the process.
+pub(crate) fn join_all(threads: Vec<JoinHandle<()>>, running: &Running) -> bool {
+    let timeout = clock::monotonic() + SCRIPT_TIMEOUT;
+    while !threads.iter().all(JoinHandle::is_finished) {
+        if clock::monotonic() >= timeout && running.has_run_for(clock::now(), 0) {
+            tracing::warn!("Shutting down while a script is still running");
+            return false;
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+    if threads.into_iter().filter_map(|thread| thread.join().err()).count() > 0 {
+        tracing::error!("An IO thread panicked");
+    }
+    true
 }

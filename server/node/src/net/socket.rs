@@ -117,6 +117,11 @@ impl<'a> Socket<'a> {
         if replies.is_empty() {
             return Ok(());
         }
+        if self.thread.node.feed.is_closed() {
+            // They may show a half of a script, or a write that was not logged.
+            replies.clear();
+            return Err(Closed);
+        }
         self.thread.counters.writes.add(1);
         self.thread.counters.net_output.add(replies.len() as u64);
 

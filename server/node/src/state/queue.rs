@@ -22,7 +22,7 @@ pub(crate) struct Queue {
 }
 
 /// A command that waits for EXEC.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Queued {
     pub(crate) spec: &'static CommandSpec,
     /// The slot of its first key, or of its first channel of a shard, if it has any.
@@ -68,17 +68,20 @@ impl Queue {
         self.commands.push(Queued { spec, slot, args: args.into() });
     }
 
+    /// Whether any of them writes or publishes.
+    pub(crate) fn writes(&self) -> bool {
+        self.flags().intersects(Flags::WRITE.union(Flags::MAY_REPLICATE))
+    }
+
     /// Whether all of them can run under the locks of their keys' slots: no other one looks at the data.
     pub(crate) fn fits_under_locks(&self) -> bool {
-        self.commands.iter().all(|queued| {
-            matches!(
-                queued.spec.handler,
-                Handler::Data(_)
-                    | Handler::Node(
-                        NodeCommand::Ping | NodeCommand::Echo | NodeCommand::Publish | NodeCommand::SPublish
-                    )
-            )
-        })
+        self.specs().all(is_plain)
+    }
+
+    /// Whether none of them can change the connection's state.
+    pub(crate) fn leaves_session_alone(&self) -> bool {
+        self.specs()
+            .all(|spec| is_plain(spec) || matches!(spec.handler, Handler::Keyspace(_) | Handler::Script(_)))
     }
 
     /// Whether one of them goes through the keys of all slots.
@@ -122,6 +125,11 @@ impl Queue {
         }
         places
     }
+}
+
+fn is_plain(spec: &CommandSpec) -> bool {
+    use NodeCommand::{Echo, Ping, Publish, SPublish};
+    matches!(spec.handler, Handler::Data(_) | Handler::Node(Ping | Echo | Publish | SPublish))
 }
 
 /// The slot of a command without keys: it is not looked at.

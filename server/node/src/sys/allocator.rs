@@ -57,6 +57,35 @@ thread_local! {
 /// How often the threads were asked to collect.
 static COLLECTIONS: AtomicUsize = AtomicUsize::new(0);
 
+/// By how much threads have grown while they held an [`ExemptGrowth`].
+static GROWTH: AtomicIsize = AtomicIsize::new(0);
+
+thread_local! {
+    /// This thread's part of that, while it holds one.
+    static OWN_GROWTH: Cell<Option<isize>> = const { Cell::new(None) };
+}
+
+/// While it lasts, what the thread allocates is reported by [`exempt_bytes`]. They do not nest.
+#[derive(Debug)]
+pub(crate) struct ExemptGrowth(());
+
+pub(crate) fn exempt_growth() -> ExemptGrowth {
+    OWN_GROWTH.set(Some(0));
+    ExemptGrowth(())
+}
+
+impl Drop for ExemptGrowth {
+    fn drop(&mut self) {
+        if let Some(growth) = OWN_GROWTH.take().filter(|&growth| growth != 0) {
+            GROWTH.fetch_sub(growth, Relaxed);
+        }
+    }
+}
+
+pub(crate) fn exempt_bytes() -> u64 {
+    u64::try_from(GROWTH.load(Relaxed)).unwrap_or(0)
+}
+
 /// How many bytes are allocated; 0 if the process uses another allocator.
 pub(crate) fn allocated() -> u64 {
     // A sum below zero is one whose parts are not all told.
@@ -122,6 +151,10 @@ fn count(bytes: isize) {
     if sum.unsigned_abs() < TELL_FROM {
         UNTOLD.set(sum);
     } else {
+        if let Some(growth) = OWN_GROWTH.get() {
+            OWN_GROWTH.set(Some(growth.wrapping_add(sum)));
+            GROWTH.fetch_add(sum, Relaxed);
+        }
         TOLD.fetch_add(sum, Relaxed);
         UNTOLD.set(0);
     }

@@ -132,6 +132,7 @@ pub(crate) fn exempted() -> u64 {
         + EXEMPT.load(Relaxed)
         + SCRIPTS.load(Relaxed)
         + WORKING.load(Relaxed)
+        + super::allocator::exempt_bytes()
 }
 
 /// How many of them count towards the limit.

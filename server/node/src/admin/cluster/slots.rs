@@ -162,7 +162,7 @@ async fn begin(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), Refusal> {
 async fn give_empty(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), GiveError> {
     let _gift = call.handle.replication().pause.hold_gift(slot);
     // Whoever looked before has run when this is over.
-    call.node.engine.stand_still(|| {});
+    crate::state::outwait_scripts(|| call.node.engine.try_stand_still(|| {})).await;
     shares::by_hand(call, |halt| call.handle.give_slot(slot, to, halt)).await
 }
 

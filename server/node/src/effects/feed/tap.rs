@@ -51,6 +51,10 @@ pub(crate) struct Tap {
 #[derive(Debug)]
 pub(crate) struct Gathering<'a>(&'a Tap);
 
+/// What a suspended script has changed so far.
+#[derive(Debug)]
+pub(crate) struct Gathered(Records, Unit);
+
 impl Drop for Gathering<'_> {
     fn drop(&mut self) {
         self.0.part();
@@ -69,6 +73,18 @@ impl Tap {
     pub(crate) fn gather(&self) -> Gathering<'_> {
         self.join();
         Gathering(self)
+    }
+
+    /// Takes out what was gathered, so that the thread can run other commands.
+    pub(crate) fn set_aside(&self) -> Gathered {
+        self.has_gathered.store(false, Ordering::Relaxed);
+        Gathered(std::mem::take(&mut self.gathered.lock()), std::mem::take(&mut self.unit.lock()))
+    }
+
+    /// Goes on gathering where [`Self::set_aside`] left off.
+    pub(crate) fn take_up(&self, Gathered(records, unit): Gathered) {
+        self.has_gathered.store(!records.is_empty(), Ordering::Relaxed);
+        (*self.gathered.lock(), *self.unit.lock()) = (records, unit);
     }
 
     /// What the thread has changed goes to the end of the log. To be called when it has nothing more to do, before it answers.

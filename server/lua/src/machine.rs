@@ -1,0 +1,389 @@
+//! Runs a Lua function on a stack of its own, so that it can be suspended anywhere.
+//!
+//! Lua 5.1 cannot yield across `pcall`, a metamethod or a sort. So the whole interpreter runs in a stackful coroutine, which yields
+//! a [`Request`] for each `redis.call` and every so many instructions. The caller answers on its own stack, or leaves the script
+//! suspended and does other work.
+//!
+//! `unsafe` because calls, arguments and results use Lua's C API, which costs a fraction of mlua's checked one. Lua raises errors with
+//! `longjmp`: no function here owns anything with a destructor, or a `RefCell` borrow, while it calls a part of the API that can raise.
+
+use std::cell::{Cell, RefCell};
+use std::ffi::{c_int, c_void};
+use std::ptr;
+use std::rc::Rc;
+
+use corosensei::stack::DefaultStack;
+use corosensei::{Coroutine, CoroutineResult, Yielder};
+use mlua::ffi::{self, lua_State};
+use mlua::{Error, Function, Lua, RegistryKey, Table};
+use nuthatch_proto::resp::args::OwnedArgs;
+use nuthatch_proto::resp::double::DoubleText;
+use nuthatch_proto::resp::{Args, Protocol};
+
+use crate::failure::KILLED;
+use crate::stack::{self, Item, Names};
+
+/// Address space for the interpreter's recursion, which has limits of its own. Only what is touched takes memory.
+const STACK_BYTES: usize = 8 << 20;
+
+/// After so many instructions a script asks whether it may go on.
+const POLL_EVERY: c_int = 50_000;
+
+/// The buffers for a command and its reply shrink to this.
+const BUFFER_KEPT: usize = 64 * 1024;
+
+/// What a script stops for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Request {
+    /// To have the command in [`Exchange::args`] run.
+    Call,
+    /// To know whether it may run that command.
+    Permission,
+    /// To know whether it may go on.
+    Poll,
+}
+
+/// What a script and its host hand to each other.
+#[derive(Debug)]
+pub(crate) struct Exchange {
+    pub(crate) args: RefCell<OwnedArgs>,
+    pub(crate) reply: RefCell<Vec<u8>>,
+    /// The protocol that the script has chosen.
+    pub(crate) protocol: Cell<Protocol>,
+    /// The answer to [`Request::Permission`]; none for what is no command.
+    pub(crate) is_permitted: Cell<Option<bool>>,
+    pub(crate) is_killed: Cell<bool>,
+    /// The most bytes that the arguments of one command may have.
+    pub(crate) args_max: Cell<usize>,
+    yielder: Cell<*const Yielder<(), Request>>,
+}
+
+impl Default for Exchange {
+    fn default() -> Self {
+        Self {
+            args: RefCell::default(),
+            reply: RefCell::default(),
+            protocol: Cell::new(Protocol::Resp2),
+            is_permitted: Cell::new(None),
+            is_killed: Cell::new(false),
+            args_max: Cell::new(0),
+            yielder: Cell::new(ptr::null()),
+        }
+    }
+}
+
+thread_local! {
+    /// The exchange of the script whose coroutine is executing; null on any other stack.
+    static CURRENT: Cell<*const Exchange> = const { Cell::new(ptr::null()) };
+}
+
+/// What [`enter`] starts a script with. The numbers are references into the registry.
+#[derive(Clone, Copy)]
+struct Entry<'a> {
+    function: c_int,
+    handler: c_int,
+    globals: c_int,
+    names: &'a Names,
+    keys: Args<'a>,
+    args: Args<'a>,
+}
+
+/// Runs one script at a time in one interpreter.
+pub(crate) struct Machine {
+    state: *mut lua_State,
+    exchange: Rc<Exchange>,
+    /// One of the two is there.
+    idle_stack: Option<DefaultStack>,
+    running: Option<Coroutine<(), Request, ()>>,
+    enter: RegistryKey,
+    handler: RegistryKey,
+    globals: RegistryKey,
+    names: Box<Names>,
+    /// The height of Lua's stack between scripts.
+    base: c_int,
+    /// Keeps `state` alive.
+    _lua: Lua,
+}
+
+/// Adds `call`, `pcall` and `acl_check_cmd` to the table `redis`.
+pub(crate) fn register(lua: &Lua, redis: &Table) -> mlua::Result<()> {
+    let functions: [(&str, ffi::lua_CFunction); 3] =
+        [("call", call::<true>), ("pcall", call::<false>), ("acl_check_cmd", check_permission)];
+    for (name, function) in functions {
+        // SAFETY: each follows Lua's calling convention, and stays within the stack space that a C function is given or reserves more.
+        redis.raw_set(name, unsafe { lua.create_c_function(function) }?)?;
+    }
+    Ok(())
+}
+
+impl Machine {
+    /// `handler` turns an error that ends a script into a table; `KEYS` and `ARGV` are set in `globals`.
+    pub(crate) fn new(
+        lua: &Lua,
+        exchange: Rc<Exchange>,
+        handler: Function,
+        globals: Table,
+    ) -> mlua::Result<Self> {
+        let mut state = ptr::null_mut();
+        // SAFETY: outside of any callback this is the main state, and its stack is left as it is. `enter` follows the calling
+        // convention, and only `start` calls it.
+        let enter = unsafe {
+            lua.exec_raw::<()>((), |main| state = main)?;
+            lua.create_c_function(enter)?
+        };
+        // SAFETY: the state is alive and idle. It has no memory limit yet, so growing its stack cannot raise.
+        let base = unsafe {
+            ffi::lua_sethook(state, Some(poll), ffi::LUA_MASKCOUNT, POLL_EVERY);
+            if ffi::lua_checkstack(state, stack::SLOTS) == 0 {
+                return Err(Error::StackError);
+            }
+            ffi::lua_gettop(state)
+        };
+        Ok(Self {
+            state,
+            exchange,
+            idle_stack: Some(DefaultStack::new(STACK_BYTES).map_err(Error::external)?),
+            running: None,
+            enter: lua.create_registry_value(enter)?,
+            handler: lua.create_registry_value(handler)?,
+            globals: lua.create_registry_value(globals)?,
+            names: Box::new(Names::new(lua)?),
+            base,
+            _lua: lua.clone(),
+        })
+    }
+
+    /// Calls a function of this interpreter, up to its first request. `None`: it has ended, and [`Self::finish`] is due.
+    pub(crate) fn start(
+        &mut self,
+        function: &RegistryKey,
+        keys: Args<'_>,
+        args: Args<'_>,
+    ) -> Option<Request> {
+        let stack = self.idle_stack.take().expect("the last script has ended");
+        self.exchange.protocol.set(Protocol::Resp2);
+        self.exchange.is_killed.set(false);
+        let (handler, globals) = (self.handler.id(), self.globals.id());
+        let entry = Entry { function: function.id(), handler, globals, names: &self.names, keys, args };
+        let entry = ptr::from_ref(&entry).cast::<c_void>().cast_mut();
+        let (state, enter, base, exchange) =
+            (self.state, self.enter.id(), self.base, Rc::as_ptr(&self.exchange));
+        self.running = Some(Coroutine::with_stack(stack, move |yielder: &Yielder<(), Request>, ()| {
+            // SAFETY: the machine outlives its coroutine. The pushes allocate nothing, and the rest is protected. `entry` is alive
+            // until the first request, and `enter` has copied it by then.
+            unsafe {
+                (*exchange).yielder.set(yielder);
+                ffi::lua_settop(state, base);
+                ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, enter);
+                ffi::lua_pushlightuserdata(state, entry);
+                if ffi::lua_pcall(state, 1, 2, 0) != 0 {
+                    ffi::lua_pushboolean(state, 0);
+                }
+            }
+        }));
+        self.resume()
+    }
+
+    /// Goes on after a request was answered.
+    pub(crate) fn resume(&mut self) -> Option<Request> {
+        let running = self.running.as_mut()?;
+        CURRENT.set(Rc::as_ptr(&self.exchange));
+        let step = running.resume(());
+        CURRENT.set(ptr::null());
+        if let CoroutineResult::Yield(request) = step {
+            return Some(request);
+        }
+        self.idle_stack = self.running.take().map(Coroutine::into_stack);
+        None
+    }
+
+    /// Reads what the script that has ended returned, or the error that ended it.
+    pub(crate) fn finish<R>(&mut self, read: impl FnOnce(Result<Item<'_>, Item<'_>>) -> R) -> R {
+        // SAFETY: the state is idle, and the assertion shows that the coroutine left its two values. `new` reserved the stack space.
+        // Nothing allocates before the values are dropped, so nothing is collected.
+        unsafe {
+            assert!(
+                self.running.is_none() && ffi::lua_gettop(self.state) == self.base + 2,
+                "a script has ended"
+            );
+            let value = Item::at(self.state, self.base + 1, &self.names);
+            let outcome = read(if ffi::lua_toboolean(self.state, -1) != 0 { Ok(value) } else { Err(value) });
+            ffi::lua_settop(self.state, self.base);
+            outcome
+        }
+    }
+}
+
+impl Drop for Machine {
+    /// A coroutine that is dropped unwinds, which Lua's frames do not allow.
+    fn drop(&mut self) {
+        self.exchange.is_killed.set(true);
+        while self.resume().is_some() {}
+    }
+}
+
+impl Exchange {
+    /// Gives back the memory of a large command or reply.
+    pub(crate) fn shrink(&self) {
+        self.args.borrow_mut().clear(BUFFER_KEPT);
+        let mut reply = self.reply.borrow_mut();
+        reply.clear();
+        reply.shrink_to(BUFFER_KEPT);
+    }
+}
+
+/// Sets `KEYS` and `ARGV` and calls the script. Returns its result or error, and whether it succeeded.
+unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
+    // SAFETY: Lua calls it in protected mode, with the argument of `Machine::start`. The arguments are read before any Lua code runs.
+    unsafe {
+        let Entry { function, handler, globals, names, keys, args } = *ffi::lua_touserdata(state, 1).cast();
+        let (keys_name, args_name) = (names.keys.id(), names.argv.id());
+        ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, globals);
+        ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, handler);
+        for (name, list) in [(keys_name, keys), (args_name, args)] {
+            ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
+            stack::push_list(state, list);
+            ffi::lua_rawset(state, 2);
+        }
+        ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, function);
+        let status = ffi::lua_pcall(state, 0, 1, 3);
+        // The arguments may be large, and would stay until the next script.
+        for name in [keys_name, args_name] {
+            ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
+            ffi::lua_pushboolean(state, 0);
+            ffi::lua_rawset(state, 2);
+        }
+        ffi::lua_pushboolean(state, c_int::from(status == 0));
+    }
+    2
+}
+
+/// The exchange of the running script.
+///
+/// # Safety
+/// The caller is a C function that Lua has called, and keeps the reference no longer than it runs.
+unsafe fn current<'a>(state: *mut lua_State) -> &'a Exchange {
+    // SAFETY: the pointer is set only while its machine is borrowed, and the machine owns the coroutine that the caller runs in.
+    unsafe {
+        match CURRENT.get().as_ref() {
+            Some(exchange) => exchange,
+            None => raise_text(state, "no script is running"),
+        }
+    }
+}
+
+/// Hands a request to the host and waits for the answer. Raises an error if the script is to end.
+///
+/// # Safety
+/// As for [`current`], which the exchange is from.
+unsafe fn ask(state: *mut lua_State, exchange: &Exchange, request: Request) {
+    // SAFETY: the yielder lives at the base of the coroutine that this runs in.
+    unsafe {
+        if !exchange.is_killed.get() {
+            (*exchange.yielder.get()).suspend(request);
+        }
+        if exchange.is_killed.get() {
+            raise_text(state, KILLED);
+        }
+    }
+}
+
+/// # Safety
+/// Lua has called the caller, whose frames own nothing.
+unsafe fn raise_text(state: *mut lua_State, text: &str) -> ! {
+    // SAFETY: a C function or hook has room for one more value.
+    unsafe {
+        stack::push_bytes(state, text.as_bytes());
+        ffi::lua_error(state)
+    }
+}
+
+unsafe extern "C-unwind" fn poll(state: *mut lua_State, _: *mut ffi::lua_Debug) {
+    // SAFETY: Lua calls it as a hook. The prelude runs without an exchange.
+    unsafe {
+        if let Some(exchange) = CURRENT.get().as_ref() {
+            ask(state, exchange, Request::Poll);
+        }
+    }
+}
+
+/// `redis.call`, which raises an error reply, and `redis.pcall`, which returns it.
+unsafe extern "C-unwind" fn call<const RAISES: bool>(state: *mut lua_State) -> c_int {
+    // SAFETY: Lua calls it. The host changes the reply only during `ask`, and converting it runs no Lua code.
+    unsafe {
+        let exchange = current(state);
+        let has_failed = match read_command(state, exchange) {
+            Ok(()) => {
+                ask(state, exchange, Request::Call);
+                let reply = (*exchange.reply.as_ptr()).as_slice();
+                stack::push_reply(state, reply);
+                reply.first() == Some(&b'-')
+            }
+            Err(error) => {
+                stack::push_error(state, error.as_bytes(), false);
+                true
+            }
+        };
+        exchange.shrink();
+        if RAISES && has_failed { ffi::lua_error(state) } else { 1 }
+    }
+}
+
+/// `redis.acl_check_cmd`.
+unsafe extern "C-unwind" fn check_permission(state: *mut lua_State) -> c_int {
+    // SAFETY: Lua calls it.
+    unsafe {
+        let exchange = current(state);
+        let is_permitted = read_command(state, exchange).and_then(|()| {
+            ask(state, exchange, Request::Permission);
+            exchange.is_permitted.get().ok_or("ERR Invalid command passed to redis.acl_check_cmd()")
+        });
+        match is_permitted {
+            Ok(is_permitted) => ffi::lua_pushboolean(state, c_int::from(is_permitted)),
+            Err(error) => {
+                stack::push_error(state, error.as_bytes(), false);
+                ffi::lua_error(state);
+            }
+        }
+    }
+    1
+}
+
+/// Copies the arguments of the running C function into the exchange.
+///
+/// # Safety
+/// Lua has called the caller with that state.
+unsafe fn read_command(state: *mut lua_State, exchange: &Exchange) -> Result<(), &'static str> {
+    let mut args = exchange.args.borrow_mut();
+    args.clear(usize::MAX);
+    let mut left = exchange.args_max.get();
+    // SAFETY: the indexes are those of the arguments, and nothing here can raise: only strings are read as strings.
+    unsafe {
+        let count = ffi::lua_gettop(state);
+        if count == 0 {
+            return Err("ERR Please specify at least one argument for this redis lib call");
+        }
+        for index in 1..=count {
+            match ffi::lua_type(state, index) {
+                ffi::LUA_TSTRING => {
+                    let bytes = stack::bytes_at(state, index);
+                    left =
+                        left.checked_sub(bytes.len()).ok_or("ERR the arguments of a command are too long")?;
+                    args.push(bytes);
+                }
+                ffi::LUA_TNUMBER => push_number(&mut args, ffi::lua_tonumber(state, index)),
+                _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn push_number(args: &mut OwnedArgs, number: f64) {
+    let whole = number as i64;
+    if (whole as f64).to_bits() == number.to_bits() && whole != i64::MAX {
+        args.push(itoa::Buffer::new().format(whole).as_bytes());
+    } else {
+        args.push(DoubleText::default().format(number).as_bytes());
+    }
+}
