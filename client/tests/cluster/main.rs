@@ -6,6 +6,7 @@
 mod caching;
 mod effects;
 mod refresh;
+mod released;
 #[cfg(feature = "tracing")]
 mod spans;
 mod stub;

@@ -141,6 +141,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "nuthatch-fuzz",
         ours: &[
+            "nuthatch-client",
             "nuthatch-backup",
             "nuthatch-tls",
             "nuthatch-proto",
