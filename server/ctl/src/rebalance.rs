@@ -3,14 +3,18 @@
 //! By default the cluster's own planner follows the hash ring (`ring`). Any other planner returns a [`Plan`], whose
 //! moves are started with `CLUSTER MIGRATESLOTS` (`plan`).
 
+mod by_cost;
+mod measure;
 mod plan;
 mod ring;
 
 use std::fmt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::Serialize;
 
+use self::measure::Measure;
 use self::plan::Plan;
 use crate::Error;
 use crate::output::{Exit, Format, count, table};
@@ -27,6 +31,12 @@ pub struct Arguments {
     /// Carry out the moves in this file, in the format that `--dry-run --json` prints
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
+    /// Even out this instead of the number of slots
+    #[arg(long, conflicts_with = "plan")]
+    by: Option<Measure>,
+    /// How long to measure the load
+    #[arg(long, default_value_t = 10, requires = "by", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    seconds: u64,
     #[command(flatten)]
     wait: Wait,
     #[command(flatten)]
@@ -45,9 +55,10 @@ struct Report<'a> {
 pub(crate) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
     let session = arguments.target.connect().await?;
     let cluster = Cluster::fetch(&session).await?;
-    let custom = match &arguments.plan {
-        Some(path) => Some(Plan::read(path, &cluster)?),
-        None => None,
+    let custom = match (&arguments.plan, arguments.by) {
+        (Some(path), _) => Some(Plan::read(path, &cluster)?),
+        (None, Some(by)) => Some(measure::plan(&session, by, Duration::from_secs(arguments.seconds)).await?),
+        (None, None) => None,
     };
     let follows_ring = custom.is_none();
     let plan = match custom {

@@ -6,6 +6,7 @@
 mod api;
 mod auth;
 mod connections;
+mod console;
 mod metrics;
 
 use std::io;
@@ -44,6 +45,7 @@ fn routes(inspector: &Arc<Inspector>) -> Router {
     Router::new()
         .route("/metrics", get(metrics::scrape))
         .merge(api::routes())
+        .merge(console::routes())
         .route_layer(from_fn_with_state(Arc::clone(&inspector.node), auth::authenticate))
         .route("/healthz/live", get(|| async { "live\n" }))
         .route("/healthz/ready", get(ready))

@@ -9,6 +9,7 @@ pub(crate) mod counters;
 pub(crate) mod escape;
 pub(crate) mod events;
 pub(crate) mod histogram;
+pub(crate) mod hot_keys;
 pub(crate) mod log;
 pub(crate) mod redact;
 pub(crate) mod slot_usage;
@@ -26,6 +27,7 @@ use tokio::runtime::RuntimeMetrics;
 use counters::{COMMANDS_MAX, Sums, ThreadCounters};
 use events::Events;
 use histogram::Distribution;
+use hot_keys::HotKeys;
 use slowlog::Slowlog;
 
 /// How many different error codes are counted apart; clients must not be able to fill the memory with new ones.
@@ -84,6 +86,7 @@ pub(crate) struct Telemetry {
     pub(crate) large_replies: Slowlog,
     /// The moments at which something did.
     pub(crate) events: Events,
+    pub(crate) hot_keys: HotKeys,
 }
 
 impl Telemetry {

@@ -5,6 +5,8 @@
 //! one is found however the requests were sent. What took long is noted by name ([`note`]); the rest is counted. A command
 //! that waited for an element is told of when it has one, without its wait; one that was deferred, when it is answered.
 
+mod sampling;
+
 use nuthatch_config::Settings;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand, lookup};
 use nuthatch_proto::resp::Args;
@@ -18,6 +20,7 @@ use crate::admin::{Deferral, refuse};
 use crate::clients::Client;
 use crate::sys::clock;
 use crate::telemetry::events::{Event, Sample};
+use crate::telemetry::hot_keys::Metric;
 use crate::telemetry::redact::is_secret;
 use crate::telemetry::slot_usage::Cost;
 use crate::telemetry::slowlog::{SlowCommand, abridged};
@@ -47,7 +50,8 @@ impl Batch<'_> {
         self.started = now;
         let Some(share) = elapsed.checked_div(ran) else { return };
         let settings = &self.engine.settings;
-        let mut counted = span.counted;
+        let (mut counted, is_noteworthy) = (span.counted, share >= settings.noteworthy);
+        let is_tracked = self.thread.node.telemetry.hot_keys.stride(Metric::Cpu) != 0;
         // Commands in a row that are the same are counted together.
         for alike in window.requests()[span.first..].chunk_by(Request::is_alike) {
             let Some(first) = alike.first().filter(|_| counted != 0) else { break };
@@ -56,9 +60,14 @@ impl Batch<'_> {
             counted = counted.checked_shr(len).unwrap_or(0);
             let Some(spec) = first.command(window.args(buffer, first)) else { continue };
             count(self.thread, settings, spec, share, u64::from(these.count_ones()));
-            while these != 0 && share >= settings.noteworthy {
-                let args = window.args(buffer, &alike[these.trailing_zeros() as usize]);
-                note(self.thread, settings, Some(&self.session.client), spec, args, share);
+            while these != 0 && (is_noteworthy || is_tracked) {
+                let args = || window.args(buffer, &alike[these.trailing_zeros() as usize]);
+                if is_noteworthy {
+                    note(self.thread, settings, Some(&self.session.client), spec, args(), share);
+                }
+                if sampling::is_due(self.thread, Metric::Cpu) {
+                    sampling::track(self.thread, Metric::Cpu, spec, args(), share);
+                }
                 these &= these - 1;
             }
         }
@@ -73,6 +82,12 @@ impl Batch<'_> {
     /// Counts a client's command that was run and its reply towards their slot, if that is asked for, and notes large ones.
     #[inline]
     pub(super) fn count_traffic(&self, spec: &CommandSpec, args: Args<'_>, reply: &[u8]) {
+        if self.counted && self.thread.counters.sampler.is_request_due() {
+            sampling::sample_request(self.thread, self.now, spec, args);
+        }
+        if self.counted && sampling::is_due(self.thread, Metric::Net) {
+            sampling::track(self.thread, Metric::Net, spec, args, length(args) + reply.len() as u64);
+        }
         if may_be_large(&self.engine.settings, args, reply) && self.counted {
             note_sizes(self.thread, &self.engine.settings, &self.session.client, args, reply);
         }
@@ -153,6 +168,9 @@ fn took(
     nanoseconds: u64,
 ) {
     count(thread, settings, spec, nanoseconds, 1);
+    if client.is_some() && sampling::is_due(thread, Metric::Cpu) {
+        sampling::track(thread, Metric::Cpu, spec, args, nanoseconds);
+    }
     if nanoseconds >= settings.noteworthy {
         note(thread, settings, client, spec, args, nanoseconds);
     }

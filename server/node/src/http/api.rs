@@ -14,13 +14,14 @@ use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
 use nuthatch_proto::rpc::{InspectRequest, InspectResponse, LoadSample};
+use nuthatch_proto::slot::SLOT_COUNT;
 use serde_json::{Map, Value, json};
 
 use super::Failure;
 use super::auth::Viewer;
 use crate::admin::info::Fields;
 use crate::cluster::metadata::shared::Inspect;
-use crate::ops::inspect::{Inspector, SECONDS_MAX};
+use crate::ops::inspect::{Inspector, SECONDS_MAX, SLOTS_PER_ENTRY};
 
 /// The id of a standalone node and of its shard.
 const STANDALONE: &str = "standalone";
@@ -30,6 +31,8 @@ pub(super) fn routes() -> Router<Arc<Inspector>> {
         ("info", get(info)),
         ("cluster", get(cluster)),
         ("history", get(history)),
+        ("slots", get(slots)),
+        ("hotkeys", get(hot_keys)),
         ("bigkeys", get(big_keys)),
         ("slowlog", get(slow_log)),
     ];
@@ -123,6 +126,30 @@ fn sample(&LoadSample { time, commands, hits, misses, p50_ns, p99_ns, memory }: 
         "time": time, "commands": commands, "hits": hits, "misses": misses,
         "p50_ns": p50_ns, "p99_ns": p99_ns, "memory_bytes": memory,
     })
+}
+
+async fn slots(State(inspector): State<Arc<Inspector>>) -> Response {
+    let answers = Answers::gather(&inspector, InspectRequest { slot_load: true, ..Default::default() }).await;
+    respond(move || {
+        let rate = |entry: usize| tenths(answers.reports().filter_map(|(_, report)| report.slot_load.get(entry)).sum());
+        let rates: Value = (0..usize::from(SLOT_COUNT) / SLOTS_PER_ENTRY).map(rate).collect();
+        json!({ "slots_per_entry": SLOTS_PER_ENTRY, "requests_per_second": rates, "unreachable": answers.unreachable() })
+    })
+    .await
+}
+
+/// Rounds an estimate, which would otherwise print 17 digits.
+fn tenths(rate: f32) -> f64 {
+    (f64::from(rate) * 10.0).round().abs() / 10.0
+}
+
+async fn hot_keys(
+    State(inspector): State<Arc<Inspector>>,
+    Extension(viewer): Extension<Viewer>,
+) -> Result<Response, Failure> {
+    viewer.require("hotkeys|get")?;
+    let answers = Answers::gather(&inspector, InspectRequest { hot_keys: true, ..Default::default() }).await;
+    Ok(respond(move || keys::hot(&answers, &viewer)).await)
 }
 
 async fn big_keys(

@@ -7,6 +7,7 @@ mod background;
 mod big_keys;
 mod failovers;
 mod history;
+mod slot_load;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use nuthatch_cluster::topology::{Migration, MigrationId};
 use nuthatch_engine::DatabaseStats;
 use nuthatch_proto::rpc::{
-    InspectRequest, InspectResponse, MigrationReport, NodeReport, ReplicaLag, SlowCommandReport,
+    HotKey, InspectRequest, InspectResponse, MigrationReport, NodeReport, ReplicaLag, SlowCommandReport,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -25,6 +26,8 @@ use self::big_keys::BigKeys;
 use self::failovers::Failovers;
 use self::history::History;
 pub(crate) use self::history::SECONDS_MAX;
+pub(crate) use self::slot_load::SLOTS_PER_ENTRY;
+use self::slot_load::SlotLoad;
 use super::readiness::Readiness;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::Inspect;
@@ -33,6 +36,7 @@ use crate::sys::{clock, memory};
 
 /// How many entries of the slow log a node reports.
 const SLOW_COMMANDS_MAX: usize = 32;
+const HOT_KEYS_MAX: usize = 20;
 const CLIENT_NAME_MAX: usize = 256;
 
 /// The counts that need a walk over all slots.
@@ -74,14 +78,16 @@ pub(crate) struct Inspector {
     census: Background<Census>,
     big_keys: Background<BigKeys>,
     history: Mutex<History>,
+    slot_load: Mutex<SlotLoad>,
     failovers: Failovers,
 }
 
 impl Inspector {
     /// Answers the other members too, for as long as the result is held.
     pub(crate) fn new(node: &Arc<Node>) -> Arc<Self> {
-        let (census, big_keys, history, failovers) = Default::default();
-        let inspector = Arc::new(Self { node: Arc::clone(node), census, big_keys, history, failovers });
+        let (census, big_keys, history, slot_load, failovers) = Default::default();
+        let inspector =
+            Arc::new(Self { node: Arc::clone(node), census, big_keys, history, slot_load, failovers });
         if let Some(cluster) = &node.cluster {
             cluster.set_inspector(Arc::<Self>::downgrade(&inspector));
         }
@@ -96,6 +102,11 @@ impl Inspector {
                 let past = Duration::from_nanos(clock::since_epoch().subsec_nanos().into());
                 sleep(Duration::from_secs(1).saturating_sub(past)).await;
                 self.history.lock().record(&self.node);
+                self.node.telemetry.hot_keys.decay();
+                self.node
+                    .cluster
+                    .iter()
+                    .for_each(|cluster| self.slot_load.lock().record(&cluster.replication().usage));
             }
         };
         let failovers = async {
@@ -177,6 +188,17 @@ impl Inspect for Inspector {
                 self.big_keys.get(move |last| last.cloned().unwrap_or_default().advance(&engine)).await;
             response.big_keys = scan.as_deref().map(BigKeys::largest).unwrap_or_default();
             response.big_keys_partial = !scan.is_some_and(|scan| scan.has_seen_all());
+        }
+        if request.hot_keys {
+            let keys = self.node.telemetry.hot_keys.recent(HOT_KEYS_MAX);
+            response.hot_keys.extend(keys.map(|(top, rate)| HotKey {
+                key: top.key.into(),
+                truncated: top.is_truncated,
+                rate,
+            }));
+        }
+        if request.slot_load {
+            response.slot_load = self.slot_load.lock().rates();
         }
         if request.slow_commands {
             response.slow_commands = self.slow_commands();

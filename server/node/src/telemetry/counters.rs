@@ -11,6 +11,7 @@ use nuthatch_engine::Stats;
 use nuthatch_proto::command_table::Handler;
 
 use super::histogram::Histogram;
+use super::hot_keys::Sampler;
 
 /// Room for every command of the table.
 pub(crate) const COMMANDS_MAX: u16 = Handler::INDEXES;
@@ -69,6 +70,7 @@ pub(crate) struct ThreadCounters {
     pub(crate) net_output: Counter,
     /// Replies that were errors.
     pub(crate) error_replies: Counter,
+    pub(crate) sampler: Sampler,
     /// Changes to the data.
     effects: Counter,
     keyspace_hits: Counter,
@@ -87,6 +89,7 @@ impl Default for ThreadCounters {
             net_input: Counter::default(),
             net_output: Counter::default(),
             error_replies: Counter::default(),
+            sampler: Sampler::default(),
             effects: Counter::default(),
             keyspace_hits: Counter::default(),
             keyspace_misses: Counter::default(),

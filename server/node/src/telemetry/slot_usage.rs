@@ -1,6 +1,6 @@
 //! What clients' commands have cost, slot by slot (`cluster-slot-stats-enabled`): where the load is that moving slots would spread.
 //!
-//! All threads count in one table, which is allocated when the first does: who counts for a slot has just had its lock, so they
+//! All threads count in one table for each cost, allocated on first use: who counts for a slot has just had its lock, so they
 //! meet no more often than there. A command counts for the slot of its first key.
 //!
 //! Not counted: what replicas and subscribers are sent.
@@ -19,26 +19,29 @@ pub(crate) enum Cost {
     BytesIn,
     /// How long replies were.
     BytesOut,
+    /// How many requests came, estimated from samples. Counted with `key-sampling` instead.
+    Requests,
 }
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(crate) struct SlotUsage(OnceLock<Box<[[AtomicU64; 3]]>>);
+pub(crate) struct SlotUsage([OnceLock<Box<[AtomicU64]>>; 4]);
 
 impl SlotUsage {
     pub(crate) fn add(&self, slot: Slot, cost: Cost, amount: u64) {
-        let slots = self.0.get_or_init(|| Slot::all().map(|_| Default::default()).collect());
-        slots[slot.index()][cost as usize].fetch_add(amount, Relaxed);
+        let slots = self.0[cost as usize].get_or_init(|| Slot::all().map(|_| Default::default()).collect());
+        slots[slot.index()].fetch_add(amount, Relaxed);
     }
 
     pub(crate) fn get(&self, slot: Slot, cost: Cost) -> u64 {
-        self.0.get().map_or(0, |slots| slots[slot.index()][cost as usize].load(Relaxed))
+        self.0[cost as usize].get().map_or(0, |slots| slots[slot.index()].load(Relaxed))
     }
 
     /// Has these slots begin from zero.
     pub(crate) fn reset(&self, slots: impl IntoIterator<Item = Slot>) {
-        let Some(all) = self.0.get() else { return };
-        slots.into_iter().flat_map(|slot| &all[slot.index()]).for_each(|cost| cost.store(0, Relaxed));
+        for slot in slots {
+            self.0.iter().filter_map(OnceLock::get).for_each(|costs| costs[slot.index()].store(0, Relaxed));
+        }
     }
 }
 

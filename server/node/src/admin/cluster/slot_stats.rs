@@ -1,9 +1,11 @@
 //! SLOT-STATS: what the slots of this node's shard hold, and what their commands have cost here, with the words of Valkey 8.
 //!
 //! As there, only keys are counted unless `cluster-slot-stats-enabled` says otherwise: the rest costs every command something.
+//! Our own two metrics are shown only when they are named, so that the usual reply keeps its shape.
 
 use std::cmp::Reverse;
 
+use nuthatch_engine::Engine;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
@@ -17,6 +19,7 @@ use crate::telemetry::slot_usage::Cost;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Metric {
     Keys,
+    Memory,
     Cost(Cost),
 }
 
@@ -28,13 +31,36 @@ const METRICS: [(&str, Metric); 4] = [
     ("network-bytes-out", Metric::Cost(Cost::BytesOut)),
 ];
 
+const ON_REQUEST: [(&str, Metric); 2] =
+    [("requests", Metric::Cost(Cost::Requests)), ("memory-bytes", Metric::Memory)];
+
+/// The memory of a slot with more keys is extrapolated from so many.
+const KEYS_MEASURED: usize = 8192;
+const KEYS_PER_LOCK: usize = 256;
+
+fn memory(engine: &Engine, slot: Slot) -> u64 {
+    let (mut cursor, mut keys, mut bytes) = (0, 0, 0);
+    loop {
+        cursor = engine.scan_sizes(DB, slot, cursor, KEYS_PER_LOCK, |_, _, size| {
+            (keys, bytes) = (keys + 1, bytes + size)
+        });
+        if cursor == 0 {
+            return bytes as u64;
+        }
+        if keys >= KEYS_MEASURED {
+            return (bytes as f64 / keys as f64 * engine.count_keys_in_slot(DB, slot) as f64) as u64;
+        }
+    }
+}
+
 impl Metric {
     fn of(self, call: &Call<'_>, slot: Slot) -> u64 {
         let usage = &call.handle.replication().usage;
         match self {
             Self::Keys => call.node.engine.count_keys_in_slot(DB, slot) as u64,
+            Self::Memory => memory(&call.node.engine, slot),
             Self::Cost(cost @ Cost::Nanoseconds) => usage.get(slot, cost) / 1000,
-            Self::Cost(cost @ (Cost::BytesIn | Cost::BytesOut)) => usage.get(slot, cost),
+            Self::Cost(cost @ (Cost::BytesIn | Cost::BytesOut | Cost::Requests)) => usage.get(slot, cost),
         }
     }
 }
@@ -86,7 +112,15 @@ impl Wish {
 /// SLOT-STATS.
 pub(super) fn show(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
     let metrics = if call.node.config.settings().slot_stats { &METRICS[..] } else { &METRICS[..1] };
-    let wish = Wish::read(call.args, metrics)?;
+    let has_extra = call.args.len() == 7 && is(call.args.at(2), "slotsrange") && is(call.args.at(5), "with");
+    let (args, name) =
+        if has_extra { (call.args.take(5), call.args.at(6)) } else { (call.args, call.args.at(3)) };
+    let extra = ON_REQUEST.iter().find(|(known, _)| is(name, known));
+    if has_extra && extra.is_none() {
+        return Err("ERR WITH takes requests or memory-bytes".to_owned());
+    }
+    let metrics: Vec<_> = metrics.iter().chain(extra).copied().collect();
+    let wish = Wish::read(args, &metrics)?;
     let view = call.handle.view();
     let mine = view.topology.shard_of(view.me).map(|shard| shard.id);
     let is_mine = |slot: &Slot| mine.is_some() && view.topology.owner(*slot).map(|shard| shard.id) == mine;
@@ -107,7 +141,7 @@ pub(super) fn show(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), R
         reply.array(2);
         reply.integer(slot.number().into());
         reply.map(metrics.len());
-        for (name, metric) in metrics {
+        for (name, metric) in &metrics {
             reply.bulk(name.as_bytes());
             reply.integer(i64::try_from(metric.of(call, slot)).unwrap_or(i64::MAX));
         }

@@ -8,9 +8,10 @@ use nuthatch_acl::full_name;
 use nuthatch_proto::command_table::Handler;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::rpc::SlowCommandReport;
+use nuthatch_proto::slot::Slot;
 use serde_json::{Value, json};
 
-use super::Answers;
+use super::{Answers, tenths};
 use crate::http::auth::{Viewer, command_of};
 use crate::telemetry::escape::Escaped;
 use crate::telemetry::slowlog::may_be_abridged;
@@ -26,6 +27,22 @@ fn text(bytes: &[u8]) -> String {
 /// A pattern could match the beginning of a key and not the whole.
 fn may_see(viewer: &Viewer, key: &[u8], is_truncated: bool) -> bool {
     viewer.0.may_read_all_keys() || (!is_truncated && viewer.0.may_read_key(key))
+}
+
+/// A key that several nodes serve has an entry for each.
+pub(super) fn hot(answers: &Answers, viewer: &Viewer) -> Value {
+    let found =
+        answers.reports().flat_map(|(answer, report)| report.hot_keys.iter().map(move |key| (answer, key)));
+    let mut found: Vec<_> = found.filter(|(_, key)| may_see(viewer, &key.key, key.truncated)).collect();
+    found.sort_by(|(_, a), (_, b)| b.rate.total_cmp(&a.rate));
+    let keys = found.iter().take(KEYS_SHOWN).map(|(answer, key)| {
+        json!({
+            "key": text(&key.key), "truncated": key.truncated,
+            "slot": (!key.truncated).then(|| Slot::of_key(&key.key).number()),
+            "requests_per_second": tenths(key.rate), "node": answer.node,
+        })
+    });
+    json!({ "keys": keys.collect::<Value>(), "unreachable": answers.unreachable() })
 }
 
 pub(super) fn big(answers: &Answers, viewer: &Viewer) -> Value {

@@ -1,0 +1,57 @@
+// The panels that show users' data: hot keys, big keys and the slow log.
+
+import { ago, bar, bytes, count, empty, h, nanoseconds, show, table, titled } from './view.js';
+
+/** @type {(entry: {key: string, truncated: boolean}) => HTMLElement} */
+function keyName({ key, truncated }) {
+  const text = key === '' ? '""' : key + (truncated ? '…' : '');
+  return titled(h('code', text), text);
+}
+
+/** @type {(entry: {node: string}, share: number, cluster: any) => HTMLElement} */
+function shardBar({ node }, share, cluster) {
+  const shard = cluster.shardOfNode.get(node);
+  return titled(bar(share, shard?.color), shard?.name ?? '');
+}
+
+/** @type {(body: {keys: any[]}, cluster: any) => void} */
+export function showHotKeys({ keys }, cluster) {
+  const row = (one) => [
+    keyName(one),
+    h('span.muted', String(one.slot ?? '')),
+    shardBar(one, one.requests_per_second / keys[0].requests_per_second, cluster),
+    count(one.requests_per_second),
+  ];
+  const columns = ['Key.wide', 'Slot.number', '', 'Rate.number'];
+  show('#hot-keys div', keys.length > 0 ? table(columns, keys.map(row)) : empty('No key stands out.'));
+}
+
+/** @type {(body: {keys: any[], partial: boolean}, cluster: any) => void} */
+export function showBigKeys({ keys, partial }, cluster) {
+  const row = (one) => [
+    keyName(one),
+    h('span.muted', one.db > 0 ? `${one.type} in db ${one.db}` : one.type),
+    shardBar(one, one.bytes / keys[0].bytes, cluster),
+    bytes(one.bytes),
+  ];
+  document.querySelector('#big-keys small').textContent = partial ? 'still scanning' : '';
+  const columns = ['Key.wide', 'Type', '', 'Size.number'];
+  show('#big-keys div', keys.length > 0 ? table(columns, keys.map(row)) : empty('No keys.'));
+}
+
+/** @type {(body: {entries: any[]}, cluster: any) => void} */
+export function showSlowLog({ entries }, cluster) {
+  const row = ({ command, arguments: words, client, microseconds, time, node }) => {
+    const request = [command.replace('|', ' ').toUpperCase(), ...(words ?? ['(arguments hidden)'])].join(' ');
+    const server = cluster.shardOfNode.get(node)?.nodes.find(({ id }) => id === node)?.address ?? node;
+    const name = client && (client.name || client.address);
+    return [
+      titled(h('code', request), `${request}\non ${server}`),
+      client && titled(h('div.muted.client', name), `${name}\n${client.address}`),
+      nanoseconds(1000 * microseconds),
+      ago(1000 * time, cluster.time_ms),
+    ];
+  };
+  const columns = ['Command.wide', 'Client', 'Took.number', 'When.number'];
+  show('#slow-log div', entries.length > 0 ? table(columns, entries.map(row)) : empty('No slow commands.'));
+}
