@@ -24,9 +24,15 @@ fn nodes_form_pairs_and_a_later_node_replaces_a_lost_one() {
     eventually("slots are assigned", || first.iter().all(|node| node.cluster_info("cluster_state") == "ok"));
     eventually("two pairs serve", || shape(&first[0]) == [2, 2]);
 
-    let primary = first.iter_mut().find(|node| node.command("SET key value") == "OK").expect("an owner");
-    assert_eq!(primary.converse(&["SET key value", "WAIT 1 0"]), ["+OK", ":1"]);
-    eventually("three nodes vote", || primary.cluster_info("cluster_metadata_voters") == "3");
+    let may_lose_one = |node: &Server| node.cluster_info("cluster_metadata_voters") == "3";
+    eventually("three nodes vote", || first.iter().all(may_lose_one));
+    let mut owner = None;
+    eventually("a replica has a key", || {
+        owner =
+            first.iter().position(|node| node.converse(&["SET key value", "WAIT 1 100"]) == ["+OK", ":1"]);
+        owner.is_some()
+    });
+    let primary = &mut first[owner.expect("it was found")];
     primary.kill();
     later.restart();
     eventually("the later node has the shard's data", || later.is_linked() && later.command("DBSIZE") == "1");

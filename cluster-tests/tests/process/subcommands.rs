@@ -53,13 +53,20 @@ fn a_shard_is_failed_over_drained_and_shrunk() {
     );
     eventually("doctor names the zone", || checks(&other, "").1.contains("one-zone"));
 
-    done("failover", &first, "--dry-run");
+    // On a busy machine a replica can drop out of the in-sync set for a moment, and the commands then refuse.
+    let succeeds = |line: String, expected: &str| nuthatch(&line).1.contains(expected);
+    let (old, new) = (first.address(), second.address());
+    eventually("a dry run names the replica", || {
+        succeeds(format!("failover {old} --dry-run"), &format!("{new} would replace"))
+    });
     assert_eq!(first.info("role"), "master");
-    assert_eq!(done("failover", &first, "")["new_primary"], second.address().to_string());
-    assert_eq!(second.command("GET key"), "value");
+    eventually("the failover is done", || {
+        succeeds(format!("failover {old}"), &format!("{new} has replaced {old}"))
+    });
+    eventually("the second node serves", || second.command("GET key") == "value");
 
     eventually("the old primary is in sync", || report("status", &second, "").0 == 0);
-    assert_eq!(done("drain", &second, "")["failover"], true);
+    eventually("the drain is done", || succeeds(format!("drain {new}"), "safe to stop"));
     eventually("the first node serves again", || first.command("GET key") == "value");
     let id = second.id();
     second.kill();

@@ -17,8 +17,10 @@ pub const REPLICAS: &str = "cluster-replicas";
 struct Group<'a> {
     /// The primary, then the replicas that respond and are not drained.
     members: Vec<&'a Node>,
-    /// Replicas that are silent but not declared failed. A new node replaces them; a replica of another shard does not,
-    /// because it would have to give up its data for what may be a restart.
+    /// How many members respond, the primary included.
+    responding: usize,
+    /// Members that are silent but not declared failed, and a primary that has not been replaced yet. A new node
+    /// replaces them; a replica of another shard does not, because it would give up its data for what may be a restart.
     silent: usize,
     /// The replicas that have the shard's data.
     in_sync: Vec<&'a Node>,
@@ -83,11 +85,8 @@ impl<'a> Group<'a> {
             replicas.filter(|node| node.state == NodeState::Active && !shard.is_drained(grant(node)));
         let (live, silent): (Vec<_>, Vec<_>) = staying.partition(|node| responds(node.id));
         let in_sync = live.iter().copied().filter(|node| is_up && shard.is_in_sync(grant(node))).collect();
-        Self { members: [primary].into_iter().chain(live).collect(), silent: silent.len(), in_sync }
-    }
-
-    fn replicas(&self) -> usize {
-        self.members.len() - 1
+        let (responding, silent) = (live.len() + usize::from(is_up), silent.len() + usize::from(!is_up));
+        Self { members: [primary].into_iter().chain(live).collect(), responding, silent, in_sync }
     }
 
     fn movable(&self) -> impl Iterator<Item = &'a Node> {
@@ -105,13 +104,13 @@ impl<'a> Plan<'a> {
     /// Places one node. `None` when nothing is left to do.
     fn step(&mut self) -> Option<()> {
         let (wanted, has_spare) = (self.wanted, !self.spares.is_empty());
-        let size = |group: &Group<'_>| group.replicas() + if has_spare { 0 } else { group.silent };
+        let size = |group: &Group<'_>| group.responding + if has_spare { 0 } else { group.silent };
         let smallest = (0..self.groups.len()).min_by_key(|&group| size(&self.groups[group]));
         let surplus =
             |group: &Group<'_>| group.in_sync.len().saturating_sub(self.kept).min(group.movable().count());
         let available = self.spares.len() + self.groups.iter().map(surplus).sum::<usize>();
         match smallest {
-            Some(group) if size(&self.groups[group]) < wanted => self.add_replica(group),
+            Some(group) if size(&self.groups[group]) <= wanted => self.add_replica(group),
             Some(group) if has_spare && available <= wanted => self.add_replica(group),
             Some(_) | None => self.found(),
         }
@@ -122,7 +121,7 @@ impl<'a> Plan<'a> {
         let primaries = self.groups.iter().map(|group| group.members[0]);
         let primary = *self.spares.iter().min_by_key(|node| neighbours(node, primaries.clone()))?;
         self.spares.retain(|node| node.id != primary.id);
-        self.groups.push(Group { members: vec![primary], silent: 0, in_sync: Vec::new() });
+        self.groups.push(Group { members: vec![primary], responding: 1, silent: 0, in_sync: Vec::new() });
         Some(())
     }
 
@@ -192,6 +191,16 @@ mod tests {
             matches!(plan(&failed, 1)[..], [TopologyChange::Replicate { primary: to, .. }] if to == primary)
         );
         assert_eq!(plan(&failed, 3), []);
+    }
+
+    #[test]
+    fn a_later_node_goes_to_the_shard_whose_primary_is_silent() {
+        let five = join(settle(join(alone(), 2..=4), 1), 5..=5);
+        for shard in five.shards().iter().filter(|shard| !shard.replicas.is_empty()) {
+            let primary = shard.primary.node;
+            let expected = TopologyChange::Replicate { node: node_id(5), primary };
+            assert_eq!(assign_replicas(&five, 1, 1, |id| id != primary), [expected]);
+        }
     }
 
     #[test]
