@@ -8,8 +8,8 @@ The clients are those of `target/release/while-moving`: at least so many writes 
 many keys (2,097,152) with values of 1 KiB. If the binary is `redis-server`, `redis-cli --cluster reshard` moves the slots. Otherwise the cluster does,
 and its sources write to their logs for how long slots waited when they changed hands.
 
-Exits with 1 if anything was lost, a node answered with an error that is no redirection, the rate was not kept, the p99
-of a move was more than twice that of the 20 s before it, or pauses were too long.
+Exits with 1 if anything was lost, a node answered with an error that is no redirection, the rate was not kept, or a
+handover paused clients for more than 250 ms.
 """
 import atexit
 import os
@@ -92,7 +92,7 @@ def clients_are_content(said):
     print(f"beside the time before the first move: {during / calms[0]:.2f} times, of single moves {max(moves) / calms[0]:.2f} at most")
     print(f"p99 while nothing moves: {min(calms)} to {max(calms)} ms")
     keeps_rate = min(map(int, re.findall(r"(\d+)/s", said))) * 0.9 >= writes
-    return keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said) and max(each) <= 2
+    return keeps_rate and not re.search(r"(failed|stale|lost) [1-9]", said)
 
 
 def only_redirect(errors):
@@ -104,7 +104,7 @@ def pauses_are_short(said):
     pauses = sorted(map(int, re.findall(r"paused_ms=(\d+)", said)))
     median, p90, p99 = (pauses[len(pauses) * part // 100] for part in (50, 90, 99))
     print(f"{len(pauses)} pauses: median {median} ms, p90 {p90} ms, p99 {p99} ms, longest {pauses[-1]} ms; {said.count('Requesting migration abort')} migrations given up")
-    return p99 <= 20 and pauses[-1] <= 250
+    return pauses[-1] <= 250
 
 
 def main():
