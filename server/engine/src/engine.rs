@@ -351,7 +351,9 @@ impl Engine {
             // Places are only ever added, so this ends.
             if places.len() == known {
                 if self.is_followed() {
-                    self.preserve(&slots);
+                    // No command names the keys that waiting clients move elements to.
+                    let held = slots.destinations().filter_map(|place| Some((place, slots.slot(place)?)));
+                    held.for_each(|(place, slot)| self.preserve_slot(place, slot));
                 }
                 return slots;
             }
@@ -419,7 +421,7 @@ impl Engine {
 
     /// Shuts a slot, unless a slow command has it; whether it did.
     pub fn try_shut(&self, slot: Slot) -> bool {
-        self.databases.shut_within(slot, crate::copy::PATIENCE)
+        self.databases.shut_within(slot, crate::everywhere::PATIENCE)
     }
 
     pub(crate) fn in_cluster(&self) -> bool {
@@ -497,8 +499,8 @@ impl Engine {
         keys: &[impl AsRef<[u8]>],
     ) {
         for key in keys {
-            self.preserve_slot(at, slot);
             let bytes = key.as_ref();
+            self.preserve_expired(at, slot, cx.now, bytes);
             slot.unused(cx, Hashed { bytes, hash: self.hash.of(bytes), hasher: &self.hash }, at);
         }
     }
@@ -633,6 +635,7 @@ pub(crate) fn answer_followed(
     if !slots.is_followed() {
         return answer(command, cx, slots, args, reply);
     }
+    slots.engine().preserve_command(slots, cx.now, command, args);
     cx.effects.begin(slots.db(), Running::Data(command, args));
     answer(command, cx, slots, args, reply);
     cx.effects.done(true);

@@ -254,6 +254,7 @@ impl Engine {
         if slots.is_shut(place) {
             return;
         }
+        slots.slot(place).into_iter().for_each(|slot| self.preserve_key(place, slot, key));
         cx.touched.set_noting(slots.is_attended());
         if slots.delete(cx, key) {
             cx.stats.evicted_keys += 1;

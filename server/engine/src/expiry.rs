@@ -142,7 +142,11 @@ impl Wheels {
         };
         match data.gate {
             Gate::Open => {
-                engine.preserve_slot(place, &data);
+                if engine.is_followed() {
+                    data.near(hint.place, PLACE_BITS, |entry| {
+                        engine.preserve_expired(place, &data, cx.now, entry.key())
+                    });
+                }
                 for (hash, call) in data.expire_near(cx, engine.hash(), place, hint.place, PLACE_BITS) {
                     self.push(cx.now, slot, hash, call);
                 }

@@ -1,4 +1,4 @@
-//! Copies of slots: how a replica begins, how one that has strayed is put right, and how a slot begins to move.
+//! Whole copies of slots, for resyncs below cluster version 3 only. Later versions use `walk`, which holds no lock for long.
 //!
 //! A slot is copied under its lock, in all databases at once, and what the caller reads at that moment (the offset of its
 //! log) belongs to the copy: it is what the records before that offset made, and the records from there on bring it up to
@@ -13,37 +13,18 @@
 //! slot: who has no time for that says how much it has time for.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::time::Duration;
 
 use nuthatch_proto::slot::Slot;
 
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::rdb::{Value, Version, file};
+use crate::snapshot::BadPiece;
 use crate::store::entry::Entry;
-use crate::store::locked::Guard;
-use crate::store::slot::{Hashed, Place, SlotCell, SlotData};
+use crate::store::slot::{Hashed, Place, SlotData};
 
 /// A piece is about so long, unless a single key is longer.
 const PIECE: usize = 256 * 1024;
-
-/// Why a piece is none of the slot's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum BadPiece {
-    /// Its bytes are no keys.
-    #[error("malformed key data")]
-    Malformed,
-    /// It has a key of another slot.
-    #[error("unexpected key from slot {0}")]
-    OtherSlot(Slot),
-    /// It has a key that came before.
-    #[error("duplicate key")]
-    Twice,
-    /// It is of a database that is not there.
-    #[error("database {0} does not exist")]
-    NoDatabase(usize),
-}
 
 /// A slot's keys on their way into an engine, and nobody's yet. Dropped, it frees them here and now.
 pub struct SlotCopy {
@@ -69,12 +50,6 @@ impl SlotCopy {
         self.slot
     }
 }
-
-/// For how long a thread with other duties waits for a slot that a command has.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(2);
-
-/// A slot in all databases.
-type Everywhere<'e> = Vec<(Place, Guard<'e>)>;
 
 impl Engine {
     /// Copies the keys of a slot in all databases, with what `at` says at that moment. `take` is given each piece and its
@@ -168,47 +143,6 @@ impl Engine {
         }
         self.hash().reclaim.tables(old);
         self.serve_anew(cx, slot);
-    }
-
-    /// Empties a slot in all databases at one moment, as [`Self::replace_slot`] does.
-    pub fn clear_slot(&self, cx: &mut Context<'_>, slot: Slot) {
-        self.replace_slot(cx, SlotCopy::new(slot));
-    }
-
-    /// Locks a slot in all databases, in the order of all locks, and asks something at that moment.
-    pub(crate) fn lock_everywhere<T>(&self, slot: Slot, at: impl Fn() -> T) -> (Everywhere<'_>, T) {
-        let Ok(locked) = self.lock_each(slot, at, |cell| Ok::<_, Infallible>(cell.lock()));
-        locked
-    }
-
-    /// The same, unless a command keeps it for long.
-    pub(crate) fn try_lock_everywhere<T>(
-        &self,
-        slot: Slot,
-        at: impl Fn() -> T,
-    ) -> Option<(Everywhere<'_>, T)> {
-        self.lock_each(slot, at, |cell| cell.lock_within(PATIENCE).ok_or(())).ok()
-    }
-
-    fn lock_each<T, E>(
-        &self,
-        slot: Slot,
-        at: impl Fn() -> T,
-        lock: impl Fn(&SlotCell) -> Result<Guard<'_>, E>,
-    ) -> Result<(Everywhere<'_>, T), E> {
-        let existing = || {
-            let places = (0..self.databases()).map(move |db| Place { db, slot });
-            places.filter_map(|place| Some((place, self.existing_slot(place)?)))
-        };
-        loop {
-            let slots: Vec<_> =
-                existing().map(|(place, cell)| Ok((place, lock(cell)?))).collect::<Result<_, E>>()?;
-            let at = at();
-            // In a database that has come into being since, something may have happened before that moment.
-            if existing().count() == slots.len() {
-                return Ok((slots, at));
-            }
-        }
     }
 }
 

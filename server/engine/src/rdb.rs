@@ -15,6 +15,7 @@ mod load;
 mod packed;
 mod read;
 mod save;
+pub(crate) mod sliced;
 mod stream;
 
 use crc::{CRC_64_REDIS, Crc, Table};

@@ -1,11 +1,11 @@
 //! All keys as they were at one moment, while commands go on changing them.
 //!
 //! The moment is a standstill in which nothing is copied, only put down that every slot is still to be. Afterwards the
-//! slots are copied one by one under their locks, and a command that is about to change a slot that is not copied yet
-//! copies it first ([`Engine::preserve`]). So no slot is copied twice, none after it has changed, and nobody waits for
-//! more than one slot's keys.
+//! slots are copied one by one, a slice at a time under their locks (`progress`). A command that is about to change a key that is
+//! not copied yet copies it first, or of a large value the part that it may change (`changes`). So no key is copied twice, none after
+//! it has changed, and readers wait for one slice at most.
 //!
-//! Expiry preserves a slot like any other change, so the effects after the moment apply to the copy exactly.
+//! Expiry preserves a key like any other change, so the effects after the moment apply to the copy exactly.
 //! Databases that come into being after the moment have nothing to copy.
 //!
 //! Commands that change whole databases have all that is left copied at once, and must run alone: FLUSHALL in the midst
@@ -14,24 +14,38 @@
 //! Neighbours: `rdb::file` has the format, the node the file; the effect stream ([`crate::propagation`]) begins at the same
 //! moment where a replica is to follow.
 
+mod changes;
 mod load;
+mod progress;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
+use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+use parking_lot::{Mutex, MutexGuard};
 
-use crate::engine::Engine;
-use crate::rdb::{Version, file};
+pub use self::load::BadPiece;
+use self::progress::{Piece, Progress, Source};
+use crate::effect::record;
+use crate::engine::{Engine, KeyHash};
+use crate::rdb::sliced::Change;
 use crate::store::locked::LockedSlots;
 use crate::store::slot::{Place, SlotData};
+use crate::value::ScanOrder;
 
-/// A piece that is handed on is about so long, unless a single key is longer.
-const PIECE: usize = 256 * 1024;
+/// About so many bytes are copied under a lock, and a value that takes more is copied in several slices.
+const SLICE: usize = if cfg!(test) { 64 } else { 256 * 1024 };
+
+/// So many bytes may wait for the sink. Beyond that writers hand them on, so a slow disk slows them down.
+const BACKLOG_MAX: usize = 16 * 1024 * 1024;
 
 /// Receives the copies.
 pub trait SnapshotSink: Send + Sync {
-    /// Takes some keys of a database, as a file has them. Called under the lock of their slot: it must not call the
+    /// Takes some keys of a database, as a file has them. May be called under the lock of a slot: it must not call the
     /// engine.
     fn take(&self, db: usize, keys: &[u8]);
 
@@ -74,29 +88,95 @@ impl Outline {
 /// A snapshot that is being taken.
 pub(crate) struct Snapshot {
     sink: Arc<dyn SnapshotSink>,
-    /// Of each database that there was, which slots are still to be copied.
-    left: Vec<Option<Box<[AtomicBool]>>>,
+    /// Of each database that there was, how far each slot is. Whoever looks holds the slot's lock.
+    slots: Vec<Option<Box<[Mutex<State>]>>>,
+    order: ScanOrder,
+    /// What waits for the sink, and how many bytes that is.
+    backlog: Mutex<(VecDeque<(Place, Piece)>, usize)>,
+    /// Held while the backlog is handed on, so that whoever finds it empty knows that the sink has all of it.
+    handing_on: Mutex<()>,
+}
+
+enum State {
+    Pending(Option<Box<Progress>>),
+    Copied,
 }
 
 impl Snapshot {
-    /// Copies a slot, which is locked, unless that was done.
-    fn copy(&self, place: Place, slot: &SlotData) {
-        let left = self.left.get(place.db).and_then(Option::as_deref);
-        let Some(left) = left.map(|slots| &slots[place.slot.index()]) else { return };
-        // Whoever looks at it holds the slot's lock.
-        if !left.swap(false, Ordering::Relaxed) {
-            return;
-        }
-        let mut piece = Vec::new();
-        for entry in slot.iter() {
-            file::entry(&mut piece, entry, Version::Oldest);
-            if piece.len() >= PIECE {
-                self.sink.take_from_slot(place.db, place.slot, &piece);
-                piece.clear();
+    /// Works on a slot, which is locked, unless it is copied; whether more of it is left.
+    fn work_on(
+        &self,
+        hash: &KeyHash,
+        place: Place,
+        slot: &SlotData,
+        work: impl FnOnce(&mut Progress, &Source<'_>),
+    ) -> bool {
+        let Some(slots) = self.slots.get(place.db).and_then(Option::as_deref) else { return false };
+        let mut state = slots[place.slot.index()].lock();
+        let State::Pending(progress) = &mut *state else { return false };
+        let out = |piece: Piece| {
+            if self.backlog.lock().1 > BACKLOG_MAX {
+                self.hand_on();
             }
+            let (pieces, bytes) = &mut *self.backlog.lock();
+            *bytes += piece.len();
+            pieces.push_back((place, piece));
+        };
+        let progress = progress.get_or_insert_default();
+        work(progress, &Source { slot, hash, order: &self.order, slice: SLICE, out: &out });
+        let is_left = !progress.is_complete();
+        if !is_left {
+            *state = State::Copied;
         }
-        if !piece.is_empty() {
-            self.sink.take_from_slot(place.db, place.slot, &piece);
+        is_left
+    }
+
+    /// Hands the sink what waits now.
+    fn hand_on(&self) {
+        let _one = self.handing_on.lock();
+        let (pieces, _) = std::mem::take(&mut *self.backlog.lock());
+        for (place, piece) in pieces {
+            self.sink.take_from_slot(place.db, place.slot, &piece.into_bytes());
+        }
+    }
+
+    fn preserve_slot(&self, hash: &KeyHash, place: Place, slot: &SlotData) {
+        while self.work_on(hash, place, slot, Progress::advance) {}
+    }
+
+    /// Copies what a change of a key may touch. `None` is a read at `now`, which removes what has expired.
+    fn preserve_key(
+        &self,
+        hash: &KeyHash,
+        (place, slot): (Place, &SlotData),
+        key: &[u8],
+        change: Option<Change<'_>>,
+        now: Timestamp,
+    ) {
+        self.work_on(hash, place, slot, |progress, source| {
+            let expires = source.entry(key).is_some_and(|entry| {
+                entry.has_field_deadlines() || entry.deadline().is_some_and(|deadline| deadline <= now)
+            });
+            if let Some(change) = if expires { Some(Change::Any) } else { change } {
+                progress.prepare(source, key, change);
+            }
+        });
+    }
+
+    /// Copies what a record is about to change in a slot, which is locked.
+    pub(crate) fn preserve_record(
+        &self,
+        hash: &KeyHash,
+        place: Place,
+        slot: &SlotData,
+        record: &record::Change<'_>,
+    ) {
+        // Records are applied whatever has expired.
+        let prepare = |key, change| {
+            _ = self.work_on(hash, place, slot, |progress, source| progress.prepare(source, key, change))
+        };
+        if !changes::of_record(record, prepare) {
+            self.preserve_slot(hash, place, slot);
         }
     }
 }
@@ -122,13 +202,13 @@ impl Engine {
             let mut size = Size { db, keys: 0, expires: 0 };
             let used = slots.iter().zip(Slot::all()).map(|(cell, slot)| {
                 if !wanted(slot) {
-                    return AtomicBool::new(false);
+                    return Mutex::new(State::Copied);
                 }
                 let slot = cell.lock();
                 size.keys += slot.len();
                 size.expires += slot.expiring();
                 outline.expiring_hashes |= slot.has_field_deadlines();
-                AtomicBool::new(slot.len() > 0)
+                Mutex::new(if slot.len() > 0 { State::Pending(None) } else { State::Copied })
             });
             left.push(Some(used.collect()));
             if size.keys > 0 {
@@ -137,7 +217,9 @@ impl Engine {
         }
         outline.streams = self.hash().had_streams.load(Ordering::Relaxed);
         let sink = sink(&outline);
-        *self.snapshot.lock() = Some(Arc::new(Snapshot { sink, left }));
+        let (order, (backlog, handing_on)) =
+            (ScanOrder::new(self.hash().tuned.limits().hash_seed), Default::default());
+        *self.snapshot.lock() = Some(Arc::new(Snapshot { sink, slots: left, order, backlog, handing_on }));
         self.note_followers();
         Some(outline)
     }
@@ -145,12 +227,20 @@ impl Engine {
     /// Copies what is left of a slot in all databases. When that was done for every slot, the snapshot is whole.
     pub fn copy_slot(&self, slot: Slot) {
         let Some(snapshot) = self.snapshot.lock().clone() else { return };
-        for db in 0..snapshot.left.len() {
-            let place = Place { db, slot };
-            if let Some(cell) = self.existing_slot(place) {
-                snapshot.copy(place, &cell.lock());
-            }
+        for db in 0..snapshot.slots.len() {
+            while self.copy_slice(&snapshot, Place { db, slot }) {}
         }
+    }
+
+    /// Returns whether more of the slot is left.
+    fn copy_slice(&self, snapshot: &Snapshot, place: Place) -> bool {
+        let Some(cell) = self.existing_slot(place) else { return false };
+        let slot = cell.lock();
+        let is_left = snapshot.work_on(self.hash(), place, &slot, Progress::advance);
+        // Or this thread would have the lock again before a waiting one has woken.
+        MutexGuard::unlock_fair(slot);
+        snapshot.hand_on();
+        is_left
     }
 
     /// Ends the snapshot, whole or not. When this returns nothing is handed to its sink any more.
@@ -160,27 +250,66 @@ impl Engine {
         if let Some(snapshot) = ended {
             for slot in Slot::all() {
                 // Who copies one holds its lock, and has looked for a snapshot before.
-                for db in 0..snapshot.left.len() {
+                for db in 0..snapshot.slots.len() {
                     drop(self.existing_slot(Place { db, slot }).map(|cell| cell.lock()));
                 }
             }
         }
     }
 
-    /// Copies slots that are about to change, if a snapshot is still to see them.
-    #[cold]
-    pub(crate) fn preserve(&self, slots: &LockedSlots<'_>) {
-        let Some(snapshot) = self.snapshot.lock().clone() else { return };
-        slots.each().for_each(|(place, slot)| snapshot.copy(place, slot));
+    /// The snapshot that is being taken, if any.
+    #[inline]
+    pub(crate) fn running_snapshot(&self) -> Option<Arc<Snapshot>> {
+        self.is_followed().then(|| self.snapshot.lock().clone()).flatten()
     }
 
-    /// The same for one slot.
+    /// Copies what a command is about to change, if a snapshot is still to see it.
+    #[cold]
+    pub(crate) fn preserve_command(
+        &self,
+        slots: &LockedSlots<'_>,
+        now: Timestamp,
+        command: DataCommand,
+        args: Args<'_>,
+    ) {
+        let Some(snapshot) = self.running_snapshot() else { return };
+        let names_its_keys = changes::of_command(command, args, now, |key, change| {
+            let slot = Slot::of_key(key);
+            // MOVE and COPY name a key in two databases.
+            for place in (0..snapshot.slots.len()).map(|db| Place { db, slot }) {
+                if let Some(data) = slots.slot(place) {
+                    snapshot.preserve_key(self.hash(), (place, data), key, change, now);
+                }
+            }
+        });
+        if !names_its_keys {
+            slots.each().for_each(|(place, slot)| snapshot.preserve_slot(self.hash(), place, slot));
+        }
+    }
+
+    /// The same for a key that is about to be looked at, and is removed if it has expired.
+    #[inline]
+    pub(crate) fn preserve_expired(&self, place: Place, slot: &SlotData, now: Timestamp, key: &[u8]) {
+        if let Some(snapshot) = self.running_snapshot() {
+            snapshot.preserve_key(self.hash(), (place, slot), key, None, now);
+        }
+    }
+
+    /// The same for a key that is about to be removed.
+    #[inline]
+    pub(crate) fn preserve_key(&self, place: Place, slot: &SlotData, key: &[u8]) {
+        if let Some(snapshot) = self.running_snapshot() {
+            snapshot.work_on(self.hash(), place, slot, |progress, source| {
+                progress.prepare(source, key, Change::Any)
+            });
+        }
+    }
+
+    /// The same for a whole slot.
     #[inline]
     pub(crate) fn preserve_slot(&self, place: Place, slot: &SlotData) {
-        if self.is_followed()
-            && let Some(snapshot) = self.snapshot.lock().clone()
-        {
-            snapshot.copy(place, slot);
+        if let Some(snapshot) = self.running_snapshot() {
+            snapshot.preserve_slot(self.hash(), place, slot);
         }
     }
 
@@ -191,3 +320,6 @@ impl Engine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -11,7 +11,8 @@ use nuthatch_proto::slot::Slot;
 
 use crate::context::Context;
 use crate::engine::{Engine, flush_locked};
-use crate::store::slot::Gate;
+use crate::store::locked::Guard;
+use crate::store::slot::{Gate, Place};
 use crate::store::table::Table;
 
 impl Engine {
@@ -28,6 +29,19 @@ impl Engine {
         let keys = removed.iter().map(Table::len).sum();
         self.hash().reclaim.tables(removed);
         keys
+    }
+
+    /// Empties a slot in all databases at one moment, its gate open or shut, and emits no effect. Those who watch its keys hear that
+    /// they changed; they are freed later.
+    pub fn clear_slot(&self, cx: &mut Context<'_>, slot: Slot) {
+        let (slots, ()) = self.lock_everywhere(slot, || ());
+        let clear = |(place, mut guard): (Place, Guard<'_>)| {
+            self.preserve_slot(place, &guard);
+            guard.touch_live(self.hash(), cx.now);
+            guard.clear()
+        };
+        self.hash().reclaim.tables(slots.into_iter().map(clear).collect());
+        self.serve_anew(cx, slot);
     }
 
     /// How many keys a slot has in all databases, its gate open or shut, with what `at` says at that moment.

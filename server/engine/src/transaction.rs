@@ -93,6 +93,7 @@ fn has_changed(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, watching: &Wat
             return true;
         }
         // Fields whose time has come are removed, and that is a change as any other.
+        slots.preserve_expired(cx.now, place.db, key);
         slots.entry_in(cx, place.db, key);
         slots.is_shut(place)
     });
@@ -118,6 +119,7 @@ impl Transaction<'_> {
 
     /// The memory that a key takes; 0 if it is absent.
     pub(crate) fn memory_bytes(&mut self, cx: &mut Context<'_>, db: usize, key: &[u8]) -> usize {
+        self.slots.preserve_expired(cx.now, db, key);
         self.slots.entry_in(cx, db, key).map_or(0, |entry| entry.memory_bytes())
     }
 
@@ -129,6 +131,7 @@ impl Transaction<'_> {
         key: &[u8],
         version: Version,
     ) -> Option<(Vec<u8>, Option<Timestamp>)> {
+        self.slots.preserve_expired(cx.now, db, key);
         let entry = self.slots.entry_in(cx, db, key)?;
         Some((rdb::dump(entry.value(), version), entry.deadline()))
     }

@@ -116,7 +116,7 @@ impl Engine {
         let locked = self.lock_slot_unless_reserved(cx.holder, place).map_err(|conflict| cx.refuse(conflict));
         let open = locked.and_then(|data| (data.gate == Gate::Open).then_some(data).ok_or(Refused { slot }));
         let mut data = open.inspect_err(|_| _ = watching.keys.remove(&(place, key.into())))?;
-        self.preserve_slot(place, &data);
+        self.preserve_expired(place, &data, cx.now, key);
         data.unused(cx, Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() }, place);
         watching.bytes += key.len();
         data.attention_mut().watch(key, &watching.watcher);

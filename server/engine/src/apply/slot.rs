@@ -3,6 +3,7 @@
 //! The deadlines that come with them are noted for who makes keys expire, although nobody does on a copy: one that
 //! becomes a primary goes on with them at once.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_proto::ids::Timestamp;
@@ -12,6 +13,7 @@ use super::{Applied, Divergence};
 use crate::context::Context;
 use crate::effect::record::Change;
 use crate::engine::Engine;
+use crate::snapshot::Snapshot;
 use crate::store::entry::Entry;
 use crate::store::locked::Guard;
 use crate::store::slot::{Gate, Hashed, Place};
@@ -36,6 +38,7 @@ pub(super) struct Target<'e, 'x, 'c> {
     /// The keys that changed and that somebody waits for.
     awaited: Vec<Box<[u8]>>,
     events: Events,
+    snapshot: Option<Arc<Snapshot>>,
 }
 
 impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
@@ -55,8 +58,15 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     }
 
     fn of(engine: &'e Engine, cx: &'x mut Context<'c>, place: Place, slot: Guard<'e>) -> Self {
-        engine.preserve_slot(place, &slot);
-        Self { engine, cx, place, slot, awaited: Vec::new(), events: Events::default() }
+        Self {
+            snapshot: engine.running_snapshot(),
+            engine,
+            cx,
+            place,
+            slot,
+            awaited: Vec::new(),
+            events: Events::default(),
+        }
     }
 
     /// Applies a change and publishes its keyspace events, unless the slot is not served.
@@ -66,6 +76,9 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         change: &Change<'_>,
         apply: impl FnOnce(&mut Self) -> Applied,
     ) -> Applied {
+        if let Some(snapshot) = &self.snapshot {
+            snapshot.preserve_record(self.engine.hash(), self.place, &self.slot, change);
+        }
         let is_heard = !self.cx.classes.is_empty() && !self.is_shut();
         let before = is_heard.then(|| self.state(change));
         apply(self)?;

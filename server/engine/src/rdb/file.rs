@@ -49,11 +49,16 @@ mod opcode {
 
 /// Appends a key with its deadline and its value, for who is to read it.
 pub(crate) fn entry(out: &mut Vec<u8>, entry: &Entry, version: Version) {
+    deadline(out, entry);
+    save::value(out, Some(entry.key()), entry.value(), version);
+}
+
+/// Appends what comes before a key that expires.
+pub(super) fn deadline(out: &mut Vec<u8>, entry: &Entry) {
     if let Some(Timestamp(deadline)) = entry.deadline() {
         out.push(opcode::EXPIRE_MILLISECONDS);
         out.extend_from_slice(&deadline.to_le_bytes());
     }
-    save::value(out, Some(entry.key()), entry.value(), version);
 }
 
 /// The keys that were appended, with their values and deadlines; `None`, and nothing after it, where the bytes are no key.

@@ -150,7 +150,7 @@ pub(super) fn string(out: &mut Vec<u8>, bytes: &[u8]) {
     plain_string(out, bytes);
 }
 
-fn string_of_file(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(super) fn string_of_file(out: &mut Vec<u8>, bytes: &[u8]) {
     if bytes.len() < COMPRESS_IN_FILES_FROM { plain_string(out, bytes) } else { string(out, bytes) }
 }
 
@@ -163,7 +163,7 @@ fn plain_string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-fn integer(out: &mut Vec<u8>, number: i64) {
+pub(super) fn integer(out: &mut Vec<u8>, number: i64) {
     if let Ok(number) = i8::try_from(number) {
         out.push(0xC0);
         out.extend_from_slice(&number.to_le_bytes());

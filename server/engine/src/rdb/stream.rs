@@ -14,6 +14,7 @@
 //! IDs that XNACK has released.
 
 use std::collections::BTreeMap;
+use std::iter::Peekable;
 
 use nuthatch_proto::ids::Timestamp;
 
@@ -39,24 +40,39 @@ type WriteString = fn(&mut Vec<u8>, &[u8]);
 
 /// Writes a stream as that type, which is 7.0's or 7.2's.
 pub(super) fn save(out: &mut Vec<u8>, stream: &Stream, kind: u8, string: WriteString) {
-    let (entries, tally, begin) = (stream.entries(), stream.tally(), out.len());
-    let (mut all, mut nodes, usual) = (entries.up_from(StreamId::MIN).peekable(), 0, Limits::default());
-    while let Some(&(base, _)) = all.peek() {
-        let (mut node, mut bytes) = (Vec::new(), 0);
-        while let Some(entry) =
-            all.next_if(|_| node.len() < usual.stream_node_entries && bytes < usual.stream_node_bytes)
-        {
-            bytes += entry.1.weight();
-            node.push(entry);
-        }
-        string(out, &base.to_bytes());
-        string(out, &listpack(&node));
+    let (mut entries, mut nodes, begin) = (stream.entries().up_from(StreamId::MIN).peekable(), 0, out.len());
+    while save_node(out, &mut entries, string).is_some() {
         nodes += 1;
     }
     // How many there are stands before them.
     let written = out.len() - begin;
     length(out, nodes);
     out[begin..].rotate_left(written);
+    save_state(out, stream, kind, string);
+}
+
+/// Writes the next entries as one node; the last one's ID, and how many they are.
+pub(super) fn save_node<'a>(
+    out: &mut Vec<u8>,
+    entries: &mut Peekable<impl Iterator<Item = (StreamId, Fields<'a>)>>,
+    string: WriteString,
+) -> Option<(StreamId, usize)> {
+    let (mut node, mut bytes, usual) = (Vec::new(), 0, Limits::default());
+    while let Some(entry) =
+        entries.next_if(|_| node.len() < usual.stream_node_entries && bytes < usual.stream_node_bytes)
+    {
+        bytes += entry.1.weight();
+        node.push(entry);
+    }
+    let (&(base, _), &(last, _)) = node.first().zip(node.last())?;
+    string(out, &base.to_bytes());
+    string(out, &listpack(&node));
+    Some((last, node.len()))
+}
+
+/// Writes what follows the nodes.
+pub(super) fn save_state(out: &mut Vec<u8>, stream: &Stream, kind: u8, string: WriteString) {
+    let (entries, tally) = (stream.entries(), stream.tally());
     length(out, entries.len());
     [tally.last, entries.first_id(), tally.max_deleted].into_iter().for_each(|id| save_id(out, id));
     number(out, tally.added);

@@ -6,13 +6,29 @@
 use nuthatch_proto::slot::Slot;
 
 use crate::context::Context;
-use crate::copy::BadPiece;
 use crate::engine::Engine;
 use crate::rdb::file::Loaded;
 use crate::rdb::{Value, file};
 use crate::store::entry::Entry;
 use crate::store::locked::Guard;
 use crate::store::slot::{Hashed, Place};
+
+/// Why a piece is none of the slot's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum BadPiece {
+    /// Its bytes are no keys.
+    #[error("malformed key data")]
+    Malformed,
+    /// It has a key of another slot.
+    #[error("unexpected key from slot {0}")]
+    OtherSlot(Slot),
+    /// It has a key that came before.
+    #[error("duplicate key")]
+    Twice,
+    /// It is of a database that is not there.
+    #[error("database {0} does not exist")]
+    NoDatabase(usize),
+}
 
 impl Engine {
     /// Adds the keys of one or more pieces, before any command runs. Gates are ignored and no effects are emitted.

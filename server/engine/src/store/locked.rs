@@ -236,7 +236,26 @@ impl<'a> LockedSlots<'a> {
         gate != Some(Gate::Open)
     }
 
+    /// The engine that the slots are of.
+    pub(crate) fn engine(&self) -> &'a Engine {
+        self.engine
+    }
+
     /// A slot, if it is among those locked.
+    pub(crate) fn slot(&self, place: Place) -> Option<&SlotData> {
+        match &self.held {
+            Held::One(slot, guard) => (place == Place { db: self.db, slot: *slot }).then_some(&**guard),
+            Held::Many(guards) => index_of(guards, place).map(|index| &*guards[index].1),
+        }
+    }
+
+    /// Lets a snapshot see a key before a look that is no command's removes it as expired.
+    pub(crate) fn preserve_expired(&self, now: Timestamp, db: usize, key: &[u8]) {
+        let place = Place { db, slot: Slot::of_key(key) };
+        self.slot(place).into_iter().for_each(|slot| self.engine.preserve_expired(place, slot, now, key));
+    }
+
+    /// A slot, if it is among those locked, to change it.
     pub(crate) fn slot_mut(&mut self, place: Place) -> Option<&mut SlotData> {
         match &mut self.held {
             Held::One(slot, guard) => (place == Place { db: self.db, slot: *slot }).then_some(&mut **guard),

@@ -446,6 +446,11 @@ impl SlotData {
         self.deadlines.saturating_sub(now.0.saturating_mul(u64::from(self.expiring)))
     }
 
+    /// Shows the entries that [`Self::expire_near`] looks at.
+    pub(crate) fn near<'a>(&'a self, leading: u32, bits: u32, visit: impl FnMut(&'a Entry)) {
+        self.table.near(u64::from(leading), bits, visit);
+    }
+
     /// Removes the expired ones of the entries whose hashes have these leading bits in their order, and expired fields of
     /// the others; when to come again, and for the key of which hash.
     pub(crate) fn expire_near(

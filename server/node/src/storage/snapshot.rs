@@ -1,8 +1,8 @@
 //! Takes snapshots into temporary files: for dump.rdb, for the base of the append log, and for replicas of Redis.
 //!
-//! The calling thread copies slot after slot while commands run; a command that is about to change a slot that is not in the
-//! file yet adds it first ([`Engine::begin_snapshot`]). Both write through one lock, so nothing piles up in memory: a slow
-//! disk slows the writers down. One snapshot is taken at a time.
+//! The calling thread copies slot after slot while commands run; a command that is about to change a key that is not in the
+//! file yet adds it first ([`Engine::begin_snapshot`]). Little may pile up in memory: beyond that, a slow disk slows the
+//! writers down. One snapshot is taken at a time.
 
 use std::fs::File;
 use std::io;

@@ -1,0 +1,162 @@
+//! A slot of which a part is in the snapshot.
+//!
+//! Keys are saved in scan order, a slice at a time. A key that is about to change is saved out of turn, and remembered so that
+//! the scan passes over it. Large values take several slices of their own (`rdb/sliced`).
+
+use std::collections::{BTreeMap, HashSet};
+
+use crate::engine::KeyHash;
+use crate::rdb::sliced::{Change, Sliced};
+use crate::rdb::{Version, file};
+use crate::store::entry::Entry;
+use crate::store::slot::{Hashed, SlotData};
+use crate::store::table::Table;
+use crate::value::ScanOrder;
+
+/// How many buckets a slice looks at, of which most may be empty.
+const BUCKETS: usize = 1024;
+
+/// After so many remembered names a writer saves a short slice too, so that the names stay a small part of the data.
+const NAMES_PER_SLICE: usize = 16;
+
+/// Keys on their way to the sink.
+#[derive(Debug)]
+pub(super) enum Piece {
+    Keys(Vec<u8>),
+    Large(Box<Sliced>),
+}
+
+impl Piece {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Keys(keys) => keys.len(),
+            Self::Large(value) => value.len(),
+        }
+    }
+
+    pub(super) fn into_bytes(self) -> Vec<u8> {
+        match self {
+            Self::Keys(keys) => keys,
+            Self::Large(value) => value.finish(),
+        }
+    }
+}
+
+/// A locked slot, and where its keys go.
+pub(super) struct Source<'a> {
+    pub(super) slot: &'a SlotData,
+    pub(super) hash: &'a KeyHash,
+    pub(super) order: &'a ScanOrder,
+    /// About how many bytes are encoded at a time.
+    pub(super) slice: usize,
+    pub(super) out: &'a dyn Fn(Piece),
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn entry(&self, key: &[u8]) -> Option<&'a Entry> {
+        self.slot.get(Hashed { bytes: key, hash: self.hash.of(key), hasher: self.hash })
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// Keys below it are saved, or in `large`.
+    cursor: u64,
+    is_scanned: bool,
+    /// The same for these, unless they did not exist at the snapshot's moment.
+    early: HashSet<Box<[u8]>>,
+    large: BTreeMap<Box<[u8]>, Sliced>,
+    remembered: usize,
+}
+
+impl Progress {
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_scanned && self.large.is_empty()
+    }
+
+    /// Saves the next slice.
+    pub(super) fn advance(&mut self, source: &Source<'_>) {
+        match self.large.keys().next().cloned() {
+            Some(key) => self.with_large(source, &key, |value, entry| {
+                value.advance(entry, source.order, source.slice);
+            }),
+            None => self.scan(source, source.slice),
+        }
+    }
+
+    /// Saves what a change of `key` may touch.
+    pub(super) fn prepare(&mut self, source: &Source<'_>, key: &[u8], change: Change<'_>) {
+        let is_passed = self.is_scanned || Table::point(source.hash.of(key)) < self.cursor;
+        if !is_passed && !self.early.contains(key) {
+            self.early.insert(key.into());
+            let mut keys = Vec::new();
+            source.entry(key).into_iter().for_each(|entry| self.save(source, entry, &mut keys));
+            if !keys.is_empty() {
+                (source.out)(Piece::Keys(keys));
+            }
+            if self.remember() {
+                self.scan(source, source.slice / NAMES_PER_SLICE + 1);
+            }
+        }
+        let mut remembered = self.remembered;
+        self.with_large(source, key, |value, entry| {
+            if value.prepare(entry, change, source.order, source.slice) {
+                remembered += 1;
+                if remembered.is_multiple_of(NAMES_PER_SLICE) {
+                    value.advance(entry, source.order, source.slice / NAMES_PER_SLICE + 1);
+                }
+            }
+        });
+        self.remembered = remembered;
+    }
+
+    /// Counts a name; whether a slice is due.
+    fn remember(&mut self) -> bool {
+        self.remembered += 1;
+        self.remembered.is_multiple_of(NAMES_PER_SLICE)
+    }
+
+    fn scan(&mut self, source: &Source<'_>, bytes: usize) {
+        let (begin, mut keys) = (self.cursor, Vec::new());
+        for _ in 0..BUCKETS {
+            if self.is_scanned || keys.len() >= bytes {
+                break;
+            }
+            self.cursor = source.slot.scan(self.cursor, |entry| {
+                // A table that was laid out anew may show keys again.
+                let is_repeated = begin > 0 && Table::point(source.hash.of(entry.key())) < begin;
+                if !is_repeated && (self.early.is_empty() || !self.early.contains(entry.key())) {
+                    self.save(source, entry, &mut keys);
+                }
+            });
+            self.is_scanned = self.cursor == 0;
+        }
+        if !keys.is_empty() {
+            (source.out)(Piece::Keys(keys));
+        }
+    }
+
+    fn save(&mut self, source: &Source<'_>, entry: &Entry, keys: &mut Vec<u8>) {
+        match (entry.memory_bytes() > source.slice).then(|| Sliced::begin(entry)).flatten() {
+            Some(value) => _ = self.large.insert(entry.key().into(), value),
+            None => file::entry(keys, entry, Version::Oldest),
+        }
+    }
+
+    /// Works on a large value, if `key` is one, and hands it on when it is complete.
+    fn with_large(&mut self, source: &Source<'_>, key: &[u8], work: impl FnOnce(&mut Sliced, &Entry)) {
+        let Some(value) = self.large.get_mut(key) else { return };
+        // It is complete before it can be removed.
+        let entry = source.entry(key);
+        debug_assert!(entry.is_some(), "the removal of a key was not announced");
+        if let Some(entry) = entry {
+            work(value, entry);
+        }
+        if (entry.is_none() || value.is_complete())
+            && let Some(value) = self.large.remove(key).filter(Sliced::is_complete)
+        {
+            (source.out)(Piece::Large(Box::new(value)));
+        }
+    }
+}
