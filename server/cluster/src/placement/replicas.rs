@@ -134,9 +134,16 @@ impl<'a> Plan<'a> {
         let plenty = |node: &Node| std::cmp::Reverse(neighbours(node, self.spares.iter().copied()));
         let node = candidates
             .min_by_key(|node| (neighbours(node, self.groups[to].members.iter().copied()), plenty(node)))?;
-        let lists = self.groups.iter_mut().flat_map(|group| [&mut group.members, &mut group.in_sync]);
-        lists.chain([&mut self.spares]).for_each(|list| list.retain(|other| other.id != node.id));
+        self.spares.retain(|other| other.id != node.id);
+        for donor in
+            self.groups.iter_mut().filter(|group| group.in_sync.iter().any(|other| other.id == node.id))
+        {
+            donor.members.retain(|other| other.id != node.id);
+            donor.in_sync.retain(|other| other.id != node.id);
+            donor.responding -= 1;
+        }
         self.groups[to].members.push(node);
+        self.groups[to].responding += 1;
         self.changes
             .push(TopologyChange::Replicate { node: node.id, primary: self.groups[to].members[0].id });
         Some(())
