@@ -59,11 +59,13 @@ pub(crate) struct Payload {
     pub(crate) replies: usize,
     /// The server may hold back the reply, so silence is no sign of failure.
     pub(crate) blocks: bool,
+    /// It asks for the slot map. If its slowness caused a refresh, refreshing would never end on a slow link.
+    pub(crate) refreshes: bool,
 }
 
 impl Payload {
     pub(crate) fn new(bytes: Bytes, replies: usize) -> Self {
-        Self { bytes, replies, blocks: false }
+        Self { bytes, replies, blocks: false, refreshes: false }
     }
 }
 

@@ -287,7 +287,8 @@ fn unreachable_cluster(reason: ErrorKind) -> ErrorKind {
 async fn ask_for_slots(node: Arc<Node>, direct: bool, deadline: Instant) -> Result<SlotMap, ErrorKind> {
     let command: &[&str] = if direct { &["PING"] } else { &["CLUSTER", "SLOTS"] };
     let request = Request::new(command).map_err(|error| error.kind().clone())?;
-    let exchange = node.shared(Profile::Default).call(Payload::new(request.bytes, 1), deadline).await;
+    let payload = Payload { refreshes: true, ..Payload::new(request.bytes, 1) };
+    let exchange = node.shared(Profile::Default).call(payload, deadline).await;
     let reply = exchange.last.map_err(|failure| failure.kind)?;
     if direct {
         return Ok(SlotMap::single(node.address()));

@@ -101,7 +101,7 @@ impl Client {
         // Leaves time for the reply, so that the connection can be reused.
         let timeout = millis(deadline.saturating_duration_since(Instant::now()) / 10 * 9).max(1);
         let Ok(bytes) = Args::new("WAIT").arg(replicas).arg(timeout).finish() else { return false };
-        let reply = connection.call(Payload { bytes, replies: 1, blocks: true }, deadline).await.last;
+        let reply = connection.call(Payload { blocks: true, ..Payload::new(bytes, 1) }, deadline).await.last;
         let count = reply.as_ref().ok().and_then(Frame::as_integer);
         exchange.unconfirmed = count.is_none_or(|count| count < i64::from(replicas));
         reply.is_ok()

@@ -40,10 +40,15 @@ struct Waiter {
     /// The request cannot have run before the connection has written this many bytes.
     runs_from: u64,
     blocks: bool,
+    refreshes: bool,
     deadline: Instant,
 }
 
 impl Waiter {
+    fn is_awaited(&self) -> bool {
+        self.answer.as_ref().is_some_and(|answer| !answer.is_closed())
+    }
+
     fn finish(&mut self, last: Result<Frame, Failure>) {
         if let Some(answer) = self.answer.take() {
             // The caller may be gone.
@@ -179,6 +184,7 @@ impl Session {
                 answer: Some(answer),
                 runs_from: begin + if payload.replies == 1 { payload.bytes.len() as u64 } else { 1 },
                 blocks: payload.blocks,
+                refreshes: payload.refreshes,
                 deadline,
             });
             commands += payload.replies;
@@ -267,13 +273,18 @@ impl Session {
         if dropped_at.is_some_and(|at| at <= now) {
             return Err(ErrorKind::Lost("the node has left the cluster and is not responding".into()));
         }
-        if silence >= SILENCE && earliest.is_some() && environment.clustered.load(Ordering::Relaxed) {
+        if silence >= SILENCE && environment.clustered.load(Ordering::Relaxed) && self.has_callers() {
             environment.hint.notify_one();
         }
         Ok([earliest, dropped_at, Some(now + if blocked { BLOCKED_TICK } else { TICK })]
             .into_iter()
             .flatten()
             .min())
+    }
+
+    fn has_callers(&self) -> bool {
+        self.waiting.iter().any(|waiter| waiter.is_awaited() && !waiter.refreshes)
+            || lock(&self.shared.queue).envelopes.iter().any(|envelope| !envelope.payload.refreshes)
     }
 
     /// Fails overdue requests and drops abandoned ones. Returns the earliest deadline of the callers that still wait.
@@ -295,8 +306,7 @@ impl Session {
         if take(contended) {
             self.shared.space.notify_one();
         }
-        let awaited = |waiter: &&Waiter| waiter.answer.as_ref().is_some_and(|answer| !answer.is_closed());
-        let sent = self.waiting.iter().filter(awaited).map(|waiter| waiter.deadline);
+        let sent = self.waiting.iter().filter(|waiter| waiter.is_awaited()).map(|waiter| waiter.deadline);
         sent.chain(envelopes.iter().map(|envelope| envelope.deadline)).min()
     }
 }
@@ -457,6 +467,19 @@ mod tests {
         let pipe = Pipe::new(64);
         let waiting = pipe.send("hello?", 1, HOUR).await;
         assert_eq!(failure(waiting).await, Failure { kind: stalled(), unsent: false });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_asks_for_a_refresh_unless_only_a_refresh_waits() {
+        let pipe = Pipe::new(64);
+        let environment = &pipe.connection.shared.environment;
+        environment.clustered.store(true, Ordering::Relaxed);
+        let refresh = Payload { refreshes: true, ..Payload::new("slots".into(), 1) };
+        pipe.connection.call(refresh, after(5 * SILENCE)).await.last.unwrap_err();
+        assert_eq!(environment.hint.notified().now_or_never(), None);
+        let _waiting = pipe.send("get", 1, HOUR).await;
+        sleep(2 * SILENCE).await;
+        assert_eq!(environment.hint.notified().now_or_never(), Some(()));
     }
 
     #[tokio::test(start_paused = true)]
