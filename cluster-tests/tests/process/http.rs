@@ -1,5 +1,7 @@
 //! The HTTP port: probes, metrics, the API and who may use them. The console is tested in a browser, by `.ci/observability`.
 
+mod hot_spots;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -89,6 +91,11 @@ fn metrics_and_the_api_follow_a_standalone_node() {
     assert_eq!(http.api("cluster")["shards"][0]["nodes"][0]["status"]["keys"], 2);
     eventually("the big key is found", || http.api("bigkeys")["keys"][0]["key"] == "big");
     eventually("load is recorded", || http.api("history")["nodes"][0]["samples"][0]["memory_bytes"].is_u64());
+
+    server.ok("DEBUG SET-ACTIVE-EXPIRE 0");
+    eventually("expiry lags", || http.metric("nuthatch_expiry_lag_seconds") > Some(0.5));
+    server.ok("DEBUG SET-ACTIVE-EXPIRE 1");
+    eventually("expiry catches up", || http.metric("nuthatch_expiry_lag_seconds") < Some(0.5));
 }
 
 #[test]
@@ -134,10 +141,10 @@ fn a_user_sees_only_what_its_permissions_allow() {
         "SET private:1 hidden",
         "ACL SETUSER scraper on >pw +info",
         "ACL SETUSER nobody on >pw",
-        "ACL SETUSER app on >pw +info +scan +slowlog|get %R~app:*",
+        "ACL SETUSER app on >pw +info +scan +hotkeys|get +slowlog|get %R~app:*",
         "CONFIG SET requirepass sesame",
     ]);
-    for path in ["/metrics", "/api/v1/", "/api/v1/cluster"] {
+    for path in ["/", "/metrics", "/api/v1/cluster"] {
         let statuses =
             [":wrong", "nobody:pw", "scraper:pw", ":sesame"].map(|login| http.get_as(login, path).0);
         assert_eq!((http.get(path).0, statuses), (401, [401, 403, 200, 200]), "{path}");
@@ -156,6 +163,14 @@ fn a_user_sees_only_what_its_permissions_allow() {
             "{body}"
         );
     }
+    assert_eq!(http.get_as("scraper:pw", "/api/v1/hotkeys").0, 403);
+    eventually("only its own key is hot for the restricted user", || {
+        server.converse(&[&["AUTH sesame"][..], &["MGET app:1 private:1"; 20]].concat());
+        let [all, own] = [":sesame", "app:pw"].map(|login| http.get_as(login, "/api/v1/hotkeys").1);
+        assert!(!own.contains("private"), "{own}");
+        all.contains("private:1") && own.contains("app:1")
+    });
+    server.converse(&["AUTH sesame", "CLIENT SETNAME billing", "ACL SETUSER app >pw"]);
     let (_, body) = http.get_as(":sesame", "/api/v1/slowlog");
     assert!(body.contains("billing") && !body.contains("sesame") && !body.contains(">pw"), "{body}");
 }

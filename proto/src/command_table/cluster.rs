@@ -263,7 +263,7 @@ const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
         .since("7.2.0")
         .cost("O(N log N), N the number of slots")
         .tips(&["nondeterministic_output"])
-        .syntax("<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>")
+        .syntax("<SLOTSRANGE start-slot end-slot [WITH extra-metric] | ORDERBY metric [LIMIT limit] [ASC | DESC]>")
         .about("Returns the keys, time and traffic of the slots of this node's shard; as in Valkey 8, not in Redis."),
     node("slots", NodeCommand::ClusterSlots, 2)
         .flags(&[LOADING, STALE])

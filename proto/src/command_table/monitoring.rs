@@ -1,4 +1,4 @@
-//! Rows of the commands that watch the server at work: COMMANDLOG, LATENCY, MEMORY, SLOWLOG and their subcommands.
+//! Rows of the commands that watch the server at work: COMMANDLOG, HOTKEYS, LATENCY, MEMORY, SLOWLOG and their subcommands.
 //!
 //! All are containers. MEMORY USAGE alone takes a key, so that the engine runs it.
 
@@ -52,6 +52,8 @@ const fn slowlog(name: &'static str, command: NodeCommand, arity: i8) -> Command
 pub(super) const ROWS: &[CommandSpec] = &[
     container("commandlog", "8.1.0", COMMANDLOG_SUBCOMMANDS)
         .about("Shows the commands that were slow or large."),
+    container("hotkeys", "8.6.0", HOTKEYS_SUBCOMMANDS)
+        .about("Finds the keys that take the most CPU time or traffic."),
     container("latency", "2.8.13", LATENCY_SUBCOMMANDS).about("Shows when something took long."),
     container("memory", "4.0.0", MEMORY_SUBCOMMANDS).about("Shows what takes how much memory."),
     container("slowlog", "2.2.12", SLOWLOG_SUBCOMMANDS).about("Shows the commands that took long."),
@@ -77,6 +79,26 @@ const COMMANDLOG_SUBCOMMANDS: &[CommandSpec] = &[
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .syntax("<SLOW | LARGE-REQUEST | LARGE-REPLY>")
         .about("Deletes the entries of a log."),
+];
+
+const fn hotkeys(name: &'static str, command: NodeCommand, arity: i8) -> CommandSpec {
+    node(name, command, arity)
+        .flags(&[ADMIN, NOSCRIPT])
+        .since("8.6.0")
+        .cost("O(1)")
+        .tips(&["request_policy:special"])
+}
+
+const HOTKEYS_SUBCOMMANDS: &[CommandSpec] = &[
+    hotkeys("get", NodeCommand::HotKeysGet, 2)
+        .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
+        .about("Returns the results of the running or last session."),
+    help(NodeCommand::HotKeysHelp, "8.6.1"),
+    hotkeys("reset", NodeCommand::HotKeysReset, 2).about("Frees the results of a session that has ended."),
+    hotkeys("start", NodeCommand::HotKeysStart, -2)
+        .syntax("METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot [slot ...]]")
+        .about("Starts a session that ranks keys."),
+    hotkeys("stop", NodeCommand::HotKeysStop, 2).about("Ends the session and keeps its results."),
 ];
 
 const LATENCY_SUBCOMMANDS: &[CommandSpec] = &[

@@ -282,6 +282,8 @@ pub struct Settings {
     pub noteworthy: u64,
     /// Whether what commands cost is counted by slot (`cluster-slot-stats-enabled`).
     pub slot_stats: bool,
+    /// `key-sampling`.
+    pub key_sampling: bool,
     /// What concerns replicas.
     pub replication: ReplicationSettings,
     /// The file in `dir` that the data is written to (`dbfilename`).

@@ -175,6 +175,7 @@ impl Values {
             busy_reply_threshold: self.number("busy-reply-threshold"),
             noteworthy: if self.slot_stats() { 0 } else { noteworthy(&self.slowlog(), &self.latency()) },
             slot_stats: self.slot_stats(),
+            key_sampling: self.yes("key-sampling"),
             slowlog: self.slowlog(),
             latency: self.latency(),
             replication,

@@ -13,6 +13,7 @@ mod connection;
 pub(crate) mod debug;
 pub(crate) mod failover;
 pub(crate) mod flush;
+mod hotkeys;
 mod import;
 pub(crate) mod info;
 mod kill;
@@ -257,6 +258,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         | C::CommandHelp
         | C::CommandlogHelp
         | C::ConfigHelp
+        | C::HotKeysHelp
         | C::LatencyHelp
         | C::MemoryHelp
         | C::ModuleHelp
@@ -301,6 +303,10 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         | C::CommandlogGet
         | C::CommandlogLen
         | C::CommandlogReset => slowlog::run(command, &call, reply),
+        C::HotKeysGet => hotkeys::get(&call, reply),
+        C::HotKeysReset => hotkeys::reset(&call, reply),
+        C::HotKeysStart => hotkeys::start(&call, reply),
+        C::HotKeysStop => hotkeys::stop(&call, reply),
         C::LatencyDoctor => latency::doctor(call, reply),
         C::LatencyGraph => latency::graph(call, reply),
         C::LatencyHistogram => latency::histogram(call, reply),

@@ -79,6 +79,7 @@ pub(crate) struct Telemetry {
     connections_rejected: AtomicU64,
     /// When a client was last said to speak HTTP.
     attack_told: AtomicU64,
+    expiry_caught_up: AtomicU64,
     /// The commands that took long.
     pub(crate) slowlog: Slowlog,
     /// The commands with large requests, and those with large replies (COMMANDLOG).
@@ -188,6 +189,15 @@ impl Telemetry {
             (0..COMMANDS_MAX).for_each(|place| thread.at(place).durations.add_to(&mut distribution));
         }
         distribution
+    }
+
+    /// Notes that no expired key is waiting to be removed.
+    pub(crate) fn note_expiry_caught_up(&self, now: Timestamp) {
+        self.expiry_caught_up.store(now.0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn expiry_caught_up(&self) -> Timestamp {
+        Timestamp(self.expiry_caught_up.load(Ordering::Relaxed))
     }
 
     /// Begins to count from zero (`CONFIG RESETSTAT`).

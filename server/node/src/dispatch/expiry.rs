@@ -86,6 +86,9 @@ fn expire_some(thread: &Thread) -> usize {
         let second = clock::since_epoch().as_secs();
         node.telemetry.events.add(Event::ExpireCycle, Sample { second, milliseconds });
     }
+    if removed.is_some_and(|removed| removed < EXPIRE_BUDGET) {
+        node.telemetry.note_expiry_caught_up(clock::now());
+    }
     removed.unwrap_or(0)
 }
 

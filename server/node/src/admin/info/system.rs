@@ -9,15 +9,15 @@ const TICKS: f64 = 100.0;
 
 /// Processor seconds of the process: in the kernel, in user mode; then those of its children.
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
-pub(super) struct CpuTimes {
-    pub(super) system: f64,
-    pub(super) user: f64,
+pub(in crate::admin) struct CpuTimes {
+    pub(in crate::admin) system: f64,
+    pub(in crate::admin) user: f64,
     pub(super) children_system: f64,
     pub(super) children_user: f64,
 }
 
 /// The processor time used so far.
-pub(super) fn cpu_times() -> CpuTimes {
+pub(in crate::admin) fn cpu_times() -> CpuTimes {
     parse_stat(&fs::read_to_string("/proc/self/stat").unwrap_or_default())
 }
 

@@ -21,6 +21,9 @@ fn keys_of<'a>(spec: &CommandSpec, args: Args<'a>) -> impl Iterator<Item = &'a [
 #[cold]
 pub(super) fn sample_request(thread: &Thread, now: Timestamp, spec: &CommandSpec, args: Args<'_>) {
     let (node, requests) = (&thread.node, thread.counters.sampler.take_request(now));
+    if !node.config.settings().key_sampling {
+        return;
+    }
     let keys = keys_of(spec, args);
     if let Some((cluster, first)) = node.cluster.as_ref().zip(keys.clone().next()) {
         cluster.replication().usage.add(Slot::of_key(first), Cost::Requests, requests);

@@ -11,6 +11,7 @@ use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
 use crate::ops::inspect::Inspector;
 use crate::ops::readiness::Readiness;
+use crate::sys::clock;
 
 pub(super) fn write(out: &mut Exposition, inspector: &Inspector) {
     let node = &*inspector.node;
@@ -18,6 +19,9 @@ pub(super) fn write(out: &mut Exposition, inspector: &Inspector) {
     out.family(Kind::Gauge, "nuthatch_build_info", "The release of the binary.").sample(&version, 1);
     let is_ready = Readiness::of(node) == Readiness::Ready;
     out.gauge("nuthatch_ready", "Whether /healthz/ready succeeds.", u8::from(is_ready));
+    let lag = clock::now().0.saturating_sub(node.telemetry.expiry_caught_up().max(node.started).0);
+    let help = "Time since no expired key was last waiting to be removed.";
+    out.gauge("nuthatch_expiry_lag_seconds", help, lag as f64 / 1e3);
     let help = "Time until a certificate in use expires.";
     let mut certificates = out.family(Kind::Gauge, "nuthatch_tls_certificate_expires_in_seconds", help);
     for (role, certificate) in node.tls.certificates() {

@@ -1,0 +1,144 @@
+//! HOTKEYS, and the statistics of slots that rebalancing by load or memory plans from.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use nuthatch_harness::{Peer, Server, eventually};
+use nuthatch_proto::resp::Frame;
+use nuthatch_proto::slot::Slot;
+
+use crate::{SERVER, join};
+
+/// All strings and numbers of a reply, in order.
+fn flatten(frame: &Frame) -> Vec<String> {
+    match frame {
+        Frame::Array(items) => items.iter().flat_map(flatten).collect(),
+        Frame::Integer(number) => vec![number.to_string()],
+        other => vec![other.as_text().map_or_else(|| format!("{other:?}"), str::to_owned)],
+    }
+}
+
+fn words(server: &Server, line: &str) -> Vec<String> {
+    flatten(&server.connect().ask(line).expect("an answer"))
+}
+
+/// The words after a field's name.
+fn after(words: &[String], field: &str, count: usize) -> String {
+    words.iter().skip_while(|word| *word != field).skip(1).take(count).cloned().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_session_ranks_keys_until_its_duration_ends() {
+    let server = Server::standalone(SERVER, &[]);
+    server.ok("SET before 1");
+    server.ok("HOTKEYS START METRICS 2 CPU NET COUNT 2");
+    server.converse(&["SET a 1", "MGET a b", "GET c", "SETRANGE slow 50000000 x", "DEL slow"]);
+    server.ok("HOTKEYS STOP");
+    server.converse(&["GET b"; 10]);
+    let report = words(&server, "HOTKEYS GET");
+    assert_eq!(after(&report, "by-cpu-time-us", 1), "slow");
+    assert_eq!(after(&report, "by-net-bytes", 9), "slow 87 a 53");
+
+    server.ok("HOTKEYS START METRICS 1 NET DURATION 1 SAMPLE 10");
+    eventually("it ends", || after(&words(&server, "HOTKEYS GET"), "tracking-active", 1) == "0");
+    assert_eq!(after(&words(&server, "HOTKEYS GET"), "collection-duration-ms", 1), "1000");
+    server.ok("HOTKEYS RESET");
+    assert_eq!(server.converse(&["HOTKEYS GET"]), ["$-1"]);
+}
+
+#[test]
+#[ignore = "needs Redis 8.8"]
+fn hotkeys_answers_as_redis_does() {
+    let servers = [Server::start(SERVER, &[]), Server::peer(Peer::Redis8, &["--cluster-enabled", "yes"])];
+    for server in &servers {
+        server.ok("CLUSTER ADDSLOTSRANGE 0 16383");
+        eventually("it serves", || server.cluster_info("cluster_state") == "ok");
+    }
+    // `a` is in slot 15495.
+    let script = "GET; STOP; RESET; START; START METRICS 0; START METRICS 3 CPU NET X; START METRICS 2 CPU; START METRICS 1 X;
+        START METRICS 2 NET NET; START COUNT 1 CPU; + COUNT 65; + COUNT; + DURATION 0; + SAMPLE 0; + FOO 1; + SLOTS 0 1;
+        + SLOTS 2 1; + SLOTS 1 16384; + SLOTS 2 1 1; + SLOTS 1 1 SLOTS 1 2;
+        +; +; RESET; !SET a 1; !MGET a {a}b; !GET z; GET; STOP; STOP; GET;
+        + SLOTS 3 15495 7 8; !SET a 22; !GET z; GET; STOP;
+        START METRICS 2 CPU X SAMPLE 5 SLOTS 1 3; GET; STOP; RESET; GET";
+    for step in script.split(';').map(str::trim) {
+        let line = step.strip_prefix('!').map_or_else(|| format!("HOTKEYS {step}"), str::to_owned);
+        let line = line.replace('+', "START METRICS 1 NET");
+        let [ours, theirs] = servers.each_ref().map(|server| {
+            let mut words = words(server, &line);
+            for index in 1..words.len() {
+                if ["-us", "-ms", "all-slots"].iter().any(|end| words[index - 1].ends_with(end)) {
+                    words[index].clear();
+                }
+            }
+            words
+        });
+        assert_eq!(ours, theirs, "{line}");
+    }
+}
+
+#[test]
+fn slot_statistics_include_requests_and_memory_when_asked() {
+    let server = Server::start(SERVER, &[]);
+    server.ok("CLUSTER ADDSLOTSRANGE 0 16383");
+    eventually("it serves", || server.command("SET a 1") == "OK");
+    server.command("SETRANGE b 100000 x");
+    server.converse(&["GET a"; 2000]);
+    let busiest = words(&server, "CLUSTER SLOT-STATS ORDERBY requests LIMIT 1");
+    assert_eq!(busiest[..4], ["15495", "key-count", "1", "requests"]);
+    assert!((900..=2010).contains(&busiest[4].parse::<u32>().unwrap()), "{busiest:?}");
+    let usage = server.command("MEMORY USAGE b");
+    let expected = ["3300", "key-count", "1", "memory-bytes", &usage];
+    assert_eq!(words(&server, "CLUSTER SLOT-STATS SLOTSRANGE 3300 3300 WITH memory-bytes"), expected);
+    assert_eq!(words(&server, "CLUSTER SLOT-STATS SLOTSRANGE 3300 3300"), expected[..3]);
+}
+
+/// Two shards, of which the first has all slots.
+fn lopsided() -> [Server; 2] {
+    let nodes = join([(); 2].map(|()| Server::start(SERVER, &[])));
+    eventually("it serves", || nodes[0].command("SET a 1") == "OK");
+    nodes
+}
+
+/// What `nuthatch rebalance` prints.
+fn rebalance(server: &Server, arguments: &str) -> String {
+    let output = Command::new(SERVER)
+        .args(["rebalance", &server.address().to_string()])
+        .args(arguments.split(' '))
+        .output();
+    let output = output.expect("it runs");
+    String::from_utf8_lossy(if output.status.success() { &output.stdout } else { &output.stderr })
+        .into_owned()
+}
+
+#[test]
+fn rebalancing_by_memory_halves_the_data() {
+    let [full, empty] = lopsided();
+    let keys = (0..).map(|n| format!("key:{n}")).filter(|key| Slot::of_key(key.as_bytes()).index() < 200);
+    keys.take(100).for_each(|key| _ = full.command(&format!("SETRANGE {key} 10000 x")));
+    assert!(rebalance(&full, "--by memory --dry-run").contains("2.00 times its share of the data, and 1.0"));
+    assert_eq!(empty.command("DBSIZE"), "0");
+    assert!(rebalance(&full, "--by memory").ends_with("slots moved.\n"));
+    eventually("half has arrived", || (47..=53).contains(&empty.command("DBSIZE").parse::<u32>().unwrap()));
+    assert!(rebalance(&full, "--by memory").ends_with("No slots need to move.\n"));
+}
+
+#[test]
+fn rebalancing_by_load_names_a_slot_that_is_the_problem() {
+    let [busy, _idle] = lopsided();
+    assert!(rebalance(&busy, "--by load --seconds 1").contains("measure under load"));
+    let is_done = AtomicBool::new(false);
+    let report = thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                busy.converse(&["GET a"; 500]);
+            }
+        });
+        let report = rebalance(&busy, "--by load --seconds 3");
+        is_done.store(true, Ordering::Relaxed);
+        report
+    });
+    let expected = format!("Slot 15495 on {} alone has 100% of the requests", busy.address());
+    assert!(report.contains(&expected) && report.ends_with("No slots need to move.\n"), "{report}");
+}
