@@ -10,12 +10,9 @@
 //!
 //! Neighbours: `io_thread` has its runtime call [`Gather::rest`] before it parks, `connection` notes what it reads.
 
-use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
-
-use rustix::thread::set_current_timer_slack;
 
 use crate::sys::clock;
 
@@ -109,7 +106,7 @@ impl Gather {
     /// Has the calling thread's sleeps end when they are to, and not up to 50 us later.
     pub(crate) fn be_punctual() {
         // Where the system refuses, rests are longer, and do as well.
-        let _ = set_current_timer_slack(NonZeroU64::new(1));
+        let _ = crate::sys::os::shorten_timer_slack();
     }
 }
 

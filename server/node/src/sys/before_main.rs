@@ -9,13 +9,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
+use super::os;
 
 /// What the loader calls before `main`; with a number, before those without.
 // SAFETY: the loader calls what stands in this section, and needs no more than that it can be called. What it runs are two
 // calls of the kernel, which need nothing of the library that is not there yet, and which do not allocate or unwind.
 #[used]
-#[unsafe(link_section = ".init_array.00101")]
+#[cfg_attr(target_os = "linux", unsafe(link_section = ".init_array.00101"))]
 static BEFORE_MAIN: extern "C" fn() = go_without_huge_pages;
 
 static HUGE_PAGES_WERE_ON: AtomicBool = AtomicBool::new(false);
@@ -27,8 +27,8 @@ extern "C" fn go_without_huge_pages() {
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, 1);
     }
-    let were_on = transparent_huge_pages_are_disabled().is_ok_and(|disabled| !disabled);
-    if were_on && disable_transparent_huge_pages(true).is_ok() {
+    let were_on = os::huge_pages_are_disabled().is_ok_and(|disabled| !disabled);
+    if were_on && os::disable_huge_pages(true).is_ok() {
         HUGE_PAGES_WERE_ON.store(true, Relaxed);
     }
 }

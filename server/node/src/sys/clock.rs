@@ -101,7 +101,7 @@ pub(crate) fn lease() -> u64 {
 /// For how many nanoseconds the machine has been there, suspended or not.
 #[inline]
 fn uptime() -> u64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    let time = rustix::time::clock_gettime(super::os::UPTIME_CLOCK);
     let (seconds, nanoseconds) = (u64::try_from(time.tv_sec), u64::try_from(time.tv_nsec));
     // It counts from the start of the machine, so neither is negative.
     let time = seconds.unwrap_or(0).saturating_mul(1_000_000_000).saturating_add(nanoseconds.unwrap_or(0));

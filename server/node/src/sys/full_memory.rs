@@ -124,10 +124,10 @@ fn is_own(mapping: &Mapping) -> bool {
 }
 
 fn collapse(start: usize, length: usize) -> std::io::Result<()> {
+    let advice = super::os::MADV_COLLAPSE.ok_or(std::io::ErrorKind::Unsupported)?;
     // SAFETY: this advice changes which pages hold the bytes, not the bytes, and addresses that are not mapped any more are an
     // error.
-    let refused =
-        unsafe { libc::madvise(std::ptr::without_provenance_mut(start), length, libc::MADV_COLLAPSE) };
+    let refused = unsafe { libc::madvise(std::ptr::without_provenance_mut(start), length, advice) };
     if refused == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
 }
 

@@ -9,9 +9,9 @@
 //! ([`crate::sys::before_main`]), and is thrown back here if the options say so. Children of the process inherit it.
 
 use parking_lot::Mutex;
-use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 use super::before_main::huge_pages_were_on;
+use super::os;
 
 /// Who throws the switch for a moment holds it.
 static SWITCH: Mutex<()> = Mutex::new(());
@@ -23,7 +23,7 @@ pub(crate) fn set(disable: bool) {
     if !disable && !huge_pages_were_on() {
         return;
     }
-    if let Err(error) = disable_transparent_huge_pages(disable) {
+    if let Err(error) = os::disable_huge_pages(disable) {
         tracing::warn!(%error, "Cannot configure transparent huge pages; latency may suffer");
     }
 }
@@ -31,13 +31,13 @@ pub(crate) fn set(disable: bool) {
 /// Does something that takes huge pages, and has the process have them for that long if it goes without.
 pub(super) fn while_on<T>(work: impl FnOnce() -> T) -> T {
     let _one_at_a_time = SWITCH.lock();
-    let are_off = transparent_huge_pages_are_disabled().is_ok_and(|disabled| disabled);
+    let are_off = os::huge_pages_are_disabled().is_ok_and(|disabled| disabled);
     if are_off {
-        let _ = disable_transparent_huge_pages(false);
+        let _ = os::disable_huge_pages(false);
     }
     let done = work();
     if are_off {
-        let _ = disable_transparent_huge_pages(true);
+        let _ = os::disable_huge_pages(true);
     }
     done
 }

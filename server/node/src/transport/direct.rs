@@ -95,7 +95,7 @@ pub(super) fn begin(stream: Stream) -> (Reader, Writer) {
 
 fn split(stream: Stream) -> (ReadHalf<Stream>, Writer) {
     // Where the system refuses that, pings are later.
-    let _ = SockRef::from(stream.socket()).set_tcp_notsent_lowat(UNSENT_MAX);
+    let _ = crate::sys::os::limit_unsent(&SockRef::from(stream.socket()), UNSENT_MAX);
     let (source, sink) = tokio::io::split(stream);
     (source, Writer::new(sink))
 }

@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, getppid, kill_process};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::access::Access;
+use crate::sys::os;
 
 /// How long a child may take to end in good order.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
@@ -168,7 +169,7 @@ impl Children {
 pub(crate) fn run_as_child(arguments: &[String]) -> Option<&[String]> {
     let (parent, rest) = arguments.split_first()?;
     let parent = Pid::from_raw(parent.parse().ok()?)?;
-    set_parent_process_death_signal(Some(Signal::KILL)).ok()?;
+    os::exit_with_parent(parent).ok()?;
     // The parent may have ended before the kernel was asked.
     (getppid() == Some(parent)).then_some(rest)
 }
