@@ -1,0 +1,97 @@
+"""Runs the Helm chart's rendered command line as local processes, which must form 3 primaries and 3 replicas.
+
+usage: helm_chart.py BINARY HELM [--tls]
+
+It does what Kubernetes would: each pod gets a loopback address, a zone and directories for its volumes, and the pods'
+DNS names are replaced by their addresses. The pods share a network namespace, so each also binds only its own address.
+"""
+
+import atexit
+import base64
+import json
+import os
+import signal
+import ssl
+import subprocess
+import sys
+import tempfile
+import urllib.request
+from pathlib import Path
+
+import yaml
+from harness import wait
+
+binary, helm, *flags = sys.argv[1:]
+tls = flags == ["--tls"]
+PORT, HTTP_PORT = 12790, 12791
+CHART = Path(__file__).parents[2] / "deploy/helm/nuthatch"
+
+values = ["--set", f"port={PORT},httpPort={HTTP_PORT},config.io-threads=1" + (",tls.secretName=certs" if tls else "")]
+rendered = subprocess.check_output([helm, "template", "cache", CHART, "--namespace", "shop", *values])
+objects = {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(rendered) if item}
+stateful_set = objects["StatefulSet", "cache-nuthatch"]["spec"]
+assert objects["Service", stateful_set["serviceName"]]["spec"]["publishNotReadyAddresses"]
+pod = stateful_set["template"]["spec"]
+(container,) = pod["containers"]
+addresses = {f"cache-nuthatch-{n}": f"127.0.44.{n + 1}" for n in range(stateful_set["replicas"])}
+
+scratch = tempfile.TemporaryDirectory(prefix="nuthatch-chart-")
+root = Path(scratch.name)
+for name in "cache-nuthatch", "certs":
+    (root / name).mkdir()
+for key, value in objects["Secret", "cache-nuthatch"]["data"].items():
+    (root / "cache-nuthatch" / key).write_bytes(base64.b64decode(value))
+secrets = {volume["name"]: root / volume["secret"]["secretName"] for volume in pod["volumes"]}
+
+tool_flags, context = [], None
+if tls:
+    names = ",".join(f"IP:{ip}" for ip in addresses.values())
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1".split()
+    leaf = f"-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:false -addext subjectAltName={names}"
+    for name, more in ("ca", "-addext keyUsage=keyCertSign"), ("tls", leaf):
+        files = f"-subj /CN={name} -keyout {name}.key -out {name}.crt {more}".split()
+        subprocess.run(request + files, cwd=root / "certs", check=True, capture_output=True)
+    tool_flags = ["--tls", "--cacert", root / "certs/ca.crt"]
+    context = ssl.create_default_context(cafile=root / "certs/ca.crt")
+
+
+def start(name, zone):
+    (root / name).mkdir()
+    replacements = {"$(POD_NAME)": name, "$(POD_IP)": addresses[name], "$(ZONE)": zone}
+    replacements |= {f"{n}.{stateful_set['serviceName']}.shop.svc.cluster.local": ip for n, ip in addresses.items()}
+    replacements |= {m["mountPath"]: str(secrets.get(m["name"], root / name)) for m in container["volumeMounts"]}
+    arguments = container["args"]
+    for old, new in replacements.items():
+        arguments = [argument.replace(old, new) for argument in arguments]
+    with open(root / f"{name}.log", "w") as log:
+        own = ["--bind", addresses[name], "--http-bind", addresses[name]]
+        process = subprocess.Popen([binary, *arguments, *own], stdout=log, stderr=log)
+    atexit.register(lambda: (process.kill(), process.wait()))
+    return process
+
+
+def shards():
+    """The zones of each shard's nodes, once all are in sync."""
+    for name, process in processes.items():
+        assert process.poll() is None, (root / f"{name}.log").read_text()
+    password = (root / "cache-nuthatch/password").read_text()
+    command = [binary, "status", f"{addresses['cache-nuthatch-0']}:{PORT}", "--json", *tool_flags]
+    status = subprocess.run(command, env=os.environ | {"REDISCLI_AUTH": password}, capture_output=True, check=False)
+    found = json.loads(status.stdout)["shards"] if status.returncode == 0 else []
+    return [{node["zone"] for node in shard["nodes"]} for shard in found if shard["slots"]]
+
+
+def passes(ip, probe):
+    get = container[probe]["httpGet"]
+    port = next(port["containerPort"] for port in container["ports"] if port["name"] == get["port"])
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
+    with opener.open(f"{get['scheme'].lower()}://{ip}:{port}{get['path']}", timeout=10) as response:
+        return response.status == 200
+
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+processes = {name: start(name, zone) for name, zone in zip(addresses, "abcabc", strict=True)}
+wait("3 shards, each in 2 zones", lambda: [len(zones) for zones in shards()] == [2, 2, 2], seconds=180, every=1)
+probes = [(ip, probe) for ip in addresses.values() for probe in ("livenessProbe", "readinessProbe")]
+wait("all probes pass", lambda: all(passes(*probe) for probe in probes), every=0.5)
+print(f"the chart's command line formed 3 primaries and 3 replicas{' over TLS' if tls else ''}")

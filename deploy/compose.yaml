@@ -1,0 +1,56 @@
+# 3 primaries and 3 replicas from one command line:
+#
+#   export NUTHATCH_PASSWORD=$(openssl rand -hex 32)
+#   docker compose -f deploy/compose.yaml up --build --wait
+#   docker compose -f deploy/compose.yaml exec node-1 nuthatch status localhost:6379
+#
+# Redirections name the containers' addresses, so clients must be on the same network.
+name: nuthatch
+
+x-node: &node
+  build:
+    context: ..
+    dockerfile: deploy/Dockerfile
+  command: >-
+    server --cluster-enabled yes --cluster-replicas 1 --join node-1:6379,node-2:6379,node-3:6379
+    --appendonly yes --maxmemory 512mb --maxmemory-policy allkeys-s3fifo --http-port 8080 --http-bind 0.0.0.0
+  environment:
+    NUTHATCH_REQUIREPASS: ${NUTHATCH_PASSWORD:?choose a password}
+    REDISCLI_AUTH: ${NUTHATCH_PASSWORD:?choose a password}
+  healthcheck:
+    test: [CMD, nuthatch, status, "localhost:6379"]
+    interval: 5s
+    timeout: 15s
+    start_period: 60s
+  restart: unless-stopped
+  stop_grace_period: 60s
+
+services:
+  node-1:
+    <<: *node
+    volumes: ["node-1:/data"]
+    # The console.
+    ports: ["127.0.0.1:8080:8080"]
+  node-2:
+    <<: *node
+    volumes: ["node-2:/data"]
+  node-3:
+    <<: *node
+    volumes: ["node-3:/data"]
+  node-4:
+    <<: *node
+    volumes: ["node-4:/data"]
+  node-5:
+    <<: *node
+    volumes: ["node-5:/data"]
+  node-6:
+    <<: *node
+    volumes: ["node-6:/data"]
+
+volumes:
+  node-1:
+  node-2:
+  node-3:
+  node-4:
+  node-5:
+  node-6:

@@ -1,0 +1,10 @@
+# Any two pods may be the two copies of a shard.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "nuthatch.name" . }}
+  labels: {{- include "nuthatch.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "nuthatch.selector" . | nindent 6 }}

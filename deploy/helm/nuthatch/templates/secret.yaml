@@ -1,0 +1,12 @@
+{{- if not .Values.auth.existingSecret }}
+{{- $old := (lookup "v1" "Secret" .Release.Namespace (include "nuthatch.name" .)).data | default dict }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "nuthatch.name" . }}
+  labels: {{- include "nuthatch.labels" . | nindent 4 }}
+data:
+  {{- range list "password" "cluster-secret" }}
+  {{ . }}: {{ get $old . | default (randAlphaNum 48 | b64enc) | quote }}
+  {{- end }}
+{{- end }}

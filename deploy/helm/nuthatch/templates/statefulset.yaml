@@ -1,0 +1,131 @@
+{{- if lt (include "nuthatch.pods" . | int) 3 }}{{ fail "a cluster needs at least 3 pods; raise shards or replicasPerShard" }}{{ end }}
+{{- $tls := .Values.tls.secretName }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "nuthatch.name" . }}
+  labels: {{- include "nuthatch.labels" . | nindent 4 }}
+spec:
+  replicas: {{ include "nuthatch.pods" . }}
+  serviceName: {{ include "nuthatch.name" . }}-headless
+  # No pod becomes ready before a majority runs. Updates still go one pod at a time.
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
+  selector:
+    matchLabels: {{- include "nuthatch.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "nuthatch.labels" . | nindent 8 }}
+      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      topologySpreadConstraints:
+        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+        - topologyKey: {{ . }}
+          maxSkew: 1
+          whenUnsatisfiable: {{ $.Values.spread }}
+          labelSelector:
+            matchLabels: {{- include "nuthatch.selector" $ | nindent 14 }}
+        {{- end }}
+      containers:
+        - name: nuthatch
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- $options := dict
+            "dir" "/data"
+            "cluster-enabled" "yes"
+            "cluster-replicas" .Values.replicasPerShard
+            "join" (include "nuthatch.seeds" .)
+            "cluster-announce-ip" "$(POD_IP)"
+            "cluster-announce-hostname" (printf "$(POD_NAME).%s" (include "nuthatch.domain" .))
+            "availability-zone" "$(ZONE)"
+            "requirepass-file" "/etc/nuthatch/auth/password"
+            "cluster-secret-file" "/etc/nuthatch/auth/cluster-secret"
+            "port" .Values.port
+            "http-port" .Values.httpPort
+            "http-bind" "$(POD_IP) -127.0.0.1" }}
+          {{- if $tls }}
+          {{- $options = mergeOverwrite $options (dict
+            "port" "0"
+            "tls-port" .Values.port
+            "tls-cluster" "yes"
+            "http-tls" "yes"
+            "tls-auth-clients" .Values.tls.authClients
+            "tls-cert-file" "/etc/nuthatch/tls/tls.crt"
+            "tls-key-file" "/etc/nuthatch/tls/tls.key"
+            "tls-ca-cert-file" "/etc/nuthatch/tls/ca.crt"
+            "cluster-preferred-endpoint-type" "hostname") }}
+          {{- end }}
+          {{- range $name, $value := .Values.config }}
+          {{- $_ := set $options $name $value }}
+          {{- end }}
+          args:
+            - server
+            {{- range $name, $value := $options }}
+            - --{{ $name }}
+            - {{ include "nuthatch.option" $value | quote }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: POD_IP
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            # Empty unless Kubernetes copies the node's topology labels to its pods (PodTopologyLabelsAdmission).
+            - name: ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            # For `kubectl exec POD -- nuthatch status`.
+            - name: REDISCLI_AUTH
+              valueFrom: { secretKeyRef: { name: {{ include "nuthatch.secret" . | quote }}, key: password } }
+          ports:
+            - { name: redis, containerPort: {{ .Values.port }} }
+            - { name: cluster, containerPort: {{ add .Values.port 10000 }} }
+            - { name: http, containerPort: {{ .Values.httpPort }} }
+          livenessProbe:
+            httpGet: { path: /healthz/live, port: http, scheme: {{ if $tls }}HTTPS{{ else }}HTTP{{ end }} }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /healthz/ready, port: http, scheme: {{ if $tls }}HTTPS{{ else }}HTTP{{ end }} }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: auth, mountPath: /etc/nuthatch/auth, readOnly: true }
+            {{- if $tls }}
+            - { name: tls, mountPath: /etc/nuthatch/tls, readOnly: true }
+            {{- end }}
+      volumes:
+        - name: auth
+          secret: { secretName: {{ include "nuthatch.secret" . | quote }} }
+        {{- if $tls }}
+        - name: tls
+          secret: { secretName: {{ $tls | quote }} }
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}
