@@ -98,6 +98,8 @@ fn slot_statistics_include_requests_and_memory_when_asked() {
 fn lopsided() -> [Server; 2] {
     let nodes = join([(); 2].map(|()| Server::start(SERVER, &[])));
     eventually("it serves", || nodes[0].command("SET a 1") == "OK");
+    let online = || words(&nodes[0], "CLUSTER SHARDS").iter().filter(|word| *word == "online").count();
+    eventually("both are online", || online() == 2);
     nodes
 }
 
@@ -127,7 +129,8 @@ fn rebalancing_by_memory_halves_the_data() {
 #[test]
 fn rebalancing_by_load_names_a_slot_that_is_the_problem() {
     let [busy, _idle] = lopsided();
-    assert!(rebalance(&busy, "--by load --seconds 1").contains("measure under load"));
+    let refusal = rebalance(&busy, "--by load --seconds 1");
+    assert!(refusal.contains("measure under load"), "{refusal}");
     let is_done = AtomicBool::new(false);
     let report = thread::scope(|scope| {
         scope.spawn(|| {

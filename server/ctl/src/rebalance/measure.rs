@@ -17,6 +17,7 @@ use crate::survey::{Cluster, Node, Shard};
 
 /// A node reads every key of the slots that it measures, so one command covers only a few.
 const SLOTS_PER_MEMORY_REQUEST: usize = 32;
+const SLOTS_PER_LOAD_REQUEST: usize = 2048;
 /// Fewer requests say too little about the load.
 const REQUESTS_MIN: u64 = 1000;
 
@@ -103,7 +104,7 @@ async fn read(
     measure: Measure,
 ) -> Result<Vec<(usize, u64)>, Error> {
     let (metric, per_request) = match measure {
-        Measure::Load => ("requests", SLOT_COUNT.into()),
+        Measure::Load => ("requests", SLOTS_PER_LOAD_REQUEST),
         Measure::Memory => ("memory-bytes", SLOTS_PER_MEMORY_REQUEST),
     };
     let entry = |entry: &Frame| {

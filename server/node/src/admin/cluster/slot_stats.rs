@@ -124,10 +124,13 @@ pub(super) fn show(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), R
     let view = call.handle.view();
     let mine = view.topology.shard_of(view.me).map(|shard| shard.id);
     let is_mine = |slot: &Slot| mine.is_some() && view.topology.owner(*slot).map(|shard| shard.id) == mine;
-    let mut slots: Vec<Slot> = Slot::all().filter(is_mine).collect();
+    let mut slots: Vec<Slot> = Vec::new();
     match wish {
-        Wish::Range(first, last) => slots.retain(|slot| (first..=last).contains(slot)),
+        Wish::Range(first, last) => {
+            slots.extend((first.number()..=last.number()).filter_map(Slot::new).filter(is_mine))
+        }
         Wish::By { metric, limit, descending } => {
+            slots.extend(Slot::all().filter(is_mine));
             // Each is read once, for they change meanwhile; equal ones stay in the order of their numbers.
             match descending {
                 true => slots.sort_by_cached_key(|&slot| Reverse(metric.of(call, slot))),

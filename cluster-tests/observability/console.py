@@ -1,0 +1,123 @@
+#!/usr/bin/env python3
+"""Watches a local cluster in headless Chromium: a migration, a failover, and keys and names that contain HTML.
+
+usage: console.py BINARY [PORT [DIRECTORY]]      Needs playwright and chromium. Screenshots go to DIRECTORY.
+"""
+
+import os
+import re
+import shutil
+import signal
+import sys
+import threading
+import time
+
+import dev
+from playwright.sync_api import expect, sync_playwright
+
+from harness import Connection, call, info, slot_of, wait
+
+binary, port = sys.argv[1], int(sys.argv[2]) if len(sys.argv) > 2 else 21411
+screenshots = sys.argv[3] if len(sys.argv) > 3 else None
+PASSWORD = "sesame"
+KEY = "<img src=x onerror=alert(1)>"
+CLIENT = "<b>client</b>"
+FLAGS = ["--disable-gpu", "--disable-quic", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+
+
+def screenshot(page, name):
+    if screenshots:
+        os.makedirs(screenshots, exist_ok=True)
+        page.screenshot(path=f"{screenshots}/{name}.png", full_page=True)
+
+
+def ranges():
+    """The first and last slot of each range, and the port and id of its primary."""
+    return [(first, last, primary[1], primary[2]) for first, last, primary, *_ in call(port, "CLUSTER", "SLOTS")]
+
+
+def owner(slot):
+    return next(primary for first, last, primary, _ in ranges() if first <= slot <= last)
+
+
+def users_text_stays_text(page):
+    client, done = Connection(owner(slot_of(KEY))), threading.Event()
+    client.pipeline([("CLIENT", "SETNAME", CLIENT), ("CONFIG", "SET", "slowlog-log-slower-than", 0)])
+    client.pipeline([("SET", KEY, "x" * 10_000), ("CONFIG", "SET", "slowlog-log-slower-than", -1)])
+
+    def read():
+        while not done.wait(0.02):
+            client.pipeline([("GET", KEY)] * 10)
+
+    reader = threading.Thread(target=read)
+    reader.start()
+    try:
+        for panel in "#hot-keys", "#big-keys", "#slow-log":
+            expect(page.locator(panel)).to_contain_text(KEY)
+        expect(page.locator("#slow-log")).to_contain_text(CLIENT)
+        expect(page.locator("main img, main b")).to_have_count(0)
+        expect(page.locator("#hit-ratio p")).to_contain_text("100%")
+        expect(page.locator("#slot-detail")).to_contain_text(f"Busiest: slots {slot_of(KEY) // 16 * 16}")
+        screenshot(page, "keys")
+    finally:
+        done.set()
+        reader.join()
+
+
+def a_migration_is_shown(page):
+    source = owner(0)
+    target = next(node for _, _, primary, node in ranges() if primary != source)
+    keys = [key for key in map(str, range(1_000_000)) if slot_of(key) < 16][:400]
+    Connection(source).pipeline([("SET", key, "x" * 20_000) for key in keys])
+    call(source, "CONFIG", "SET", "cluster-migration-max-rate", 200_000)
+    call(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 15, "NODE", target)
+    expect(page.locator("#migrations")).to_contain_text(re.compile(r"moving · [1-9]\d?%.*0 of 16 slots"))
+    screenshot(page, "migration")
+    call(source, "CONFIG", "SET", "cluster-migration-max-rate", 0)
+    expect(page.locator("#migrations")).to_contain_text(re.compile(r"done.*16 slots"))
+
+
+def a_failover_is_shown(page):
+    victim = next(primary for _, _, primary, _ in ranges() if primary != port)
+    wait("three nodes vote", lambda: re.search(r"voters:[35]", call(port, "CLUSTER", "INFO")))
+    pid = int(info(victim)["process_id"])
+    # Stopped rather than killed, because `dev` would restart it before the page must have shown it as down.
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        expect(page.locator("#failovers")).to_contain_text(re.compile(rf":{victim} → .*primary lost"))
+        expect(page.locator("#health")).to_have_text("No report from 1 node")
+        screenshot(page, "failover")
+    finally:
+        os.kill(pid, signal.SIGKILL)
+    expect(page.locator("#health")).to_have_text("Healthy")
+    expect(page.locator("#shards tr", has_text=f":{victim}")).to_contain_text("replica")
+
+
+def a_restricted_user_sees_no_keys(browser, console):
+    call(port, "ACL", "SETUSER", "viewer", "on", f">{PASSWORD}", "+info", "+scan", "%R~public:*")
+    call(port, "ACL", "SETUSER", "default", f">{PASSWORD}")
+    login = {"username": "viewer", "password": PASSWORD}
+    page = browser.new_page(http_credentials=login, viewport={"width": 420, "height": 900}, color_scheme="light")
+    page.goto(console)
+    expect(page.locator("#slow-log")).to_contain_text("lacks the permission +slowlog|get")
+    expect(page.locator("#big-keys")).to_contain_text("No keys.")
+    screenshot(page, "restricted")
+
+
+expect.set_options(timeout=60_000)
+with dev.cluster(binary, port) as (_, console), sync_playwright() as playwright:
+    chromium = shutil.which("chromium") or sys.exit("chromium is not on the PATH")
+    browser = playwright.chromium.launch(executable_path=chromium, args=FLAGS)
+    page = browser.new_page(viewport={"width": 1440, "height": 900}, color_scheme="dark")
+    problems = []
+    page.on("pageerror", lambda error: problems.append(error))
+    page.on("console", lambda message: message.type == "error" and problems.append(message.text))
+    page.on("request", lambda request: request.url.startswith(console) or problems.append(request.url))
+    page.goto(console)
+    expect(page.locator("#summary")).to_contain_text("3 shards · 6 nodes")
+    for check in users_text_stays_text, a_migration_is_shown, a_failover_is_shown:
+        began = time.monotonic()
+        check(page)
+        assert not problems, problems
+        print(f"{check.__name__}: passed in {time.monotonic() - began:.0f} s")
+    a_restricted_user_sees_no_keys(browser, console)

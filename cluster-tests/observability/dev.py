@@ -1,0 +1,43 @@
+"""Runs `nuthatch dev` for the tests of the HTTP port."""
+
+import contextlib
+import re
+import subprocess
+import sys
+import tempfile
+import urllib.request
+from pathlib import Path
+
+from harness import wait
+
+NODES = 6
+HTTP_OFFSET = 1000
+
+
+def get(url):
+    """Ignores any proxy that the environment names."""
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=30) as response:
+        return response.read().decode()
+
+
+@contextlib.contextmanager
+def running(command, log):
+    with log.open("w") as output:
+        process = subprocess.Popen(command, stdout=output, stderr=output)
+    try:
+        yield process
+    finally:
+        process.terminate()
+        process.wait()
+
+
+@contextlib.contextmanager
+def cluster(binary, port, *arguments):
+    """Yields a scratch directory and the console's address, as `dev` prints it."""
+    with tempfile.TemporaryDirectory(prefix="nuthatch-observability-") as name:
+        work = Path(name)
+        log = work / "dev.log"
+        with running([binary, "dev", "--port", str(port), "--dir", work / "dev", *arguments], log) as dev:
+            wait("the cluster is ready", lambda: dev.poll() is not None or "Ctrl-C" in log.read_text(), 90)
+            console = re.search(r"Console: (\S+)", log.read_text()) or sys.exit(log.read_text())
+            yield work, console[1]

@@ -1,0 +1,80 @@
+#!/usr/bin/env python3
+"""Has Prometheus scrape a local cluster, and checks the metrics, the alert rules and the dashboard against it.
+
+usage: scrape.py BINARY [PORT]      Needs prometheus, promtool and redis-cli.
+"""
+
+import json
+import re
+import subprocess
+import sys
+import urllib.parse
+from pathlib import Path
+
+import dev
+
+from harness import free_port, wait
+
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+binary, port = sys.argv[1], int(sys.argv[2]) if len(sys.argv) > 2 else 21401
+address = f"127.0.0.1:{free_port()}"
+
+
+def api(path, **parameters):
+    return json.loads(dev.get(f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"))["data"]
+
+
+def values(query):
+    return [float(series["value"][1]) for series in api("query", query=query)["result"]]
+
+
+def dashboard_queries():
+    variables = {"$job": "nuthatch", "$instance": ".*", "$__rate_interval": "1m"}
+    for panel in json.loads((DEPLOY / "grafana/dashboard.json").read_text())["panels"]:
+        for target in panel.get("targets", []):
+            yield re.sub(r"\$\w+", lambda name: variables[name[0]], target["expr"])
+
+
+def configuration(work):
+    """The shipped one, with this cluster's ports and a short interval."""
+    text = (DEPLOY / "prometheus/prometheus.yml").read_text().replace(" 5s", " 1s")
+    text = re.sub(r":(800\d)", lambda found: f":{int(found[1]) - 8001 + port + dev.HTTP_OFFSET}", text)
+    path = work / "prometheus.yml"
+    path.write_text(text.replace("alerts.yml", str(DEPLOY / "prometheus/alerts.yml")))
+    return path
+
+
+subprocess.run(["promtool", "check", "config", DEPLOY / "prometheus/prometheus.yml"], check=True)
+subprocess.run(["promtool", "test", "rules", DEPLOY / "prometheus/alerts_test.yml"], check=True)
+
+# With TLS and the append log, so that their metrics exist.
+with dev.cluster(binary, port, "--tls", "--", "--maxmemory", "1gb") as (work, _):
+    tls = work / "dev/tls"
+    cli = ["redis-cli", "-c", "-p", str(port), "--tls", "--cacert", tls / "ca.crt"]
+    cli += ["--cert", tls / "tls.crt", "--key", tls / "tls.key"]
+    commands = "".join(f"SET key:{n} 1 EX 1000\nGET key:{n}\n" for n in range(30))
+    # An error code becomes a label.
+    commands += r"""EVAL 'return redis.error_reply([[A"}\{ b]])' 0""" + "\n"
+    subprocess.run(cli, input=commands, text=True, stdout=subprocess.DEVNULL, check=True)
+    for node in range(dev.NODES):
+        metrics = dev.get(f"http://127.0.0.1:{port + dev.HTTP_OFFSET + node}/metrics")
+        subprocess.run(["promtool", "check", "metrics"], input=metrics, text=True, check=True)
+
+    command = ["prometheus", f"--config.file={configuration(work)}", f"--web.listen-address={address}"]
+    with dev.running([*command, f"--storage.tsdb.path={work / 'tsdb'}"], work / "prometheus.log"):
+        scraped_twice = "count(count_over_time(redis_up[1m]) > 1)"
+        wait("all nodes are scraped", lambda: values(scraped_twice) == [dev.NODES], 90, 0.5)
+        wait("both copies of each key are counted", lambda: values("sum(redis_db_keys)") == [60], every=0.5)
+        assert values('sum(redis_commands_total{cmd="set"})') == [30]
+        assert values(r'redis_errors_total{err="A\"}\\{"}') == [1]
+        assert values("sum(nuthatch_raft_is_leader)") == [1]
+
+        rules = [rule for group in api("rules")["groups"] for rule in group["rules"]]
+        queries, known = list(dashboard_queries()), set(api("label/__name__/values"))
+        used = set(re.findall(r"\b(?:redis|nuthatch)_\w+", " ".join(queries + [rule["query"] for rule in rules])))
+        assert used and used <= known, f"unknown metrics: {used - known}"
+        for query in queries:
+            assert values(query), f"no data for {query}"
+        for rule in rules:
+            wait(f"{rule['name']} is quiet", lambda rule=rule: not values(rule["query"]), every=0.5)
+        print(f"{len(queries)} dashboard queries have data; {len(rules)} rules are quiet; {len(used)} metrics exist")

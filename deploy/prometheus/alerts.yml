@@ -1,0 +1,104 @@
+# Alert rules for Nuthatch. The name of the scrape job must contain "nuthatch"; use one job for each cluster.
+groups:
+  - name: nuthatch
+    rules:
+      - alert: NuthatchDown
+        expr: up{job=~".*nuthatch.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The node does not answer scrapes.
+      - alert: NuthatchNotReady
+        expr: nuthatch_ready == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The node is not ready. /healthz/ready gives the reason.
+      - alert: NuthatchSlotsUnserved
+        expr: max by (job) (redis_cluster_slots_fail{job=~".*nuthatch.*"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Some slots have no running primary. Run nuthatch doctor.
+      - alert: NuthatchShardOffline
+        expr: max by (job) (nuthatch_shards_offline) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A shard has lost its last current copy and needs an operator.
+      - alert: NuthatchNoRaftLeader
+        expr: nuthatch_raft_has_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The node hears of no Raft leader, so it cannot take part in a failover.
+      - alert: NuthatchFrequentElections
+        expr: max by (job) (changes(nuthatch_raft_term[15m])) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Raft leaders change often. Check the network and the disks of the voters.
+      - alert: NuthatchFailover
+        expr: max by (job) (increase(nuthatch_failovers_total[10m])) > 0
+        labels: {severity: info}
+        annotations:
+          summary: A shard has changed its primary.
+      - alert: NuthatchReplicaOutOfSync
+        expr: nuthatch_shard_in_sync_members < nuthatch_shard_members and nuthatch_shard_is_primary == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A replica of this primary is not in sync and cannot be promoted.
+      - alert: NuthatchReplicaLag
+        expr: nuthatch_replica_lag_bytes > 16 * 1024 * 1024
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A replica is more than 16 MiB behind this primary.
+      - alert: NuthatchMigrationFailing
+        expr: max by (job) (nuthatch_migrations_interrupted) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Migrations keep failing. CLUSTER GETSLOTMIGRATIONS gives the reasons.
+      - alert: NuthatchPersistenceFailing
+        expr: |
+          redis_aof_last_write_status{job=~".*nuthatch.*"} == 0
+            or redis_aof_last_bgrewrite_status{job=~".*nuthatch.*"} == 0
+            or redis_rdb_last_bgsave_status{job=~".*nuthatch.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The node cannot write to its disk and may refuse writes.
+      - alert: NuthatchMemoryNearlyFull
+        expr: |
+          redis_memory_used_bytes{job=~".*nuthatch.*"} / (redis_memory_max_bytes > 0) > 0.9
+            and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node uses over 90% of maxmemory and evicts nothing, so writes will soon fail.
+      - alert: NuthatchTooManyClients
+        expr: redis_connected_clients{job=~".*nuthatch.*"} / redis_max_clients > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node has over 90% of maxclients.
+      - alert: NuthatchExpiryLag
+        expr: nuthatch_expiry_lag_seconds > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Expired keys are removed late and keep their memory.
+      - alert: NuthatchCertificateExpiring
+        expr: nuthatch_tls_certificate_expires_in_seconds < 7 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A TLS certificate expires within 7 days.
+      - alert: NuthatchCertificateReloadFailing
+        expr: nuthatch_tls_last_reload_status == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The TLS files on disk are invalid. The node keeps the previous ones until it restarts.

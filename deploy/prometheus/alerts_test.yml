@@ -1,0 +1,192 @@
+# Each rule fires for the job nuthatch-bad and not for nuthatch-good: promtool test rules alerts_test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="nuthatch-good", instance="a"}', values: 1+0x30}
+      - {series: 'up{job="nuthatch-bad", instance="a"}', values: 0+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchDown
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: critical}
+            exp_annotations:
+              summary: The node does not answer scrapes.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_ready{job="nuthatch-good", instance="a"}', values: 1+0x30}
+      - {series: 'nuthatch_ready{job="nuthatch-bad", instance="a"}', values: 0+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchNotReady
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: The node is not ready. /healthz/ready gives the reason.
+  - interval: 1m
+    input_series:
+      - {series: 'redis_cluster_slots_fail{job="nuthatch-good", instance="a"}', values: 0+0x30}
+      - {series: 'redis_cluster_slots_fail{job="nuthatch-bad", instance="a"}', values: 5461+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchSlotsUnserved
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, severity: critical}
+            exp_annotations:
+              summary: Some slots have no running primary. Run nuthatch doctor.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_shards_offline{job="nuthatch-good", instance="a"}', values: 0+0x30}
+      - {series: 'nuthatch_shards_offline{job="nuthatch-bad", instance="a"}', values: 1+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchShardOffline
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, severity: critical}
+            exp_annotations:
+              summary: A shard has lost its last current copy and needs an operator.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_raft_has_leader{job="nuthatch-good", instance="a"}', values: 1+0x30}
+      - {series: 'nuthatch_raft_has_leader{job="nuthatch-bad", instance="a"}', values: 0+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchNoRaftLeader
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: critical}
+            exp_annotations:
+              summary: The node hears of no Raft leader, so it cannot take part in a failover.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_raft_term{job="nuthatch-good", instance="a"}', values: 3+0x30}
+      - {series: 'nuthatch_raft_term{job="nuthatch-bad", instance="a"}', values: 3+1x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchFrequentElections
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, severity: warning}
+            exp_annotations:
+              summary: Raft leaders change often. Check the network and the disks of the voters.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_failovers_total{job="nuthatch-good", instance="a"}', values: 1+0x30}
+      - {series: 'nuthatch_failovers_total{job="nuthatch-bad", instance="a"}', values: 0+0x24 1+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchFailover
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, severity: info}
+            exp_annotations:
+              summary: A shard has changed its primary.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_shard_in_sync_members{job="nuthatch-good", instance="a"}', values: 2+0x30}
+      - {series: 'nuthatch_shard_in_sync_members{job="nuthatch-bad", instance="a"}', values: 1+0x30}
+      - {series: 'nuthatch_shard_members{job="nuthatch-good", instance="a"}', values: 2+0x30}
+      - {series: 'nuthatch_shard_members{job="nuthatch-bad", instance="a"}', values: 2+0x30}
+      - {series: 'nuthatch_shard_is_primary{job="nuthatch-good", instance="a"}', values: 1+0x30}
+      - {series: 'nuthatch_shard_is_primary{job="nuthatch-bad", instance="a"}', values: 1+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchReplicaOutOfSync
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: A replica of this primary is not in sync and cannot be promoted.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_replica_lag_bytes{job="nuthatch-good", instance="a"}', values: 4096+0x30}
+      - {series: 'nuthatch_replica_lag_bytes{job="nuthatch-bad", instance="a"}', values: 20000000+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchReplicaLag
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: A replica is more than 16 MiB behind this primary.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_migrations_interrupted{job="nuthatch-good", instance="a"}', values: 0+0x30}
+      - {series: 'nuthatch_migrations_interrupted{job="nuthatch-bad", instance="a"}', values: 2+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchMigrationFailing
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, severity: warning}
+            exp_annotations:
+              summary: Migrations keep failing. CLUSTER GETSLOTMIGRATIONS gives the reasons.
+  - interval: 1m
+    input_series:
+      - {series: 'redis_aof_last_write_status{job="nuthatch-good", instance="a"}', values: 1+0x30}
+      - {series: 'redis_aof_last_write_status{job="nuthatch-bad", instance="a"}', values: 1+0x30}
+      - {series: 'redis_rdb_last_bgsave_status{job="nuthatch-good", instance="a"}', values: 1+0x30}
+      - {series: 'redis_rdb_last_bgsave_status{job="nuthatch-bad", instance="a"}', values: 0+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchPersistenceFailing
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: critical}
+            exp_annotations:
+              summary: The node cannot write to its disk and may refuse writes.
+  - interval: 1m
+    input_series:
+      - {series: 'redis_memory_used_bytes{job="nuthatch-good", instance="a"}', values: 95+0x30}
+      - {series: 'redis_memory_used_bytes{job="nuthatch-bad", instance="a"}', values: 95+0x30}
+      - {series: 'redis_memory_max_bytes{job="nuthatch-good", instance="a"}', values: 0+0x30}
+      - {series: 'redis_memory_max_bytes{job="nuthatch-bad", instance="a"}', values: 100+0x30}
+      - {series: 'redis_instance_info{job="nuthatch-good", instance="a", maxmemory_policy="noeviction"}', values: 1+0x30}
+      - {series: 'redis_instance_info{job="nuthatch-bad", instance="a", maxmemory_policy="noeviction"}', values: 1+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchMemoryNearlyFull
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: The node uses over 90% of maxmemory and evicts nothing, so writes will soon fail.
+  - interval: 1m
+    input_series:
+      - {series: 'redis_connected_clients{job="nuthatch-good", instance="a"}', values: 50+0x30}
+      - {series: 'redis_connected_clients{job="nuthatch-bad", instance="a"}', values: 9500+0x30}
+      - {series: 'redis_max_clients{job="nuthatch-good", instance="a"}', values: 10000+0x30}
+      - {series: 'redis_max_clients{job="nuthatch-bad", instance="a"}', values: 10000+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchTooManyClients
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: The node has over 90% of maxclients.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_expiry_lag_seconds{job="nuthatch-good", instance="a"}', values: 0.05+0x30}
+      - {series: 'nuthatch_expiry_lag_seconds{job="nuthatch-bad", instance="a"}', values: 60+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchExpiryLag
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: Expired keys are removed late and keep their memory.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_tls_certificate_expires_in_seconds{job="nuthatch-good", instance="a"}', values: 2592000+0x30}
+      - {series: 'nuthatch_tls_certificate_expires_in_seconds{job="nuthatch-bad", instance="a"}', values: 86400+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchCertificateExpiring
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: A TLS certificate expires within 7 days.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_tls_last_reload_status{job="nuthatch-good", instance="a"}', values: 1+0x30}
+      - {series: 'nuthatch_tls_last_reload_status{job="nuthatch-bad", instance="a"}', values: 0+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchCertificateReloadFailing
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: The TLS files on disk are invalid. The node keeps the previous ones until it restarts.
