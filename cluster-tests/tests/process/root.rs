@@ -15,6 +15,7 @@ mod following_redis;
 mod forming;
 mod http;
 mod large_requests;
+mod large_values;
 mod memory;
 mod moving_in;
 mod persistence;

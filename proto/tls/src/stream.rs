@@ -44,16 +44,27 @@ impl Encrypted {
 
     /// Sends what is unsent, then as much of `bytes` as fits without waiting. Returns how many of them were taken.
     pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.try_write_vectored(&[io::IoSlice::new(bytes)])
+    }
+
+    /// The same for several slices, which share records.
+    pub fn try_write_vectored(&mut self, slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
         self.try_flush()?;
-        let mut taken = 0;
-        while taken < bytes.len() {
+        let mut room = [io::IoSlice::new(&[]); 8];
+        let count = slices.len().min(room.len());
+        room[..count].copy_from_slice(&slices[..count]);
+        let (mut rest, mut taken) = (&mut room[..count], 0);
+        while rest.iter().any(|slice| !slice.is_empty()) {
             let mut writer = match &mut *self.0 {
                 TlsStream::Client(stream) => stream.get_mut().1.writer(),
                 TlsStream::Server(stream) => stream.get_mut().1.writer(),
             };
-            match writer.write(&bytes[taken..])? {
+            match writer.write_vectored(rest)? {
                 0 => return Err(ErrorKind::WriteZero.into()),
-                count => taken += count,
+                count => {
+                    taken += count;
+                    io::IoSlice::advance_slices(&mut rest, count);
+                }
             }
             match self.try_flush() {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,

@@ -317,6 +317,11 @@ impl Client {
         self.charge(Buffer::Output, bytes);
     }
 
+    /// The same for the strings that those replies have on loan from the store.
+    pub(crate) fn set_borrowed_output(&self, bytes: usize) {
+        self.charge(Buffer::Borrowed, bytes);
+    }
+
     /// Notes that it does something: it takes a reply.
     pub(crate) fn set_active(&self, now: Timestamp) {
         self.last_active.store(now.0, Ordering::Relaxed);
@@ -352,7 +357,7 @@ impl Client {
             input: account.get(Buffer::Input),
             input_room: account.get(Buffer::InputSpare),
             arguments: account.get(Buffer::Arguments),
-            output: account.get(Buffer::Output) + account.get(Buffer::Pushes),
+            output: account.get(Buffer::Output) + account.get(Buffer::Borrowed) + account.get(Buffer::Pushes),
         }
     }
 

@@ -22,6 +22,7 @@ pub(crate) mod gather;
 mod guard;
 mod hindrance;
 pub(crate) mod intake;
+mod large;
 pub(crate) mod ledger;
 mod migrate;
 mod nested;
@@ -134,6 +135,8 @@ pub(crate) struct Batch<'a> {
     replies_max: usize,
     /// Whether the reply of the command that runs is an error which was counted where it came from.
     error_counted: bool,
+    /// Whether replies may have large strings attached.
+    attaches: bool,
     /// What the command waits for that is being deferred, if a script is the reason.
     awaited: Option<Awaited>,
 }
@@ -185,6 +188,7 @@ impl<'a> Batch<'a> {
             counted: false,
             replies_max,
             error_counted: false,
+            attaches: false,
             awaited: None,
         }
     }
@@ -223,6 +227,12 @@ impl<'a> Batch<'a> {
                 }
             }
         };
+        self.report(replies);
+        turn
+    }
+
+    #[inline]
+    fn report(&mut self, replies: &mut Vec<u8>) {
         self.charge_replies(replies);
         self.session.client.report(Progress {
             now: self.now,
@@ -230,7 +240,6 @@ impl<'a> Batch<'a> {
             last_command: self.session.last_command,
         });
         self.thread.counters.publish(&self.engine.stats);
-        turn
     }
 
     fn limits(&self) -> Limits {
@@ -286,7 +295,7 @@ impl<'a> Batch<'a> {
                 }
             }
             let turn = match flow {
-                Flow::Done if replies.len() >= REPLIES_MAX => Turn::Flush,
+                Flow::Done if replies.len() + self.engine.attachments.bytes() >= REPLIES_MAX => Turn::Flush,
                 Flow::Done => continue,
                 Flow::Close => Turn::Close,
                 Flow::Block => Turn::Block(args.into()),
@@ -451,13 +460,14 @@ impl<'a> Batch<'a> {
         replies: &mut Vec<u8>,
     ) -> Flow {
         let (begin, protocol) = (replies.len(), self.session.protocol());
-        let mut reply = reply::bounded(replies, protocol, self.replies_max);
+        let mut reply = reply::bounded(replies, protocol, self.replies_max).attaching(self.may_attach());
         let start = reply.mark();
         if let Some(flow) = self.refused_by_guard(spec, args, &mut reply) {
             return flow;
         }
         let flow = self.data(command, spec, slot, args, &mut reply);
         let flow = if reply.is_cut() { self.refuse_reply(&mut reply, start, flow) } else { flow };
+        self.keep_attachments(slot, &mut reply);
         self.finish(spec, args, begin, replies, flow)
     }
 
@@ -470,7 +480,9 @@ impl<'a> Batch<'a> {
         replies: &mut Vec<u8>,
     ) -> Flow {
         let begin = replies.len();
-        let mut reply = reply::bounded(replies, self.session.protocol(), self.replies_max);
+        let attaches = self.may_attach() && matches!(spec.handler, Handler::Data(_));
+        let mut reply =
+            reply::bounded(replies, self.session.protocol(), self.replies_max).attaching(attaches);
         let start = reply.mark();
         self.free &= matches!(spec.handler, Handler::Data(_));
         let flow = match spec.handler {
@@ -513,6 +525,7 @@ impl<'a> Batch<'a> {
         };
         audit::command(&self.thread.node, self.session, spec, args, flow, reply.since(start));
         let flow = if reply.is_cut() { self.refuse_reply(&mut reply, start, flow) } else { flow };
+        self.keep_attachments(slot, &mut reply);
         self.finish(spec, args, begin, replies, flow)
     }
 
@@ -739,11 +752,11 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Brings what a window's commands will touch closer, one level for all of them before the next. A command alone has
+/// Brings what a window's commands will touch closer, one level for all of them before the next. A key alone has
 /// nothing to wait beside and is better run at once.
 #[inline]
 fn prefetch(engine: &Engine, db: usize, buffer: &[u8], window: &Window) {
-    if window.requests().len() > 1 {
+    if window.requests().len() > 1 || window.keys().len() > 1 {
         window.keys().iter().for_each(|&key| engine.prefetch_bucket(db, key));
         window.keys().iter().for_each(|&key| engine.prefetch_entry(db, key));
         if window.has_elements() {

@@ -143,11 +143,11 @@ impl Text {
         request.and_then(|request| request.adopt(value)).map_or_else(|| value.to_vec().into(), Self::Shared)
     }
 
-    /// A loan of a part of it, if it is shared.
+    /// A loan of a part of it, if it is shared. A small part is better copied: its loan would keep all the rest.
     pub(super) fn lend(&self, part: &[u8]) -> Option<Loan> {
         match self {
-            Self::Own(_) => None,
-            Self::Shared(shared) => Loan::within(&shared.buffer, part),
+            Self::Shared(shared) if part.len() >= self.len() / 2 => Loan::within(&shared.buffer, part),
+            Self::Own(_) | Self::Shared(_) => None,
         }
     }
 
@@ -236,6 +236,7 @@ mod tests {
     #[test]
     fn a_loan_keeps_its_bytes_and_they_count_as_orphaned() {
         let mut text = Text::from(vec![7; 40 << 20]);
+        assert!(text.lend(&text[..1 << 20]).is_none());
         let loan = text.lend(&text[1..]).unwrap();
         assert_eq!(text.capacity(), 0);
         text.edit(|bytes, head| bytes[head + 1] = 1);

@@ -132,6 +132,8 @@ pub(super) enum Buffer {
     Arguments,
     Transaction,
     Output,
+    /// Output that is shared with the store: charged, and not exempt.
+    Borrowed,
     Pushes,
     AwaitedKeys,
     Subscriptions,
@@ -141,14 +143,14 @@ pub(super) enum Buffer {
 #[derive(Debug)]
 pub(super) struct Account {
     budget: Arc<Budget>,
-    sizes: [usize; 8],
+    sizes: [usize; 9],
     charged: usize,
     exempt: Exempt,
 }
 
 impl Account {
     pub(super) fn new(budget: Arc<Budget>) -> Self {
-        Self { budget, sizes: [0; 8], charged: 0, exempt: Exempt::default() }
+        Self { budget, sizes: [0; 9], charged: 0, exempt: Exempt::default() }
     }
 
     pub(super) fn get(&self, buffer: Buffer) -> usize {
@@ -168,7 +170,7 @@ impl Account {
             self.budget.used.fetch_add(charged.wrapping_sub(self.charged), Relaxed);
             self.charged = charged;
         }
-        self.exempt.resize(charged + self.get(Buffer::InputSpare));
+        self.exempt.resize(charged.saturating_sub(self.get(Buffer::Borrowed)) + self.get(Buffer::InputSpare));
     }
 }
 

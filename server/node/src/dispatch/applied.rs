@@ -102,6 +102,7 @@ impl<'a> Batch<'a> {
             counted: false,
             replies_max: usize::MAX,
             error_counted: false,
+            attaches: false,
             awaited: None,
         }
     }

@@ -12,8 +12,8 @@
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
+use nuthatch_proto::resp::{Args, Attachments};
 
 use super::window::Request;
 use super::{Batch, CUT_OFF};
@@ -192,21 +192,28 @@ impl Held {
     }
 
     /// The replies with errors in the place of those that cannot be given; how many there are.
-    pub(crate) fn doubt(&self, replies: &[u8]) -> (Vec<u8>, usize) {
-        self.replace(replies, |deed| Some(if deed == Deed::Wrote { UNCERTAIN } else { CUT_OFF }))
+    pub(crate) fn doubt(&self, replies: &[u8], attached: &mut Attachments) -> (Vec<u8>, usize) {
+        self.replace(replies, attached, |deed| Some(if deed == Deed::Wrote { UNCERTAIN } else { CUT_OFF }))
     }
 
     /// The same after the disk has failed. Reads are still answered.
-    pub(crate) fn doubt_writes(&self, replies: &[u8]) -> (Vec<u8>, usize) {
-        self.replace(replies, |deed| (deed == Deed::Wrote).then_some(NOT_STORED))
+    pub(crate) fn doubt_writes(&self, replies: &[u8], attached: &mut Attachments) -> (Vec<u8>, usize) {
+        self.replace(replies, attached, |deed| (deed == Deed::Wrote).then_some(NOT_STORED))
     }
 
-    fn replace(&self, replies: &[u8], error_for: fn(Deed) -> Option<&'static str>) -> (Vec<u8>, usize) {
+    fn replace(
+        &self,
+        replies: &[u8],
+        attached: &mut Attachments,
+        error_for: fn(Deed) -> Option<&'static str>,
+    ) -> (Vec<u8>, usize) {
         let (mut doubted, mut at, mut count) = (Vec::new(), 0, 0);
         for part in &self.parts {
             let Some(error) = error_for(part.deed) else { continue };
             doubted.extend_from_slice(&replies[at..part.begin]);
-            doubted.extend_from_slice(format!("-{error}\r\n").as_bytes());
+            let error = format!("-{error}\r\n");
+            attached.replace(doubted.len()..doubted.len() + part.end - part.begin, error.len());
+            doubted.extend_from_slice(error.as_bytes());
             (at, count) = (part.end, count + 1);
         }
         doubted.extend_from_slice(&replies[at..]);
@@ -357,7 +364,7 @@ mod tests {
             held.stake.expect("it has one"),
             Stake { wrote: true, offset: ReplicationOffset(30), ..stake }
         );
-        let (doubted, count) = held.doubt(replies);
+        let (doubted, count) = held.doubt(replies, &mut Attachments::default());
         let expected = format!("+PONG\r\n-{UNCERTAIN}\r\n-{CUT_OFF}\r\n>1\r\n+m\r\n-{UNCERTAIN}\r\n");
         assert_eq!((String::from_utf8_lossy(&doubted).into_owned(), count), (expected, 3));
         assert!(!ledger.is_open());

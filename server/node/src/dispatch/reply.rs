@@ -44,7 +44,7 @@ impl Batch<'_> {
     #[cold]
     pub(super) fn refuse_reply(&self, reply: &mut ReplyWriter<'_>, begin: Mark, flow: Flow) -> Flow {
         let is_configured = (self.replies_max as u64) < pushes::BYTES_MAX;
-        let disconnects = is_configured && reply.since(begin).len() > self.replies_max;
+        let disconnects = is_configured && reply.len_since(begin) > self.replies_max;
         reply.refuse(begin);
         if disconnects {
             self.session.client.note_exceeded(Limit::OutputBuffer);

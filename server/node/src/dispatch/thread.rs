@@ -6,8 +6,9 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use nuthatch_config::Settings;
-use nuthatch_engine::{Chart, Context, Rng, Seat, Stats};
+use nuthatch_engine::{Chart, Context, Rng, Seat, SharedRequest, Stats};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::Attachments;
 
 use super::Window;
 use super::gather::Gather;
@@ -80,6 +81,10 @@ pub(crate) struct EngineSide {
     pub(crate) ledger: Ledger,
     /// Where the thread looks for keys to evict.
     pub(crate) chart: Chart,
+    /// The buffer of the requests that run, if the store may keep it.
+    pub(super) request: Option<SharedRequest>,
+    /// What belongs into the replies of the last batch and was not copied there.
+    pub(crate) attachments: Attachments,
 }
 
 impl EngineSide {
@@ -94,6 +99,8 @@ impl EngineSide {
             ahead: 0,
             ledger,
             chart,
+            request: None,
+            attachments: Attachments::default(),
         }
     }
 
@@ -115,6 +122,7 @@ impl EngineSide {
         let mut cx = Context::new(now, &thread.tap, &mut self.stats, &mut self.rng)
             .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
         cx.can_allocate = memory::admit_working;
+        cx.request = self.request.as_ref();
         cx.no_touch = no_touch;
         cx.sees_expired = sees_expired;
         cx

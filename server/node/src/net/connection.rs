@@ -170,9 +170,10 @@ impl<'a> Connection<'a> {
             None => &mut buffer[..len],
         };
         let mut start = 0;
-        let turn = Batch::new(thread, session, decoder, engine).run(bytes, &mut start, window, replies);
+        let turn =
+            Batch::new(thread, session, decoder, engine).attaching().run(bytes, &mut start, window, replies);
         if start < len {
-            socket.input.keep(&bytes[start..], turn.is_interrupted());
+            socket.input.keep(&bytes[start..], turn.is_interrupted(), decoder.pending_argument());
             socket.note_input(decoder.allocated());
         }
         intake.settle();
@@ -186,14 +187,19 @@ impl<'a> Connection<'a> {
         let Self { thread, session, decoder, socket, .. } = self;
         let mut scratch = thread.scratch.borrow_mut();
         let Scratch { replies, window, engine, .. } = &mut *scratch;
-        let mut start = 0;
-        let turn = Batch::new(thread, session, decoder, engine).run(
-            socket.input.offer(),
-            &mut start,
-            window,
-            replies,
-        );
-        socket.input.consume(start, turn.is_interrupted());
+        let mut batch = Batch::new(thread, session, decoder, engine).attaching();
+        let large = socket.input.offer_large().and_then(|buffer| batch.run_large(buffer, window, replies));
+        let turn = if let Some((turn, rest)) = large {
+            socket.input.keep(&rest, !rest.is_empty(), None);
+            turn
+        } else {
+            let mut start = 0;
+            let turn = batch.run(socket.input.offer(), &mut start, window, replies);
+            socket.input.consume(start, turn.is_interrupted());
+            turn
+        };
+        drop(batch);
+        socket.input.expect(decoder.pending_argument());
         socket.note_input(decoder.allocated());
         if let Turn::Done { .. } = turn { Turn::Done { drained: !socket.input.is_ready() } } else { turn }
     }
@@ -201,12 +207,15 @@ impl<'a> Connection<'a> {
     /// Sends the replies of the turn, and what was pushed meanwhile.
     fn send(&mut self) -> Result<(), Closed> {
         let mut scratch = self.thread.scratch.borrow_mut();
-        let Scratch { replies, .. } = &mut *scratch;
+        let Scratch { replies, engine, .. } = &mut *scratch;
         if self.session.client.is_pushed() {
             self.session.client.take_pushes(replies);
         }
         let was_charged = replies.len() > REPLIES_MAX;
-        let sent = self.socket.send(replies);
+        let sent = match engine.attachments.is_empty() {
+            true => self.socket.send(replies),
+            false => self.socket.send_with(replies, std::mem::take(&mut engine.attachments)),
+        };
         // One huge reply must not stay with the thread for good.
         replies.shrink_to(REPLIES_MAX * 2);
         if was_charged && self.socket.is_flushed() {

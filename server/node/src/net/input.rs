@@ -2,13 +2,17 @@
 //!
 //! It is empty and owns no memory unless a request is incomplete or the connection is waiting. A long backlog is offered
 //! to the dispatcher in slices, so that the other connections of the thread run in between.
+//!
+//! A request that is nearly all one large argument gets a buffer of its own size, which the store can keep as the value.
 
 use std::future::Future;
 use std::io;
+use std::ops::Range;
 use std::pin::pin;
 use std::task::{Context, Poll};
 
 use bytes::BufMut;
+use nuthatch_engine::SharedRequest;
 use tokio::io::AsyncReadExt;
 
 use crate::dispatch::thread::READ_LEN;
@@ -19,6 +23,12 @@ use crate::transport::stream::Stream;
 /// The most that one read adds, and that one batch is offered beyond an incomplete request.
 const SLICE: usize = 256 * 1024;
 
+/// Room behind a large argument for its line end and the options of SET.
+const TAIL: usize = 128;
+
+/// A large request gets its whole buffer once this part of it has arrived, so that announcing one reserves nothing.
+const ARRIVED_PART: usize = 16;
+
 #[derive(Debug, Default)]
 pub(super) struct Input {
     bytes: Vec<u8>,
@@ -28,6 +38,8 @@ pub(super) struct Input {
     offered: usize,
     /// Whether those bytes may hold a complete request, because the last batch was interrupted.
     interrupted: bool,
+    /// The size of the buffer that the first request wants, if it is a large one.
+    large: Option<usize>,
 }
 
 impl Input {
@@ -50,9 +62,33 @@ impl Input {
         if self.interrupted { 0 } else { self.offered }
     }
 
-    /// Keeps what a batch left in the thread's buffer.
-    pub(super) fn keep(&mut self, rest: &[u8], interrupted: bool) {
-        *self = Self { bytes: rest.to_vec(), start: 0, offered: rest.len(), interrupted };
+    /// Keeps what a batch left in the thread's buffer. `pending` is as in [`Self::expect`].
+    pub(super) fn keep(&mut self, rest: &[u8], interrupted: bool, pending: Option<Range<usize>>) {
+        *self = Self { offered: rest.len(), interrupted, ..Self::default() };
+        self.expect(pending);
+        self.bytes.reserve_exact(
+            self.large.filter(|&size| size <= ARRIVED_PART * rest.len()).unwrap_or(rest.len()),
+        );
+        self.bytes.extend_from_slice(rest);
+    }
+
+    /// Notes where the argument will lie that the first request is waiting for.
+    pub(super) fn expect(&mut self, pending: Option<Range<usize>>) {
+        if let Some(argument) = pending
+            && let size = argument.end.saturating_add(TAIL)
+            && SharedRequest::is_worth_keeping(argument.len(), size)
+        {
+            self.large = Some(size);
+        }
+    }
+
+    /// The whole buffer, in place of [`Self::offer`], if it is a large request's own.
+    pub(super) fn offer_large(&mut self) -> Option<&mut Vec<u8>> {
+        let is_own = self.start == 0 && self.large == Some(self.bytes.capacity());
+        is_own.then(|| {
+            self.offered = self.bytes.len();
+            &mut self.bytes
+        })
     }
 
     /// The bytes for the next batch. [`Self::consume`] must follow.
@@ -66,6 +102,7 @@ impl Input {
         self.start += count;
         self.offered -= count;
         self.interrupted = interrupted;
+        self.large = self.large.filter(|_| count == 0);
         if self.len() == 0 {
             *self = Self::default();
         } else if self.start > self.bytes.len() / 2 {
@@ -77,10 +114,14 @@ impl Input {
         }
     }
 
-    /// Makes room for a read. The buffer grows with what has arrived, never with what a request announces.
+    /// Makes room for a read. The buffer stays in proportion to what has arrived, whatever a request announces.
     ///
     /// The result exempts the growth from `maxmemory` until the caller has charged it. `None`: memory is exhausted.
     pub(super) fn reserve(&mut self) -> Option<Exempt> {
+        if let Some(size) = self.large.filter(|&size| self.len() < size && size <= ARRIVED_PART * self.len())
+        {
+            return self.reserve_large(size);
+        }
         let len = self.bytes.len();
         if self.bytes.capacity() - len >= READ_LEN / 4 {
             return Some(Exempt::default());
@@ -89,6 +130,19 @@ impl Input {
         let more = [len, len / 8].into_iter().map(|more| more.max(READ_LEN / 4)).find(fits)?;
         let growth = Exempt::new(more);
         self.bytes.try_reserve_exact(more).ok().map(|()| growth)
+    }
+
+    fn reserve_large(&mut self, size: usize) -> Option<Exempt> {
+        if self.start == 0 && self.bytes.capacity() == size {
+            return Some(Exempt::default());
+        }
+        let (growth, mut bytes) = (Exempt::new(size), Vec::new());
+        if !headroom::can_allocate(size) || bytes.try_reserve_exact(size).is_err() {
+            return None;
+        }
+        bytes.extend_from_slice(&self.bytes[self.start..]);
+        (self.bytes, self.start) = (bytes, 0);
+        Some(growth)
     }
 
     /// Reads into the reserved space.
@@ -122,5 +176,22 @@ mod tests {
         assert_eq!((input.is_ready(), input.incomplete()), (false, 1));
         input.consume(1, true);
         assert_eq!((input.is_ready(), input.spare()), (false, 0));
+    }
+
+    #[test]
+    fn a_large_request_gets_its_own_buffer_once_a_part_has_arrived() {
+        let (argument, mut input) = (40..40 + (1 << 20), Input::default());
+        input.keep(&[1; 1000], false, Some(argument.clone()));
+        input.reserve();
+        assert!(input.offer_large().is_none() && input.spare() < READ_LEN);
+
+        input.bytes.resize(100_000, 2);
+        input.reserve();
+        let buffer = input.offer_large().expect("it has its size");
+        assert_eq!((buffer.capacity(), buffer[999], buffer[99_999]), (argument.end + TAIL, 1, 2));
+
+        // One of many arguments: growing by each would copy all the others again and again.
+        input.keep(&vec![1; 200_000], false, Some(190_000..220_000));
+        assert!(input.offer_large().is_none());
     }
 }

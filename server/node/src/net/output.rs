@@ -2,14 +2,22 @@
 //!
 //! No further request runs while something is kept, so a client that never reads costs one batch of replies at most. That is
 //! limited together with the messages pushed to the client (`pushes`).
+//!
+//! Large strings are not in the buffer of replies but attached to it, and one vectored write sends both.
 
-use std::io::{self, ErrorKind};
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, IoSlice};
 use std::task::{Context, Poll, ready};
+
+use nuthatch_proto::resp::{Attachment, Attachments};
 
 use crate::transport::stream::Stream;
 
 /// Up to so many bytes are copied to be kept.
 const COPIED_MAX: usize = 64 * 1024;
+
+/// How many attachments one write is offered.
+const ATTACHMENTS_PER_WRITE: usize = 32;
 
 /// Bytes that the socket has not taken yet.
 #[derive(Debug, Default)]
@@ -17,6 +25,10 @@ pub(crate) struct Output {
     kept: Vec<u8>,
     /// How many of them are sent.
     sent: usize,
+    /// What is left of the attachments. Bytes of `kept` follow each of them.
+    attached: VecDeque<Attachment>,
+    /// How long they were.
+    borrowed: usize,
 }
 
 impl Output {
@@ -29,6 +41,35 @@ impl Output {
     /// The memory held until everything is sent.
     pub(crate) fn allocated(&self) -> usize {
         self.kept.capacity()
+    }
+
+    /// The bytes that it has on loan from the store.
+    pub(crate) fn borrowed(&self) -> usize {
+        self.borrowed
+    }
+
+    /// Like [`Self::send`], for replies with attachments.
+    pub(crate) fn send_with(
+        &mut self,
+        stream: &mut Stream,
+        replies: &mut Vec<u8>,
+        attached: Attachments,
+    ) -> io::Result<()> {
+        self.borrowed = attached.bytes();
+        self.attached = attached.into_iter().collect();
+        let written = write(stream, replies, &mut self.sent, &mut self.attached);
+        let result =
+            written.or_else(|error| if error.kind() == ErrorKind::WouldBlock { Ok(()) } else { Err(error) });
+        if result.is_err() || self.sent == replies.len() {
+            *self = Self::default();
+        } else {
+            // Attachments know their places in the whole buffer.
+            let sent = self.sent;
+            self.keep(replies, 0);
+            self.sent = sent;
+        }
+        replies.clear();
+        result
     }
 
     /// Sends the replies of a batch, or as much of them as the socket takes; keeps the rest and empties `replies`, also when the
@@ -66,18 +107,50 @@ impl Output {
 
     /// Ready when the socket has taken some of what is kept.
     pub(crate) fn poll_write(&mut self, stream: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.sent += loop {
+        loop {
             ready!(stream.poll_write_ready(cx))?;
-            match stream.try_write(&self.kept[self.sent..]) {
+            match write(stream, &self.kept, &mut self.sent, &mut self.attached) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                sent => break sent?,
+                written => break written?,
             }
-        };
+        }
         if self.is_empty() {
             *self = Self::default();
         }
         Poll::Ready(Ok(()))
     }
+}
+
+/// Writes once, from `sent` on with the attachments in their places, and advances both past what the socket took.
+fn write(
+    stream: &mut Stream,
+    buffer: &[u8],
+    sent: &mut usize,
+    attached: &mut VecDeque<Attachment>,
+) -> io::Result<()> {
+    let mut slices = [IoSlice::new(&[]); 2 * ATTACHMENTS_PER_WRITE + 1];
+    let (mut count, mut from) = (0, *sent);
+    for Attachment { at, bytes } in attached.iter().take(ATTACHMENTS_PER_WRITE) {
+        (slices[count], slices[count + 1]) = (IoSlice::new(&buffer[from..*at]), IoSlice::new(bytes));
+        (count, from) = (count + 2, *at);
+    }
+    let end = attached.get(ATTACHMENTS_PER_WRITE).map_or(buffer.len(), |next| next.at);
+    slices[count] = IoSlice::new(&buffer[from..end]);
+
+    let mut taken = stream.try_write_vectored(&slices[..=count])?;
+    while let Some(next) = attached.front_mut()
+        && let Some(within) = taken.checked_sub(next.at - *sent)
+    {
+        *sent = next.at;
+        taken = within.saturating_sub(next.bytes.len());
+        next.bytes.advance(within);
+        if !next.bytes.is_empty() {
+            break;
+        }
+        attached.pop_front();
+    }
+    *sent += taken;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use nuthatch_proto::resp::Attachments;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::sleep;
 
@@ -117,23 +118,34 @@ impl<'a> Socket<'a> {
         if replies.is_empty() {
             return Ok(());
         }
+        self.admit(replies, 0)?;
+        Ok(self.output.send(&mut self.stream, replies)?)
+    }
+
+    /// The same for replies with attachments.
+    pub(super) fn send_with(&mut self, replies: &mut Vec<u8>, attached: Attachments) -> Result<(), Closed> {
+        self.admit(replies, attached.bytes())?;
+        Ok(self.output.send_with(&mut self.stream, replies, attached)?)
+    }
+
+    /// Counts replies with so many bytes attached, or drops them if they may not be sent.
+    #[inline]
+    fn admit(&self, replies: &mut Vec<u8>, attached: usize) -> Result<(), Closed> {
+        let len = replies.len() + attached;
         if self.thread.node.feed.is_closed() {
             // They may show a half of a script, or a write that was not logged.
             replies.clear();
             return Err(Closed);
         }
         self.thread.counters.writes.add(1);
-        self.thread.counters.net_output.add(replies.len() as u64);
+        self.thread.counters.net_output.add(len as u64);
 
         // A replica's snapshot passes here in pieces, which are no backlog.
-        if replies.len() > LIMIT_CHECKED
-            && !self.client.is_follower()
-            && self.client.may_not_hold(replies.len())
-        {
+        if len > LIMIT_CHECKED && !self.client.is_follower() && self.client.may_not_hold(len) {
             replies.clear();
             return Err(self.disconnect(Limit::OutputBuffer));
         }
-        Ok(self.output.send(&mut self.stream, replies)?)
+        Ok(())
     }
 
     #[inline]
@@ -148,6 +160,7 @@ impl<'a> Socket<'a> {
         if self.is_flushed() {
             return Ok(());
         }
+        self.client.set_borrowed_output(self.output.borrowed());
         self.client.end_if_over_limit();
         while !self.is_flushed() {
             self.wait_with(OnEof::Continue, |socket, cx| socket.output.poll_write(&mut socket.stream, cx))
@@ -155,6 +168,7 @@ impl<'a> Socket<'a> {
             self.client.set_active(clock::now());
         }
         self.client.set_pending_output(0);
+        self.client.set_borrowed_output(0);
         Ok(())
     }
 

@@ -132,6 +132,7 @@ pub(crate) fn exempted() -> u64 {
         + EXEMPT.load(Relaxed)
         + SCRIPTS.load(Relaxed)
         + WORKING.load(Relaxed)
+        + nuthatch_engine::orphaned_bytes() as u64
         + super::allocator::exempt_bytes()
 }
 

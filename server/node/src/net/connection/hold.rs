@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::task::Poll;
 
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
+use nuthatch_proto::resp::Attachments;
 use nuthatch_storage::Durability;
 
 use super::{Closed, Connection, let_others_read};
@@ -60,7 +61,7 @@ impl<'a> Connection<'a> {
     /// Waits until the replies of the turn may be sent, or errors in their place.
     #[cold]
     pub(super) async fn hold(&mut self) -> Result<(), Closed> {
-        let (held, mut replies) = {
+        let (held, mut replies, mut attached) = {
             let mut scratch = self.thread.scratch.borrow_mut();
             let (feed, ledger) = (&self.thread.node.feed, &mut scratch.engine.ledger);
             // Waiting only for the file needs none of the records on other threads' lanes.
@@ -71,11 +72,13 @@ impl<'a> Connection<'a> {
             let is_long = scratch.replies.len() > REPLIES_MAX;
             let replies = if is_long { mem::take(&mut scratch.replies) } else { scratch.replies.clone() };
             scratch.replies.clear();
-            (held, replies)
+            (held, replies, mem::take(&mut scratch.engine.attachments))
         };
-        self.settle(&held, &mut replies).await?;
+        self.settle(&held, &mut replies, &mut attached).await?;
         // Nobody else's are there: the others have sent theirs before they let this task run.
-        let buffer = &mut self.thread.scratch.borrow_mut().replies;
+        let mut scratch = self.thread.scratch.borrow_mut();
+        scratch.engine.attachments = attached;
+        let buffer = &mut scratch.replies;
         if replies.len() > buffer.capacity() {
             *buffer = replies;
         } else {
@@ -92,30 +95,42 @@ impl<'a> Connection<'a> {
     /// Waits until the reply of a command that ran so may be sent, or an error in its place.
     pub(super) async fn hold_apart(&mut self, held: Option<Held>, reply: &mut Vec<u8>) -> Result<(), Closed> {
         match held {
-            Some(held) if !reply.is_empty() => self.settle(&held, reply).await,
+            Some(held) if !reply.is_empty() => self.settle(&held, reply, &mut Attachments::default()).await,
             Some(_) | None => Ok(()),
         }
     }
 
-    async fn settle(&mut self, held: &Held, replies: &mut Vec<u8>) -> Result<(), Closed> {
+    async fn settle(
+        &mut self,
+        held: &Held,
+        replies: &mut Vec<u8>,
+        attached: &mut Attachments,
+    ) -> Result<(), Closed> {
         let (thread, client, replicated) = (self.thread, &self.session.client, self.reign().zip(held.stake));
         if let Some(stake) = held.stake.filter(|stake| stake.wrote) {
             client.note_write(stake.reign);
         }
         replies.shrink_to(REPLIES_MAX);
         client.set_pending_output(replies.len());
+        let is_borrowing = !attached.is_empty();
+        if is_borrowing {
+            client.set_borrowed_output(attached.bytes());
+        }
         let confirmed = poll_fn(|cx| match replicated {
             Some((reign, stake)) => thread.waiting.poll(reign, client.id, &stake, cx.waker()),
             None => Poll::Ready(Verdict::Send),
         });
         let mut both = pin!(async { tokio::join!(confirmed, store(thread.node.feed.disk(), held)) });
         let doubts = match self.socket.wait(OnEof::Continue, |cx| both.as_mut().poll(cx)).await? {
-            (Verdict::Doubt, _) => Some(held.doubt(replies)),
-            (_, is_stored) => (!is_stored).then(|| held.doubt_writes(replies)),
+            (Verdict::Doubt, _) => Some(held.doubt(replies, attached)),
+            (_, is_stored) => (!is_stored).then(|| held.doubt_writes(replies, attached)),
         };
         if let Some((doubted, errors)) = doubts {
             self.thread.counters.error_replies.add(errors as u64);
             *replies = doubted;
+        }
+        if is_borrowing {
+            client.set_borrowed_output(0);
         }
         // Long replies stay charged until they are sent.
         if replies.len() <= REPLIES_MAX {
