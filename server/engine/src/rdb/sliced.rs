@@ -3,7 +3,7 @@
 //! Before each change the caller says what it may touch ([`Change`]), and that part is encoded first. The format allows this:
 //! the elements of a hash, set or sorted set may come in any order, and the others keep their order by being saved from the ends.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 use super::{file, kind, save, stream};
 use crate::effect::End;
@@ -65,7 +65,7 @@ enum Position {
     /// `early`: elements ahead of the cursor that are encoded or were added later.
     Scan {
         cursor: u64,
-        early: HashSet<Box<[u8]>>,
+        early: BTreeSet<Box<[u8]>>,
     },
     Stream {
         from: StreamId,
@@ -76,7 +76,7 @@ enum Position {
 impl Sliced {
     /// `None` for a value that has no stable order, or that changes when it is read.
     pub(crate) fn begin(entry: &Entry) -> Option<Self> {
-        let scan = || Position::Scan { cursor: 0, early: HashSet::new() };
+        let scan = || Position::Scan { cursor: 0, early: BTreeSet::new() };
         let mut tail = Vec::new();
         let (kind, left, position) = match entry.value() {
             ValueRef::String(bytes) => (kind::STRING, bytes.len(), Position::String { offset: 0 }),

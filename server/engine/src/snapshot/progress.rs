@@ -3,7 +3,7 @@
 //! Keys are saved in scan order, a slice at a time. A key that is about to change is saved out of turn, and remembered so that
 //! the scan passes over it. Large values take several slices of their own (`rdb/sliced`).
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::KeyHash;
 use crate::rdb::sliced::{Change, Sliced};
@@ -65,7 +65,7 @@ pub(super) struct Progress {
     cursor: u64,
     is_scanned: bool,
     /// The same for these, unless they did not exist at the snapshot's moment.
-    early: HashSet<Box<[u8]>>,
+    early: BTreeSet<Box<[u8]>>,
     large: BTreeMap<Box<[u8]>, Sliced>,
     remembered: usize,
 }
