@@ -27,6 +27,7 @@ mod service;
 mod stopping;
 mod subcommands;
 mod tls;
+mod tracking;
 mod users;
 mod versions;
 

@@ -274,6 +274,8 @@ pub struct Settings {
     pub busy_reply_threshold: u64,
     /// The most bytes that a Lua interpreter's heap may take (`lua-memory-limit`).
     pub lua_memory_limit: usize,
+    /// How many keys are remembered for tracking clients (`tracking-table-max-keys`); 0 is no limit.
+    pub tracking_max_keys: usize,
     /// Which commands are kept by SLOWLOG.
     pub slowlog: SlowlogSettings,
     /// What is kept of latencies.

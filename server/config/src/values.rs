@@ -172,6 +172,7 @@ impl Values {
             defrag: self.defrag(),
             tuning: self.tuning(),
             lua_memory_limit: self.number("lua-memory-limit"),
+            tracking_max_keys: self.number("tracking-table-max-keys"),
             busy_reply_threshold: self.number("busy-reply-threshold"),
             noteworthy: if self.slot_stats() { 0 } else { noteworthy(&self.slowlog(), &self.latency()) },
             slot_stats: self.slot_stats(),

@@ -253,6 +253,12 @@ impl<'a> Effect<'a> {
         }
     }
 
+    /// The keys whose values it changes; none if it is about a whole slot.
+    pub fn changed_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let renamed = if let Self::Rename { to, .. } = *self { Some(to) } else { None };
+        self.key().into_iter().chain(renamed)
+    }
+
     /// The key, if it is a change for those who watch it or wait for it.
     pub(crate) fn noticed_key(&self) -> Option<&'a [u8]> {
         self.key().filter(|_| !matches!(self, Self::Stream { change, .. } if !change.is_noticed()))

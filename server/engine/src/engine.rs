@@ -12,8 +12,8 @@ pub use ahead::{Awaited, NewScore, Sought, Trail};
 
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
@@ -27,6 +27,7 @@ use smallvec::SmallVec;
 use crate::command;
 use crate::context::Context;
 use crate::effect::{Effect, Running};
+use crate::observer::Observer;
 use crate::propagation;
 use crate::reservation::Reservations;
 use crate::snapshot::Snapshot;
@@ -98,6 +99,7 @@ pub struct Engine {
     pub(crate) snapshot: Mutex<Option<Arc<Snapshot>>>,
     pub(crate) turns: Turns,
     pub(crate) reservations: Reservations,
+    pub(crate) observer: OnceLock<Arc<dyn Observer>>,
     /// How many times clients have begun to watch keys or to wait for them.
     attending: AtomicU64,
 }
@@ -170,6 +172,7 @@ impl Engine {
             snapshot: Mutex::new(None),
             turns: Turns::default(),
             reservations: Reservations::default(),
+            observer: OnceLock::new(),
             in_cluster: options.in_cluster,
             swapping: RwLock::default(),
             attending: AtomicU64::new(0),
@@ -417,11 +420,18 @@ impl Engine {
     /// Opens or shuts a slot in all databases. When this returns, no command runs on a slot that was shut.
     pub fn set_gate(&self, slot: Slot, gate: Gate) {
         self.outwait_scripts(|| self.databases.set_gate(slot, gate));
+        if gate == Gate::Shut {
+            self.tell_observer(|observer| observer.slot_changed(slot));
+        }
     }
 
     /// Shuts a slot, unless a slow command has it; whether it did.
     pub fn try_shut(&self, slot: Slot) -> bool {
-        self.databases.shut_within(slot, crate::everywhere::PATIENCE)
+        let is_shut = self.databases.shut_within(slot, crate::everywhere::PATIENCE);
+        if is_shut {
+            self.tell_observer(|observer| observer.slot_changed(slot));
+        }
+        is_shut
     }
 
     pub(crate) fn in_cluster(&self) -> bool {
@@ -472,6 +482,7 @@ impl Engine {
             self.hash.reclaim.tables(tables);
         }
         cx.effects.part();
+        self.tell_observer(|observer| observer.all_changed());
         self.databases.forget_empty(&self.hash.occupied);
     }
 

@@ -142,6 +142,7 @@ impl Engine {
             old.push(new.clear());
         }
         self.hash().reclaim.tables(old);
+        self.tell_observer(|observer| observer.slot_changed(slot));
         self.serve_anew(cx, slot);
     }
 }

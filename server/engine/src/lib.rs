@@ -21,6 +21,7 @@ mod eviction;
 mod expiry;
 mod legacy_copy;
 pub mod notice;
+mod observer;
 mod parcel;
 mod propagation;
 mod rdb;
@@ -51,6 +52,7 @@ pub use engine::{
 pub use eviction::{Among, Chart, Evicted, Eviction, First};
 pub use legacy_copy::SlotCopy;
 pub use notice::{Classes, NoNotices, NoticeSink};
+pub use observer::Observer;
 pub use parcel::Parcel;
 pub use propagation::Unit;
 pub use rdb::file::{LoadError, Loaded, RdbKey, RdbReader, RdbWriter, Wanted};

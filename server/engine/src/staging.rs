@@ -41,6 +41,7 @@ impl Engine {
             guard.clear()
         };
         self.hash().reclaim.tables(slots.into_iter().map(clear).collect());
+        self.tell_observer(|observer| observer.slot_changed(slot));
         self.serve_anew(cx, slot);
     }
 

@@ -260,6 +260,7 @@ impl Engine {
 
     /// Ends the waits in a slot that is not served here any more. Its watched keys count as changed: elsewhere they may be.
     pub fn dismiss(&self, slot: Slot) {
+        self.tell_observer(|observer| observer.slot_changed(slot));
         for db in 0..self.databases() {
             if let Some(cell) = self.existing_slot(Place { db, slot }) {
                 cell.lock().attend_less(|attention| {

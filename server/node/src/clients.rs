@@ -11,6 +11,7 @@ pub(crate) mod pause;
 pub(crate) mod pubsub;
 pub(crate) mod pushes;
 mod registry;
+pub(crate) mod tracking;
 pub(crate) mod users;
 
 use std::sync::Arc;
@@ -86,6 +87,7 @@ pub(crate) struct Client {
     labels: Mutex<Option<Box<Labels>>>,
     pushes: Pushes,
     subscriptions: Mutex<Option<Box<Subscriptions>>>,
+    tracker: Mutex<std::sync::Weak<tracking::Tracker>>,
     limits: Arc<OutputLimits>,
 }
 
@@ -185,6 +187,7 @@ impl Client {
             labels: Mutex::new(None),
             pushes: Pushes::default(),
             subscriptions: Mutex::new(None),
+            tracker: Mutex::default(),
             limits: Arc::clone(&clients.limits),
         }
     }

@@ -31,6 +31,7 @@ mod reply;
 mod route;
 pub(crate) mod script;
 pub(crate) mod thread;
+mod track;
 pub(crate) mod transaction;
 mod window;
 
@@ -268,6 +269,9 @@ impl<'a> Batch<'a> {
                 span = Span { first: run, counted: 0 };
             }
             self.counted = false;
+            if !self.free && self.session.tracker.is_some() {
+                self.begin_tracked(replies);
+            }
             let begin = replies.len();
             let flow = match (request.spec, request.plain) {
                 (Some(spec), Some(command)) if self.free && self.try_authorize(spec, args) => {
@@ -311,6 +315,9 @@ impl<'a> Batch<'a> {
     /// Runs a request that was held back, or that has to be routed again.
     pub(crate) fn run_again(&mut self, args: &OwnedArgs, replies: &mut Vec<u8>) -> Turn {
         self.session.refresh_login();
+        if self.session.tracker.is_some() {
+            self.begin_tracked(replies);
+        }
         let request = Request::alone(args.as_args());
         let (begin, args) = (replies.len(), args.as_args());
         self.counted = false;
@@ -438,6 +445,7 @@ impl<'a> Batch<'a> {
             && !node.feed.is_closed()
             && !node.pause.is_on(self.now)
             && session.queue.is_none()
+            && session.tracker.is_none()
     }
 
     #[inline]
@@ -485,6 +493,10 @@ impl<'a> Batch<'a> {
             reply::bounded(replies, self.session.protocol(), self.replies_max).attaching(attaches);
         let start = reply.mark();
         self.free &= matches!(spec.handler, Handler::Data(_));
+        let is_tracked = self.session.tracker.is_some();
+        if is_tracked {
+            self.track(spec, args);
+        }
         let flow = match spec.handler {
             Handler::Data(command) if spec.flags.contains(Flags::BLOCKING) => {
                 self.data_or_wait(command, spec, slot, args, &mut reply)
@@ -523,6 +535,9 @@ impl<'a> Batch<'a> {
             Handler::Script(command) => self.run_script(command, spec, args, &mut reply),
             Handler::Container => Flow::Done,
         };
+        if is_tracked {
+            self.end_tracked(spec, flow);
+        }
         audit::command(&self.thread.node, self.session, spec, args, flow, reply.since(start));
         let flow = if reply.is_cut() { self.refuse_reply(&mut reply, start, flow) } else { flow };
         self.keep_attachments(slot, &mut reply);

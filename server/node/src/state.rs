@@ -112,6 +112,8 @@ impl Node {
         }
         let clients = Clients::default();
         clients.configure(&config.settings());
+        feed.tracking.set_max_keys(config.settings().tracking_max_keys);
+        engine.observe(feed.tracking.clone());
         pubsub.set_classes(config.settings().notice_classes);
         // What replicates holds commands back as well.
         let pause = cluster.as_ref().map(|cluster| Arc::clone(&cluster.replication().pause));

@@ -7,7 +7,13 @@ use super::{Kind, OptionSpec, works};
 const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 12] = [
+pub(super) static OPTIONS: [OptionSpec; 13] = [
+    works(
+        "tracking-table-max-keys",
+        COUNT,
+        "1000000",
+        "Keys remembered for CLIENT TRACKING. Beyond it, keys are invalidated early. 0: only the limit of 256 MiB applies.",
+    ),
     works(
         "lua-memory-limit",
         Kind::Memory(1 << 20),

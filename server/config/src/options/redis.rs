@@ -84,7 +84,6 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("tls-session-cache-size", INT, "20480"),
     kept("tls-session-cache-timeout", INT, "300"),
     kept("tls-session-caching", BOOL, "yes"),
-    kept("tracking-table-max-keys", COUNT, "1000000"),
     kept("use-exit-on-panic", BOOL, "no").hidden(),
     kept("key-load-delay", Kind::Integer(i32::MIN as i64, i32::MAX as u64), "0").hidden(),
     kept("watchdog-period", INT, "0").hidden(),

@@ -82,6 +82,12 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         let is_heard = !self.cx.classes.is_empty() && !self.is_shut();
         let before = is_heard.then(|| self.state(change));
         apply(self)?;
+        let slot = self.place.slot;
+        self.engine.tell_observer(|observer| match change {
+            Change::Object { key, .. } => observer.key_changed(slot, key),
+            Change::Effect(effect) if effect.key().is_none() => observer.slot_changed(slot),
+            Change::Effect(effect) => effect.changed_keys().for_each(|key| observer.key_changed(slot, key)),
+        });
         if let Some(before) = before {
             let (states, db) = ((before, self.state(change)), self.place.db);
             self.events.publish(change, states, |(class, event), key| self.cx.notify(db, class, event, key));

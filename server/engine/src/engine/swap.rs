@@ -45,6 +45,7 @@ impl Engine {
             }
         }
         cx.effects.part();
+        self.tell_observer(|observer| observer.all_changed());
         if let (Some(left), Some(right)) = (self.databases.existing(one), self.databases.existing(other)) {
             left.wheels.swap(&right.wheels);
         }

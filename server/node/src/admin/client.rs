@@ -249,6 +249,7 @@ pub(crate) fn command_name(place: u16) -> String {
 /// The letters of a client's state, in Redis's order.
 pub(super) fn flags(client: &Client, transaction: &TransactionState) -> String {
     let mut letters = String::new();
+    let tracker = client.tracker();
     let states = [
         (client.is_follower(), 'S'),
         (client.is_monitor(), 'O'),
@@ -256,6 +257,9 @@ pub(super) fn flags(client: &Client, transaction: &TransactionState) -> String {
         (client.is_subscribed(), 'P'),
         (transaction.queued.is_some(), 'x'),
         (client.is_blocked() || client.is_paused(), 'b'),
+        (tracker.is_some(), 't'),
+        (tracker.as_ref().is_some_and(|tracker| tracker.is_broken()), 'R'),
+        (tracker.as_ref().is_some_and(|tracker| !tracker.options.prefixes.is_empty()), 'B'),
         (transaction.touched.as_ref().is_some_and(TouchFlag::is_touched), 'd'),
         (client.readonly(), 'r'),
         (client.no_evict(), 'e'),
@@ -291,6 +295,7 @@ fn describe_with(client: &Client, now: Timestamp, held: Held) -> String {
     let total = size_of::<Client>() + input + input_room + arguments + transaction.bytes + output;
     let seconds = |since: Timestamp| now.0.saturating_sub(since.0) / 1000;
     let [channels, patterns, shard_channels] = client.subscription_counts();
+    let redirect = super::tracking::redirect(client.tracker().as_deref());
     let resp = match client.protocol() {
         Protocol::Resp2 => 2,
         Protocol::Resp3 => 3,
@@ -298,7 +303,7 @@ fn describe_with(client: &Client, now: Timestamp, held: Held) -> String {
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shard_channels} multi={} \
          qbuf={input} qbuf-free={input_room} argv-mem={arguments} multi-mem={} rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={total} events={} \
-         cmd={} user={} redir=-1 resp={resp} lib-name={} lib-ver={} watch={} capa={}",
+         cmd={} user={} redir={redirect} resp={resp} lib-name={} lib-ver={} watch={} capa={}",
         client.id,
         client.addr,
         client.laddr,

@@ -129,6 +129,7 @@ pub(super) fn apply(node: &Node) {
     log::set_level(settings.loglevel);
     log::set_format(settings.service.log_format);
     node.clients.configure(&settings);
+    node.feed.tracking.set_max_keys(settings.tracking_max_keys);
     node.users.configure(&node.config);
     append_log::reconfigure(node);
     node.engine.tune(settings.tuning);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::thread::{EngineSide, Thread};
+use crate::state::Node;
 use crate::sys::{allocator, clock, memory};
 use crate::telemetry::events::{Event, Sample};
 
@@ -31,6 +32,7 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
         if let Some(cluster) = &thread.node.cluster {
             cluster.replication().note_latency(due.elapsed());
         }
+        thread.node.feed.tracking.tick(may_miss_writes(&thread.node));
         // Other threads learn here of a script that is stuck in a call of Lua's own.
         thread.node.scripts.running.is_busy(clock::now(), thread.node.config.settings().busy_reply_threshold);
         while expire_some(&thread) >= EXPIRE_BUDGET {
@@ -44,6 +46,16 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
             thread.node.freeing.wake();
         }
     }
+}
+
+/// Whether another node may be accepting writes to this node's keys without it.
+fn may_miss_writes(node: &Node) -> bool {
+    node.cluster.as_ref().map(|cluster| cluster.replication()).is_some_and(|replication| {
+        match node.engine.is_passive() {
+            true => !replication.is_readable(),
+            false => replication.reign.is_shut(true),
+        }
+    })
 }
 
 /// Works on the data between the commands of clients; none if it may not be changed now.

@@ -43,6 +43,10 @@ impl Batch<'_> {
         let keep_expired = self.keeps_expired(spec);
         let mut flow = Flow::Done;
         let grows_data = spec.flags.contains(Flags::DENYOOM) && !self.engine.sees_expired;
+        let is_tracked = self.session.tracker.is_some();
+        if is_tracked {
+            self.track(spec, args);
+        }
         match spec.handler {
             // The reply of EXEC is lost already; only its writes still matter.
             _ if reply.is_cut() && spec.flags.contains(Flags::READONLY) => {}
@@ -85,6 +89,9 @@ impl Batch<'_> {
             Handler::Transaction(_) => reply.ok(),
             // Scripts run no scripts, and those of a transaction have been run elsewhere.
             Handler::Script(_) | Handler::Container => {}
+        }
+        if is_tracked {
+            self.end_tracked(spec, flow);
         }
         if flow == Flow::Defer(Deferral::DebugSleep) {
             // All stand still for this transaction: a sleep within it is one of the whole server, as in Redis.

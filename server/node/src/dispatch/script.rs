@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_acl::Dialect;
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, Refused, Turn};
 use nuthatch_lua::{Digest, Invocation, Outcome, Retention, Script, ScriptFlags, Source};
@@ -336,7 +337,16 @@ impl Batch<'_> {
         }
         runner.rules = prepared.rules;
         runner.progress.begin(self.now);
-        self.interpret(runner, Some(prepared.invocation), reply)
+        let keys = prepared.invocation.keys;
+        let flow = self.interpret(runner, Some(prepared.invocation), reply);
+        // Redis 7.0 tracks the keys that a reading script declares; later versions only those that it reads.
+        if self.session.tracker.is_some()
+            && runner.rules.has_read
+            && self.engine.settings.acl.options.dialect == Dialect::Redis70
+        {
+            self.remember(keys.iter());
+        }
+        flow
     }
 
     /// Starts a script or resumes the one that is suspended, for one time slice.

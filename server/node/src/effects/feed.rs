@@ -19,6 +19,7 @@
 //!
 //! Neighbours: `net/connection/follow` talks to one follower, `admin/replication` answers about all of them.
 
+mod invalidator;
 pub(crate) mod tap;
 
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use super::disk::Disk;
 use super::log::EffectLog;
 use super::log::lane::Lane;
 use crate::clients::Client;
+use crate::clients::tracking::Tracking;
 use crate::sys::{clock, memory};
 
 /// Somebody follows the stream of commands.
@@ -132,6 +134,8 @@ pub(crate) struct Feed {
     hearers: AtomicU8,
     /// What the copies of a node of a cluster follow.
     pub(crate) log: EffectLog,
+    /// The clients that cache what they read.
+    pub(crate) tracking: Arc<Tracking>,
     /// How many have begun to follow with a copy.
     syncs: AtomicU64,
     /// And from where they were.

@@ -64,6 +64,7 @@ pub(crate) async fn run(stream: Accepted, thread: &Thread) {
     // Its charges fall before the memory behind them is freed.
     let _exempt = Exempt::new(client.memory());
     connection.session.end(&thread.node.engine);
+    connection.session.stop_tracking(&thread.node.feed.tracking);
     thread.node.pubsub.forget(&client);
     thread.node.monitors.remove(&client);
     thread.node.clients.remove(client.id);
@@ -121,6 +122,7 @@ impl<'a> Connection<'a> {
                 }
                 Box::pin(self.socket.flush()).await?;
             }
+            self.session.release_invalidations();
             self.thread.node.clients.enforce_memory_limit();
             self.after(turn).await?;
         }
@@ -291,6 +293,7 @@ impl<'a> Connection<'a> {
         }
         self.send()?;
         self.socket.flush().await?;
+        self.session.release_invalidations();
         Ok(turn)
     }
 }

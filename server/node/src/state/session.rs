@@ -14,6 +14,7 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use super::blocked::Blocked;
 use super::queue::Queue;
+use crate::clients::tracking::{Tracker, Tracking};
 use crate::clients::users::{Credential, Login, LoginError, Users};
 use crate::clients::{Client, NO_COMMAND, TransactionState, registration_cost};
 
@@ -79,6 +80,10 @@ pub(crate) struct Session {
     pub(crate) durability: Option<Durability>,
     /// What it has said of itself as a replica.
     pub(crate) introduction: Introduction,
+    /// Present while `CLIENT TRACKING` is on.
+    pub(crate) tracker: Option<Arc<Tracker>>,
+    /// `CLIENT CACHING` was said just before.
+    pub(crate) caching: bool,
     /// The keys that are watched.
     pub(crate) watching: Option<Box<Watching>>,
     /// The wait that the last command has begun.
@@ -144,6 +149,8 @@ impl Session {
             no_touch: false,
             durability: None,
             introduction: Introduction::default(),
+            tracker: None,
+            caching: false,
             watching: None,
             blocked: None,
         }
@@ -263,6 +270,22 @@ impl Session {
         if let Some(blocked) = self.blocked.take() {
             self.client.set_blocked(None);
             engine.leave(blocked.wait);
+        }
+    }
+
+    /// `CLIENT TRACKING OFF`.
+    pub(crate) fn stop_tracking(&mut self, tracking: &Tracking) {
+        if self.tracker.take().is_some() {
+            tracking.disable(self.client.id);
+        }
+        self.caching = false;
+    }
+
+    /// Its replies are sent, so invalidations on another connection cannot overtake them any more.
+    #[inline]
+    pub(crate) fn release_invalidations(&self) {
+        if let Some(tracker) = &self.tracker {
+            tracker.release();
         }
     }
 

@@ -18,6 +18,7 @@ pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
     let (full_syncs, partial_syncs) = source.node.feed.syncs();
     let disconnected = |limit| source.node.clients.budget.disconnections(limit);
     let defrag = source.node.freeing.defrag.progress();
+    let tracking = source.node.feed.tracking.counts();
     page.section("Stats");
     page.fields(&[
         ("total_connections_received", &received),
@@ -64,9 +65,9 @@ pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
         ("active_defrag_key_misses", &defrag.counts.key_misses),
         ("total_active_defrag_time", &defrag.total.as_millis()),
         ("current_active_defrag_time", &defrag.current.as_millis()),
-        ("tracking_total_keys", &0),
-        ("tracking_total_items", &0),
-        ("tracking_total_prefixes", &0),
+        ("tracking_total_keys", &tracking.keys),
+        ("tracking_total_items", &tracking.items),
+        ("tracking_total_prefixes", &tracking.prefixes),
         ("unexpected_error_replies", &0),
         ("total_error_replies", &sums.error_replies),
         ("dump_payload_sanitizations", &0),

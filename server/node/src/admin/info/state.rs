@@ -91,7 +91,7 @@ pub(super) fn clients(page: &mut Page, source: &Source<'_>) {
         ("client_recent_max_input_buffer", &input),
         ("client_recent_max_output_buffer", &output),
         ("blocked_clients", &(blocked + source.node.pause.waiting())),
-        ("tracking_clients", &0),
+        ("tracking_clients", &source.node.feed.tracking.counts().clients),
         ("clients_in_timeout_table", &0),
         ("total_blocking_keys", &awaited),
         // Only who reads a stream as one of a group waits for the end of a key.

@@ -56,7 +56,7 @@ impl UserState {
         })
     }
 
-    pub(super) fn user(&self) -> Arc<User> {
+    pub(in crate::clients) fn user(&self) -> Arc<User> {
         Arc::clone(&self.current.lock().0)
     }
 

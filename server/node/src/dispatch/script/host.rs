@@ -48,6 +48,8 @@ pub(super) struct Rules {
     pub(super) db: usize,
     /// It has written or published, so a client must not repeat it.
     pub(super) has_effects: bool,
+    /// It has run a read-only command.
+    pub(super) has_read: bool,
     /// What it is suspended for; none if its slice was over.
     pub(super) conflict: Option<Conflict>,
 }
@@ -227,6 +229,7 @@ impl Host for Commands<'_, '_> {
         self.batch.run_nested(nested, None, Some(self.reservation.held()), &mut writer);
         let has_run = !writer.since(begin).starts_with(b"-");
         self.rules.has_effects |= has_run && spec.flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
+        self.rules.has_read |= spec.flags.contains(Flags::READONLY);
         if writer.is_cut() {
             writer.refuse(begin);
         } else if self.rules.has_effects && !has_run {

@@ -135,7 +135,8 @@ impl Batch<'_> {
         }
         engine.suspend(&mut runner.reservation);
         let mut session = Session::lent(self.session.lend());
-        session.executing = true;
+        (session.executing, session.caching, session.tracker) =
+            (true, self.session.caching, self.session.tracker.clone());
         self.session.db = runner.rules.db;
         let (done, outcome) = oneshot::channel();
         self.awaited = Some(Awaited::Script(outcome));

@@ -17,6 +17,7 @@ use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 
 use super::Feed;
+use super::invalidator::Invalidator;
 use crate::effects::log::lane::{Lane, Records};
 use crate::sys::memory;
 use crate::telemetry::counters::ThreadCounters;
@@ -45,6 +46,7 @@ pub(crate) struct Tap {
     gathered: Mutex<Records>,
     /// There are some.
     has_gathered: AtomicBool,
+    pub(crate) invalidator: Invalidator,
 }
 
 /// While it lasts, records are gathered; then they are appended to the log.
@@ -63,9 +65,9 @@ impl Drop for Gathering<'_> {
 
 impl Tap {
     pub(crate) fn new(counters: Arc<ThreadCounters>, feed: Arc<Feed>) -> Self {
-        let (unit, joined, gathered, has_gathered) = Default::default();
+        let (unit, joined, gathered, has_gathered, invalidator) = Default::default();
         let lane = feed.log.lane();
-        Self { counters, feed, lane, unit, joined, gathered, has_gathered }
+        Self { counters, feed, lane, unit, joined, gathered, has_gathered, invalidator }
     }
 
     /// From now on all that the thread changes belongs together. To be dropped before the locks of the slots are, or others may
@@ -93,6 +95,7 @@ impl Tap {
         if self.feed.is_recorded() {
             self.feed.log.bring_in_from(&self.lane);
         }
+        self.invalidator.flush(&self.feed.tracking);
     }
 
     /// Up to where the log tells of a slot that the thread has looked at; none if it will when the thread has brought in what it
@@ -152,6 +155,9 @@ impl EffectSink for Tap {
         self.counters.count_effect();
         if self.feed.is_heard() {
             self.tell(db, slot, effect);
+        }
+        if self.feed.tracking.is_on() {
+            self.invalidator.note(&self.feed.tracking, slot, effect);
         }
     }
 

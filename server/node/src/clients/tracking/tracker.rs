@@ -1,0 +1,140 @@
+//! One tracking client: its options, and the way of its messages.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nuthatch_proto::resp::{Protocol, ReplyWriter};
+use parking_lot::Mutex;
+
+use crate::clients::Client;
+
+/// Beyond so many bytes of keys, the messages that are held become one that invalidates everything.
+const HELD_MAX: usize = 1 << 20;
+
+/// Which keys a client hears of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Mode {
+    /// Those that it reads.
+    #[default]
+    Default,
+    /// Those that it reads after `CLIENT CACHING YES`.
+    OptIn,
+    /// Those that it reads, except after `CLIENT CACHING NO`.
+    OptOut,
+    /// All that have one of its prefixes.
+    Broadcast,
+}
+
+/// The arguments of `CLIENT TRACKING ON`.
+#[derive(Debug, Default)]
+pub(crate) struct Options {
+    pub(crate) mode: Mode,
+    pub(crate) redirect: Option<Arc<Client>>,
+    pub(crate) no_loop: bool,
+    pub(crate) prefixes: Vec<Arc<[u8]>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Tracker {
+    pub(super) client: Arc<Client>,
+    pub(crate) options: Options,
+    /// A message found the client of REDIRECT gone.
+    is_broken: AtomicBool,
+    /// Present while the client has replies that are not sent.
+    held: Mutex<Option<Held>>,
+}
+
+/// Redirected messages that must not overtake a reply.
+#[derive(Debug, Default)]
+struct Held {
+    /// `None` stands for all keys.
+    messages: Vec<Option<Vec<Box<[u8]>>>>,
+    bytes: usize,
+}
+
+impl Tracker {
+    pub(super) fn new(client: Arc<Client>, options: Options) -> Self {
+        Self { client, options, is_broken: AtomicBool::new(false), held: Mutex::new(None) }
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.is_broken.load(Ordering::Relaxed)
+    }
+
+    /// The client is about to run a command: redirected messages wait for [`Self::release`].
+    pub(crate) fn hold(&self) {
+        if self.options.redirect.is_some() {
+            self.held.lock().get_or_insert_default();
+        }
+    }
+
+    /// The client's replies are sent.
+    pub(crate) fn release(&self) {
+        let mut held = self.held.lock();
+        for keys in held.take().into_iter().flat_map(|held| held.messages) {
+            self.deliver(keys.as_deref());
+        }
+    }
+
+    /// Sends those of the keys that the client's user may read, each once.
+    pub(super) fn send_readable<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let Some(user) = self.client.user().map(|state| state.user()) else { return };
+        let mut keys: Vec<&[u8]> = keys.filter(|key| user.may_read_key(key)).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        if !keys.is_empty() {
+            self.send(Some(&keys));
+        }
+    }
+
+    /// Invalidates keys; `None` is all of them.
+    pub(super) fn send(&self, keys: Option<&[&[u8]]>) {
+        let mut held = self.held.lock();
+        let Some(held) = &mut *held else { return self.deliver(keys) };
+        held.bytes += keys.into_iter().flatten().map(|key| key.len()).sum::<usize>() + size_of::<Held>();
+        if held.bytes > HELD_MAX {
+            held.messages = vec![None];
+        } else {
+            held.messages.push(keys.map(|keys| keys.iter().copied().map(Box::from).collect()));
+        }
+    }
+
+    fn deliver(&self, keys: Option<&[impl AsRef<[u8]>]>) {
+        let target = self.options.redirect.as_ref().unwrap_or(&self.client);
+        if target.is_killed() {
+            return self.report_broken(target.id);
+        }
+        let is_subscriber = self.options.redirect.is_some() && target.is_subscribed();
+        target.push_with(|out, protocol| {
+            let mut message = ReplyWriter::new(out, protocol);
+            match protocol {
+                Protocol::Resp3 => {
+                    message.push(2);
+                    message.bulk(b"invalidate");
+                }
+                Protocol::Resp2 if is_subscriber => {
+                    message.array(3);
+                    message.bulk(b"message");
+                    message.bulk(b"__redis__:invalidate");
+                }
+                // It would take the message for a reply.
+                Protocol::Resp2 => return,
+            }
+            let Some(keys) = keys else { return message.null() };
+            message.array(keys.len());
+            keys.iter().for_each(|key| message.bulk(key.as_ref()));
+        });
+    }
+
+    fn report_broken(&self, target: u64) {
+        self.is_broken.store(true, Ordering::Relaxed);
+        self.client.push_with(|out, protocol| {
+            if protocol == Protocol::Resp3 {
+                let mut message = ReplyWriter::new(out, protocol);
+                message.push(2);
+                message.bulk(b"tracking-redir-broken");
+                message.integer(target.cast_signed());
+            }
+        });
+    }
+}
