@@ -10,9 +10,11 @@ use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use nuthatch_benches::local::scripts::ScriptThread;
 use nuthatch_benches::local::{self, Requests, Thread};
 use nuthatch_benches::workload::{self, Popularity};
 use nuthatch_engine::{Engine, Rng};
+use nuthatch_lua::Scripts;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -29,6 +31,9 @@ struct Options {
     /// How many of ten requests read.
     #[arg(long, default_value_t = 5)]
     reads: usize,
+    /// Run a rate limiter in Lua on each key, instead of GET and SET.
+    #[arg(long)]
+    scripts: bool,
     /// Rounds.
     #[arg(long, default_value_t = 9)]
     rounds: usize,
@@ -45,7 +50,7 @@ const BATCH: usize = 64;
 fn main() {
     let options = Options::parse();
     let engine = local::engine();
-    let value = workload::value(options.size);
+    let value = if options.scripts { b"0".to_vec() } else { workload::value(options.size) };
     let mut fill = Requests::default();
     (0..options.keys).for_each(|number| fill.push(&[b"SET", &workload::key(number), &value]));
     Thread::default().run_all(&engine, &fill);
@@ -101,13 +106,14 @@ fn prepare(options: &Options, seed: u64) -> Requests {
 /// One thread per list of requests, on consecutive CPUs; the rates of all together.
 fn round(options: &Options, engine: &Engine, requests: &[Requests], first_cpu: usize) -> Rate {
     let (barrier, length) = (Barrier::new(requests.len()), Duration::from_millis(options.millis));
+    let scripts = options.scripts.then(Scripts::default);
     std::thread::scope(|scope| {
         let start = |(index, requests)| {
-            let barrier = &barrier;
+            let (barrier, scripts) = (&barrier, scripts.as_ref());
             scope.spawn(move || {
                 pin(first_cpu + index);
                 barrier.wait();
-                rate(engine, requests, length)
+                rate(engine, scripts, requests, length)
             })
         };
         let threads: Vec<_> = requests.iter().enumerate().map(start).collect();
@@ -116,11 +122,15 @@ fn round(options: &Options, engine: &Engine, requests: &[Requests], first_cpu: u
     })
 }
 
-fn rate(engine: &Engine, requests: &Requests, length: Duration) -> Rate {
+fn rate(engine: &Engine, scripts: Option<&Scripts>, requests: &Requests, length: Duration) -> Rate {
+    let mut scripted = scripts.map(|scripts| ScriptThread::new(engine, scripts));
     let (mut thread, mut done, begun, used) = (Thread::default(), 0, Instant::now(), cpu_seconds());
     for batch in requests.batches(BATCH) {
         done += batch.len();
-        thread.run(engine, requests, batch);
+        match &mut scripted {
+            Some(scripted) => scripted.run(requests, batch),
+            None => thread.run(engine, requests, batch),
+        };
         if begun.elapsed() >= length {
             break;
         }

@@ -176,6 +176,7 @@ const ROOMS: &[Room] = &[
             "nuthatch-proto",
             "nuthatch-engine",
             "nuthatch-cluster",
+            "nuthatch-lua",
             "nuthatch-node",
             "nuthatch-client",
             "nuthatch-harness",
