@@ -4,6 +4,7 @@
 
 mod admission;
 mod backup;
+mod client;
 mod cluster;
 mod connections;
 mod copies;
