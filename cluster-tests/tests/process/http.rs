@@ -154,7 +154,7 @@ fn a_user_sees_only_what_its_permissions_allow() {
     for path in ["/api/v1/bigkeys", "/api/v1/slowlog"] {
         assert_eq!(http.get_as("scraper:pw", path).0, 403);
         eventually("the administrator sees all keys", || {
-            http.get_as(":sesame", path).1.contains("private:1")
+            ["app:1", "private:1"].iter().all(|key| http.get_as(":sesame", path).1.contains(key))
         });
         let (_, body) = http.get_as("app:pw", path);
         assert!(

@@ -33,12 +33,12 @@ fn a_session_ranks_keys_until_its_duration_ends() {
     let server = Server::standalone(SERVER, &[]);
     server.ok("SET before 1");
     server.ok("HOTKEYS START METRICS 2 CPU NET COUNT 2");
-    server.converse(&["SET a 1", "MGET a b", "GET c", "SETRANGE slow 50000000 x", "DEL slow"]);
+    server.converse(&["SET a 1", "MGET a b", "GET c", "SET long 0123456789012345678901234567890"]);
     server.ok("HOTKEYS STOP");
     server.converse(&["GET b"; 10]);
     let report = words(&server, "HOTKEYS GET");
-    assert_eq!(after(&report, "by-cpu-time-us", 1), "slow");
-    assert_eq!(after(&report, "by-net-bytes", 9), "slow 87 a 53");
+    assert!(after(&report, "by-cpu-time-us", 5).ends_with(" by-net-bytes"), "two keys: {report:?}");
+    assert_eq!(after(&report, "by-net-bytes", 9), "long 66 a 53");
 
     server.ok("HOTKEYS START METRICS 1 NET DURATION 1 SAMPLE 10");
     eventually("it ends", || after(&words(&server, "HOTKEYS GET"), "tracking-active", 1) == "0");

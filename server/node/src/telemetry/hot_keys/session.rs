@@ -127,9 +127,11 @@ impl Session {
                 return;
             }
         }
-        meter.sampled.fetch_add(amount, Ordering::Relaxed);
+        // As in Redis, the remainder is dropped.
+        let count = keys.clone().count() as u64;
+        let share = amount / count;
+        meter.sampled.fetch_add(share * count, Ordering::Relaxed);
         if let Some(top) = &meter.top {
-            let share = amount.div_ceil(keys.clone().count() as u64);
             keys.for_each(|key| top.add(key, share));
         }
     }
