@@ -144,7 +144,9 @@ pub(super) fn is_refusal(error: &Error) -> bool {
 }
 
 fn is_transient(error: &Error) -> bool {
-    matches!(error.kind(), ErrorKind::Server(text) if text.starts_with("CLUSTERDOWN") || text.starts_with("TRYAGAIN"))
+    let ErrorKind::Server(text) = error.kind() else { return false };
+    // On a slow machine the cluster gives out the slots itself, before `assign` does.
+    text.starts_with("CLUSTERDOWN") || text.starts_with("TRYAGAIN") || text.ends_with("is already busy")
 }
 
 /// Runs a command whose reply is text.
