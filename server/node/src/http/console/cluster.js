@@ -80,7 +80,7 @@ function shardCard(cluster, shard, rate, total) {
   });
   const facts = [
     cluster.raft && plural(shard.slot_count, 'slot'),
-    `${count(keysOf(shard))} keys`,
+    plural(keysOf(shard), 'key'),
     cluster.raft && total > 0 && `${percent(rate(shard.nodes) / total)} of load`,
   ];
   const title = h('span', titled(shardName(shard), shard.id), ' ', shard.offline && h('span.tag.bad', 'offline'));

@@ -10,10 +10,12 @@ use crate::telemetry::counters::Counter;
 
 /// The longest mean gap between samples of requests. It bounds how long a thread is blind after its load has dropped.
 const STRIDE_MAX: u64 = 512;
-/// The stride doubles when two samples fall in one millisecond, and halves when they are this far apart.
-const SPARSE_MS: u64 = 3;
-/// After such a pause, the commands of the gap say nothing about the one that ends it.
-const IDLE_MS: u64 = 1000;
+/// After so many samples or milliseconds, the stride is set to give one sample a millisecond. Adjusting it more often
+/// would tie it to the position of a command in its pipeline.
+const WINDOW_SAMPLES: u64 = 64;
+const WINDOW_MS: u64 = 250;
+/// After a window this long, the commands of the last gap say nothing about the one that ends it.
+const IDLE_MS: u64 = 2000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sampler {
@@ -22,7 +24,8 @@ pub(crate) struct Sampler {
     /// What `skip` began with.
     skipped: Counter,
     stride: Counter,
-    last_sample: Counter,
+    window_start: Counter,
+    window_samples: Counter,
     /// Like `skip`, for each metric of a session.
     session_skips: [Counter; 2],
     seed: Counter,
@@ -39,15 +42,14 @@ impl Sampler {
 
     /// Returns how many commands the sample stands for, and plans the next one.
     pub(crate) fn take_request(&self, now: Timestamp) -> u64 {
-        let elapsed = now.0.saturating_sub(self.last_sample.get());
-        self.last_sample.set(now.0);
-        let (stride, weight) = (self.stride.get(), self.skipped.get() + 1);
-        let (stride, weight) = match elapsed {
-            0 => (stride * 2, weight),
-            1..SPARSE_MS => (stride, weight),
-            SPARSE_MS..IDLE_MS => (stride / 2, weight),
-            IDLE_MS.. => (1, 1),
-        };
+        let elapsed = now.0.saturating_sub(self.window_start.get());
+        let weight = if elapsed < IDLE_MS { self.skipped.get() + 1 } else { 1 };
+        let (mut stride, mut samples) = (self.stride.get(), self.window_samples.get() + 1);
+        if samples >= WINDOW_SAMPLES || elapsed >= WINDOW_MS {
+            (stride, samples) = (stride * samples / elapsed.max(1), 0);
+            self.window_start.set(now.0);
+        }
+        self.window_samples.set(samples);
         self.stride.set(stride.clamp(1, STRIDE_MAX));
         self.skip.set(self.random_skip(self.stride.get()));
         self.skipped.set(self.skip.get());
