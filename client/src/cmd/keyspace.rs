@@ -157,6 +157,9 @@ commands! {
     fn object_idletime(key: impl ToArg) -> Option<u64> = "OBJECT IDLETIME" [key];
     /// The number of references to a value.
     fn object_refcount(key: impl ToArg) -> Option<u64> = "OBJECT REFCOUNT" [key];
+    /// The next cursor and some keys of a cluster, from the cursor `"0"` until it returns. Not in Redis.
+    fn clusterscan(cursor: impl ToArg, options: &ScanOptions) -> (String, Vec<Bytes>)
+        = "CLUSTERSCAN" [cursor, options];
     /// A random key of one node.
     fn randomkey() -> Option<Bytes> = "RANDOMKEY" [];
     /// Swaps two databases of a standalone server.

@@ -38,10 +38,16 @@ async fn every_data_command_has_a_typed_form(deployment: Deployment) -> Outcome 
     if deployment.kind != Kind::Valkey {
         families!(of_redis_8);
     }
+    c.set(A, "x").await?;
     if deployment.kind != Kind::Standalone {
+        let (mut cursor, mut keys) = c.clusterscan("0", &ScanOptions::new()).await?;
+        while cursor != "0" {
+            let (next, page) = c.clusterscan(cursor, &ScanOptions::new().count(1000)).await?;
+            (cursor, keys) = (next, [keys, page].concat());
+        }
+        assert_eq!(keys, [A]);
         return Ok(());
     }
-    c.set(A, "x").await?;
     check! {
         c.move_key(A, 1) => "true";
         c.swapdb(0, 1) => "()";
@@ -57,7 +63,7 @@ async fn every_data_command_has_a_typed_form(deployment: Deployment) -> Outcome 
     });
     let data = rows.filter(|(_, spec)| matches!(spec.handler, Handler::Data(_) | Handler::Keyspace(_)));
     let unused: Vec<_> = data.map(|(name, _)| name).filter(|name| deployment.calls(0, name) == 0).collect();
-    assert_eq!(unused, ["pfdebug", "restore-asking"], "only internal commands may lack a typed form");
+    assert_eq!(unused, ["clusterscan", "pfdebug", "restore-asking"], "one needs a cluster, two are internal");
     Ok(())
 }
 

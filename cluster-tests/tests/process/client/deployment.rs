@@ -124,11 +124,16 @@ impl Deployment {
         });
     }
 
-    /// Closes the connections of all clients.
+    /// Closes the present connections of all clients, and none that they open in response.
     pub(crate) fn disconnect_clients(&self) {
-        for node in &self.nodes {
-            node.command("CLIENT KILL TYPE normal");
-            node.command("CLIENT KILL TYPE pubsub");
+        let list = |node: &Server| {
+            node.command("CLIENT LIST TYPE normal") + &node.command("CLIENT LIST TYPE pubsub")
+        };
+        let lists: Vec<_> = self.nodes.iter().map(list).collect();
+        for (node, list) in self.nodes.iter().zip(lists) {
+            for id in list.lines().filter_map(|line| line.strip_prefix("id=")?.split(' ').next()) {
+                node.command(&format!("CLIENT KILL ID {id}"));
+            }
         }
     }
 
