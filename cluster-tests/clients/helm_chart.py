@@ -77,7 +77,9 @@ def shards():
     password = (root / "cache-nuthatch/password").read_text()
     command = [binary, "status", f"{addresses['cache-nuthatch-0']}:{PORT}", "--json", *tool_flags]
     status = subprocess.run(command, env=os.environ | {"REDISCLI_AUTH": password}, capture_output=True, check=False)
-    found = json.loads(status.stdout)["shards"] if status.returncode == 0 else []
+    if status.returncode != 0:
+        raise OSError((status.stderr or status.stdout).decode())
+    found = json.loads(status.stdout)["shards"]
     return [{node["zone"] for node in shard["nodes"]} for shard in found if shard["slots"]]
 
 
