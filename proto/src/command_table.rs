@@ -444,7 +444,13 @@ pub enum NodeCommand {
     ReadOnly,
     ReadWrite,
     // Scripts and functions.
+    FunctionDelete,
+    FunctionDump,
     FunctionFlush,
+    FunctionKill,
+    FunctionLoad,
+    FunctionRestore,
+    FunctionStats,
     FunctionHelp,
     FunctionList,
     ScriptDebug,
@@ -452,6 +458,7 @@ pub enum NodeCommand {
     ScriptFlush,
     ScriptHelp,
     ScriptKill,
+    ScriptShow,
 }
 
 /// Commands of transactions: they decide when other commands run.
@@ -473,6 +480,8 @@ pub enum ScriptCommand {
     EvalRo,
     EvalSha,
     EvalShaRo,
+    FCall,
+    FCallRo,
     Load,
 }
 

@@ -1,6 +1,7 @@
 //! `nuthatch backup` and `nuthatch restore`, run as an operator runs them.
 
 mod cluster;
+mod functions;
 mod s3;
 mod standalone;
 

@@ -196,20 +196,16 @@ fn a_primary_that_ends_is_followed_again_when_it_is_back() {
 }
 
 #[test]
-#[ignore = "needs Redis 7.0"]
+#[ignore = "needs Redis 8.8"]
 fn what_does_not_exist_here_ends_the_link_unless_it_may_be_missing() {
-    let redis = redis(&[]);
+    let redis = Server::peer(Peer::Redis8, &["--save", "", "--repl-diskless-sync-delay", "0"]);
     let ours = ours(&[]);
-    let load_function = || {
-        let library = "#!lua name=one\nredis.register_function('f', function() end)";
-        let reply = redis.try_command(&["FUNCTION", "LOAD", "REPLACE", library]).expect("it answers");
-        assert_eq!(reply.as_text(), Some("one"));
-    };
+    let write_array = || assert!(!redis.command("ARSET array 0 v").starts_with("ERR"));
     redis.ok("MSET a 1 b 2");
-    load_function();
+    write_array();
     follow(&ours, &redis);
     let trouble = || ours.find_info("master_link_error").unwrap_or_default();
-    eventually("it says what it cannot take over", || trouble().contains("a function"));
+    eventually("it says what it cannot take over", || trouble().contains("an array"));
     // A part of the data is not left behind.
     assert_eq!(
         (ours.command("DBSIZE"), ours.info("master_link_status")),
@@ -219,15 +215,15 @@ fn what_does_not_exist_here_ends_the_link_unless_it_may_be_missing() {
     follow(&ours, &redis);
     await_link(&ours);
     assert_eq!((ours.command("DBSIZE"), ours.info("replica_passed_over")), ("2".to_owned(), "1".to_owned()));
-    load_function();
+    write_array();
     redis.ok("SET c 3");
     await_all(&ours, &redis);
     assert_eq!((ours.command("GET c"), ours.info("replica_passed_over")), ("3".to_owned(), "2".to_owned()));
     ours.ok("CONFIG SET replica-skip-unsupported no");
-    redis.converse(&["FUNCTION FLUSH", "SET e 5"]);
-    load_function();
+    redis.ok("SET e 5");
+    write_array();
     redis.ok("SET d 4");
-    eventually("a command ends it too", || trouble().contains("FUNCTION"));
+    eventually("a command ends it too", || trouble().contains("ARSET"));
     assert_eq!(ours.command("EXISTS e d"), "1");
 }
 

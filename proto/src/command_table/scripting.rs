@@ -1,12 +1,10 @@
 //! Rows of the commands on scripts and functions.
 //!
 //! A script's keys are counted by its second argument. What it does to them nobody can tell beforehand, so that the rows
-//! assume the worst. There are no functions yet, and so the two commands that ask for all of them or remove them all have
-//! nothing to do; they exist because tools that reset a server between two uses call them and take an error for a broken
-//! server.
+//! assume the worst.
 
 use super::row::{
-    ALLOW_BUSY, LOADING, MAY_REPLICATE, MOVABLEKEYS, NO_MANDATORY_KEYS, NOSCRIPT, READONLY, READS,
+    ALLOW_BUSY, DENYOOM, LOADING, MAY_REPLICATE, MOVABLEKEYS, NO_MANDATORY_KEYS, NOSCRIPT, READONLY, READS,
     READS_AND_UPDATES, SKIP_MONITOR, STALE, WRITE, counted_keys, row,
 };
 use super::{Acl, CommandSpec, Flags, Group, Handler, NodeCommand, ScriptCommand};
@@ -28,6 +26,7 @@ const UNKNOWN_USE: &str =
     "What a script does to its keys cannot be told: the most that it may do is assumed.";
 
 const BY_TEXT: &str = "script numkeys [key [key ...]] [arg [arg ...]]";
+const BY_NAME: &str = "function numkeys [key [key ...]] [arg [arg ...]]";
 const BY_SHA1: &str = "sha1 numkeys [key [key ...]] [arg [arg ...]]";
 
 pub(super) const ROWS: &[CommandSpec] = &[
@@ -55,11 +54,35 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .since("7.0.0")
         .syntax(BY_SHA1)
         .about("Runs a Lua script that the server knows and that may not write."),
+    script("fcall", ScriptCommand::FCall)
+        .flags(&[RUNS, MAY_REPLICATE])
+        .keys(&[counted_keys(2, READS_AND_UPDATES).noted(UNKNOWN_USE)])
+        .since("7.0.0")
+        .syntax(BY_NAME)
+        .about("Calls a function."),
+    script("fcall_ro", ScriptCommand::FCallRo)
+        .flags(&[RUNS, READONLY])
+        .keys(&[counted_keys(2, READS).noted(UNKNOWN_USE)])
+        .since("7.0.0")
+        .syntax(BY_NAME)
+        .about("Calls a function that has the flag `no-writes`."),
     row("function", Handler::Container, -2, Group::Scripting)
         .since("7.0.0")
         .cost("Depends on the subcommand.")
-        .about("Manages functions, of which there are none.")
+        .about("Manages function libraries.")
         .subcommands(&[
+            node("delete", NodeCommand::FunctionDelete, 3)
+                .flags(&[WRITE, NOSCRIPT])
+                .since("7.0.0")
+                .cost("O(N), N the number of functions")
+                .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+                .syntax("library-name")
+                .about("Deletes a library and its functions."),
+            node("dump", NodeCommand::FunctionDump, 2)
+                .flags(&[NOSCRIPT])
+                .since("7.0.0")
+                .cost("O(N), N the length of the code")
+                .about("Returns all libraries as a payload for FUNCTION RESTORE."),
             node("flush", NodeCommand::FunctionFlush, -2)
                 .flags(&[WRITE, NOSCRIPT])
                 .since("7.0.0")
@@ -72,6 +95,12 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .since("7.0.0")
                 .cost("O(1)")
                 .about("Lists the subcommands."),
+            node("kill", NodeCommand::FunctionKill, 2)
+                .flags(&[NOSCRIPT, ALLOW_BUSY])
+                .since("7.0.0")
+                .cost("O(1)")
+                .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
+                .about("Ends the function that runs, if it has written nothing."),
             node("list", NodeCommand::FunctionList, -2)
                 .flags(&[NOSCRIPT])
                 .since("7.0.0")
@@ -79,6 +108,26 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .tips(&["nondeterministic_output_order"])
                 .syntax("[LIBRARYNAME pattern] [WITHCODE]")
                 .about("Lists the functions."),
+            node("load", NodeCommand::FunctionLoad, -3)
+                .flags(&[WRITE, DENYOOM, NOSCRIPT])
+                .since("7.0.0")
+                .cost("O(N), N the length of the code")
+                .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+                .syntax("[REPLACE] function-code")
+                .about("Loads a library."),
+            node("restore", NodeCommand::FunctionRestore, -3)
+                .flags(&[WRITE, DENYOOM, NOSCRIPT])
+                .since("7.0.0")
+                .cost("O(N), N the length of the code")
+                .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+                .syntax("serialized-value [FLUSH | APPEND | REPLACE]")
+                .about("Loads the libraries of a payload."),
+            node("stats", NodeCommand::FunctionStats, 2)
+                .flags(&[NOSCRIPT, ALLOW_BUSY])
+                .since("7.0.0")
+                .cost("O(1)")
+                .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+                .about("Shows the function that runs, and counts libraries and functions."),
         ]),
     row("script", Handler::Container, -2, Group::Scripting)
         .since("2.6.0")
@@ -125,5 +174,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
                 .syntax("script")
                 .about("Keeps a script to be run by its SHA1."),
+            node("show", NodeCommand::ScriptShow, 3)
+                .flags(&[NOSCRIPT, STALE])
+                .since("8.0.0")
+                .cost("O(1)")
+                .syntax("sha1")
+                .about("Returns the text of a cached script."),
         ]),
 ];

@@ -185,6 +185,7 @@ impl Job<'_> {
                     keys += 1;
                 }
             }
+            writer.put_libraries(reader.libraries()).map_err(unwritable)?;
             let (out, bytes) = writer.finish().map_err(unwritable)?;
             let sha256 = out.get_ref().sha256();
             Ok(FileEntry { name, node: node.to_owned(), slots: slots.clone(), keys, bytes, sha256 })

@@ -63,6 +63,8 @@ pub enum Error {
         "the target already has {0} keys. Pass --flush to delete them first, or --merge to overwrite only keys of the same name"
     )]
     TargetHasKeys(u64),
+    #[error("cannot restore the function libraries, so no key was changed: {0}")]
+    Libraries(nuthatch_client::Error),
     #[error("{0} is a replica: restore into its primary")]
     TargetIsReplica(String),
     #[error("{0} is an append log, whose RDB file lacks later writes: start a node on it, and back that up")]

@@ -11,6 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::runtime::Handle;
 
+use nuthatch_engine::libraries::Libraries;
+use parking_lot::Mutex;
+
 use crate::error::Error;
 use crate::options::Options;
 use crate::store::Location;
@@ -43,17 +46,21 @@ pub struct Restore {
 pub struct RestoreReport {
     keys: u64,
     expired: u64,
+    libraries: Libraries,
     /// How many keys the target has afterwards; none after a dry run.
     held: Option<u64>,
 }
 
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { keys, expired, held } = *self;
+        let Self { keys, expired, held, ref libraries } = *self;
         let verb = if held.is_some() { "Restored" } else { "The files are intact. Would restore" };
         write!(f, "{verb} {keys} keys")?;
         if expired > 0 {
             write!(f, " ({expired} more had expired)")?;
+        }
+        if !libraries.is_empty() {
+            write!(f, "; function libraries: {}", libraries.iter().len())?;
         }
         if let Some(held) = held.filter(|&held| held < keys) {
             write!(
@@ -84,6 +91,9 @@ impl Restore {
         if !self.dry_run {
             // Verifying can take long, and clients may have written meanwhile.
             self.check_empty(&target)?;
+            if !report.libraries.is_empty() {
+                target.restore_libraries(&report.libraries, self.flush)?;
+            }
             let held = self.write(&files, &target).map_err(|error| Error::PartlyRestored(Box::new(error)))?;
             report.held = Some(held);
         }
@@ -100,9 +110,10 @@ impl Restore {
     fn verify(&self, files: &[SourceFile], target: &Target<'_>) -> Result<RestoreReport, Error> {
         let bar = progress::bar("Verifying", files.iter().map(|file| file.size).sum());
         let (keys, expired) = (AtomicU64::new(0), AtomicU64::new(0));
+        let libraries = Mutex::new(Libraries::default());
         workers::try_for_each(self.options.jobs, files, |file| {
             let (mut probe, mut is_first) = (Batch::probe(target), true);
-            file.for_each_key(&bar, |key| {
+            let found = file.for_each_key(&bar, |key| {
                 if target.has_expired(key) {
                     expired.fetch_add(1, Ordering::Relaxed);
                     return Ok(());
@@ -114,9 +125,15 @@ impl Restore {
                 }
                 target.check_fits(key)
             })?;
+            libraries.lock().merge(&found);
             probe.send()
         })?;
-        Ok(RestoreReport { keys: keys.into_inner(), expired: expired.into_inner(), held: None })
+        Ok(RestoreReport {
+            keys: keys.into_inner(),
+            expired: expired.into_inner(),
+            libraries: libraries.into_inner(),
+            held: None,
+        })
     }
 
     /// Returns how many keys the target has afterwards.

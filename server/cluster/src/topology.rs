@@ -12,13 +12,14 @@
 //! - who is primary was in sync by incarnation, and a shard whose last copy is lost is served by nobody (`shard`);
 //! - incarnations, epochs, versions of in-sync sets and the applied index never fall;
 //! - slots that move are their source's until the move is committed (`migration`);
-//! - tombstones, remembered outcomes, settings, users, migrations and members are bounded in number.
+//! - tombstones, remembered outcomes, settings, users, libraries, migrations and members are bounded in number.
 //!
 //! Neighbours: the metadata machine applies and persists it, `routing` reads one slot of it per command, `views` draws it.
 
 #[cfg(test)]
 pub(crate) mod arbitrary;
 pub mod change;
+mod libraries;
 pub mod migration;
 pub mod node;
 mod profile;
@@ -37,6 +38,7 @@ use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ShardId};
 use nuthatch_proto::slot::Slot;
 
 pub use change::{RESTART_EMPTY, TopologyChange};
+pub use libraries::{LibraryRecords, LibraryUpdate};
 pub use migration::{AbortReason, Holding, Migration, MigrationId, MigrationState};
 pub use node::{Address, GroupId, Joiner, Node, NodeState, ProcessId, RaftId, Role, StorageId};
 pub use profile::{Priorities, Profile};
@@ -80,6 +82,7 @@ pub struct Topology {
     outcomes: Outcomes,
     settings: BTreeMap<String, String>,
     users: Arc<UserRecords>,
+    libraries: Arc<LibraryRecords>,
     /// Ascending by id.
     migrations: Vec<Migration>,
     /// What tests break.
@@ -106,6 +109,7 @@ impl Topology {
             outcomes: Outcomes::default(),
             settings: BTreeMap::new(),
             users: Arc::default(),
+            libraries: Arc::default(),
             migrations: Vec::new(),
             rules: Rules::default(),
         };
@@ -299,6 +303,7 @@ impl Topology {
             (self.tombstones.len() <= MAX_TOMBSTONES, "tombstones are bounded"),
             (self.settings.len() <= MAX_SETTINGS, "settings are bounded"),
             (users::fit(&self.users), "users are bounded"),
+            (self.libraries.fit(), "libraries are bounded"),
             (
                 self.tombstones.keys().all(|id| !self.nodes.contains_key(id)),
                 "forgotten nodes are not members",

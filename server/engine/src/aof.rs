@@ -16,6 +16,7 @@ use nuthatch_proto::slot::Slot;
 
 use self::commands::Commands;
 pub use self::manifest::{BadManifest, parse_manifest};
+use crate::libraries::{Conflicts, Edit, Libraries};
 use crate::rdb::printable;
 use crate::{Context, Engine, LoadError, Wanted};
 
@@ -50,31 +51,38 @@ pub enum ReplayError {
 
 /// Whether a command in a peer's log or replication stream only maintains state that this server does not keep.
 pub fn is_inert(args: Args<'_>) -> bool {
-    // Idempotent stream producers, and the removal of functions.
+    // Idempotent stream producers.
     ["XCFGSET", "XIDMPRECORD"].iter().any(|name| is(args, 0, name))
-        || (is(args, 0, "FUNCTION") && is(args, 1, "FLUSH"))
 }
 
 fn is(args: Args<'_>, index: usize, word: &str) -> bool {
     args.get(index).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()))
 }
 
-/// Applies one file to the engine, while no other thread runs commands.
-pub fn replay(engine: &Engine, cx: &mut Context<'_>, input: impl BufRead) -> Result<(), ReplayError> {
+/// Applies one file to the engine and the libraries, while no other thread runs commands.
+pub fn replay(
+    engine: &Engine,
+    cx: &mut Context<'_>,
+    libraries: &mut Libraries,
+    input: impl BufRead,
+) -> Result<(), ReplayError> {
     // `Take` counts the bytes of the preamble.
     let mut input = input.take(u64::MAX);
     if matches!(input.fill_buf()?.first(), Some(b'R' | b'V')) {
-        engine.load_some(cx, &mut input, Wanted { expired: true, known_only: false })?;
+        libraries
+            .merge(&engine.load_some(cx, &mut input, Wanted { expired: true, known_only: false })?.libraries);
     }
     let offset = u64::MAX - input.limit();
     let before = std::mem::replace(&mut cx.sees_expired, true);
-    let result = Replayer { engine, db: 0, reply: Vec::new() }.run(cx, Commands::new(input, offset));
+    let result =
+        Replayer { engine, libraries, db: 0, reply: Vec::new() }.run(cx, Commands::new(input, offset));
     cx.sees_expired = before;
     result
 }
 
 struct Replayer<'a> {
     engine: &'a Engine,
+    libraries: &'a mut Libraries,
     db: usize,
     reply: Vec<u8>,
 }
@@ -111,6 +119,9 @@ impl Replayer<'_> {
         let key = args.get(key_index.unwrap_or(1)).unwrap_or_default();
         let result = if is(args, 0, "SELECT") {
             self.select(key)
+        } else if let Some(edit) = Edit::parse(args) {
+            let next = edit.and_then(|edit| edit.apply(self.libraries, Conflicts::Overwrite));
+            next.map(|next| *self.libraries = next).map_err(|error| error.to_string())
         } else {
             self.execute(cx, spec.map(|spec| spec.handler), Slot::of_key(key), args)
         };

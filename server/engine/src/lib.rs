@@ -20,6 +20,7 @@ mod everywhere;
 mod eviction;
 mod expiry;
 mod legacy_copy;
+pub mod libraries;
 pub mod notice;
 mod observer;
 mod parcel;

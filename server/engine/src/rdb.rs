@@ -11,6 +11,7 @@
 
 pub(crate) mod file;
 mod format;
+mod libraries;
 mod load;
 mod packed;
 mod read;
@@ -110,6 +111,17 @@ fn with_footer(mut out: Vec<u8>, version: u16) -> Vec<u8> {
     out
 }
 
+/// What stands before a payload's footer, and the format that the footer names.
+fn without_footer(payload: &[u8]) -> Result<(&[u8], Format), BadPayload> {
+    let at = payload.len().checked_sub(FOOTER).ok_or(BadPayload::Footer)?;
+    let (value, footer) = payload.split_at(at);
+    let (version, checksum) = footer.split_at(2);
+    let version = u16::from_le_bytes(version.try_into().map_err(|_| BadPayload::Footer)?);
+    let checksum = u64::from_le_bytes(checksum.try_into().map_err(|_| BadPayload::Footer)?);
+    let format = Format::new(version).ok_or(BadPayload::Footer)?;
+    if CRC64.checksum(&payload[..at + 2]) == checksum { Ok((value, format)) } else { Err(BadPayload::Footer) }
+}
+
 /// Appends an object as a payload has it, for another node of ours.
 pub(crate) fn append_object(out: &mut Vec<u8>, object: &Object) {
     save::value(out, None, ValueRef::Object(object), Version::Ours);
@@ -141,15 +153,7 @@ pub(crate) fn restore_within(
     limits: &Limits,
     admit: read::Admit<'_>,
 ) -> Result<Value, BadPayload> {
-    let at = payload.len().checked_sub(FOOTER).ok_or(BadPayload::Footer)?;
-    let (value, footer) = payload.split_at(at);
-    let (version, checksum) = footer.split_at(2);
-    let version = u16::from_le_bytes(version.try_into().map_err(|_| BadPayload::Footer)?);
-    let checksum = u64::from_le_bytes(checksum.try_into().map_err(|_| BadPayload::Footer)?);
-    let format = Format::new(version).ok_or(BadPayload::Footer)?;
-    if CRC64.checksum(&payload[..at + 2]) != checksum {
-        return Err(BadPayload::Footer);
-    }
+    let (value, format) = without_footer(payload)?;
     let &kind = value.first().filter(|&&kind| format.defines(kind)).ok_or(BadPayload::Format)?;
     if let Some(what) = format.unsupported(kind) {
         return Err(BadPayload::Unsupported(what));

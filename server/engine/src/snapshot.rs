@@ -32,6 +32,7 @@ pub use self::load::BadPiece;
 use self::progress::{Piece, Progress, Source};
 use crate::effect::record;
 use crate::engine::{Engine, KeyHash};
+use crate::libraries::Libraries;
 use crate::rdb::sliced::Change;
 use crate::store::locked::LockedSlots;
 use crate::store::slot::{Place, SlotData};
@@ -75,6 +76,8 @@ pub struct Outline {
     pub expiring_hashes: bool,
     /// Whether there may be streams.
     pub streams: bool,
+    /// The function libraries, which the engine leaves for its caller to fill in.
+    pub libraries: Libraries,
 }
 
 impl Outline {

@@ -13,6 +13,7 @@ use nuthatch_proto::command_table::{Handler, ScriptCommand};
 use nuthatch_proto::resp::Args;
 use parking_lot::Mutex;
 
+use crate::catalog::Functions;
 use crate::running::Running;
 use crate::source::{self, Digest, ScriptFlags, Source};
 
@@ -40,6 +41,8 @@ pub struct Scripts {
     clock: AtomicU64,
     /// The scripts that run.
     pub running: Running,
+    /// The function libraries, which SCRIPT FLUSH leaves alone.
+    pub functions: Functions,
     /// Whether scripts may run what they may not (DEBUG SET-DISABLE-DENY-SCRIPTS).
     pub undenied: AtomicBool,
 }
@@ -86,6 +89,7 @@ impl Scripts {
             ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => {
                 self.get(Digest::parse(args.get(1)?)?)?.flags
             }
+            ScriptCommand::FCall | ScriptCommand::FCallRo => self.functions.get(args.get(1)?)?.flags,
             ScriptCommand::Load => None,
         }
     }
@@ -98,6 +102,9 @@ impl Scripts {
             ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => Digest::parse(script)
                 .and_then(|digest| self.get(digest))
                 .is_some_and(|source| source.names_keyspace_command),
+            ScriptCommand::FCall | ScriptCommand::FCallRo => {
+                self.functions.get(script).is_some_and(|source| source.names_keyspace_command)
+            }
             ScriptCommand::Load => return false,
         };
         in_text || args.iter().skip(3).any(source::is_keyspace_command)

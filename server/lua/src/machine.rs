@@ -81,6 +81,8 @@ thread_local! {
 #[derive(Clone, Copy)]
 struct Entry<'a> {
     function: c_int,
+    /// The keys and arguments are its parameters, and not globals.
+    has_parameters: bool,
     handler: c_int,
     globals: c_int,
     names: &'a Names,
@@ -157,6 +159,7 @@ impl Machine {
     pub(crate) fn start(
         &mut self,
         function: &RegistryKey,
+        has_parameters: bool,
         keys: Args<'_>,
         args: Args<'_>,
     ) -> Option<Request> {
@@ -164,7 +167,15 @@ impl Machine {
         self.exchange.protocol.set(Protocol::Resp2);
         self.exchange.is_killed.set(false);
         let (handler, globals) = (self.handler.id(), self.globals.id());
-        let entry = Entry { function: function.id(), handler, globals, names: &self.names, keys, args };
+        let entry = Entry {
+            function: function.id(),
+            has_parameters,
+            handler,
+            globals,
+            names: &self.names,
+            keys,
+            args,
+        };
         let entry = ptr::from_ref(&entry).cast::<c_void>().cast_mut();
         let (state, enter, base, exchange) =
             (self.state, self.enter.id(), self.base, Rc::as_ptr(&self.exchange));
@@ -236,10 +247,19 @@ impl Exchange {
 unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
     // SAFETY: Lua calls it in protected mode, with the argument of `Machine::start`. The arguments are read before any Lua code runs.
     unsafe {
-        let Entry { function, handler, globals, names, keys, args } = *ffi::lua_touserdata(state, 1).cast();
+        let Entry { function, has_parameters, handler, globals, names, keys, args } =
+            *ffi::lua_touserdata(state, 1).cast();
         let (keys_name, args_name) = (names.keys.id(), names.argv.id());
         ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, globals);
         ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, handler);
+        if has_parameters {
+            ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, function);
+            stack::push_list(state, keys);
+            stack::push_list(state, args);
+            let status = ffi::lua_pcall(state, 2, 1, 3);
+            ffi::lua_pushboolean(state, c_int::from(status == 0));
+            return 2;
+        }
         for (name, list) in [(keys_name, keys), (args_name, args)] {
             ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
             stack::push_list(state, list);

@@ -176,6 +176,7 @@ getmetatable('').__metatable = view({ __index = globals.string })
 for name, library in next, server.libraries do
   globals[name] = view(library)
 end
+globals.server = globals.redis
 
 setmetatable(globals, {
   __index = function(_, name)

@@ -20,6 +20,8 @@ pub enum Kill {
     NotRunning,
     /// It has written: to end it would leave half of what it does.
     HasWritten,
+    /// It is a function and SCRIPT KILL was sent, or the other way round.
+    OtherKind,
 }
 
 const READING: u8 = 0;
@@ -33,6 +35,9 @@ pub struct Progress {
     /// When its script began, in milliseconds since the epoch; 0 if there is none.
     since: AtomicU64,
     phase: AtomicU8,
+    is_function: AtomicBool,
+    /// The request of the last function that outlasted its first time slice, and when it began.
+    request: Mutex<(u64, Vec<Vec<u8>>)>,
 }
 
 impl Progress {
@@ -40,6 +45,16 @@ impl Progress {
     pub fn begin(&self, now: Timestamp) {
         self.phase.store(READING, Ordering::Relaxed);
         self.since.store(now.0.max(1), Ordering::Release);
+    }
+
+    /// Says whether the script that is about to begin is a function.
+    pub fn set_function(&self, is_function: bool) {
+        self.is_function.store(is_function, Ordering::Relaxed);
+    }
+
+    /// Keeps the request of the running function for FUNCTION STATS.
+    pub fn describe(&self, request: Vec<Vec<u8>>) {
+        *self.request.lock() = (self.since.load(Ordering::Relaxed), request);
     }
 
     /// It is done.
@@ -115,14 +130,42 @@ impl Running {
 
     /// Asks the scripts that are busy to end, or else the one that has run longest.
     pub fn kill(&self, now: Timestamp, threshold: u64) -> Kill {
+        self.kill_of_kind(now, threshold, false)
+    }
+
+    /// The same for functions.
+    pub fn kill_function(&self, now: Timestamp, threshold: u64) -> Kill {
+        self.kill_of_kind(now, threshold, true)
+    }
+
+    /// Whether the script that has run longest is a function.
+    pub fn oldest_is_function(&self, now: Timestamp) -> bool {
+        let interpreters = self.interpreters.lock();
+        let oldest = interpreters.iter().max_by_key(|progress| progress.age(now));
+        oldest.is_some_and(|progress| progress.is_function.load(Ordering::Relaxed))
+    }
+
+    /// For how many milliseconds the oldest function has run, and its request.
+    pub fn oldest_function(&self, now: Timestamp) -> Option<(u64, Vec<Vec<u8>>)> {
+        let described = |progress: &Arc<Progress>| {
+            let (since, request) = &*progress.request.lock();
+            let age = progress.age(now).filter(|_| *since == progress.since.load(Ordering::Relaxed))?;
+            Some((age, request.clone()))
+        };
+        self.interpreters.lock().iter().filter_map(described).max()
+    }
+
+    fn kill_of_kind(&self, now: Timestamp, threshold: u64, is_function: bool) -> Kill {
         let interpreters = self.interpreters.lock();
         let oldest = interpreters.iter().filter_map(|progress| progress.age(now)).max().unwrap_or(0);
         let from = oldest.max(KILLABLE_FROM).min(threshold.max(1));
         let targets = interpreters.iter().filter(|progress| progress.age(now) >= Some(from));
+        let targets = targets.filter(|progress| progress.is_function.load(Ordering::Relaxed) == is_function);
         let killed = targets.map(|progress| progress.leave_reading(KILLED) || progress.is_killed());
         match killed.reduce(|any, this| any | this) {
             Some(true) => Kill::Done,
             Some(false) => Kill::HasWritten,
+            None if oldest >= from => Kill::OtherKind,
             None => Kill::NotRunning,
         }
     }

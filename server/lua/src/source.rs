@@ -6,6 +6,7 @@
 //! Source: the documentation of Redis, "Eval flags" and "Script flags".
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bitflags::bitflags;
@@ -13,6 +14,7 @@ use nuthatch_proto::command_table::{Handler, lookup};
 use nuthatch_proto::resp::Args;
 
 use crate::confinement;
+use crate::register::Declaration;
 
 /// The SHA1 of a script's text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -69,12 +71,25 @@ const FLAGS: [(&str, ScriptFlags); 5] = [
     ("allow-cross-slot-keys", ScriptFlags::ALLOW_CROSS_SLOT_KEYS),
 ];
 
-/// A script that the server knows.
+impl ScriptFlags {
+    pub(crate) fn named(name: &[u8]) -> Option<Self> {
+        FLAGS.into_iter().find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name)).map(|(_, flag)| flag)
+    }
+
+    /// The names by which they are declared.
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        FLAGS.into_iter().filter(move |(_, flag)| self.contains(*flag)).map(|(name, _)| name)
+    }
+}
+
+/// A script or a function that the server knows.
 #[derive(Debug)]
 pub struct Source {
     /// What it is known by.
     pub digest: Digest,
     text: Box<[u8]>,
+    /// It is a function of a library, and `text` is its name.
+    pub is_function: bool,
     /// Where Lua begins: at the end of the first line, if that is not Lua.
     begin: usize,
     /// What it declares; nothing if it has no such line.
@@ -97,12 +112,38 @@ impl Source {
         Ok(Self {
             digest,
             text: text.into(),
+            is_function: false,
             begin,
             flags,
             uses_only_declared_keys: confinement::uses_only_declared_keys(&text[begin..]),
             names_keyspace_command: names_keyspace_command(text),
             used: AtomicU64::new(0),
         })
+    }
+
+    /// The functions of a library with that code.
+    pub(crate) fn of_functions(code: &[u8], functions: &[Declaration]) -> Vec<Arc<Self>> {
+        let names_keyspace_command = names_keyspace_command(code);
+        let source = |Declaration { name, flags, .. }: &Declaration| Self {
+            digest: Digest::of(name.as_bytes()),
+            text: name.as_bytes().into(),
+            is_function: true,
+            begin: 0,
+            flags: Some(*flags),
+            uses_only_declared_keys: false,
+            names_keyspace_command,
+            used: AtomicU64::new(0),
+        };
+        functions.iter().map(source).map(Arc::new).collect()
+    }
+
+    /// What errors call it.
+    pub(crate) fn label(&self) -> String {
+        if self.is_function {
+            String::from_utf8_lossy(&self.text).into_owned()
+        } else {
+            self.digest.to_string()
+        }
     }
 
     /// The whole text.

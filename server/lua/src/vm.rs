@@ -7,6 +7,8 @@
 //! Before each command and every so many instructions, the [`Host`] may suspend the script or end it. That ends it wherever it is: no
 //! `pcall` keeps it.
 
+mod functions;
+
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::rc::Rc;
@@ -125,6 +127,7 @@ pub struct Vm {
     scripts: HashMap<Digest, Rc<Script>, RandomState>,
     /// The same by a hash of the text that is far cheaper than SHA1.
     by_text: HashMap<u64, Rc<Script>, RandomState>,
+    loaded: functions::Loaded,
     /// The script that is suspended, and what it has asked for.
     suspended: Option<(Rc<Script>, Request)>,
     /// The bytes of text compiled since `scripts` was last compared with the cache.
@@ -158,6 +161,7 @@ impl Vm {
             environment,
             scripts: HashMap::default(),
             by_text: HashMap::default(),
+            loaded: functions::Loaded::default(),
             suspended: None,
             unswept: 0,
             reported: 0,
@@ -182,6 +186,7 @@ impl Vm {
         }
         if self.memory() > bytes / 2 {
             // Compiled functions must not crowd out the script; they can be compiled again.
+            self.loaded = functions::Loaded::default();
             self.forget(|_| true);
             self.collect();
         }
@@ -222,13 +227,8 @@ impl Vm {
         self.unswept = 0;
     }
 
-    /// Compiles a script and has the cache keep it; an error is a reply.
-    pub fn compile(
-        &mut self,
-        source: Arc<Source>,
-        scripts: &Scripts,
-        retention: Retention,
-    ) -> Result<Rc<Script>, Vec<u8>> {
+    /// Drops the scripts that have left the cache, if that is due.
+    fn sweep(&mut self, scripts: &Scripts) {
         let was_flushed = std::mem::replace(&mut self.flushed, scripts.flushed()) != self.flushed;
         if was_flushed || self.unswept > SWEEP_AFTER {
             self.forget(|source| source.used.load(Relaxed) == 0);
@@ -236,6 +236,16 @@ impl Vm {
         if was_flushed {
             self.collect();
         }
+    }
+
+    /// Compiles a script and has the cache keep it; an error is a reply.
+    pub fn compile(
+        &mut self,
+        source: Arc<Source>,
+        scripts: &Scripts,
+        retention: Retention,
+    ) -> Result<Rc<Script>, Vec<u8>> {
+        self.sweep(scripts);
         let compiled = match self.load(&source) {
             Err(Error::MemoryError(_)) => {
                 // Scripts that wait to be run again can be compiled again.
@@ -268,7 +278,7 @@ impl Vm {
         reply: &mut ReplyWriter<'_>,
     ) -> Outcome {
         let Invocation { script, keys, args } = invocation;
-        let request = self.machine.start(&script.function, keys, args);
+        let request = self.machine.start(&script.function, script.source.is_function, keys, args);
         self.serve(script, request, host, reply)
     }
 
@@ -339,7 +349,7 @@ impl Vm {
             Err(Item::Table(table)) => {
                 let mut failure = Failure::read(table);
                 failure.text = explain(failure.text, limit);
-                reply.error_bytes(&failure.reply(&script.source.digest.to_string()));
+                reply.error_bytes(&failure.reply(&script.source.label()));
                 failure.counted
             }
             // The handler was not called, or has failed: there was no memory left for it.

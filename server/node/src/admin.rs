@@ -13,6 +13,7 @@ mod connection;
 pub(crate) mod debug;
 pub(crate) mod failover;
 pub(crate) mod flush;
+mod function;
 mod hotkeys;
 mod import;
 pub(crate) mod info;
@@ -24,7 +25,7 @@ mod persistence;
 pub(crate) mod pubsub;
 pub(crate) mod refuse;
 mod replication;
-mod script;
+pub(crate) mod script;
 mod server;
 mod slowlog;
 mod tracking;
@@ -101,6 +102,8 @@ pub(crate) enum Deferral {
     Renamed,
     /// A change of the cluster's users.
     Users(edit::Command),
+    /// A change of the cluster's function libraries.
+    Libraries,
     /// A change of the cluster.
     Cluster(Change),
     /// EXEC of commands that are all about the cluster.
@@ -120,6 +123,7 @@ impl Deferral {
             | Self::Promotion
             | Self::Import
             | Self::Users(_)
+            | Self::Libraries
             | Self::Cluster(_) => true,
             Self::Wait
             | Self::WaitAof
@@ -282,12 +286,18 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ReplicaOf | C::SlaveOf => return replication::replicaof(call, reply),
 
         C::Info => info::info(call, reply),
-        C::FunctionFlush => server::function_flush(args, reply),
-        C::FunctionList | C::ModuleList => reply.array(0),
+        C::FunctionDelete | C::FunctionFlush | C::FunctionLoad | C::FunctionRestore => {
+            return function::edit(&call, reply);
+        }
+        C::FunctionDump => reply.bulk(&call.node.libraries().dump()),
+        C::FunctionList => function::list(&call, reply),
+        C::FunctionStats => function::stats(&call, reply),
+        C::ModuleList => reply.array(0),
         C::ScriptDebug => script::debug(args, reply),
         C::ScriptExists => script::exists(&call, reply),
         C::ScriptFlush => script::flush(&call, reply),
-        C::ScriptKill => script::kill(&call, reply),
+        C::ScriptKill | C::FunctionKill => script::kill(&call, command == C::FunctionKill, reply),
+        C::ScriptShow => script::show(&call, reply),
         C::Migrate => return Flow::Defer(Deferral::Migrate),
         C::Monitor => server::monitor(&call, reply),
         C::PfSelfTest => server::pfselftest(&call, reply),
@@ -383,6 +393,7 @@ pub(crate) async fn wait(
         Deferral::Users(command) => {
             return edit::run_in_cluster(command, node, &session.client, args, &mut reply).await;
         }
+        Deferral::Libraries => function::edit_in_cluster(node, args, &mut reply).await,
         Deferral::Promotion => {
             node.role.settled().await;
             reply.ok();

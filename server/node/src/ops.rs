@@ -6,6 +6,7 @@ pub(crate) mod append_log;
 pub(crate) mod failover;
 pub(crate) mod import;
 pub(crate) mod inspect;
+pub(crate) mod libraries;
 pub(crate) mod readiness;
 pub(crate) mod save;
 pub(crate) mod shutdown;

@@ -3,7 +3,7 @@
 //!
 //! It does what the newest order of [`Role`](crate::state::role::Role) says, and nothing else of the node's: no connection of a client
 //! lives here. A link that breaks is made again after a pause that grows, and goes on where it was if the primary still has
-//! what came since; otherwise all data comes anew. What this server has not (functions, modules' data), and a
+//! what came since; otherwise all data comes anew. What this server has not (modules' data), and a
 //! command that fails here, end the link for good: going on would leave out something that nobody notices. With
 //! `replica-skip-unsupported` such things are passed over and counted.
 //!
@@ -29,6 +29,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use nuthatch_engine::Engine;
+use nuthatch_engine::libraries::{Edit, Policy};
 use nuthatch_engine::{LoadError, Wanted};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
@@ -43,6 +44,7 @@ use self::wire::{Broken, Duty, Wire};
 use crate::dispatch::applied::Stuck;
 use crate::dispatch::thread::Thread;
 use crate::ops::failover;
+use crate::ops::libraries::EditError;
 use crate::state::Node;
 use crate::state::failover::Stage;
 use crate::state::role::{Order, Phase, Primary, Standing, Transfer, Wish};
@@ -138,7 +140,8 @@ impl Ended {
                 | LoadError::Damaged { .. }
                 | LoadError::Checksum => Next::Again,
             },
-            Self::Over(Over::Stuck(Stuck::Command(_)) | Over::TooLong) => Next::Halt,
+            Self::Over(Over::Libraries(EditError::Undecided(_))) => Next::Again,
+            Self::Over(Over::Stuck(Stuck::Command(_)) | Over::TooLong | Over::Libraries(_)) => Next::Halt,
             Self::Over(Over::Stuck(Stuck::Form(_)) | Over::OtherSlots | Over::Resigned(_)) => Next::Again,
         }
     }
@@ -279,7 +282,7 @@ impl Link {
         let failover = if let Stage::Handshake { replid, offset } = stage {
             let position = offset.map(|offset| Position { replid: replid.clone(), offset });
             let slots = slots_of(&node.engine);
-            self.place = position.map(|position| Place { position, db: 0, slots });
+            self.place = position.map(|position| Place { position, db: 0, slots, edits: Default::default() });
             Some(replid)
         } else {
             None
@@ -307,6 +310,7 @@ impl Link {
             Heard::Nothing | Heard::Say(_) => return Err(Ended::NoPlace),
         }
         let Some(place) = &mut self.place else { return Ok(()) };
+        stream::propose_edits(&node, &mut wire, place)?;
         node.role.history().adopt(&place.position.replid);
         let offset = place.position.offset;
         node.role.note(Phase::Connected, |standing| {
@@ -370,5 +374,8 @@ fn resynchronize(thread: &Thread, wire: &mut Wire<'_>, position: Position) -> Re
         "Loaded the primary's snapshot"
     );
     node.role.note(Phase::Transfer, |standing| standing.passed_over = loaded.passed_over);
-    Ok(Place { position, db: loaded.stream_db.unwrap_or(0), slots })
+    // Other shards may import from other servers, so a cluster keeps the libraries that this one lacks.
+    let has_edit = node.in_cluster() && !loaded.libraries.is_empty();
+    let edits = has_edit.then_some(Edit::Restore(loaded.libraries, Policy::Replace)).into_iter().collect();
+    Ok(Place { position, db: loaded.stream_db.unwrap_or(0), slots, edits })
 }

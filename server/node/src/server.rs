@@ -352,6 +352,7 @@ async fn serve(
         let (users, cluster) = (Arc::clone(&node.users), handle.clone());
         tasks.spawn(async move { upkeep::pin_users(&users, &cluster).await });
         tasks.spawn(import::obey(Arc::clone(node)));
+        tasks.spawn(crate::ops::libraries::follow(Arc::clone(node), handle.clone()));
     }
     let mut obeying: Option<AbortHandle> = None;
     loop {

@@ -4,6 +4,7 @@
 
 pub(crate) mod blocked;
 pub(crate) mod failover;
+pub(crate) mod libraries;
 pub(crate) mod queue;
 pub(crate) mod redirect;
 pub(crate) mod role;
@@ -16,12 +17,15 @@ use std::sync::atomic::AtomicBool;
 
 use nuthatch_config::Config;
 use nuthatch_engine::Engine;
+use nuthatch_engine::libraries::Libraries;
 use nuthatch_lua::Scripts;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::Position;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::libraries::LibraryStore;
 use self::role::{Primary, Role};
 use self::shutdown::Ending;
 use crate::clients::Clients;
@@ -81,6 +85,10 @@ pub struct Node {
     pub(crate) scripts: Scripts,
     /// Tells the commands that wait for a script that one has released its slots.
     pub(crate) released: tokio::sync::Notify,
+    /// The code of the function libraries.
+    pub(crate) libraries: Mutex<LibraryStore>,
+    /// The address of [`LibraryStore::records`].
+    pub(crate) library_records: std::sync::atomic::AtomicUsize,
     /// Where clients find it.
     pub(crate) listening: Listening,
     pub(crate) tls: Arc<Tls>,
@@ -145,6 +153,8 @@ impl Node {
             startup_memory,
             scripts: Scripts::default(),
             released: tokio::sync::Notify::new(),
+            libraries: Mutex::default(),
+            library_records: 0.into(),
             listening: Listening::default(),
             tls,
             ending: Ending::default(),
@@ -162,14 +172,22 @@ impl Node {
         self.cluster.as_ref().is_none_or(|cluster| cluster.view().standing.serves())
     }
 
+    /// The function libraries as of now.
+    pub(crate) fn libraries(&self) -> Libraries {
+        match &self.cluster {
+            Some(cluster) => libraries::of_topology(&cluster.topology()),
+            None => self.libraries.lock().libraries.clone(),
+        }
+    }
+
     /// What belongs in a snapshot taken now.
     pub(crate) fn snapshot_contents(&self, position: Option<Position>) -> Contents {
         let Some(view) = self.cluster.as_ref().map(MetadataHandle::view) else {
-            return Contents { position, ..Contents::default() };
+            return Contents { position, libraries: self.libraries(), ..Contents::default() };
         };
         let hidden = Slot::all().map(|slot| !view.shows(slot)).collect();
         let served = Slot::all().filter(|&slot| view.served.has(slot) && self.engine.serves(slot));
-        Contents { position, hidden, served: Some(served.collect()) }
+        Contents { position, hidden, served: Some(served.collect()), libraries: self.libraries() }
     }
 
     /// How many changes the data has seen, from clients and from other nodes.

@@ -72,7 +72,7 @@ impl Seek for Counted<'_> {
 pub struct Recovered {
     /// Where the data stands.
     pub position: Position,
-    /// What the base held.
+    /// The keys that the base held, and the libraries at the end of the log.
     pub loaded: Loaded,
     pub(crate) directory: Directory,
     pub(crate) segment: Segment,
@@ -126,7 +126,7 @@ impl Loader<'_> {
             Ok(())
         })
         .in_file(path)?;
-        Ok((position, total.into_inner()))
+        Ok((position, Loaded { libraries: reader.into_libraries(), ..total.into_inner() }))
     }
 
     /// Loads the append log in `path`. `replayed` sees the records behind the base in order, with their replication
@@ -145,13 +145,13 @@ impl Loader<'_> {
         let sizes = sizes.collect::<Result<Vec<_>, _>>()?;
         let log_size = sizes.iter().sum();
         self.progress.total.store(base_size + log_size, Relaxed);
-        let (mut position, loaded) = self.snapshot(&directory.base(manifest.base), true)?;
+        let (mut position, mut loaded) = self.snapshot(&directory.base(manifest.base), true)?;
         let base_offset = position.offset;
         for (index, number) in manifest.segments().enumerate() {
             let path = directory.segment(number);
             // A segment is synced before the next one gets its first frame.
             let is_tail = sizes[index + 1..].iter().all(|&size| size == FILE_HEADER_LEN);
-            match self.replay(&path, number, base_offset, &mut position, &mut replayed) {
+            match self.replay(&path, number, base_offset, &mut position, &mut loaded.libraries, &mut replayed) {
                 Err(Problem::Torn(at)) if !is_tail => Err(Problem::damaged(at, "the file is cut off")),
                 Err(Problem::Torn(at)) if cut_torn => cut(&path, at, sizes[index]).map_err(Problem::Io),
                 result => result,

@@ -14,7 +14,8 @@ use nuthatch_engine::{Outline, RdbWriter};
 use crate::Position;
 pub use read::{Block, Origin, SnapshotReader};
 
-const VERSION: u64 = 1;
+/// Version 2 adds function libraries. A file without any is written as version 1, which older releases read.
+const VERSION: u64 = 2;
 const POSITION_FIELD: &[u8] = b"nuthatch-position";
 const BLOCK_FIELD: &[u8] = b"nuthatch-block";
 const HIDDEN_FIELD: &[u8] = b"nuthatch-hidden";
@@ -47,11 +48,13 @@ impl<W: Write> SnapshotWriter<W> {
         let mut rdb = RdbWriter::new(out, outline, fields)?;
         if let Some(Position { label, offset, complete }) = position {
             let label: String = label.iter().map(|byte| format!("{byte:02x}")).collect();
+            let version = if outline.libraries.is_empty() { 1 } else { VERSION };
             rdb.put(
                 0,
-                &field(POSITION_FIELD, &format!("{VERSION} {offset} {} {label}", u8::from(*complete))),
+                &field(POSITION_FIELD, &format!("{version} {offset} {} {label}", u8::from(*complete))),
             )?;
         }
+        rdb.put_libraries(&outline.libraries)?;
         Ok(Self { rdb, has_fields: position.is_some(), blocks: BTreeMap::new(), buffered: 0 })
     }
 

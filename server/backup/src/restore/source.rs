@@ -3,6 +3,7 @@
 use std::io::{self, BufReader, Read};
 
 use indicatif::ProgressBar;
+use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{RdbKey, RdbReader};
 use nuthatch_proto::slot::Slot;
 
@@ -63,12 +64,12 @@ impl SourceFile {
         }
     }
 
-    /// Visits every key. The checksums are compared at the end.
+    /// Visits every key, and returns the function libraries. The checksums are compared at the end.
     pub(super) fn for_each_key(
         &self,
         bar: &ProgressBar,
         mut visit: impl FnMut(&RdbKey<'_>) -> Result<(), Error>,
-    ) -> Result<(), Error> {
+    ) -> Result<Libraries, Error> {
         let file = || self.location.to_string();
         let unreadable = |source| Error::Rdb { file: file(), source };
         let input = Hashed::new(bar.wrap_read(self.location.read(self.size)));
@@ -80,13 +81,14 @@ impl SourceFile {
             in_slots &= self.entry.as_ref().is_none_or(|entry| entry.slots.contains(Slot::of_key(key.key)));
             visit(&key)?;
         }
+        let libraries = reader.libraries().clone();
         let trailing = io::copy(&mut input, &mut io::sink()).map_err(|error| unreadable(error.into()))?;
         let what = match &self.entry {
             Some(entry) if entry.sha256 != input.get_ref().sha256() => "SHA-256 checksum",
             Some(entry) if entry.keys != keys => "number of keys",
             Some(_) if !in_slots => "set of slots",
             _ if trailing > 0 => return Err(Error::TrailingData { file: file(), bytes: trailing }),
-            _ => return Ok(()),
+            _ => return Ok(libraries),
         };
         Err(Error::Mismatch { file: file(), what })
     }

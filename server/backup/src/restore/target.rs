@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use nuthatch_client::{Client, Frame};
 use nuthatch_engine::RdbKey;
+use nuthatch_engine::libraries::Libraries;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
@@ -99,6 +100,17 @@ impl<'a> Target<'a> {
             }
         }
         Err(Error::SlotsChanging("the target".to_owned()))
+    }
+
+    /// Loads libraries in place of those of the same names; with `flush`, in place of all.
+    pub(super) fn restore_libraries(&self, libraries: &Libraries, flush: bool) -> Result<(), Error> {
+        let (payload, policy) = (libraries.dump(), if flush { "FLUSH" } else { "REPLACE" });
+        let command = [b"FUNCTION", &b"RESTORE"[..], &payload, policy.as_bytes()];
+        // A Redis cluster needs it on every primary.
+        for node in self.client.nodes() {
+            self.runtime.block_on(self.client.command_at(&node, &command)).map_err(Error::Libraries)?;
+        }
+        Ok(())
     }
 
     pub(super) fn counters(&self) -> Result<Counters, Error> {

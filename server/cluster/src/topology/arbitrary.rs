@@ -156,6 +156,10 @@ pub(crate) fn any_change() -> impl Strategy<Value = TopologyChange> {
         1 => (any_node(), "[ab\n]?", 0..3u32, any::<bool>()).prop_map(|(node, zone, priority, pinned)| {
             TopologyChange::SetProfile { node, profile: Profile { zone, priority, pinned, tls_port: std::num::NonZeroU16::new(priority as u16) } }
         }),
+        1 => (0..2u64, "[ab]", proptest::option::of("[xy]")).prop_map(|(expected, name, code)| {
+            let updates = vec![(name, code.map(|code| code.as_bytes().into()))];
+            TopologyChange::SetLibraries { expected: LogIndex(expected), updates }
+        }),
         2 => any_change_of_copies(),
         2 => any_change_of_migrations(),
     ]

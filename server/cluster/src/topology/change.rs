@@ -26,7 +26,7 @@ use super::migration::{AbortReason, MigrationId};
 use super::node::{Address, Joiner, NodeState, ProcessId, Role, StorageId};
 use super::shard::{CopyReport, Grant};
 use super::slots::SlotRange;
-use super::{ClusterVersion, Profile, Rejected, Topology, UserUpdate};
+use super::{ClusterVersion, LibraryUpdate, Profile, Rejected, Topology, UserUpdate};
 use crate::rebalance::Order;
 use replication::Seen;
 
@@ -141,6 +141,13 @@ pub enum TopologyChange {
     SetUsers {
         /// Their new state.
         updates: Vec<UserUpdate>,
+    },
+    /// Function libraries are loaded or deleted.
+    SetLibraries {
+        /// The revision of the libraries that the proposer saw.
+        expected: LogIndex,
+        /// The changes, in order.
+        updates: Vec<LibraryUpdate>,
     },
     /// A cluster-wide setting is set, or removed.
     Config {
@@ -336,6 +343,9 @@ impl Topology {
             TopologyChange::RaiseVersion { to, supporters } => self.raise_version(*to, supporters),
             TopologyChange::SetProfile { node, profile } => self.set_profile(*node, profile),
             TopologyChange::SetUsers { updates } => self.set_users(index, updates),
+            TopologyChange::SetLibraries { expected, updates } => {
+                self.set_libraries(index, *expected, updates)
+            }
             TopologyChange::Config { key, value } => self.set_config(key, value.as_deref()),
             TopologyChange::Replicate { node, primary } => self.replicate(index, *node, *primary),
             &TopologyChange::ShrinkIsr { shard, epoch, isr_version, by, out } => {
@@ -379,6 +389,7 @@ impl Topology {
             && self.slots == other.slots
             && self.settings == other.settings
             && self.users == other.users
+            && self.libraries.revision == other.libraries.revision
             && self.tombstones == other.tombstones
             && self.migrations == other.migrations
     }

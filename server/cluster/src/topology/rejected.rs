@@ -169,6 +169,12 @@ pub enum Rejected {
     /// A user has changed since the proposer read it.
     #[error("TRYAGAIN The user was changed by another command at the same time")]
     UserChanged,
+    /// The function libraries would take too many bytes.
+    #[error("ERR The code of all libraries would exceed the cluster's limit of {0} bytes")]
+    LibrariesTooLarge(usize),
+    /// The function libraries have changed since the proposer read them.
+    #[error("TRYAGAIN The libraries were changed by another command at the same time")]
+    LibrariesChanged,
     /// There is room for no more settings.
     #[error("ERR The cluster has reached its limit of {0} settings")]
     TooManySettings(usize),

@@ -69,6 +69,7 @@ impl TopologyChange {
             // A version 1 member skips this one, and while such a member exists the others reject it.
             | Self::RaiseVersion { .. } => ClusterVersion::V1,
             Self::SetProfile { .. } | Self::SetUsers { .. } | Self::AcceptCopy { .. } => ClusterVersion::V2,
+            Self::SetLibraries { .. } => ClusterVersion::V3,
         }
     }
 }

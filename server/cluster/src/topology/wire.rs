@@ -8,6 +8,7 @@
 //! `wire/migration.rs` those about slots that move); the parts they share are below.
 
 mod changes;
+mod libraries;
 mod migration;
 mod recovery;
 mod replication;

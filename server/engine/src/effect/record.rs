@@ -23,7 +23,9 @@ mod append;
 mod read;
 mod stream;
 
-pub use append::{TooLong, append};
+use nuthatch_proto::slot::Slot;
+
+pub use append::{TooLong, append, append_library};
 pub use read::{Change, Malformed, Record};
 
 /// The version of the format.
@@ -31,6 +33,9 @@ pub const VERSION: u8 = 1;
 
 /// The longest record, without its length. A reader waits for the rest of no longer one.
 pub const RECORD_MAX: u64 = 1 << 32;
+
+/// The slot that the records of function libraries name.
+pub const LIBRARY_SLOT: Slot = Slot::new(0).expect("0 is a slot");
 
 /// How many bits of the head are the kind.
 const KIND_BITS: u32 = 5;
@@ -63,6 +68,8 @@ mod kind {
     pub(super) const STREAM: u8 = 23;
     pub(super) const RENAME: u8 = 24;
     pub(super) const RESERVE: u8 = 25;
+    /// No effect: a function library of a standalone node is stored or deleted.
+    pub(super) const LIBRARY: u8 = 26;
 }
 
 #[cfg(test)]

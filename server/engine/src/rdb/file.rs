@@ -2,7 +2,7 @@
 //!
 //! A file is written from pieces that come in any order ([`RdbWriter`]), each some keys of one database, and says with
 //! every change of the database which one follows. It names the oldest version that has all the forms in it, so that
-//! servers as old as Redis 5 load it; only streams need Redis 7.0, and hashes of which fields have deadlines 7.4.
+//! servers as old as Redis 5 load it; streams and functions need Redis 7.0, and hashes of which fields have deadlines 7.4.
 //!
 //! Source: Redis' documentation of the RDB format and `rdb.h` for the numbers.
 
@@ -16,6 +16,7 @@ use nuthatch_proto::ids::Timestamp;
 
 use super::read::{Read, Reader};
 use super::{CRC64, Value, Version, save};
+use crate::libraries::Libraries;
 use crate::snapshot::Outline;
 use crate::store::entry::Entry;
 use crate::value::Limits;
@@ -29,12 +30,12 @@ const VERSION: u16 = 9;
 const VERSION_EXPIRING_HASHES: u16 = 12;
 
 /// What is not a key with its value.
-mod opcode {
+pub(super) mod opcode {
     /// A slot migration that a Valkey node is the target of.
     pub(super) const SLOT_IMPORT: u8 = 0xF3;
     /// Where a slot of a cluster begins.
     pub(super) const SLOT: u8 = 0xF4;
-    pub(super) const FUNCTION: u8 = 0xF5;
+    pub(in crate::rdb) const FUNCTION: u8 = 0xF5;
     pub(super) const FUNCTION_EARLY: u8 = 0xF6;
     pub(super) const MODULE_AUX: u8 = 0xF7;
     pub(super) const IDLE: u8 = 0xF8;
@@ -104,6 +105,8 @@ impl<W: Write> RdbWriter<W> {
             VERSION_EXPIRING_HASHES
         } else if outline.streams {
             save::COUNTED_STREAMS
+        } else if !outline.libraries.is_empty() {
+            super::libraries::VERSION
         } else {
             VERSION
         };
@@ -135,6 +138,11 @@ impl<W: Write> RdbWriter<W> {
             self.db = Some(db);
         }
         self.write(keys)
+    }
+
+    /// Adds function libraries.
+    pub fn put_libraries(&mut self, libraries: &Libraries) -> io::Result<()> {
+        self.write(&libraries.to_rdb())
     }
 
     /// Ends the file; where it was written to, and how long it is.

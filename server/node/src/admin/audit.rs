@@ -47,7 +47,16 @@ fn is_administrative(spec: &CommandSpec) -> bool {
     match spec.handler {
         // Replicas send it every second.
         Handler::Node(NodeCommand::ReplConf) | Handler::Data(_) => false,
-        Handler::Node(NodeCommand::Migrate | NodeCommand::ScriptFlush | NodeCommand::ScriptKill) => true,
+        Handler::Node(
+            NodeCommand::Migrate
+            | NodeCommand::ScriptFlush
+            | NodeCommand::ScriptKill
+            | NodeCommand::FunctionKill
+            | NodeCommand::FunctionDelete
+            | NodeCommand::FunctionFlush
+            | NodeCommand::FunctionLoad
+            | NodeCommand::FunctionRestore,
+        ) => true,
         Handler::Keyspace(_) => spec.flags.contains(Flags::WRITE),
         Handler::Node(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Container => {
             spec.flags.contains(Flags::ADMIN)

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use nuthatch_engine::libraries::Libraries;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::task::{spawn_blocking, spawn_local};
 
@@ -71,6 +72,15 @@ pub(super) fn lastsave(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
 pub(super) fn reload(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     match parse_reload(call.args) {
         None => reply.error("ERR DEBUG RELOAD only supports the MERGE, NOFLUSH and NOSAVE options."),
+        // The file would have them too.
+        Some((true, false))
+            if !call.node.libraries().is_empty()
+                && !call.args.iter().any(|word| word.eq_ignore_ascii_case(b"MERGE")) =>
+        {
+            reply.error(
+                "ERR Error trying to load the RDB dump: its libraries exist, and MERGE was not given.",
+            );
+        }
         // In a transaction it is refused by whoever runs that, and nobody would give the right back.
         Some((save, _)) if save && !call.session.executing && !call.node.persistence.claim() => {
             reply.error(BUSY)
@@ -102,7 +112,12 @@ pub(super) async fn reloaded(node: &Arc<Node>, save: bool, flush: bool, reply: &
             return Err("ERR");
         }
         let settings = Arc::clone(&node.config.settings());
-        load::reload(&node.engine, &node.feed, &settings.dump_path(), flush).map_err(|error| {
+        let install = |loaded: nuthatch_engine::Loaded| {
+            let mut all = if flush { Libraries::default() } else { node.libraries() };
+            all.merge(&loaded.libraries);
+            crate::ops::libraries::install(&node, all);
+        };
+        load::reload(&node.engine, &node.feed, &settings.dump_path(), flush, install).map_err(|error| {
             tracing::warn!(%error, "DEBUG RELOAD failed");
             "ERR Error trying to load the RDB dump, check server logs."
         })

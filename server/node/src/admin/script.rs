@@ -27,8 +27,27 @@ pub(super) fn flush(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
     reply.ok();
 }
 
-pub(super) fn kill(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
-    match call.node.scripts.running.kill(call.now, call.node.config.settings().busy_reply_threshold) {
+pub(super) fn show(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
+    match Digest::parse(call.args.at(2)).and_then(|digest| call.node.scripts.get(digest)) {
+        Some(source) => reply.bulk(source.text()),
+        None => reply.error("NOSCRIPT No matching script."),
+    }
+}
+
+/// What a client is told while a script or a function takes long.
+pub(crate) fn busy(is_function: bool) -> &'static str {
+    if is_function {
+        "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
+    } else {
+        "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
+    }
+}
+
+/// SCRIPT KILL or FUNCTION KILL.
+pub(super) fn kill(call: &Call<'_>, is_function: bool, reply: &mut ReplyWriter<'_>) {
+    let (running, threshold) = (&call.node.scripts.running, call.node.config.settings().busy_reply_threshold);
+    match if is_function { running.kill_function(call.now, threshold) } else { running.kill(call.now, threshold) } {
+        Kill::OtherKind => reply.error(busy(!is_function)),
         Kill::Done => reply.ok(),
         Kill::NotRunning => reply.error("NOTBUSY No scripts in execution right now."),
         Kill::HasWritten => reply.error(

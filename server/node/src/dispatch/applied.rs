@@ -8,6 +8,7 @@
 //! Keys are there for these commands until they are deleted, whatever their deadlines
 //! ([`nuthatch_engine::Context::sees_expired`]): the primary says when they go.
 
+use nuthatch_engine::libraries::{Conflicts, Edit};
 use nuthatch_engine::{Engine, aof};
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Handler, NodeCommand, TransactionCommand, keys,
@@ -20,6 +21,7 @@ use super::thread::{EngineSide, Thread};
 use super::window::{Filled, Request, Window};
 use super::{Batch, prefetch, transaction};
 use crate::admin::{Deferral, Flow, refuse, text};
+use crate::ops::libraries::{self, EditError};
 use crate::state::session::Session;
 use crate::sys::clock;
 
@@ -38,6 +40,8 @@ pub(crate) struct Applied {
     pub(crate) asked: bool,
     /// How many were passed over.
     pub(crate) passed_over: u64,
+    /// On a cluster node, the edits of the function libraries, for the caller to propose.
+    pub(crate) edits: Vec<Edit>,
 }
 
 /// A command that cannot be applied.
@@ -126,7 +130,7 @@ impl<'a> Batch<'a> {
                 let args = window.args(buffer, request);
                 *start = request.end;
                 replies.clear();
-                match self.apply_one(request, args, &mut replies) {
+                match self.apply_one(request, args, &mut replies, &mut applied.edits) {
                     Ok(asked) => applied.asked |= asked,
                     Err(unapplied) if known_only => {
                         applied.passed_over += 1;
@@ -160,15 +164,29 @@ impl<'a> Batch<'a> {
         request: &Request,
         args: Args<'_>,
         replies: &mut Vec<u8>,
+        edits: &mut Vec<Edit>,
     ) -> Result<bool, Unapplied> {
         // A Redis primary with the same `rename-command` lines sends the new names.
         if request.spec.is_none()
             && let Some(original) = self.unalias(args)
         {
-            return self.apply_one(&Request::alone(original.as_args()), original.as_args(), replies);
+            return self.apply_one(&Request::alone(original.as_args()), original.as_args(), replies, edits);
         }
         if aof::is_inert(args) {
             return Ok(false);
+        }
+        if let Some(edit) = Edit::parse(args) {
+            let node = &self.thread.node;
+            let applied = edit.map_err(EditError::from).and_then(|edit| {
+                if !node.in_cluster() {
+                    return libraries::apply(node, &edit, Conflicts::Overwrite);
+                }
+                edits.push(edit);
+                Ok(())
+            });
+            return applied
+                .map(|()| false)
+                .map_err(|error| unapplied(None, args, error.to_string().as_bytes()));
         }
         let spec =
             refuse::resolve(request.spec, args).map_err(|error| unapplied(request.spec, args, &error))?;

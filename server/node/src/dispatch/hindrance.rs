@@ -7,7 +7,7 @@
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, ScriptCommand, TransactionCommand};
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
-use super::{Batch, CUT_OFF, script, transaction};
+use super::{Batch, CUT_OFF, transaction};
 use crate::admin::client::command_name;
 use crate::admin::pause::concerned;
 use crate::admin::{Deferral, Flow, pubsub};
@@ -48,7 +48,7 @@ impl Batch<'_> {
             return Some(Flow::Done);
         }
         if self.busy && self.waits_for_scripts(spec) {
-            self.reject(Some(spec), script::BUSY, reply);
+            self.reject(Some(spec), self.busy_error().as_bytes(), reply);
             return Some(Flow::Done);
         }
         if self.thread.node.pause.is_on(self.now) && self.is_held_back(spec, args) {

@@ -10,7 +10,7 @@
 //! commands were; one that ran none on data says nothing of it.
 
 use nuthatch_cluster::replication::answer::Stake;
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Group, Handler, TransactionCommand};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 use nuthatch_proto::resp::{Args, Attachments};
@@ -249,8 +249,13 @@ fn deed(
         Handler::Container => {
             deed(args.get(1).and_then(|name| spec.subcommand(name))?, args, is_queued, reply, within)
         }
+        Handler::Node(_) if edits_libraries(spec) && !is_queued && !failed => Some(Deed::Wrote),
         Handler::Node(_) | Handler::Transaction(_) | Handler::Script(_) => None,
     }
+}
+
+fn edits_libraries(spec: &CommandSpec) -> bool {
+    spec.group == Group::Scripting && spec.flags.contains(Flags::WRITE)
 }
 
 impl Drop for Batch<'_> {
@@ -295,7 +300,11 @@ impl Batch<'_> {
     /// Notes what a command did that a transaction or a script has run; `changed`: whether that had any effect.
     pub(super) fn enter_within(&mut self, spec: &CommandSpec, args: Args<'_>, reply: &[u8], changed: bool) {
         let deed = deed(spec, args, false, reply, None);
-        self.engine.ledger.add(if changed { deed } else { deed.min(Some(Deed::Read)) });
+        self.engine.ledger.add(if changed || edits_libraries(spec) {
+            deed
+        } else {
+            deed.min(Some(Deed::Read))
+        });
     }
 }
 

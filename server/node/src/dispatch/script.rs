@@ -38,16 +38,15 @@ use super::transaction::first_slot;
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow, NOT_INTEGER};
 use crate::clients::monitors::Sender;
+use crate::ops::libraries;
+use crate::state::role::MASTER_DOWN;
 use crate::sys::{allocator, clock};
+use crate::telemetry::slowlog::abridged;
 
 /// How often a thread that waits for its turn looks whether a script is in the way.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
-
-/// What a client is told while a script takes long.
-pub(super) const BUSY: &[u8] =
-    b"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
 
 /// The flow of a command whose script is suspended.
 pub(super) const SUSPENDED: Flow = Flow::Defer(Deferral::Script);
@@ -274,6 +273,33 @@ impl Batch<'_> {
         }
     }
 
+    fn function(&self, runner: &mut Runner, name: &[u8]) -> Result<Rc<Script>, Vec<u8>> {
+        let node = &self.thread.node;
+        if let Some(view) = &self.view {
+            libraries::refresh_for(node, &view.topology);
+        }
+        runner
+            .vm
+            .find_function(name, &node.scripts.functions)
+            .map_or_else(|| runner.load_function(name, &node.scripts), Ok)
+    }
+
+    /// Whether the node is a replica that has lost its primary and may not serve its data.
+    #[cold]
+    fn is_stale(&self) -> bool {
+        let role = &self.thread.node.role;
+        !self.engine.settings.replication.serve_stale
+            && self.view.is_none()
+            && role.is_replica()
+            && !role.is_linked()
+    }
+
+    /// What a client is told while a script takes long.
+    #[cold]
+    pub(super) fn busy_error(&self) -> &'static str {
+        crate::admin::script::busy(self.thread.node.scripts.running.oldest_is_function(clock::now()))
+    }
+
     /// Finds and compiles the script, and sees whether it may run; an error is the reply.
     fn prepare<'r>(
         &mut self,
@@ -281,30 +307,48 @@ impl Batch<'_> {
         command: ScriptCommand,
         args: Args<'r>,
     ) -> Result<Prepared<'r>, Vec<u8>> {
-        let digest = match command {
-            ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => {
-                Some(Digest::parse(args.at(1)).ok_or(NO_SCRIPT)?)
-            }
-            ScriptCommand::Eval | ScriptCommand::EvalRo | ScriptCommand::Load => None,
-        };
-        let count = count_keys(args)?;
         runner.limit_heap(&self.engine.settings);
         // An old Redis primary sends EVALSHA for every text that it has sent once.
         let retention = if self.engine.sees_expired { Retention::Pinned } else { Retention::Evictable };
-        let script = match digest {
-            Some(digest) => self.script_with_digest(runner, digest)?,
-            None => self.script_with_text(runner, args.at(1), retention)?,
+        let (count, script) = match command {
+            ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => {
+                let digest = Digest::parse(args.at(1)).ok_or(NO_SCRIPT)?;
+                (count_keys(args, NOT_INTEGER)?, self.script_with_digest(runner, digest)?)
+            }
+            ScriptCommand::Eval | ScriptCommand::EvalRo | ScriptCommand::Load => {
+                (count_keys(args, NOT_INTEGER)?, self.script_with_text(runner, args.at(1), retention)?)
+            }
+            ScriptCommand::FCall | ScriptCommand::FCallRo => {
+                let function = self.function(runner, args.at(1))?;
+                (count_keys(args, "ERR Bad number of keys provided")?, function)
+            }
         };
         // It evicts nothing while it runs: one that begins with enough memory has enough.
         self.out_of_memory = !self.has_room(args);
-        let (flags, read_only) =
-            (script.source.flags, matches!(command, ScriptCommand::EvalRo | ScriptCommand::EvalShaRo));
+        let (flags, read_only) = (
+            script.source.flags,
+            matches!(command, ScriptCommand::EvalRo | ScriptCommand::EvalShaRo | ScriptCommand::FCallRo),
+        );
+        if self.limited
+            && self.is_stale()
+            && !flags.is_some_and(|flags| flags.contains(ScriptFlags::ALLOW_STALE))
+        {
+            return Err(MASTER_DOWN.into());
+        }
         if let Some(flags) = flags {
             if flags.contains(ScriptFlags::NO_CLUSTER) && self.thread.node.in_cluster() {
                 return Err(b"ERR Can not run script on cluster, 'no-cluster' flag is set.".to_vec());
             }
             if read_only && !flags.contains(ScriptFlags::NO_WRITES) {
                 return Err(b"ERR Can not execute a script with write flag using *_ro command.".to_vec());
+            }
+            if !flags.contains(ScriptFlags::NO_WRITES) && !self.engine.sees_expired {
+                // A script may read on a replica without the flag, and a function may not.
+                let in_role =
+                    (self.limited && script.source.is_function).then(|| self.refusal_within_script());
+                if let Some(refusal) = in_role.flatten().or_else(|| self.write_refusal()) {
+                    return Err(refusal.into());
+                }
             }
             let spares = flags.intersects(ScriptFlags::ALLOW_OOM.union(ScriptFlags::NO_WRITES));
             if !spares && self.out_of_memory {
@@ -336,9 +380,14 @@ impl Batch<'_> {
             monitors.show_early(args, self.occasion(Sender::Client));
         }
         runner.rules = prepared.rules;
+        let is_function = prepared.invocation.script.source.is_function;
+        runner.progress.set_function(is_function);
         runner.progress.begin(self.now);
         let keys = prepared.invocation.keys;
         let flow = self.interpret(runner, Some(prepared.invocation), reply);
+        if is_function && flow == SUSPENDED {
+            runner.progress.describe(abridged(args, |_| false));
+        }
         // Redis 7.0 tracks the keys that a reading script declares; later versions only those that it reads.
         if self.session.tracker.is_some()
             && runner.rules.has_read
@@ -386,8 +435,8 @@ impl Batch<'_> {
 }
 
 /// How many of a script's arguments are keys.
-fn count_keys(args: Args<'_>) -> Result<usize, &'static str> {
-    let count = parse_integer(args.at(2)).ok_or(NOT_INTEGER)?;
+fn count_keys(args: Args<'_>, not_integer: &'static str) -> Result<usize, &'static str> {
+    let count = parse_integer(args.at(2)).ok_or(not_integer)?;
     match usize::try_from(count) {
         Err(_) => Err("ERR Number of keys can't be negative"),
         Ok(count) if count > args.len() - 3 => Err("ERR Number of keys can't be greater than number of args"),

@@ -27,9 +27,9 @@ use nuthatch_proto::slot::Slot;
 use super::ledger::Deed;
 use super::nested::Nested;
 use super::reply::forbid_retry;
+use super::script::SUSPENDED;
 use super::script::runner::{Isolation, Runner};
 use super::script::suspended::Work;
-use super::script::{BUSY, SUSPENDED};
 use super::{Batch, REROUTES_MAX, route};
 use crate::admin::{Deferral, Flow, pubsub};
 use crate::clients::monitors::Sender;
@@ -237,7 +237,7 @@ impl<'a> Batch<'a> {
                     return if self.may_buffer(bytes) { Flow::Done } else { Flow::Close };
                 }
                 Err((Some(_), _)) if self.busy => {
-                    reply.error_bytes(BUSY);
+                    reply.error(self.busy_error());
                     return Flow::Done;
                 }
                 Err((conflict, refused)) => {

@@ -156,6 +156,11 @@ impl EffectLog {
         self.note(&ring);
     }
 
+    /// Counts a change that would have come through [`Self::extend`] if the log were kept.
+    pub(crate) fn count_unrecorded(&self) {
+        self.received.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// How many records came from other nodes.
     pub(crate) fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)

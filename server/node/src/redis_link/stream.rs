@@ -6,11 +6,13 @@
 //!
 //! What was selected stays selected over a break: the primary does not say it again.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_engine::libraries::{Conflicts, Edit};
 use nuthatch_proto::resp::{Decoder, encode_request};
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::Ticket;
@@ -22,6 +24,8 @@ use super::{Resigned, slots_of};
 use crate::dispatch::applied::Stuck;
 use crate::dispatch::thread::Thread;
 use crate::dispatch::{Batch, Window};
+use crate::ops::libraries::{self, EditError};
+use crate::state::Node;
 use crate::state::role::Phase;
 use crate::state::session::Session;
 use crate::sys::clock;
@@ -41,6 +45,9 @@ pub(super) enum Over {
     /// The node has other slots than when it took all data over.
     #[error("this node's slots changed")]
     OtherSlots,
+    /// The cluster does not take the primary's function libraries.
+    #[error("cannot import the function libraries: {0}")]
+    Libraries(EditError),
     /// It takes nothing in any more.
     #[error(transparent)]
     Resigned(#[from] Resigned),
@@ -54,6 +61,25 @@ pub(super) struct Place {
     pub(super) db: usize,
     /// The slots whose keys are taken.
     pub(super) slots: Vec<Slot>,
+    /// Edits of the libraries before `position` that the cluster has yet to commit.
+    pub(super) edits: VecDeque<Edit>,
+}
+
+/// Has the cluster commit the pending edits of the libraries.
+pub(super) fn propose_edits(node: &Node, wire: &mut Wire<'_>, place: &mut Place) -> Result<(), Over> {
+    while let Some((cluster, edit)) = node.cluster.as_ref().zip(place.edits.front()) {
+        let may_skip = node.config.settings().replication.skip_unsupported;
+        match wire.finish(libraries::propose(node, cluster, edit, Conflicts::Overwrite))? {
+            Ok(()) => {}
+            Err(error) if may_skip && !matches!(error, EditError::Undecided(_)) => {
+                tracing::warn!(reason = %error, "Skipped function libraries from the primary");
+                node.role.standing().passed_over += 1;
+            }
+            Err(error) => return Err(Over::Libraries(error)),
+        }
+        place.edits.pop_front();
+    }
+    Ok(())
 }
 
 /// Follows the stream until that ends; `place` says where it is.
@@ -188,6 +214,8 @@ impl Reading<'_, '_, '_> {
             standing.read = place.position.offset + *open + left;
             standing.passed_over += applied.passed_over;
         });
+        place.edits.extend(applied.edits);
+        propose_edits(&thread.node, wire, place)?;
         if left > thread.node.config.settings().query_buffer_limit {
             return Err(Over::TooLong);
         }

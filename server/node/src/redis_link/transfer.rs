@@ -13,6 +13,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::time::Duration;
 
+use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Context, EffectSink, LoadError, Loaded, NoEffects, Rng, Stats, Wanted};
 
 use super::Resigned;
@@ -22,7 +23,7 @@ use super::staging::{CannotStage, Staging};
 use super::wire::{Broken, Wire};
 use crate::cluster::metadata::propose::ProposeError;
 use crate::dispatch::thread::Thread;
-use crate::ops::import;
+use crate::ops::{import, libraries};
 use crate::state::Node;
 use crate::state::role::{Phase, Transfer};
 use crate::sys::clock;
@@ -159,6 +160,7 @@ fn clear(thread: &Thread) -> Result<(), Resigned> {
     let node = &*thread.node;
     Resigned::check(&node.engine)?;
     change(thread, |cx| node.engine.clear(cx));
+    libraries::install(node, Libraries::default());
     Ok(())
 }
 
@@ -223,9 +225,10 @@ fn replace(
     node.freeing.wake();
     let received = load(wire);
     node.engine.stand_still(|| {
-        if received.is_err() {
+        match &received {
+            Ok(loaded) => libraries::install(node, loaded.libraries.clone()),
             // A node that has resigned keeps what it has.
-            let _ = clear(thread);
+            Err(_) => _ = clear(thread),
         }
         node.role.set_loading(false);
         // A transfer that shutdown interrupted leaves the files with the previous data.

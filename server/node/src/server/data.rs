@@ -15,8 +15,8 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::sleep;
 
 use super::StartError;
-use crate::ops::append_log;
 use crate::ops::save::{self, Purpose};
+use crate::ops::{append_log, libraries};
 use crate::state::Node;
 use crate::storage::load::{self, Source};
 use crate::sys::clock;
@@ -81,7 +81,8 @@ fn load(node: &Node) -> Result<(), StartError> {
     if let Some(Source { loaded, .. }) = &source {
         let elapsed_ms = began.elapsed().as_millis();
         tracing::info!(keys = loaded.keys, expired = loaded.expired, elapsed_ms, "DB loaded from disk");
-        node.persistence.set_loaded(*loaded, node.changes());
+        node.persistence.set_loaded(loaded, node.changes());
+        libraries::install(node, loaded.libraries.clone());
     }
     let copy = source.as_ref().map_or(Ok(None), Source::disk_copy)?;
     look_after_dump(node, &settings, source.as_ref());

@@ -24,7 +24,8 @@ pub(crate) use self::standing::{Phase, Standing, Transfer};
 
 const IMPORTS: &str = "READONLY This node is importing keys and refuses writes until CLUSTER IMPORT STOP.";
 pub(crate) const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
-const MASTER_DOWN: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
+pub(crate) const MASTER_DOWN: &str =
+    "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
 pub(crate) const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 
 /// What says that a command has to do with the data.

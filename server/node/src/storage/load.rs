@@ -92,8 +92,8 @@ pub(crate) fn load(
         if let Some(reason) = reason_to_skip_redis_aof(settings) {
             tracing::warn!(file = %aof.path.display(), reason, "Not loading the append-only file of Redis");
         } else {
-            aof.load(&loader, settings.persistence.load_truncated)?;
-            let loaded = Loaded { keys: count_keys(engine), ..Loaded::default() };
+            let libraries = aof.load(&loader, settings.persistence.load_truncated)?;
+            let loaded = Loaded { keys: count_keys(engine), libraries, ..Loaded::default() };
             return Ok(Some(Source { path: aof.path, loaded, position: None }));
         }
     }
@@ -132,15 +132,16 @@ fn load_log(loader: &Loader<'_>, feed: &Feed, settings: &Settings) -> Result<Opt
         return Err(CannotLoad { path, reason });
     }
     let keys = count_keys(loader.engine);
-    if position.is_none() && in_cluster && keys > 0 {
+    if position.is_none() && in_cluster && (keys > 0 || !recovered.loaded.libraries.is_empty()) {
         tracing::warn!(directory = %path.display(), "Not using the append log because it belongs to no shard");
         with_context(|cx| Slot::all().for_each(|slot| loader.engine.clear_slot(cx, slot)));
         feed.log.restart(ReplicationOffset(0));
         return Ok(None);
     }
     continue_at(feed, recovered.position.offset);
+    let libraries = recovered.loaded.libraries.clone();
     feed.disk().log.resume(recovered);
-    Ok(Some(Source { path, loaded: Loaded { keys, ..Loaded::default() }, position }))
+    Ok(Some(Source { path, loaded: Loaded { keys, libraries, ..Loaded::default() }, position }))
 }
 
 fn load_dump(loader: &Loader<'_>, feed: &Feed, settings: &Settings) -> Result<Option<Source>, CannotLoad> {
@@ -187,7 +188,13 @@ fn count_keys(engine: &Engine) -> u64 {
 }
 
 /// Puts what the file has in place of the data, or beside it (`DEBUG RELOAD`). The caller has no turn, and may wait.
-pub(crate) fn reload(engine: &Engine, feed: &Feed, path: &Path, flush: bool) -> Result<(), CannotLoad> {
+pub(crate) fn reload(
+    engine: &Engine,
+    feed: &Feed,
+    path: &Path,
+    flush: bool,
+    then: impl FnOnce(Loaded),
+) -> Result<(), CannotLoad> {
     let progress = LoadProgress::default();
     let file = progress.open(path).map_err(|error| CannotLoad::dump(path, error))?;
     let loaded = engine.stand_still(|| {
@@ -196,10 +203,10 @@ pub(crate) fn reload(engine: &Engine, feed: &Feed, path: &Path, flush: bool) -> 
             if flush {
                 engine.clear(cx);
             }
-            engine.load(cx, file)
+            engine.load(cx, file).map(then)
         })
     });
-    loaded.map(drop).map_err(|error| CannotLoad::dump(path, error))
+    loaded.map_err(|error| CannotLoad::dump(path, error))
 }
 
 /// A context that emits no effects.

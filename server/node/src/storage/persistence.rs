@@ -22,6 +22,13 @@ const CLAIM_EVERY: Duration = Duration::from_millis(20);
 /// After a save has failed, the save points wait so long.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
+/// How many keys were loaded, and how many were left out because they had expired.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct LoadedKeys {
+    pub(crate) keys: u64,
+    pub(crate) expired: u64,
+}
+
 /// How the saves went.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Record {
@@ -36,7 +43,7 @@ pub(crate) struct Record {
     /// How many succeeded.
     pub(crate) saves: u64,
     /// What was loaded at the start.
-    pub(crate) loaded: Loaded,
+    pub(crate) loaded: LoadedKeys,
     /// When the last one ended.
     ended: Option<Instant>,
 }
@@ -67,9 +74,9 @@ impl Persistence {
     }
 
     /// Notes what was loaded at the start. The `changes` counted so far are on disk.
-    pub(crate) fn set_loaded(&self, loaded: Loaded, changes: u64) {
+    pub(crate) fn set_loaded(&self, &Loaded { keys, expired, .. }: &Loaded, changes: u64) {
         let mut record = self.record.lock();
-        (record.loaded, record.changes) = (loaded, changes);
+        (record.loaded, record.changes) = (LoadedKeys { keys, expired }, changes);
     }
 
     /// Whether a background save has failed, and no save has succeeded since.

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Engine, Outline, SnapshotSink};
 use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::slot::Slot;
@@ -34,6 +35,7 @@ pub(crate) struct Contents {
     pub(crate) hidden: Vec<bool>,
     /// The slots that a cluster node serves, in ascending order.
     pub(crate) served: Option<Vec<Slot>>,
+    pub(crate) libraries: Libraries,
 }
 
 impl Contents {
@@ -146,11 +148,11 @@ impl Snapshots {
     pub(crate) fn take_without_keys(
         &self,
         directory: &Path,
-        at_the_moment: impl FnOnce(),
+        at_the_moment: impl FnOnce() -> Libraries,
     ) -> io::Result<Taken> {
         let file = TempFile::create(directory)?;
-        self.engine.stand_still(at_the_moment);
-        finish(begin(file, &Outline::default(), &Contents::default())?)
+        let libraries = self.engine.stand_still(at_the_moment);
+        finish(begin(file, &Outline::default(), &Contents { libraries, ..Contents::default() })?)
     }
 
     /// Durably replaces `path`, which is in the snapshot's directory.
@@ -177,7 +179,8 @@ fn begin(file: TempFile, outline: &Outline, contents: &Contents) -> io::Result<W
     let served = contents.served.as_deref().map(ranges);
     let mut fields = vec![("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &created)];
     fields.extend(served.as_deref().map(|ranges| ("nuthatch-slots", ranges)));
-    SnapshotWriter::new(file, outline, &fields, contents.position.as_ref())
+    let outline = Outline { libraries: contents.libraries.clone(), ..outline.clone() };
+    SnapshotWriter::new(file, &outline, &fields, contents.position.as_ref())
 }
 
 /// For example `0-5460,6000-6000`.

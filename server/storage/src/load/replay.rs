@@ -4,7 +4,8 @@
 
 use std::path::Path;
 
-use nuthatch_engine::effect::record::Record;
+use nuthatch_engine::effect::record::{LIBRARY_SLOT, Record};
+use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Divergence, Unapplied};
 
 use super::{Loader, workers};
@@ -33,10 +34,23 @@ impl Partition {
     }
 }
 
-fn partition(mut records: &[u8], frame_at: u64, partitions: &mut [Partition]) -> Result<(), Problem> {
+fn partition(
+    mut records: &[u8],
+    frame_at: u64,
+    partitions: &mut [Partition],
+    libraries: &mut Libraries,
+) -> Result<(), Problem> {
     while !records.is_empty() {
         let record = Record::slot_of(records).map_err(|error| Problem::damaged(frame_at, error))?;
         let (slot, len) = record.ok_or_else(|| Problem::damaged(frame_at, "incomplete record"))?;
+        if slot == LIBRARY_SLOT
+            && let Some((name, code)) =
+                Record::library(records).map_err(|error| Problem::damaged(frame_at, error))?
+        {
+            libraries.set(name, code.map(Into::into));
+            records = &records[len..];
+            continue;
+        }
         let partition = &mut partitions[slot.index() / SLOTS_PER_RUN % partitions.len()];
         if partition.frames.last().is_none_or(|(_, at)| *at != frame_at) {
             partition.frames.push((partition.records.len(), frame_at));
@@ -55,6 +69,7 @@ impl Loader<'_> {
         number: u32,
         base_offset: u64,
         position: &mut Position,
+        libraries: &mut Libraries,
         replayed: &mut impl FnMut(u64, &[u8]),
     ) -> Result<(), Problem> {
         let mut reader = FrameReader::new(self.progress.open(path)?, number)?;
@@ -70,7 +85,7 @@ impl Loader<'_> {
                     overlap.ok_or_else(|| Problem::damaged(frame.at, "earlier records are missing"))?;
                 let records = usize::try_from(overlap).ok().and_then(|overlap| frame.records.get(overlap..));
                 let Some(records) = records else { continue };
-                partition(records, frame.at, partitions)?;
+                partition(records, frame.at, partitions, libraries)?;
                 replayed(position.offset, records);
                 len += records.len();
                 position.offset += records.len() as u64;

@@ -5,6 +5,7 @@
 use std::io::{self, Read};
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
+use nuthatch_engine::libraries::Libraries;
 
 use super::{
     AUX, BLOCK_FIELD, BLOCK_LEN, HIDDEN_FIELD, LENGTH_32, LENGTH_64, POSITION_FIELD, VERSION, field_prefix,
@@ -15,6 +16,7 @@ use crate::error::Problem;
 static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 const MAGIC_LEN: u64 = 9;
+const FUNCTION: u8 = 0xF5;
 const RESIZE: u8 = 0xFB;
 const SELECT: u8 = 0xFE;
 const END: u8 = 0xFF;
@@ -45,6 +47,7 @@ pub struct Block {
 
 enum Item {
     Field { name: Vec<u8>, value: String },
+    Library,
     End,
     Other,
 }
@@ -55,12 +58,18 @@ pub struct SnapshotReader<R> {
     checksum: Digest<'static, u64, Table<16>>,
     at: u64,
     db: usize,
+    libraries: Libraries,
 }
 
 impl<R: Read> SnapshotReader<R> {
     /// `input` is at the start of the file, and should be buffered.
     pub fn new(input: R) -> Self {
-        Self { input, checksum: CRC64.digest(), at: 0, db: 0 }
+        Self { input, checksum: CRC64.digest(), at: 0, db: 0, libraries: Libraries::default() }
+    }
+
+    /// The function libraries, which precede the first block.
+    pub fn into_libraries(self) -> Libraries {
+        self.libraries
     }
 
     /// Reads the header.
@@ -83,13 +92,18 @@ impl<R: Read> SnapshotReader<R> {
 
     /// The next block, or `None` after the checksum of the whole file has been verified.
     pub fn next_block(&mut self) -> Result<Option<Block>, Problem> {
-        let at = self.at;
-        let numbers: Option<Vec<u64>> = match self.item()? {
+        let (at, item) = loop {
+            let (at, item) = (self.at, self.item()?);
+            let Item::Library = item else { break (at, item) };
+            let code = self.raw_string()?;
+            self.libraries.add(&code).map_err(|error| Problem::damaged(at, error))?;
+        };
+        let numbers: Option<Vec<u64>> = match item {
             Item::End => return self.verify().map(|()| None),
             Item::Field { name, value } if name == BLOCK_FIELD => {
                 value.splitn(3, ' ').map(|word| word.parse().ok()).collect()
             }
-            Item::Field { .. } | Item::Other => None,
+            Item::Field { .. } | Item::Library | Item::Other => None,
         };
         let Some(&[len, checksum, hidden @ (0 | 1)]) = numbers.as_deref() else {
             return Err(Problem::damaged(at, "expected a block of keys"));
@@ -122,6 +136,7 @@ impl<R: Read> SnapshotReader<R> {
                     let (name, value) = (self.raw_string()?, self.raw_string()?);
                     return Ok(Item::Field { name, value: String::from_utf8(value).unwrap_or_default() });
                 }
+                FUNCTION => return Ok(Item::Library),
                 END => return Ok(Item::End),
                 _ => return Ok(Item::Other),
             }
@@ -178,7 +193,7 @@ fn position(text: &str, at: u64) -> Result<Position, Problem> {
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok()).collect()
     });
     match (numbers, label) {
-        ((Some(VERSION), Some(offset), Some(complete)), Some(label)) => {
+        ((Some(1..=VERSION), Some(offset), Some(complete)), Some(label)) => {
             Ok(Position { label, offset, complete: complete == 1 })
         }
         ((Some(version), ..), _) if version > VERSION => Err(Problem::Version(version)),

@@ -10,7 +10,7 @@ use prost::Message;
 use super::super::node::{Joiner, ProcessId, Role};
 use super::super::proposal::{Proposal, ProposalId};
 use super::super::{ClusterVersion, TopologyChange};
-use super::{DecodeError, migration, recovery, replication, users};
+use super::{DecodeError, libraries, migration, recovery, replication, users};
 
 impl Proposal {
     /// The proposal as bytes: the data of a log entry.
@@ -79,6 +79,7 @@ fn to_kind(change: &TopologyChange) -> kinds::Kind {
             profile: super::profile_message(profile),
         }),
         TopologyChange::SetUsers { updates } => users::to_change(updates),
+        TopologyChange::SetLibraries { expected, updates } => libraries::to_change(*expected, updates),
         TopologyChange::Config { key, value } => {
             kinds::Kind::Config(kinds::Config { key: key.clone(), value: value.clone() })
         }
@@ -184,6 +185,7 @@ fn from_kind(kind: kinds::Kind) -> Result<TopologyChange, DecodeError> {
             profile: super::profile(message.profile),
         },
         kinds::Kind::SetUsers(message) => users::from_change(message),
+        kinds::Kind::SetLibraries(message) => libraries::from_change(message),
         kinds::Kind::Config(message) => TopologyChange::Config { key: message.key, value: message.value },
         kinds::Kind::Replicate(message) => replication::from_replicate(&message)?,
         kinds::Kind::ShrinkIsr(message) => replication::from_shrink(&message)?,

@@ -3,7 +3,7 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
-use super::{KIND_BITS, RECORD_MAX, VERSION, kind};
+use super::{KIND_BITS, LIBRARY_SLOT, RECORD_MAX, VERSION, kind};
 use crate::effect::{Effect, End};
 use crate::rdb;
 
@@ -15,6 +15,18 @@ pub struct TooLong(pub u64);
 /// Appends the record of an effect. If it would be too long, nothing is appended.
 pub fn append(out: &mut Vec<u8>, db: usize, slot: Slot, effect: &Effect<'_>) -> Result<(), TooLong> {
     append_within(RECORD_MAX, out, db, slot, effect)
+}
+
+/// Appends the record of a function library's new code, or of its deletion. Only append logs have these.
+pub fn append_library(out: &mut Vec<u8>, name: &str, code: Option<&[u8]>) {
+    let begin = out.len();
+    let mut body = Body { out: &mut *out, small: 0, used: 8, db: 0, slot: LIBRARY_SLOT };
+    body.of(kind::LIBRARY).bytes(name.as_bytes()).byte(u8::from(code.is_some()));
+    if let Some(code) = code {
+        body.bytes(code);
+    }
+    body.flush();
+    make_room(out, begin, (out.len() - begin - 1) as u64);
 }
 
 pub(super) fn append_within(

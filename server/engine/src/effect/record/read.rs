@@ -82,6 +82,26 @@ impl<'a> Record<'a> {
         Ok(Some((fields.begin()?.2, taken)))
     }
 
+    /// The name and code in the record that the bytes begin with, if that is a whole record of a function library.
+    #[expect(clippy::type_complexity, reason = "a name, and code that may be absent")]
+    pub fn library(bytes: &'a [u8]) -> Result<Option<(&'a str, Option<&'a [u8]>)>, Malformed> {
+        let Some((mut fields, _)) = frame(bytes)? else { return Ok(None) };
+        if fields.begin()?.0 != VERSION << KIND_BITS | kind::LIBRARY {
+            return Ok(None);
+        }
+        let name = str::from_utf8(fields.bytes("name")?).map_err(|_| Malformed::Value("name"))?;
+        let code = match fields.byte("code")? {
+            0 => None,
+            1 => Some(fields.bytes("code")?),
+            _ => return Err(Malformed::Value("code")),
+        };
+        if fields.rest.is_empty() {
+            Ok(Some((name, code)))
+        } else {
+            Err(Malformed::Trailing(fields.rest.len()))
+        }
+    }
+
     /// How many bytes the record will take that these are the beginning of, if they tell that and it may be so long.
     pub fn length_of(bytes: &[u8]) -> Option<usize> {
         let mut fields = Fields { rest: bytes };

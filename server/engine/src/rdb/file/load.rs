@@ -4,7 +4,7 @@
 //! many bytes are held as its value has ([`tape`]). They are then read as a payload is. What a count or a length promises
 //! is believed only as far as there are bytes. Checksums are compared where a file has one.
 //!
-//! Everything that Redis up to 8.8 and Valkey up to 9.1 write for the types that exist here is read. A key of another type, a function or the
+//! Everything that Redis up to 8.8 and Valkey up to 9.1 write for the types that exist here is read. A key of another type or the
 //! data of a module ends the loading, unless the caller wants them passed over: nobody is to find out later what is
 //! missing.
 
@@ -20,6 +20,7 @@ pub use self::reader::{RdbKey, RdbReader};
 use super::super::format::{REDIS_NEWEST, VALKEY};
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::libraries::Libraries;
 use crate::rdb::Value;
 use crate::store::locked::LockedSlots;
 use crate::store::slot::{Gate, Place};
@@ -28,16 +29,18 @@ use crate::store::slot::{Gate, Place};
 const STREAM_DB: &str = "repl-stream-db";
 
 /// What was loaded.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Loaded {
     /// How many keys.
     pub keys: u64,
     /// How many were left out because their time had come.
     pub expired: u64,
-    /// How many keys, functions and data of modules were passed over because such do not exist here.
+    /// How many keys, libraries and data of modules were passed over because such do not exist here.
     pub passed_over: u64,
     /// The database that is selected in the stream which goes on from here, if it says so.
     pub stream_db: Option<usize>,
+    /// The function libraries, for the caller to keep.
+    pub libraries: Libraries,
 }
 
 /// What of a file is loaded beside keys that live, of types that exist here.
@@ -114,6 +117,7 @@ impl Engine {
         let stream_db = reader.aux(STREAM_DB).and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
         loaded.stream_db = stream_db.filter(|&db| db < self.databases());
         loaded.passed_over = reader.skipped();
+        loaded.libraries.clone_from(reader.libraries());
         self.hash().occupied.from(0).for_each(|slot| self.serve_anew(cx, slot));
         Ok(loaded)
     }

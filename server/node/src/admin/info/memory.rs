@@ -59,20 +59,20 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
     ]);
 }
 
-/// What scripts take, and functions, of which there are none.
+/// What scripts take, and functions, which share their interpreters.
 fn scripts(page: &mut Page, scripts: &Scripts) {
     let (count, bytes) = scripts.size();
-    let interpreter = scripts.interpreter();
+    let (interpreter, catalog) = (scripts.interpreter(), scripts.functions.catalog());
     page.field("used_memory_vm_eval", interpreter);
     page.bytes("used_memory_lua", interpreter);
     page.fields(&[
         ("used_memory_scripts_eval", &bytes),
         ("number_of_cached_scripts", &count),
-        ("number_of_functions", &0),
-        ("number_of_libraries", &0),
+        ("number_of_functions", &catalog.function_count()),
+        ("number_of_libraries", &catalog.libraries.len()),
         ("used_memory_vm_functions", &0),
     ]);
     page.bytes("used_memory_vm_total", interpreter);
-    page.field("used_memory_functions", bytes);
-    page.bytes("used_memory_scripts", bytes as u64);
+    page.field("used_memory_functions", catalog.bytes());
+    page.bytes("used_memory_scripts", (bytes + catalog.bytes()) as u64);
 }

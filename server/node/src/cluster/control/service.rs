@@ -143,6 +143,7 @@ impl Cluster for Service {
             process: view.process.0.to_vec().into(),
             generation: view.topology.generation(),
             found: self.shared.exchange_addresses(request.into_inner()),
+            libraries_revision: view.topology.libraries().revision.0,
         }))
     }
 

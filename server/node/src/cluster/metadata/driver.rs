@@ -267,7 +267,7 @@ impl Driver {
         self.machine.halt().map_or(Ok(()), |halt| Err(halt.clone().into()))
     }
 
-    /// Stores what a restart must not undo: a higher version, which locks older releases out, and changed users.
+    /// Stores what a restart must not undo: a higher version, which locks older releases out, and changed users or libraries.
     fn persist_before_use(&self, topology: &Topology) -> Result<(), Fatal> {
         let version = topology.version();
         if version > self.shared.view().topology.version() {
@@ -275,7 +275,9 @@ impl Driver {
             tracing::info!(%version, "Cluster version raised; older releases can no longer run in this cluster");
         }
         let current = &self.shared.view().topology;
-        if topology.applied() > current.applied() && topology.users() != current.users() {
+        let has_changed = topology.users() != current.users()
+            || topology.libraries().revision != current.libraries().revision;
+        if topology.applied() > current.applied() && has_changed {
             self.log.set_followed(topology)?;
         }
         Ok(())

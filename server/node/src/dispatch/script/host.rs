@@ -131,6 +131,9 @@ impl<'r, 'a> Commands<'r, 'a> {
             // It is the primary's, and has run there.
             return None;
         }
+        if self.batch.limited && !spec.flags.contains(Flags::STALE) && self.batch.is_stale() {
+            return Some("ERR Can not execute the command on a stale replica");
+        }
         if self.batch.limited
             && spec.flags.contains(Flags::WRITE)
             && let Some(refusal) = self.batch.refusal_within_script()

@@ -104,6 +104,14 @@ impl Runner {
         script
     }
 
+    #[cold]
+    pub(super) fn load_function(&mut self, name: &[u8], scripts: &Scripts) -> Result<Rc<Script>, Vec<u8>> {
+        let _growth = allocator::exempt_growth();
+        let function = self.vm.load_function(name, scripts);
+        self.tidy(scripts);
+        function
+    }
+
     /// Exempts what the heap takes now from `maxmemory`.
     pub(super) fn account(&mut self, scripts: &Scripts) {
         if self.vm.report(scripts) {

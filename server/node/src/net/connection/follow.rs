@@ -58,7 +58,10 @@ impl Connection<'_> {
                 let _ = told.send(offset);
             };
             match introduction.without_keys {
-                true => taker.snapshots.take_without_keys(&directory, join),
+                true => taker.snapshots.take_without_keys(&directory, || {
+                    join();
+                    taker.libraries()
+                }),
                 false => taker.snapshots.take(&directory, || {
                     join();
                     Ok(taker.snapshot_contents(None))

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 
 use nuthatch_config::Settings;
 use nuthatch_engine::aof::{self, ReplayError};
+use nuthatch_engine::libraries::Libraries;
 use nuthatch_storage::Loader;
 
 use super::{CannotLoad, with_context};
@@ -35,7 +36,8 @@ impl RedisAof {
     }
 
     /// Replays the log into an empty engine. Nothing may expire or be evicted meanwhile.
-    pub(super) fn load(&self, loader: &Loader<'_>, allow_truncated: bool) -> Result<(), CannotLoad> {
+    pub(super) fn load(&self, loader: &Loader<'_>, allow_truncated: bool) -> Result<Libraries, CannotLoad> {
+        let mut libraries = Libraries::default();
         let files = self.files()?;
         let size = |path: &PathBuf| Ok(fs::metadata(path).map_err(|error| failure(path, error))?.len());
         let bytes = files.iter().map(size).sum::<Result<u64, CannotLoad>>()?;
@@ -43,7 +45,7 @@ impl RedisAof {
         loader.progress.total.store(bytes, Ordering::Relaxed);
         for (index, path) in files.iter().enumerate() {
             let input = loader.progress.open(path).map_err(|error| failure(path, error))?;
-            match with_context(|cx| aof::replay(loader.engine, cx, input)) {
+            match with_context(|cx| aof::replay(loader.engine, cx, &mut libraries, input)) {
                 Ok(()) => {}
                 // A crash can tear only the last file.
                 Err(error @ ReplayError::Truncated(offset)) if index + 1 == files.len() => {
@@ -59,7 +61,7 @@ impl RedisAof {
                 Err(error) => return Err(failure(path, error)),
             }
         }
-        Ok(())
+        Ok(libraries)
     }
 
     /// The files to replay, in order.

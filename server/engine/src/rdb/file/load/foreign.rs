@@ -1,4 +1,4 @@
-//! What Redis has and this server has not: functions, arrays, and whatever modules keep.
+//! What Redis has and this server has not: arrays, and whatever modules keep.
 //!
 //! They are named where they end a loading, and passed over where they may be missing. For that their lengths must be
 //! known: the first form of modules' values does not give them, so nothing behind one can be read.
@@ -49,11 +49,6 @@ impl<R: Read> Tape<R> {
     /// Passes over what stands beside the keys, or says that it may not be missing.
     pub(super) fn beside(&mut self, code: u8, may_miss: bool) -> Result<(), LoadError> {
         let (what, place) = match code {
-            opcode::FUNCTION => {
-                let source = self.text()?;
-                let first_line = source.split(|&byte| byte == b'\n').next().unwrap_or_default();
-                ("a function", format!("the library '{}'", printable(first_line)))
-            }
             opcode::MODULE_AUX => {
                 let name = module_type(self.length()?);
                 self.lengths(2)?;

@@ -10,6 +10,7 @@ use nuthatch_proto::ids::Timestamp;
 
 use super::LoadError;
 use super::tape::Tape;
+use crate::libraries::Libraries;
 use crate::rdb::file::opcode;
 use crate::rdb::format::Format;
 use crate::rdb::read::Malformed;
@@ -30,6 +31,7 @@ pub struct RdbReader<R> {
     db: usize,
     skip_unsupported: bool,
     skipped: u64,
+    libraries: Libraries,
     finished: bool,
 }
 
@@ -78,10 +80,20 @@ impl<R: Read> RdbReader<R> {
             code = tape.byte()?;
         }
         let lookahead = Some(code);
-        Ok(Self { tape, format, aux, lookahead, db: 0, skip_unsupported: false, skipped: 0, finished: false })
+        Ok(Self {
+            tape,
+            format,
+            aux,
+            lookahead,
+            db: 0,
+            skip_unsupported: false,
+            skipped: 0,
+            libraries: Libraries::default(),
+            finished: false,
+        })
     }
 
-    /// Skips functions, arrays and module data instead of failing on them.
+    /// Skips arrays, module data and libraries that are not Lua instead of failing on them.
     pub fn skip_unsupported(&mut self, skip: bool) {
         self.skip_unsupported = skip;
     }
@@ -89,6 +101,11 @@ impl<R: Read> RdbReader<R> {
     /// How many unsupported items were skipped so far.
     pub fn skipped(&self) -> u64 {
         self.skipped
+    }
+
+    /// The function libraries that were read so far.
+    pub fn libraries(&self) -> &Libraries {
+        &self.libraries
     }
 
     /// The value of an auxiliary field in the header, such as `redis-ver`.
@@ -118,10 +135,8 @@ impl<R: Read> RdbReader<R> {
                     tape.pass_key_metadata()?;
                     has_metadata = true;
                 }
-                code @ (opcode::FUNCTION_EARLY
-                | opcode::FUNCTION
-                | opcode::MODULE_AUX
-                | opcode::SLOT_IMPORT) => {
+                opcode::FUNCTION => self.read_library()?,
+                code @ (opcode::FUNCTION_EARLY | opcode::MODULE_AUX | opcode::SLOT_IMPORT) => {
                     tape.beside(code, self.skip_unsupported)?;
                     self.skipped += 1;
                 }
@@ -144,6 +159,18 @@ impl<R: Read> RdbReader<R> {
             }
         }
         Ok(None)
+    }
+
+    fn read_library(&mut self) -> Result<(), LoadError> {
+        let code = self.tape.text()?;
+        let Err(error) = self.libraries.add(&code) else { return Ok(()) };
+        if self.skip_unsupported {
+            self.skipped += 1;
+            return Ok(());
+        }
+        let first_line = code.split(|&byte| byte == b'\n').next().unwrap_or_default();
+        let place = format!("'{}': {error}", printable(first_line));
+        Err(LoadError::Unknown { what: "a kind of function library", place })
     }
 
     /// Reads a key and its value into the tape. Returns `false` if the key was skipped.

@@ -203,7 +203,7 @@ fn a_file_of_redis_is_loaded() {
     bench.check("SMISMEMBER s 1 2 300", "[:1 :1 :1]");
 }
 
-/// What stands in the files of other servers and not in ours: a function, a module's data, and a module's key.
+/// What stands in the files of other servers and not in ours: a nameless library, a module's data, and a module's key.
 fn foreign() -> Vec<u8> {
     let mut file = b"REDIS0011\xfa\x0erepl-stream-db\xc0\x03\xf5\x06#!lua\n".to_vec();
     file.extend(b"\xf7\x81\x01\x02\x03\x04\x05\x06\x07\x08\x02\x01\x05\x03abc\x00");
@@ -223,7 +223,7 @@ fn what_does_not_exist_here_is_passed_over_where_it_may_be_missing() {
     assert_eq!(result.expect("all else is known"), expected);
     bench.check_all(&[("GET a", "b"), ("DBSIZE", ":1")]);
     let why = loaded(&foreign()).1.expect_err("it may not be missing").to_string();
-    assert!(why.starts_with("it contains a function (the library '#!lua')"), "{why}");
+    assert!(why.starts_with("it contains a kind of function library ('#!lua': "), "{why}");
     // Where the first form of modules' values ends is not known.
     let why = loaded_some(b"REDIS0011\x06\x01m", wanted).1.expect_err("no length").to_string();
     assert!(why.starts_with("it contains the data of a module (the key 'm')"), "{why}");

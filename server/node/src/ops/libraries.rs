@@ -1,0 +1,186 @@
+//! Changes the function libraries.
+//!
+//! A standalone node stores them with its keys: a change goes to the append log and to its replicas. In a cluster they
+//! are part of the topology. A node proposes the result of an edit, and computes it again if another edit came first.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use nuthatch_cluster::topology::{ClusterVersion, Rejected, Topology, TopologyChange};
+use nuthatch_engine::Unit;
+use nuthatch_engine::effect::record;
+use nuthatch_engine::libraries::{self, Conflicts, Edit, Libraries};
+use nuthatch_lua::{Catalog, LOAD_TIMEOUT, RELOAD_TIMEOUT};
+use tokio::task::spawn_blocking;
+
+use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::propose::ProposeError;
+use crate::state::Node;
+use crate::state::libraries::{LibraryStore, of_topology};
+use crate::sys::{allocator, headroom};
+
+/// How often an edit is proposed before the conflict is reported.
+const ATTEMPTS_MAX: usize = 32;
+
+/// What the code of a library may use however short memory is.
+const HEAP_MIN: usize = 8 << 20;
+
+/// Why an edit failed. `Display` is the reply.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EditError {
+    #[error("ERR {0}")]
+    Edit(#[from] libraries::Error),
+    /// The code fails, or takes the name of another library's function.
+    #[error("{0}")]
+    Code(String),
+    /// The cluster does not accept it.
+    #[error(transparent)]
+    Rejected(Rejected),
+    /// It may succeed later, or has succeeded unnoticed.
+    #[error(transparent)]
+    Undecided(#[from] ProposeError),
+}
+
+/// Runs the code that is new in `next`. If that comes from a client, a problem refuses it. Otherwise it has been
+/// accepted elsewhere, and is kept without its functions.
+fn catalog_of(node: &Node, next: &Libraries, conflicts: Conflicts) -> Result<Catalog, EditError> {
+    let is_accepted = conflicts == Conflicts::Overwrite;
+    let timeout = if is_accepted { RELOAD_TIMEOUT } else { LOAD_TIMEOUT };
+    // The interpreter aborts if the allocator fails.
+    let memory = node.config.settings().lua_memory_limit.min((headroom::available() / 3).max(HEAP_MIN));
+    let _growth = allocator::exempt_growth();
+    let (catalog, problems) = node.scripts.functions.catalog().with_code(next.iter(), memory, timeout);
+    for (library, error) in problems {
+        if !is_accepted {
+            return Err(EditError::Code(error));
+        }
+        tracing::error!(library, error, "A function library did not load properly");
+    }
+    Ok(catalog)
+}
+
+/// Serves libraries that were accepted elsewhere.
+fn publish(node: &Node, store: &mut LibraryStore, next: Libraries) {
+    if let Ok(catalog) = catalog_of(node, &next, Conflicts::Overwrite) {
+        node.scripts.functions.publish(catalog);
+    }
+    store.libraries = next;
+}
+
+/// Installs the libraries that came with a snapshot. Those of a cluster node come from the topology instead.
+pub(crate) fn install(node: &Node, libraries: Libraries) {
+    if !node.in_cluster() {
+        publish(node, &mut node.libraries.lock(), libraries);
+    }
+}
+
+/// Edits the libraries of a standalone node. The caller holds its execution guard, so that no snapshot begins meanwhile.
+pub(crate) fn apply(node: &Node, edit: &Edit, conflicts: Conflicts) -> Result<(), EditError> {
+    let mut store = node.libraries.lock();
+    let next = edit.apply(&store.libraries, conflicts)?;
+    let catalog = catalog_of(node, &next, conflicts)?;
+    let (mut records, mut unit) = (Vec::new(), Unit::default());
+    for (name, code) in store.libraries.changes_to(&next) {
+        record::append_library(&mut records, name, code.map(|code| &code[..]));
+        match code {
+            Some(code) => unit.push(0, &[b"FUNCTION", b"LOAD", b"REPLACE", code]),
+            None => unit.push(0, &[b"FUNCTION", b"DELETE", name.as_bytes()]),
+        }
+    }
+    if node.feed.is_recorded() {
+        node.feed.log.extend(&records);
+    } else if !records.is_empty() {
+        node.feed.log.count_unrecorded();
+    }
+    if node.feed.is_on() && !unit.is_empty() {
+        node.feed.append(&mut unit);
+    }
+    node.scripts.functions.publish(catalog);
+    store.libraries = next;
+    Ok(())
+}
+
+/// Edits the libraries of the cluster, and waits until the members that can be reached have the result.
+pub(crate) async fn propose(
+    node: &Node,
+    cluster: &MetadataHandle,
+    edit: &Edit,
+    conflicts: Conflicts,
+) -> Result<(), EditError> {
+    let conflict = Rejected::LibrariesChanged.to_string();
+    for _ in 0..ATTEMPTS_MAX {
+        let topology = cluster.topology();
+        let current = of_topology(&topology);
+        refresh(node);
+        let next = edit.apply(&current, conflicts).map_err(EditError::from);
+        let next = next.and_then(|next| catalog_of(node, &next, conflicts).map(|_| next));
+        // A refusal is proposed too, without updates: this node may not have heard of the last edit yet.
+        let changes = current.changes_to(next.as_ref().unwrap_or(&current));
+        let updates: Vec<_> =
+            changes.into_iter().map(|(name, code)| (name.to_owned(), code.cloned())).collect();
+        if updates.is_empty() && topology.version() < ClusterVersion::V3 {
+            return next.map(drop);
+        }
+        let change = TopologyChange::SetLibraries { expected: topology.libraries().revision, updates };
+        // The leader would drop an oversized or premature proposal without an answer.
+        if let Some(Err(rejected)) = topology.rehearse([&change]).pop() {
+            return Err(EditError::Rejected(rejected));
+        }
+        match cluster.propose(vec![change]).await {
+            Err(ProposeError::Rejected(reason)) if reason == conflict => continue,
+            outcome => outcome?,
+        };
+        refresh(node);
+        let is_repeat = matches!(edit, Edit::Delete(name) if node.libraries.lock().take_deletion(name));
+        if next.is_ok() {
+            cluster.await_members(cluster.topology().libraries().revision).await;
+        }
+        return if is_repeat { Ok(()) } else { next.map(drop) };
+    }
+    Err(ProposeError::Rejected(conflict).into())
+}
+
+/// Catches up with the topology, on a cluster node.
+pub(crate) fn refresh(node: &Node) {
+    let Some(cluster) = &node.cluster else { return };
+    let mut store = node.libraries.lock();
+    let topology = cluster.topology();
+    if Arc::ptr_eq(&store.records, topology.libraries()) {
+        return;
+    }
+    let next = of_topology(&topology);
+    if next != store.libraries {
+        // A replica's snapshot may be newer than `store`, so it gets the whole set.
+        if node.feed.is_on() {
+            node.feed.say(0, &[b"FUNCTION", b"RESTORE", &next.dump(), b"FLUSH"]);
+        }
+        store.note_deletions(&next);
+        publish(node, &mut store, next);
+    }
+    node.library_records.store(address_of_records(&topology), Ordering::Release);
+    store.records = Arc::clone(topology.libraries());
+}
+
+/// The same, but without a lock if the node has the libraries of that topology.
+#[inline]
+pub(crate) fn refresh_for(node: &Node, topology: &Topology) {
+    if node.library_records.load(Ordering::Acquire) != address_of_records(topology) {
+        refresh(node);
+    }
+}
+
+fn address_of_records(topology: &Topology) -> usize {
+    Arc::as_ptr(topology.libraries()).addr()
+}
+
+/// Keeps a cluster node's libraries up to date. Runs on the main thread.
+pub(crate) async fn follow(node: Arc<Node>, cluster: MetadataHandle) {
+    let mut views = cluster.subscribe();
+    loop {
+        let (seen, node) = (Arc::clone(cluster.topology().libraries()), Arc::clone(&node));
+        let _ = spawn_blocking(move || refresh(&node)).await;
+        if views.wait_for(|view| !Arc::ptr_eq(view.topology.libraries(), &seen)).await.is_err() {
+            return;
+        }
+    }
+}
