@@ -5,7 +5,7 @@
 use nuthatch_engine::{HeldBack, Transaction};
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler};
 use nuthatch_proto::redirect::Redirect;
-use nuthatch_proto::resp::{Args, ReplyWriter};
+use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::Batch;
@@ -93,28 +93,8 @@ impl Batch<'_> {
         if is_tracked {
             self.end_tracked(spec, flow);
         }
-        if flow == Flow::Defer(Deferral::DebugSleep) {
-            // All stand still for this transaction: a sleep within it is one of the whole server, as in Redis.
-            admin::debug::sleep_here(args, reply);
-            flow = Flow::Done;
-        }
-        if flow == Flow::Defer(Deferral::Purge) {
-            reply.ok();
-            flow = Flow::Done;
-        }
-        if flow == Flow::Defer(Deferral::Wait) {
-            // In a transaction WAIT says how many replicas there are now.
-            reply.count(admin::wait::ready(node, &self.session.client));
-            flow = Flow::Done;
-        }
-        if flow == Flow::Defer(Deferral::WaitAof) {
-            admin::wait::synced_now(&self.thread.node, &self.session.client, reply);
-            flow = Flow::Done;
-        }
         if let Flow::Defer(_) | Flow::Block = flow {
-            // It would have to wait, and nothing waits while the others do.
-            reply.rewind(begin);
-            reply.error(NOT_ALLOWED);
+            self.answer_at_once(flow, args, begin, reply);
             flow = Flow::Done;
         }
         let elapsed = clock::since_epoch().saturating_sub(started).as_nanos();
@@ -133,5 +113,25 @@ impl Batch<'_> {
         self.silence_part(begin, reply);
         self.show(spec, args, sender);
         flow
+    }
+
+    /// Answers a command that would wait if it ran alone.
+    #[cold]
+    fn answer_at_once(&self, flow: Flow, args: Args<'_>, begin: Mark, reply: &mut ReplyWriter<'_>) {
+        if flow == Flow::Defer(Deferral::DebugSleep) {
+            // All stand still for this transaction: a sleep within it is one of the whole server, as in Redis.
+            admin::debug::sleep_here(args, reply);
+        } else if flow == Flow::Defer(Deferral::Purge) {
+            reply.ok();
+        } else if flow == Flow::Defer(Deferral::Wait) {
+            // In a transaction WAIT says how many replicas there are now.
+            reply.count(admin::wait::ready(&self.thread.node, &self.session.client));
+        } else if flow == Flow::Defer(Deferral::WaitAof) {
+            admin::wait::synced_now(&self.thread.node, &self.session.client, reply);
+        } else {
+            // Nothing waits while the others do.
+            reply.rewind(begin);
+            reply.error(NOT_ALLOWED);
+        }
     }
 }
