@@ -181,6 +181,10 @@ fn replies_that_exceed_the_socket_buffers_arrive_whole() -> io::Result<()> {
     let (mut client, value) = (connect(tls_port(&server), &issued), "v".repeat(20_000));
     let replies = client.ask_all(&vec![vec!["ECHO", value.as_str()]; 600])?;
     assert!(replies.iter().all(|reply| reply.as_text() == Some(value.as_str())));
+    // Stored strings of this size are attached to their replies.
+    client.call(&["SET", "k", value.as_str()])?;
+    let replies = client.ask_all(&vec![vec!["GET", "k"]; 600])?;
+    assert!(replies.iter().all(|reply| reply.as_text() == Some(value.as_str())));
     assert_eq!(client.say("QUIT"), "+OK");
     assert_eq!(client.read(&mut [0])?, 0, "the close is announced");
     Ok(())
