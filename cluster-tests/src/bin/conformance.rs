@@ -35,7 +35,7 @@ generates the page:
 cargo build --release && cargo run --release -p nuthatch-cluster-tests --bin conformance -- all
 ```
 
-The Tcl suites come from Redis 7.0.15 and expect its encoding names and ACL messages, so Nuthatch runs them with
+The Tcl suites come from Redis 7.0.15 and expect its encoding names and error messages, so Nuthatch runs them with
 `compatibility-version 7.0`.
 
 Nuthatch answers as Redis 7.2 does, except for [some ACL details](ACL.md#differences-from-redis-72) and the following:
@@ -44,6 +44,8 @@ Nuthatch answers as Redis 7.2 does, except for [some ACL details](ACL.md#differe
 - Hash field expiry (`HEXPIRE`) and `HSCAN NOVALUES` work as in 7.4.
 - `BITOP` has `DIFF`, `DIFF1`, `ANDOR` and `ONE`, as in 8.2.
 - `HSETEX`, `HGETEX`, `HGETDEL`, `MSETEX` and `SET ... IFEQ` take the options of both Redis 8.8 and Valkey 9.1, with the errors of Redis.
+- `CLUSTERSCAN`, `COMMANDLOG`, `SCRIPT SHOW`, `CLIENT CAPA`, `ZSCAN NOSCORES` and the filters of `CLIENT` work as in Valkey 9.1.
+- [Functions](FUNCTIONS.md) are shared by all nodes of a cluster.
 - `LREM` refuses a count of -9223372036854775808, as in 7.4.
 - `BITFIELD` refuses an offset that overflows 64 bits, where Redis wraps around.
 - A set stays a `hashtable` after a large `SPOP`, where Redis may convert it to a `listpack`.

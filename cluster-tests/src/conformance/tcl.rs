@@ -15,8 +15,8 @@ use super::programs::{self, Printed, run_within};
 use super::servers::{self, Reference};
 use super::{Case, Outcome, Setup, Side, Trouble};
 
-/// The units of the commands that exist here.
-pub const UNITS: [&str; 42] = [
+/// The units that can run against another server.
+pub const UNITS: [&str; 50] = [
     "unit/dump",
     "unit/auth",
     "unit/acl",
@@ -59,6 +59,14 @@ pub const UNITS: [&str; 42] = [
     "unit/obuf-limits",
     "unit/violations",
     "unit/replybufsize",
+    "unit/scripting",
+    "unit/functions",
+    "unit/tracking",
+    "unit/hyperloglog",
+    "unit/maxmemory",
+    "unit/client-eviction",
+    "unit/cluster",
+    "unit/cluster-scripting",
 ];
 
 /// What this server is started with: the suite is that of Redis 7.0, and expects its names of encodings.

@@ -141,7 +141,7 @@ pub(super) static OPTIONS: [OptionSpec; 25] = [
         "replica-skip-unsupported",
         Kind::Bool,
         "no",
-        "Skip unsupported data (functions, modules) and failing commands from the REPLICAOF primary, \
+        "Skip unsupported data (arrays, modules) and failing commands from the REPLICAOF primary, \
          instead of stopping replication.",
     ),
     works(
