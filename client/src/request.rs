@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_proto::command_table::{self, CommandSpec, Flags, Group, Handler};
+use nuthatch_proto::command_table::{self, CommandSpec, Flags, Handler, KeyFlags};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::slot::Slot;
@@ -158,7 +158,8 @@ fn first_key<'a>(spec: Option<&CommandSpec>, mut words: Words<'a>) -> Option<&'a
     let position = match spec.first_key() {
         Some(position) => position,
         None if spec.keys.is_empty() => return None,
-        None if spec.group == Group::PubSub => 1,
+        // A shard channel or a cluster-wide cursor.
+        None if spec.keys[0].flags.contains(KeyFlags::NOT_KEY) => 1,
         None => {
             let owned: OwnedArgs = words.clone().collect();
             command_table::keys(spec, owned.as_args()).ok()?.next()?
@@ -244,6 +245,8 @@ mod tests {
         check(&["SET", "{tag}k", "v"], Some("tag"), false);
         check(&["MGET", "a", "b"], Some("a"), true);
         check(&["PING"], None, false);
+        check(&["CLUSTERSCAN", "0-{tag}-7"], Some("tag"), true);
+        check(&["FCALL_RO", "f", "1", "k"], Some("k"), true);
         check(&["SPUBLISH", "news", "x"], Some("news"), false);
         check(&["DBSIZE"], None, true);
         check(&["CLUSTER", "SLOTS"], None, false);
