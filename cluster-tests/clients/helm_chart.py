@@ -19,6 +19,7 @@ import urllib.request
 from pathlib import Path
 
 import yaml
+
 from harness import wait
 
 binary, helm, *flags = sys.argv[1:]
@@ -46,11 +47,11 @@ secrets = {volume["name"]: root / volume["secret"]["secretName"] for volume in p
 tool_flags, context = [], None
 if tls:
     names = ",".join(f"IP:{ip}" for ip in addresses.values())
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1".split()
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1"
     leaf = f"-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:false -addext subjectAltName={names}"
     for name, more in ("ca", "-addext keyUsage=keyCertSign"), ("tls", leaf):
-        files = f"-subj /CN={name} -keyout {name}.key -out {name}.crt {more}".split()
-        subprocess.run(request + files, cwd=root / "certs", check=True, capture_output=True)
+        command = f"{request} -subj /CN={name} -keyout {name}.key -out {name}.crt {more}"
+        subprocess.run(command.split(), cwd=root / "certs", check=True, capture_output=True)
     tool_flags = ["--tls", "--cacert", root / "certs/ca.crt"]
     context = ssl.create_default_context(cafile=root / "certs/ca.crt")
 
