@@ -39,7 +39,7 @@ fn scan(nodes: &[Server], options: &str, mut between: impl FnMut(usize)) -> Vec<
 
 #[test]
 fn a_cluster_scan_finds_every_key_although_its_slot_moves() {
-    let nodes = join([(); 2].map(|()| Server::start(SERVER, &[])));
+    let nodes = join([(); 2].map(|()| Server::start(SERVER, &["--enable-debug-command", "yes"])));
     eventually("it serves", || nodes[0].command("SET a 1") == "OK");
     nodes[0].ok("DEBUG POPULATE 300");
     nodes[0].ok("DEBUG POPULATE 300 {tag}");
@@ -73,7 +73,7 @@ fn large_requests_and_replies_are_logged() {
     for len in [100, 101] {
         server.converse(&[&format!("SET k {}", "x".repeat(len)), "GET k"]);
     }
-    for (log, bytes, name) in [("large-request", 129, "SET"), ("large-reply", 109, "GET")] {
+    for (log, bytes, name) in [("large-reply", 109, "GET"), ("large-request", 129, "SET")] {
         assert_eq!(server.command(&format!("COMMANDLOG LEN {log}")), "1");
         let entries = ask(&server, &format!("COMMANDLOG GET -1 {log}"));
         let entry = entries.as_elements().and_then(|entries| entries[0].as_elements()).expect("an entry");
