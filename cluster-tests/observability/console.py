@@ -105,7 +105,7 @@ def a_restricted_user_sees_no_keys(browser, console):
 
 
 expect.set_options(timeout=60_000)
-with dev.cluster(binary, port, "--", "--appendonly", "no") as (_, console), sync_playwright() as playwright:
+with dev.cluster(binary, port, "--appendonly", "no") as (_, console), sync_playwright() as playwright:
     chromium = shutil.which("chromium") or sys.exit("chromium is not on the PATH")
     browser = playwright.chromium.launch(executable_path=chromium, args=FLAGS)
     page = browser.new_page(viewport={"width": 1440, "height": 900}, color_scheme="dark")

@@ -32,12 +32,13 @@ def running(command, log):
 
 
 @contextlib.contextmanager
-def cluster(binary, port, *arguments):
+def cluster(binary, port, *options, tls=False):
     """Yields a scratch directory and the console's address, as `dev` prints it."""
     with tempfile.TemporaryDirectory(prefix="nuthatch-observability-") as name:
         work = Path(name)
         log = work / "dev.log"
-        with running([binary, "dev", "--port", str(port), "--dir", work / "dev", *arguments], log) as dev:
+        command = [binary, "dev", "--port", str(port), "--dir", work / "dev", *["--tls"] * tls]
+        with running([*command, "--", "--io-threads", "1", "--cluster-auto-rebalance", "no", *options], log) as dev:
             wait("the cluster is ready", lambda: dev.poll() is not None or "Ctrl-C" in log.read_text(), 90)
             console = re.search(r"Console: (\S+)", log.read_text()) or sys.exit(log.read_text())
             yield work, console[1]

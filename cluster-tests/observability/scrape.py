@@ -48,7 +48,7 @@ subprocess.run(["promtool", "check", "config", DEPLOY / "prometheus/prometheus.y
 subprocess.run(["promtool", "test", "rules", DEPLOY / "prometheus/alerts_test.yml"], check=True)
 
 # With TLS and the append log, so that their metrics exist.
-with dev.cluster(binary, port, "--tls", "--", "--maxmemory", "1gb") as (work, _):
+with dev.cluster(binary, port, "--maxmemory", "1gb", tls=True) as (work, _):
     tls = work / "dev/tls"
     cli = ["redis-cli", "-c", "-p", str(port), "--tls", "--cacert", tls / "ca.crt"]
     cli += ["--cert", tls / "tls.crt", "--key", tls / "tls.key"]
