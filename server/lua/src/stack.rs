@@ -250,6 +250,12 @@ unsafe fn push_frame(state: *mut lua_State, reader: &mut Reader<'_>) {
                 Some(length) => push_aggregate(state, reader, kind, length),
                 None => ffi::lua_pushboolean(state, 0),
             },
+            // Scripts see no attributes, only the reply that follows them.
+            b'|' => {
+                push_aggregate(state, reader, b'%', length().unwrap_or_default());
+                ffi::lua_pop(state, 1);
+                push_frame(state, reader);
+            }
             b'#' => ffi::lua_pushboolean(state, c_int::from(rest == b"t")),
             b',' => {
                 let double = std::str::from_utf8(rest).ok().and_then(|text| text.parse().ok());

@@ -190,6 +190,8 @@ fn run_on_key(
     cx.no_touch = true;
     // Replicas and the append log would not hear of a removal.
     cx.keep_expired = !effects.listens();
+    // As in Redis, a key can be inspected until it is removed.
+    cx.sees_expired = !effects.listens();
     let args: OwnedArgs = words.iter().collect();
     let mut out = Vec::new();
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
