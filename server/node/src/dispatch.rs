@@ -292,7 +292,7 @@ impl<'a> Batch<'a> {
                 span = Span { first: run + 1, counted: 0 };
             }
             // What was pushed while a command ran stands behind its reply, the client's own messages among it.
-            if self.session.client.is_pushed() {
+            if self.session.client.is_pushed() && flow != script::SUSPENDED {
                 match flow {
                     Flow::Close => self.session.client.take_all_pushes(replies),
                     Flow::Done | Flow::Block | Flow::Defer(_) => self.session.client.take_pushes(replies),

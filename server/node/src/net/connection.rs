@@ -115,7 +115,7 @@ impl<'a> Connection<'a> {
             if !self.may_send() {
                 Box::pin(self.hold()).await?;
             }
-            self.send()?;
+            self.send(&turn)?;
             if !self.socket.is_flushed() {
                 if !self.session.authenticated() {
                     return Err(self.socket.disconnect(Limit::OutputBuffer));
@@ -207,10 +207,12 @@ impl<'a> Connection<'a> {
     }
 
     /// Sends the replies of the turn, and what was pushed meanwhile.
-    fn send(&mut self) -> Result<(), Closed> {
+    fn send(&mut self, turn: &Turn) -> Result<(), Closed> {
         let mut scratch = self.thread.scratch.borrow_mut();
         let Scratch { replies, engine, .. } = &mut *scratch;
-        if self.session.client.is_pushed() {
+        // What a suspended script has published follows its reply.
+        let is_suspended = || matches!(turn, Turn::Wait(deferred) if deferred.command == Deferral::Script);
+        if self.session.client.is_pushed() && !is_suspended() {
             self.session.client.take_pushes(replies);
         }
         let was_charged = replies.len() > REPLIES_MAX;
@@ -291,7 +293,7 @@ impl<'a> Connection<'a> {
         if !self.may_send() {
             self.hold().await?;
         }
-        self.send()?;
+        self.send(&turn)?;
         self.socket.flush().await?;
         self.session.release_invalidations();
         Ok(turn)
