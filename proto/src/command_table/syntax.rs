@@ -323,8 +323,12 @@ mod tests {
         );
         check(
             "client list",
-            "TYPE choice:oneof(NORMAL normal:pure-token MASTER master:pure-token REPLICA replica:pure-token \
-             PUBSUB pubsub:pure-token)? ID client-id:integer?+",
+            "ID client-id:integer?+ TYPE choice:oneof(NORMAL normal:pure-token MASTER master:pure-token \
+             PRIMARY primary:pure-token SLAVE slave:pure-token REPLICA replica:pure-token PUBSUB pubsub:pure-token)? \
+             USER username:string? ADDR ip:port:string? LADDR ip:port:string? \
+             SKIPME yes-or-no:oneof(YES yes:pure-token NO no:pure-token)? MAXAGE maxage:string? NAME name:string? \
+             IDLE idle:string? FLAGS flags:string? LIB-NAME lib-name:string? LIB-VER lib-ver:string? \
+             DB db:integer? CAPA capa:string? IP ip:string?",
         );
     }
 
