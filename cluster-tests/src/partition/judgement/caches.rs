@@ -43,7 +43,8 @@ impl Verdicts<'_> {
                     seconds(*age)
                 )
             });
-            let evidence = format!("{} of {} hits are stale{first}", found.stale.len(), found.hits);
+            let unshown = if found.after_faults == 0 { ", but none came after the last fault" } else { "" };
+            let evidence = format!("{} of {} hits are stale{first}{unshown}", found.stale.len(), found.hits);
             self.judge(is_promised, promise, found.stale.is_empty() && found.after_faults > 0, evidence);
         }
 
