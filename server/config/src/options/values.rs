@@ -36,7 +36,7 @@ pub(super) static OPTIONS: [OptionSpec; 14] = [
         Kind::Word(&["7.2", "7.0"]),
         "7.2",
         "Redis version whose names OBJECT ENCODING reports. `7.0` also makes DUMP payloads readable \
-         by older servers, and gives ACL and a blocked XREADGROUP the errors of that version.",
+         by older servers, and gives ACL the wording of that version.",
     ),
     works(
         "lfu-log-factor",

@@ -17,7 +17,6 @@ use crate::command::blocking::deadline_in;
 use crate::command::{Demand, Request};
 use crate::context::Context;
 use crate::store::locked::{Emitter, LockedSlots};
-use crate::tuning::EncodingNames;
 use crate::value::stream::{Delivery, Stream, StreamChange, StreamId};
 
 /// What `>` stands for, as in Redis: nothing can be pending behind this ID.
@@ -266,14 +265,6 @@ impl Reader {
         key: &[u8],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<bool, CommandError> {
-        if slots.tuned().encoding_names() == EncodingNames::Redis70
-            && self.manner().find(cx, slots, key).is_err()
-        {
-            return Err(Other(match slots.look::<Stream>(cx, key) {
-                Ok(Some(_)) => "NOGROUP the consumer group this client was blocked on no longer exists",
-                Ok(None) | Err(_) => "UNBLOCKED the stream key no longer exists",
-            }));
-        }
         self.manner().find(cx, slots, key)?;
         self.manner().read(cx, slots, &[(key, self.after(key))], reply)
     }
