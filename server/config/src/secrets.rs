@@ -100,7 +100,9 @@ mod tests {
             return Err(errors[0].to_string());
         };
         config.rewrite().unwrap();
-        Ok((config.settings().requirepass.clone().unwrap_or_default(), fs::read_to_string(path).unwrap()))
+        // The directory does not outlive this call.
+        let rewritten = fs::read_to_string(path).unwrap().replace("\ndir ", "\n# dir ");
+        Ok((config.settings().requirepass.clone().unwrap_or_default(), rewritten))
     }
 
     #[test]
