@@ -409,7 +409,7 @@ mod tests {
         let hashes: Vec<_> = commands()
             .iter()
             .map(|spec| spec.name)
-            .filter(|name| name.starts_with('h') && *name != "hello")
+            .filter(|name| name.starts_with('h') && !["hello", "hotkeys"].contains(name))
             .collect();
         let listed: String = hashes.iter().map(|name| format!(" ${} {name}", name.len())).collect();
         check("COMMAND LIST filterby aclcat HASH", &format!("*{}{listed}", hashes.len()));

@@ -365,7 +365,10 @@ mod tests {
             let least = names + each.iter().map(|(least, _)| least).sum::<usize>();
             let more = each.iter().any(|(_, more)| *more);
             let wanted = (usize::from(spec.arity.unsigned_abs()), spec.arity < 0);
-            if !spec.subcommands.is_empty() || EXCEPTIONS.contains(&spec.name) {
+            if spec.syntax.starts_with("METRICS") {
+                // HOTKEYS START: as in Redis, the command itself reports a missing METRICS.
+                assert_eq!((least, wanted), (4, (2, true)));
+            } else if !spec.subcommands.is_empty() || EXCEPTIONS.contains(&spec.name) {
                 assert!(least <= wanted.0, "{}", spec.name);
             } else {
                 assert_eq!((least, more), wanted, "{} {}", spec.name, spec.syntax);

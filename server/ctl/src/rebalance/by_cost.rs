@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn a_slot_that_exceeds_a_share_is_named_and_stays() {
         let plan = plan_by_cost(EQUAL, &costs(EQUAL, |slot| if slot == 7 { 1_000_000 } else { 0 }));
-        assert_eq!((plan.moves.len(), plan.after), (0, 3.0));
+        assert!(plan.moves.is_empty() && (plan.after - 3.0).abs() < 1e-9, "{plan:?}");
         assert_eq!(plan.obstacle.map(|hot| (hot.slot, hot.owner)), Some((7, 0)));
     }
 
