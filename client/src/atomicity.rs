@@ -52,7 +52,8 @@ impl Atomicity {
     pub(crate) fn effect_of(self, error: &str) -> Effect {
         let may_have_run = match self {
             _ if error.starts_with("UNCERTAIN") => true,
-            Self::AllOrNothing => false,
+            // Users, functions and some options live in a Nuthatch cluster's metadata.
+            Self::AllOrNothing => error.starts_with("CLUSTERDOWN ") && error.contains("may still"),
             // An error raised inside a script keeps its code, and gets the script's name appended.
             Self::Partial => {
                 error.contains(" script: ") || !NOT_STARTED.iter().any(|start| error.starts_with(start))

@@ -19,6 +19,7 @@ async fn an_error_is_rejected_only_if_nothing_was_written() {
         ("MIGRATE h 1 foo 0 1", "IOERR error or timeout reading to target instance", Effect::Unknown),
         ("CLUSTER ADDSLOTS 1", "CLUSTERDOWN The metadata group has no leader", Effect::Unknown),
         ("CLUSTER FAILOVER", "ERR The failover was not decided in time; it may still be", Effect::Unknown),
+        ("FUNCTION DELETE f", "CLUSTERDOWN No leader; the change may still be made", Effect::Unknown),
         ("CLUSTER ADDSLOTS 1", "ERR Slot 1 is already busy", Effect::Rejected),
         ("EVALSHA 0a 1 foo", "NOSCRIPT No matching script.", Effect::Rejected),
         ("EVAL s 1 foo", "ERR Error compiling script (new function): user_script:1: x", Effect::Rejected),

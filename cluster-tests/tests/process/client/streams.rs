@@ -116,7 +116,10 @@ async fn subscriptions_survive_a_disconnection(deployment: Deployment) -> Outcom
     })
     .await;
 
-    deployment.nodes.iter().for_each(|node| node.ok("ACL SETUSER guest on nopass +@all resetchannels"));
+    let add_guest = |node: &nuthatch_harness::Server| {
+        node.command("ACL SETUSER guest on nopass +@all resetchannels") == "OK"
+    };
+    eventually("all nodes have the user", async || deployment.nodes.iter().all(add_guest)).await;
     let guest = deployment.builder().username("guest").password("").connect().await?;
     assert_eq!(guest.subscribe(["news"]).await.expect_err("no permission").code(), Some("NOPERM"));
     Ok(())

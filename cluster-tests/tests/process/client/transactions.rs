@@ -103,7 +103,8 @@ async fn scripts_and_functions(deployment: Deployment) -> Outcome {
         redis.register_function('bump', function(keys, args) return redis.call('INCRBY', keys[1], args[1]) end)
         redis.register_function{function_name='peek', flags={'no-writes'},
             callback=function(keys) return redis.call('GET', keys[1]) end}";
-    assert_eq!(client.function_load(library).await?, "counters");
+    let is_loaded = async || client.function_load(library).await.is_ok_and(|name| name == "counters");
+    eventually("the library is loaded", is_loaded).await;
     assert_eq!(client.batch(KEYS.map(|key| cmd::fcall::<i64>("bump", [key], [10]))).await?, [16, 17, 16]);
     assert_eq!(client.run(cmd::fcall_ro::<i64>("peek", [KEYS[2]], NONE)).await?, 16);
     assert!(client.function_delete("counters").await?);
