@@ -11,7 +11,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 async fn connect(stubs: &Stubs, max_staleness: Duration) -> Client {
     let cache = NearCache::new(1 << 20).max_staleness(max_staleness);
-    patient(&[stubs.address(0)]).near_cache(cache).connect().await.unwrap().cached()
+    patient(&[stubs.address(0)]).near_cache(cache).connect().await.expect("a connection").cached()
 }
 
 /// How many of two reads the cache answers, if the server answers `GET` and `PTTL` like this.
@@ -24,7 +24,7 @@ async fn hits(value: &'static str, ttl: &'static str, max_staleness: Duration) -
     .await;
     let client = connect(&stubs, max_staleness).await;
     for _ in 0..2 {
-        assert_eq!(get(&client, "foo").await.unwrap(), "v");
+        assert_eq!(get(&client, "foo").await.expect("a value"), "v");
     }
     client.statistics().cache_hits
 }

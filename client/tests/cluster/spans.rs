@@ -21,15 +21,17 @@ impl Subscriber for Spans {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        self.0.lock().unwrap().push(String::new());
-        let id = Id::from_u64(self.0.lock().unwrap().len() as u64);
+        self.0.lock().expect("no panic").push(String::new());
+        let id = Id::from_u64(self.0.lock().expect("no panic").len() as u64);
         self.record(&id, &Record::new(span.values()));
         id
     }
 
     fn record(&self, id: &Id, values: &Record<'_>) {
-        let line = &mut self.0.lock().unwrap()[id.into_u64() as usize - 1];
-        values.record(&mut |field: &Field, value: &dyn Debug| write!(line, "{field}={value:?} ").unwrap());
+        let line = &mut self.0.lock().expect("no panic")[id.into_u64() as usize - 1];
+        values.record(&mut |field: &Field, value: &dyn Debug| {
+            write!(line, "{field}={value:?} ").expect("a string")
+        });
     }
 
     fn record_follows_from(&self, _: &Id, _: &Id) {}

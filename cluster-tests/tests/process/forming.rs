@@ -9,9 +9,15 @@ use crate::subcommands::report;
 fn shape(node: &Server) -> Vec<usize> {
     let (_, status) = report("status", node, "");
     let online = |shard: &serde_json::Value| {
-        shard["nodes"].as_array().unwrap().iter().filter(|node| node["health"] == "online").count()
+        shard["nodes"].as_array().expect("a list").iter().filter(|node| node["health"] == "online").count()
     };
-    status["shards"].as_array().unwrap().iter().filter(|_| status["state"] != "down").map(online).collect()
+    status["shards"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .filter(|_| status["state"] != "down")
+        .map(online)
+        .collect()
 }
 
 #[test]

@@ -26,13 +26,13 @@ fn bulk(text: &str) -> String {
 #[track_caller]
 fn expect(client: &mut Connection, expected: &str) {
     let mut got = vec![0; expected.len()];
-    client.read_exact(&mut got).unwrap();
+    client.read_exact(&mut got).expect("the whole reply");
     let wrong = got.iter().zip(expected.as_bytes()).position(|(got, expected)| got != expected);
     assert_eq!(wrong, None, "of {} bytes", expected.len());
 }
 
 fn number(server: &Server, field: &str) -> usize {
-    server.info(field).parse().unwrap()
+    server.info(field).parse().expect("a number")
 }
 
 #[test]

@@ -8,7 +8,7 @@ const KEYS: usize = 16_000;
 const MB: u64 = 1 << 20;
 
 fn number(server: &Server, field: &str) -> u64 {
-    server.info(field).parse().unwrap()
+    server.info(field).parse().expect("a number")
 }
 
 fn value(key: usize) -> String {
@@ -27,7 +27,7 @@ fn fragment(options: &[&str]) -> (Server, u64) {
             };
             let requests =
                 batch.iter().flat_map(|&key| commands.iter().map(move |command| request(key, command)));
-            client.ask_all(&requests.collect::<Vec<_>>()).unwrap();
+            client.ask_all(&requests.collect::<Vec<_>>()).expect("replies");
         }
     };
     for first in (0..KEYS).step_by(100) {

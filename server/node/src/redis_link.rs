@@ -149,7 +149,8 @@ impl Ended {
 
 /// Starts the thread. It ends when that is ordered.
 pub(crate) fn start(node: Arc<Node>) -> io::Result<JoinHandle<()>> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let runtime =
+        Builder::new_current_thread().on_thread_park(crate::sys::allocator::collect).enable_all().build()?;
     let seed = clock::seed()?;
     thread::Builder::new().name("replica-link".to_owned()).spawn(move || {
         let orders = node.role.orders();

@@ -12,11 +12,12 @@ use crate::{SERVER, join};
 
 /// All strings and numbers of a reply, in order.
 fn flatten(frame: &Frame) -> Vec<String> {
-    match frame {
-        Frame::Array(items) => items.iter().flat_map(flatten).collect(),
-        Frame::Integer(number) => vec![number.to_string()],
-        other => vec![other.as_text().map_or_else(|| format!("{other:?}"), str::to_owned)],
+    if let Frame::Array(items) = frame {
+        return items.iter().flat_map(flatten).collect();
     }
+    let text =
+        frame.as_integer().map(|number| number.to_string()).or_else(|| frame.as_text().map(str::to_owned));
+    vec![text.unwrap_or_else(|| format!("{frame:?}"))]
 }
 
 fn words(server: &Server, line: &str) -> Vec<String> {
