@@ -103,13 +103,14 @@ fn a_script_runs_to_its_end_without_its_client() {
 fn a_transaction_goes_on_behind_its_long_script() {
     let server = server("1", "1000000");
     let script = format!("EVAL \"{WAIT} return redis.call('incr', 'a')\" 0");
-    let mut client = begin(&server, &["MULTI", "INCR a", &script, "INCR b", &script, "EXEC"]);
+    let mut client = begin(&server, &["MULTI", "INCR a", &script, "INCR b", &script, "SELECT 1", "EXEC"]);
     let mut reader = server.connect();
     reader.send_line("INCR b");
     await_command(&server, "incr");
     let _subscriber = let_end(&server);
-    let replies: Vec<String> = (0..10).map(|_| client.hear()).collect();
-    assert_eq!(replies[5..], ["*4", ":1", ":2", ":1", ":3"]);
+    let replies: Vec<String> = (0..12).map(|_| client.hear()).collect();
+    assert_eq!(replies[6..], ["*5", ":1", ":2", ":1", ":3", "+OK"]);
+    assert_eq!(client.say("EXISTS a"), ":0");
     assert_eq!(reader.hear(), ":2");
 }
 
@@ -118,7 +119,7 @@ fn one_thread_answers_busy_and_takes_kill_and_shutdown() {
     let mut server = server("1", "1");
     for requests in [
         &["EVAL \"while true do end\" 0"][..],
-        &["MULTI", "EVAL \"while true do pcall(redis.call, 'get', 'a') end\" 0", "EXEC"],
+        &["MULTI", "SELECT 1", "EVAL \"while true do pcall(redis.call, 'get', 'a') end\" 0", "EXEC"],
     ] {
         let mut client = server.connect();
         requests.iter().for_each(|request| client.send_line(request));

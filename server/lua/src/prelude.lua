@@ -9,7 +9,7 @@ local _G, error, getmetatable, setmetatable, next, pairs, rawget, rawset, type =
   _G, error, getmetatable, setmetatable, next, pairs, rawget, rawset, type
 local pcall, xpcall, collectgarbage, concat = pcall, xpcall, collectgarbage, table.concat
 local tonumber, unpack = tonumber, unpack
-local plain, ended, load_text = server.plain, server.ended, server.load_text
+local plain, ended, is_killed, load_text = server.plain, server.ended, server.is_killed, server.load_text
 
 local READONLY = 'Attempt to modify a readonly table'
 local RESULTS_MAX, INTEGER_MAX, PATTERN_MAX = 7999, 2147483647, 4096
@@ -123,6 +123,10 @@ local replaced = {
   end,
   xpcall = function(f, handler)
     return settled(xpcall(f, function(err)
+      -- The kill is raised in a hook, where no further hook could stop the handler.
+      if is_killed() then
+        return err
+      end
       return handler(plain(err))
     end))
   end,

@@ -248,6 +248,7 @@ fn no_script_outlives_its_end() {
     let bench = Bench::new();
     for code in [
         "redis.call('kill') while true do end",
+        "redis.call('kill') xpcall(function() error(1) end, function() while true do end end)",
         "redis.call('kill') while true do pcall(function() while true do end end) end",
         "redis.call('kill') while true do xpcall(function() while true do end end, function() return 1 end) end",
         "redis.call('kill') local f = function() while true do end end while true do coroutine.resume(coroutine.create(f)) end",

@@ -407,6 +407,8 @@ fn server_table(lua: &Lua, exchange: Rc<Exchange>, redis: Table) -> Result<Table
     let server = lua.create_table()?;
     server.raw_set("libraries", libraries)?;
     server.raw_set("plain", lua.create_function(failure::plain)?)?;
+    let shared = Rc::clone(&exchange);
+    server.raw_set("is_killed", lua.create_function(move |_, ()| Ok(shared.is_killed.get()))?)?;
     let ended =
         move |_: &Lua, ()| if exchange.is_killed.get() { Err(Error::runtime(KILLED)) } else { Ok(()) };
     server.raw_set("ended", lua.create_function(ended)?)?;

@@ -70,7 +70,7 @@ impl Deferred {
                     Flow::Done
                 }
                 Awaited::Script(outcome) => outcome.await.map_or(Flow::Close, |done| {
-                    (*replies, *held) = (done.reply, done.held);
+                    (*replies, *held, session.db) = (done.reply, done.held, done.db);
                     done.flow
                 }),
             }

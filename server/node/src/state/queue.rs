@@ -78,10 +78,13 @@ impl Queue {
         self.specs().all(is_plain)
     }
 
-    /// Whether none of them can change the connection's state.
+    /// Whether none behind the first script can change the connection's state, other than its database.
     pub(crate) fn leaves_session_alone(&self) -> bool {
-        self.specs()
-            .all(|spec| is_plain(spec) || matches!(spec.handler, Handler::Keyspace(_) | Handler::Script(_)))
+        use Handler::{Keyspace, Node, Script};
+        let mut rest = self.specs().skip_while(|spec| !matches!(spec.handler, Script(_)));
+        rest.all(|spec| {
+            is_plain(spec) || matches!(spec.handler, Keyspace(_) | Script(_) | Node(NodeCommand::Select))
+        })
     }
 
     /// Whether one of them goes through the keys of all slots.

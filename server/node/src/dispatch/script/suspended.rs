@@ -90,6 +90,8 @@ struct Job {
 pub(crate) struct Done {
     pub(in crate::dispatch) reply: Vec<u8>,
     pub(in crate::dispatch) flow: Flow,
+    /// The database that its transaction has selected.
+    pub(in crate::dispatch) db: usize,
     /// What the reply rests on.
     pub(in crate::dispatch) held: Option<Held>,
 }
@@ -244,7 +246,7 @@ impl Job {
         let held =
             conditions.deed.and_then(|deed| Held::alone(&thread.node.feed, conditions.stake, deed, &replies));
         // A client that is gone is not told.
-        let _ = done.send(Done { reply: replies, flow, held });
+        let _ = done.send(Done { reply: replies, flow, db: session.db, held });
         None
     }
 }
