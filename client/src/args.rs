@@ -264,9 +264,10 @@ pub(crate) fn counted(list: impl ArgList) -> impl Put {
     Counted(Each(list), 1)
 }
 
-/// Rounds up, because 0 means "forever" to some commands and "delete" to others.
+/// Rounds up, because 0 means "forever" to some commands and "delete" to others. Stops at a century, because servers refuse
+/// what overflows their clock.
 pub(crate) fn millis(duration: Duration) -> u128 {
-    duration.as_nanos().div_ceil(1_000_000)
+    duration.as_nanos().div_ceil(1_000_000).min(100 * 365 * 86_400_000)
 }
 
 /// The timeout of a blocking command.
@@ -302,5 +303,6 @@ mod tests {
         let numbers = [1.0, -2.5, 100.0, 1e300, f64::INFINITY, f64::NEG_INFINITY];
         assert_eq!(numbers.map(|n| encode(n).unwrap()), ["1", "-2.5", "100", "1e300", "inf", "-inf"]);
         assert_eq!(millis(Duration::from_micros(1)), 1);
+        assert!(millis(Duration::MAX) < 1 << 53);
     }
 }

@@ -16,22 +16,25 @@ pub(crate) enum Atomicity {
     Proposal,
 }
 
-/// Errors that a server sends instead of starting a command.
-const NOT_STARTED: [&str; 15] = [
+/// Errors that a server sends instead of starting a command. A script may return an error with any code, so the code alone does not
+/// tell, except for those that a server replaces once the script has written.
+const NOT_STARTED: [&str; 17] = [
     "ASK ",
-    "BUSY ",
+    "BUSY Redis is busy",
+    "BUSY Valkey is busy",
     "CLUSTERDOWN ",
     "CROSSSLOT ",
     "ERR Error compiling script",
     "ERR Function not found",
     "ERR unknown command",
     "ERR wrong number of arguments",
-    "LOADING ",
-    "MASTERDOWN ",
+    "LOADING Redis is loading",
+    "LOADING Valkey is loading",
+    "MASTERDOWN Link with",
     "MOVED ",
     "NOAUTH ",
-    "NOSCRIPT ",
-    "READONLY ",
+    "NOSCRIPT No matching script",
+    "READONLY You can't write",
     "TRYAGAIN ",
 ];
 
@@ -63,5 +66,21 @@ impl Atomicity {
             }
         };
         if may_have_run { Effect::Unknown } else { Effect::Rejected }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_that_borrows_an_error_code_may_have_run() {
+        for code in ["LOADING", "MASTERDOWN", "READONLY", "NOSCRIPT", "BUSY"] {
+            assert_eq!(Atomicity::Partial.effect_of(&format!("{code} x")), Effect::Unknown, "{code}");
+        }
+        assert_eq!(
+            Atomicity::Partial.effect_of("LOADING Redis is loading the dataset in memory"),
+            Effect::Rejected
+        );
     }
 }

@@ -11,9 +11,9 @@ use crate::node::Profile;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Durability {
-    /// When the primary has it, whatever the cluster's `cluster-durability`. Nuthatch only.
+    /// When the primary has it, whatever the cluster's `cluster-durability`. Only in a Nuthatch cluster.
     Async,
-    /// When every in-sync replica has it, so that no failover loses it. Nuthatch only: with other servers, calls fail
+    /// When every in-sync replica has it, so that no failover loses it. Only in a Nuthatch cluster: elsewhere, calls fail
     /// without being sent.
     InSync,
     /// When that many replicas have it, by `WAIT` on a connection that carried only this call. If they do not confirm
