@@ -193,7 +193,7 @@ const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
         .since("6.0.0")
         .cost("O(1)")
         .syntax("<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]")
-        .about("Switches the tracking of keys, which is not there."),
+        .about("Switches the tracking of keys for a client-side cache on or off."),
     node("trackinginfo", NodeCommand::ClientTrackingInfo, 2)
         .flags(&[NOSCRIPT, LOADING, STALE])
         .acl(Acl::CONNECTION)

@@ -126,6 +126,7 @@ const MEMORY_SUBCOMMANDS: &[CommandSpec] = &[
     memory("malloc-stats", NodeCommand::MemoryMallocStats)
         .about("Returns what the allocator says of itself."),
     memory("purge", NodeCommand::MemoryPurge)
+        .cost("O(N) where N is the number of keys")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .about("Gives unused memory back to the system."),
     memory("stats", NodeCommand::MemoryStats).about("Returns figures of the server's memory."),
