@@ -69,7 +69,10 @@ pub(crate) async fn remove(arguments: &Arguments) -> Result<Exit, Error> {
 
 async fn run(arguments: &Arguments, action: Action) -> Result<Exit, Error> {
     let session = arguments.target.connect().await?;
-    let cluster = Cluster::fetch(&session).await?;
+    let cluster = match arguments.wait.dry_run {
+        true => Cluster::inspect(&session).await?,
+        false => Cluster::fetch(&session).await?,
+    };
     let (shard, node) = cluster.select(&session, arguments.node.as_deref()).await?;
     // Replicas first, so that the shard needs no new primary in between.
     let leaving: Vec<_> =
@@ -85,6 +88,12 @@ async fn run(arguments: &Arguments, action: Action) -> Result<Exit, Error> {
     };
     if gives_slots && cluster.shards.len() == 1 {
         return Err(Error::Refused("there is no other shard to take the slots".to_owned()));
+    }
+    let may_take_over = |replica: &Node| replica.is_online() && !replica.is_draining();
+    if report.dry_run && report.failover && !shard.replicas.iter().any(may_take_over) {
+        return Err(Error::Refused(
+            "no replica can take over; use --shard to move the slots instead".to_owned(),
+        ));
     }
     let drained = async || drained(&session, node, arguments.shard).await;
     match action {

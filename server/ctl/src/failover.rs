@@ -39,6 +39,12 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
     let cluster = Cluster::inspect(&session).await?;
     let (shard, node) = cluster.select(&session, arguments.node.as_deref()).await?;
     let replica = if node.id == shard.primary.id { best_replica(shard)? } else { node };
+    if replica.is_draining() && !shard.primary.is_draining() && !arguments.force {
+        let address = &replica.address;
+        return Err(Error::Refused(format!(
+            "{address} is drained; undo that first with `nuthatch drain {address} --cancel`"
+        )));
+    }
     if !arguments.dry_run {
         let command = ["CLUSTER", "FAILOVER", "FORCE"];
         session.changes.command_at(&replica.address, &command[..2 + usize::from(arguments.force)]).await?;
@@ -51,8 +57,9 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
 /// A planned failover waits for the replica to catch up, so priority comes before offset.
 fn best_replica(shard: &Shard) -> Result<&Node, Error> {
     let candidates = shard.replicas.iter().filter(|node| node.is_online() && node.may_be_elected());
-    let best =
-        candidates.min_by_key(|node| (node.config.number::<u32>("replica-priority"), Reverse(node.offset)));
+    let best = candidates.min_by_key(|node| {
+        (node.is_draining(), node.config.number::<u32>("replica-priority"), Reverse(node.offset))
+    });
     best.ok_or_else(|| {
         let problem = match shard.replicas.len() {
             0 => "has no replica",

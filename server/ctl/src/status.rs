@@ -110,6 +110,7 @@ impl<'a> NodeStatus<'a> {
             health: match node.health.as_str() {
                 "fail" => "failed",
                 _ if !answers => "unreachable",
+                "online" if node.is_draining() => "draining",
                 health => health,
             },
             error: node.error.as_deref(),

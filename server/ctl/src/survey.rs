@@ -86,6 +86,10 @@ impl Node {
         self.health == "online" && self.error.is_none()
     }
 
+    pub(crate) fn is_draining(&self) -> bool {
+        self.info.is("node_draining", "1")
+    }
+
     pub(crate) fn is_witness(&self) -> bool {
         self.config.is("witness", "yes")
     }
