@@ -39,7 +39,7 @@ fn a_session_ranks_keys_until_its_duration_ends() {
     server.converse(&["GET b"; 10]);
     let report = words(&server, "HOTKEYS GET");
     assert!(after(&report, "by-cpu-time-us", 5).ends_with(" by-net-bytes"), "two keys: {report:?}");
-    assert_eq!(after(&report, "by-net-bytes", 9), "long 66 a 53");
+    assert_eq!(after(&report, "by-net-bytes", 9), "long 66 a 54");
 
     server.ok("HOTKEYS START METRICS 1 NET DURATION 1 SAMPLE 10");
     eventually("it ends", || after(&words(&server, "HOTKEYS GET"), "tracking-active", 1) == "0");

@@ -73,7 +73,9 @@ struct Waiting {
     bytes: usize,
     /// How much of that came when there was no room.
     late: usize,
-    /// Where the log will end; none while there is no work.
+    /// The other thread runs. It may still do so after its last answer was heard.
+    busy: bool,
+    /// Where the log will end, if records of the primary were queued since the thread started.
     end: Option<ReplicationOffset>,
 }
 
@@ -110,8 +112,11 @@ impl Applier {
 
     /// Applies records that begin there, now or behind those that wait. What does not fit ends the process.
     pub(super) fn apply(&self, start: ReplicationOffset, mut records: Bytes) {
-        let behind = self.queue.waiting.lock().end;
-        let end = behind.unwrap_or_else(|| self.target.feed.log.end());
+        let (busy, queued) = {
+            let waiting = self.queue.waiting.lock();
+            (waiting.busy, waiting.end)
+        };
+        let end = queued.unwrap_or_else(|| self.target.feed.log.end());
         if end != start {
             give_up(
                 &self.target.feed,
@@ -119,7 +124,7 @@ impl Applier {
             );
         }
         let last = ReplicationOffset(start.0 + records.len() as u64);
-        if behind.is_none()
+        if !busy
             && records.len() <= AT_ONCE
             && !has_long_runs(&records)
             && let Some(_turn) = self.seat.turn_within(PATIENCE)
@@ -129,14 +134,14 @@ impl Applier {
             let _ = records.split_to(applied.unwrap_or_else(|why| astray(&self.target.feed, &why)));
         }
         if !records.is_empty() {
-            self.put_off(Work::Follow(records), last);
+            self.put_off(Work::Follow(records), Some(last));
         }
     }
 
     /// The same of a large value that comes to slots which nobody sees yet: whether it fits.
     pub(super) fn stage(&self, records: Bytes) -> oneshot::Receiver<Result<usize, Unapplied>> {
         let (told, applied) = oneshot::channel();
-        self.put_off(Work::Stage(records, told), self.target.feed.log.end());
+        self.put_off(Work::Stage(records, told), None);
         applied
     }
 
@@ -147,18 +152,19 @@ impl Applier {
     ) -> oneshot::Receiver<R> {
         let (told, done) = oneshot::channel();
         let work = move |engine: &Engine| _ = told.send(silently(|cx| step(engine, cx)));
-        self.put_off(Work::Resync(Box::new(work)), self.target.feed.log.end());
+        self.put_off(Work::Resync(Box::new(work)), None);
         done
     }
 
-    fn put_off(&self, work: Work, end: ReplicationOffset) {
+    fn put_off(&self, work: Work, end: Option<ReplicationOffset>) {
         let mut waiting = self.queue.waiting.lock();
         if waiting.is_full() {
             waiting.late += work.len();
         }
         waiting.bytes += work.len();
         waiting.work.push_back(work);
-        if waiting.end.replace(end).is_none() {
+        waiting.end = end.or(waiting.end);
+        if !std::mem::replace(&mut waiting.busy, true) {
             let (target, queue) = (self.target.clone(), Arc::clone(&self.queue));
             spawn_blocking(move || target.work_off(&queue));
         }
@@ -166,7 +172,7 @@ impl Applier {
 
     /// Whether records wait.
     pub(super) fn is_behind(&self) -> bool {
-        self.queue.waiting.lock().end.is_some()
+        self.queue.waiting.lock().busy
     }
 
     /// Up to where records count as held, if not all do.
@@ -182,7 +188,7 @@ impl Applier {
     /// Waits until nothing waits.
     pub(super) fn settle(&self) {
         let mut waiting = self.queue.waiting.lock();
-        self.queue.emptied.wait_while(&mut waiting, |waiting| waiting.end.is_some());
+        self.queue.emptied.wait_while(&mut waiting, |waiting| waiting.busy);
     }
 }
 
@@ -279,7 +285,7 @@ impl Queue {
             waiting.late = 0;
         }
         if work.is_none() {
-            waiting.end = None;
+            (waiting.busy, waiting.end) = (false, None);
             self.emptied.notify_all();
         }
         work
@@ -369,6 +375,21 @@ mod tests {
         applier.settle();
         assert_eq!((applier.held(), applier.is_flooded()), (None, false));
         assert_eq!(applier.target.feed.log.end(), ReplicationOffset(4 * length));
+    }
+
+    #[tokio::test]
+    async fn the_log_may_move_on_before_the_thread_of_a_resync_has_ended() {
+        let (engine, applier) = applier();
+        let (during, after) = (records(&[(b"a", b"1")]), records(&[(b"b", b"2")]));
+        let start = ReplicationOffset(during.len() as u64);
+        let seat = engine.seat();
+        engine.alone(&seat, || {
+            drop(applier.resync(|_, _| ()));
+            applier.target.feed.log.extend(&during);
+            applier.apply(start, after.clone());
+        });
+        applier.settle();
+        assert_eq!(applier.target.feed.log.end().0, start.0 + after.len() as u64);
     }
 
     #[tokio::test]
