@@ -204,6 +204,23 @@ mod tests {
     }
 
     #[test]
+    fn a_value_that_has_shrunk_is_freed_in_pieces() {
+        for (add, remove) in [("ZADD big 0 #", "ZREM"), ("SADD big #", "SREM"), ("HSET big # 0", "HDEL")] {
+            let mut bench = Bench::new();
+            for member in 0..40_000 {
+                bench.run(&add.replace('#', &format!("m{member:099}")));
+            }
+            for member in 5_000..7_000 {
+                bench.run(&format!("{remove} big m{member:099}"));
+            }
+            bench.check("DEL big", ":1");
+            assert_eq!(bench.engine.lazyfree().pending, 1, "{add}");
+            while bench.engine.reclaim(32) >= 32 {}
+            assert_eq!((bench.engine.lazyfree().pending, bench.engine.lazyfree().freed), (0, 1), "{add}");
+        }
+    }
+
+    #[test]
     fn a_long_string_waits_and_counts_as_the_work_it_is() {
         let mut bench = Bench::new();
         bench.check("SETRANGE long 8388607 x", ":8388608");

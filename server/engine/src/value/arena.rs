@@ -128,6 +128,8 @@ impl Arena {
 
     /// Frees up to so many chunks, whose records are never read again; how many.
     pub(super) fn shed(&mut self, most: usize) -> usize {
+        // The empty chunks may be among those that go, and `chunk_count` subtracts them.
+        self.empty.clear();
         let before = self.chunks.len();
         self.chunks.truncate(before.saturating_sub(most));
         before - self.chunks.len()

@@ -293,6 +293,8 @@ impl<T> Nodes<T> {
 
     /// Frees up to so many nodes, which are never asked for again; how many.
     pub(super) fn shed(&mut self, most: usize) -> usize {
+        // The free numbers may be among those that go, and `len` subtracts them.
+        self.free.clear();
         let before = self.nodes.len();
         self.nodes.truncate(before.saturating_sub(most));
         before - self.nodes.len()
