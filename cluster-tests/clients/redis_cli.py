@@ -66,7 +66,11 @@ def on_a_terminal(port, words, typed=(), seconds=5):
     output = read_until_silent(terminal) if typed else b""
     for keys in typed:
         os.write(terminal, keys.encode())
-        output += read_until_silent(terminal)
+        answer, end = read_until_silent(terminal), time.monotonic() + seconds
+        # A line has been answered when the next prompt is there, however long the server was silent.
+        while keys.endswith("\r") and not re.search(rb"\n[^\n]*> [^\n]*$", answer) and time.monotonic() < end:
+            answer += read_until_silent(terminal, 0.5)
+        output += answer
     end = time.monotonic() + seconds
     while not typed and time.monotonic() < end:
         output += read_until_silent(terminal, 0.5)
