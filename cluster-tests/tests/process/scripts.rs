@@ -222,3 +222,10 @@ fn transfers_on_several_threads_keep_their_total() {
         }
     });
 }
+
+#[test]
+fn a_call_with_a_full_stack_of_arguments_gets_its_reply() {
+    let server = Server::standalone(SERVER, &[]);
+    let line = format!("EVAL return(#redis.call(ARGV[1],unpack(ARGV,2))) 0 MGET{}", " k".repeat(7990));
+    assert_eq!(server.converse(&[line.as_str()]), [":7990"]);
+}

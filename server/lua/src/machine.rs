@@ -335,6 +335,8 @@ unsafe extern "C-unwind" fn call<const RAISES: bool>(state: *mut lua_State) -> c
         let has_failed = match read_command(state, exchange) {
             Ok(()) => {
                 ask(state, exchange, Request::Call);
+                // The arguments may fill the whole stack, and the reply needs room.
+                ffi::lua_settop(state, 0);
                 let reply = (*exchange.reply.as_ptr()).as_slice();
                 stack::push_reply(state, reply);
                 reply.first() == Some(&b'-')
