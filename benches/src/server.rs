@@ -1,7 +1,6 @@
 //! A server process under measurement: started on a CPU of its own, watched through /proc, ended with the run.
 //!
-//! CPU time is the sum of the run times in `schedstat` over all threads of the process and its children, user and
-//! system, in nanoseconds.
+//! CPU time is the user and system time of the process and its children.
 
 use std::fs;
 use std::io;
@@ -118,14 +117,11 @@ fn parents() -> Vec<(u32, u32)> {
         .collect()
 }
 
+/// Nanoseconds of CPU time, in ticks of 10 ms. The finer counters of the threads would leave out those that have ended.
 fn run_time(process: u32) -> u64 {
-    let Ok(threads) = fs::read_dir(format!("/proc/{process}/task")) else { return 0 };
-    threads
-        .filter_map(|thread| {
-            let text = fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
-            text.split_whitespace().next()?.parse::<u64>().ok()
-        })
-        .sum()
+    let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
+    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
+    fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * 10_000_000
 }
 
 fn resident(process: u32) -> u64 {
@@ -152,7 +148,10 @@ mod tests {
     fn this_process_has_used_time_and_memory() {
         let me = std::process::id();
         assert!(tree(me).contains(&me));
-        assert!(run_time(me) > 0);
+        let (before, began) = (run_time(me), std::time::Instant::now());
+        let busy = move || while run_time(me) < before + 50_000_000 && began.elapsed() < TIMEOUT {};
+        std::thread::spawn(busy).join().expect("it does not panic");
+        assert!(run_time(me) >= before + 50_000_000, "a thread that has ended still counts");
         assert!(resident(me) > 100_000);
     }
 }
