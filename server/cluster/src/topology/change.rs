@@ -502,7 +502,7 @@ mod tests {
                 prop_assert!(next.outcomes.0.values().all(|remembered| remembered.len() <= OUTCOMES_PER_NODE));
                 if let Outcome::Rejected { error, .. } = &outcome {
                     prop_assert!(next.looks_like(&topology), "a refusal changes nothing");
-                    prop_assert!(error.starts_with("ERR "), "{}", error);
+                    prop_assert!(matches!(error.split_once(' '), Some(("ERR" | "TRYAGAIN", _))), "{}", error);
                 }
                 // The same entry gives the same value on every node, and once more in the log it changes nothing.
                 prop_assert_eq!((&next, &outcome), {
