@@ -3,7 +3,6 @@
 use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::args::OwnedArgs;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::*;
 
@@ -91,7 +90,7 @@ fn apply_each(rules: &[String], options: Options) -> User {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1024, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(1024))]
 
     #[test]
     fn a_description_rebuilds_its_user_under_any_default(rules in rules(), written: bool, read: bool) {

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::testing::Bench;
-use crate::testing::peers::{PEERS, seeded};
+use crate::testing::peers::PEERS;
 
 fn log(commands: &[&str]) -> Vec<u8> {
     let mut out = Vec::new();
@@ -85,7 +85,7 @@ fn a_manifest_lists_the_base_first() {
 }
 
 proptest! {
-    #![proptest_config(seeded(48))]
+    #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
     fn the_outcome_for_a_damaged_log_is_independent_of_read_sizes(

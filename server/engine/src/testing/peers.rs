@@ -1,7 +1,5 @@
 //! Files written by Redis and Valkey, and the data they hold. `fixtures/peers/record.sh` produces them.
 
-use proptest::test_runner::{Config, RngSeed};
-
 use super::Bench;
 
 type Transcript = &'static [(&'static str, &'static str)];
@@ -62,8 +60,4 @@ impl Peer {
         bench.db = 1;
         bench.check("GET other", "database");
     }
-}
-
-pub(crate) fn seeded(cases: u32) -> Config {
-    Config { cases, rng_seed: RngSeed::Fixed(1), ..Config::default() }
 }

@@ -6,7 +6,7 @@ use super::tests::{loaded, loaded_some};
 use super::*;
 use crate::rdb::{self, BadPayload};
 use crate::testing::Bench;
-use crate::testing::peers::{PEERS, seeded};
+use crate::testing::peers::PEERS;
 use crate::value::Limits;
 
 const SKIPPING: Wanted = Wanted { expired: false, known_only: true };
@@ -73,7 +73,7 @@ fn the_version_decides_what_a_type_number_means() {
 }
 
 proptest! {
-    #![proptest_config(seeded(128))]
+    #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
     fn verifying_predicts_loading(peer in 0..PEERS.len(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
