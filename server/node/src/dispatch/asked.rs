@@ -22,7 +22,7 @@ pub(super) struct Asked {
     pub(super) is_quick: bool,
     /// Whether it is on a collection that finds its elements by name.
     pub(super) has_elements: bool,
-    /// Whether it is on data and may have keys that [`Self::slot`] does not tell of.
+    /// Whether it is on data or a script, and may have keys that [`Self::slot`] does not tell of.
     pub(super) has_more_keys: bool,
 }
 
@@ -63,8 +63,7 @@ impl Asked {
             is_quick: spec.is_none_or(is_quick),
             has_elements: spec
                 .is_some_and(|spec| matches!(spec.group, Group::Hash | Group::Set | Group::SortedSet)),
-            has_more_keys: spec
-                .is_some_and(|spec| matches!(spec.handler, Handler::Data(_)) && !spec.has_one_key()),
+            has_more_keys: spec.is_some_and(|spec| uses_keys(spec) && !spec.has_one_key()),
         }
     }
 
@@ -106,6 +105,12 @@ impl FirstKey {
             | Handler::Container => Self::Nowhere,
         }
     }
+}
+
+/// Whether the engine will look up the keys that the command names.
+#[inline]
+pub(super) fn uses_keys(spec: &CommandSpec) -> bool {
+    matches!(spec.handler, Handler::Data(_) | Handler::Script(_))
 }
 
 fn plain(spec: &CommandSpec, args: usize) -> Option<DataCommand> {

@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use nuthatch_acl::Renames;
 use nuthatch_engine::{Awaited, NewScore, Sought};
-use nuthatch_proto::command_table::{CommandSpec, DataCommand, Group, Handler, lookup};
+use nuthatch_proto::command_table::{CommandSpec, DataCommand, Group, Handler, keys, lookup};
 use nuthatch_proto::resp::{Args, Decoded, Decoder, Head, Limits, ProtocolError, Span};
 use nuthatch_proto::slot::Slot;
 
-use super::asked::Asked;
+use super::asked::{Asked, uses_keys};
 use crate::admin::refuse::resolve;
 
 /// How many requests run together: enough for the memory asked for to arrive, few enough to stay in the cache.
@@ -167,7 +167,7 @@ impl Window {
         self.has_elements
     }
 
-    /// The key of a request on data and its slot, if the bytes are that request and nothing else. Nothing is kept: the request is
+    /// The first key of a request and its slot, if the bytes are that request and nothing else. Nothing is kept: the request is
     /// decoded again when it runs.
     #[inline]
     pub(crate) fn only_key<'a>(&'a mut self, bytes: &'a mut [u8]) -> Option<(Slot, &'a [u8])> {
@@ -180,8 +180,8 @@ impl Window {
             return None;
         }
         let args = Args::new(bytes, &self.spans);
-        let spec = lookup(args.get(0)?).filter(|spec| matches!(spec.handler, Handler::Data(_)))?;
-        let key = args.get(spec.first_key()?)?;
+        let spec = lookup(args.get(0)?).filter(|spec| uses_keys(spec))?;
+        let key = args.get(spec.first_key().or_else(|| keys(spec, args).ok()?.next())?)?;
         Some((Slot::of_key(key), key))
     }
 
@@ -341,6 +341,15 @@ mod tests {
             NewScore::By(score) => text(sought.element) + "+" + &text(score),
         });
         assert_eq!(sought.collect::<Vec<_>>(), ["a=1.5", "b+2", "c", "d=z", "f"]);
+    }
+
+    #[test]
+    fn the_keys_of_a_script_are_prefetched() {
+        let eval = "*6\r\n$4\r\nEVAL\r\n$0\r\n\r\n$1\r\n2\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n";
+        let mut window = Window::default();
+        fill(&mut window, eval, &Limits::default());
+        assert_eq!(window.keys(), [b"a", b"b"].map(|key| awaited(Slot::of_key(key), key)));
+        assert_eq!(window.only_key(&mut eval.as_bytes().to_vec()), Some((Slot::of_key(b"a"), &b"a"[..])));
     }
 
     #[test]
