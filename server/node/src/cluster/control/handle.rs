@@ -163,7 +163,7 @@ impl MetadataHandle {
 
     /// Changes what this node tells the others about itself.
     pub(crate) fn set_options(&self, options: MemberOptions) {
-        *self.shared.options.lock() = options;
+        self.shared.set_options(options);
     }
 
     /// Whether too few voters are reachable for any change to be committed.

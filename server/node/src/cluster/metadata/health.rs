@@ -28,6 +28,7 @@ pub(crate) async fn declare(shared: Arc<Shared>) {
         let view = shared.view();
         if !view.leads {
             doubted.clear();
+            shared.until_leader().await;
             continue;
         }
         let others = view.topology.nodes().filter(|node| node.id != view.me);

@@ -17,19 +17,19 @@ const QUIET: Duration = Duration::from_secs(3);
 
 /// Keeps this node's profile in the topology equal to its configuration.
 pub(crate) async fn publish_profile(shared: Arc<Shared>) {
-    loop {
-        sleep(PUBLISH_INTERVAL).await;
-        let (view, profile) = (shared.view(), shared.options.lock().profile.clone());
+    let due = |view: &View| {
+        let profile = shared.options.lock().profile.clone();
         let differs = view.topology.node(view.me).is_some_and(|node| node.profile != profile);
         let change = TopologyChange::SetProfile { node: view.me, profile };
         let may_publish =
             view.is_registered() && !view.joining && view.topology.check_version(&change).is_ok();
-        if differs
-            && may_publish
-            && let Err(error) = shared.propose(vec![change]).await
-        {
+        (differs && may_publish).then_some(change)
+    };
+    while let Some(change) = shared.until(due).await {
+        if let Err(error) = shared.propose(vec![change]).await {
             tracing::debug!(%error, "Zone and failover options not published yet");
         }
+        sleep(PUBLISH_INTERVAL).await;
     }
 }
 

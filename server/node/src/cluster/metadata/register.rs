@@ -105,18 +105,17 @@ pub(crate) async fn share_policy(shared: Arc<Shared>) {
 
 /// Tells the group whether this node is a witness, for as long as the process lives.
 pub(crate) async fn be_witness(shared: Arc<Shared>) {
-    loop {
-        sleep(PAUSE).await;
-        let (view, witness) = (shared.view(), shared.rules().witness);
-        let known = view.topology.node(view.me).filter(|_| view.is_registered() && !view.joining);
-        if known.is_none_or(|node| node.witness == witness) {
-            continue;
-        }
-        let change = TopologyChange::SetWitness { node: view.me, witness };
+    let due = |view: &View| {
+        let witness = shared.rules().witness;
+        let known = view.topology.node(view.me).filter(|_| view.is_registered() && !view.joining)?;
+        (known.witness != witness).then_some(TopologyChange::SetWitness { node: view.me, witness })
+    };
+    while let Some(change) = shared.until(due).await {
         if let Err(error) = shared.propose(vec![change]).await {
             tracing::warn!(%error, "Cannot apply option 'witness' yet");
             sleep(WITNESS_PAUSE).await;
         }
+        sleep(PAUSE).await;
     }
 }
 

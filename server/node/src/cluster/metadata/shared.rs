@@ -418,7 +418,34 @@ impl Shared {
         if before != rules {
             // A full queue is no harm: the thread looks again at its next tick.
             let _ = self.tell(Event::RulesChanged);
+            self.wake_subscribers();
         }
+    }
+
+    pub(crate) fn set_options(&self, options: MemberOptions) {
+        *self.options.lock() = options;
+        self.wake_subscribers();
+    }
+
+    /// Lets tasks wait for a condition on the view and the configuration together, instead of polling.
+    fn wake_subscribers(&self) {
+        self.published.send_modify(|_| ());
+    }
+
+    /// Waits for the first result of `due`, which may read the rules and options. `None` if the node is stopping.
+    pub(crate) async fn until<T>(&self, mut due: impl FnMut(&View) -> Option<T>) -> Option<T> {
+        let (mut views, mut found) = (self.subscribe(), None);
+        let is_due = |view: &Arc<View>| {
+            found = due(view);
+            found.is_some()
+        };
+        views.wait_for(is_due).await.ok()?;
+        found
+    }
+
+    /// Waits until this node is the metadata leader.
+    pub(crate) async fn until_leader(&self) {
+        self.until(|view| view.leads.then_some(())).await;
     }
 
     /// For the metadata thread only.

@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::shared::Shared;
+use super::shared::{Shared, View};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs on every node and acts on the metadata leader.
 pub(crate) async fn raise_version(shared: Arc<Shared>) {
-    loop {
+    let due = |view: &View| {
+        let own = shared.options.lock().max_version;
+        (view.leads && !view.joining && view.topology.version() < own).then_some(own)
+    };
+    while shared.until(due).await.is_some() {
         sleep(INTERVAL).await;
-        let (view, own) = (shared.view(), shared.options.lock().max_version);
-        if !view.leads || view.joining || view.topology.version() >= own {
-            continue;
-        }
+        let view = shared.view();
+        let Some(own) = due(&view) else { continue };
         let mut supported = shared.presence.versions();
         supported.insert(view.process, own);
         if let Some(raise) = view.topology.next_version(|process| supported.get(&process).copied())

@@ -175,16 +175,12 @@ pub(super) async fn suspect(shared: Arc<Shared>, shard: ShardId, suspect: Suspec
 /// A node outside the Raft group tells the one that is said to lead, as long as each beat is answered before the next; otherwise all who may.
 pub(crate) async fn beat(shared: Arc<Shared>) {
     let mut calls = JoinSet::new();
-    loop {
-        sleep(BEAT).await;
+    let due = |view: &View| {
+        let shard = view.topology.shard_of(view.me).filter(|_| !view.leads && view.is_registered())?;
+        (shard.primary.node == view.me && !shard.replicas.is_empty()).then_some(())
+    };
+    while shared.until(due).await.is_some() {
         let view = shared.view();
-        let copied = |view: &View| {
-            let shard = view.topology.shard_of(view.me);
-            shard.is_some_and(|shard| shard.primary.node == view.me && !shard.replicas.is_empty())
-        };
-        if view.leads || !view.is_registered() || !copied(&view) {
-            continue;
-        }
         let request = BeatRequest {
             group_id: view.topology.group().0.to_vec().into(),
             node: view.me.0.to_vec().into(),
@@ -195,6 +191,7 @@ pub(crate) async fn beat(shared: Arc<Shared>) {
         for node in presumed.map_or_else(|| who_may_lead(&view), |leader| vec![leader]) {
             calls.spawn(beat_once(Arc::clone(&shared), node.id, shared.address_of(node), request.clone()));
         }
+        sleep(BEAT).await;
     }
 }
 

@@ -71,6 +71,7 @@ pub(crate) async fn plan(shared: Arc<Shared>) {
                 go_on(&shared, &view, &quiet).await;
             }
         } else {
+            shared.until_leader().await;
             quiet = Quiet::new();
         }
         // An error means that the node is ending.
