@@ -245,4 +245,7 @@ fn any_node_shows_failovers_and_a_replica_is_ready_only_in_sync() {
     first.becomes("ready");
     eventually("it is drained", || b.command(&format!("CLUSTER NODE DRAIN {}", a.id())) == "OK");
     first.becomes("draining");
+    eventually("it is removed", || b.command(&format!("CLUSTER FORGET {}", a.id())) == "OK");
+    eventually("it has left", || a.signature().len() == 1);
+    first.becomes("joining");
 }

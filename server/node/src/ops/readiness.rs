@@ -14,7 +14,7 @@ pub(crate) enum Readiness {
     Ready,
     /// It is reading a snapshot or the append log.
     Loading,
-    /// Its cluster has not registered this process yet.
+    /// Its cluster has not registered this process yet, or it is alone and has no slots.
     Joining,
     /// It may lack writes of its shard or its primary.
     CatchingUp,
@@ -40,7 +40,8 @@ impl Readiness {
 
     fn of_member(cluster: &MetadataHandle) -> Self {
         let view = cluster.view();
-        let is_joining = view.joining || (view.is_alone() && cluster.will_join());
+        let has_no_cluster = view.is_alone() && (cluster.will_join() || view.topology.assigned() == 0);
+        let is_joining = view.joining || has_no_cluster;
         let member = view.standing.grant().zip(view.topology.shard_of(view.me));
         let Some((grant, shard)) = member.filter(|_| !is_joining) else {
             return Self::Joining;
