@@ -169,6 +169,7 @@ mod tests {
         for (fields, expected) in [
             ("maxmemory:0", "no-maxmemory"),
             ("maxmemory:50", "small-replica"),
+            ("node_draining:1", "drained"),
             ("used_memory:95\nmaxmemory_policy:noeviction", "memory-full"),
             ("used_memory:95\nmaxmemory_policy:allkeys-lru", ""),
             ("connected_clients:95", "clients-full"),

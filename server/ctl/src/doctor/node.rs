@@ -61,6 +61,13 @@ pub(super) const NODE: &[Check<Node>] = &[
         |node| node.error.is_some() || node.health == "fail",
     ),
     check(
+        "drained",
+        Warning,
+        "A node is drained, so it reports that it is not ready and its copy of the data does not count.",
+        "Restart or remove it, or run `nuthatch drain --cancel`.",
+        Node::is_draining,
+    ),
+    check(
         "no-password",
         Warning,
         "The default user has no password, so every local process has full access.",
