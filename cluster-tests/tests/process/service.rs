@@ -129,6 +129,18 @@ fn config_check_lists_every_problem() {
     let (status, report) =
         check("tls-port 1\ntls-auth-clients no\ntls-cert-file a\ntls-key-file b\nlogfile /nowhere/log");
     assert_eq!((status, report["errors"].as_array().unwrap().len()), (1, 2), "{report}");
+    for (text, conflicts) in [
+        ("port 7000\nhttp-port 7000", 1),
+        ("port 7000\ncluster-enabled yes\nhttp-port 17000", 1),
+        ("port 7000\nbind 127.0.0.2\nhttp-port 7000", 0),
+    ] {
+        let (status, report) = check(text);
+        assert_eq!(
+            (status, report.to_string().matches("is already used by").count()),
+            (conflicts, conflicts as usize),
+            "{report}"
+        );
+    }
     let (status, report) = check("daemonize yes\nsyslog-enabled yes");
     assert!(
         status == 0 && report["warnings"][0].as_str().unwrap().contains("Nothing is sent to syslog"),

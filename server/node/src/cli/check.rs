@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::cluster::control::settings::cluster_announce;
 use crate::telemetry::escape::Escaped;
 use crate::transport::credentials::AuthOptions;
-use crate::transport::tls;
+use crate::transport::{bind, tls};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -64,7 +64,7 @@ fn no_effect(option: &str) -> String {
 /// What the node would find after the options are parsed.
 fn startup_errors(settings: &Settings) -> Vec<String> {
     let of = |option: &str, error: &dyn Display| format!("option '{option}': {error}");
-    let mut errors = Vec::new();
+    let mut errors = port_conflicts(settings);
     errors.extend(tls::Context::load(&settings.tls).err().map(|error| format!("cannot set up TLS: {error}")));
     if settings.cluster.enabled {
         errors.extend(AuthOptions::new(settings).err().map(|error| of("cluster-secret", &error)));
@@ -82,4 +82,23 @@ fn startup_errors(settings: &Settings) -> Vec<String> {
         );
     }
     errors
+}
+
+/// Options that name the same port at the same address.
+fn port_conflicts(settings: &Settings) -> Vec<String> {
+    let cluster_port = if settings.cluster.enabled { settings.cluster.port } else { 0 };
+    let ports = [
+        ("port", settings.port, &settings.bind),
+        ("tls-port", settings.tls.port, &settings.bind),
+        ("cluster-port", cluster_port, &settings.bind),
+        ("http-port", settings.http_port, &settings.http_bind),
+    ];
+    let conflict = |index: usize| {
+        let (option, port, addresses) = ports[index];
+        let mut earlier = ports[..index].iter();
+        let (other, ..) =
+            earlier.find(|other| port != 0 && other.1 == port && bind::overlap(addresses, other.2))?;
+        Some(format!("option '{option}': port {port} is already used by '{other}'"))
+    };
+    (0..ports.len()).filter_map(conflict).collect()
 }

@@ -17,6 +17,16 @@ fn addresses(word: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
+/// Whether two lists, written as for `bind`, cannot listen on the same port. Host names are not resolved.
+pub(crate) fn overlap(first: &[String], second: &[String]) -> bool {
+    let clash = |a: &str, b: &str| {
+        let [a, b] = [a, b].map(|word| word.trim_start_matches('-'));
+        let is_wildcard = |word| matches!(word, "*" | "0.0.0.0" | "::*" | "::");
+        a == b || (a.contains(':') == b.contains(':') && (is_wildcard(a) || is_wildcard(b)))
+    };
+    first.iter().any(|a| second.iter().any(|b| clash(a, b)))
+}
+
 /// How often another free port is tried.
 const TRIES: usize = 20;
 
