@@ -49,6 +49,8 @@ enum Link {
     Copying { source: Log },
     /// It takes appends.
     Streaming,
+    /// Resyncs have failed repeatedly, and the next handshake is due at that time.
+    Backoff { until: Time },
 }
 
 /// The part of a replica in one epoch.
@@ -62,12 +64,14 @@ pub(super) struct Replica {
     suspected: Option<Time>,
     /// Until when it promises nothing new: its primary is being replaced on an operator's word.
     withholds_until: Time,
+    /// How many resyncs in a row were cut short.
+    failed_resyncs: u32,
 }
 
 impl Replica {
     pub(super) fn new(now: Time) -> Self {
         let link = Link::Greeting { again: now, wait_ms: FIRST_WAIT_MS };
-        Self { link, heard: now, heard_back: now, suspected: None, withholds_until: now }
+        Self { link, heard: now, heard_back: now, suspected: None, withholds_until: now, failed_resyncs: 0 }
     }
 
     pub(super) fn silence_ms(&self, now: Time) -> u64 {
@@ -77,7 +81,7 @@ impl Replica {
     pub(super) fn tick(&mut self, own: &mut Own, now: Time, out: &mut Vec<Output>) {
         let Timings { retry_ms, suspect_ms, copy_ms, .. } = *own.timings();
         let again = match self.link {
-            Link::Greeting { again, .. } => again,
+            Link::Greeting { again, .. } | Link::Backoff { until: again } => again,
             Link::Copying { .. } => self.heard.after(copy_ms),
             Link::Streaming => self.heard.after(suspect_ms),
         };
@@ -104,7 +108,7 @@ impl Replica {
             Link::Greeting { wait_ms, .. } => {
                 wait_ms.saturating_mul(2).min(LAST_WAIT * own.timings().retry_ms)
             }
-            Link::Copying { .. } | Link::Streaming => FIRST_WAIT_MS,
+            Link::Copying { .. } | Link::Streaming | Link::Backoff { .. } => FIRST_WAIT_MS,
         };
         self.link = Link::Greeting { again: now.after(wait_ms), wait_ms };
         // While the shard may still return from the copy that this node reported, no resync may replace it.
@@ -160,7 +164,7 @@ impl Replica {
         own.log = log.up_to(end);
         out.push(own.label());
         self.link = Link::Streaming;
-        self.heard = now;
+        (self.heard, self.failed_resyncs) = (now, 0);
         answer(own, now, session, Some(own.log.end()), Pledge::Nothing, out);
     }
 
@@ -174,8 +178,19 @@ impl Replica {
     }
 
     pub(super) fn link_lost(&mut self, own: &mut Own, now: Time, session: Session, out: &mut Vec<Output>) {
-        if session == own.session {
-            self.greet(own, now, out);
+        if session != own.session || matches!(self.link, Link::Backoff { .. }) {
+            return;
+        }
+        let was_copying = matches!(self.link, Link::Copying { .. });
+        self.failed_resyncs = self.failed_resyncs.saturating_add(was_copying.into());
+        // Each attempt costs the primary a walk over its slots, and the cause may last.
+        match self.failed_resyncs.checked_sub(2).filter(|_| was_copying) {
+            Some(doublings) => {
+                let Timings { retry_ms, copy_ms, .. } = *own.timings();
+                let wait_ms = retry_ms.saturating_mul(2u64.saturating_pow(doublings)).min(copy_ms);
+                self.link = Link::Backoff { until: now.after(wait_ms) };
+            }
+            None => self.greet(own, now, out),
         }
     }
 
@@ -190,7 +205,7 @@ impl Replica {
             return;
         }
         let offset = match self.link {
-            Link::Greeting { .. } => return,
+            Link::Greeting { .. } | Link::Backoff { .. } => return,
             Link::Copying { .. } => None,
             Link::Streaming if append.start > own.log.end() => return self.greet(own, now, out),
             Link::Streaming => Some(self.take(own, &append, out)),

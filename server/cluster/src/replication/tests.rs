@@ -15,6 +15,7 @@ use crate::topology::{Grant, Shard, ShardState};
 
 mod failover;
 mod handover;
+mod resync;
 
 fn grant(number: u8) -> Grant {
     Grant { node: NodeId([number; 20]), incarnation: Incarnation(u64::from(number)) }
@@ -55,6 +56,8 @@ struct Group {
     proposed: Vec<(u8, u64, Change)>,
     /// A command runs at the primary, and takes long.
     busy: bool,
+    /// Every resync loses its connection.
+    resyncs_fail: bool,
 }
 
 impl Group {
@@ -62,7 +65,8 @@ impl Group {
         let shard = shard(1, 1, &[1], 0);
         let (members, cut) = (BTreeMap::new(), BTreeSet::new());
         let (seen, proposed) = Default::default();
-        let mut group = Self { now: 0, shard, members, cut, seen, proposed, busy: false };
+        let mut group =
+            Self { now: 0, shard, members, cut, seen, proposed, busy: false, resyncs_fail: false };
         for number in 1..=3 {
             let mut out = Vec::new();
             let settings = Settings::default();
@@ -118,7 +122,11 @@ impl Group {
                 Output::Copy { session, .. } => {
                     let end = self.members[&self.shard.primary.node.0[0]].log().end();
                     self.seen.push((number, output));
-                    self.step(number, Input::Copied { session, end });
+                    let outcome = match self.resyncs_fail {
+                        true => Input::LinkLost { session },
+                        false => Input::Copied { session, end },
+                    };
+                    self.step(number, outcome);
                 }
                 Output::Propose(proposed) => self.proposed.push((number, proposed.number, proposed.change)),
                 Output::Pause => {

@@ -151,7 +151,12 @@ async fn converse(core: Shares, address: PeerAddress, greeting: ReplicationHello
         tracing::debug!(primary = %address, reason = %ended, "Replication session ended");
     }
     // A primary that said nothing did not want the conversation, or is not there: the machine greets again in its time.
-    let was_heard = core.borrow().link.as_ref().is_some_and(|link| link.session == session && link.heard > 0);
+    let was_heard =
+        core.borrow_mut().link.as_mut().filter(|link| link.session == session).is_some_and(|link| {
+            // The primary must see the end now: the next handshake may be seconds away.
+            link.out = None;
+            link.heard > 0
+        });
     if was_heard {
         step(&core, Input::LinkLost { session });
     }
