@@ -96,7 +96,6 @@ pub struct Engine {
     followed: AtomicBool,
     /// Whether that is the receiver of effects.
     streams: AtomicBool,
-    pub(crate) snapshot: Mutex<Option<Arc<Snapshot>>>,
     pub(crate) turns: Turns,
     pub(crate) reservations: Reservations,
     pub(crate) observer: OnceLock<Arc<dyn Observer>>,
@@ -111,6 +110,7 @@ pub(crate) struct KeyHash {
     function: HashFunction,
     pub(crate) tuned: Tuned,
     pub(crate) reclaim: Reclaim,
+    pub(crate) snapshot: Mutex<Option<Arc<Snapshot>>>,
     pub(crate) occupied: Occupied,
     pub(crate) queues: Queues,
     /// Whether a key has ever held a stream.
@@ -124,6 +124,7 @@ impl KeyHash {
             function: HashFunction(FixedState::with_seed(seed)),
             tuned: Tuned::new(seed),
             reclaim: Reclaim::default(),
+            snapshot: Mutex::new(None),
             occupied: Occupied::default(),
             queues: Queues::default(),
             had_streams: AtomicBool::new(false),
@@ -169,7 +170,6 @@ impl Engine {
             hash: KeyHash::new(options.hash_seed),
             followed: AtomicBool::new(false),
             streams: AtomicBool::new(false),
-            snapshot: Mutex::new(None),
             turns: Turns::default(),
             reservations: Reservations::default(),
             observer: OnceLock::new(),
@@ -275,7 +275,7 @@ impl Engine {
 
     /// Brings the flag up to date that every command looks at.
     pub(crate) fn note_followers(&self) {
-        let followed = self.streams.load(Ordering::Relaxed) || self.snapshot.lock().is_some();
+        let followed = self.streams.load(Ordering::Relaxed) || self.hash.snapshot.lock().is_some();
         self.followed.store(followed, Ordering::Relaxed);
     }
 

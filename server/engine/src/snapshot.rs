@@ -3,7 +3,7 @@
 //! The moment is a standstill in which nothing is copied, only put down that every slot is still to be. Afterwards the
 //! slots are copied one by one, a slice at a time under their locks (`progress`). A command that is about to change a key that is
 //! not copied yet copies it first, or of a large value the part that it may change (`changes`). So no key is copied twice, none after
-//! it has changed, and readers wait for one slice at most.
+//! it has changed, and readers wait for one slice at most. A large value that is deleted or expires is handed to the snapshot instead.
 //!
 //! Expiry preserves a key like any other change, so the effects after the moment apply to the copy exactly.
 //! Databases that come into being after the moment have nothing to copy.
@@ -34,6 +34,7 @@ use crate::effect::record;
 use crate::engine::{Engine, KeyHash};
 use crate::libraries::Libraries;
 use crate::rdb::sliced::Change;
+use crate::store::entry::Entry;
 use crate::store::locked::LockedSlots;
 use crate::store::slot::{Place, SlotData};
 use crate::value::ScanOrder;
@@ -157,10 +158,15 @@ impl Snapshot {
         now: Timestamp,
     ) {
         self.work_on(hash, place, slot, |progress, source| {
-            let expires = source.entry(key).is_some_and(|entry| {
-                entry.has_field_deadlines() || entry.deadline().is_some_and(|deadline| deadline <= now)
-            });
-            if let Some(change) = if expires { Some(Change::Any) } else { change } {
+            let entry = source.entry(key);
+            let has_expired = entry.and_then(Entry::deadline).is_some_and(|deadline| deadline <= now);
+            let change = match change {
+                _ if entry.is_some_and(Entry::has_field_deadlines) => Some(Change::Any),
+                None | Some(Change::Removal) if has_expired => Some(Change::Removal),
+                Some(_) if has_expired => Some(Change::Any),
+                change => change,
+            };
+            if let Some(change) = change {
                 progress.prepare(source, key, change);
             }
         });
@@ -184,6 +190,33 @@ impl Snapshot {
     }
 }
 
+impl KeyHash {
+    /// Disposes of an entry that was removed whole from a slot, which is still locked.
+    #[inline]
+    pub(crate) fn discard(&self, place: Place, entry: Entry) {
+        if is_adoptable(&entry) {
+            self.offer_to_snapshot(place, entry).into_iter().for_each(|entry| self.reclaim.entry(entry));
+        }
+    }
+
+    /// Returns the entry unless a snapshot still needs it.
+    #[cold]
+    fn offer_to_snapshot(&self, place: Place, entry: Entry) -> Option<Entry> {
+        let snapshot = self.snapshot.lock().clone();
+        let slots = snapshot.as_ref().and_then(|snapshot| snapshot.slots.get(place.db)?.as_deref());
+        match slots.map(|slots| slots[place.slot.index()].lock()).as_deref_mut() {
+            Some(State::Pending(Some(progress))) => progress.adopt(entry),
+            Some(State::Pending(None) | State::Copied) | None => Some(entry),
+        }
+    }
+}
+
+/// Whether a value is worth handing to a snapshot. Smaller ones are saved before their removal, and freed at once.
+#[inline]
+fn is_adoptable(entry: &Entry) -> bool {
+    entry.free_effort() > if cfg!(test) { 2 } else { 8 }
+}
+
 impl Engine {
     /// Begins a snapshot of the slots that are `wanted` at this very moment; the caller sees to it that no thread has a turn. `None` if
     /// another one is being taken.
@@ -192,7 +225,7 @@ impl Engine {
         wanted: impl Fn(Slot) -> bool,
         sink: impl FnOnce(&Outline) -> Arc<dyn SnapshotSink>,
     ) -> Option<Outline> {
-        if self.snapshot.lock().is_some() {
+        if self.hash().snapshot.lock().is_some() {
             return None;
         }
         let mut outline = Outline::default();
@@ -222,14 +255,15 @@ impl Engine {
         let sink = sink(&outline);
         let (order, (backlog, handing_on)) =
             (ScanOrder::new(self.hash().tuned.limits().hash_seed), Default::default());
-        *self.snapshot.lock() = Some(Arc::new(Snapshot { sink, slots: left, order, backlog, handing_on }));
+        *self.hash().snapshot.lock() =
+            Some(Arc::new(Snapshot { sink, slots: left, order, backlog, handing_on }));
         self.note_followers();
         Some(outline)
     }
 
     /// Copies what is left of a slot in all databases. When that was done for every slot, the snapshot is whole.
     pub fn copy_slot(&self, slot: Slot) {
-        let Some(snapshot) = self.snapshot.lock().clone() else { return };
+        let Some(snapshot) = self.hash().snapshot.lock().clone() else { return };
         for db in 0..snapshot.slots.len() {
             while self.copy_slice(&snapshot, Place { db, slot }) {}
         }
@@ -248,7 +282,7 @@ impl Engine {
 
     /// Ends the snapshot, whole or not. When this returns nothing is handed to its sink any more.
     pub fn end_snapshot(&self) {
-        let ended = self.snapshot.lock().take();
+        let ended = self.hash().snapshot.lock().take();
         self.note_followers();
         if let Some(snapshot) = ended {
             for slot in Slot::all() {
@@ -263,7 +297,7 @@ impl Engine {
     /// The snapshot that is being taken, if any.
     #[inline]
     pub(crate) fn running_snapshot(&self) -> Option<Arc<Snapshot>> {
-        self.is_followed().then(|| self.snapshot.lock().clone()).flatten()
+        self.is_followed().then(|| self.hash().snapshot.lock().clone()).flatten()
     }
 
     /// Copies what a command is about to change, if a snapshot is still to see it.
@@ -298,7 +332,7 @@ impl Engine {
         }
     }
 
-    /// The same for a key that is about to be removed.
+    /// The same for a key that is about to be evicted. It is saved now, because its memory is needed.
     #[inline]
     pub(crate) fn preserve_key(&self, place: Place, slot: &SlotData, key: &[u8]) {
         if let Some(snapshot) = self.running_snapshot() {
@@ -318,7 +352,7 @@ impl Engine {
 
     /// Copies all that is left.
     pub(crate) fn preserve_all(&self) {
-        if self.snapshot.lock().is_some() {
+        if self.hash().snapshot.lock().is_some() {
             (0..SLOT_COUNT).filter_map(Slot::new).for_each(|slot| self.copy_slot(slot));
         }
     }

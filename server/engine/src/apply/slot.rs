@@ -190,7 +190,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     pub(super) fn remove(&mut self, key: &[u8]) -> Applied {
         let hashed = self.hashed(key);
         let entry = self.slot.remove(hashed).ok_or(Divergence::NoKey)?;
-        hashed.hasher.reclaim.entry(entry);
+        hashed.hasher.discard(self.place, entry);
         self.touch(key);
         Ok(())
     }

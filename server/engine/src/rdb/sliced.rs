@@ -27,6 +27,8 @@ pub(crate) enum Change<'a> {
     Trim(usize),
     /// A stream loses its entries up to this one.
     TrimThrough(StreamId),
+    /// It stays as it is, or is removed whole.
+    Removal,
     /// Anything.
     Any,
 }

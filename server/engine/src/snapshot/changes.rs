@@ -115,6 +115,7 @@ fn of_several_keys(command: C, args: Args<'_>) -> impl Fn(usize) -> Change<'stat
         (Some([_, to]), 2) if is_unique(2) => Change::End(to, 0),
         _ if command == C::BLPop => Change::End(End::Left, 1),
         _ if command == C::BRPop => Change::End(End::Right, 1),
+        _ if matches!(command, C::Del | C::Unlink) => Change::Removal,
         _ if command == C::XReadGroup => Change::Addition,
         _ => Change::Any,
     }
@@ -127,7 +128,10 @@ pub(super) fn of_record<'a>(
 ) -> bool {
     let effect = match *record {
         record::Change::Effect(effect) => effect,
-        record::Change::Object { key, .. } => Effect::Delete { key },
+        record::Change::Object { key, .. } => {
+            visit(key, Change::Any);
+            return true;
+        }
     };
     match effect {
         Effect::SwapSlot { .. } | Effect::FlushSlot => return false,
@@ -145,11 +149,10 @@ pub(super) fn of_record<'a>(
             visit(key, Change::TrimThrough(id));
         }
         Effect::Stream { key, .. } => visit(key, Change::Addition),
+        Effect::Delete { key } | Effect::Expire { key } => visit(key, Change::Removal),
         Effect::Set { key, .. }
         | Effect::SetRange { key, .. }
         | Effect::SetObject { key, .. }
-        | Effect::Delete { key }
-        | Effect::Expire { key }
         | Effect::HashDeadline { key, .. }
         | Effect::HashExpire { key, .. }
         | Effect::ListInsert { key, .. }

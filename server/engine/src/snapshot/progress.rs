@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::is_adoptable;
 use crate::engine::KeyHash;
 use crate::rdb::sliced::{Change, Sliced};
 use crate::rdb::{Version, file};
@@ -59,7 +60,7 @@ impl<'a> Source<'a> {
 }
 
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Progress {
     /// Keys below it are saved, or in `large`.
     cursor: u64,
@@ -67,6 +68,8 @@ pub(super) struct Progress {
     /// The same for these, unless they did not exist at the snapshot's moment.
     early: BTreeSet<Box<[u8]>>,
     large: BTreeMap<Box<[u8]>, Sliced>,
+    /// The values among `large` that were removed from the slot. A key of the same name there is a later one.
+    adopted: BTreeMap<Box<[u8]>, Entry>,
     remembered: usize,
 }
 
@@ -99,6 +102,10 @@ impl Progress {
                 self.scan(source, source.slice / NAMES_PER_SLICE + 1);
             }
         }
+        let will_be_adopted = change == Change::Removal && source.entry(key).is_some_and(is_adoptable);
+        if will_be_adopted || self.adopted.contains_key(key) {
+            return;
+        }
         let mut remembered = self.remembered;
         self.with_large(source, key, |value, entry| {
             if value.prepare(entry, change, source.order, source.slice) {
@@ -109,6 +116,14 @@ impl Progress {
             }
         });
         self.remembered = remembered;
+    }
+
+    /// Keeps a removed entry until the rest of it is saved. Returns it if there is no such rest.
+    pub(super) fn adopt(&mut self, entry: Entry) -> Option<Entry> {
+        if !self.large.contains_key(entry.key()) || self.adopted.contains_key(entry.key()) {
+            return Some(entry);
+        }
+        self.adopted.insert(entry.key().into(), entry)
     }
 
     /// Counts a name; whether a slice is due.
@@ -147,8 +162,7 @@ impl Progress {
     /// Works on a large value, if `key` is one, and hands it on when it is complete.
     fn with_large(&mut self, source: &Source<'_>, key: &[u8], work: impl FnOnce(&mut Sliced, &Entry)) {
         let Some(value) = self.large.get_mut(key) else { return };
-        // It is complete before it can be removed.
-        let entry = source.entry(key);
+        let entry = self.adopted.get(key).or_else(|| source.entry(key));
         debug_assert!(entry.is_some(), "the removal of a key was not announced");
         if let Some(entry) = entry {
             work(value, entry);
@@ -157,6 +171,7 @@ impl Progress {
             && let Some(value) = self.large.remove(key).filter(Sliced::is_complete)
         {
             (source.out)(Piece::Large(Box::new(value)));
+            self.adopted.remove(key).into_iter().for_each(|entry| source.hash.reclaim.entry(entry));
         }
     }
 }

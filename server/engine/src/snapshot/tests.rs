@@ -31,7 +31,7 @@ impl Pieces {
     /// The digests of what the rest of the snapshot makes of the pieces, once they are loaded.
     fn finish(&self, engine: &Engine) -> Vec<(SlotDigest, usize)> {
         TAGS.iter().for_each(|tag| engine.copy_slot(Slot::of_key(tag.as_bytes())));
-        engine.snapshot.lock().take();
+        engine.hash().snapshot.lock().take();
         engine.note_followers();
         let mut loaded = Node::new(9);
         for (db, keys) in &*self.0.lock() {
@@ -153,9 +153,23 @@ fn so_do_changes_to_the_elements_of_large_values() {
     }
 }
 
+const REMOVE: [&str; 3] = ["DEL {a}h {a}s", "UNLINK {a}z {a}z {a}l", "PEXPIRE {a}h 1"];
+
+#[test]
+fn so_do_removals_of_large_values_and_new_keys_in_their_place() {
+    for seed in 0..20 {
+        check(seed, 300, |pair, rng, is_during| {
+            pair.now += u64::from(is_during);
+            let kinds: [&[&str]; 8] = [&GROW, &GROW, &GROW, &GROW, &CHANGE, &CHANGE, &CHANGE, &REMOVE];
+            let lines = kinds[if is_during { rng.below(kinds.len()) } else { 0 }];
+            run(pair, &lines[rng.below(lines.len())].replace('#', &rng.below(60).to_string()));
+        });
+    }
+}
+
 #[test]
 fn a_command_copies_little_of_a_large_value_or_a_crowded_slot() {
-    for line in GROW.iter().chain(&CHANGE).filter(|line| !line.contains("MAXLEN")) {
+    for line in GROW.iter().chain(&CHANGE).chain(&REMOVE).filter(|line| !line.contains("MAXLEN")) {
         let (mut pair, _) = nodes(Swarm::new(0));
         for (number, line) in
             (0..200).flat_map(|number| GROW.iter().chain(CHANGE.last()).map(move |line| (number, line)))
@@ -164,6 +178,8 @@ fn a_command_copies_little_of_a_large_value_or_a_crowded_slot() {
         }
         let pieces = Pieces::begin(&pair.primary.engine);
         run(&mut pair, &line.replace('#', "7"));
+        pair.now += 10;
+        run(&mut pair, "EXISTS {a}h");
         pair.primary.engine.running_snapshot().expect("it has begun").hand_on();
         assert!(pieces.0.lock().iter().all(|(_, keys)| keys.len() < 100), "{line}");
         assert!((0..100).all(|_| slice(&pair.primary.engine, 0, TAGS[0])), "{line}");

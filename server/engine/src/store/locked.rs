@@ -554,7 +554,7 @@ impl<'a> LockedSlots<'a> {
         let hashed = self.hashed(key);
         let (place, slot) = self.at(self.db, key);
         let Some(entry) = slot.remove_live(cx, hashed, place) else { return false };
-        hashed.hasher.reclaim.entry(entry);
+        hashed.hasher.discard(place, entry);
         place.emit(cx, Effect::Delete { key });
         true
     }

@@ -370,7 +370,7 @@ impl SlotData {
             return;
         }
         if let Some(entry) = self.remove_at(key.hasher, place) {
-            key.hasher.reclaim.entry(entry);
+            key.hasher.discard(at, entry);
         }
         self.touch(key.bytes);
         at.tell_expired(cx, key.bytes);
