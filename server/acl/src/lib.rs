@@ -4,6 +4,7 @@
 //! password hashes in place of passwords. That text is what files and the cluster's metadata store. Checks read the
 //! command table and allocate nothing.
 
+mod basic;
 mod commands;
 mod denial;
 mod error;
@@ -17,6 +18,7 @@ mod selector;
 mod tests;
 mod user;
 
+pub use basic::basic_credentials;
 pub use commands::{commands_in, full_name};
 pub use denial::Denial;
 pub use error::{Error, RuleError};

@@ -12,8 +12,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
-use base64::prelude::{BASE64_STANDARD, Engine};
-use nuthatch_acl::{DEFAULT_USER, PasswordHash, User};
+use nuthatch_acl::{DEFAULT_USER, User, basic_credentials};
 use nuthatch_config::AuthClients;
 use nuthatch_proto::command_table::{CommandSpec, lookup};
 use nuthatch_proto::resp::Args;
@@ -27,9 +26,6 @@ use crate::sys::clock;
 use crate::telemetry::acl_log::{Event, Reason};
 use crate::telemetry::audit::{Outcome, Record};
 use crate::transport::stream::certificate_users;
-
-/// How much of a user name is read. No valid name is longer.
-const NAME_MAX: usize = 256;
 
 /// The other end of a connection.
 pub(super) struct Peer {
@@ -117,20 +113,6 @@ fn user(node: &Node, peer: &Peer, headers: &HeaderMap) -> Option<Arc<User>> {
     by_certificate.or_else(|| node.users.verify(DEFAULT_USER, Credential::None))
 }
 
-/// An empty name stands for the default user.
-fn basic_credentials(authorization: &[u8]) -> Option<(String, PasswordHash)> {
-    let (scheme, encoded) = authorization.split_at_checked("basic ".len())?;
-    let decoded = BASE64_STANDARD.decode(encoded.trim_ascii()).ok();
-    let decoded = decoded.filter(|_| scheme.eq_ignore_ascii_case(b"basic "))?;
-    let colon = decoded.iter().position(|&byte| byte == b':')?;
-    let name = match colon {
-        0 => DEFAULT_USER,
-        1..=NAME_MAX => str::from_utf8(&decoded[..colon]).ok()?,
-        _ => return None,
-    };
-    Some((name.to_owned(), PasswordHash::of(&decoded[colon + 1..])))
-}
-
 fn record_failure(node: &Node, peer: &Peer, user: String) {
     let address = peer.address.to_string();
     if let Some(audit) = &node.users.audit {
@@ -150,21 +132,7 @@ fn record_failure(node: &Node, peer: &Peer, user: String) {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
-
-    fn parse(scheme: &str, plain: &[u8]) -> Option<(String, PasswordHash)> {
-        basic_credentials(format!("{scheme} {}", BASE64_STANDARD.encode(plain)).as_bytes())
-    }
-
-    #[test]
-    fn basic_credentials_are_split_at_the_first_colon() {
-        assert_eq!(parse("Basic", b"app:a:b"), Some(("app".to_owned(), PasswordHash::of(b"a:b"))));
-        assert_eq!(parse("basic", b":\xff"), Some(("default".to_owned(), PasswordHash::of(b"\xff"))));
-        assert_eq!(parse("Basic", b"no colon"), None);
-        assert_eq!(parse("Other", b"app:a"), None);
-    }
 
     #[test]
     fn only_localhost_and_addresses_are_literal_hosts() {
@@ -173,13 +141,6 @@ mod tests {
         }
         for host in ["", "cache.example", "localhost.example:8001", "127.0.0.1.example"] {
             assert!(!is_literal_host(host.as_bytes()), "{host}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn any_credentials_give_a_bounded_name(plain in proptest::collection::vec(48..=58u8, 0..400)) {
-            prop_assert!(parse("Basic", &plain).is_none_or(|(name, _)| (1..=NAME_MAX).contains(&name.len())));
         }
     }
 }
