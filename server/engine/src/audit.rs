@@ -117,6 +117,9 @@ impl Engine {
     pub fn audit_on<T>(&self, audit: &mut Audit, at: impl Fn() -> T) -> Option<(Sum, T)> {
         let &slot = audit.slots.front()?;
         let (mut slots, at) = self.try_lock_everywhere(slot, at)?;
+        if !audit.is_begun() {
+            slots.iter().for_each(|(_, slot)| slot.prefetch_entries());
+        }
         if !audit.is_begun() && !audit.is_small(&slots) {
             let keys = slots.iter().map(|(place, slot)| Task {
                 db: place.db,

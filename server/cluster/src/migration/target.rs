@@ -72,6 +72,11 @@ impl Target {
         self.failure.get_or_insert(reason);
     }
 
+    /// Whether it has found a reason to abort.
+    pub fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
     /// The source has given the slots up: it has said where the stream ends and what they hold; whether it is `alike` here.
     pub fn conclude(&mut self, now: Time, end: u64, alike: bool) {
         self.heard = now;

@@ -279,6 +279,13 @@ impl Entry {
         self.at(0)
     }
 
+    /// Prefetches the rest of the allocation, and returns its size.
+    pub(crate) fn prefetch_body(&self) -> usize {
+        let size = self.shape().layout().size();
+        (64..size).step_by(64).for_each(|offset| super::prefetch::line(self.at::<u8>(offset)));
+        size
+    }
+
     #[inline]
     fn header(&self) -> Header {
         // SAFETY: the allocation begins with an initialised header, and lives as long as the entry.

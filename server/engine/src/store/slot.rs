@@ -615,6 +615,14 @@ impl SlotData {
         self.table.iter()
     }
 
+    /// Prefetches the first entries for a pass over the slot, so that their cache misses overlap.
+    pub(crate) fn prefetch_entries(&self) {
+        const KEYS: usize = 256;
+        const BYTES: usize = 128 * 1024;
+        self.iter().take(KEYS).for_each(|entry| super::prefetch::line(entry.address()));
+        let _ = self.iter().take(KEYS).try_fold(BYTES, |left, entry| left.checked_sub(entry.prefetch_body()));
+    }
+
     /// Shows the entries of the cursor's bucket; the next cursor, 0 after the last bucket.
     pub(crate) fn scan<'a>(&'a self, cursor: u64, visit: impl FnMut(&'a Entry)) -> u64 {
         self.table.scan(cursor, visit)

@@ -65,6 +65,9 @@ impl Engine {
         for (place, slot) in slots.iter().filter(|(place, _)| place.db >= from.db) {
             let begin = if place.db == from.db { from.at } else { 0 };
             let mut cursor = begin;
+            if begin == 0 {
+                slot.prefetch_entries();
+            }
             loop {
                 if out.len() >= enough || !walk.current.large.is_empty() || steps == STEPS {
                     walk.current.point = Point { db: place.db, at: cursor };

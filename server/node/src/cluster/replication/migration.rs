@@ -18,6 +18,7 @@ mod reader;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use nuthatch_cluster::migration::keeping::Keeping;
 use nuthatch_cluster::migration::{AT_ONCE, Limits};
@@ -45,6 +46,9 @@ const FINISH_EVERY_MS: u64 = 1_000;
 
 /// A frame has at most so many bytes of records.
 const PART: usize = 1024 * 1024;
+
+/// How long a stream is worked on before the thread's other tasks run. Its frames and answers share system calls meanwhile.
+const BURST: Duration = Duration::from_micros(300);
 
 /// How much of the log is kept while slots leave, so that they can fall behind for a moment.
 const BACKLOG_MIN: usize = 64 * 1024 * 1024;

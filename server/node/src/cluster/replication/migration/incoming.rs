@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use nuthatch_cluster::migration::Limits;
 use nuthatch_cluster::migration::source::Said;
 use nuthatch_cluster::migration::target::{Step, Target};
@@ -27,9 +28,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use tokio_stream::StreamExt;
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
-use super::{PART, give_up, propose};
+use super::{BURST, PART, give_up, propose};
 use crate::cluster::metadata::migration::progress::{Progress, Stage};
 use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared};
 use crate::cluster::replication::applier::{self, AT_ONCE};
@@ -120,15 +121,7 @@ async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<Migration
     while core.borrow().migrations.incoming.contains_key(&id) {
         stirred.mark_unchanged();
         tokio::select! {
-            frame = frames.next(), if open => match frame {
-                Some(Ok(MigrationFrame { frame: Some(frame) })) => take(&core, id, frame).await,
-                Some(Ok(MigrationFrame { frame: None })) => core.borrow_mut().fail(id, AbortReason::CopyDiffers),
-                Some(Err(_)) | None => {
-                    open = false;
-                    // What was granted is granted, whether the source is there or not.
-                    core.borrow_mut().fail(id, AbortReason::LinkLost);
-                }
-            },
+            first = frames.next(), if open => open = take_burst(&core, id, first, &mut frames).await,
             // At each tick too.
             _ = stirred.changed() => {}
         }
@@ -136,6 +129,31 @@ async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<Migration
         // Acknowledgements and ticks are for the same thread.
         tokio::task::yield_now().await;
     }
+}
+
+/// Takes a frame and those that have arrived behind it; whether the stream is still open.
+async fn take_burst(
+    core: &Shares,
+    id: MigrationId,
+    mut next: Option<Result<MigrationFrame, Status>>,
+    frames: &mut Streaming<MigrationFrame>,
+) -> bool {
+    let began = clock::monotonic();
+    while let Some(Ok(MigrationFrame { frame })) = next {
+        match frame {
+            Some(frame) => take(core, id, frame).await,
+            None => core.borrow_mut().fail(id, AbortReason::CopyDiffers),
+        }
+        let is_taking =
+            core.borrow().migrations.incoming.get(&id).is_some_and(|one| !one.machine.has_failed());
+        match (is_taking && began.elapsed() < BURST).then(|| frames.next().now_or_never()).flatten() {
+            Some(ready) => next = ready,
+            None => return true,
+        }
+    }
+    // What was granted is granted, whether the source is there or not.
+    core.borrow_mut().fail(id, AbortReason::LinkLost);
+    false
 }
 
 /// Waits until the emptied slots are on the disks of the in-sync set; `false` if a disk fails. Slots that arrive empty bring no

@@ -26,7 +26,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::reader::{Job, Origin, Reader, Reading, Stop};
-use super::{PART, give_up};
+use super::{BURST, PART, give_up};
 use crate::cluster::metadata::migration::progress::{Migrations, Progress, Stage};
 use crate::cluster::replication::driver::{Core, Shares, grown, now};
 use crate::cluster::replication::wire;
@@ -224,7 +224,7 @@ async fn hear(
 
 /// Does what the machine says, until the migration is decided.
 async fn tell(core: &Shares, id: MigrationId, out: &mpsc::UnboundedSender<MigrationFrame>) {
-    let mut stirred = core.borrow().stirred.subscribe();
+    let (mut stirred, mut resumed) = (core.borrow().stirred.subscribe(), clock::monotonic());
     loop {
         stirred.mark_unchanged();
         let next = core.borrow_mut().go_on_with(id);
@@ -255,8 +255,10 @@ async fn tell(core: &Shares, id: MigrationId, out: &mpsc::UnboundedSender<Migrat
             }
             Next::Over => return,
         }
-        // Acknowledgements and ticks are for the same thread.
-        tokio::task::yield_now().await;
+        if resumed.elapsed() >= BURST {
+            tokio::task::yield_now().await;
+            resumed = clock::monotonic();
+        }
     }
 }
 
