@@ -62,11 +62,14 @@ struct Group {
 
 impl Group {
     fn new() -> Self {
+        Self::with_failing_resyncs(false)
+    }
+
+    fn with_failing_resyncs(resyncs_fail: bool) -> Self {
         let shard = shard(1, 1, &[1], 0);
         let (members, cut) = (BTreeMap::new(), BTreeSet::new());
         let (seen, proposed) = Default::default();
-        let mut group =
-            Self { now: 0, shard, members, cut, seen, proposed, busy: false, resyncs_fail: false };
+        let mut group = Self { now: 0, shard, members, cut, seen, proposed, busy: false, resyncs_fail };
         for number in 1..=3 {
             let mut out = Vec::new();
             let settings = Settings::default();
