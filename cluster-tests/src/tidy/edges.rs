@@ -74,8 +74,8 @@ const ROOMS: &[Room] = &[
     Room {
         name: "nuthatch-acl",
         ours: &["nuthatch-proto"],
-        others: Some(&["sha2", "subtle", "thiserror"]),
-        why: "permissions depend only on rules and the command table",
+        others: Some(&["base64", "sha2", "subtle", "thiserror"]),
+        why: "permissions depend only on rules, credentials and the command table",
     },
     Room {
         name: "nuthatch-config",
