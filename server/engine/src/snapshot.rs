@@ -194,9 +194,8 @@ impl KeyHash {
     /// Disposes of an entry that was removed whole from a slot, which is still locked.
     #[inline]
     pub(crate) fn discard(&self, place: Place, entry: Entry) {
-        if is_adoptable(&entry) {
-            self.offer_to_snapshot(place, entry).into_iter().for_each(|entry| self.reclaim.entry(entry));
-        }
+        let unneeded = if is_adoptable(&entry) { self.offer_to_snapshot(place, entry) } else { Some(entry) };
+        unneeded.into_iter().for_each(|entry| self.reclaim.entry(entry));
     }
 
     /// Returns the entry unless a snapshot still needs it.
@@ -211,10 +210,10 @@ impl KeyHash {
     }
 }
 
-/// Whether a value is worth handing to a snapshot. Smaller ones are saved before their removal, and freed at once.
+/// Whether a value is worth handing to a snapshot. Smaller ones are saved before their removal.
 #[inline]
 fn is_adoptable(entry: &Entry) -> bool {
-    entry.free_effort() > if cfg!(test) { 2 } else { 8 }
+    entry.memory_bytes() > SLICE
 }
 
 impl Engine {
