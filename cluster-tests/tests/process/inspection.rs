@@ -107,8 +107,10 @@ fn clients_are_selected_by_filters() {
         (&format!("NOT-ID {ids}"), ""),
     ] {
         let list = server.command(&format!("CLIENT LIST {filters}"));
-        let names: String = list.split(' ').filter_map(|field| field.strip_prefix("name=")).collect();
-        assert_eq!(names, expected, "{filters}: {list}");
+        let mut names: Vec<_> = list.split(' ').filter_map(|field| field.strip_prefix("name=")).collect();
+        // Two IO threads may register their clients in either order.
+        names.sort_unstable();
+        assert_eq!(names.concat(), expected, "{filters}: {list}");
     }
     for (filters, expected) in [
         ("ID 0", "ERR client-id should be greater than 0"),
