@@ -117,7 +117,7 @@ fn writes_rules_and_imports_wait_for_the_cluster_version() {
     eventually("the import halts", || node.command("INFO replication").contains("needs cluster version 4"));
 
     node.ok("CONFIG SET cluster-max-version 0");
-    eventually("the version rises", || node.cluster_info("cluster_version") == "4");
+    eventually("the version rises", || node.cluster_info("cluster_version") == "5");
     eventually("the import runs", || {
         node.command(&import).starts_with("OK") && node.info("import_link_status") == "up"
     });

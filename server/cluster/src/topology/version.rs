@@ -26,8 +26,10 @@ impl ClusterVersion {
     /// Adds clock corrections and eviction history to replication and migration, the single layout, databases, standby
     /// clusters, JSON and Bloom filters.
     pub const V4: Self = Self(4);
+    /// Adds the record of a shard's last rollback, which a standby checks before it discards a copy.
+    pub const V5: Self = Self(5);
     /// The highest version that this build supports. It supports all lower ones too.
-    pub const LATEST: Self = Self::V4;
+    pub const LATEST: Self = Self::V5;
 
     /// The version in a message, where a missing one means [`Self::V1`].
     pub fn from_wire(number: Option<u32>) -> Self {
