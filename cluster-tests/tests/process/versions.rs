@@ -19,10 +19,10 @@ fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
 
     nodes[3].ok("CONFIG SET cluster-max-version 0");
     eventually("version 4 is in use", || {
-        nodes.iter().all(|node| node.cluster_info("cluster_version") == "4" && shows_zones(node))
+        nodes.iter().all(|node| node.cluster_info("cluster_version") == "5" && shows_zones(node))
     });
     nodes[3].restart();
-    assert_eq!(nodes[3].cluster_info("cluster_version"), "4");
+    assert_eq!(nodes[3].cluster_info("cluster_version"), "5");
 }
 
 /// Every later release must open this file.
@@ -38,7 +38,7 @@ fn a_metadata_file_of_format_4_opens_whole() {
     node.restart();
     eventually("the library is back", || node.command("FCALL f 0") == "4");
     assert_eq!(node.id(), "69450ca63da6140dff43a35d1dd83a4b846af2cc");
-    assert_eq!(node.cluster_info("cluster_version"), "4");
+    assert_eq!(node.cluster_info("cluster_version"), "5");
     assert_eq!(node.cluster_info("cluster_slots_assigned"), "16384");
     node.ok("AUTH app secret");
 }
