@@ -66,18 +66,23 @@ thread_local! {
     static OWN_GROWTH: Cell<Option<isize>> = const { Cell::new(None) };
 }
 
-/// While it lasts, what the thread allocates is reported by [`exempt_bytes`]. They do not nest.
+/// While it lasts, what the thread allocates is reported by [`exempt_bytes`].
 #[derive(Debug)]
-pub(crate) struct ExemptGrowth(());
+pub(crate) struct ExemptGrowth {
+    is_outermost: bool,
+}
 
 pub(crate) fn exempt_growth() -> ExemptGrowth {
-    OWN_GROWTH.set(Some(0));
-    ExemptGrowth(())
+    let outer = OWN_GROWTH.get();
+    OWN_GROWTH.set(outer.or(Some(0)));
+    ExemptGrowth { is_outermost: outer.is_none() }
 }
 
 impl Drop for ExemptGrowth {
     fn drop(&mut self) {
-        if let Some(growth) = OWN_GROWTH.take().filter(|&growth| growth != 0) {
+        if self.is_outermost
+            && let Some(growth) = OWN_GROWTH.take().filter(|&growth| growth != 0)
+        {
             GROWTH.fetch_sub(growth, Relaxed);
         }
     }
@@ -293,5 +298,16 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_nested_exemption_leaves_the_growth_to_the_outer_one() {
+        let outer = exempt_growth();
+        publish(7);
+        drop(exempt_growth());
+        assert_eq!(OWN_GROWTH.get(), Some(7));
+        publish(-7);
+        drop(outer);
+        assert_eq!(OWN_GROWTH.get(), None);
     }
 }
