@@ -25,20 +25,24 @@ fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
     assert_eq!(nodes[3].cluster_info("cluster_version"), "5");
 }
 
-/// Every later release must open this file.
+/// Every later release must open these files.
 #[test]
-fn a_metadata_file_of_format_4_opens_whole() {
-    let mut node = Server::stopped(
-        Kind::Node,
-        SERVER,
-        &["--cluster-max-version", "1", "--cluster-restart-empty", "yes"],
-    );
-    let file = include_bytes!("../../../server/node/fixtures/metadata-v4.redb");
-    std::fs::write(node.dir().join("metadata.redb"), file).unwrap();
-    node.restart();
-    eventually("the library is back", || node.command("FCALL f 0") == "4");
-    assert_eq!(node.id(), "69450ca63da6140dff43a35d1dd83a4b846af2cc");
-    assert_eq!(node.cluster_info("cluster_version"), "5");
-    assert_eq!(node.cluster_info("cluster_slots_assigned"), "16384");
-    node.ok("AUTH app secret");
+fn metadata_files_of_formats_4_and_5_open_whole() {
+    for (file, version) in [
+        (&include_bytes!("../../../server/node/fixtures/metadata-v4.redb")[..], "4"),
+        (include_bytes!("../../../server/node/fixtures/metadata-v5.redb"), "5"),
+    ] {
+        let mut node = Server::stopped(
+            Kind::Node,
+            SERVER,
+            &["--cluster-max-version", "1", "--cluster-restart-empty", "yes"],
+        );
+        std::fs::write(node.dir().join("metadata.redb"), file).unwrap();
+        node.restart();
+        eventually("the library is back", || node.command("FCALL f 0") == "4");
+        assert_eq!(node.id(), "69450ca63da6140dff43a35d1dd83a4b846af2cc");
+        assert_eq!(node.cluster_info("cluster_version"), version);
+        assert_eq!(node.cluster_info("cluster_slots_assigned"), "16384");
+        node.ok("AUTH app secret");
+    }
 }
