@@ -20,6 +20,7 @@
 pub(crate) mod arbitrary;
 pub mod change;
 mod failover_timeout;
+mod import;
 pub(crate) mod intent;
 mod layout;
 mod libraries;

@@ -45,8 +45,8 @@ use crate::dispatch::applied::Stuck;
 use crate::dispatch::thread::Thread;
 use crate::effects::feed::backlog;
 use crate::effects::feed::time::split_time;
-use crate::ops::failover;
 use crate::ops::libraries::EditError;
+use crate::ops::{failover, import};
 use crate::state::Node;
 use crate::state::failover::Stage;
 use crate::state::role::{Order, Phase, Primary, Standing, Transfer, Wish};
@@ -91,6 +91,11 @@ enum Ended {
     Resigned(#[from] Resigned),
     #[error("the primary offered a partial resync that was not requested")]
     NoPlace,
+    #[error(
+        "the source has restarted or was replaced, and may lack keys that this shard has; keep them with CLUSTER IMPORT STOP, \
+         or replace them with CLUSTER IMPORT FROM"
+    )]
+    OtherHistory,
 }
 
 /// The slots whose keys this node takes: all of them but in a cluster.
@@ -143,6 +148,7 @@ impl Ended {
                 | LoadError::Damaged { .. }
                 | LoadError::Checksum => Next::Again,
             },
+            Self::OtherHistory => Next::Halt,
             Self::Over(Over::Libraries(EditError::Undecided(_))) => Next::Again,
             Self::Over(Over::Stuck(Stuck::Command(_)) | Over::TooLong | Over::Libraries(_)) => Next::Halt,
             Self::Over(Over::Stuck(Stuck::Form(_)) | Over::OtherSlots | Over::Resigned(_)) => Next::Again,
@@ -269,6 +275,9 @@ impl Link {
         match next {
             Next::Order => {}
             Next::Again => tracing::warn!(reason = %ended, "The link to the primary is down; reconnecting"),
+            Next::Halt if matches!(ended, Ended::OtherHistory) => {
+                tracing::error!(reason = %ended, "The import stopped")
+            }
             Next::Halt => {
                 tracing::error!(reason = %ended, "Replication stopped. Run REPLICAOF to retry; replica-skip-unsupported skips unsupported data \
          and commands")
@@ -331,6 +340,13 @@ impl Link {
                 tracing::info!(offset = place.position.offset + 1, "Partial resync from primary");
             }
             Heard::Everything(position) => {
+                let is_behind =
+                    self.place.as_ref().is_some_and(|place| position.offset < place.position.offset);
+                if import::held_replid(&node).is_some_and(|held| held != position.replid || is_behind)
+                    && staging::has_keys(&node.engine)
+                {
+                    return Err(Ended::OtherHistory);
+                }
                 // Until all of it is here the data is that of no stream.
                 self.place = None;
                 data_clock.set_has_primary_time(true);
@@ -341,6 +357,9 @@ impl Link {
         data_clock.set_has_primary_time(time.is_some() || node.in_cluster());
         let Some(place) = &mut self.place else { return Ok(()) };
         stream::propose_edits(&node, &mut wire, place)?;
+        if let Some(cluster) = &node.cluster {
+            wire.finish(import::set_replid(cluster, &place.position.replid))?.map_err(Failed::from)?;
+        }
         node.role.primary_replid().clone_from(&place.position.replid);
         let offset = place.position.offset;
         node.role.note(Phase::Connected, |standing| {

@@ -26,7 +26,7 @@ impl ClusterVersion {
     /// Adds clock corrections and eviction history to replication and migration, the single layout, databases, standby
     /// clusters, JSON and Bloom filters.
     pub const V4: Self = Self(4);
-    /// Adds the record of a shard's last rollback, which a standby checks before it discards a copy.
+    /// Adds what standbys, replicas and imports need to recognise a source that has gone back in time.
     pub const V5: Self = Self(5);
     /// The highest version that this build supports. It supports all lower ones too.
     pub const LATEST: Self = Self::V5;

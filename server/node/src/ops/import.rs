@@ -12,6 +12,8 @@
 //!
 //! Each transfer has a mark of its own, and takes away those before it. So whoever is late with taking one away never takes
 //! away that of a transfer that has begun since.
+//!
+//! The cluster also agrees on the source's replication ID. Only an operator's command lets another history replace the keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +29,7 @@ use crate::cluster::metadata::shared::View;
 use crate::cluster::shard::reign::UNCERTAIN;
 use crate::effects::log::EffectLog;
 use crate::state::Node;
-use crate::state::role::Primary;
+use crate::state::role::{Phase, Primary};
 
 const NOT_PRIMARY: &str = "ERR Only a primary can import keys. Send this command to the shard's primary";
 
@@ -51,8 +53,24 @@ pub(crate) async fn begin_with_part(cluster: Option<&MetadataHandle>) -> Result<
     let key = mark(shard, view.topology.applied().0);
     let mut changes = unmark(marks(&view.topology, shard));
     changes.push(TopologyChange::Config { key, value: Some("yes".to_owned()) });
+    changes.extend(view.topology.change_imported_replid(shard, None));
     // Were it made later, a shard that has stopped the import by then would lose its data.
     cluster.insist(changes).await.map(|_| ())
+}
+
+/// Has the cluster agree that the shard's keys belong to that history of the source.
+pub(crate) async fn set_replid(cluster: &MetadataHandle, replid: &str) -> Result<(), ProposeError> {
+    let view = cluster.view();
+    match own_shard(&view).and_then(|shard| view.topology.change_imported_replid(shard.id, Some(replid))) {
+        Some(change) => cluster.propose(vec![change]).await.map(drop),
+        None => Ok(()),
+    }
+}
+
+/// The history that this node's shard has a whole copy of, unless an operator has allowed replacing it.
+pub(crate) fn held_replid(node: &Node) -> Option<String> {
+    let view = node.cluster.as_ref()?.view();
+    view.topology.imported_replid(own_shard(&view)?.id).filter(|_| !view.has_part).map(str::to_owned)
 }
 
 /// The shard that this node is the primary of.
@@ -142,11 +160,14 @@ async fn is_everywhere(log: &EffectLog, cluster: &MetadataHandle) -> bool {
 }
 
 /// Has the cluster agree on a setting of this node's shard.
-async fn agree(cluster: &MetadataHandle, value: Option<String>) -> Result<(), String> {
+async fn agree(node: &Node, cluster: &MetadataHandle, value: Option<String>) -> Result<(), String> {
     let view = cluster.view();
-    let key = setting(own_shard(&view).ok_or(NOT_PRIMARY)?.id);
-    if view.topology.setting(&key) != value.as_deref() {
-        let changes = vec![TopologyChange::Config { key, value }];
+    let shard = own_shard(&view).ok_or(NOT_PRIMARY)?.id;
+    let key = setting(shard);
+    let is_halted = node.role.standing().phase == Phase::Halted;
+    if view.topology.setting(&key) != value.as_deref() || is_halted {
+        let mut changes = vec![TopologyChange::Config { key, value }];
+        changes.extend(view.topology.change_imported_replid(shard, None));
         cluster.propose(changes).await.map_err(|error| error.to_string())?;
     }
     Ok(())
@@ -164,7 +185,7 @@ pub(crate) async fn begin(
         );
     }
     let follows = node.role.primary().as_ref() == Some(&primary);
-    agree(cluster, Some(format!("{} {}", primary.host, primary.port))).await?;
+    agree(node, cluster, Some(format!("{} {}", primary.host, primary.port))).await?;
     // A link that has given up tries again.
     match follow(node, primary) || !follows {
         true => Ok("OK"),
@@ -173,7 +194,7 @@ pub(crate) async fn begin(
 }
 
 pub(crate) async fn stop(node: &Node, cluster: &MetadataHandle) -> Result<&'static str, String> {
-    agree(cluster, None).await?;
+    agree(node, cluster, None).await?;
     node.role.stand_alone();
     // From then on nothing of it can come any more.
     node.role.settled().await;
