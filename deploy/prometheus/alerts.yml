@@ -124,6 +124,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The TLS files on disk are invalid. The node keeps the previous ones until it restarts.
+      - alert: NuthatchDataRolledBack
+        expr: nuthatch_rollback_file_present > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A shard has lost writes that this replica had. It saved them in a rollback file, which its log names.
+      - alert: NuthatchImportHalted
+        expr: nuthatch_import_halted > 0
+        labels: {severity: critical}
+        annotations:
+          summary: An import has stopped and needs an operator. See import_link_error in INFO.
       - alert: NuthatchStandbyLag
         expr: nuthatch_standby_lag_seconds > 30
         for: 2m

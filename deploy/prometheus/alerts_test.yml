@@ -278,3 +278,25 @@ tests:
           - exp_labels: {job: nuthatch-bad, instance: a, role: fenced, severity: critical}
             exp_annotations:
               summary: The cluster neither takes writes nor follows its peer. See nuthatch standby status.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_rollback_file_present{job="nuthatch-good", instance="a"}', values: 0+0x30}
+      - {series: 'nuthatch_rollback_file_present{job="nuthatch-bad", instance="a"}', values: 1+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchDataRolledBack
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: critical}
+            exp_annotations:
+              summary: A shard has lost writes that this replica had. It saved them in a rollback file, which its log names.
+  - interval: 1m
+    input_series:
+      - {series: 'nuthatch_import_halted{job="nuthatch-good", instance="a"}', values: 0+0x30}
+      - {series: 'nuthatch_import_halted{job="nuthatch-bad", instance="a"}', values: 1+0x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchImportHalted
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: critical}
+            exp_annotations:
+              summary: An import has stopped and needs an operator. See import_link_error in INFO.

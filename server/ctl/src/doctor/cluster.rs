@@ -40,6 +40,13 @@ pub(super) const CLUSTER: &[Check<Cluster>] = &[
         |cluster| cluster.nodes().any(|node| node.info.is("metadata_rolled_back", "1")),
     ),
     check(
+        "data-rolled-back",
+        Critical,
+        "A shard has lost writes that one of its replicas had. The replica saved them in a rollback file, which its log names.",
+        "Restore what you need from that file with `nuthatch restore`, then move it away.",
+        |cluster| cluster.nodes().any(|node| node.info.is("rollback_file_present", "1")),
+    ),
+    check(
         "unassigned-slots",
         Critical,
         "Some slots have no owner.",

@@ -4,6 +4,7 @@
 //! records brackets that with [`Disk::begin_resync`] and [`Disk::end_resync`]. `ops` writes the snapshots that this asks for.
 
 pub(crate) mod ownership;
+mod rollback;
 mod saves;
 
 use std::io;
@@ -20,6 +21,7 @@ use tokio::sync::{Notify, SetOnce, watch};
 use tokio::time::sleep;
 
 use self::ownership::OwnFiles;
+use self::rollback::Rollback;
 pub(crate) use self::saves::Moment;
 use self::saves::Saves;
 use crate::sys::memory::Exempt;
@@ -32,6 +34,7 @@ const WRITE_RETRY: Duration = Duration::from_millis(1);
 pub(crate) struct Disk {
     pub(crate) log: AppendLog,
     pub(crate) files: OwnFiles,
+    pub(crate) rollback: Rollback,
     /// A rewrite of the append log may be due.
     pub(crate) rewrite_wanted: Arc<Notify>,
     progress: watch::Sender<()>,
@@ -54,7 +57,18 @@ impl Default for Disk {
             Event::NeedsBase => on_detach.notify_one(),
         });
         let (files, loaded, resyncing, dump, only_saves, saves) = Default::default();
-        Self { log, files, rewrite_wanted, progress, loaded, resyncing, dump, only_saves, saves }
+        Self {
+            log,
+            files,
+            rollback: Rollback::default(),
+            rewrite_wanted,
+            progress,
+            loaded,
+            resyncing,
+            dump,
+            only_saves,
+            saves,
+        }
     }
 }
 

@@ -1,8 +1,9 @@
-//! Saves the data: for SAVE and BGSAVE, at a save point, and at shutdown.
+//! Saves the data: for SAVE and BGSAVE, at a save point, at shutdown, and before a rollback.
 //!
 //! `storage/snapshot` writes the file, and `storage/persistence` keeps the outcome for INFO.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use nuthatch_config::Settings;
@@ -15,6 +16,7 @@ use crate::clients::pause::Switch;
 use crate::effects::disk::Moment;
 use crate::state::Node;
 use crate::storage::persistence::CLAIM_EVERY;
+use crate::storage::snapshot::Contents;
 use crate::sys::clock;
 use crate::sys::timer;
 
@@ -127,8 +129,34 @@ pub(crate) async fn run(node: Arc<Node>) {
             }
         } else if is_due(&node) {
             node.persistence.begin();
+        } else if let Some(position) = node.effects.disk.rollback.take_request() {
+            let saver = Arc::clone(&node);
+            match spawn_blocking(move || write_rollback(&saver))
+                .await
+                .unwrap_or_else(|panic| Err(panic.into()))
+            {
+                Ok(path) => {
+                    tracing::error!(file = %path.display(), "The primary has lost writes that this replica has. Saved its keys before the resync");
+                    node.effects.disk.rollback.set_saved(position, path);
+                }
+                Err(error) => tracing::error!(
+                    %error,
+                    "Cannot save the writes that the primary has lost. This replica resyncs once its dir takes a snapshot"
+                ),
+            }
         }
     }
+}
+
+/// Writes a plain snapshot under a name that no start loads and no save replaces.
+fn write_rollback(node: &Node) -> io::Result<PathBuf> {
+    let dump = follow_links(&node.config.settings().dump_path());
+    let mut path = dump.clone();
+    path.as_mut_os_string().push(format!(".rollback-{}", clock::wall().as_millis()));
+    let contents =
+        || node.effects.disk.while_whole(|| Ok(Contents { served: None, ..node.snapshot_contents(None) }));
+    let taken = node.snapshots.take(TempFile::beside(&dump)?, || Ok(()), contents)?;
+    node.snapshots.keep_as(taken, &path).map(|()| path)
 }
 
 /// Returns once a snapshot covers that flush, or an attempt has failed. The save points then retry it.

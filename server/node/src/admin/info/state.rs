@@ -14,6 +14,7 @@ use crate::cluster::metadata::migration::progress::Migrations;
 use crate::cluster::metadata::rollback::ROLLED_BACK;
 use crate::ops::cluster_options;
 use crate::ops::readiness::Readiness;
+use crate::state::role::Phase;
 use crate::sys::clock;
 use crate::sys::supervisor::Supervisor;
 
@@ -154,6 +155,12 @@ pub(super) fn cluster(page: &mut Page, source: &Source<'_>) {
         page.field("metadata_term", handle.view().term);
         let view = handle.view();
         page.field("metadata_rolled_back", u8::from(view.topology.setting(ROLLED_BACK).is_some()));
+        page.field("rollback_file_present", u8::from(source.node.effects.disk.rollback.has_file()));
+        let role = &source.node.role;
+        page.field(
+            "import_halted",
+            u8::from(role.primary().is_some() && role.standing().phase == Phase::Halted),
+        );
         page.field("shard_weight", view.topology.shard_of(view.me).map_or(0, |shard| shard.weight));
         page.field("node_draining", u8::from(Readiness::of(source.node) == Readiness::Draining));
         let overridden = cluster_options::overridden(source.node, &view.topology);

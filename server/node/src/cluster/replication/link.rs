@@ -45,6 +45,7 @@ use crate::transport::peers::PeerAddress;
 
 mod legacy;
 mod parts;
+mod rollback;
 
 /// How often a ping is taken once more while another thread builds slots.
 const REPEAT: Duration = Duration::from_millis(50);
@@ -187,7 +188,7 @@ async fn begin(
 
 async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result<(), Ended> {
     let (mut parts, mut building) = (Parts::default(), None::<SlotCopy>);
-    while let Some(TimedFrame { frame, time, wall_offset, watermark }) = reader.next().await? {
+    while let Some(TimedFrame { frame, time, wall_offset, watermark, loaded }) = reader.next().await? {
         let frame = frame.ok_or(Ended::Misfit("empty frame"))?;
         Total::ReplicationBytesIn.add(frame.encoded_len() as u64);
         let is_short = matches!(&frame, Frame::Append(append) if append.records.len() <= SHORT);
@@ -205,6 +206,9 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
         match frame {
             Frame::Sync(sync) => {
                 let sync = wire::sync(sync)?;
+                if !core.borrow().may_resync(&sync.log, loaded.map(Into::into)) {
+                    continue;
+                }
                 tracing::info!(kind = %sync.kind, "Starting resync from the primary");
                 step(core, Input::Message(Message::Sync(sync)));
                 if let Some(time) = time {

@@ -147,6 +147,8 @@ const METRICS: &[(&str, &str)] = &[
     ("nuthatch_tls_failed_handshakes_total", "tls_failed_handshakes"),
     ("nuthatch_audit_records_dropped_total", "audit_records_dropped"),
     ("nuthatch_pubsub_cluster_dropped_total", "pubsub_cluster_dropped"),
+    ("nuthatch_rollback_file_present", "rollback_file_present"),
+    ("nuthatch_import_halted", "import_halted"),
     ("nuthatch_standby_lag_seconds", "standby_lag_seconds"),
     ("nuthatch_standby_generation", "standby_generation"),
     ("nuthatch_standby_fence_pending", "standby_fence_pending"),
