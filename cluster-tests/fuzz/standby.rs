@@ -37,14 +37,20 @@ fn check(data: &[u8]) {
         table.apply(&note, END);
         loaded.apply(&table.to_note(), 0);
         assert_eq!(loaded.to_note(), table.to_note());
+        let mut completed = lineage();
+        table.ancestry().complete(&mut completed, 1);
+        assert!(completed.contains(lineage().position(END), END));
     }
     check_frames(data.into());
 }
 
+fn lineage() -> Lineage {
+    Lineage::new(SHARD, History(LogIndex(2)), &[EpochStart { epoch: Epoch(3), start: ReplicationOffset(1) }])
+}
+
 fn check_frames(mut wire: BytesMut) {
     let pair = Pair::parse("1 standby 1 7 8 4 0 0 0 0").expect("a pair");
-    let epochs = [EpochStart { epoch: Epoch(3), start: ReplicationOffset(1) }];
-    let node = Node { pair, lineage: Lineage::new(SHARD, History(LogIndex(2)), &epochs) };
+    let node = Node { pair, lineage: lineage() };
     let (mut sender, mut receiver, mut payload) = (Sender::default(), Receiver::new(pair), Vec::new());
     receiver.set_slots(&Vec::from_iter(Slot::all().take(SERVED + 1)));
     while let Ok(Some(frame)) = framing::decode::<Frame>(&mut wire, FRAME_MAX) {
@@ -125,7 +131,8 @@ mod tests {
     use proptest::prelude::*;
     use proptest::sample::Index;
 
-    const SEEDS: [&[u8]; 3] = [
+    const SEEDS: [&[u8]; 4] = [
+        include_bytes!("seeds/standby/ancestry"),
         include_bytes!("seeds/standby/frames"),
         include_bytes!("seeds/standby/note"),
         include_bytes!("seeds/standby/pair"),

@@ -2,6 +2,7 @@
 //!
 //! Each metadata group is one log, which its primaries apply late. Replicas are only a commit offset that lags:
 //! [`shard_sim`](crate::shard_sim) tests those. A slot is a list of unique numbers, so a repeated or skipped record shows.
+//! Each number takes one unit of memory.
 //!
 //! `shard` is a primary's data, `cluster` the metadata and migrations, `link` the node's drivers, `world` the clients,
 //! operators and faults, and `checks` the invariants.
@@ -38,6 +39,17 @@ pub enum Scenario {
     Resumption,
     /// Switchovers and their aborts. No slot may be copied twice.
     Switchovers,
+    /// Every fault, and sources that often return from old snapshots or disk images.
+    Rollbacks,
+    /// Every fault but a source's loss of data, so no slot may need an operator. Writes also delete, and a standby's
+    /// memory is short.
+    FullStandby,
+}
+
+impl Scenario {
+    fn allows_recopies(self) -> bool {
+        !matches!(self, Self::Resumption | Self::Switchovers)
+    }
 }
 
 /// A mistake in a driver, which the checks must notice.
@@ -51,10 +63,18 @@ pub enum Mistake {
     IgnoresDemotion,
     /// A batch's records and note are logged separately.
     SeparateNote,
-    /// A shard that restarts empty keeps its checkpoints.
+    /// A shard that restarts empty keeps its checkpoints and its history.
     KeepsCheckpoints,
     /// A source's time covers only what it has sent.
     EarlyMark,
+    /// A standby empties a slot when its replacement begins.
+    NoStaging,
+    /// A full standby takes no deletions.
+    PausesDeletions,
+    /// A shard stores no ancestry.
+    NoAncestry,
+    /// All primaries have the same run ID.
+    SameRunId,
 }
 
 /// The parameters of a run.
@@ -83,6 +103,10 @@ pub struct Report {
     pub recopies: usize,
     /// How often an operator replaced copies that had survived their source.
     pub replacements: usize,
+    /// Slots that did not fit in a standby's memory.
+    pub pauses: usize,
+    /// Copies that were discarded because their replacement did not fit beside them.
+    pub discards: usize,
 }
 
 impl AddAssign for Report {
@@ -93,5 +117,7 @@ impl AddAssign for Report {
         self.promotions += other.promotions;
         self.recopies += other.recopies;
         self.replacements += other.replacements;
+        self.pauses += other.pauses;
+        self.discards += other.discards;
     }
 }

@@ -60,6 +60,18 @@ mod standby {
     }
 
     #[test]
+    fn a_source_that_goes_back_in_time_erases_nothing() {
+        check(Scenario::Rollbacks, |total| [total.migrations, total.switchovers, total.replacements]);
+    }
+
+    #[test]
+    fn a_full_standby_catches_up_without_an_operator() {
+        check(Scenario::FullStandby, |total| {
+            [total.migrations, total.recopies, total.pauses, total.discards]
+        });
+    }
+
+    #[test]
     fn failovers_and_migrations_copy_nothing() {
         check(Scenario::Resumption, |total| [total.writes, total.migrations]);
     }
@@ -88,15 +100,19 @@ mod standby {
 
     #[test]
     fn every_mistake_is_noticed() {
-        for mistake in [
-            Mistake::SendsUncommitted,
-            Mistake::NoRemovalNote,
-            Mistake::IgnoresDemotion,
-            Mistake::SeparateNote,
-            Mistake::KeepsCheckpoints,
-            Mistake::EarlyMark,
+        for (mistake, scenario) in [
+            (Mistake::SendsUncommitted, Scenario::Everything),
+            (Mistake::NoRemovalNote, Scenario::Everything),
+            (Mistake::IgnoresDemotion, Scenario::Everything),
+            (Mistake::SeparateNote, Scenario::Everything),
+            (Mistake::KeepsCheckpoints, Scenario::Everything),
+            (Mistake::EarlyMark, Scenario::Everything),
+            (Mistake::NoStaging, Scenario::Everything),
+            (Mistake::PausesDeletions, Scenario::FullStandby),
+            (Mistake::NoAncestry, Scenario::FullStandby),
+            (Mistake::SameRunId, Scenario::Rollbacks),
         ] {
-            let options = Options { mistake: Some(mistake), ..Options::default() };
+            let options = Options { scenario, mistake: Some(mistake), trace: false };
             RUNS.check_noticed(SEEDS, &format!("{mistake:?}"), options);
         }
     }

@@ -1,6 +1,6 @@
 //! What clients were promised, and the invariants that hold after every step.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use nuthatch_cluster::standby::Primary;
@@ -14,6 +14,10 @@ use super::{SLOTS, slots};
 pub(super) struct Checker {
     /// Every list that a committed write has left in a slot.
     committed: BTreeSet<Vec<u64>>,
+    /// For each write, the one before it in its slot.
+    pub(super) parents: BTreeMap<u64, u64>,
+    /// The writes of copies that an operator has replaced. An old snapshot may bring them back.
+    pub(super) released: BTreeSet<u64>,
     /// The times and numbers of the acknowledged writes that must survive.
     acknowledged: [Vec<(u64, u64)>; SLOTS],
     /// When a loss was last allowed. A write's number is the time when it ran.
@@ -28,7 +32,7 @@ impl Checker {
         let before = self.committed.len();
         for entry in &shard.log[shard.committed.end as usize..end as usize] {
             shard.committed.apply(entry);
-            if let (Some(generation), &[(slot, Some(number))]) = (entry.generation, &entry.records[..]) {
+            if let (Some(generation), &[.., (slot, Some(number))]) = (entry.generation, &entry.records[..]) {
                 self.committed.insert(shard.committed.keys[slot.index()].clone());
                 let must_survive = generation >= self.forced && number > self.last_loss[slot.index()];
                 self.acknowledged[slot.index()].extend(must_survive.then_some((now, number)));
@@ -39,9 +43,15 @@ impl Checker {
 
     /// A migration also commits the writes that its source had not.
     pub(super) fn note_migrated(&mut self, target: &Shard, slot: Slot) {
-        if target.checkpoint(slot).generation == 0 {
+        if target.checkpoint(slot).time == 0 && target.view.pair.role != Role::Standby {
             self.committed.insert(target.keys(slot).to_vec());
         }
+    }
+
+    /// Whether the write `number` led to the list that ends with `last`.
+    pub(super) fn descends(&self, last: Option<u64>, number: u64) -> bool {
+        let mut writes = std::iter::successors(last, |write| self.parents.get(write).copied());
+        writes.find(|write| *write <= number) == Some(number)
     }
 
     /// The writes of a period that ends now may be lost.
@@ -57,7 +67,7 @@ impl Checker {
             // In a committed list, the last write implies the earlier ones.
             let lacks_write_before = |limit| {
                 let last = self.acknowledged[slot.index()].iter().rfind(|(time, _)| *time < limit);
-                last.is_some_and(|(_, number)| !keys.contains(number))
+                last.is_some_and(|(_, number)| !self.descends(shard.last(slot), *number))
             };
             let is_copy =
                 pair.role == Role::Standby && held.is_complete(&pair) && held.generation == pair.generation;

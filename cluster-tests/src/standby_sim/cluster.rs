@@ -15,7 +15,7 @@ use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::slot::Slot;
 
 use super::shard::Shard;
-use super::slots;
+use super::{Mistake, slots};
 use crate::shard_sim::metadata::{joiner, node_id, registration};
 
 /// A topology, and what is slow to derive from it.
@@ -56,13 +56,13 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn new(nodes: Range<usize>) -> Self {
+    pub(super) fn new(nodes: Range<usize>, mistake: Option<Mistake>) -> Self {
         let member = |node: usize| {
             let owned = slots().filter(|slot| slot.index() % nodes.len() == node - nodes.start);
             joiner(node, SlotRange::collapse(owned))
         };
         let founded = Topology::singleton(GroupId([nodes.end as u8; 16]), LogIndex(1), member(nodes.start));
-        let views = vec![View::new(founded.at_version(ClusterVersion::V4), None)];
+        let views = vec![View::new(founded.at_version(ClusterVersion::V5), None)];
         let mut cluster = Self { views, shards: Vec::new(), first_node: nodes.start, stage: Stage::Started };
         for node in nodes.clone().skip(1) {
             assert!(cluster.propose(TopologyChange::Join { joiner: member(node), role: Role::Watcher }));
@@ -70,8 +70,10 @@ impl Cluster {
         assert!(
             cluster.propose(TopologyChange::Config { key: RESTART_EMPTY.into(), value: Some("yes".into()) })
         );
-        cluster.shards =
-            nodes.clone().map(|node| Shard::new(member(node).shard, Rc::clone(cluster.view()))).collect();
+        cluster.shards = nodes
+            .clone()
+            .map(|node| Shard::new(member(node).shard, Rc::clone(cluster.view()), mistake))
+            .collect();
         cluster
     }
 
@@ -152,6 +154,7 @@ impl Cluster {
                 Stage::Sent(target.end())
             }
             Stage::Sent(end) if target.committed.end >= *end => {
+                target.stored = *end;
                 return self
                     .propose(TopologyChange::CommitMigration { id, from_epoch, to_epoch })
                     .then_some(slot);

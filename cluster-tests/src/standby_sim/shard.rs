@@ -4,14 +4,15 @@ use std::rc::Rc;
 
 use nuthatch_cluster::replication::position::{History, Log};
 use nuthatch_cluster::standby::Primary;
+use nuthatch_cluster::standby::ancestry::Ancestry;
 use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note, State, Table};
 use nuthatch_cluster::standby::position::Lineage;
 use nuthatch_cluster::topology::MigrationId;
-use nuthatch_proto::ids::{ReplicationOffset, ShardId};
+use nuthatch_proto::ids::{Epoch, ReplicationOffset, ShardId};
 use nuthatch_proto::slot::Slot;
 
 use super::cluster::View;
-use super::{SLOTS, slots};
+use super::{Mistake, SLOTS, slots};
 
 /// Appends a number to a slot, or empties it.
 pub(super) type Record = (Slot, Option<u64>);
@@ -53,24 +54,37 @@ pub(super) struct Shard {
     pub(super) log: Vec<Entry>,
     /// Where the backlog begins.
     pub(super) start: u64,
+    /// What a migration has forced to disk.
+    pub(super) stored: u64,
     pub(super) live: Data,
     pub(super) committed: Data,
     /// The last migration that shut a gate here.
     pub(super) shut: Option<MigrationId>,
     epochs: Log,
     lineage: Lineage,
+    mistake: Option<Mistake>,
 }
 
 impl Shard {
-    pub(super) fn new(id: ShardId, view: Rc<View>) -> Self {
+    pub(super) fn new(id: ShardId, view: Rc<View>, mistake: Option<Mistake>) -> Self {
         let (log, start, live, committed, shut, epochs, lineage) = Default::default();
-        let mut shard = Self { id, view, log, start, live, committed, shut, epochs, lineage };
+        let mut shard =
+            Self { id, view, log, start, stored: 0, live, committed, shut, epochs, lineage, mistake };
         shard.begin_epoch(0);
         shard
     }
 
     /// Continues from the first `kept` entries, in the epoch of its view.
     pub(super) fn begin_epoch(&mut self, kept: u64) {
+        self.continue_from(kept, None);
+        self.store_epoch();
+    }
+
+    fn store_epoch(&mut self) {
+        self.append(Note::for_epoch(self).unwrap_or_default(), Vec::new());
+    }
+
+    fn continue_from(&mut self, kept: u64, reused: Option<Epoch>) {
         self.log.truncate(kept as usize);
         (self.live, self.start) = (Data::default(), self.start.min(kept));
         self.log.iter().for_each(|entry| self.live.apply(entry));
@@ -81,21 +95,24 @@ impl Shard {
         let history = self.epochs.history().unwrap_or(History(shard.history));
         self.epochs.grow(ReplicationOffset(kept));
         self.epochs = self.epochs.up_to(ReplicationOffset(kept));
-        self.epochs.open(shard.epoch, history);
+        self.epochs.open(reused.unwrap_or(shard.epoch), history);
         self.lineage = Lineage::new(self.id, history, self.epochs.epochs());
+        let run_id = if self.mistake == Some(Mistake::SameRunId) { 1 } else { shard.epoch.0 };
+        self.live.table.ancestry().complete(&mut self.lineage, run_id);
     }
 
-    /// Restarts from a snapshot that lacks up to `lost` of the last writes, but not the first of a slot.
-    pub(super) fn load_snapshot(&mut self, lost: usize) {
-        let may_lose = |entry: &&Entry| {
-            entry.generation.is_some()
-                && entry.records.iter().all(|&(slot, number)| self.first(slot) != number)
-        };
-        let kept = self.end() - self.log.iter().rev().take(lost).take_while(may_lose).count() as u64;
-        self.begin_epoch(kept);
+    /// Restarts from a snapshot that lacks up to `lost` of the last entries. The metadata of a disk image is as old, and
+    /// hands out the last epoch again.
+    pub(super) fn load_snapshot(&mut self, lost: usize, is_image: bool) {
+        let epoch = *self.epochs.epochs().last().expect("a primary has an epoch");
+        let floor = self.stored.max(self.end().saturating_sub(lost as u64)).min(self.end());
+        let reused = (is_image && floor <= epoch.start.0).then_some(epoch.epoch);
+        let kept = if reused.is_some() { epoch.start.0 } else { floor };
+        self.continue_from(kept, reused);
         let saved = std::mem::take(&mut self.live.table).to_note();
         self.live.table.apply(&saved, 0);
         (self.start, self.live.written) = (kept, [kept; SLOTS]);
+        self.store_epoch();
     }
 
     pub(super) fn push(&mut self, entry: Entry) {
@@ -128,9 +145,13 @@ impl Shard {
         &self.live.keys[slot.index()]
     }
 
-    /// Identifies a slot's history: it changes only if all keys were lost.
-    pub(super) fn first(&self, slot: Slot) -> Option<u64> {
-        self.keys(slot).first().copied()
+    /// Identifies a slot's state.
+    pub(super) fn last(&self, slot: Slot) -> Option<u64> {
+        self.keys(slot).last().copied()
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.live.keys.iter().map(Vec::len).sum()
     }
 
     pub(super) fn owns(&self, slot: Slot) -> bool {
@@ -166,5 +187,9 @@ impl Primary for Shard {
 
     fn end(&self) -> u64 {
         self.live.end
+    }
+
+    fn ancestry(&self) -> Option<Ancestry> {
+        (self.mistake != Some(Mistake::NoAncestry)).then(|| self.live.table.ancestry().clone())
     }
 }

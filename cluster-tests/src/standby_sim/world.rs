@@ -5,7 +5,7 @@ use std::fmt::Arguments;
 use std::rc::Rc;
 
 use nuthatch_cluster::standby::Primary;
-use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note, State};
+use nuthatch_cluster::standby::checkpoint::{Note, State};
 use nuthatch_cluster::standby::pair::{Pair, Role, Step};
 use nuthatch_cluster::standby::position::shard_key;
 use nuthatch_cluster::topology::{AbortReason, TopologyChange};
@@ -13,7 +13,7 @@ use nuthatch_proto::slot::Slot;
 
 use super::checks::Checker;
 use super::cluster::Cluster;
-use super::link::Follower;
+use super::link::{Follower, Limits};
 use super::shard::{Entry, Shard};
 use super::{Mistake, Options, RUNS, Report, SLOTS, Scenario, slots};
 use crate::sim::Violation;
@@ -32,7 +32,9 @@ struct World {
     options: Options,
     random: Random,
     now: u64,
+    last_write: u64,
     backlog: u64,
+    limits: Limits,
     clusters: [Cluster; 2],
     followers: BTreeMap<(usize, usize), Follower>,
     /// The cluster that became active last.
@@ -41,7 +43,7 @@ struct World {
     goal: Option<usize>,
     /// Steps of commands that are on their way to a metadata group.
     proposals: Vec<(usize, Pair)>,
-    has_restarted_empty: bool,
+    has_lost_data: bool,
     checker: Checker,
     report: Report,
     trace: Vec<String>,
@@ -52,14 +54,19 @@ pub(super) fn run(seed: u64, options: Options) -> Result<Report, Violation> {
     let mut world = World {
         options,
         now: 1,
-        backlog: if options.scenario == Scenario::Everything { 4 << random.below(6) } else { u64::MAX },
+        last_write: 0,
+        backlog: if options.scenario.allows_recopies() { 4 << random.below(6) } else { u64::MAX },
+        limits: match options.scenario == Scenario::FullStandby {
+            true => Limits { data: 2 * SLOTS + random.below(40), staged: random.below(30) },
+            false => Limits { data: usize::MAX, staged: usize::MAX },
+        },
         random,
-        clusters: [Cluster::new(0..2), Cluster::new(2..5)],
+        clusters: [0..2, 2..5].map(|nodes| Cluster::new(nodes, options.mistake)),
         followers: BTreeMap::new(),
         active: 0,
         goal: None,
         proposals: Vec::new(),
-        has_restarted_empty: false,
+        has_lost_data: false,
         checker: Checker::default(),
         report: Report::default(),
         trace: Vec::new(),
@@ -74,7 +81,7 @@ impl World {
     fn run(&mut self) -> Result<(), String> {
         self.follow(false);
         (0..3).for_each(|shard| self.clusters[1].learn(shard, usize::MAX));
-        if self.options.scenario != Scenario::Everything {
+        if !self.options.scenario.allows_recopies() {
             self.heal()?;
         }
         let rate = self.random.within(10..60);
@@ -114,7 +121,9 @@ impl World {
                 });
             let is_current = |slot| {
                 let held = self.clusters[1 - self.active].owner(slot).checkpoint(slot);
-                held.is_complete(&standby) && held.generation == active.generation && held.time > since
+                held.is_complete(&standby)
+                    && held.generation == active.generation
+                    && held.time > since.max(self.last_write)
             };
             if is_settled && slots().all(is_current) {
                 let keys = |side: usize, slot| self.clusters[side].owner(slot).keys(slot);
@@ -129,14 +138,19 @@ impl World {
         self.now += 1;
         let (side, index, slot) = self.pick();
         let shard = &mut self.clusters[side].shards[index];
+        let is_limited = self.options.scenario == Scenario::FullStandby;
         match self.random.below(16) {
             // Higher slots are written less often, so some stay unchanged or empty for long.
             0..4 if has_clients
                 && shard.is_writable(slot)
                 && self.random.chance(2000 >> (2 * slot.index())) =>
             {
-                let (records, generation) = (vec![(slot, Some(self.now))], Some(shard.view.pair.generation));
-                shard.push(Entry { note: Note::default(), records, generation });
+                let deletes = is_limited && self.random.chance(20);
+                self.write(side, index, slot, deletes);
+            }
+            // Once the source's data fits again, the standby must catch up by itself.
+            0..4 if !has_clients && is_limited && shard.is_writable(slot) && shard.keys(slot).len() > 1 => {
+                self.write(side, index, slot, true);
             }
             4..8 => {
                 let end = shard.end().min(shard.committed.end + self.random.within(1..10));
@@ -145,8 +159,7 @@ impl World {
             }
             8..10 => self.clusters[side].learn(index, 1 + self.random.below(3)),
             10..12 => {
-                if let Some(slot) = self.clusters[side].migrate(self.options.scenario != Scenario::Everything)
-                {
+                if let Some(slot) = self.clusters[side].migrate(!self.options.scenario.allows_recopies()) {
                     self.report.migrations += 1;
                     self.checker.note_migrated(self.clusters[side].owner(slot), slot);
                     self.note(format_args!("cluster {side} has moved slot {slot}"));
@@ -161,10 +174,22 @@ impl World {
             _ => {}
         }
         self.replicate(side, index)?;
-        if self.report.recopies > 0 && self.options.scenario != Scenario::Everything {
+        if self.report.recopies > 0 && !self.options.scenario.allows_recopies() {
             return Err("a slot is copied needlessly".into());
         }
+        if !self.has_lost_data && self.has_lost_slots() {
+            return Err("a slot needs an operator although no source has lost data".into());
+        }
         self.checker.check(&self.clusters[side].shards[index], side == self.active)
+    }
+
+    /// Appends a number to a slot, perhaps in place of all others.
+    fn write(&mut self, side: usize, index: usize, slot: Slot, deletes: bool) {
+        let shard = &mut self.clusters[side].shards[index];
+        self.checker.parents.extend(shard.last(slot).map(|last| (self.now, last)));
+        let records = deletes.then_some((slot, None)).into_iter().chain([(slot, Some(self.now))]).collect();
+        shard.push(Entry { note: Note::default(), records, generation: Some(shard.view.pair.generation) });
+        self.last_write = self.now;
     }
 
     /// Moves one of a standby primary's links on.
@@ -173,9 +198,10 @@ impl World {
         let from = self.random.below(peer.shards.len());
         let (shard, source) = (&mut own.shards[index], &mut peer.shards[from]);
         let (pair, key, mistake) = (shard.view.pair, shard_key(source.id), self.options.mistake);
-        let follower = self.followers.entry((side, index)).or_insert_with(|| Follower::new(pair));
+        let follower =
+            self.followers.entry((side, index)).or_insert_with(|| Follower::new(pair, self.limits));
         if follower.pair != pair {
-            *follower = Follower::new(pair);
+            *follower = Follower::new(pair, self.limits);
         }
         // A promotion is forced because the peer is unreachable.
         if pair.role != Role::Standby || pair.generation < self.checker.forced {
@@ -193,7 +219,7 @@ impl World {
             if let Some(message) = link.messages.pop_front() {
                 let event = || format!("{} {side}.{index} from {from}: {message:?}", self.now);
                 self.trace.extend(self.options.trace.then(event));
-                self.report.recopies += follower.receive(shard, self.now, key, message, mistake)?;
+                self.report += follower.receive(shard, self.now, key, message, mistake, &mut self.checker)?;
             } else if link.is_closed {
                 follower.disconnect(key);
             }
@@ -208,7 +234,8 @@ impl World {
         let (side, index, slot) = self.pick();
         let ([active, standby], other) = (self.pairs(), 1 - self.active);
         let events = match self.options.scenario {
-            Scenario::Everything => 0..30,
+            Scenario::Everything | Scenario::FullStandby => 0..30,
+            Scenario::Rollbacks => 0..35,
             Scenario::Resumption => 0..18,
             Scenario::Switchovers => 18..23,
         };
@@ -220,7 +247,7 @@ impl World {
                 let source = self.clusters[other].owner(slot).committed.table.get(slot).source;
                 let has_followed =
                     source.map(|at| at.shard) == Some(shard_key(self.clusters[side].owner(slot).id));
-                if has_followed || side == other || self.options.scenario == Scenario::Everything {
+                if has_followed || side == other || self.options.scenario.allows_recopies() {
                     self.clusters[side].start_migration(slot, index);
                 }
             }
@@ -249,14 +276,17 @@ impl World {
             18..21 => self.goal = Some(other),
             21 => self.goal = None,
             22 => self.proposals.extend(active.abort(self.now).map(|pair| (self.active, pair))),
-            23 => {
-                let lost = if side == self.active { self.random.below(3) } else { 0 };
-                self.replace_primary(side, index).load_snapshot(lost);
+            23 | 30.. => {
+                let may_lose = side == self.active && self.options.scenario != Scenario::FullStandby;
+                let lost = if may_lose { self.random.below(if event == 23 { 3 } else { 100 }) } else { 0 };
+                self.replace_primary(side, index).load_snapshot(lost, event > 32);
                 if lost > 0 {
                     self.allow_loss(side, index);
                 }
             }
-            24 if self.random.chance(400) => self.restart_empty(side, index),
+            24 if self.random.chance(400) && self.options.scenario != Scenario::FullStandby => {
+                self.restart_empty(side, index)
+            }
             25 if self.random.chance(400) && standby.role == Role::Standby => self.promote(),
             26 if active.must_fence => {
                 self.proposals.extend(standby.fence(active.generation, self.now).map(|pair| (other, pair)));
@@ -276,21 +306,22 @@ impl World {
     }
 
     fn allow_loss(&mut self, side: usize, index: usize) {
+        self.has_lost_data = true;
         let shard = &self.clusters[side].shards[index];
         slots().filter(|slot| shard.owns(*slot)).for_each(|slot| self.checker.allow_loss(slot, 0..self.now));
     }
 
     fn restart_empty(&mut self, side: usize, index: usize) {
-        let keeps_checkpoints = self.options.mistake == Some(Mistake::KeepsCheckpoints);
+        let mistake = self.options.mistake;
         let shard = self.replace_primary(side, index);
-        *shard = Shard::new(shard.id, Rc::clone(&shard.view));
-        if keeps_checkpoints {
-            let complete = Checkpoint::new(&shard.view.pair, State::Complete);
-            shard.append(slots().map(|slot| (slot, complete)).collect(), Vec::new());
+        if mistake == Some(Mistake::KeepsCheckpoints) {
+            shard.begin_epoch(shard.end());
+            (shard.live.keys, shard.start) = (Default::default(), shard.end());
+        } else {
+            *shard = Shard::new(shard.id, Rc::clone(&shard.view), mistake);
         }
         // The last step of a switchover may already be on its way.
         if side == self.active || self.pairs()[0].role == Role::Standby {
-            self.has_restarted_empty = true;
             self.allow_loss(side, index);
         }
     }
@@ -365,7 +396,7 @@ impl World {
     }
 
     fn needs_follow(&self) -> bool {
-        self.pairs()[0].must_fence || (self.has_restarted_empty && self.has_lost_slots())
+        self.pairs()[0].must_fence || self.has_lost_slots()
     }
 
     /// Does what an operator would: finishes or aborts a switchover, fails back, or accepts a loss.

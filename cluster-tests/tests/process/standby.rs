@@ -1,12 +1,15 @@
 //! A standby cluster under faults: failovers, restarts, resharding, a cut link, switchovers and a forced promotion.
 
 mod load;
+mod memory;
 mod region;
+mod rollback;
 
 use std::fs;
+use std::ops::Range;
 
 use nuthatch_cluster::standby::pair::{Pair, Role, Step};
-use nuthatch_harness::{eventually, wait_until};
+use nuthatch_harness::{Server, eventually, wait_until};
 
 use self::load::{Load, missing, unix_ms};
 use self::region::Region;
@@ -16,6 +19,23 @@ const RECOPIES: &str = "standby_recopied_slots";
 
 fn one_node(options: &[&str]) -> Region {
     Region::start(1, 0, 0, options)
+}
+
+fn single(options: &[&str]) -> Region {
+    one_node(&[&["--cluster-layout", "single"], options].concat())
+}
+
+/// Sends the command once for each number, which replaces `#`. A `$` stands for a value of `size` bytes.
+fn repeat(node: &Server, command: &str, numbers: Range<usize>, size: usize) {
+    let command = command.replace('$', &"x".repeat(size));
+    let mut connection = node.connect();
+    for batch in Vec::from_iter(numbers).chunks(100) {
+        batch.iter().for_each(|number| connection.send_line(&command.replace('#', &number.to_string())));
+        for _ in batch {
+            let reply = connection.reply();
+            assert!(reply.starts_with(['+', ':']), "{reply}");
+        }
+    }
 }
 
 /// Repeats the command, as an operator would while a shard fails over.
@@ -152,7 +172,7 @@ fn both_sides_resume_from_their_files_and_an_empty_source_erases_nothing() {
     active.nodes[0].kill();
     fs::remove_dir_all(active.nodes[0].dir().join("appendonlydir")).unwrap();
     active.nodes[0].restart();
-    eventually("every slot with keys stops following", || standby.count("standby_lost_slots") == 49);
+    eventually("every slot stops following", || standby.count("standby_lost_slots") == 16384);
     assert_eq!(missing(&standby, acknowledged), []);
     active.nodes[0].ok("SET after loss");
     standby.run("follow", &format!("{} --replace", active.address()));
@@ -201,15 +221,31 @@ fn a_standby_without_files_copies_again_after_a_restart() {
 }
 
 #[test]
-fn a_promotion_empties_a_slot_that_is_half_copied() {
-    let (active, standby) = (one_node(&["--replica-copy-max-rate", "64kb"]), one_node(&[]));
+fn a_half_copied_slot_is_never_read_and_a_promotion_empties_it() {
+    let (active, standby) = (single(&["--replica-copy-max-rate", "64kb"]), single(&[]));
+    assert_eq!(active.nodes[0].command("RPUSH b large"), "1");
     assert_eq!(active.nodes[0].command("SETRANGE large 20000000 x"), "20000001");
     standby.run("follow", &format!("{} --no-wait", active.address()));
     let copy = &standby.nodes[0];
-    eventually("a part arrives", || copy.command("DBSIZE") == "1");
-    assert!(copy.command("STRLEN large").starts_with("LOADING"));
+    eventually("a part arrives", || copy.find_info("db0").is_some_and(|keys| keys.starts_with("keys=2,")));
+    eventually("an earlier slot is complete", || copy.command("LLEN b") == "1");
+    let script = "EVAL_RO return(redis.call('strlen','large')) 0";
+    let reads = [
+        "STRLEN large",
+        "EXISTS b large",
+        "MGET b large",
+        "SORT_RO b BY nosort GET *",
+        "KEYS *",
+        "SCAN 0",
+        "DBSIZE",
+        "RANDOMKEY",
+        script,
+    ];
+    for read in reads {
+        assert!(copy.command(read).starts_with("LOADING"), "{read}");
+    }
     assert!(copy.converse(&["REPLCONF rdb-only 1", "SYNC"])[1].starts_with("-LOADING"), "no backup is taken");
     standby.run("promote", "--force --yes");
     eventually("the standby takes writes", || standby.is_writable());
-    assert_eq!(copy.command("DBSIZE"), "0");
+    assert_eq!([copy.command("DBSIZE"), copy.command("EXISTS large")], ["1", "0"]);
 }

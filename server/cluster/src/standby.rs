@@ -6,7 +6,11 @@
 //! Everything rests on the [`checkpoint`]: *at this offset of this log, the slot had the same keys as at that position of
 //! another log*. A standby logs one with each batch, and a migration's target gets one from its source. Positions are only
 //! ever matched exactly, so a stale topology on either side can cost a copy of a slot, but cannot corrupt it.
+//!
+//! A complete copy is replaced only by a slot that descends from it (`ancestry`), or on an operator's command.
 
+#[doc(hidden)]
+pub mod ancestry;
 pub mod checkpoint;
 pub mod frame;
 pub mod pair;
@@ -19,6 +23,7 @@ mod tests;
 
 use nuthatch_proto::slot::Slot;
 
+use self::ancestry::Ancestry;
 use self::checkpoint::Checkpoint;
 use self::position::Lineage;
 
@@ -36,4 +41,9 @@ pub trait Primary {
     fn lineage(&self) -> &Lineage;
     /// Where that log ends.
     fn end(&self) -> u64;
+    /// The logs that its data came from; `None` below cluster version 5, which stores none.
+    #[doc(hidden)]
+    fn ancestry(&self) -> Option<Ancestry> {
+        None
+    }
 }

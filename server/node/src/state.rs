@@ -252,6 +252,12 @@ impl Node {
         }
     }
 
+    /// Whether a standby's copy of one of this shard's slots is unfinished.
+    pub(crate) fn has_incomplete_slots(&self) -> bool {
+        let view = self.cluster.as_ref().filter(|_| self.engine.is_frozen()).map(MetadataHandle::view);
+        view.is_some_and(|view| self.effects.has_incomplete(Slot::all().filter(|slot| view.shows(*slot))))
+    }
+
     /// Has copies of keys carry their eviction history if the policy uses it and every node can read it.
     pub(crate) fn update_history_time(&self) {
         let has_history =

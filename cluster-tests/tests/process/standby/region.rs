@@ -39,7 +39,9 @@ impl Region {
             if index > 0 {
                 node.meet(&nodes[0]);
             }
-            if index < shards {
+            if options.contains(&"single") {
+                eventually("the node takes all slots", || node.command("DEL missing") == "0");
+            } else if index < shards {
                 node.ok(&format!(
                     "CLUSTER ADDSLOTSRANGE {} {}",
                     index * 16384 / shards,

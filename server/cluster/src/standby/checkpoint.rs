@@ -7,12 +7,15 @@ use nuthatch_proto::slot::Slot;
 use prost::{Enumeration, Message};
 
 use super::Primary;
+use super::ancestry::Ancestry;
 use super::pair::{Pair, Role};
 use super::position::Position;
 use super::slots::{Slots, group, ungroup};
 use crate::topology::DecodeError;
 
 const VERSION: u32 = 1;
+/// That of a note with an [`Ancestry`], from cluster version 5 on.
+const ANCESTRY_VERSION: u32 = 2;
 
 /// What a shard holds of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
@@ -88,6 +91,8 @@ pub struct Note {
     version: u32,
     #[prost(message, repeated, tag = "2")]
     entries: Vec<Entry>,
+    #[prost(message, optional, tag = "3")]
+    ancestry: Option<Ancestry>,
 }
 
 impl FromIterator<(Slot, Checkpoint)> for Note {
@@ -99,18 +104,36 @@ impl FromIterator<(Slot, Checkpoint)> for Note {
 impl Note {
     fn new(checkpoints: &[(Slot, Checkpoint)]) -> Self {
         let entries = group(checkpoints).map(|(slots, checkpoint)| Entry { slots, checkpoint }).collect();
-        Self { version: VERSION, entries }
+        Self { version: VERSION, entries, ancestry: None }
+    }
+
+    pub(super) fn with_ancestry(self, ancestry: Ancestry) -> Self {
+        if ancestry.is_empty() {
+            self
+        } else {
+            Self { version: ANCESTRY_VERSION, ancestry: Some(ancestry), ..self }
+        }
+    }
+
+    /// The note that adds a primary's epoch to its shard's ancestry, unless that has it.
+    #[doc(hidden)]
+    pub fn for_epoch(primary: &dyn Primary) -> Option<Self> {
+        primary.ancestry().filter(|known| !known.has(primary.lineage()))?;
+        let mut ancestry = Ancestry::default();
+        ancestry.insert(primary.lineage(), primary.end());
+        Some(Self::new(&[]).with_ancestry(ancestry))
     }
 
     /// Reads a stored note.
     pub fn parse(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let note = Some(Self::decode(bytes)?).filter(|note| note.version == VERSION);
+        let note =
+            Some(Self::decode(bytes)?).filter(|note| matches!(note.version, VERSION | ANCESTRY_VERSION));
         note.ok_or(DecodeError::Impossible("the format version of a standby checkpoint"))
     }
 
     /// Whether it changes nothing.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.ancestry.is_none()
     }
 
     /// The slots and their checkpoints.
@@ -137,34 +160,53 @@ impl Note {
         // After a forced promotion, the target must empty what this shard has not yet.
         let incomplete = held.clone().filter(|(_, held)| held.state() == State::Incomplete);
         let complete = held.filter(|(_, held)| held.is_complete(pair));
-        let seal: Self = complete.map(|(slot, _)| (slot, Checkpoint::new(pair, State::Sealed))).collect();
+        // The generation and the demotion prove to the peer that the slot has its writes from before a switchover.
+        let sealed = |Checkpoint { generation, demotion, .. }| Checkpoint {
+            generation,
+            demotion,
+            ..Checkpoint::new(pair, State::Sealed)
+        };
+        let seal: Self = complete.map(|(slot, held)| (slot, sealed(held))).collect();
         let source = (!seal.is_empty()).then(|| primary.lineage().position(log(&seal)));
-        seal.iter()
-            .map(|(slot, _)| (slot, Checkpoint { source, ..Checkpoint::new(pair, State::Complete) }))
+        let note: Self = seal
+            .iter()
+            .map(|(slot, sealed)| (slot, Checkpoint { source, state: State::Complete.into(), ..*sealed }))
             .chain(incomplete.map(|(slot, held)| (slot, Checkpoint { offset: 0, ..held })))
-            .collect()
+            .collect();
+        let Some((mut ancestry, source)) = primary.ancestry().zip(source) else { return note };
+        ancestry.insert(primary.lineage(), source.offset);
+        note.with_ancestry(ancestry)
     }
 }
 
 /// The last checkpoint of every slot. It takes no memory before the first.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Table(Vec<Checkpoint>);
+pub struct Table {
+    slots: Vec<Checkpoint>,
+    ancestry: Ancestry,
+}
 
 impl Table {
     /// Whether no slot has ever had a checkpoint.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.slots.is_empty()
+    }
+
+    /// The logs that the slots came from.
+    #[doc(hidden)]
+    pub fn ancestry(&self) -> &Ancestry {
+        &self.ancestry
     }
 
     /// A slot's checkpoint.
     pub fn get(&self, slot: Slot) -> Checkpoint {
-        self.0.get(slot.index()).copied().unwrap_or_default()
+        self.slots.get(slot.index()).copied().unwrap_or_default()
     }
 
     /// The slots in that state, which is not [`State::Absent`].
     pub fn slots_in(&self, state: State) -> Vec<Slot> {
         Slot::all()
-            .zip(&self.0)
+            .zip(&self.slots)
             .filter(|(_, held)| held.state == state as i32)
             .map(|(slot, _)| slot)
             .collect()
@@ -172,11 +214,13 @@ impl Table {
 
     /// Applies a note whose records end at `end`. A repeated checkpoint never replaces a newer one.
     pub fn apply(&mut self, note: &Note, end: u64) {
+        note.ancestry.iter().for_each(|ancestry| self.ancestry.merge(ancestry));
         for (slot, new) in note.iter() {
-            if self.0.len() <= slot.index() {
-                self.0.resize((slot.index() + 1).next_power_of_two(), Checkpoint::default());
+            if self.slots.len() <= slot.index() {
+                self.slots.resize((slot.index() + 1).next_power_of_two(), Checkpoint::default());
             }
-            let (held, offset) = (&mut self.0[slot.index()], if new.offset == 0 { end } else { new.offset });
+            let (held, offset) =
+                (&mut self.slots[slot.index()], if new.offset == 0 { end } else { new.offset });
             if offset >= held.offset {
                 *held = Checkpoint { offset, ..*new };
             }
@@ -185,7 +229,9 @@ impl Table {
 
     /// The note that repeats all checkpoints, for a snapshot or a replica's resync.
     pub fn to_note(&self) -> Note {
-        Slot::all().zip(self.0.iter().copied()).filter(|(_, held)| held.state() != State::Absent).collect()
+        let held =
+            Slot::all().zip(self.slots.iter().copied()).filter(|(_, held)| held.state() != State::Absent);
+        Note::from_iter(held).with_ancestry(self.ancestry.clone())
     }
 
     /// The note that must precede the cleanup of these slots, or a migration into them.

@@ -60,6 +60,23 @@ pub(super) struct Held {
     pub(super) is_protected: bool,
     #[prost(uint64, tag = "4")]
     pub(super) demotion: u64,
+    /// What a replacement must descend from; `None` if an operator has released the copy. Builds without cluster
+    /// version 5 neither send nor read it.
+    #[prost(message, optional, tag = "5")]
+    pub(super) origin: Option<Origin>,
+}
+
+/// Where a standby's complete copy came from.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub(super) struct Origin {
+    /// Its position in a log of the peer; `None` if it is the standby's own data from before a switchover.
+    #[prost(message, optional, tag = "1")]
+    pub(super) position: Option<Position>,
+    /// In that case, the generation and the demotion in which the standby last took writes.
+    #[prost(uint64, tag = "2")]
+    pub(super) generation: u64,
+    #[prost(uint64, tag = "3")]
+    pub(super) demotion: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -105,7 +122,7 @@ pub(super) enum Reason {
     Moved = 1,
     /// The records behind the checkpoint are gone: ask for a copy.
     Stale = 2,
-    /// The owner has lost the slot's keys.
+    /// The owner may lack writes that the standby has.
     Lost = 3,
 }
 

@@ -1,7 +1,6 @@
 //! Positions in the log of any shard of either cluster.
 
 use nuthatch_proto::ids::ShardId;
-use nuthatch_proto::rpc::ReplicationEpoch;
 use prost::Message;
 
 use crate::replication::position::{EpochStart, History, Log};
@@ -30,21 +29,49 @@ pub struct Position {
     /// The length of the prefix.
     #[prost(uint64, tag = "4")]
     pub offset: u64,
+    /// See [`EpochEntry::run_id`].
+    #[prost(fixed64, tag = "5")]
+    pub(super) run_id: u64,
+}
+
+impl Position {
+    /// Whether both are in one epoch, and this one is no later.
+    pub(super) fn precedes(self, other: Self) -> bool {
+        (self.shard, self.history, self.epoch) == (other.shard, other.history, other.epoch)
+            && is_same_run(self.run_id, other.run_id)
+            && self.offset <= other.offset
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(super) struct EpochEntry {
+    #[prost(uint64, tag = "1")]
+    pub(super) epoch: u64,
+    #[prost(uint64, tag = "2")]
+    start: u64,
+    /// Identifies the primary's process, because metadata restored from a disk image hands out the same epochs again.
+    /// 0 if unknown, as it is below cluster version 5.
+    #[prost(fixed64, tag = "3")]
+    pub(super) run_id: u64,
+}
+
+fn is_same_run(one: u64, other: u64) -> bool {
+    one == other || one == 0 || other == 0
 }
 
 /// A log's shard, history and epochs.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct Lineage {
     #[prost(fixed64, tag = "1")]
-    shard: u64,
+    pub(super) shard: u64,
     #[prost(uint64, tag = "2")]
-    history: u64,
+    pub(super) history: u64,
     #[prost(message, repeated, tag = "3")]
-    pub(super) epochs: Vec<ReplicationEpoch>,
+    pub(super) epochs: Vec<EpochEntry>,
 }
 
-fn entry(start: &EpochStart) -> ReplicationEpoch {
-    ReplicationEpoch { epoch: start.epoch.0, start: start.start.0 }
+fn entry(start: &EpochStart) -> EpochEntry {
+    EpochEntry { epoch: start.epoch.0, start: start.start.0, run_id: 0 }
 }
 
 impl Lineage {
@@ -74,14 +101,25 @@ impl Lineage {
             history: self.history,
             epoch: entry.map_or(0, |entry| entry.epoch),
             offset,
+            run_id: entry.map_or(0, |entry| entry.run_id),
         }
+    }
+
+    /// Where the epoch ends that continues from `offset`, if it has ended.
+    #[doc(hidden)]
+    pub fn epoch_end(&self, offset: u64) -> Option<u64> {
+        self.epochs.iter().map(|entry| entry.start).find(|start| *start > offset)
+    }
+
+    pub(super) fn last_epoch(&self) -> u64 {
+        self.epochs.last().map_or(0, |entry| entry.epoch)
     }
 
     /// Whether the position is a prefix of this log, which ends at `end`.
     pub fn contains(&self, position: Position, end: u64) -> bool {
         let mut epochs = self.epochs.iter();
         (position.shard, position.history) == (self.shard, self.history)
-            && epochs.any(|entry| entry.epoch == position.epoch)
+            && epochs.any(|entry| entry.epoch == position.epoch && is_same_run(entry.run_id, position.run_id))
             && position.offset <= epochs.next().map_or(end, |next| next.start.min(end))
     }
 }

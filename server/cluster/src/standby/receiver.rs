@@ -2,14 +2,21 @@
 //!
 //! A receiver lasts for one epoch of its primary and one revision of the pair. A slot belongs to at most one link, from
 //! the batch that answers its request on. A slot first takes all that the log of its checkpoint has, and then goes to its owner.
+//!
+//! The replacement of a complete copy is staged outside the data, and takes its place in one step. A slot whose records do
+//! not fit in memory leaves its link at its checkpoint (`memory`), so that the deletions of other slots still arrive.
+
+#[doc(hidden)]
+pub mod memory;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
+use self::memory::{Admission, Change, Paused};
 use super::Primary;
 use super::checkpoint::{Checkpoint, Note, State};
-use super::frame::{Batch, Held, Map, Reason, Request, SLOTS_PER_REQUEST, Wanted};
+use super::frame::{Batch, Held, Map, Origin, Reason, Request, SLOTS_PER_REQUEST, Wanted};
 use super::pair::Pair;
 use super::slots::{group, ungroup};
 use crate::replication::timing::Time;
@@ -27,6 +34,8 @@ struct Subscription {
     offset: u64,
     /// The source owned it at the request. Its migration may then still abort, so [`Reason::Moved`] is not final.
     asked_owner: bool,
+    /// The driver holds the start of its replacement.
+    is_staged: bool,
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +58,12 @@ pub struct Update {
     pub note: Note,
     /// Only times have advanced: the note may be applied without being logged.
     pub is_idle: bool,
+    /// The slots whose records the driver holds back, ascending.
+    #[doc(hidden)]
+    pub staged: Vec<Slot>,
+    /// The slots whose records from this link's earlier batches still count, ascending. Those in `reset` apply now.
+    #[doc(hidden)]
+    pub continued: Vec<Slot>,
 }
 
 /// The standby side of all links of one primary. Sources are named by their shard's key.
@@ -61,6 +76,7 @@ pub struct Receiver {
     /// The slots on no link: why, and when to ask next.
     waiting: BTreeMap<Slot, (Reason, Time)>,
     lost: BTreeSet<Slot>,
+    paused: Paused,
     requests: u64,
 }
 
@@ -68,7 +84,7 @@ impl Receiver {
     /// One without slots.
     pub fn new(pair: Pair) -> Self {
         let (map, owners, links, waiting, lost) = Default::default();
-        Self { pair, map, owners, links, waiting, lost, requests: 0 }
+        Self { pair, map, owners, links, waiting, lost, paused: Paused::default(), requests: 0 }
     }
 
     /// The newest map of the active cluster.
@@ -99,6 +115,7 @@ impl Receiver {
         let mut new = BTreeSet::from_iter(owned.iter().copied());
         self.lost.retain(|slot| new.contains(slot));
         self.waiting.retain(|slot, _| new.remove(slot));
+        self.paused.slots.retain(|slot| new.remove(slot));
         for Link { slots, cancelled } in self.links.values_mut() {
             cancelled.extend(slots.keys().filter(|slot| !new.contains(slot)));
             slots.retain(|slot, _| new.remove(slot));
@@ -148,7 +165,12 @@ impl Receiver {
             list.push((slot, held));
             self.links.entry(source).or_default().slots.insert(
                 slot,
-                Subscription { request: number, offset: own.offset, asked_owner: source == owner },
+                Subscription {
+                    request: number,
+                    offset: own.offset,
+                    asked_owner: source == owner,
+                    is_staged: false,
+                },
             );
             false
         });
@@ -166,7 +188,7 @@ impl Receiver {
     }
 
     /// Takes a batch. No gate may shut during this call. `apply` returns the end of the note, if it has logged it.
-    /// After an error from it, the link must end.
+    /// After an error from it, the link must end. Copies are replaced in place, whatever memory they take.
     pub fn receive<E>(
         &mut self,
         now: Time,
@@ -175,19 +197,42 @@ impl Receiver {
         primary: &dyn Primary,
         apply: impl FnOnce(&Update) -> Result<Option<u64>, E>,
     ) -> Result<(), E> {
-        let update = self.update(source, batch, primary);
+        self.receive_with(now, source, batch, primary, &mut |_, _| Admission::Apply, apply)
+    }
+
+    /// The same for a driver that stages copies and limits its memory. `admit` decides for each slot of the link.
+    #[doc(hidden)]
+    pub fn receive_with<E>(
+        &mut self,
+        now: Time,
+        source: u64,
+        batch: &Batch,
+        primary: &dyn Primary,
+        admit: &mut dyn FnMut(Slot, Change) -> Admission,
+        apply: impl FnOnce(&Update) -> Result<Option<u64>, E>,
+    ) -> Result<(), E> {
+        let update = self.update(now, source, batch, primary, admit);
         let end = apply(&update)?;
         self.settle(now, source, batch, &update.note, end);
         Ok(())
     }
 
-    fn update(&mut self, source: u64, batch: &Batch, primary: &dyn Primary) -> Update {
+    fn update(
+        &mut self,
+        now: Time,
+        source: u64,
+        batch: &Batch,
+        primary: &dyn Primary,
+        admit: &mut dyn FnMut(Slot, Change) -> Admission,
+    ) -> Update {
         let Link { slots: subscribed, cancelled } = self.links.entry(source).or_default();
         let mut sets = [&batch.reset, &batch.current, &batch.leaving].map(|set| set.iter().peekable());
         let (mut reset, mut slots, mut changes, mut recopies, mut is_idle) =
             (Vec::new(), Vec::new(), Vec::new(), 0, true);
+        let mut staged = Vec::new();
+        let mut continued = Vec::new();
         subscribed.retain(|&slot, subscription| {
-            let [is_reset, is_current, is_leaving] = sets.each_mut().map(|set| {
+            let [begins_copy, is_current, is_leaving] = sets.each_mut().map(|set| {
                 while set.next_if(|other| *other < slot).is_some() {}
                 set.peek() == Some(&slot)
             });
@@ -200,6 +245,37 @@ impl Receiver {
                 self.waiting.insert(slot, Default::default());
                 return false;
             }
+            if begins_copy || is_current {
+                self.lost.remove(&slot);
+            }
+            let is_continued = std::mem::take(&mut subscription.is_staged) && !begins_copy;
+            let is_reset = begins_copy || is_continued;
+            let needs_staging = !is_current && !is_leaving && old.is_complete(&self.pair);
+            let change =
+                if is_reset { Change::Copy { is_continued, needs_staging } } else { Change::Records };
+            match admit(slot, change) {
+                Admission::Apply => continued.extend(is_continued.then_some(slot)),
+                Admission::Stage => {
+                    continued.extend(is_continued.then_some(slot));
+                    staged.push(slot);
+                    subscription.is_staged = true;
+                    return true;
+                }
+                Admission::Pause => {
+                    cancelled.push(slot);
+                    self.paused.insert(slot, is_reset || !old.is_complete(&self.pair), now);
+                    return false;
+                }
+                // Reads of the slot stop now, and its keys go when the next copy begins.
+                Admission::Discard => {
+                    cancelled.push(slot);
+                    self.waiting.insert(slot, Default::default());
+                    changes.push((slot, advance(&self.pair, old, batch, [true, false, false])));
+                    recopies += 1;
+                    is_idle = false;
+                    return false;
+                }
+            }
             if is_reset || is_current || is_leaving {
                 let new = advance(&self.pair, old, batch, [is_reset, is_current, is_leaving]);
                 is_idle &= !is_reset
@@ -207,9 +283,6 @@ impl Receiver {
                     && old.time / IDLE_LOG_MS == new.time / IDLE_LOG_MS;
                 recopies += usize::from(is_reset && old.is_complete(&self.pair));
                 reset.extend(is_reset.then_some(slot));
-                if is_reset || is_current {
-                    self.lost.remove(&slot);
-                }
                 changes.push((slot, new));
                 slots.push(slot);
             } else if old.state() == State::Incomplete {
@@ -221,7 +294,7 @@ impl Receiver {
         let note = changes
             .into_iter()
             .map(|(slot, new)| (slot, if is_idle { new } else { Checkpoint { offset: 0, ..new } }));
-        Update { reset, recopies, slots, note: note.collect(), is_idle }
+        Update { reset, recopies, slots, note: note.collect(), is_idle, staged, continued }
     }
 
     fn settle(&mut self, now: Time, source: u64, batch: &Batch, note: &Note, end: Option<u64>) {
@@ -256,10 +329,18 @@ fn held(pair: &Pair, own: Checkpoint, slot: Slot, reason: Reason, primary: &dyn 
     }
     let (written, is_received) = (primary.written(slot), own.generation == pair.generation);
     let may_resume = matches!(reason, Reason::Retry | Reason::Moved);
+    let must_stay = own.time >= pair.replace_before;
+    let origin = match is_received {
+        true => Origin { position: own.source, ..Origin::default() },
+        false => {
+            Origin { position: None, generation: pair.generation.saturating_sub(1), demotion: pair.demotion }
+        }
+    };
     Held {
+        origin: must_stay.then_some(origin),
         source: own.current_source(pair, written).filter(|_| may_resume),
         unchanged_since: (may_resume && !is_received).then_some(written),
-        is_protected: own.time >= pair.replace_before && primary.has_keys(slot),
+        is_protected: must_stay && primary.has_keys(slot),
         demotion: if is_received { own.demotion } else { 0 },
     }
 }

@@ -5,6 +5,7 @@
 //! 1. [`Sender::review`] after a topology change. Under a valid lease, [`Sender::accept`] and [`Sender::mark`].
 //! 2. Copy slots of [`Sender::to_copy`], and report them with [`Sender::copied`].
 //! 3. Read the log from [`Sender::cursor`], at most to the commit offset, through [`Sender::pass`] and [`Sender::pass_note`].
+//!    Stop at the end of an epoch: a slot that migrated in it must get no position that its new owner does not know.
 //! 4. [`Sender::finish`].
 //!
 //! A copy may include uncommitted writes, so its slot gets a checkpoint only when step 3 reaches the offset of the copy.
@@ -16,6 +17,7 @@ use nuthatch_proto::ids::{LogIndex, ReplicationOffset};
 use nuthatch_proto::slot::Slot;
 
 use super::Primary;
+use super::ancestry::Ancestry;
 use super::checkpoint::{Checkpoint, Note, State};
 use super::frame::{Batch, Held, Reason, Released, Request};
 use super::pair::Pair;
@@ -56,7 +58,18 @@ fn arrival(own: Checkpoint, held: Held, request: &Request) -> Option<u64> {
     let came_from_standby = held.unchanged_since.is_some_and(|since| since <= source.offset)
         && request.lineage.epochs.len() <= 2 * EPOCHS_MAX
         && request.lineage.contains(source, request.end);
-    (held.source == Some(source) || came_from_standby).then_some(own.offset)
+    let is_same = held.source.is_some_and(|held| held.precedes(source) && source.precedes(held));
+    (is_same || came_from_standby).then_some(own.offset)
+}
+
+/// Whether a copy from here might destroy writes that only the standby has.
+fn is_lost(own: Checkpoint, held: Held, pair: &Pair, ancestry: &Ancestry, primary: &dyn Primary) -> bool {
+    match held.origin.map_or(Some(true), |origin| ancestry.descends(own, origin, primary)) {
+        Some(true) => held.is_protected && !own.is_complete(pair),
+        Some(false) => true,
+        // An empty slot can change its owner without a migration, which leaves no evidence.
+        None => held.is_protected,
+    }
 }
 
 impl Sender {
@@ -71,6 +84,7 @@ impl Sender {
         self.request = request.number;
         request.cancelled.iter().for_each(|slot| self.remove(slot));
         let (end, mut unmarked) = (primary.end(), Vec::new());
+        let ancestry = primary.ancestry().unwrap_or_default();
         for (slot, held) in ungroup(request.wanted.iter().map(|wanted| (&wanted.slots, wanted.held))) {
             self.remove(slot);
             let (own, serves) = (primary.checkpoint(slot), primary.serves(slot));
@@ -90,12 +104,12 @@ impl Sender {
             } else if !serves || (pair.demotion != 0 && held.demotion == pair.demotion) {
                 // A switchover may already count on the standby's copy, so that must not start over.
                 self.release(slot, Reason::Moved);
-            } else if own.is_complete(pair) {
-                self.queued.insert(slot, own.offset);
             } else if own.state() == State::Incomplete {
                 self.release(slot, Reason::Retry);
-            } else if held.is_protected {
+            } else if is_lost(own, held, pair, &ancestry, primary) {
                 self.release(slot, Reason::Lost);
+            } else if own.is_complete(pair) {
+                self.queued.insert(slot, own.offset);
             } else {
                 unmarked.push(slot);
             }

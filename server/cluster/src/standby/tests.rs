@@ -9,9 +9,10 @@ use prost::Message;
 use prost::bytes::BytesMut;
 
 use super::Primary;
+use super::ancestry::{Ancestry, TOTAL_EPOCHS_MAX};
 use super::checkpoint::{Checkpoint, Note, State, Table};
 use super::frame::{
-    BadPiece, Batch, Body, FRAME_MAX, Frame, Held, Hello, PIECE_MAX, Reason, Released, Request,
+    BadPiece, Batch, Body, FRAME_MAX, Frame, Held, Hello, Origin, PIECE_MAX, Reason, Released, Request,
     SLOTS_PER_REQUEST, Wanted,
 };
 use super::pair::{Pair, Role, cluster_key};
@@ -22,7 +23,8 @@ use crate::replication::position::{EPOCHS_MAX, EpochStart, History};
 use crate::topology::GroupId;
 
 const SLOT: Slot = Slot::new(3).expect("a slot");
-const POSITION: Position = Position { shard: 0xb4aa_1622_074c_0ee9, history: 2, epoch: 3, offset: 40 };
+const POSITION: Position =
+    Position { shard: 0xb4aa_1622_074c_0ee9, history: 2, epoch: 3, offset: 40, run_id: 0 };
 const CHECKPOINT: Checkpoint = Checkpoint {
     pair: 7,
     state: State::Complete as i32,
@@ -128,7 +130,7 @@ fn stored_formats_of_version_1() {
         (include_bytes!("../../fixtures/standby-note-v1.bin"), Note::from_iter([(SLOT, CHECKPOINT)]));
     assert_eq!(note.encode_to_vec(), stored);
     assert_eq!(Note::parse(stored), Ok(note));
-    assert!(Note::parse(&[b"\x08\x02", &stored[2..]].concat()).is_err());
+    assert!(Note::parse(&[b"\x08\x03", &stored[2..]].concat()).is_err());
     assert_eq!(
         [State::Absent, State::Incomplete, State::Complete, State::Sealed].map(i32::from),
         [0, 1, 2, 3]
@@ -142,6 +144,36 @@ fn stored_formats_of_version_1() {
 }
 
 #[test]
+fn a_stored_note_of_version_2() {
+    let stored = include_bytes!("../../fixtures/standby-note-v2.bin");
+    let mut ancestry = Ancestry::default();
+    let mut lineage = lineage();
+    ancestry.complete(&mut lineage, 9);
+    ancestry.insert(&lineage, 45);
+    let note = Note::from_iter([(SLOT, CHECKPOINT)]).with_ancestry(ancestry);
+    assert_eq!(note.encode_to_vec(), stored);
+    let mut table = Table::default();
+    table.apply(&Note::parse(stored).unwrap(), 0);
+    assert_eq!(table.to_note(), note);
+}
+
+#[test]
+fn the_origin_of_a_copy_stays_readable() {
+    let held = Held::decode(&b"\x2a\x0f\x0a\x09\x29\x09\0\0\0\0\0\0\0\x10\x04\x18\x05"[..]).unwrap();
+    let position = Some(Position { run_id: 9, ..Position::default() });
+    assert_eq!(held.origin, Some(Origin { position, generation: 4, demotion: 5 }));
+}
+
+#[test]
+fn an_ancestry_drops_its_oldest_logs() {
+    let epochs = [EpochStart { epoch: Epoch(1), start: ReplicationOffset(0) }; EPOCHS_MAX];
+    let log = |history: usize| Lineage::new(ShardId([1; 20]), History(LogIndex(history as u64)), &epochs);
+    let mut ancestry = Ancestry::default();
+    (0..=TOTAL_EPOCHS_MAX / EPOCHS_MAX).for_each(|history| ancestry.insert(&log(history), 0));
+    assert!(!ancestry.has(&log(0)) && ancestry.has(&log(1)));
+}
+
+#[test]
 fn frames_of_version_1() {
     let wire = BytesMut::from(&include_bytes!("../../fixtures/standby-frames-v1.bin")[..]);
     let (frames, mut payload) = (decode(wire.clone()), Vec::new());
@@ -152,7 +184,13 @@ fn frames_of_version_1() {
     let Some(Body::Map(map)) = frames[3].body.clone() else { panic!("no map") };
     assert_eq!((map.primary(POSITION.shard), &map.seeds[0][..]), (Some("a:1"), "b:2"));
     assert!(map.owners().eq(Slot::all().take(8).map(|slot| (slot, POSITION.shard))));
-    let held = Held { source: Some(POSITION), unchanged_since: Some(30), is_protected: true, demotion: 5 };
+    let held = Held {
+        source: Some(POSITION),
+        unchanged_since: Some(30),
+        is_protected: true,
+        demotion: 5,
+        origin: None,
+    };
     let wanted = vec![Wanted { slots: one(3), held }];
     let batch = Batch {
         request: 9,
@@ -183,8 +221,9 @@ fn frames_of_version_1() {
 #[test]
 fn the_largest_request_fits_a_frame() {
     let max = u64::MAX;
-    let source = Some(Position { shard: max, history: max, epoch: max, offset: max });
-    let held = Held { source, unchanged_since: Some(max), is_protected: true, demotion: max };
+    let source = Some(Position { shard: max, history: max, epoch: max, offset: max, run_id: max });
+    let origin = Some(Origin { position: source, generation: max, demotion: max });
+    let held = Held { source, unchanged_since: Some(max), is_protected: true, demotion: max, origin };
     let epochs = [EpochStart { epoch: Epoch(max), start: ReplicationOffset(max) }; 2 * EPOCHS_MAX];
     let mut request = Request {
         number: max,

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use nuthatch_cluster::replication::Role;
-use nuthatch_cluster::standby::checkpoint::State;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 
@@ -41,9 +40,7 @@ pub(super) fn sync(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         let promoted = failover::promote(call.node, call.args.at(1)).inspect_err(|error| reply.error(error));
         return promoted.map_or(Flow::Done, |()| Flow::Defer(Deferral::Follow));
     }
-    if call.node.engine.is_frozen()
-        && !call.node.effects.log.checkpoints.read().slots_in(State::Incomplete).is_empty()
-    {
+    if call.node.has_incomplete_slots() {
         // A backup would pass for complete.
         reply.error("LOADING This standby cluster is still copying slots");
         return Flow::Done;

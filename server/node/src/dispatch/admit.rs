@@ -77,6 +77,9 @@ pub(super) fn check(
         }
         Origin::Client => from_client(batch, command),
         Origin::Script(caller) => from_script(batch, command, caller).map(|()| None),
+        Origin::Transaction(_) if batch.status.limited => {
+            standby::check_copy(batch, command.spec, command.args).map(|()| None)
+        }
         Origin::Primary | Origin::Transaction(_) => Ok(None),
     }
 }
@@ -183,8 +186,11 @@ fn from_script(
     if batch.status.limited && !flags.contains(Flags::STALE) && is_stale(batch) {
         return Err(Refusal::ScriptOnStaleReplica);
     }
-    if batch.status.limited && flags.contains(Flags::WRITE) {
-        check_script_role(batch)?;
+    if batch.status.limited {
+        if flags.contains(Flags::WRITE) {
+            check_script_role(batch)?;
+        }
+        standby::check_copy(batch, spec, args)?;
     }
     if !has_limits(batch)
         || batch.engine.sees_expired

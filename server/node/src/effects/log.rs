@@ -124,16 +124,18 @@ impl EffectLog {
 
     /// Appends records that were sent here, which stand one behind the other and are whole.
     pub(crate) fn extend(&self, records: &[u8]) {
-        self.extend_with(records, Bytes::copy_from_slice);
+        self.extend_with(records, |long| (Bytes::copy_from_slice(long), long.len()));
     }
 
     /// The same of records that nobody changes any more: a long one is not copied.
-    pub(crate) fn extend_shared(&self, records: &Bytes) {
-        self.extend_with(records, |long| records.slice_ref(long));
+    pub(crate) fn extend_shared(&self, records: &Bytes) -> u64 {
+        // One long record keeps the whole buffer alive.
+        let mut uncounted = records.len();
+        self.extend_with(records, |long| (records.slice_ref(long), std::mem::take(&mut uncounted)))
     }
 
-    /// Returns where they end.
-    fn extend_with(&self, records: &[u8], keep: impl Fn(&[u8]) -> Bytes) -> u64 {
+    /// Returns where they end. `keep` gives a long record as it is to be stored, and the memory that this takes.
+    fn extend_with(&self, records: &[u8], mut keep: impl FnMut(&[u8]) -> (Bytes, usize)) -> u64 {
         let mut ring = self.ring.lock();
         let (mut at, mut count, is_stored) = (0, 0, self.disk.is_logging());
         let (mut has_flush, mut added) = (false, 0);
@@ -145,12 +147,14 @@ impl EffectLog {
             let end = added.max(at + group.map_or(taken, Group::encoded_len));
             match &records[std::mem::replace(&mut added, end)..end] {
                 [] => {}
-                // The disk gets these records in one piece, so nothing may come between them.
-                long if long.len() >= LONG && is_stored => ring.add_long(keep(long), long.len()),
                 long if long.len() >= LONG => {
-                    // What clients append meanwhile is about other slots.
-                    let kept = MutexGuard::unlocked(&mut ring, || keep(long));
-                    ring.add_long(kept, long.len());
+                    let (kept, memory) = match is_stored {
+                        // The disk gets these records in one piece, so nothing may come between them.
+                        true => keep(long),
+                        // What clients append meanwhile is about other slots.
+                        false => MutexGuard::unlocked(&mut ring, || keep(long)),
+                    };
+                    ring.add_long(kept, memory);
                 }
                 short => ring.add(short),
             }
@@ -448,6 +452,26 @@ mod tests {
         assert!((3 * CHUNK..=7 * CHUNK).contains(&memory(&log)), "{}", memory(&log));
         log.restart(ReplicationOffset(0));
         assert!(memory(&log) <= 2 * CHUNK, "{}", memory(&log));
+    }
+
+    #[test]
+    fn a_buffer_that_it_keeps_counts_at_its_real_size() {
+        let mut records = Vec::with_capacity(8 * LONG);
+        for len in [LONG, CHUNK] {
+            let set = Effect::Set { key: b"a", value: &vec![1; len], deadline: None };
+            nuthatch_engine::effect::record::append(&mut records, 0, Slot::of_key(b"a"), &set).unwrap();
+        }
+        let replica = EffectLog::default();
+        replica.set_capacity(8 * LONG);
+        replica.extend_shared(&Bytes::copy_from_slice(&records));
+        assert!(replica.ring.lock().memory() >= records.len() + CHUNK, "the short record is there twice");
+
+        let standby = EffectLog::default();
+        standby.append_group(Group::with_note(b"", records));
+        let counted = standby.ring.lock().memory();
+        let Found::Records(kept) = standby.read(ReplicationOffset(0)) else { panic!("it is gone") };
+        drop(standby);
+        assert_eq!(kept.try_into_mut().expect("it is the last reference").capacity(), counted);
     }
 
     #[tokio::test]

@@ -59,6 +59,15 @@ impl Effects {
         self.state.load(Ordering::Relaxed) & PAIRED != 0
     }
 
+    /// Whether a standby's copy of one of these slots is unfinished. That can outlast the role.
+    pub(crate) fn has_incomplete(&self, slots: impl IntoIterator<Item = Slot>) -> bool {
+        let pair = self.standby.pair();
+        let table = self.log.checkpoints.read();
+        slots.into_iter().map(|slot| table.get(slot)).any(|held| {
+            held.state() == State::Incomplete || (pair.role == Role::Standby && !held.is_complete(&pair))
+        })
+    }
+
     /// Obeys a new topology.
     pub(crate) fn set_pair(&self, engine: &Engine, pair: Pair, served: &Arc<Served>) {
         self.obey(engine, pair, self.standby.served.lock().insert(Arc::clone(served)));

@@ -41,7 +41,7 @@ pub(crate) async fn run(node: Arc<Node>, cluster: MetadataHandle) {
             if pair.role == Role::Standby {
                 follower::run(node, cluster, pair, shard).await;
             } else if pair.role != Role::Fenced {
-                empty_incomplete(node, cluster, pair).await;
+                tokio::join!(store_epoch(node, cluster, pair), empty_incomplete(node, cluster, pair));
             }
         }),
         for_each_state(cluster, as_leader, |pair| lead(node, cluster, pair)),
@@ -69,6 +69,17 @@ async fn for_each_state<S: Copy + PartialEq, F: Future<Output = ()>>(
         if is_done && views.changed().await.is_err() {
             return pending().await;
         }
+    }
+}
+
+async fn store_epoch(node: &Arc<Node>, cluster: &MetadataHandle, pair: Pair) {
+    let attempt = || {
+        let node = Arc::clone(node);
+        let view = cluster.view();
+        spawn_blocking(move || LocalPrimary::new(&node.engine, &node.effects, &view)?.store_epoch())
+    };
+    while pair.role != Role::None && matches!(attempt().await, Ok(None)) {
+        sleep(EMPTY_RETRY).await;
     }
 }
 

@@ -5,10 +5,13 @@
 
 mod ingest;
 pub(crate) mod source;
+pub(crate) mod staging;
 
 use nuthatch_cluster::standby::Primary;
-use nuthatch_cluster::standby::checkpoint::Checkpoint;
+use nuthatch_cluster::standby::ancestry::Ancestry;
+use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note};
 use nuthatch_cluster::standby::position::Lineage;
+use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_engine::Engine;
 use nuthatch_proto::ids::{Epoch, ShardId};
 use nuthatch_proto::slot::Slot;
@@ -32,11 +35,19 @@ pub(crate) fn own_shard(view: &View) -> Option<(ShardId, Epoch)> {
     shard.is_served_by(grant).then_some((shard.id, shard.epoch))
 }
 
+fn stores_ancestry(view: &View) -> bool {
+    view.topology.version() >= ClusterVersion::V5
+}
+
 impl<'a> LocalPrimary<'a> {
     /// `None` unless the node has taken that role.
     pub(crate) fn new(engine: &'a Engine, effects: &'a Effects, view: &'a View) -> Option<Self> {
         let (_, epoch) = own_shard(view)?;
-        let lineage = view.replication.freshness.lineage(epoch)?;
+        let mut lineage = view.replication.freshness.lineage(epoch)?;
+        if stores_ancestry(view) {
+            let run_id = u64::from_le_bytes(*view.topology.node(view.me)?.process.0.first_chunk()?);
+            effects.log.checkpoints.read().ancestry().complete(&mut lineage, run_id);
+        }
         Some(Self { engine, effects, view, epoch, lineage }).filter(Self::is_current)
     }
 
@@ -66,6 +77,21 @@ impl<'a> LocalPrimary<'a> {
             && self.effects.standby.pair() == self.view.topology.pair();
         may_append.then(work)
     }
+
+    /// Adds this epoch to the shard's ancestry; `None` if that has to wait. It may block.
+    pub(crate) fn store_epoch(&self) -> Option<()> {
+        let Some(note) = Note::for_epoch(self) else { return Some(()) };
+        let log = &self.effects.log;
+        self.commit()?;
+        self.exclusively(|| {
+            if self.effects.is_logged() || self.effects.disk.is_logging() {
+                log.append_note(&note);
+            } else {
+                // Only snapshots store it. A record would put the standby ahead of one that lacks no write.
+                log.checkpoints.write().apply(&note, 0);
+            }
+        })
+    }
 }
 
 impl Primary for LocalPrimary<'_> {
@@ -91,5 +117,9 @@ impl Primary for LocalPrimary<'_> {
 
     fn end(&self) -> u64 {
         self.effects.log.end().0
+    }
+
+    fn ancestry(&self) -> Option<Ancestry> {
+        stores_ancestry(self.view).then(|| self.effects.log.checkpoints.read().ancestry().clone())
     }
 }

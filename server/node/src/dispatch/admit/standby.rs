@@ -1,7 +1,9 @@
 //! What a node refuses while its cluster's standby role keeps it from writing.
 
 use nuthatch_cluster::standby::pair::Role;
-use nuthatch_proto::command_table::{Flags, Handler, keys};
+use nuthatch_proto::command_table::{CommandSpec, DataCommand, Flags, Handler, keys};
+use nuthatch_proto::resp::Args;
+use nuthatch_proto::slot::Slot;
 
 use super::runs_any;
 use crate::dispatch::Batch;
@@ -13,20 +15,39 @@ pub(super) const NOT_ACTIVE: Refusal =
 const INCOMPLETE: &str = "LOADING This standby cluster has no complete copy of the slot yet";
 const UNBOUNDED: &str = "ERR CLIENT STALENESS and CLIENT AFTER need the active cluster";
 
-pub(super) fn by_role(batch: &Batch<'_>, Command { spec, args, slot }: Command<'_>) -> Option<Refusal> {
+pub(super) fn by_role(batch: &Batch<'_>, Command { spec, args, .. }: Command<'_>) -> Option<Refusal> {
     if runs_any(batch, spec, |spec| spec.flags.contains(Flags::WRITE)) {
         return Some(NOT_ACTIVE);
     }
-    keys(spec, args)
-        .ok()
-        .filter(|_| matches!(spec.handler, Handler::Data(_) | Handler::Script(_)))?
-        .next()?;
-    let effects = &batch.thread.node.effects;
-    let pair = effects.standby.pair();
-    if batch.session.reads.any() && matches!(pair.role, Role::Standby | Role::Fenced) {
+    if batch.session.reads.any()
+        && matches!(batch.thread.node.effects.standby.pair().role, Role::Standby | Role::Fenced)
+        && named_slots(spec, args).next().is_some()
+    {
         return Some(Refusal::Role(UNBOUNDED));
     }
-    let is_incomplete =
-        pair.role == Role::Standby && !effects.log.checkpoints.read().get(slot).is_complete(&pair);
-    is_incomplete.then_some(Refusal::Role(INCOMPLETE))
+    check_copy(batch, spec, args).err()
+}
+
+/// Refuses a command that may read a slot whose copy is incomplete.
+#[cold]
+pub(super) fn check_copy(batch: &Batch<'_>, spec: &CommandSpec, args: Args<'_>) -> Result<(), Refusal> {
+    let node = &batch.thread.node;
+    let is_incomplete = node.engine.is_frozen()
+        && match reads_unnamed_keys(spec, args) {
+            true => node.has_incomplete_slots(),
+            false => node.effects.has_incomplete(named_slots(spec, args)),
+        };
+    if is_incomplete { Err(Refusal::Role(INCOMPLETE)) } else { Ok(()) }
+}
+
+fn named_slots(spec: &CommandSpec, args: Args<'_>) -> impl Iterator<Item = Slot> {
+    let positions =
+        keys(spec, args).ok().filter(|_| matches!(spec.handler, Handler::Data(_) | Handler::Script(_)));
+    positions.into_iter().flatten().map(move |at| Slot::of_key(args.at(at)))
+}
+
+fn reads_unnamed_keys(spec: &CommandSpec, args: Args<'_>) -> bool {
+    let has_pattern = || args.iter().skip(2).any(|word| word.contains(&b'*'));
+    matches!(spec.handler, Handler::Keyspace(_))
+        || (spec.handler == Handler::Data(DataCommand::SortRo) && has_pattern())
 }

@@ -6,7 +6,6 @@
 use std::io;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use bytes::Bytes;
 use nuthatch_cluster::standby::checkpoint::{Note, Table};
 use nuthatch_engine::effect::record::Group;
 use nuthatch_proto::ids::ReplicationOffset;
@@ -20,9 +19,11 @@ pub(crate) const CHECKPOINTS_FIELD: &str = "nuthatch-checkpoints";
 
 impl EffectLog {
     /// Appends a group that this primary has made and applied, and returns where it ends.
-    pub(crate) fn append_group(&self, group: &Bytes) -> u64 {
+    pub(crate) fn append_group(&self, mut group: Vec<u8>) -> u64 {
+        // The backlog may keep this buffer, and counts its length.
+        group.shrink_to_fit();
         self.bring_in();
-        let end = self.extend_with(group, |long| group.slice_ref(long));
+        let end = self.extend_shared(&group.into());
         self.tell();
         end
     }
@@ -33,7 +34,7 @@ impl EffectLog {
         if note.is_empty() {
             return self.tip().0;
         }
-        self.append_group(&Group::with_note(&note.encode_to_vec(), Vec::new()).into())
+        self.append_group(Group::with_note(&note.encode_to_vec(), Vec::new()))
     }
 
     /// Logs that the next records of these slots are no writes of clients.

@@ -165,6 +165,12 @@ impl Connection<'_> {
         }
         let frames = frames?;
         let is_busy = !frames.is_empty() && link.source.is_busy();
+        let disk = &link.node.effects.disk;
+        if disk.is_logging() && !frames.is_empty() {
+            // Like a reply: a crash that loses no acknowledged write must not leave the standby ahead.
+            let mut stored = pin!(disk.commit(disk.log.ticket(), true));
+            self.socket.wait(OnEof::Close, |cx| stored.as_mut().poll(cx)).await?;
+        }
         self.send_frames(frames).await?;
         if is_busy {
             yield_now().await;

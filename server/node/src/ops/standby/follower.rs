@@ -1,7 +1,7 @@
 //! A standby primary's links, one per source shard, as its [`Receiver`] decides.
 //!
-//! They have a thread of their own, because applying a batch waits for locks. A follower that is short of memory or ahead of
-//! its replicas stops reading, and the sources then stop sending.
+//! They have a thread of their own, because applying a batch waits for locks. A follower that is ahead of its replicas stops
+//! reading, and the sources then stop sending.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -25,10 +25,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::{RETRY, link};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
+use crate::cluster::replication::standby::staging::{MemoryLimit, Staging};
 use crate::cluster::replication::standby::{LocalPrimary, own_shard};
 use crate::effects::standby::Links;
 use crate::ops::libraries;
 use crate::state::Node;
+use crate::sys::memory::Exempt;
 use crate::sys::{allocator, clock, memory};
 
 /// How often links and slots are reviewed while a slot waits for a link, and otherwise.
@@ -39,14 +41,12 @@ const RECONNECT_MS: u64 = 250;
 const SILENCE_MS: u64 = 1_000;
 /// How much of the log may be unconfirmed by this shard's replicas.
 const UNCONFIRMED_MAX: usize = 2 * 1024 * 1024;
-/// A cache that evicts stays at its `maxmemory`, so its standby may exceed the same limit by this part.
-const MEMORY_MARGIN: u64 = 10;
 const REQUESTS_MAX: usize = 32;
 const LOOKUPS_MAX: usize = 4;
-const FULL: &str = "paused: this node has reached maxmemory";
+const FULL: &str = "paused: some slots do not fit in this node's maxmemory";
 
 /// A source, the number of the link to it, and what has arrived there.
-type Event = (u64, u64, io::Result<(Body, Vec<u8>)>);
+type Event = (u64, u64, io::Result<(Body, Vec<u8>, Exempt)>);
 
 struct Link {
     number: u64,
@@ -58,6 +58,7 @@ struct Link {
     /// The same when it failed.
     failed: Option<u64>,
     behind: u64,
+    staging: Staging,
 }
 
 impl Drop for Link {
@@ -83,6 +84,8 @@ struct Follower {
     seen: Option<LogIndex>,
     storing_seeds: Option<AbortHandle>,
     error: Option<String>,
+    /// `maxmemory` at the last check, if the node was within it.
+    within: Option<u64>,
 }
 
 /// Follows in that role and epoch until it is cancelled.
@@ -105,6 +108,7 @@ pub(super) async fn run(node: &Arc<Node>, cluster: &MetadataHandle, pair: Pair, 
             seen,
             storing_seeds,
             error,
+            within: None,
         };
         let outcome = spawn_blocking(move || {
             let runtime =
@@ -155,16 +159,22 @@ impl Follower {
         LocalPrimary::new(&node.engine, &node.effects, view).filter(|_| is_current)
     }
 
-    fn is_full(&self) -> bool {
-        let limit = self.node.config.settings().maxmemory;
-        limit > 0 && memory::counted() > limit.saturating_add(limit / MEMORY_MARGIN)
+    /// Hurries the paused slots if memory has become free or the limit has risen, and returns the limit.
+    fn check_memory(&mut self) -> MemoryLimit {
+        let maxmemory = self.node.config.settings().maxmemory;
+        let within =
+            Some(if maxmemory == 0 { u64::MAX } else { maxmemory }).filter(|max| memory::counted() <= *max);
+        if std::mem::replace(&mut self.within, within) < within {
+            self.receiver.end_backoff();
+        }
+        MemoryLimit::new(maxmemory)
     }
 
     fn has_capacity(&self, view: &View) -> bool {
         let log = &self.node.effects.log;
         let window = UNCONFIRMED_MAX.min(log.capacity() / 4) as u64;
         let commit = self.primary(&self.node, view).and_then(|primary| primary.commit());
-        commit.is_some_and(|commit| log.tip().0 <= commit + window) && !self.is_full()
+        commit.is_some_and(|commit| log.tip().0 <= commit + window)
     }
 
     async fn take(&mut self, (source, number, message): Event) {
@@ -175,15 +185,15 @@ impl Follower {
         };
         link.heard = Some(clock::lease());
         let outcome = match message {
-            Ok((Body::Map(map), _)) => return self.receiver.set_map(map),
-            Ok((Body::Batch(mut batch), records)) => {
+            Ok((Body::Map(map), ..)) => return self.receiver.set_map(map),
+            Ok((Body::Batch(mut batch), records, _exempt)) => {
                 if batch.time != 0 {
                     batch.time = clock::to_wall(Timestamp(batch.time).min(clock::now())).0;
                 }
                 link.behind = batch.behind;
                 self.apply(source, &batch, records)
             }
-            Ok((Body::Libraries(_), dump)) => self.set_libraries(&dump).await,
+            Ok((Body::Libraries(_), dump, _exempt)) => self.set_libraries(&dump).await,
             Ok(_) => Err(io::Error::other("unexpected message")),
             Err(error) => Err(error),
         };
@@ -193,12 +203,12 @@ impl Follower {
     }
 
     fn apply(&mut self, source: u64, batch: &Batch, records: Vec<u8>) -> io::Result<()> {
-        let (node, view, now) = (&*self.node, self.cluster.view(), Time(clock::lease()));
+        let limit = self.check_memory();
+        let (node, view) = (&*self.node, self.cluster.view());
         let applied = self.primary(node, &view).and_then(|primary| {
+            let staging = &mut self.links.get_mut(&source)?.staging;
             primary.exclusively(|| {
-                self.receiver.receive(now, source, batch, &primary, |update| {
-                    primary.ingest(update, batch, records, &node.pubsub)
-                })
+                staging.receive(&mut self.receiver, &primary, batch, records, limit, &node.pubsub)
             })
         });
         applied.unwrap_or_else(|| Err(io::Error::other("this node's role is changing")))
@@ -252,10 +262,10 @@ impl Follower {
             .filter(|link| link.heard.is_some_and(|heard| now < heard + SILENCE_MS))
             .count();
         let down = (self.links.len() - up + missing).max(usize::from(up == 0 && self.receiver.is_waiting()));
-        if self.is_full() {
-            self.note_error(FULL.to_owned());
-        } else if down > 0 {
+        if down > 0 {
             self.look_up(view, now);
+        } else if self.receiver.has_paused() {
+            self.note_error(FULL.to_owned());
         } else if !self.receiver.is_waiting() && self.error.take().is_some() {
             tracing::info!("Following the active cluster");
         }
@@ -264,7 +274,8 @@ impl Follower {
             (Vec::from_iter(self.receiver.lost()), self.node.effects.standby.links.lock());
         if shown.lost.is_empty() && !lost.is_empty() {
             tracing::error!(
-                "The active cluster has lost the keys of some slots. Their copies here are kept, and no longer follow."
+                "The active cluster may have lost writes that this standby has. Those slots keep their keys, and no longer \
+                 follow. See `nuthatch standby status`"
             );
         }
         let behind = self.links.values().map(|link| link.behind).max().unwrap_or(0);
@@ -281,6 +292,8 @@ impl Follower {
         {
             return 0;
         }
+        let is_full = self.check_memory().is_reached();
+        self.receiver.resume(Time(now), is_full, &primary);
         let mut needed = Vec::new();
         let requests = self.receiver.plan(Time(now), &primary, &mut |source| {
             let link = self.links.get(&source);
@@ -308,8 +321,9 @@ impl Follower {
                 let (mut reader, writer) = link::open(&node, is_tls, &to, hello).await?;
                 let receive_all = async {
                     loop {
-                        let _ =
-                            events.send((source, number, Ok(link::receive(&node, &mut reader).await?))).await;
+                        let (body, payload) = link::receive(&node, &mut reader).await?;
+                        let exempt = Exempt::new(payload.capacity());
+                        let _ = events.send((source, number, Ok((body, payload, exempt)))).await;
                     }
                 };
                 tokio::select! {
@@ -331,6 +345,7 @@ impl Follower {
                 heard: None,
                 failed: None,
                 behind: 0,
+                staging: Staging::new(source),
             },
         );
         true

@@ -18,6 +18,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::LINK_TIMEOUT;
 use crate::state::Node;
+use crate::sys::memory::Exempt;
 use crate::sys::{clock, headroom};
 use crate::transport::direct::{self, Reader, Writer};
 
@@ -102,6 +103,7 @@ pub(super) async fn open(
 /// The next message and its payload.
 pub(super) async fn receive(node: &Node, reader: &mut Reader) -> io::Result<(Body, Vec<u8>)> {
     let (mut payload, mut limit, mut wire_len) = (Vec::new(), None, 0);
+    let mut exempt = Exempt::default();
     loop {
         let frame = timeout(LINK_TIMEOUT, reader.next::<Frame>()).await??;
         let frame = frame.ok_or_else(|| io::Error::other("the connection was closed"))?;
@@ -112,6 +114,7 @@ pub(super) async fn receive(node: &Node, reader: &mut Reader) -> io::Result<(Bod
             });
         }
         frame.unpack(&mut payload, limit.unwrap_or(headroom::LARGE + PIECE_MAX)).map_err(io::Error::other)?;
+        exempt.resize(payload.capacity());
         wire_len += frame.encoded_len();
         match frame.body {
             Some(Body::Error(error)) => {

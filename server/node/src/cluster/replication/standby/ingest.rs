@@ -44,7 +44,7 @@ pub(super) fn next_record(records: &[u8]) -> io::Result<(Slot, usize)> {
 
 impl LocalPrimary<'_> {
     /// Applies a batch, and returns where it ends in the log if it was logged.
-    pub(crate) fn ingest(
+    pub(super) fn ingest(
         &self,
         update: &Update,
         batch: &Batch,
@@ -101,7 +101,7 @@ impl LocalPrimary<'_> {
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
         let cx = Context::new(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
         let Err(error) = self.engine.apply(&mut cx.with_notices(pubsub, pubsub.classes()), &group) else {
-            return Ok(self.effects.log.append_group(&group.into()));
+            return Ok(self.effects.log.append_group(group));
         };
         // An error at the header has changed nothing.
         let (Unapplied::Diverged { at, .. } | Unapplied::Malformed { at, .. }) = error;
@@ -133,7 +133,7 @@ impl LocalPrimary<'_> {
         })?;
         let incomplete = Checkpoint::new(&self.effects.standby.pair(), State::Incomplete);
         let note: Note = slots.into_iter().map(|slot| (slot, incomplete)).collect();
-        self.effects.log.append_group(&Group::with_note(&note.encode_to_vec(), applied).into());
+        self.effects.log.append_group(Group::with_note(&note.encode_to_vec(), applied));
         Ok(())
     }
 }

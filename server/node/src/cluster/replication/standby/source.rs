@@ -12,8 +12,8 @@ use nuthatch_engine::effect::record::Group;
 use nuthatch_proto::ids::{LogIndex, ReplicationOffset};
 use nuthatch_proto::slot::Slot;
 
-use super::LocalPrimary;
 use super::ingest::{next_record, retain};
+use super::{LocalPrimary, stores_ancestry};
 use crate::cluster::replication::pace::Pace;
 use crate::cluster::replication::serve::copier::{Copier, Part};
 use crate::effects::log::{EffectLog, Found};
@@ -95,7 +95,7 @@ impl Source {
             let accept = |request| self.sender.accept(&request, &pair, primary, |note| log.append_note(note));
             primary.exclusively(|| {
                 // Gives idle slots a position in this epoch, because the next restart may forget the earlier ones.
-                if primary.lineage.position(end).epoch != primary.epoch.0 {
+                if !stores_ancestry(view) && primary.lineage.position(end).epoch != primary.epoch.0 {
                     log.repeat_checkpoints();
                 }
                 self.requests.drain(..).for_each(accept);
@@ -154,12 +154,13 @@ impl Source {
     fn read_log(&mut self, primary: &LocalPrimary<'_>, commit: u64, out: &mut Vec<u8>) -> io::Result<u64> {
         let log = &primary.effects.log;
         let mut cursor = self.sender.cursor(log.span().0.0, commit, primary);
-        let enough = commit.min(cursor + LOG_BUDGET);
+        let last = primary.lineage.epoch_end(cursor).map_or(commit, |end| end.min(commit));
+        let enough = last.min(cursor + LOG_BUDGET);
         // Whole chunks only: a batch must not end within a transaction.
         'log: while cursor < enough
             && let Found::Records(mut chunk) = log.read(ReplicationOffset(cursor))
         {
-            chunk.truncate(usize::try_from(commit - cursor).unwrap_or(usize::MAX));
+            chunk.truncate(usize::try_from(last - cursor).unwrap_or(usize::MAX));
             let mut rest = &chunk[..];
             while !rest.is_empty() {
                 let (slot, len) = next_record(rest)?;

@@ -1,0 +1,153 @@
+//! Sources that go back in time or die during a copy, and the standbys, replicas and imports that have a better copy.
+
+use std::fs;
+
+use nuthatch_harness::{Server, eventually};
+
+use super::region::Region;
+use super::{RECOPIES, one_node, repeat};
+use crate::SERVER;
+use crate::subcommands::nuthatch;
+
+const LOST: &str = "standby_lost_slots";
+const SAVES: &[&str] = &["--save", "3600 1"];
+
+fn stop(node: &mut Server) {
+    node.signal("TERM");
+    node.wait();
+}
+
+fn restart(region: &mut Region) {
+    region.nodes[0].restart();
+    eventually("the node serves", || region.nodes[0].command("DEL {b}missing") == "0");
+}
+
+fn save(node: &Server) {
+    eventually("no other save runs", || node.command("SAVE") == "OK");
+}
+
+#[test]
+fn a_source_that_returns_from_a_snapshot_waits_for_the_operator_even_if_its_slots_move() {
+    let mut active = Region::start(2, 0, 0, SAVES);
+    let standby = one_node(&[]);
+    standby.run("follow", &active.address());
+    active.nodes[0].ok("MSET {b}old 1 {b}counter 1");
+    active.nodes[0].ok("SET c deleted");
+    save(&active.nodes[0]);
+    active.nodes[0].ok("MSET {b}new 2 {b}counter 2");
+    assert_eq!(active.nodes[0].command("DEL c"), "1");
+    standby.await_equal(&active);
+    let better = standby.digests();
+
+    active.link.cut(true);
+    restart(&mut active);
+    active.migrate(3300, 3300, 16383);
+    active.link.cut(false);
+    eventually("the shard's slots stop following", || standby.count(LOST) == 8192);
+    assert_eq!(standby.digests(), better);
+    assert_eq!(nuthatch(&format!("standby status {}", standby.address())).0, 3);
+    standby.run("follow", &format!("{} --replace", active.address()));
+    standby.await_equal(&active);
+}
+
+#[test]
+fn orderly_restarts_need_no_operator_but_a_restored_disk_image_does() {
+    let mut active = one_node(SAVES);
+    let standby = one_node(&[]);
+    standby.run("follow", &active.address());
+    active.nodes[0].ok("SET key first");
+    standby.await_equal(&active);
+    active.link.cut(true);
+    let mut image = Vec::new();
+    for round in 0..3 {
+        active.nodes[0].ok(&format!("SET key {round}"));
+        stop(&mut active.nodes[0]);
+        let paths = ["dump.rdb", "metadata.redb"].map(|name| active.nodes[0].dir().join(name));
+        image = Vec::from(paths.map(|path| (fs::read(&path).unwrap(), path)));
+        restart(&mut active);
+    }
+    active.nodes[0].ok("SET key newest");
+    active.link.cut(false);
+    standby.await_equal(&active);
+
+    // The restored node gets the same epoch again, and its log grows beyond the standby's position.
+    active.link.cut(true);
+    active.nodes[0].kill();
+    image.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+    restart(&mut active);
+    repeat(&active.nodes[0], "SET key $", 0..100, 6);
+    active.link.cut(false);
+    eventually("the link stops", || standby.count(LOST) == 16384);
+    standby.run("promote", "--force --yes");
+    assert_eq!(standby.nodes[0].command("GET key"), "newest");
+}
+
+#[test]
+fn a_slot_keeps_its_old_keys_until_its_replacement_is_complete() {
+    let mut active = one_node(&["--repl-backlog-size", "1mb"]);
+    let standby = Region::start(1, 1, 0, &[]);
+    let lengths = || [0, 1].map(|node| standby.nodes[node].converse(&["READONLY", "LLEN queue"]).remove(1));
+    let overrun = |active: &Region| {
+        active.link.cut(true);
+        repeat(&active.nodes[0], "RPUSH queue $#", 0..1000, 5000);
+        active.link.cut(false);
+    };
+    standby.run("follow", &active.address());
+    overrun(&active);
+    standby.await_equal(&active);
+    eventually("the replica has the replacement", || lengths() == [":1000"; 2]);
+    assert_eq!(standby.count(RECOPIES), 1);
+
+    let received = standby.count("standby_uncompressed_bytes");
+    active.nodes[0].ok("CONFIG SET replica-copy-max-rate 200kb");
+    overrun(&active);
+    eventually("a part arrives", || standby.count("standby_uncompressed_bytes") > received + 400_000);
+    active.nodes[0].kill();
+    standby.run("promote", "--force --yes");
+    eventually("the standby takes writes", || standby.is_writable());
+    assert_eq!(standby.nodes[0].command("LLEN queue"), "1000");
+}
+
+#[test]
+fn a_replica_saves_the_writes_that_its_primary_has_lost() {
+    let mut cluster = Region::start(2, 1, 0, SAVES);
+    save(&cluster.nodes[0]);
+    assert_eq!(cluster.nodes[0].converse(&["SET b acknowledged", "WAIT 1 0"]), ["+OK", ":1"]);
+    stop(&mut cluster.nodes[2]);
+    // An insync write is answered once the replica has left the in-sync set.
+    cluster.nodes[0].ok("SET c later");
+    restart(&mut cluster);
+    assert_eq!(cluster.nodes[0].command("EXISTS b"), "0");
+    cluster.nodes[2].restart();
+    cluster.settle();
+
+    let replica = &cluster.nodes[2];
+    assert!(nuthatch(&format!("doctor {}", cluster.address())).1.contains("rollback file"));
+    let name = replica.files().into_iter().find(|name| name.starts_with("dump.rdb.rollback-"));
+    let file = replica.dir().join(name.expect("a rollback file"));
+    let (status, text) = nuthatch(&format!("restore {} {} --merge", cluster.address(), file.display()));
+    assert_eq!((status, &*cluster.nodes[0].command("GET b")), (0, "acknowledged"), "{text}");
+    fs::remove_file(file).unwrap();
+    assert_eq!(replica.info("rollback_file_present"), "0");
+}
+
+#[test]
+fn an_import_keeps_its_keys_when_the_source_restarts_empty() {
+    let mut source = Server::standalone(SERVER, &["--repl-diskless-sync-delay", "0"]);
+    let mut node = one_node(&["--appendonly", "yes"]).nodes.remove(0);
+    let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
+    source.ok("SET key value");
+    node.ok(&import);
+    eventually("the import follows", || node.info("import_link_status") == "up");
+    assert!(node.command(&import).starts_with("OK Already"));
+    source.restart();
+    let is_halted = |node: &Server| {
+        node.find_info("import_halted").as_deref() == Some("1") && node.command("GET key") == "value"
+    };
+    eventually("the import halts", || is_halted(&node));
+    stop(&mut node);
+    node.restart();
+    eventually("it halts again after a restart", || is_halted(&node));
+    node.ok(&import);
+    eventually("the command replaces the keys", || node.command("EXISTS key") == "0");
+}
