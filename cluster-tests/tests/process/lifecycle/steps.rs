@@ -70,6 +70,9 @@ pub(super) struct Run<'a> {
     trace: &'a mut Vec<String>,
     versions: Vec<Data>,
     backup: Option<Backup>,
+    /// How often a shard has restarted without an append log, and how often that has cost it writes.
+    unlogged_restarts: usize,
+    rollbacks: usize,
 }
 
 impl<'a> Run<'a> {
@@ -80,7 +83,15 @@ impl<'a> Run<'a> {
             "{:?} with {:?}; ports and clock errors: {nodes:?}",
             deployment.layout, deployment.options
         ));
-        let mut run = Self { deployment, rng, trace, versions: vec![Data::new()], backup: None };
+        let mut run = Self {
+            deployment,
+            rng,
+            trace,
+            versions: vec![Data::new()],
+            backup: None,
+            unlogged_restarts: 0,
+            rollbacks: 0,
+        };
         run.deployment.settle();
         run.write_keys(40);
         run.check();
@@ -151,6 +162,8 @@ impl<'a> Run<'a> {
             );
         };
         let mut data = self.data();
+        self.unlogged_restarts += usize::from(!self.deployment.has_log());
+        self.rollbacks += usize::from(found.compare(&data).is_err());
         data.retain(|key, _| !tags.contains(&key.tag));
         data.extend(version.clone().into_iter().filter(|(key, _)| tags.contains(&key.tag)));
         self.versions.push(data);
