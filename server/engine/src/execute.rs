@@ -53,10 +53,12 @@ impl Engine {
                     drop(slots);
                     return self.execute_attended(cx, db, command, args, &places, reply);
                 }
+                slots.note_reads(cx);
                 slots
             }
         };
         together(command, cx, |cx| answer(command, cx, &mut slots, args, reply));
+        slots.note_reads(cx);
         Ok(())
     }
 
@@ -73,6 +75,9 @@ impl Engine {
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), Refused> {
         let mut slots = self.lock_available(cx, places, || self.lock_with_destinations(db, places))?;
+        if places.len() > 1 {
+            slots.note_reads(cx);
+        }
         cx.touched.set_noting(slots.is_attended());
         // Who waits for a key has it in the same moment.
         together(command, cx, |cx| {
@@ -81,6 +86,7 @@ impl Engine {
             self.end_unit(cx);
             work_off(cx, &mut slots);
         });
+        slots.note_reads(cx);
         Ok(())
     }
 
@@ -106,6 +112,7 @@ impl Engine {
             self.preserve_all();
             cx.effects.begin(db, Running::Keyspace(command, args));
         }
+        cx.note_read(None);
         let ran = match command {
             KeyspaceCommand::DbSize => keyspace::dbsize(self, db, reply),
             KeyspaceCommand::FlushAll => keyspace::flushall(self, cx, args, reply),
@@ -116,6 +123,7 @@ impl Engine {
             KeyspaceCommand::Scan => keyspace::scan(self, cx, db, args, reply),
             KeyspaceCommand::SwapDb => swap::swapdb(self, cx, args, reply),
         };
+        cx.note_read(None);
         if heard {
             cx.effects.done(ran.is_ok());
             self.end_unit(cx);

@@ -29,6 +29,8 @@ mod resolve;
 mod route;
 mod scheduler;
 pub(crate) mod script;
+#[cfg(test)]
+mod tests;
 pub(crate) mod thread;
 mod track;
 pub(crate) mod transaction;

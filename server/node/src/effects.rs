@@ -80,6 +80,13 @@ impl Effects {
         self.state.load(Ordering::Relaxed) & (LOGGED | STORED | PAIRED) != 0
     }
 
+    /// Logs all writes so far, for a request that may depend on any of them.
+    pub(crate) fn log_all_writes(&self) {
+        if self.is_recorded() {
+            self.log.bring_in();
+        }
+    }
+
     /// Has changes enter the log for the disk's sake, or no longer.
     pub(crate) fn store_log(&self, store: bool) {
         self.set(STORED, store);

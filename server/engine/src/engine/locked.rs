@@ -232,6 +232,18 @@ impl<'a> LockedSlots<'a> {
         one.into_iter().chain(many)
     }
 
+    /// Reports all of them as read: see [`crate::EffectSink::note_read`].
+    #[inline]
+    pub(crate) fn note_reads(&self, cx: &Context<'_>) {
+        if !cx.reports_reads {
+            return;
+        }
+        match &self.held {
+            Held::One(slot, _) => cx.effects.note_read(Some(*slot)),
+            Held::Many(guards) => guards.iter().for_each(|(place, _)| cx.effects.note_read(Some(place.slot))),
+        }
+    }
+
     /// The slots that must be locked with these for those who wait in them.
     pub(crate) fn destinations(&self) -> impl Iterator<Item = Place> {
         let guards: &[(Place, Guard<'_>)] = match &self.held {

@@ -184,8 +184,10 @@ impl Engine {
         let (holder, mut was_wanted) = (reservation.holder, false);
         let mut free = |place| was_wanted |= self.slot(place).lock().mark.free(holder);
         if std::mem::replace(&mut reservation.extent, Extent::Listed) == Extent::Listed {
+            reservation.places.iter().for_each(|place| cx.note_read(Some(place.slot)));
             reservation.places.iter().copied().for_each(free);
         } else {
+            cx.note_read(None);
             self.databases.reserve_new_for(Holder::NONE);
             self.existing_places().for_each(&mut free);
         }

@@ -67,6 +67,7 @@ impl Engine {
         if let Some(shut) = places.0.iter().find(|&&place| slots.is_shut(place)) {
             return Err(Refused { slot: shut.slot });
         }
+        slots.note_reads(cx);
         if watching.is_some_and(|watching| has_changed(cx, &mut slots, watching)) {
             return Ok(None);
         }
@@ -82,6 +83,7 @@ impl Engine {
         self.end_unit(cx);
         cx.touched.take_over(&mut keys);
         super::settle(cx, &mut slots);
+        slots.note_reads(cx);
     }
 }
 
@@ -143,6 +145,7 @@ impl Transaction<'_> {
         }
         cx.touched.take_over(&mut self.held);
         super::settle(cx, &mut self.slots);
+        self.slots.note_reads(cx);
     }
 }
 

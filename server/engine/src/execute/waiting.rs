@@ -102,6 +102,7 @@ impl Engine {
         let first = Place { db, slot };
         let places = command::places(command, args, first, self).unwrap_or_else(|| smallvec![first]);
         let mut slots = self.lock_available(cx, &places, || self.lock_with_destinations(db, &places))?;
+        slots.note_reads(cx);
         let start = reply.mark();
         cx.touched.set_noting(slots.is_attended());
         if slots.is_followed() {
@@ -111,6 +112,7 @@ impl Engine {
         cx.effects.join();
         let tried = command::attempt(command, cx, &mut slots, args, reply);
         cx.effects.part();
+        slots.note_reads(cx);
         if slots.is_followed() {
             cx.effects.done(true);
             cx.effects.end();
@@ -229,10 +231,7 @@ pub(crate) fn serve(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Pl
             return;
         };
         let Some(waiter) = slots.slot_mut(place).and_then(|slot| slot.next_waiter(key, kind)) else { return };
-        // After a transaction or a script, nothing else keeps the pop and the push of BLMOVE together.
-        cx.effects.join();
         give(&waiter, cx, slots, key);
-        cx.effects.part();
     }
 }
 
@@ -266,7 +265,10 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key:
     }
     let mut reply = ReplyWriter::new(&mut out, waiter.protocol).fallible(cx.can_allocate);
     let begin = reply.mark();
+    // After a transaction or a script, nothing else keeps the effects of BLMOVE or XREADGROUP together.
+    cx.effects.join();
     command::meet(&waiter.demand, cx, slots, key, &mut reply);
+    cx.effects.part();
     if reply.is_cut() {
         reply.refuse(begin);
     }

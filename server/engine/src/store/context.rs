@@ -4,6 +4,7 @@
 //! them for the length of a batch, so that no counter is shared on the way of a command.
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::slot::Slot;
 
 use crate::base::notice::{Classes, NoNotices, NoticeSink};
 use crate::base::rng::Rng;
@@ -42,6 +43,9 @@ pub struct Context<'a> {
     pub can_allocate: fn(usize) -> bool,
     /// The buffer that the command's arguments lie in, if the store may keep it instead of copying a value.
     pub request: Option<&'a SharedRequest>,
+    /// Whether to call [`EffectSink::note_read`].
+    #[doc(hidden)]
+    pub reports_reads: bool,
     /// What the running command changed, while somebody attends to it.
     pub(crate) touched: Touched,
     /// Where that goes until all commands of a transaction are done, instead of being worked off.
@@ -69,6 +73,7 @@ impl<'a> Context<'a> {
             sees_expired: false,
             can_allocate: |_| true,
             request: None,
+            reports_reads: false,
             touched: Touched::default(),
             held_back: None,
             holder: Holder::NONE,
@@ -88,6 +93,13 @@ impl<'a> Context<'a> {
     pub fn hold_back(&mut self, held: Option<&'a HeldBack>) {
         self.held_back = held;
         self.holder = held.map_or(Holder::NONE, |held| held.holder);
+    }
+
+    #[inline]
+    pub(crate) fn note_read(&self, slot: Option<Slot>) {
+        if self.reports_reads {
+            self.effects.note_read(slot);
+        }
     }
 
     /// The time of the batch on the wall clock.

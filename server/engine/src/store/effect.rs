@@ -335,6 +335,11 @@ pub trait EffectSink: Sync {
     /// The effects since [`Self::join`] are all.
     fn part(&self) {}
 
+    /// With [`Context::reports_reads`](crate::Context::reports_reads): a request may have read that slot, or any slot if `None`.
+    /// Called before it releases the slot. A request on several slots also calls it before its effects.
+    #[doc(hidden)]
+    fn note_read(&self, _slot: Option<Slot>) {}
+
     /// A command begins, in that database. Like the next two, called only while the engine is followed.
     fn begin(&self, _db: usize, _running: Running<'_>) {}
 

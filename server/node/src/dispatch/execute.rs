@@ -179,9 +179,14 @@ pub(super) fn data(
 
 fn on_node(batch: &mut Batch<'_>, which: NodeCommand, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let node = &*batch.thread.node;
+    // The command may tell other clients of these writes, or log records of its own.
+    batch.thread.tap.log_writes();
     let flow = admin::run(which, Call { node, session: batch.session, now: batch.now, args }, reply);
     if which == NodeCommand::Publish && node.effects.feed.is_on() {
-        node.effects.feed.say(batch.session.db, &args.iter().collect::<Vec<_>>());
+        batch.thread.tap.publish(batch.session.db, &args.iter().collect::<Vec<_>>());
+    }
+    if matches!(which, NodeCommand::ClusterCountKeysInSlot | NodeCommand::ClusterGetKeysInSlot) {
+        node.effects.log_all_writes();
     }
     batch.session.refresh_login();
     flow

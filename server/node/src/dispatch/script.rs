@@ -89,14 +89,20 @@ impl Batch<'_> {
                 return Flow::Done;
             }
         };
-        let together = thread.tap.gather();
+        let mut together = Some(thread.tap.gather());
         let flow = if command == ScriptCommand::Load {
             self.run_isolated(&mut runner, command, args, reply)
         } else if self.engine.sees_expired {
             // The link to a primary has no task that could resume a script.
             runner.isolation = Isolation::GlobalLock { may_suspend: false };
             self.freeze_time();
-            let run = || self.run_isolated(&mut runner, command, args, reply);
+            let run = || {
+                let flow = self.run_isolated(&mut runner, command, args, reply);
+                // Only the global lock protects its slots.
+                together = None;
+                thread.tap.log_writes();
+                flow
+            };
             thread
                 .node
                 .engine

@@ -326,7 +326,9 @@ impl<'a> Batch<'a> {
                 return Ok(Flow::Done);
             }
             if queue.specs().any(|spec| matches!(spec.handler, Handler::Script(_))) {
-                return Ok(self.run_with_scripts(queue, reply));
+                let flow = self.run_with_scripts(queue, reply);
+                thread.tap.log_writes();
+                return Ok(flow);
             }
             let held = HeldBack::default();
             self.open_reply(queue.len(), reply);
@@ -336,6 +338,8 @@ impl<'a> Batch<'a> {
             // For its commands time stood still, however long they took; not for those who waited for them.
             self.now = clock::now();
             node.engine.release(&mut self.engine.context(self.thread, self.now), held);
+            // Only the global lock protects what it has read.
+            thread.tap.log_writes();
             Ok(flow)
         });
         // Otherwise a script is suspended, or another thread wants the global lock and may wait for this batch to end.

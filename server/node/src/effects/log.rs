@@ -31,7 +31,7 @@ use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 
-use self::lane::{Lane, Records};
+use self::lane::{Lane, Records, SlotStatus};
 use self::ring::{CHUNK, LONG, Ring};
 use super::disk::Disk;
 use crate::sys::memory;
@@ -48,9 +48,7 @@ pub(crate) struct EffectLog {
     tip: AtomicU64,
     /// The threads' own.
     lanes: RwLock<Vec<Arc<Lane>>>,
-    /// Where each slot's last record ends, or later; 0 if there was none. While that record waits on a lane, which one instead.
-    /// Whoever has seen a change of a slot under its lock finds it here too.
-    written: Box<[AtomicU64]>,
+    slots: Box<[SlotStatus]>,
     /// Somebody has been told that the log has grown, and has not looked since.
     told: AtomicBool,
     grown: Notify,
@@ -73,9 +71,9 @@ pub(crate) enum Found {
 
 impl Default for EffectLog {
     fn default() -> Self {
-        let written = (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect();
+        let slots = (0..SLOT_COUNT).map(|_| SlotStatus::default()).collect();
         let (ring, disk, received, tip, lanes, told, grown, staging, checkpoints) = Default::default();
-        Self { ring, disk, received, tip, lanes, written, told, grown, staging, checkpoints }
+        Self { ring, disk, received, tip, lanes, slots, told, grown, staging, checkpoints }
     }
 }
 
@@ -160,7 +158,7 @@ impl EffectLog {
             }
             (at, count) = (at + taken, count + u64::from(group.is_none()));
             match group.map(|group| group.note) {
-                None => self.written[slot.index()].store(ring.end, Ordering::Relaxed),
+                None => self.slots[slot.index()].written.store(ring.end, Ordering::Relaxed),
                 Some([]) => {}
                 Some(note) => self.apply_note(note, ring.end),
             }
@@ -194,7 +192,7 @@ impl EffectLog {
     /// A slot was copied at the log's end.
     pub(crate) fn note_copied(&self, slot: Slot) {
         let ring = self.ring.lock();
-        self.written[slot.index()].store(ring.end, Ordering::Relaxed);
+        self.slots[slot.index()].written.store(ring.end, Ordering::Relaxed);
     }
 
     /// Begins anew at that offset, without records: any slot may have been written to before.
@@ -203,7 +201,7 @@ impl EffectLog {
         let mut ring = self.ring.lock();
         ring.clear(end.0);
         self.note(&ring);
-        self.written.iter().for_each(|written| written.store(end.0, Ordering::Relaxed));
+        self.slots.iter().for_each(|slot| slot.written.store(end.0, Ordering::Relaxed));
     }
 
     /// Forgets what comes after that offset; the slots that were written to since.
@@ -214,7 +212,7 @@ impl EffectLog {
         self.note(&ring);
         let strayed: Vec<Slot> = Slot::all().filter(|slot| self.written(*slot) > end).collect();
         for slot in &strayed {
-            self.written[slot.index()].store(end.0, Ordering::Relaxed);
+            self.slots[slot.index()].written.store(end.0, Ordering::Relaxed);
         }
         strayed
     }
@@ -252,7 +250,7 @@ impl EffectLog {
     /// Where a slot's last record ends; while that is on a lane, later than the log will ever end.
     #[inline]
     pub(crate) fn written(&self, slot: Slot) -> ReplicationOffset {
-        ReplicationOffset(self.written[slot.index()].load(Ordering::Relaxed))
+        ReplicationOffset(self.slots[slot.index()].written.load(Ordering::Relaxed))
     }
 
     /// The records from there on, as far as one chunk has them.

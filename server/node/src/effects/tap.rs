@@ -112,10 +112,23 @@ impl Tap {
     /// What the thread has changed goes to the end of the log. To be called when it has nothing more to do, before it answers.
     #[inline]
     pub(crate) fn bring_in(&self) {
+        self.log_writes();
+        self.invalidator.flush(&self.effects.tracking);
+    }
+
+    /// Appends the thread's completed writes to the log.
+    #[inline]
+    pub(crate) fn log_writes(&self) {
         if self.effects.is_recorded() {
             self.effects.log.bring_in_from(&self.lane);
         }
-        self.invalidator.flush(&self.effects.tracking);
+    }
+
+    /// Passes a PUBLISH on to Redis replicas, behind the earlier writes of its transaction or script.
+    pub(crate) fn publish(&self, db: usize, words: &[&[u8]]) {
+        let mut unit = self.unit.lock();
+        unit.push(db, words);
+        self.pass_on(&mut unit);
     }
 
     /// Up to where the log tells of a slot that the thread has looked at; none if it will when the thread has brought in what it
@@ -173,6 +186,12 @@ impl Tap {
         let mut unit = self.unit.lock();
         unit.set_wall_offset(self.effects.clock.wall_offset());
         unit.tell(db, *effect);
+        self.pass_on(&mut unit);
+    }
+
+    /// Appends the unit to the stream, unless its request is still running.
+    #[inline]
+    fn pass_on(&self, unit: &mut Unit) {
         if !memory::admit_working(unit.bytes() * UNIT_COPIES) {
             tracing::warn!(
                 bytes = unit.bytes(),
@@ -182,7 +201,7 @@ impl Tap {
             unit.clear();
         }
         if !unit.is_running() && !unit.is_empty() {
-            self.effects.feed.append(&mut unit);
+            self.effects.feed.append(unit);
         }
     }
 }
@@ -196,6 +215,13 @@ impl EffectSink for Tap {
         }
         if self.effects.tracking.is_on() {
             self.invalidator.note(&self.effects.tracking, db, slot, effect);
+        }
+    }
+
+    fn note_read(&self, slot: Option<Slot>) {
+        match slot {
+            Some(slot) => self.effects.log.note_read(&self.lane, slot),
+            None => self.effects.log_all_writes(),
         }
     }
 

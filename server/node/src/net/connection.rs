@@ -278,6 +278,10 @@ impl<'a> Connection<'a> {
         let is_suspended = || matches!(turn, Turn::Wait(deferred) if deferred.command == Deferral::Script);
         if self.session.client.is_pushed() && !is_suspended() {
             self.session.client.take_pushes(replies);
+            if !engine.settings.notice_classes.is_empty() && !self.session.client.is_follower() {
+                // The client's next write may depend on the one that a keyspace notification tells of.
+                self.thread.node.effects.log_all_writes();
+            }
         }
         let was_charged = replies.len() > REPLIES_MAX;
         let has_grown = replies.capacity() > REPLIES_MAX * 2;

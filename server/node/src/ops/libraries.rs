@@ -97,6 +97,7 @@ pub(crate) fn apply(node: &Node, edit: &Edit, conflicts: Conflicts) -> Result<()
         }
     }
     if node.effects.is_recorded() {
+        node.effects.log_all_writes();
         node.effects.log.extend(&records);
     } else if !records.is_empty() {
         node.effects.log.count_unrecorded();

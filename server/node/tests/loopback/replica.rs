@@ -72,6 +72,19 @@ fn a_replica_is_sent_the_data_and_then_every_change() {
 }
 
 #[test]
+fn a_message_follows_the_writes_that_its_script_made_before() {
+    let directory = directory();
+    let server = start_in(&directory, &[]);
+    let mut replica = server.connect();
+    follow(&mut replica);
+    let script = "redis.call('SET', 'a', 1) return redis.call('PUBLISH', 'c', 'm')";
+    server.connect().check(request(&["EVAL", script, "0"]), ":0\r\n");
+    for command in ["SELECT 0", "MULTI", "SET a 1", "PUBLISH c m", "EXEC"] {
+        assert_eq!(next_command(&mut replica), command);
+    }
+}
+
+#[test]
 fn who_wants_only_functions_is_sent_no_keys() {
     let directory = directory();
     let server = start_in(&directory, &[]);

@@ -1,32 +1,34 @@
 //! Where the records of one thread wait until what it does now is done.
 //!
 //! Threads that append one by one take the log's end from each other for every record. So each has a lane, and brings in what
-//! gathered there when a batch ends ([`EffectLog::bring_in_from`]), before any reply is sent. In the order of the log each slot's
-//! records must stand as its changes came. Therefore a slot says on which lane its last record waits, and whoever changes it next
-//! on another one brings that in first.
+//! gathered there when a batch ends ([`EffectLog::bring_in_from`]), before any reply is sent.
 //!
-//! Between slots the order is that of the lanes: a primary that dies in the middle of a batch may have told its replicas of a
-//! change that another thread made after it saw one of that batch. Those who are `insync` never see that: what they read is
-//! brought in, and their replies wait for it.
+//! Every prefix of the log must still be a state that fits all replies. So a lane with records *claims* each slot that its thread
+//! writes or reads, until it is brought in. Another thread brings it in before writing a claimed slot, and when it reads a slot
+//! whose last record waits there. This is two-phase locking in which nobody waits: only lanes without a conflict pass each other.
+//! A read on an empty lane needs no claim, because its place is the end of the log.
 //!
-//! Invariants: a slot is marked only under its lock, and only by who has found no other lane's mark; the mark is taken away under the
-//! lock of the lane. Locks are taken in the order slot, lane, ring, and nobody has two lanes.
+//! Invariants: claims are taken and released under the lock of their lane. A claim covers a slot in all databases, so the slot's
+//! lock does not protect it. Locks are taken in the order slot, lanes by ascending ID, ring.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use nuthatch_engine::effect::record;
 use nuthatch_engine::{Effect, prefetch_value};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::EffectLog;
 use super::ring::{CHUNK, LONG};
 use crate::sys::memory::Exempt;
 
-/// Beside the number of a lane: the slot's last record waits there.
-pub(super) const WAITS: u64 = 1 << 63;
+/// In place of an offset: the slot's last record waits on a lane.
+const WAITS: u64 = 1 << 63;
+
+/// In place of a lane's ID.
+const UNCLAIMED: usize = 0;
 
 /// Reserved beside a long value, or the rest of its record would double the buffer.
 const OTHER_FIELDS: usize = 1024;
@@ -35,7 +37,7 @@ const OTHER_FIELDS: usize = 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     bytes: Vec<u8>,
-    /// Which slots they are of.
+    /// Which slots they are of. On a lane, also those that were only read.
     slots: Vec<Slot>,
     /// One of them cannot be told.
     broken: bool,
@@ -46,8 +48,31 @@ pub(crate) struct Records {
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Lane {
-    mark: u64,
+    /// Its index plus 1.
+    id: usize,
+    has_records: AtomicBool,
     records: Mutex<Records>,
+}
+
+/// What the log knows of one slot, within one cache line.
+#[derive(Debug, Default)]
+#[repr(align(16))]
+pub(super) struct SlotStatus {
+    /// Where its last record ends, or later; 0 if there was none, or [`WAITS`]. A thread that has seen a change under the slot's
+    /// lock finds it here too.
+    pub(super) written: AtomicU64,
+    /// The ID of the lane that claims it.
+    claim: AtomicUsize,
+}
+
+impl SlotStatus {
+    /// Whether that lane, which is locked, has the claim now.
+    #[inline]
+    fn try_claim(&self, lane: &Lane) -> bool {
+        let claim = self.claim.load(Ordering::Relaxed);
+        claim == lane.id
+            || self.claim.compare_exchange(UNCLAIMED, lane.id, Ordering::Acquire, Ordering::Relaxed).is_ok()
+    }
 }
 
 impl Records {
@@ -91,10 +116,6 @@ impl Records {
         self.slots.is_empty()
     }
 
-    pub(super) fn slots(&self) -> &[Slot] {
-        &self.slots
-    }
-
     /// The records, if all can be told.
     pub(super) fn bytes(&self) -> Option<&[u8]> {
         (!self.broken).then_some(&self.bytes)
@@ -135,14 +156,18 @@ impl EffectLog {
         if let Some(left) = lanes.iter().find(|lane| Arc::strong_count(lane) == 1) {
             return Arc::clone(left);
         }
-        let lane = Arc::new(Lane { mark: WAITS | lanes.len() as u64, records: Mutex::default() });
+        let lane = Arc::new(Lane {
+            id: lanes.len() + 1,
+            has_records: AtomicBool::new(false),
+            records: Mutex::default(),
+        });
         lanes.push(Arc::clone(&lane));
         lane
     }
 
     /// A thread is about to change those slots: others have done so since, and their marks are far away.
     pub(crate) fn look_ahead(&self, slots: impl Iterator<Item = Slot>) {
-        slots.for_each(|slot| prefetch_value(&self.written[slot.index()]));
+        slots.for_each(|slot| prefetch_value(&self.slots[slot.index()]));
     }
 
     /// Puts a change on the lane. Called under the lock of its slot.
@@ -150,10 +175,8 @@ impl EffectLog {
         if effect.weight() >= LONG {
             return self.push_long(lane, db, slot, effect);
         }
-        self.make_way(lane, slot);
-        let mut records = lane.records.lock();
+        let mut records = self.lock_to_write(lane, &[slot]);
         records.push(db, slot, effect);
-        self.mark(lane, slot);
         if records.len() >= CHUNK {
             self.take(lane, &mut records);
         }
@@ -169,64 +192,102 @@ impl EffectLog {
 
     /// Puts changes on the lane that belong together: who reads one of them reads all. Called under the locks of their slots.
     pub(crate) fn push_all(&self, lane: &Lane, changes: &mut Records) {
-        changes.slots.iter().for_each(|slot| self.make_way(lane, *slot));
-        let mut records = lane.records.lock();
         if changes.len() >= LONG {
             // Behind nothing they need not be copied.
-            self.take(lane, &mut records);
+            self.bring_in_from(lane);
         }
-        changes.slots.iter().for_each(|slot| self.mark(lane, *slot));
+        let mut records = self.lock_to_write(lane, &changes.slots);
         records.absorb(changes);
         if records.len() >= CHUNK {
             self.take(lane, &mut records);
         }
     }
 
-    /// Before a change of a slot goes on the lane, the one before it may not wait on another.
+    /// Locks the lane with claims on those slots. The caller must add a record for each.
+    #[inline]
+    fn lock_to_write<'l>(&self, lane: &'l Lane, slots: &[Slot]) -> MutexGuard<'l, Records> {
+        slots.iter().for_each(|slot| self.make_way(lane, *slot));
+        let mut records = lane.records.lock();
+        if !slots.iter().all(|slot| self.slots[slot.index()].try_claim(lane)) {
+            drop(records);
+            records = self.force_claims(lane, slots);
+        }
+        lane.has_records.store(true, Ordering::Relaxed);
+        slots.iter().for_each(|slot| self.slots[slot.index()].written.store(WAITS, Ordering::Release));
+        records
+    }
+
+    /// Claims slots after a thread in another database was faster. A retry could lose again, so this stops and empties all lanes.
+    /// Any claim that is left then belongs to a thread on its way here.
+    #[cold]
+    fn force_claims<'l>(&self, lane: &'l Lane, slots: &[Slot]) -> MutexGuard<'l, Records> {
+        let lanes = self.lanes.read();
+        let _lower: Vec<_> = lanes[..lane.id - 1].iter().map(|other| self.lock_empty(other)).collect();
+        let records = self.lock_empty(lane);
+        let _higher: Vec<_> = lanes[lane.id..].iter().map(|other| self.lock_empty(other)).collect();
+        slots.iter().for_each(|slot| self.slots[slot.index()].claim.store(lane.id, Ordering::Release));
+        records
+    }
+
+    fn lock_empty<'l>(&self, lane: &'l Lane) -> MutexGuard<'l, Records> {
+        let mut records = lane.records.lock();
+        self.take(lane, &mut records);
+        records
+    }
+
+    /// Brings in the other lane that claims the slot, if there is one.
     #[inline]
     fn make_way(&self, lane: &Lane, slot: Slot) {
-        if self.written[slot.index()].load(Ordering::Relaxed) != lane.mark {
-            self.bring_in_last_of(slot);
+        let claim = self.slots[slot.index()].claim.load(Ordering::Acquire);
+        if claim != UNCLAIMED && claim != lane.id {
+            self.bring_in_from(&self.lanes.read()[claim - 1]);
         }
     }
 
+    /// Orders the lane's later records behind the slot's last write, and its earlier ones before the slot's next write. Called
+    /// while no other thread can change what was read.
     #[inline]
-    fn mark(&self, lane: &Lane, slot: Slot) {
-        self.written[slot.index()].store(lane.mark, Ordering::Relaxed);
+    pub(crate) fn note_read(&self, lane: &Lane, slot: Slot) {
+        let status = &self.slots[slot.index()];
+        if status.claim.load(Ordering::Acquire) == lane.id {
+            return;
+        }
+        if status.written.load(Ordering::Acquire) == WAITS {
+            self.make_way(lane, slot);
+        }
+        if lane.has_records.load(Ordering::Acquire) {
+            let mut records = lane.records.lock();
+            match !records.is_empty() && status.try_claim(lane) {
+                true => records.slots.push(slot),
+                false => self.take(lane, &mut records),
+            }
+        }
     }
 
     /// Appends what is on the lane.
     pub(crate) fn bring_in_from(&self, lane: &Lane) {
-        self.take(lane, &mut lane.records.lock());
-    }
-
-    /// Appends what is on any lane.
-    pub(super) fn bring_in(&self) {
-        for lane in &*self.lanes.read() {
-            self.bring_in_from(lane);
+        if lane.has_records.load(Ordering::Acquire) {
+            self.take(lane, &mut lane.records.lock());
         }
     }
 
-    /// Appends what is on the lane on which that slot's last record waits, if it does.
-    fn bring_in_last_of(&self, slot: Slot) {
-        let written = self.written[slot.index()].load(Ordering::Relaxed);
-        if written & WAITS != 0 {
-            let lane =
-                self.lanes.read().get(usize::try_from(written & !WAITS).unwrap_or(usize::MAX)).cloned();
-            lane.iter().for_each(|lane| self.bring_in_from(lane));
+    /// Appends what is on any lane.
+    pub(in crate::effects) fn bring_in(&self) {
+        for lane in &*self.lanes.read() {
+            self.bring_in_from(lane);
         }
     }
 
     /// Where the last record ends of a slot that somebody has looked at who has this lane; none if it waits there.
     pub(crate) fn seen(&self, lane: &Lane, slot: Slot) -> Option<ReplicationOffset> {
         let written = self.written(slot);
-        if written.0 & WAITS == 0 {
+        if written.0 != WAITS {
             return Some(written);
         }
-        if written.0 == lane.mark {
+        if self.slots[slot.index()].claim.load(Ordering::Relaxed) == lane.id {
             return None;
         }
-        self.bring_in_last_of(slot);
+        self.make_way(lane, slot);
         Some(self.appended())
     }
 
@@ -235,21 +296,24 @@ impl EffectLog {
             return;
         }
         let end = self.add(records);
-        for slot in records.slots() {
-            let written = &self.written[slot.index()];
-            // One that stands here twice may wait on another lane since.
-            if written.load(Ordering::Relaxed) == lane.mark {
-                written.store(end, Ordering::Relaxed);
+        for slot in &records.slots {
+            let status = &self.slots[slot.index()];
+            // One that stands here twice may be another lane's since.
+            if status.claim.load(Ordering::Relaxed) == lane.id {
+                if status.written.load(Ordering::Relaxed) == WAITS {
+                    status.written.store(end, Ordering::Release);
+                }
+                status.claim.store(UNCLAIMED, Ordering::Release);
             }
         }
         records.clear();
+        lane.has_records.store(false, Ordering::Release);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
-    use std::sync::atomic::AtomicBool;
 
     use nuthatch_engine::effect::record::Record;
 
@@ -352,15 +416,44 @@ mod tests {
     }
 
     #[test]
+    fn a_lane_that_loses_a_claim_to_another_database_follows_the_winner() {
+        let log = EffectLog::default();
+        let [winner, loser, next] = [(); 3].map(|()| log.lane());
+        let slot = Slot::of_key(b"a");
+        let effect = |value| Effect::Set { key: b"a", value, deadline: None };
+        log.push(&winner, 1, slot, &effect(&[0, 0, 0, 1]));
+        assert!(!log.slots[slot.index()].try_claim(&loser));
+        drop(log.force_claims(&loser, &[slot]));
+        // The loser's claim covers no record yet, so this lane has to force its own.
+        log.push(&next, 2, slot, &effect(&[0, 0, 0, 2]));
+        log.push(&loser, 0, slot, &effect(&[0, 0, 0, 3]));
+        assert_eq!(log.end(), log.written(slot));
+        let Found::Records(records) = log.read(ReplicationOffset(0)) else { panic!("nothing is there") };
+        assert_eq!(changes(&records).map(|(_, count)| count).collect::<Vec<_>>(), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_slot_that_was_only_read_does_not_count_as_written() {
+        let log = EffectLog::default();
+        let lane = log.lane();
+        let read = Slot::of_key(b"b");
+        log.push(&lane, 0, Slot::of_key(b"a"), &Effect::Delete { key: b"a" });
+        log.note_read(&lane, read);
+        assert_eq!(log.written(read).0, 0);
+        log.end();
+        assert_eq!(log.written(read).0, 0);
+    }
+
+    #[test]
     fn a_lane_that_a_thread_has_left_is_the_next_ones() {
         let log = EffectLog::default();
         let (one, other) = (log.lane(), log.lane());
         let (slot, value) = set(b"a", 1);
         log.push(&one, 0, slot, &Effect::Set { key: b"a", value: &value, deadline: None });
-        let mark = one.mark;
+        let id = one.id;
         drop(one);
         let next = log.lane();
-        assert!(next.mark == mark && other.mark != mark);
+        assert!(next.id == id && other.id != id);
         assert!(log.end().0 > 0, "what it left is not lost");
     }
 

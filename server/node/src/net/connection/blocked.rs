@@ -80,6 +80,8 @@ impl Connection<'_> {
         account::answered_apart(self.thread, args.as_args(), &replies);
         self.session.silence(&mut replies, 0);
         if let Some(deed) = deed {
+            // The client's next write may depend on the one that served it.
+            self.thread.node.effects.log_all_writes();
             // There may have been no replicas when the wait began.
             let stake = stake.or(before).or_else(|| self.stake());
             let held = Held::alone(&self.thread.node.effects, stake, deed, &replies);
