@@ -164,3 +164,27 @@ fn commands_options_and_info_fields_remain() {
         }
     }
 }
+
+/// No release has let CONFIG SET name these. A released option never joins them: mark it `only_restart` instead.
+const IMMUTABLE: &str = "aclfile always-show-logo aof_rewrite_cpulist appenddirname appendfilename bgsave_cpulist bio_cpulist \
+    cluster-config-file cluster-enabled cluster-port daemonize databases disable-thp \
+    enable-debug-command enable-module-command enable-protected-configs io-threads io-threads-do-reads \
+    logfile lua-enable-deprecated-api lua-enable-insecure-api pidfile rdbchecksum replicaof \
+    server_cpulist set-proc-title slaveof socket-mark-id supervised syslog-enabled syslog-facility \
+    syslog-ident tcp-backlog unixsocket unixsocketperm";
+
+#[test]
+fn config_set_takes_the_current_value_of_every_option() {
+    let options = ["--enable-protected-configs", "yes"];
+    let [node] = crate::join([Server::start(SERVER, &options)]);
+    for server in [Server::standalone(SERVER, &options), node] {
+        let all = array(&server, "CONFIG GET *");
+        let refused = Vec::from_iter(all.chunks(2).filter_map(|pair| {
+            let name = pair[0].as_str().unwrap();
+            let reply = server.try_command(&["CONFIG", "SET", name, pair[1].as_str().unwrap()]).unwrap();
+            let is_immutable = IMMUTABLE.split(' ').any(|immutable| immutable == name);
+            (reply.as_error().is_some() != is_immutable).then(|| format!("{name}: {reply:?}"))
+        }));
+        assert!(!all.is_empty() && refused.is_empty(), "{refused:#?}");
+    }
+}

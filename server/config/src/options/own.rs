@@ -122,7 +122,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     works("lazyfree-lazy-user-flush", Kind::Bool, "no", "Make ASYNC the default for FLUSHALL and FLUSHDB."),
     works("cluster-enabled", Kind::Bool, "no", "Run as a cluster node.").fixed(),
     works("cluster-layout", Kind::Word(&["sharded", "single"]), "sharded", "`single`: all nodes form one replicated shard that behaves as a standalone server. Give all nodes the same value.").together(),
-    works("cluster-databases", Kind::Integer(1, 10_000), "1", "Number of databases in a sharded cluster. Clients get as many as every node has.").fixed(),
+    works("cluster-databases", Kind::Integer(1, 10_000), "1", "Number of databases in a sharded cluster. Clients get as many as every node has.").only_restart(),
     works(
         "cluster-port",
         PORT,
