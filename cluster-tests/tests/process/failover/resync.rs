@@ -194,10 +194,7 @@ fn a_writable_replica_expires_its_own_keys_only() {
 #[test]
 fn a_stalled_diskless_transfer_holds_up_no_write_and_times_out() {
     let primary = ours(&[]);
-    primary.ok("DEBUG POPULATE 12000 key 4000");
-    let mut stalled = TcpStream::connect(primary.address()).expect("it accepts");
-    stalled.write_all(b"REPLCONF capa eof\r\nPSYNC ? -1\r\n").expect("it reads");
-    eventually("the transfer has begun", || primary.info("sync_full") == "1");
+    let stalled = stall_transfer(&primary);
     assert!(!primary.files().iter().any(|name| name.contains("unfinished")));
     primary.ok("SWAPDB 0 1");
     assert!(primary.info("slave0").contains("send_bulk"));
@@ -209,6 +206,62 @@ fn a_stalled_diskless_transfer_holds_up_no_write_and_times_out() {
     eventually("it is disconnected", || primary.log().contains("timedout replica (full sync)"));
     primary.ok("FLUSHALL");
     primary.ok("SAVE");
+}
+
+/// A replica that reads nothing of a large snapshot.
+fn stall_transfer(primary: &Server) -> TcpStream {
+    primary.ok("DEBUG POPULATE 12000 key 4000");
+    let mut stalled = TcpStream::connect(primary.address()).expect("it accepts");
+    stalled.write_all(b"REPLCONF capa eof\r\nPSYNC ? -1\r\n").expect("it reads");
+    eventually("the transfer has begun", || primary.info("sync_full") == "1");
+    stalled
+}
+
+#[test]
+fn flushall_is_saved_beside_a_stalled_transfer() {
+    let primary = ours(&["--save", "3600 1", "--repl-timeout", "3600"]);
+    let mut stalled = stall_transfer(&primary);
+    primary.ok("FLUSHALL ASYNC");
+    assert_eq!(primary.info("rdb_saves"), "1");
+    std::thread::spawn(move || std::io::copy(&mut stalled, &mut std::io::sink()));
+    eventually("the transfer ends", || primary.info("slave0").contains("online"));
+}
+
+#[test]
+fn a_write_that_needs_a_new_base_ends_a_stalled_transfer() {
+    let primary = ours(&["--appendfsync", "always", "--repl-timeout", "3600"]);
+    let _stalled = stall_transfer(&primary);
+    primary.ok("CONFIG SET appendonly yes");
+    primary.ok("SET k 1");
+}
+
+#[test]
+fn the_output_limit_of_a_replica_is_at_least_the_backlog() {
+    let primary = ours(&["--client-output-buffer-limit", "replica 1mb 0 0", "--repl-backlog-size", "8mb"]);
+    let _stalled = stall_transfer(&primary);
+    primary.ok("DEBUG POPULATE 40 within 100000");
+    assert_eq!(primary.info("client_output_buffer_limit_disconnections"), "0");
+    assert_eq!(primary.info("connected_slaves"), "1");
+    primary.ok("DEBUG POPULATE 60 beyond 100000");
+    eventually("it is disconnected", || primary.info("connected_slaves") == "0");
+}
+
+#[test]
+fn a_replica_is_known_by_the_host_that_it_announces() {
+    for (target, host) in
+        [(None, "localhost"), (Some("localhost"), "localhost"), (Some("127.0.0.1"), "127.0.0.1")]
+    {
+        let primary = ours(&[]);
+        let replica = ours(&["--replica-announce-ip", "localhost"]);
+        follow(&replica, &primary);
+        assert!(primary.info("slave0").starts_with("ip=localhost,"));
+        assert!(primary.command("ROLE").contains("localhost"));
+        assert!(primary.command("REPLCONF ip-address localhost,port=1").contains("must be an IP address"));
+        primary
+            .ok(&target.map_or("FAILOVER".to_owned(), |host| format!("FAILOVER TO {host} {}", replica.port)));
+        eventually("the replica takes over", || replica.info("role") == "master");
+        assert_eq!(primary.info("master_host"), host);
+    }
 }
 
 #[test]

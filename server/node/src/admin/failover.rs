@@ -44,7 +44,7 @@ fn run(node: &Node, options: Args<'_>) -> Result<(), &'static str> {
         return Err("ERR FAILOVER with force option requires both a timeout and target HOST and IP.");
     }
     if let Some(target) = &request.target {
-        let replica = replicas.iter().find(|replica| failover::address(replica) == *target);
+        let replica = replicas.iter().find(|replica| replica.is_at(&target.host, target.port));
         if !replica.ok_or("ERR FAILOVER target HOST and PORT is not a replica.")?.is_online() {
             return Err("ERR FAILOVER target replica is not online.");
         }

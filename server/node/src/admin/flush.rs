@@ -39,6 +39,9 @@ pub(crate) fn waits(command: KeyspaceCommand, args: Args<'_>, settings: &Setting
 /// As in Redis, a node with save points stores a FLUSHALL before it answers.
 pub(crate) fn note(command: KeyspaceCommand, node: &Node, client: &Client) {
     use KeyspaceCommand as C;
+    if matches!(command, C::FlushAll | C::FlushDb | C::SwapDb) {
+        node.snapshots.note_copied();
+    }
     if command == C::FlushAll && !node.config.settings().save_points.is_empty() {
         client.unsaved_flush.store(node.effects.disk.note_flush(), Ordering::Relaxed);
     }

@@ -16,6 +16,8 @@ use crate::effects::feed::time;
 use crate::ops::import;
 use crate::state::role::{Phase, Primary};
 
+const HOST_MAX: usize = 255;
+
 pub(super) fn sync(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     // Who follows already gets no second answer, as in Redis.
     if call.session.client.is_follower() {
@@ -88,7 +90,14 @@ pub(super) fn replconf(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
                 let major = value.split(|&byte| byte == b'.').next().and_then(parse_integer);
                 call.session.introduction.valkey = major >= Some(9);
             }
-            b"ip-address" => {}
+            b"ip-address" => {
+                // It becomes a part of an INFO field, and of `replicaof` after a FAILOVER.
+                let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b".-_:%[]".contains(byte);
+                if value.len() > HOST_MAX || !value.iter().all(is_plain) {
+                    return reply.error(&format!("ERR REPLCONF ip-address must be an IP address or a host name of at most {HOST_MAX} bytes"));
+                }
+                call.session.announced_host = (!value.is_empty()).then(|| text(value).into());
+            }
             // Neither is answered.
             b"getack" => return,
             b"ack" => {
@@ -142,7 +151,7 @@ fn online(call: &Call<'_>) -> Vec<Arc<Follower>> {
 
 fn show(follower: &Follower, reply: &mut ReplyWriter<'_>) {
     reply.array(3);
-    reply.bulk(follower.client.addr.ip().to_canonical().to_string().as_bytes());
+    reply.bulk(follower.host().as_bytes());
     reply.bulk(follower.port().to_string().as_bytes());
     reply.bulk(follower.acknowledged().to_string().as_bytes());
 }

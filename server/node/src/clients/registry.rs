@@ -12,7 +12,7 @@ use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::ids::Timestamp;
 
 use super::budget::Budget;
-use super::pushes::OutputLimits;
+use super::pushes::{Class, OutputLimits};
 use super::{Client, Forwarded, ListenerKind};
 use crate::transport::direct::LinkId;
 use crate::transport::stream::Address;
@@ -33,7 +33,13 @@ pub(crate) struct Clients {
 impl Clients {
     /// Applies the configured limits.
     pub(crate) fn configure(&self, settings: &Settings) {
-        self.limits.set(settings.output_limits);
+        let mut limits = settings.output_limits;
+        let replicas = &mut limits[Class::Replica as usize];
+        if replicas.hard != 0 {
+            // As in Redis: a replica within the backlog would only reconnect and ask for the same bytes.
+            replicas.hard = replicas.hard.max(settings.replication.backlog);
+        }
+        self.limits.set(limits);
         self.budget.set_limit(settings.maxmemory_clients);
         self.ports.get_or_init(|| settings.service);
     }

@@ -146,6 +146,13 @@ impl Disk {
         }
     }
 
+    /// Whether replies to writes are held until a snapshot becomes the append log's base.
+    pub(crate) fn writes_await_base(&self) -> bool {
+        self.is_logging()
+            && self.log.status().needs_base
+            && self.log.durability(self.log.ticket(), true) == Durability::NeedsSync
+    }
+
     /// The data is about to change without records. The files keep the copy that they have, and nothing is saved.
     pub(crate) fn begin_resync(&self) {
         *self.resyncing.lock() = true;

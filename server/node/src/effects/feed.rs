@@ -53,6 +53,7 @@ pub(crate) struct Follower {
     pub(crate) client: Arc<Client>,
     /// The port that it said it listens on.
     port: u16,
+    pub(crate) announced_host: Option<Box<str>>,
     /// It came by SYNC and is not expected to say what it has.
     pub(crate) silent: bool,
     /// It has announced [`time::CAPABILITY`].
@@ -70,6 +71,7 @@ impl Follower {
         Self {
             client,
             port,
+            announced_host: None,
             silent,
             follows_clock: false,
             online: AtomicBool::new(false),
@@ -82,6 +84,20 @@ impl Follower {
     /// The port that it said it listens on.
     pub(crate) fn port(&self) -> u16 {
         self.port
+    }
+
+    /// The host that it announced, or else the one that it connects from.
+    pub(crate) fn host(&self) -> String {
+        self.announced_host.as_deref().map_or_else(|| self.source_ip(), str::to_owned)
+    }
+
+    /// Whether that address names it, by either host.
+    pub(crate) fn is_at(&self, host: &str, port: u16) -> bool {
+        port == self.port && (host.eq_ignore_ascii_case(&self.host()) || host == self.source_ip())
+    }
+
+    fn source_ip(&self) -> String {
+        self.client.addr.ip().to_canonical().to_string()
     }
 
     /// Whether it has been sent the snapshot.

@@ -20,8 +20,8 @@ const POLL_PERIOD: Duration = Duration::from_millis(2);
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// Where a replica listens.
-pub(crate) fn address(replica: &Follower) -> Primary {
-    Primary { host: replica.client.addr.ip().to_canonical().to_string(), port: replica.port() }
+fn address(replica: &Follower) -> Primary {
+    Primary { host: replica.host(), port: replica.port() }
 }
 
 /// Starts a failover; `false` if one is running.
@@ -94,9 +94,15 @@ fn poll(node: &Node, request: &Request, drained: &mut Option<Request>) {
         replica.is_online()
             && replica.port() != 0
             && last_write.is_some_and(|offset| replica.acknowledged() >= offset)
-            && request.target.as_ref().is_none_or(|target| *target == address(replica))
+            && request.target.as_ref().is_none_or(|target| replica.is_at(&target.host, target.port))
     };
-    let ready = node.effects.feed.followers().iter().find(is_ready).map(|replica| address(replica));
+    let ready = node
+        .effects
+        .feed
+        .followers()
+        .iter()
+        .find(is_ready)
+        .map(|replica| request.target.clone().unwrap_or_else(|| address(replica)));
     let has_timed_out = request.timeout.is_some_and(|timeout| clock::monotonic() >= timeout);
     let forced = request.target.clone().filter(|_| request.force && has_timed_out && last_write.is_some());
     let mut stage = node.failover.stage();

@@ -95,6 +95,8 @@ pub(crate) struct Session {
     pub(crate) last_write: LastWrite,
     /// What it has said of itself as a replica.
     pub(crate) introduction: Introduction,
+    /// `REPLCONF ip-address`.
+    pub(crate) announced_host: Option<Box<str>>,
     /// Present while `CLIENT TRACKING` is on.
     pub(crate) tracker: Option<Arc<Tracker>>,
     /// `CLIENT CACHING` was said just before.
@@ -171,6 +173,7 @@ impl Session {
             reads: ReadConditions::default(),
             last_write: LastWrite::default(),
             introduction: Introduction::default(),
+            announced_host: None,
             tracker: None,
             caching: false,
             watching: None,

@@ -6,6 +6,7 @@
 
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -80,12 +81,12 @@ impl Drop for Piece {
 }
 
 impl Gauge {
-    /// Waits until little is queued, or `check` fails.
-    pub(super) fn wait(&self, check: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    /// Waits until little is queued, nothing is left to copy, or `check` fails.
+    pub(super) fn wait(&self, is_copied: &AtomicBool, check: impl Fn() -> io::Result<()>) -> io::Result<()> {
         loop {
             check()?;
             let mut queued = self.queued.lock();
-            if *queued <= QUEUED_MAX {
+            if *queued <= QUEUED_MAX || is_copied.load(Ordering::Relaxed) {
                 return Ok(());
             }
             self.fell.wait_for(&mut queued, ABORT_CHECK);

@@ -125,6 +125,8 @@ pub(crate) struct Snapshots {
     stopping: watch::Receiver<bool>,
     has_stopped: AtomicBool,
     running: Mutex<()>,
+    /// The running snapshot has all its keys already.
+    is_copied: AtomicBool,
     pub(crate) progress: Mutex<Progress>,
 }
 
@@ -135,6 +137,7 @@ impl Snapshots {
             stopping,
             has_stopped: AtomicBool::new(false),
             running: Mutex::new(()),
+            is_copied: AtomicBool::new(false),
             progress: Mutex::default(),
         }
     }
@@ -142,6 +145,12 @@ impl Snapshots {
     /// Waits for the running snapshot, and prevents new ones while the guard lives.
     pub(crate) fn lock(&self) -> MutexGuard<'_, ()> {
         self.running.lock()
+    }
+
+    /// A command on whole databases has copied the rest of the running snapshot, so waiting for its reader saves no memory.
+    /// The caller still holds its execution guard.
+    pub(crate) fn note_copied(&self) {
+        self.is_copied.store(true, Ordering::Relaxed);
     }
 
     /// Allows the last snapshots, after the node's other threads have stopped.
@@ -180,7 +189,8 @@ impl Snapshots {
         check: impl Fn() -> io::Result<()>,
     ) -> io::Result<()> {
         let gauge = Arc::clone(&pipe.gauge);
-        let pace = |_, _: &Contents| gauge.wait(|| self.still_wanted().and_then(|()| check()));
+        let pace =
+            |_, _: &Contents| gauge.wait(&self.is_copied, || self.still_wanted().and_then(|()| check()));
         self.write(pipe, at_the_moment, pace)?.finish().map(drop)
     }
 
@@ -194,6 +204,7 @@ impl Snapshots {
         let _one = self.running.lock();
         let (mut sink, mut databases) = (None, Vec::new());
         self.engine.stand_still(|| {
+            self.is_copied.store(false, Ordering::Relaxed);
             let contents =
                 Arc::new(Contents { history_time: self.engine.history_time(), ..at_the_moment()? });
             let includes = |slot| contents.position.is_some() || !contents.hides(slot);

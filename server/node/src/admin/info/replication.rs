@@ -80,7 +80,7 @@ fn good(page: &mut Page, source: &Source<'_>) {
 fn list(page: &mut Page, source: &Source<'_>, followers: &[Arc<Follower>], first: usize) {
     for (number, follower) in (first..).zip(followers) {
         let state = if follower.is_online() { "online" } else { "send_bulk" };
-        let (ip, port) = (follower.client.addr.ip().to_canonical(), follower.port());
+        let (ip, port) = (follower.host(), follower.port());
         let lag = source.now.0.saturating_sub(follower.heard().0) / 1000;
         let offset = follower.acknowledged();
         page.field(

@@ -53,6 +53,7 @@ impl Connection<'_> {
         client.set_follower();
         let mut follower = Follower::new(client, introduction.port, !partial, clock::now());
         follower.follows_clock = introduction.clock;
+        follower.announced_host = self.session.announced_host.take();
         let follower = Arc::new(follower);
         node.effects.feed.resize_backlog(node.config.settings().replication.backlog);
         if partial && !introduction.rdb_only && self.resume(&follower, &args).await? {
@@ -216,9 +217,13 @@ fn take_snapshot(
         }
         Contents { for_valkey: introduction.valkey, ..node.snapshot_contents(None) }
     };
-    // The last save must not wait for a slow replica.
+    let is_primary = || !node.role.is_replica() && !node.engine.is_passive();
+    // Neither the last save nor writes may wait for a slow replica.
     let check = || match replica.client.is_killed() || node.ending.last().stage == Stage::Final {
         true => Err(io::Error::other("the replica has left, or the server is shutting down")),
+        false if is_primary() && node.effects.disk.writes_await_base() => {
+            Err(io::Error::other("writes are waiting for a new base of the append log"))
+        }
         false => Ok(()),
     };
     let file = || TempFile::beside(&follow_links(&node.config.settings().dump_path()));
