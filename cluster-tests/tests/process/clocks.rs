@@ -100,6 +100,27 @@ fn a_correction_keeps_ttls_and_moves_absolute_times() {
 }
 
 #[test]
+fn a_forward_jump_can_count_as_a_pause_of_the_machine() {
+    let mut machine = Machine::new(-TWO_HOURS);
+    let primary = machine.start(Kind::Standalone, SERVER, &["--clock-forward-jump", "elapsed"]);
+    let replica = Server::standalone(SERVER, &[]);
+    follow(&replica, &primary);
+    let expiry = machine.now_ms() + 3 * HOUR_MS;
+    primary.ok("SET short 1 EX 3600");
+    primary.ok(&format!("SET long 1 PXAT {expiry}"));
+    correct(&mut machine, &primary);
+    for server in [&primary, &replica] {
+        eventually("the TTL has shrunk", || is_near(integer(server, "PTTL long"), HOUR_MS));
+        assert_eq!(integer(server, "PEXPIRETIME long"), Some(expiry));
+        assert_eq!(integer(server, "EXISTS short"), Some(0));
+    }
+
+    machine.set_clock_error(-TWO_HOURS);
+    eventually("the server follows the wall clock", || machine.is_followed_by(&primary));
+    assert!(is_near(integer(&primary, "PTTL long"), HOUR_MS), "a jump back is still a correction");
+}
+
+#[test]
 fn a_correction_reaches_the_disk_and_survives_a_crash_of_the_machine() {
     for (options, file) in
         [(["--appendonly", "yes"], "appendonlydir/nuthatch-1.clock"), (["--save", "3600 1"], "dump.rdb")]

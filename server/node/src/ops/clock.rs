@@ -86,10 +86,17 @@ fn needs_correction(node: &Node) -> bool {
 
 /// Makes absolute times follow the wall clock if they do not; whether that was so. Takes the global lock.
 pub(crate) fn correct(node: &Node) -> bool {
+    let expects_pauses = node.config.value("clock-forward-jump") == "elapsed";
     node.engine.stand_still(|| {
         let is_needed = needs_correction(node);
-        if is_needed {
-            let step_ms = node.effects.clock.error();
+        let step_ms = node.effects.clock.error();
+        if is_needed && expects_pauses && step_ms > 0 {
+            node.effects.clock.advance(TimeShift::from_millis(step_ms));
+            if node.effects.feed.is_on() {
+                node.effects.feed.ping();
+            }
+            tracing::info!(step_ms, "Counting the wall clock's lead as elapsed time. TTLs shrink by it.");
+        } else if is_needed {
             node.effects.feed.step_clock(TimeShift::from_millis(step_ms));
             node.effects.disk.request_save();
             tracing::info!(

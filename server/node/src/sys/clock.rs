@@ -86,11 +86,25 @@ pub(crate) fn wall() -> Duration {
     Duration::from_nanos(wall_clock())
 }
 
-/// Identifies this boot of the machine; empty if the system does not say.
+/// Identifies the origin of [`lease`]: this boot of the machine, and any offset of a time namespace. Empty if the system does not say.
 pub(crate) fn boot_id() -> &'static str {
-    static ID: LazyLock<String> =
-        LazyLock::new(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default());
-    ID.trim()
+    static ID: LazyLock<String> = LazyLock::new(|| {
+        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+        uptime_origin(read("/proc/sys/kernel/random/boot_id").trim(), &read("/proc/self/timens_offsets"))
+    });
+    &ID
+}
+
+fn uptime_origin(boot: &str, namespace_offsets: &str) -> String {
+    // Linux 5.6 shows the clock's number instead of its name.
+    let offset =
+        namespace_offsets.lines().find_map(|line| line.strip_prefix("boottime ").or(line.strip_prefix("7 ")));
+    match Vec::from_iter(offset.unwrap_or_default().split_whitespace())[..] {
+        [seconds, nanoseconds] if !boot.is_empty() && [seconds, nanoseconds] != ["0"; 2] => {
+            format!("{boot}/{seconds}/{nanoseconds}")
+        }
+        _ => boot.to_owned(),
+    }
 }
 
 /// The time in milliseconds.
@@ -166,6 +180,18 @@ pub(crate) fn random_id() -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_namespace_with_another_uptime_counts_as_another_boot() {
+        let offsets = [
+            "",
+            "monotonic  5  0\nboottime  0  0\n",
+            "monotonic  0  0\nboottime  86400  0\n",
+            "1 0 0\n7 -1 5\n",
+        ];
+        assert_eq!(offsets.map(|offsets| uptime_origin("a", offsets)), ["a", "a", "a/86400/0", "a/-1/5"]);
+        assert_eq!(uptime_origin("", offsets[2]), "");
+    }
 
     #[test]
     fn the_time_is_that_of_the_wall_clock_where_nobody_sets_it() {

@@ -117,6 +117,11 @@ impl DataClock {
         });
     }
 
+    /// Counts time that has passed while the steady clock stood still.
+    pub(crate) fn advance(&self, time: TimeShift) {
+        self.update(|tracker| *tracker = ShardClock::ahead_by(tracker.ahead_ms() + time.millis()));
+    }
+
     /// Follows the primary's data clock, as of some time ago.
     pub(crate) fn follow(&self, primary: Timestamp) {
         let now = clock::now();
@@ -181,7 +186,7 @@ impl DataClock {
         let now = self.reading();
         let shift =
             TimeShift::between(now.data, Timestamp(stored.data.0.saturating_add(elapsed(stored, &now))));
-        self.update(|tracker| *tracker = ShardClock::ahead_by(tracker.ahead_ms() + shift.millis()));
+        self.advance(shift);
         self.set_wall_offset(stored.wall_offset);
     }
 }

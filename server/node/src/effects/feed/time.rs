@@ -56,7 +56,7 @@ impl Feed {
     }
 
     /// Sends the replicas a sign of life.
-    pub(super) fn ping(&self) {
+    pub(crate) fn ping(&self) {
         let mut stream = self.stream.lock();
         let is_timed = stream.followers.iter().any(|place| place.follower.follows_clock);
         self.write_ping(&mut stream, is_timed.then_some(TimeShift::ZERO));
