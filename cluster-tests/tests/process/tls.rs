@@ -13,6 +13,7 @@ use nuthatch_tls::authority::{Authority, Issued, server_options};
 use nuthatch_tls::{Connector, Identity, Pem, Roots};
 
 use crate::sentinel::primary_port;
+use crate::subcommands::nuthatch;
 use crate::{SERVER, join};
 
 const CLUSTER: &str = "--tls-cluster yes";
@@ -101,6 +102,22 @@ fn both_ports_refuse_expired_foreign_and_missing_certificates() {
     let stranger = start(Kind::Node, &Issued { ca: good.ca.clone(), ..foreign }, CLUSTER);
     let refusal = node.command(&format!("CLUSTER MEET 127.0.0.1 {}", stranger.port));
     assert!(refusal.contains("invalid peer certificate"), "{refusal}");
+}
+
+#[test]
+fn the_log_and_config_check_name_each_unusable_ca() {
+    let authority = Authority::generate().unwrap();
+    let good = authority.issue("node").unwrap();
+    let ca = [&*good.ca, &good.certificate, &expired(&authority).certificate].concat();
+    let server = start(Kind::Standalone, &Issued { ca, ..good }, "");
+    let files = server_options(server.dir()).join(" ");
+    let (status, report) =
+        nuthatch(&format!("config check /dev/null -- --tls-port {} {files}", tls_port(&server)));
+    assert_eq!(status, 0, "{report}");
+    for problem in ["ca.crt: the CA 'node' cannot sign", "ca.crt: the CA 'expired' has expired"] {
+        assert!(report.contains(problem), "{report}");
+        eventually("the log names the CA", || server.log().contains(problem));
+    }
 }
 
 #[test]

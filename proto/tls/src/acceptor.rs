@@ -55,13 +55,8 @@ fn config(
     let verifier = match clients {
         ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
         ClientAuth::Optional(roots) | ClientAuth::Required(roots) => {
-            let mut builder =
-                WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots.store), provider());
-            if matches!(clients, ClientAuth::Optional(_)) {
-                builder = builder.allow_unauthenticated();
-            }
-            let standard = builder.build().map_err(|_| Error::NoRoots)?;
-            Arc::new(ClientVerifier { standard, roots: Arc::clone(&roots.store), hides_name })
+            let is_mandatory = matches!(clients, ClientAuth::Required(_));
+            Arc::new(ClientVerifier { roots: roots.clone(), is_mandatory, hides_name })
         }
     };
     let mut config =

@@ -2,10 +2,12 @@
 //!
 //! Nothing is verified here. A peer's certificate is parsed only after rustls has accepted it.
 
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::UnixTime;
 use yasna::models::TaggedDerValue;
 use yasna::tags::{TAG_IA5STRING, TAG_PRINTABLESTRING, TAG_UTCTIME, TAG_UTF8STRING};
 use yasna::{ASN1Result, BERReader, Tag};
+
+use crate::rewrite::{Rewritten, Role};
 
 const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
 
@@ -36,8 +38,9 @@ impl Certificate {
                 Ok(certificate)
             })
         });
-        let uris = webpki::EndEntityCert::try_from(&CertificateDer::from(der))
-            .map(|certificate| certificate.valid_uri_names().map(str::to_owned).collect());
+        let uris = Rewritten::new(der, Role::Leaf).and_then(|leaf| {
+            Ok(webpki::EndEntityCert::try_from(&leaf.der)?.valid_uri_names().map(str::to_owned).collect())
+        });
         Some(Self { uris: uris.unwrap_or_default(), ..parsed.ok()? })
     }
 

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::chain::TrustStore;
 use crate::verify::ServerVerifier;
 use crate::{Encrypted, Error, Identity, Roots, Versions, provider};
 
@@ -17,7 +18,7 @@ use crate::{Encrypted, Error, Identity, Roots, Versions, provider};
 #[derive(Debug, Clone)]
 pub struct Connector {
     config: Arc<ClientConfig>,
-    roots: Arc<RootCertStore>,
+    roots: Arc<TrustStore>,
     server_name: Option<String>,
     checks_name: bool,
 }

@@ -10,15 +10,18 @@ mod algorithms;
 #[cfg(feature = "authority")]
 pub mod authority;
 mod certificate;
+mod chain;
 mod connector;
 mod diagnose;
 #[cfg(feature = "flags")]
 mod flags;
-mod leaf;
+mod names;
 mod pem;
+mod rewrite;
 mod sni;
 mod stream;
 mod verify;
+mod x509;
 
 use std::io;
 use std::path::PathBuf;
@@ -33,6 +36,7 @@ pub use self::connector::Connector;
 #[cfg(feature = "flags")]
 pub use self::flags::Flags;
 pub use self::pem::{Identity, Pem, Roots};
+use self::rewrite::{Rewritten, Role};
 pub use self::stream::{Encrypted, Stream};
 
 /// TLS cannot be set up.
@@ -90,5 +94,9 @@ impl Versions {
 pub fn check_handshake_parsers(data: &[u8]) {
     assert_eq!(sni::toggle(&sni::toggle(data)), data);
     assert!(!sni::has_invalid_name(data) || sni::toggle(data) != data);
-    assert!(!leaf::Leaf::new(&leaf::Leaf::new(data).der).is_rewritten());
+    for role in [Role::Leaf, Role::Issuer] {
+        let Ok(Rewritten { original, der, .. }) = Rewritten::new(data, role) else { return };
+        assert!(Rewritten::new(&der, role).is_ok_and(|again| again.der == der));
+        let _ = chain::check_path(&[&original, &original], &names::COMPARISONS_MAX.into());
+    }
 }

@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use rustls::RootCertStore;
+use rustls::DistinguishedName;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crate::algorithms::signing_key;
-use crate::leaf::Leaf;
+use crate::chain::{TrustStore, anchor};
+use crate::rewrite::{Rewritten, Role};
 use crate::{Certificate, Error};
 
 /// Many times the size of a system's CA bundle.
@@ -104,9 +105,9 @@ impl Identity {
         let certificates = chain.certificates()?;
         let certificate = Certificate::parse(&certificates[0])
             .ok_or_else(|| chain.invalid("the certificate is damaged"))?;
-        let leaf = Leaf::new(&certificates[0]);
-        let parsed = webpki::EndEntityCert::try_from(&leaf.der)
-            .map_err(|error| chain.invalid(format!("the certificate is not supported: {error}")))?;
+        let unsupported = |error| chain.invalid(format!("the certificate is not supported: {error}"));
+        let leaf = Rewritten::new(&certificates[0], Role::Leaf).map_err(unsupported)?;
+        let parsed = webpki::EndEntityCert::try_from(&leaf.der).map_err(unsupported)?;
         let signer = signing_key(&key.private_key()?).ok_or_else(|| {
             key.invalid(
                 "the key must be RSA of 2048 to 4096 bits (not of type RSA-PSS), ECDSA on P-256, P-384 or \
@@ -129,25 +130,34 @@ impl Identity {
 /// The certificate authorities to trust.
 #[derive(Debug, Clone)]
 pub struct Roots {
-    pub(crate) store: Arc<RootCertStore>,
+    pub(crate) store: Arc<TrustStore>,
+    /// Sent to clients, which choose their certificate by them.
+    pub(crate) subjects: Arc<[DistinguishedName]>,
     first_to_expire: Option<Certificate>,
 }
 
 impl Roots {
-    /// Trusts every certificate in these files.
+    /// Trusts every certificate in these files, within its validity, usage and constraints.
     pub fn new(files: &[Pem]) -> Result<Self, Error> {
-        let (mut store, mut parsed) = (RootCertStore::empty(), Vec::new());
+        let mut trusted = Vec::new();
         for file in files {
             for der in file.certificates()? {
-                parsed.extend(Certificate::parse(&der));
-                store.add(der).map_err(|_| file.invalid("a CA certificate is damaged"))?;
+                let anchor = anchor(&der).map_err(|_| file.invalid("a CA certificate is damaged"))?;
+                trusted.push((der, anchor));
             }
         }
-        if store.is_empty() {
+        if trusted.is_empty() {
             return Err(Error::NoRoots);
         }
-        let first_to_expire = parsed.into_iter().min_by_key(|certificate| certificate.not_after);
-        Ok(Self { store: Arc::new(store), first_to_expire })
+        let parsed = trusted.iter().filter_map(|(der, _)| Certificate::parse(der));
+        Ok(Self {
+            store: Arc::new(TrustStore::new(&trusted)),
+            subjects: trusted
+                .iter()
+                .map(|(_, anchor)| DistinguishedName::in_sequence(&anchor.subject))
+                .collect(),
+            first_to_expire: parsed.min_by_key(|certificate| certificate.not_after),
+        })
     }
 
     /// The certificate that expires first.

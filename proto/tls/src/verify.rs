@@ -1,34 +1,18 @@
-//! Verifies the other side's certificate as rustls does, in the form that [`Leaf`] gives it.
+//! Connects rustls to the [verification of chains](crate::chain), for both sides of a handshake.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct as Signed, DistinguishedName, OtherError, RootCertStore,
-    SignatureScheme,
-};
-use webpki::{EndEntityCert, KeyUsage};
+use rustls::{DigitallySignedStruct as Signed, DistinguishedName, SignatureScheme};
 
-use crate::leaf::Leaf;
-use crate::{provider, sni};
-
-pub(crate) fn verify_chain(
-    leaf: &Leaf<'_>,
-    intermediates: &[CertificateDer<'_>],
-    roots: &RootCertStore,
-    now: UnixTime,
-    usage: KeyUsage,
-) -> Result<(), webpki::Error> {
-    let parsed = EndEntityCert::try_from(&leaf.der)?;
-    leaf.with_algorithms(|all| {
-        parsed.verify_for_usage(all, &roots.roots, intermediates, now, usage, None, None).map(drop)
-    })
-}
+use crate::chain::{Purpose, TrustStore, explain};
+use crate::rewrite::{Rewritten, Role};
+use crate::{Roots, provider, sni};
 
 type Verified = Result<HandshakeSignatureValid, rustls::Error>;
 
@@ -38,12 +22,13 @@ fn verify_signature(
     leaf: &CertificateDer<'_>,
     signed: &Signed,
 ) -> Verified {
-    verify(message, &Leaf::new(leaf).der, signed, &provider().signature_verification_algorithms)
+    let leaf = Rewritten::new(leaf, Role::Leaf).map_err(explain)?;
+    verify(message, &leaf.der, signed, &provider().signature_verification_algorithms)
 }
 
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
-    pub(crate) roots: Arc<RootCertStore>,
+    pub(crate) roots: Arc<TrustStore>,
     pub(crate) checks_name: bool,
 }
 
@@ -56,13 +41,10 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let leaf = Leaf::new(leaf);
-        let parsed = ParsedCertificate::try_from(&leaf.der)?;
-        leaf.with_algorithms(|all| {
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, all)
-        })?;
+        self.roots.verify(leaf, intermediates, now, Purpose::Server)?;
         if self.checks_name {
-            verify_server_name(&parsed, name)?;
+            let leaf = Rewritten::new(leaf, Role::Leaf).map_err(explain)?;
+            verify_server_name(&ParsedCertificate::try_from(&leaf.der)?, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -82,19 +64,19 @@ impl ServerCertVerifier for ServerVerifier {
 
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
-    pub(crate) standard: Arc<dyn ClientCertVerifier>,
-    pub(crate) roots: Arc<RootCertStore>,
+    pub(crate) roots: Roots,
+    pub(crate) is_mandatory: bool,
     /// Whether it serves connections whose server name is [hidden](sni).
     pub(crate) hides_name: bool,
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.standard.client_auth_mandatory()
+        self.is_mandatory
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.standard.root_hint_subjects()
+        &self.roots.subjects
     }
 
     fn verify_client_cert(
@@ -103,12 +85,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let leaf = Leaf::new(leaf);
-        if !leaf.is_rewritten() {
-            return self.standard.verify_client_cert(&leaf.der, intermediates, now);
-        }
-        verify_chain(&leaf, intermediates, &self.roots, now, KeyUsage::client_auth())
-            .map_err(|error| CertificateError::Other(OtherError(Arc::new(error))))?;
+        self.roots.store.verify(leaf, intermediates, now, Purpose::Client)?;
         Ok(ClientCertVerified::assertion())
     }
 

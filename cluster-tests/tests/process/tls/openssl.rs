@@ -7,7 +7,7 @@ use nuthatch_harness::{Kind, Server};
 use nuthatch_tls::authority::Issued;
 use tempfile::{TempDir, tempdir};
 
-use super::{CLUSTER, answers, configure, connector, socket, start, tls_port};
+use super::{CLUSTER, HTTP2, answers, configure, connector, socket, start, tls_port};
 use crate::SERVER;
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
@@ -184,4 +184,23 @@ fn what_cannot_work_is_named_at_startup() {
         let output = server.try_restart().map_or_else(|error| error.to_string(), |()| server.log());
         assert!(output.contains(message), "{output}");
     }
+}
+
+#[test]
+#[ignore = "needs OpenSSL 3"]
+fn a_pinned_certificate_is_no_ca_in_either_direction() {
+    let pki = Pki::new(P256, "");
+    pki.request("ca", P256, &format!("-x509 {LEAF} -addext basicConstraints=critical,CA:false"));
+    let pinned = pki.read("ca");
+    let signed = pki.issue("admin", "ca", P256, LEAF);
+    let node = start(Kind::Node, &pinned, CLUSTER);
+    for (port, request) in [(tls_port(&node), &b"PING\r\n"[..]), (node.port + 10_000, HTTP2)] {
+        let is_admitted = |issued| {
+            answers(connector(&pinned, Some(issued)).wrap("localhost", socket(port)).unwrap(), request)
+        };
+        assert_eq!([&pinned, &signed].map(is_admitted), [true, false]);
+    }
+    let stranger = start(Kind::Node, &signed, CLUSTER);
+    let refusal = node.command(&format!("CLUSTER MEET 127.0.0.1 {}", stranger.port));
+    assert!(refusal.contains("an issuer lacks CA:TRUE"), "{refusal}");
 }

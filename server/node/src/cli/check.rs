@@ -40,8 +40,8 @@ pub(super) fn run(Command::Check { file, json, options }: &Command) -> ExitCode 
     let (mut errors, mut warnings): (Vec<_>, Vec<_>) =
         (errors.iter().map(ToString::to_string).collect(), Vec::new());
     if let Some(config) = &config {
-        errors.extend(startup_errors(&config.settings()));
         warnings = config.without_effect().into_iter().map(no_effect).collect();
+        errors.extend(startup_errors(&config.settings(), &mut warnings));
         let renames = config.declared().unknown_renames.iter();
         warnings.extend(
             renames.map(|command| format!("option 'rename-command': there is no command '{command}'")),
@@ -66,10 +66,16 @@ fn no_effect(option: &str) -> String {
 }
 
 /// What the node would find after the options are parsed.
-fn startup_errors(settings: &Settings) -> Vec<String> {
+fn startup_errors(settings: &Settings, warnings: &mut Vec<String>) -> Vec<String> {
     let of = |option: &str, error: &dyn Display| format!("option '{option}': {error}");
     let mut errors = port_conflicts(settings);
-    errors.extend(tls::Context::load(&settings.tls).err().map(|error| format!("cannot set up TLS: {error}")));
+    match tls::Context::load(&settings.tls) {
+        Ok(context) => {
+            let found = context.into_iter().flat_map(|context| context.warnings);
+            warnings.extend(found.map(|(effect, problem)| format!("{effect}: {problem}")));
+        }
+        Err(error) => errors.push(format!("cannot set up TLS: {error}")),
+    }
     if settings.cluster.enabled {
         errors.extend(AuthOptions::new(settings).err().map(|error| of("cluster-secret", &error)));
         errors.extend(cluster_announce(settings).check().err().map(|error| error.to_string()));

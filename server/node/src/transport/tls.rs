@@ -63,6 +63,8 @@ pub(crate) struct Context {
     pub(crate) connector: Option<Connector>,
     /// The server certificate, the client certificate, and the CA certificate that expires first.
     certificates: [Option<Certificate>; 3],
+    /// What may fail in handshakes, each with its cause.
+    pub(crate) warnings: Vec<(&'static str, String)>,
 }
 
 impl Context {
@@ -76,8 +78,11 @@ impl Context {
         let client = files.client.as_ref().map(valid_identity).transpose()?;
         let has_roots = settings.ca_file.is_some() || settings.ca_dir.is_some();
         let roots = has_roots.then(|| Roots::new(&files.roots)).transpose()?;
-        if let Some(roots) = &roots {
-            warn_of_problems(settings, &files, roots, server.as_ref(), client.as_ref());
+        let warnings = roots.as_ref().map_or_else(Vec::new, |roots| {
+            warnings(settings, &files, roots, server.as_ref(), client.as_ref())
+        });
+        for (effect, problem) in &warnings {
+            tracing::warn!(%problem, "{effect}");
         }
         let versions = match (settings.tls12, settings.tls13) {
             (true, true) => Versions::All,
@@ -111,28 +116,34 @@ impl Context {
                 client.as_ref().map(Identity::certificate).cloned(),
                 roots.as_ref().and_then(Roots::first_to_expire).cloned(),
             ],
+            warnings,
         })
     }
 }
 
 /// These are not errors, because other certificates of the same files may work.
-fn warn_of_problems(
+fn warnings(
     settings: &TlsSettings,
     files: &Files,
     roots: &Roots,
     server: Option<&Identity>,
     client: Option<&Identity>,
-) {
+) -> Vec<(&'static str, String)> {
+    let unusable = files.roots.iter().flat_map(Pem::unusable_authorities);
+    let mut warnings: Vec<_> =
+        unusable.map(|problem| ("A TLS CA cannot be used as an issuer", problem)).collect();
     if let Some(problem) = files.roots.iter().rev().find_map(Pem::authority_problem) {
-        tracing::warn!(%problem, "TLS certificates from this CA may be refused");
+        warnings.push(("TLS certificates from this CA may be refused", problem));
     }
     if let Some(problem) = server.and_then(|identity| identity.server_problem(roots)) {
-        tracing::warn!(%problem, "Nuthatch refuses TLS certificates like the one in tls-cert-file");
+        warnings.push(("Nuthatch refuses TLS certificates like the one in tls-cert-file", problem));
     }
     let presented = client.or(server).filter(|_| settings.cluster || settings.replication);
     if let Some(problem) = presented.and_then(|identity| identity.client_problem(roots)) {
-        tracing::warn!(%problem, "Other nodes may refuse this node's TLS certificate; see tls-client-cert-file");
+        warnings
+            .push(("Other nodes may refuse this node's TLS certificate; see tls-client-cert-file", problem));
     }
+    warnings
 }
 
 fn valid_identity((chain, key): &(Pem, Pem)) -> Result<Identity, Error> {
