@@ -18,6 +18,20 @@
 /* Takes under 2 MiB of the 8 MiB stack that scripts run on. */
 #define MAXMATCHDEPTH 10000
 
+/* For the guard page, and for code that runs between two checks. */
+#define STACKRESERVE (1 << 20)
+
+/*
+** Precedes every recursion that a script controls. Each kind also has a limit
+** of its own, but an error handler runs on top of the frames that failed and
+** can reach those limits again. So this error calls no handler.
+** On any stack other than the script's, the unsigned difference is too large.
+*/
+static inline void checknativestack (lua_State *L) {
+  if ((uintptr_t)__builtin_frame_address(0) - G(L)->stackend < STACKRESERVE)
+    luaD_throw(L, LUA_ERRERR);
+}
+
 static uint64_t mix (uint64_t h, uint64_t word) {
   h = (h ^ word) * UINT64_C(0x9e3779b97f4a7c15);
   return h ^ (h >> 29);
@@ -102,6 +116,11 @@ static const char *readnothing (lua_State *L, void *data, size_t *size) {
 void nuthatch_setheaplimit (lua_State *L, size_t bytes) {
   G(L)->heaplimit = bytes;
   schedulefullgc(G(L));
+}
+
+/* Sets the lowest address of the native stack that scripts run on. */
+void nuthatch_setstackend (lua_State *L, size_t address) {
+  G(L)->stackend = address;
 }
 
 /* protect(t): makes a table read-only for good, and returns it. */

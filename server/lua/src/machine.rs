@@ -12,7 +12,7 @@ use std::ffi::{c_int, c_void};
 use std::ptr;
 use std::rc::Rc;
 
-use corosensei::stack::DefaultStack;
+use corosensei::stack::{DefaultStack, Stack};
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use mlua::{Error, Function, Lua, RegistryKey, Table};
 use mlua_sys::{self as ffi, lua_State};
@@ -24,7 +24,7 @@ use crate::failure::KILLED;
 use crate::random::Random;
 use crate::stack::{self, Item, Names};
 
-/// Address space for the interpreter's recursion, which has limits of its own. Only what is touched takes memory.
+/// Address space for the interpreter's recursion, which fails before it reaches the end. Only what is touched takes memory.
 const STACK_BYTES: usize = 8 << 20;
 
 /// After so many instructions a script asks whether it may go on.
@@ -38,6 +38,7 @@ unsafe extern "C-unwind" {
     fn nuthatch_protect(state: *mut lua_State) -> c_int;
     fn nuthatch_setglobal(state: *mut lua_State);
     fn nuthatch_setheaplimit(state: *mut lua_State, bytes: usize);
+    fn nuthatch_setstackend(state: *mut lua_State, address: usize);
 }
 
 /// What a script stops for.
@@ -148,8 +149,10 @@ impl Machine {
             lua.exec_raw::<()>((), |main| state = main)?;
             lua.create_c_function(enter)?
         };
+        let native_stack = DefaultStack::new(STACK_BYTES).map_err(Error::external)?;
         // SAFETY: the state is alive and idle. It has no memory limit yet, so growing its stack cannot raise.
         let base = unsafe {
+            nuthatch_setstackend(state, native_stack.limit().get());
             ffi::lua_sethook(state, Some(poll), ffi::LUA_MASKCOUNT, POLL_EVERY);
             if ffi::lua_checkstack(state, stack::SLOTS) == 0 {
                 return Err(Error::StackError);
@@ -159,7 +162,7 @@ impl Machine {
         Ok(Self {
             state,
             exchange,
-            idle_stack: Some(DefaultStack::new(STACK_BYTES).map_err(Error::external)?),
+            idle_stack: Some(native_stack),
             running: None,
             enter: lua.create_registry_value(enter)?,
             handler: lua.create_registry_value(handler)?,
@@ -249,6 +252,8 @@ impl Drop for Machine {
     fn drop(&mut self) {
         self.exchange.is_killed.set(true);
         while self.resume().is_some() {}
+        // SAFETY: the state is alive, and this only sets a number in it. It may outlive the stack.
+        unsafe { nuthatch_setstackend(self.state, 0) }
     }
 }
 

@@ -70,6 +70,55 @@ fn recursion_through_any_library_function_is_an_error() {
     bench.check_contains("cmsgpack.unpack(('\\145'):rep(1e6))", "stack overflow");
 }
 
+/// Defines `nested(n)`, the source text that takes the parser the most native stack for `n` levels.
+const NESTED: &str = "local function nested(n) local code = '' for i = n, 1, -1 do \
+    code = code .. ('a,'):rep(2 * i) .. 'a = function() ' end return code end";
+
+#[test]
+fn handlers_that_recurse_again_cannot_exhaust_the_native_stack() {
+    let bench = Bench::new();
+    // Each fails deep in native code, where the handler then runs.
+    for failure in [
+        "('a'):rep(11000):find(('a?'):rep(11000))",
+        "('ab'):rep(2000):gsub(('a*b'):rep(2000) .. '%', '')",
+        "('ab'):rep(5000):gmatch(('a-b'):rep(5000) .. '[')()",
+    ] {
+        for step in [
+            "fail()",
+            "string.gsub('a', 'a', fail)",
+            "table.sort({1, 2}, fail)",
+            "local _ = setmetatable({}, {__index = fail}).x",
+            "error(coroutine.wrap(function() return select(2, xpcall(fail, f)) end)())",
+            "loadstring(nested(60)) fail()",
+            "load(fail)",
+            "pcall(cjson.decode, ('['):rep(999)) pcall(cjson.encode, cycle) fail()",
+            "cmsgpack.unpack(cmsgpack.pack(cycle)) redis.pcall('ping') collectgarbage() fail()",
+            "local function g() string.gsub('a', 'a', g) end pcall(g) fail()",
+            "local function g() coroutine.wrap(g)() end pcall(g) fail()",
+        ] {
+            // The count ends the steps that would branch at every level.
+            let code = format!(
+                "{NESTED} local cycle, calls = {{}}, 0 cycle[1] = cycle local function fail() {failure} end \
+                 local function f() calls = calls + 1 if calls < 100 then {step} end end \
+                 xpcall(fail, f) return calls > 2"
+            );
+            bench.check(&code, ":1");
+        }
+        let code = format!("local function f() {failure} end return select(2, xpcall(f, f))");
+        bench.check_contains(&code, "error in error handling");
+    }
+    bench.check("return ('a'):rep(9999):find(('a?'):rep(9999))", ":1");
+}
+
+#[test]
+fn the_deepest_source_compiles_on_a_thread_and_in_a_script() {
+    let bench = Bench::new();
+    let source = bench.run(&format!("{NESTED} return nested(96) .. ('end '):rep(96)"), &[], 0);
+    let (_length, source) = source.split_once(' ').unwrap();
+    bench.check(&format!("if false then {source} end return 1"), ":1");
+    bench.check(&format!("return loadstring('{source}') and 1"), ":1");
+}
+
 #[test]
 fn a_script_can_be_killed_within_a_library_function() {
     let bench = Bench::new();
