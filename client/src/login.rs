@@ -32,11 +32,12 @@ impl Login {
 
     /// A builder for that server. Reads the TLS files.
     pub fn builder(&self, address: &str) -> Result<Builder, tls::Error> {
-        let mut builder = Client::builder([address]).tls(self.tls.connector()?);
+        let mut builder =
+            Client::builder([address]).tls(self.tls.connector()?).password_from_env("REDISCLI_AUTH");
         if let Some(user) = &self.user {
             builder = builder.username(user);
         }
-        if let Some(password) = self.password.clone().or_else(|| std::env::var("REDISCLI_AUTH").ok()) {
+        if let Some(password) = &self.password {
             builder = builder.password(password);
         }
         Ok(builder)

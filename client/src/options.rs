@@ -14,6 +14,8 @@ pub(crate) struct Options {
     pub(crate) seeds: Vec<Arc<str>>,
     pub(crate) username: Option<String>,
     pub(crate) password: Option<String>,
+    /// Tried if `password`, which is this without its line end, is refused.
+    pub(crate) untrimmed_password: Option<String>,
     pub(crate) credentials: Option<Provider<Credentials>>,
     pub(crate) tls_provider: Option<Provider<Connector>>,
     /// The name of the primary, if the seeds are Sentinels.
@@ -55,6 +57,7 @@ impl Options {
             seeds,
             username: None,
             password: None,
+            untrimmed_password: None,
             credentials: None,
             tls_provider: None,
             sentinel: None,

@@ -20,6 +20,7 @@ use super::Environment;
 use crate::credentials::Credentials;
 use crate::error::ErrorKind;
 use crate::events::Connected;
+use crate::options::Options;
 use crate::router::field;
 
 const READ_SIZE: usize = 16 * 1024;
@@ -104,13 +105,11 @@ impl Wire {
         let options = &environment.options;
         if profile == Profile::Sentinel {
             return match self.hello(options.sentinel_credentials.clone()).await {
-                Err(ErrorKind::Handshake(text)) if text.starts_with("NOAUTH") => {
-                    self.hello(options.login().await?).await
-                }
+                Err(ErrorKind::Handshake(text)) if text.starts_with("NOAUTH") => self.log_in(options).await,
                 result => result,
             };
         }
-        self.hello(options.login().await?).await?;
+        self.log_in(options).await?;
         if self.single_layout && !environment.hides_cluster.load(Ordering::Relaxed) {
             // If the user may not say this, the client treats the node as a standalone server.
             self.ask(&["CLIENT", "CAPA", "cluster"]).await?;
@@ -139,6 +138,16 @@ impl Wire {
     pub(crate) fn close(self, reason: &ErrorKind) {
         if let Some(mut connected) = self.connected {
             connected.reason = reason.clone();
+        }
+    }
+
+    async fn log_in(&mut self, options: &Options) -> Result<(), ErrorKind> {
+        let untrimmed = options.untrimmed_password.clone().filter(|_| options.credentials.is_none());
+        match self.hello(options.login().await?).await {
+            Err(ErrorKind::Handshake(text)) if text.starts_with("WRONGPASS") && untrimmed.is_some() => {
+                self.hello(Credentials::from_parts(options.username.clone(), untrimmed)).await
+            }
+            result => result,
         }
     }
 

@@ -137,6 +137,26 @@ fn a_standalone_server_is_examined_with_its_password() {
 }
 
 #[test]
+fn a_password_variable_works_with_and_without_its_line_end() {
+    let server = Server::standalone(SERVER, &[]);
+    let mut admin = server.connect();
+    for (password, variable, is_accepted) in [
+        ("secret", "secret\n", true),
+        ("secret", "\u{feff}secret\r\n", true),
+        ("secret\n", "secret\n", true),
+        ("secret", "secret \n", false),
+    ] {
+        assert_eq!(admin.call(&["CONFIG", "SET", "requirepass", password]).unwrap().as_text(), Some("OK"));
+        let output = Command::new(SERVER)
+            .args(["status", &server.address().to_string()])
+            .env("REDISCLI_AUTH", variable)
+            .output()
+            .unwrap();
+        assert_eq!(output.status.success(), is_accepted, "{variable:?}: {output:?}");
+    }
+}
+
+#[test]
 fn a_new_node_is_down_and_an_absent_one_is_an_error() {
     let node = Server::start(SERVER, &[]);
     let (status, report) = report("status", &node, "");

@@ -72,13 +72,11 @@ impl Target {
 
     /// Connects to another cluster with the same TLS flags.
     pub(crate) async fn connect_peer(&self, address: &str, login: &PeerLogin) -> Result<Session, Error> {
-        let mut builder = self.login.builder(address)?;
+        let mut builder = self.login.builder(address)?.password_from_env("NUTHATCH_PEER_AUTH");
         if let Some(user) = &login.peer_user {
             builder = builder.username(user);
         }
-        if let Some(password) =
-            login.peer_password.clone().or_else(|| std::env::var("NUTHATCH_PEER_AUTH").ok())
-        {
+        if let Some(password) = &login.peer_password {
             builder = builder.password(password);
         }
         let mut session = self.open(address, builder).await;

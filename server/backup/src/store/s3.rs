@@ -34,7 +34,17 @@ pub(super) fn open(bucket: &str, options: &Options) -> Result<(AmazonS3, AmazonS
 }
 
 /// Checks the settings first: the library panics on some that do not fit into a URL or a header.
-fn configure(builder: AmazonS3Builder, bucket: &str, instance_role: bool) -> Result<AmazonS3Builder, Error> {
+fn configure(
+    mut builder: AmazonS3Builder,
+    bucket: &str,
+    instance_role: bool,
+) -> Result<AmazonS3Builder, Error> {
+    // A variable that was filled from a file has that file's line end.
+    for key in [Key::AccessKeyId, Key::SecretAccessKey, Key::Token] {
+        if let Some(value) = builder.get_config_value(&key) {
+            builder = builder.with_config(key, value.trim_end_matches(['\r', '\n']));
+        }
+    }
     let get = |key| builder.get_config_value(&key);
     let invalid =
         |reason: &str| Error::Storage { location: format!("s3://{bucket}"), reason: reason.to_owned() };
@@ -79,6 +89,15 @@ fn configure(builder: AmazonS3Builder, bucket: &str, instance_role: bool) -> Res
 mod tests {
     use super::*;
 
+    #[test]
+    fn credentials_lose_their_line_end() {
+        let keys = [Key::AccessKeyId, Key::SecretAccessKey, Key::Token];
+        let builder = AmazonS3Builder::new().with_endpoint("http://127.0.0.1:8333");
+        let builder = keys.into_iter().fold(builder, |builder, key| builder.with_config(key, "test\r\n"));
+        let builder = configure(builder, "backups", false).unwrap();
+        assert_eq!(keys.map(|key| builder.get_config_value(&key).unwrap()), ["test"; 3]);
+    }
+
     /// No client is built, so nothing is contacted.
     #[test]
     fn bad_settings_are_named() {
@@ -91,7 +110,7 @@ mod tests {
             (valid(), "", "bucket name"),
             (valid().with_endpoint("127.0.0.1:8333"), "backups", "AWS_ENDPOINT_URL"),
             (valid().with_region("eu west"), "backups", "AWS_REGION"),
-            (valid().with_access_key_id("test\n"), "backups", "line break"),
+            (valid().with_access_key_id("te\nst"), "backups", "line break"),
         ] {
             let error = configure(builder, bucket, false).unwrap_err().to_string();
             assert!(error.contains(message), "{error}");
