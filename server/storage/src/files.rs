@@ -114,7 +114,8 @@ fn remove_unlocked(directory: &Path, prefix: &str) {
         let random = name.to_str().and_then(|name| name.strip_prefix(prefix)?.strip_suffix(SUFFIX));
         if random.is_some_and(|random| !random.contains('-'))
             && entry.file_type().is_ok_and(|kind| kind.is_file())
-            && File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok())
+            // Shared, because NFS refuses a reader an exclusive lock.
+            && File::open(entry.path()).is_ok_and(|file| file.try_lock_shared().is_ok())
         {
             // A leftover only wastes space.
             let _ = fs::remove_file(entry.path());
@@ -158,6 +159,9 @@ mod tests {
         let paths = ["own.rdb", "other.rdb"].map(|name| directory.path().join(name));
         let leftovers = paths.each_ref().map(|path| TempFile::beside(path).unwrap().0.keep().unwrap().1);
         let in_progress = TempFile::beside(&paths[0]).unwrap();
+        // As on NFS, no exclusive lock can be taken.
+        let reader = File::open(&leftovers[0]).unwrap();
+        reader.lock_shared().unwrap();
         remove_unfinished(directory.path());
         remove_unfinished_of(&paths[0]);
         assert_eq!(leftovers.map(|path| path.exists()), [false, true]);

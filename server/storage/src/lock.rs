@@ -22,9 +22,14 @@ impl SnapshotLock {
         let path = lock_path(snapshot);
         // The previous holder may remove the file between opening and locking it.
         for _ in 0..3 {
-            let Ok(file) = File::create_new(&path).or_else(|_| File::open(&path)) else { continue };
+            // NFS locks a file exclusively only if it is open for writing. Another user's file may be read-only.
+            let opened = File::create_new(&path)
+                .or_else(|_| File::options().read(true).write(true).open(&path))
+                .or_else(|_| File::open(&path));
+            let Ok(file) = opened else { continue };
             match file.try_lock() {
                 Err(TryLockError::WouldBlock) => return Err(in_use()),
+                Err(TryLockError::Error(_)) if is_locked(&path) => return Err(in_use()),
                 _ if is_at(&file, &path) => return Ok(Some(Self { path, file })),
                 Ok(()) | Err(TryLockError::Error(_)) => {}
             }
@@ -63,4 +68,19 @@ fn is_at(file: &File, path: &Path) -> bool {
 fn in_use() -> io::Error {
     let text = "another process saves its snapshots there; give each server its own `dbfilename` or `dir`";
     io::Error::new(io::ErrorKind::ResourceBusy, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_file_left_by_a_crash_is_opened_for_writing_as_nfs_demands() {
+        let directory = tempfile::tempdir().unwrap();
+        let snapshot = directory.path().join("dump.rdb");
+        File::create(lock_path(&snapshot)).unwrap();
+        let lock = SnapshotLock::acquire(&snapshot).unwrap().unwrap();
+        assert!(lock.file.set_len(0).is_ok());
+        assert!(SnapshotLock::acquire(&snapshot).is_err());
+    }
 }
