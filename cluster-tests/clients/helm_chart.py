@@ -7,6 +7,7 @@ import subprocess
 import sys
 
 from deployed import check_clients
+from helm_lookups import check_lookups
 from helm_release import CHART, HOSTS, NAME, SENTINEL_PORT, Release
 
 binary, helm, *flags = sys.argv[1:]
@@ -14,6 +15,8 @@ tls, single = "--tls" in flags, "--single" in flags
 for mistake, remedy in ("layout=single", b"needs shards: 1"), ("sentinelPort=26379", b"needs layout: single"):
     refused = subprocess.run([helm, "template", CHART, "--set", mistake], capture_output=True, check=False)
     assert refused.returncode != 0 and remedy in refused.stderr, refused
+if single:
+    check_lookups(helm)
 
 release = Release(binary, helm, tls, zones="abcabc", machines="uvwxyz")
 release.upgrade(*["--values", CHART / "values-single.yaml", "--set", f"sentinelPort={SENTINEL_PORT}"] if single else [])
