@@ -3,7 +3,7 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
+use nuthatch_engine::{Context, Engine, EngineOptions, JsonDialect, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
@@ -64,5 +64,12 @@ fuzz_target!(|data: &[u8]| {
         engine.load(cx, &file(3, DOCUMENT)[..]).expect("the file is valid");
         let is_refused = run(engine, cx, name, rest).starts_with(b"-");
         assert!(text(engine, cx) == DOCUMENT || !is_refused, "{name}");
+    }
+    cx.sees_expired = true;
+    for (name, rest) in commands {
+        engine.load(cx, &file(3, DOCUMENT)[..]).expect("the file is valid");
+        engine.set_source_dialect(JsonDialect::Redis8);
+        run(engine, cx, name, rest);
+        text(engine, cx);
     }
 });

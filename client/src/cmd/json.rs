@@ -50,6 +50,9 @@ commands! {
     /// Multiplies numbers; the products.
     fn json_num_mult_by(key: impl ToArg, path: impl ToArg, factor: impl ToArg) -> Vec<Option<f64>>
         = "JSON.NUMMULTBY" [key, path, factor] => scalars;
+    /// Raises numbers to a power; the results.
+    fn json_num_pow_by(key: impl ToArg, path: impl ToArg, exponent: impl ToArg) -> Vec<Option<f64>>
+        = "JSON.NUMPOWBY" [key, path, exponent] => scalars;
     /// Appends a JSON string, given with its quotes, to strings; their new lengths.
     fn json_str_append(key: impl ToArg, path: impl ToArg, suffix: impl ToArg) -> Vec<Option<i64>>
         = "JSON.STRAPPEND" [key, path, suffix] => matches;

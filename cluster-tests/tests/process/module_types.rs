@@ -1,12 +1,14 @@
 //! JSON documents and Bloom filters as ordinary types: files, replicas, migration, import, and the cluster version.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpListener;
 use std::process::Command;
 
 use nuthatch_client::cmd::{BloomInsertOptions, BloomScaling};
 use nuthatch_client::{Client, Error};
 use nuthatch_harness::{Kind, Server, eventually};
-use nuthatch_proto::resp::Frame;
+use nuthatch_proto::resp::{Frame, encode_request};
 
 use crate::proxy::run;
 use crate::{SERVER, join, shard};
@@ -112,6 +114,7 @@ fn writes_rules_and_imports_wait_for_the_cluster_version() {
         let reply = node.connect().say(line);
         assert!(reply.contains("version 4"), "{line}: {reply}");
     }
+    assert!(node.connect().say("ACL SETUSER u (+json.numpowby)").contains("version 5"));
     let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
     node.ok(&import);
     eventually("the import halts", || node.command("INFO replication").contains("needs cluster version 4"));
@@ -135,6 +138,71 @@ fn the_files_of_redis_load() {
         let reads = "JSON.GET document count; BF.MEXISTS scaled 1 500";
         eventually("the file is loaded", || run(&mut server.connect(), reads) == "2.5; 1 1");
     }
+}
+
+/// Empties a document, and sets it again if that has deleted it.
+const EMPTY_AND_SET: [&str; 3] = ["JSON.SET cart $ [1]", "JSON.DEL cart $[0]", "JSON.SET cart $ [2] NX"];
+
+/// Plays Redis 8.8 for a replica, and has each of the servers end with Redis's document.
+fn stream_of_redis(listener: &TcpListener, is_full: bool, before_stream: impl FnOnce(), servers: &[&Server]) {
+    let snapshot = include_bytes!("../../../server/engine/fixtures/peers/json.rdb");
+    let (mut link, _) = listener.accept().expect("the replica connects");
+    let answer = match is_full {
+        true => [format!("+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), snapshot.len()).as_bytes(), snapshot]
+            .concat(),
+        false => b"+CONTINUE\r\n".to_vec(),
+    };
+    link.write_all(&[b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n", &answer[..]].concat()).expect("the replica reads");
+    before_stream();
+    let mut stream = Vec::new();
+    for command in EMPTY_AND_SET.into_iter().chain([&*format!("JSON.ARRAPPEND cart $ {is_full}")]) {
+        encode_request(&mut stream, &Vec::from_iter(command.split(' ')));
+    }
+    link.write_all(&stream).expect("the replica reads");
+    for server in servers {
+        eventually("the stream is applied", || {
+            run(&mut server.connect(), "JSON.GET cart") == format!("[2,{is_full}]")
+        });
+    }
+}
+
+#[test]
+fn a_stream_of_redis_8_keeps_its_meaning_through_a_chain_and_a_restart() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut replica = Server::standalone(SERVER, &["--repl-diskless-load", "swapdb"]);
+    let last = Server::standalone(SERVER, &[]);
+    let follow = |server: &Server, port: u16| server.ok(&format!("REPLICAOF 127.0.0.1 {port}"));
+    replica.ok("SET old 1");
+    follow(&replica, listener.local_addr().unwrap().port());
+    let link_last = || {
+        eventually("the replica follows", || replica.is_linked());
+        follow(&last, replica.port);
+        eventually("the chain follows", || last.is_linked());
+    };
+    stream_of_redis(&listener, true, link_last, &[&replica, &last]);
+
+    last.ok("REPLICAOF NO ONE");
+    replica.ok("SAVE");
+    replica.kill();
+    replica.restart();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    follow(&replica, listener.local_addr().unwrap().port());
+    stream_of_redis(&listener, false, || (), &[&replica]);
+
+    follow(&last, replica.port);
+    replica.ok("REPLICAOF NO ONE");
+    eventually("the chain follows", || last.is_linked());
+    assert_eq!(run(&mut replica.connect(), &EMPTY_AND_SET.join("; ")), "OK; 1; nil");
+    eventually("the emptied key stays", || run(&mut last.connect(), "JSON.GET cart") == "[]");
+}
+
+#[test]
+fn a_cluster_imports_a_stream_of_redis_8_with_its_meaning() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let [node] = join([Server::start(SERVER, &[])]);
+    eventually("the node takes documents", || node.connect().say("JSON.DEL k") == ":0");
+    node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", listener.local_addr().unwrap().port()));
+    stream_of_redis(&listener, true, || (), &[&node]);
 }
 
 #[test]

@@ -78,11 +78,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(M + N), M the values that the path visits, N the size of the reply")
         .syntax("key [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]]")
         .about("Returns JSON values as text."),
-    json("json.merge", 35, 4)
+    json("json.merge", 35, -4)
         .flags(&[WRITE, DENYOOM])
         .keys(&[key(1, READS_AND_UPDATES)])
         .cost("O(M + N), M the values that the path visits, N the size of the old and new values")
-        .syntax("key path value")
+        .syntax("key path value [FORMAT JSON]")
         .about("Applies a merge patch to JSON values."),
     json("json.mget", 36, -3)
         .flags(&[READONLY])
@@ -108,6 +108,12 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(M), M the values that the path visits")
         .syntax("key path value")
         .about("Multiplies JSON numbers."),
+    json("json.numpowby", 63, 4)
+        .flags(&[WRITE, DENYOOM])
+        .keys(&[key(1, READS_AND_UPDATES)])
+        .cost("O(M), M the values that the path visits")
+        .syntax("key path value")
+        .about("Raises JSON numbers to a power."),
     json("json.objkeys", 40, -2)
         .flags(&[READONLY])
         .keys(&[key(1, READS)])

@@ -76,6 +76,13 @@ impl<'a> ReplyWriter<'a> {
         Self { most, ..self }
     }
 
+    /// Changes the bound of [`Self::up_to`], and returns the former one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn replace_bound(&mut self, most: usize) -> usize {
+        std::mem::replace(&mut self.most, most)
+    }
+
     /// Asks `can_allocate` before the buffer grows to a new capacity. If it or the allocator refuses, the reply is cut.
     #[inline]
     #[must_use]

@@ -20,6 +20,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use parking_lot::{Mutex, RwLock};
 
+use crate::base::json_dialect::JsonDialect;
 use crate::engine::locked::Guard;
 use crate::engine::locking::Reservations;
 use crate::engine::observer::Observer;
@@ -143,6 +144,17 @@ impl Engine {
     /// their records. Records and pieces of snapshots are applied either way.
     pub fn enable_module_types(&self, enabled: bool) {
         self.hash.tuned.modules.enable(enabled);
+    }
+
+    /// The dialect of replayed commands. Loading an RDB file sets it to that of the file's writer.
+    #[doc(hidden)]
+    pub fn source_dialect(&self) -> JsonDialect {
+        self.hash.tuned.modules.source_dialect()
+    }
+
+    #[doc(hidden)]
+    pub fn set_source_dialect(&self, dialect: JsonDialect) {
+        self.hash.tuned.modules.set_source_dialect(dialect);
     }
 
     /// Whether the engine is a copy.

@@ -26,6 +26,8 @@ pub mod effect {
 
 pub use base::charge::snapshot_bytes;
 pub use base::error::CommandError;
+#[doc(hidden)]
+pub use base::json_dialect::JsonDialect;
 pub use base::notice::{self, Classes, NoNotices, NoticeSink};
 pub use base::prefetch::value as prefetch_value;
 pub use base::rng::Rng;

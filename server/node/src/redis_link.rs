@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use nuthatch_engine::Engine;
 use nuthatch_engine::libraries::{Edit, Policy};
-use nuthatch_engine::{LoadError, Wanted};
+use nuthatch_engine::{JsonDialect, LoadError, Wanted};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use tokio::runtime::{Builder, Runtime};
@@ -229,12 +229,13 @@ impl Link {
             effects.feed.demote(engine, effects.stream_position());
             effects.stream_position()
         });
-        self.place = position.map(|backlog::Position { replid, offset, db }| {
+        self.place = position.map(|backlog::Position { replid, offset, db, dialect }| {
             role.primary_replid().clone_from(&replid);
             role.note(Phase::Waiting, |standing| (standing.read, standing.applied) = (offset, offset));
             Place {
                 position: Position { replid, offset },
                 db,
+                dialect,
                 slots: slots_of(engine),
                 edits: Default::default(),
             }
@@ -328,7 +329,11 @@ impl Link {
             Heard::Rest(replid) => {
                 let place = self.place.as_mut().ok_or(Ended::NoPlace)?;
                 if let Some(replid) = replid {
-                    node.effects.feed.continue_as(&replid);
+                    // Another server has taken over from a Nuthatch, and no snapshot tells its version.
+                    if time.is_none() && !node.in_cluster() && place.dialect == JsonDialect::Original {
+                        place.dialect = JsonDialect::Redis8;
+                    }
+                    node.effects.feed.continue_as(&replid, place.dialect);
                     place.position.replid = replid;
                 }
                 match time {
@@ -440,5 +445,11 @@ fn resynchronize(
     // Other shards may import from other servers, so a cluster keeps the libraries that this one lacks.
     let has_edit = node.in_cluster() && !loaded.libraries.is_empty();
     let edits = has_edit.then_some(Edit::Restore(loaded.libraries, Policy::Replace)).into_iter().collect();
-    Ok(Place { position, db: loaded.stream_db.unwrap_or(0), slots, edits })
+    Ok(Place {
+        position,
+        db: loaded.stream_db.unwrap_or(0),
+        dialect: node.engine.source_dialect(),
+        slots,
+        edits,
+    })
 }

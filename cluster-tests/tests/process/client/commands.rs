@@ -111,6 +111,7 @@ async fn json(c: &Client) -> Outcome {
         c.json_num_incr_by(B, "$['n','s']", 2) => "[Some(3.0), None]";
         c.json_resp(B, ".n") => "Integer(3)";
         c.json_num_mult_by(B, ".n", 0.5) => "[Some(1.5)]";
+        c.json_num_pow_by(B, ".n", 1) => "[Some(1.5)]";
         c.json_str_append(B, "$.s", Json("y")) => "[Some(2)]";
         c.json_str_len(B, "$.s") => "[Some(2)]";
         c.json_memory(B, "$.s") => "[7]";

@@ -49,6 +49,7 @@ impl TopologyChange {
         match self {
             Self::Config { key, .. } if is_member_setting(key) || [LAYOUT, DATABASES, FAILOVER_TIMEOUT].contains(&&**key) => ClusterVersion::V4,
             Self::Config { key, .. } if ["user-database", PAIR, SEEDS].contains(&&**key) => ClusterVersion::V4,
+            Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v5) => ClusterVersion::V5,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v4) => ClusterVersion::V4,
             Self::Register { .. }
             // A registration on the wire, whose copy every member ignores at version 1.
@@ -90,6 +91,10 @@ fn needs_v4(rules: &str) -> bool {
         |name: &str| ["@json", "@bloom", "json.", "bf."].iter().any(|prefix| name.starts_with(prefix));
     rules.split(' ').any(|rule| rule.strip_prefix(['+', '-']).is_some_and(is_of_module))
         || rules.split(' ').any(|rule| rule.starts_with("db=") || rule == "resetdbs")
+}
+
+fn needs_v5(rules: &str) -> bool {
+    rules.split([' ', '(', ')', '|']).any(|rule| rule.strip_prefix(['+', '-']) == Some("json.numpowby"))
 }
 
 impl Topology {

@@ -6,26 +6,40 @@
 //! Handlers write their reply while they evaluate the path. An error takes it back.
 
 mod array;
+mod mset;
 mod read;
+mod redis;
+mod resolved;
 mod scalar;
 mod set;
 #[cfg(test)]
 mod tests;
 mod text;
+mod trial;
 mod write;
 
-use nuthatch_proto::resp::Args;
+use std::cell::Cell;
 
-use super::{CommandError, allocation};
+use nuthatch_proto::resp::{Args, ReplyWriter};
+
+use super::{CommandError, Handled, allocation};
+use crate::base::json_dialect::JsonDialect;
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
-use crate::value::json::{Budget, EXPANSION, MAX_SIZE, Parsed, Path};
+use crate::value::json::{Budget, EXPANSION, Location, MAX_SIZE, Parsed, Path};
+
+type Handler = fn(&mut Context<'_>, &mut LockedSlots<'_>, &Call<'_>, &mut ReplyWriter<'_>) -> Handled;
 
 macro_rules! handlers {
     ($($name:literal => $handler:path,)*) => {
         pub(super) const HANDLERS: &[(&str, super::module::Run)] = &[$(($name, |cx, slots, args, reply| {
             let (mark, call) = (reply.mark(), Call::new(cx, slots, args));
-            $handler(cx, slots, &call, reply).inspect_err(|_| reply.rewind(mark))
+            let handled = if call.dialect.is_redis() {
+                redis::replay($name, $handler, cx, slots, call, reply)
+            } else {
+                $handler(cx, slots, &call, reply)
+            };
+            handled.inspect_err(|_| reply.rewind(mark))
         }),)*];
     };
 }
@@ -44,9 +58,10 @@ handlers! {
     "json.get" => text::get,
     "json.merge" => set::merge,
     "json.mget" => text::mget,
-    "json.mset" => set::mset,
+    "json.mset" => mset::mset,
     "json.numincrby" => scalar::add,
     "json.nummultby" => scalar::multiply,
+    "json.numpowby" => scalar::power,
     "json.objkeys" => read::objkeys,
     "json.objlen" => read::objlen,
     "json.resp" => read::resp,
@@ -66,6 +81,15 @@ struct Call<'a> {
     budget: Budget,
     max_size: usize,
     hash_seed: u64,
+    dialect: JsonDialect,
+    /// Stands in for the path, while a command of Redis is replayed match by match.
+    target: Option<&'a Location>,
+    /// Whether the node writes a stream for Redis replicas.
+    is_followed: bool,
+    /// Whether they can get the command as it came; see [`resolved`].
+    is_portable: Cell<bool>,
+    /// Whether they could calculate other numbers, even at the same locations.
+    sends_results: Cell<bool>,
 }
 
 impl<'a> Call<'a> {
@@ -76,7 +100,19 @@ impl<'a> Call<'a> {
         } else {
             (Budget::new(), slots.tuned().modules.json_max_bytes().min(MAX_SIZE))
         };
-        Self { args, budget, max_size, hash_seed: slots.limits().hash_seed }
+        let dialect =
+            if cx.sees_expired { slots.tuned().modules.source_dialect() } else { JsonDialect::Current };
+        Self {
+            args,
+            budget,
+            max_size,
+            hash_seed: slots.limits().hash_seed,
+            dialect,
+            target: None,
+            is_followed: slots.is_followed(),
+            is_portable: Cell::new(!dialect.is_redis()),
+            sends_results: Cell::new(false),
+        }
     }
 
     fn key(&self) -> &'a [u8] {
@@ -86,9 +122,16 @@ impl<'a> Call<'a> {
     /// The path at this argument, or the legacy root if there is none.
     #[inline]
     fn path(&self, position: usize) -> Result<Path<'a>, CommandError> {
+        if let Some(location) = self.target {
+            return Ok(Path::at(location));
+        }
         let text = self.args.get(position).unwrap_or(b".");
         self.budget.spend(text.len(), 0)?;
-        Path::parse(text)
+        Path::parse(text, self.dialect).inspect(|path| {
+            if self.is_followed && !path.is_portable() {
+                self.is_portable.set(false);
+            }
+        })
     }
 
     /// The same for the last argument. A second path must not be ignored.

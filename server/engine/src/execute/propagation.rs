@@ -102,6 +102,16 @@ impl Unit {
         }
     }
 
+    /// Writes this command instead of the one that runs.
+    #[doc(hidden)]
+    pub fn replicate_as(&mut self, words: &[&[u8]]) {
+        if let Some(told) = &mut self.told {
+            told.supersede();
+            let db = told.db();
+            self.push(db, words);
+        }
+    }
+
     /// See [`crate::EffectSink::done`].
     pub fn done(&mut self, succeeded: bool) {
         if let Some(told) = self.told.take().filter(|told| told.is_needed(succeeded)) {

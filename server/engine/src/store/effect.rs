@@ -343,6 +343,10 @@ pub trait EffectSink: Sync {
     /// A command begins, in that database. Like the next two, called only while the engine is followed.
     fn begin(&self, _db: usize, _running: Running<'_>) {}
 
+    /// Redis replicas are to get this command instead of the one that runs. Further calls add more.
+    #[doc(hidden)]
+    fn replicate_as(&self, _words: &[&[u8]]) {}
+
     /// The command is done; whether it did what it was to do.
     fn done(&self, _succeeded: bool) {}
 

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+use crate::base::json_dialect::JsonDialect;
 use crate::value::bloom::Parameters;
 
 /// The settings of JSON documents and Bloom filters.
@@ -39,6 +40,7 @@ impl Default for ModuleTuning {
 #[derive(Default)]
 pub(crate) struct TunedModules {
     enabled: AtomicBool,
+    source_dialect: AtomicUsize,
     json_max_bytes: AtomicUsize,
     bloom_max_bytes: AtomicUsize,
     bloom_error_rate: AtomicU64,
@@ -61,6 +63,14 @@ impl TunedModules {
 
     pub(crate) fn is_enabled(&self) -> bool {
         self.enabled.load(Relaxed)
+    }
+
+    pub(crate) fn set_source_dialect(&self, dialect: JsonDialect) {
+        self.source_dialect.store(dialect as usize, Relaxed);
+    }
+
+    pub(crate) fn source_dialect(&self) -> JsonDialect {
+        JsonDialect::ALL[self.source_dialect.load(Relaxed)]
     }
 
     pub(crate) fn json_max_bytes(&self) -> usize {

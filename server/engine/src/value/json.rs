@@ -13,6 +13,7 @@ mod location;
 mod parse;
 mod path;
 mod plan;
+mod precision;
 mod print;
 mod scanner;
 #[cfg(test)]
@@ -25,6 +26,7 @@ pub(crate) use location::{Location, Step};
 pub(crate) use parse::Parsed;
 pub(crate) use path::{Path, Vacancy};
 pub(crate) use plan::Plan;
+pub(crate) use precision::Precision;
 pub(crate) use print::{Printer, Sink, Style};
 pub(crate) use view::{Numbers, Value};
 

@@ -261,6 +261,12 @@ impl EffectSink for Tap {
         }
     }
 
+    fn replicate_as(&self, words: &[&[u8]]) {
+        if self.effects.feed.is_on() {
+            self.unit.lock().replicate_as(words);
+        }
+    }
+
     fn done(&self, succeeded: bool) {
         self.is_serving.store(false, Ordering::Relaxed);
         if self.effects.feed.is_on() {

@@ -12,6 +12,7 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_engine::JsonDialect;
 use nuthatch_engine::libraries::{Conflicts, Edit};
 use nuthatch_proto::resp::{Decoder, encode_request};
 use nuthatch_proto::slot::Slot;
@@ -60,6 +61,7 @@ pub(super) struct Place {
     pub(super) position: Position,
     /// The database that is selected.
     pub(super) db: usize,
+    pub(super) dialect: JsonDialect,
     /// The slots whose keys are taken.
     pub(super) slots: Vec<Slot>,
     /// Edits of the libraries before `position` that the cluster has yet to commit.
@@ -233,6 +235,7 @@ impl Reading<'_, '_, '_> {
             let mut scratch = thread.scratch.borrow_mut();
             let mut batch = Batch::of_primary(thread, session, decoder, &mut scratch.engine);
             Resigned::check(&thread.node.engine)?;
+            thread.node.engine.set_source_dialect(place.dialect);
             let effects = &thread.node.effects;
             let applied = batch.apply(buffer, &mut start, window, known_only, |bytes, db| {
                 open.consume(effects, place, bytes, db)

@@ -264,6 +264,7 @@ fn swap(
         node.effects.disk.begin_resync();
         node.effects.clock.adopt(time);
         change(thread, |cx| node.engine.replace_with(cx, &aside));
+        node.engine.set_source_dialect(aside.source_dialect());
         install(node, &loaded, position);
         node.effects.disk.end_resync();
     });
@@ -276,7 +277,12 @@ fn install(node: &Node, loaded: &Loaded, position: &Position) {
     libraries::install(node, loaded.libraries.clone());
     if !node.in_cluster() {
         let Position { replid, offset } = position.clone();
-        let position = backlog::Position { replid, offset, db: loaded.stream_db.unwrap_or(0) };
+        let position = backlog::Position {
+            replid,
+            offset,
+            db: loaded.stream_db.unwrap_or(0),
+            dialect: node.engine.source_dialect(),
+        };
         node.effects.feed.local_expiry.clear();
         node.effects.feed.demote(&node.engine, (loaded.passed_over == 0).then_some(position));
     }

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-use nuthatch_engine::{Outline, RdbReader, RdbWriter};
+use nuthatch_engine::{JsonDialect, Outline, RdbReader, RdbWriter};
 use nuthatch_storage::TempFile;
 
 use crate::effects::feed::backlog::Position;
@@ -23,8 +23,13 @@ const LOG_FILES: &str = "nuthatch-log-files-v1";
 const HEADER_MAX: u64 = 1 << 20;
 
 /// The header fields of a snapshot at that position.
-pub(super) fn fields(position: &Position) -> [(&'static str, String); 3] {
-    [(DB, position.db.to_string()), (REPLID, position.replid.clone()), (OFFSET, position.offset.to_string())]
+pub(super) fn fields(position: &Position) -> [(&'static str, String); 4] {
+    [
+        (DB, position.db.to_string()),
+        (REPLID, position.replid.clone()),
+        (OFFSET, position.offset.to_string()),
+        (JsonDialect::FIELD, position.dialect.name().to_owned()),
+    ]
 }
 
 fn parse(header: &RdbReader<impl Read>, databases: usize) -> Option<Position> {
@@ -33,7 +38,12 @@ fn parse(header: &RdbReader<impl Read>, databases: usize) -> Option<Position> {
         text(REPLID).filter(|id| id.len() == 40 && id.bytes().all(|byte| byte.is_ascii_alphanumeric()))?;
     let offset = text(OFFSET)?.parse::<i64>().ok()?.try_into().ok()?;
     let db = text(DB)?.parse().ok().filter(|&db| db < databases)?;
-    Some(Position { replid: replid.to_owned(), offset, db })
+    Some(Position {
+        replid: replid.to_owned(),
+        offset,
+        db,
+        dialect: JsonDialect::of_snapshot(|name| header.aux(name)),
+    })
 }
 
 fn open(path: &Path) -> Option<RdbReader<impl Read + use<>>> {
@@ -89,7 +99,12 @@ mod tests {
         \xfa\x15nuthatch-log-files-v1\x081.log 2\n\xff\0\0\0\0\0\0\0\0";
 
     fn position() -> Position {
-        Position { replid: "0123456789abcdef0123456789abcdef01234567".to_owned(), offset: 42, db: 3 }
+        Position {
+            replid: "0123456789abcdef0123456789abcdef01234567".to_owned(),
+            offset: 42,
+            db: 3,
+            dialect: JsonDialect::default(),
+        }
     }
 
     #[test]

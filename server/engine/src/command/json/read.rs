@@ -2,7 +2,7 @@
 
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
-use super::{Call, NO_KEY, no_match, wrong_type};
+use super::{Call, NO_KEY, no_match, trial, wrong_type};
 use crate::command::Handled;
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
@@ -25,22 +25,25 @@ pub(super) fn each_match(
     reply: &mut ReplyWriter<'_>,
     mut describe: impl FnMut(Value<'_>, &mut ReplyWriter<'_>) -> Option<Handled>,
 ) -> Handled {
-    if path.is_legacy() {
-        return match (document.map(|document| path.first(document.root(), budget)).transpose()?, missing) {
-            (Some(Some(value)), _) => {
-                describe(value, reply).ok_or_else(|| wrong_type(expected, value.type_name()))?
-            }
-            (Some(None), Missing::Error) => Err(no_match(path, "")),
-            (Some(None), Missing::Null) | (None, _) => null(reply),
-        };
-    }
-    let (mark, mut count) = (reply.deferred_array(), 0);
-    path.values(document.ok_or(NO_KEY)?.root(), budget, |value| {
-        count += 1;
-        describe(value, reply).unwrap_or_else(|| null(reply))
-    })?;
-    reply.finish_array(mark, count);
-    Ok(())
+    trial::run(reply, budget, |reply| {
+        if path.is_legacy() {
+            return match (document.map(|document| path.first(document.root(), budget)).transpose()?, missing)
+            {
+                (Some(Some(value)), _) => {
+                    describe(value, reply).ok_or_else(|| wrong_type(expected, value.type_name()))?
+                }
+                (Some(None), Missing::Error) => Err(no_match(path, "")),
+                (Some(None), Missing::Null) | (None, _) => null(reply),
+            };
+        }
+        let (mark, mut count) = (reply.deferred_array(), 0);
+        path.values(document.ok_or(NO_KEY)?.root(), budget, |value| {
+            count += 1;
+            describe(value, reply).unwrap_or_else(|| null(reply))
+        })?;
+        reply.finish_array(mark, count);
+        Ok(())
+    })
 }
 
 fn null(reply: &mut ReplyWriter<'_>) -> Handled {

@@ -1,25 +1,22 @@
 //! Commands that set, merge and remove values of any type.
 
-use std::collections::BTreeMap;
-
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::{Call, NO_KEY, write};
+use crate::base::json_dialect::JsonDialect;
 use crate::base::notice::Classes;
-use crate::command::allocation::Meter;
 use crate::command::args::is;
 use crate::command::{CommandError, Handled};
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
 use crate::value::json::{
-    Budget, Document, Event, Location, Operation, Parsed, Path, Plan, Step, Vacancy, Value,
+    Budget, Document, Event, Location, Operation, Parsed, Path, Plan, Precision, Step, Vacancy, Value,
 };
-use crate::value::module::ModuleType;
 
-const NOT_ROOT: CommandError = CommandError::Other("ERR new objects must be created at the root");
+pub(super) const NOT_ROOT: CommandError = CommandError::Other("ERR new objects must be created at the root");
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Condition {
+pub(super) enum Condition {
     Always,
     IfAbsent,
     IfPresent,
@@ -28,14 +25,13 @@ enum Condition {
 impl Condition {
     #[inline]
     fn parse(options: Args<'_>) -> Result<Self, CommandError> {
-        let is_float_type = |word: &[u8]| ["fp16", "bf16", "fp32", "fp64"].iter().any(|name| is(word, name));
         let (mut condition, mut words) = (Self::Always, options.iter());
         while let Some(word) = words.next() {
             condition = match condition {
                 Self::Always if is(word, "nx") => Self::IfAbsent,
                 Self::Always if is(word, "xx") => Self::IfPresent,
                 // A hint to store floats in fewer bits. They keep their full precision here.
-                _ if is(word, "fpha") && words.next().is_some_and(is_float_type) => condition,
+                _ if is(word, "fpha") && words.next().and_then(Precision::parse).is_some() => condition,
                 Self::Always | Self::IfAbsent | Self::IfPresent => return Err(CommandError::Syntax),
             };
         }
@@ -45,7 +41,7 @@ impl Condition {
 
 /// Plans to replace all matches or, without any, to add a member.
 #[inline]
-fn plan_set<'v>(
+pub(super) fn plan_set<'v>(
     plan: &mut Plan<'v>,
     root: Value<'_>,
     path: &Path<'_>,
@@ -67,13 +63,13 @@ fn plan_set<'v>(
     }
     match path.vacancy(root, budget)? {
         Vacancy::Member(location) => plan.add(&location, Operation::Set(value), budget),
-        Vacancy::NoParent => Ok(()),
+        Vacancy::NoParent | Vacancy::WrongParent(_) => Ok(()),
         Vacancy::OutOfRange => Err(CommandError::Other("ERR array index out of range")),
         Vacancy::Ambiguous => Err(CommandError::Other("ERR wrong static path")),
     }
 }
 
-fn create(
+pub(super) fn create(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -96,10 +92,14 @@ pub(super) fn set(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let condition = Condition::parse(call.args.skip(4))?;
+    // Redis would round the numbers under FPHA.
+    if call.args.len() > 5 {
+        call.is_portable.set(false);
+    }
     let path = call.path(2)?;
     let parsed = call.value(cx, 3)?;
     let value = parsed.value();
-    match write::update(cx, slots, call, Event::Set, |root, plan| {
+    match write::update(cx, slots, call, reply, Event::Set, |root, plan, _| {
         plan_set(plan, root, &path, value, condition, &call.budget)
     })? {
         Some(0) => reply.null(),
@@ -110,48 +110,6 @@ pub(super) fn set(
             reply.ok();
         }
     }
-    Ok(())
-}
-
-/// Checks all triples before it applies the first. A key that occurs again is tried out on a copy.
-pub(super) fn mset(
-    cx: &mut Context<'_>,
-    slots: &mut LockedSlots<'_>,
-    call: &Call<'_>,
-    reply: &mut ReplyWriter<'_>,
-) -> Handled {
-    let Call { args, budget, .. } = call;
-    if args.len() % 3 != 1 {
-        return Err(CommandError::WrongArity("json.mset"));
-    }
-    let (triples, mut meter) = ((1..args.len()).step_by(3), Meter::default());
-    meter.add(cx, args.bytes() + triples.len() * size_of::<Plan<'_>>())?;
-    let values: Vec<_> = triples.clone().map(|at| call.value(cx, at + 2)).collect::<Result<_, _>>()?;
-    let last_use: BTreeMap<_, _> = triples.clone().map(|at| (args.at(at), at)).collect();
-    let (mut copies, mut plans, missing) = (BTreeMap::new(), Vec::new(), Document::new(call.hash_seed));
-    for (at, value) in triples.zip(&values) {
-        let (key, path, mut plan) = (args.at(at), call.path(at + 1)?, Plan::default());
-        let (copy, stored): (Option<Document>, _) = (copies.remove(key), slots.look_module(cx, key)?);
-        let document = copy.as_ref().or(stored).or(path.is_root().then_some(&missing)).ok_or(NOT_ROOT)?;
-        plan_set(&mut plan, document.root(), &path, value.value(), Condition::Always, budget)?;
-        plan.finish();
-        meter.add(cx, plan.check(document, call.max_size, budget)?)?;
-        if last_use[key] != at {
-            meter.add(cx, if copy.is_none() { document.memory_bytes() } else { 0 })?;
-            let mut copy = copy.unwrap_or_else(|| stored.unwrap_or(&missing).clone());
-            plan.apply(&mut copy, call.max_size, |_| {})?;
-            copies.insert(key, copy);
-        }
-        plans.push((key, plan));
-    }
-    for (key, plan) in &plans {
-        slots
-            .modify_module(cx, key, |document, emitter| {
-                write::commit(document, emitter, call, plan, Event::MSet)
-            })?
-            .unwrap_or_else(|| write::create(cx, slots, call, key, plan, Event::MSet))?;
-    }
-    reply.ok();
     Ok(())
 }
 
@@ -198,15 +156,22 @@ pub(super) fn merge(
     call: &Call<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
+    if call.args.len() > 4 {
+        if call.args.len() != 6 || !is(call.args.at(4), "format") || !is(call.args.at(5), "json") {
+            return Err(CommandError::Syntax);
+        }
+        // Older replicas lack the option.
+        call.is_portable.set(false);
+    }
     let (path, parsed, budget) = (call.path(2)?, call.value(cx, 3)?, &call.budget);
     let patch = parsed.value();
     let (mut fresh, mut nulls) = (Document::from_value(patch, call.hash_seed), Plan::default());
     plan_null_removal(&mut nulls, &Location::default(), patch, budget)?;
     nulls.check(&fresh, call.max_size, budget)?;
-    nulls.apply(&mut fresh, call.max_size, |_| {})?;
+    nulls.apply(&mut fresh, call.max_size, |_, _| {})?;
 
     let mut exists = false;
-    let changed = write::update(cx, slots, call, Event::Merge, |root, plan| {
+    let changed = write::update(cx, slots, call, reply, Event::Merge, |root, plan, _| {
         path.select(root, budget, |location, target| {
             exists = true;
             plan_merge(plan, location, Some(target), patch, fresh.root(), budget)
@@ -233,10 +198,22 @@ pub(super) fn delete(
 ) -> Handled {
     let (key, path, budget) = (call.key(), call.last_path(2)?, &call.budget);
     let count = if !path.is_root() {
-        write::update(cx, slots, call, Event::Del, |root, plan| {
+        let count = write::update(cx, slots, call, reply, Event::Del, |root, plan, _| {
             path.select(root, budget, |location, _| plan.add(location, Operation::Remove, budget))
-        })?
+        })?;
+        if call.dialect == JsonDialect::Redis8
+            && count > Some(0)
+            && slots
+                .look_module::<Document>(cx, key)?
+                .is_some_and(|document| document.root().is_empty_container())
+        {
+            slots.delete(cx, key);
+        }
+        count
     } else if slots.look_module::<Document>(cx, key)?.is_some() {
+        if call.is_followed && !call.is_portable.get() {
+            cx.effects.replicate_as(&[b"JSON.DEL", key]);
+        }
         slots.delete(cx, key);
         slots.notify(cx, Classes::MODULE, Event::Del.name(), key);
         Some(1)
@@ -256,7 +233,7 @@ pub(super) fn clear(
     let path = call.last_path(2)?;
     let parse = |text: &'static str| Parsed::new(text.as_bytes(), call.max_size, call.hash_seed);
     let (empty_array, empty_object) = (parse("[]")?, parse("{}")?);
-    let count = write::update(cx, slots, call, Event::Clear, |root, plan| {
+    let count = write::update(cx, slots, call, reply, Event::Clear, |root, plan, _| {
         path.select(root, &call.budget, |location, value| {
             let cleared = match (value, value.as_float()) {
                 (Value::Array(array), _) if array.len() > 0 => empty_array.value(),

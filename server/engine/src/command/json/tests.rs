@@ -1,9 +1,11 @@
 //! The JSON commands: replies recorded from Redis, overlapping matches, limits and effects.
 
-use nuthatch_proto::resp::Protocol;
+use nuthatch_proto::resp::args::OwnedArgs;
+use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
-use crate::testing::Bench;
-use crate::{Classes, ModuleTuning};
+use super::trial;
+use crate::testing::{Bench, row};
+use crate::{Classes, JsonDialect, ModuleTuning, aof};
 
 fn with(document: &str) -> Bench {
     let mut bench = Bench::new();
@@ -66,6 +68,7 @@ fn overlapping_matches_change_each_value_once() {
         ),
         (r#"{"a":{"a":{}}}"#, r#"MERGE k $..a {"a":null,"b":2}"#, "+OK", r#"{"a":{"b":2}}"#),
         ("1", "MSET k $ {} k $.a [1] k $.a[0] 2", "+OK", r#"{"a":[2]}"#),
+        ("1", "MERGE k $ 2 FORMAT JSON", "+OK", "2"),
         ("1", "SET k $ [1.1] XX FPHA fp16", "+OK", "[1.1]"),
     ] {
         with(before).check_all(&[(&format!("JSON.{command}"), reply), ("JSON.GET k", after)]);
@@ -90,6 +93,7 @@ fn a_refused_command_changes_nothing() {
         (format!(r#"MERGE k $ {{"x":{half},"y":{half}}}"#), "json-max-document-size"),
         (format!("MSET new $ 1 k $.x {half} k $.y {half}"), "json-max-document-size"),
         (format!("DEL k $[{0}][{0}]", ["*"; 1000].join(",")), "work limit"),
+        ("MSET k $.x {} k $.x.y 1 k $.* [] k $ [] k $[0] 1".to_owned(), "out of range"),
         ("ARRINSERT k $.* 1 1".to_owned(), "out of bounds"),
         ("NUMINCRBY k $.* 1".to_owned(), "overflow"),
         ("DEL k .a .b".to_owned(), "syntax"),
@@ -131,4 +135,89 @@ fn an_update_replicates_only_its_changes_and_notifies_once() {
         assert_eq!(bench.notices(), vec![format!("json.{name} k@0"); changes.min(1)]);
     }
     bench.check_all(&[("EXPIRE k 100", ":1"), ("JSON.SET k $ 1", "+OK"), ("TTL k", ":100")]);
+}
+
+#[test]
+fn the_files_of_redis_8_8_give_the_documents_that_it_had() {
+    for file in [
+        &include_bytes!("../../../fixtures/peers/json.aof")[..],
+        include_bytes!("../../../fixtures/peers/json.rdb"),
+    ] {
+        let mut bench = Bench::new();
+        let (engine, mut cx) = bench.parts();
+        aof::replay(engine, &mut cx, &mut Default::default(), file).unwrap();
+        bench.check("LLEN expected", ":33");
+        for key in 0..33 {
+            let mut read = |command| bench.run(&format!("{command} {key}")).parse::<serde_json::Value>().ok();
+            assert_eq!(read("JSON.GET"), read("LINDEX expected"), "{key}");
+        }
+        bench.check_all(&[("JSON.SET k $ [1]", "+OK"), ("JSON.DEL k $[0]", ":1"), ("JSON.GET k", "[]")]);
+    }
+}
+
+#[test]
+fn a_replayed_command_has_the_result_of_its_dialect() {
+    let [exact, float] = ["[9223372036854775811]", "[9.223372036854776e18]"];
+    for (before, command, results) in [
+        ("[1]", "DEL k $[0]", ["[]", "[]", "[]", "nil"]),
+        ("[[1],[1,2]]", "DEL k $[?@.*!=1]", ["[[1]]", "[[1],[1,2]]", "[[1],[1,2]]", "[[1],[1,2]]"]),
+        ("[1]", "NUMINCRBY k $[0,0] 1", ["[2]", "[2]", "[3]", "[3]"]),
+        ("[9223372036854775810]", "NUMINCRBY k $[0] 1", [float, exact, float, exact]),
+    ] {
+        for (dialect, after) in JsonDialect::ALL.into_iter().zip(results) {
+            let mut bench = with(before);
+            bench.sees_expired = true;
+            bench.engine.set_source_dialect(dialect);
+            bench.run(&format!("JSON.{command}"));
+            assert_eq!(bench.run("JSON.GET k"), after, "{command} in {dialect:?}");
+        }
+    }
+    with(exact).check("JSON.TYPE k $[0]", "[integer]");
+}
+
+#[test]
+fn mset_copies_only_what_it_replaces() {
+    let mut bench = with(&format!(r#"{{"a":1,"long":"{}"}}"#, "x".repeat(2 << 20)));
+    bench.can_allocate = |_| false;
+    bench.check_all(&[
+        ("JSON.MSET k $.a {} k $.a.b 1 k $.a.c 2", "+OK"),
+        ("JSON.GET k a", r#"{"b":1,"c":2}"#),
+    ]);
+}
+
+#[test]
+fn a_refused_command_builds_no_large_reply() {
+    let long = "x".repeat(100_000);
+    let mut bench = with(&format!(r#"[{{"{long}":1}},[{}1]]"#, "1,".repeat(4000)));
+    let often = ["0"; 4000].join(",");
+    for command in [
+        format!("GET k INDENT {long} $[1]"),
+        format!("GET k NEWLINE {long} $[1] $[2]"),
+        format!("RESP k $[{often}]"),
+        format!("OBJKEYS k $[{often}]"),
+    ] {
+        let args: OwnedArgs = format!("JSON.{command}").split(' ').collect();
+        let (handler, slot) = row(args.as_args());
+        let (engine, mut cx) = bench.parts();
+        let mut out = Vec::new();
+        let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2).fallible(|bytes| {
+            assert!(bytes < 2 * trial::MAX_BYTES);
+            true
+        });
+        engine.execute(&mut cx, 0, handler, args.as_args(), slot, &mut reply).unwrap();
+        assert!(out.starts_with(b"-ERR JSON command exceeds the work limit"), "{command:.20}");
+    }
+}
+
+#[test]
+fn results_beyond_the_trial_are_whole() {
+    let text = format!("\"{}\"", "x".repeat(trial::MAX_BYTES / 4));
+    let mut bench = with(&format!("[[{text}]]"));
+    let all = [&*text; 5];
+    assert!(bench.run("JSON.MGET k k k k k [0][0]") == format!("[{}]", all.join(" ")));
+    assert_eq!(bench.stats.keyspace_hits, 5);
+    assert!(bench.run("JSON.GET k $[0,0,0,0,0][0]") == format!("[{}]", all.join(",")));
+    assert!(bench.run("JSON.ARRPOP k $[0,0,0,0,0]") == format!("[{}]", all.join(" ")));
+    with(&format!("[{}2]", "1,".repeat(40_000)))
+        .check_all(&[("JSON.DEL k $[:-1]", ":40000"), ("JSON.GET k", "[2]")]);
 }

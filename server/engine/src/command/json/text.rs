@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use nuthatch_proto::resp::ReplyWriter;
 use smallvec::SmallVec;
 
-use super::{Call, no_match};
+use super::{Call, no_match, trial};
 use crate::command::args::is;
 use crate::command::{CommandError, Handled};
 use crate::engine::locked::LockedSlots;
@@ -23,7 +23,9 @@ impl Sink for Output<'_, '_> {
     #[inline]
     fn put(&mut self, bytes: &[u8]) -> Handled {
         self.budget.spend(0, bytes.len().max(1))?;
-        self.reply.raw(bytes);
+        if !self.reply.is_cut() {
+            self.reply.raw(bytes);
+        }
         Ok(())
     }
 }
@@ -92,11 +94,21 @@ pub(super) fn get(
         reply.null();
         return Ok(());
     };
-    bulk(reply, budget, style.as_ref(), |printer| {
-        if paths.len() <= 1 {
-            let path = call.path(paths.first().map_or(args.len(), |&position| position))?;
-            return print_matches(printer, &path, path.is_legacy(), root, budget);
-        }
+    if paths.len() <= 1 {
+        let path = call.path(paths.first().map_or(args.len(), |&position| position))?;
+        let print = |reply: &mut ReplyWriter<'_>| {
+            bulk(reply, budget, style.as_ref(), |printer| {
+                print_matches(printer, &path, path.is_legacy(), root, budget)
+            })
+        };
+        // One value as compact text is always within the work limit.
+        return if style.is_none() && path.is_singular() {
+            print(reply)
+        } else {
+            trial::run(reply, budget, print)
+        };
+    }
+    let print_all = |printer: &mut Printer<'_, Output<'_, '_>>| {
         let (mut seen, mut are_legacy) = (BTreeSet::new(), true);
         for &position in &paths {
             are_legacy &= call.path(position)?.is_legacy();
@@ -107,7 +119,8 @@ pub(super) fn get(
             print_matches(printer, &call.path(position)?, are_legacy, root, budget)?;
         }
         printer.close(b'}')
-    })
+    };
+    trial::run(reply, budget, |reply| bulk(reply, budget, style.as_ref(), print_all))
 }
 
 pub(super) fn mget(
@@ -119,15 +132,20 @@ pub(super) fn mget(
     let Call { args, budget, .. } = call;
     let (keys, path) = (args.skip(1).take(args.len() - 2), call.path(args.len() - 1)?);
     reply.array(keys.len());
-    for key in keys.iter() {
-        match slots.read_module::<Document>(cx, key).ok().flatten().map(Document::root) {
-            Some(root) if !path.is_legacy() || path.first(root, budget)?.is_some() => {
-                bulk(reply, budget, None, |printer| {
-                    print_matches(printer, &path, path.is_legacy(), root, budget)
-                })?;
+    let mut is_counted = false;
+    trial::run(reply, budget, |reply| {
+        for key in keys.iter() {
+            let document = if is_counted { slots.look_module(cx, key) } else { slots.read_module(cx, key) };
+            match document.ok().flatten().map(Document::root) {
+                Some(root) if !path.is_legacy() || path.first(root, budget)?.is_some() => {
+                    bulk(reply, budget, None, |printer| {
+                        print_matches(printer, &path, path.is_legacy(), root, budget)
+                    })?;
+                }
+                _ => reply.null(),
             }
-            _ => reply.null(),
         }
-    }
-    Ok(())
+        is_counted = true;
+        Ok(())
+    })
 }

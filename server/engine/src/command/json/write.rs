@@ -3,7 +3,7 @@
 use nuthatch_proto::resp::ReplyWriter;
 use smallvec::SmallVec;
 
-use super::{Call, NO_KEY, no_match};
+use super::{Call, NO_KEY, no_match, resolved, trial};
 use crate::base::notice::Classes;
 use crate::command::{CommandError, Handled, allocation};
 use crate::engine::locked::{Emitter, LockedSlots};
@@ -25,16 +25,25 @@ pub(super) fn commit(
     document: &mut Document,
     emitter: &Emitter<'_, '_>,
     call: &Call<'_>,
+    key: &[u8],
     plan: &Plan<'_>,
     event: Event,
 ) -> Handled {
     // Replicas publish the event once, with the first change.
     let mut unsent = Some(event);
-    plan.apply(document, call.max_size, |change| {
+    let sends_whole =
+        call.is_followed && !call.is_portable.get() && !plan.locations().all(resolved::has_path);
+    plan.apply(document, call.max_size, |change, document| {
+        if call.is_followed && !sends_whole {
+            resolved::send(emitter.context(), call, key, change, document, event);
+        }
         let mut record = Record::new();
         encode(emitter.context(), change, unsent.take(), &mut record);
         emitter.emit_module::<Document>(&record);
     })?;
+    if sends_whole {
+        resolved::send_value(emitter.context(), key, b"$", document.root(), event);
+    }
     if unsent.is_none() {
         emitter.notify(Classes::MODULE, event.name());
     }
@@ -51,7 +60,10 @@ pub(super) fn create(
     event: Event,
 ) -> Handled {
     let (mut document, mut record) = (Document::new(call.hash_seed), Record::new());
-    plan.apply(&mut document, call.max_size, |change| encode(cx, change, Some(event), &mut record))?;
+    plan.apply(&mut document, call.max_size, |change, _| encode(cx, change, Some(event), &mut record))?;
+    if call.is_followed && !call.is_portable.get() {
+        resolved::send_value(cx, key, b"$", document.root(), event);
+    }
     slots.create_module(cx, key, document, &record);
     slots.notify(cx, Classes::MODULE, event.name(), key);
     Ok(())
@@ -63,17 +75,21 @@ pub(super) fn update<'v>(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
+    reply: &mut ReplyWriter<'_>,
     event: Event,
-    fill: impl FnOnce(Value<'_>, &mut Plan<'v>) -> Handled,
+    mut fill: impl FnMut(Value<'_>, &mut Plan<'v>, &mut ReplyWriter<'_>) -> Handled,
 ) -> Result<Option<usize>, CommandError> {
     let changed = slots.modify_module(cx, call.key(), |document: &mut Document, emitter| {
         let mut plan = Plan::default();
-        fill(document.root(), &mut plan)?;
+        trial::run(reply, &call.budget, |reply| {
+            plan.clear();
+            fill(document.root(), &mut plan, reply)
+        })?;
         let count = plan.finish();
         if plan.len() > 1 {
             allocation::admit(emitter.context(), plan.check(document, call.max_size, &call.budget)?)?;
         }
-        commit(document, emitter, call, &plan, event).map(|()| count)
+        commit(document, emitter, call, call.key(), &plan, event).map(|()| count)
     });
     changed?.transpose()
 }
@@ -96,7 +112,7 @@ pub(super) fn each_match<'v>(
     (event, mismatch): (Event, &str),
     mut decide: impl FnMut(Value<'_>, &mut ReplyWriter<'_>) -> Result<Outcome<'v>, CommandError>,
 ) -> Handled {
-    let changed = update(cx, slots, call, event, |root, plan| {
+    let changed = update(cx, slots, call, reply, event, |root, plan, reply| {
         let (mark, mut count, mut last) = (reply.deferred_array(), 0, None);
         path.select(root, &call.budget, |location, value| {
             count += 1;

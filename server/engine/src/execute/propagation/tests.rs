@@ -12,6 +12,7 @@ use proptest::prelude::*;
 use crate::Context;
 use crate::Effect;
 use crate::EffectSink;
+use crate::JsonDialect;
 use crate::Places;
 use crate::Rng;
 use crate::Running;
@@ -50,6 +51,10 @@ impl EffectSink for Stream {
 
     fn begin(&self, db: usize, running: Running<'_>) {
         self.unit(|unit| unit.begin(db, running));
+    }
+
+    fn replicate_as(&self, words: &[&[u8]]) {
+        self.unit(|unit| unit.replicate_as(words));
     }
 
     fn done(&self, succeeded: bool) {
@@ -256,6 +261,48 @@ fn module_types_are_sent_as_commands_where_redis_gets_the_same_result() {
         primary.run(command);
         assert!(primary.written().starts_with(start), "{command}");
     }
+}
+
+#[test]
+fn json_writes_are_sent_so_that_every_dialect_gets_the_same_result() {
+    let document =
+        r#"{"a":[[1,2],[1],[3]],"s":"x","u":9223372036854775818,"q\"\\\n":true,"o":{"\u0020a":1,"a":2}}"#;
+    let many = format!("SET k $ [{}2]; DEL k $[?@==1]", "1,[],".repeat(1500));
+    for commands in [
+        "DEL k $.*",
+        "SET k $ [1]; DEL k $[0]",
+        "DEL k $.a[?@.*!=1]",
+        "DEL k $.a[-9,1,1]",
+        "CLEAR k $.a[?length(@)==1]; CLEAR k $['o','o']",
+        "NUMINCRBY k u 1; NUMPOWBY k a[2][0] 2",
+        "NUMINCRBY k $..*..* 1",
+        "TOGGLE k $[*,*]",
+        r#"STRAPPEND k $['s','s'] "y""#,
+        "ARRINSERT k $..[*,*] 0 7 8; ARRPOP k $..[*,*] 0; ARRTRIM k $..[*,*] 1 2; ARRAPPEND k $..[*,*] 9",
+        r#"SET k $ {"a":{"a":{}}}; MERGE k $..a {"a":2}"#,
+        "MSET k $.n {} k $.n.m 1",
+        "SET k $ [{}]; MSET j $ 1 k $[-9].a 1",
+        "DEL k; SET k $ [1,0.12345] FPHA FP16",
+        &many,
+    ] {
+        let mut primary = Primary::new();
+        primary.run(&format!("JSON.SET k $ {document}"));
+        for command in commands.split("; ") {
+            assert!(!primary.run(&format!("JSON.{command}")).starts_with('-'), "{command}");
+        }
+        let stream = std::mem::take(&mut primary.stream.0.lock().unwrap().1);
+        for dialect in JsonDialect::ALL {
+            let mut replica = Bench::new();
+            let (engine, mut cx) = replica.parts();
+            engine.set_source_dialect(dialect);
+            crate::aof::replay(engine, &mut cx, &mut Default::default(), &stream[..]).unwrap();
+            assert_eq!(replica.run("JSON.GET k"), primary.run("JSON.GET k"), "{commands} in {dialect:?}");
+        }
+    }
+    check(
+        &["JSON.SET j $ [1]", "JSON.NUMINCRBY j $[?count(@)>0] 1", "JSON.NUMPOWBY j $[0] 3"],
+        "[JSON.SET j $ [1]] [JSON.NUMINCRBY j $[0] 1] [JSON.SET j $[0] 8]",
+    );
 }
 
 /// Commands of all kinds on few keys, so that they meet.

@@ -32,7 +32,7 @@ enum When {
     Changed,
     /// It changed something, and this is the deadline it gave.
     Restored(Option<Timestamp>),
-    /// Its result is sent as a whole value instead.
+    /// Its result is sent as a whole value or as other commands instead.
     Superseded,
     /// It has changed nothing so far.
     Unchanged,
@@ -77,6 +77,10 @@ impl Told {
     /// The database it runs in.
     pub(super) fn db(&self) -> usize {
         self.db
+    }
+
+    pub(super) fn supersede(&mut self) {
+        self.when = When::Superseded;
     }
 
     /// Whether the command says what the effect does.

@@ -4,15 +4,20 @@
 
 use std::fmt;
 
+use half::{bf16, f16};
 use serde::Deserialize;
 use serde::de::{
     self, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use super::{MAX_DEPTH, MAX_SIZE, Value};
+use super::{MAX_DEPTH, MAX_SIZE, Precision, Value};
+
+const FP16_ARRAY: u64 = 84;
+/// Redis's own tag, for an array that is laid out like [`FP16_ARRAY`].
+const BF16_ARRAY: u64 = 1 << 16;
 
 /// The most text that a byte becomes.
-pub(super) const EXPANSION: usize = 8;
+pub(super) const EXPANSION: usize = 13;
 
 pub(super) fn to_text(mut bytes: &[u8]) -> Option<Vec<u8>> {
     let text: Text = ciborium::de::from_reader_with_recursion_limit(&mut bytes, MAX_DEPTH).ok()?;
@@ -30,10 +35,8 @@ impl Text {
         Ok(())
     }
 
-    /// An `f32` gets its own shortest digits: 1.1, not 1.100000023841858.
-    fn float<E: de::Error>(&mut self, number: impl ryu::Float) -> Result<(), E> {
-        let number =
-            ryu::Buffer::new().format(number).parse::<f64>().ok().filter(|number| number.is_finite());
+    fn float<E: de::Error>(&mut self, number: f64) -> Result<(), E> {
+        let number = number.is_finite().then_some(number);
         self.scalar(Value::Float(number.ok_or_else(|| E::custom("a number is not finite"))?))
     }
 
@@ -137,7 +140,7 @@ impl<'de> Visitor<'de> for TypedArray<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
         let read = match (self.tag, fields.next_element()?) {
-            (0, Some(tag @ (64..=75 | 77..=82 | 84..=86))) => {
+            (0, Some(tag @ (64..=75 | 77..=82 | 84..=86 | BF16_ARRAY))) => {
                 fields.next_element_seed(Self { tag, ..self })?
             }
             _ => None,
@@ -147,6 +150,8 @@ impl<'de> Visitor<'de> for TypedArray<'_> {
 
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<(), E> {
         let Self { text, tag } = self;
+        let is_bf16 = tag == BF16_ARRAY;
+        let tag = if is_bf16 { FP16_ARRAY } else { tag };
         let [is_float, is_signed, is_little_endian] = [16, 8, 4].map(|bit| tag & bit != 0);
         let width: usize = 1 << ((tag & 3) + u64::from(is_float));
         if !bytes.len().is_multiple_of(width) {
@@ -158,8 +163,11 @@ impl<'de> Visitor<'de> for TypedArray<'_> {
             let bits = element.iter().fold(0, |bits, &byte| (bits << 8) | u64::from(byte));
             let bits = if is_little_endian { u64::swap_bytes(bits) >> unused } else { bits };
             match (is_float, width) {
-                (true, 2) => text.float::<E>(half(bits as u16)),
-                (true, 4) => text.float(f32::from_bits(bits as u32)),
+                (true, 2) if is_bf16 => {
+                    text.float::<E>(Precision::Bf16.shortest(bf16::from_bits(bits as u16).into()))
+                }
+                (true, 2) => text.float(Precision::Fp16.shortest(f16::from_bits(bits as u16).into())),
+                (true, 4) => text.float(Precision::Fp32.shortest(f32::from_bits(bits as u32).into())),
                 (true, _) => text.float(f64::from_bits(bits)),
                 (false, _) if is_signed => {
                     text.scalar(Value::Integer(((bits << unused) as i64 >> unused).into()))
@@ -171,15 +179,4 @@ impl<'de> Visitor<'de> for TypedArray<'_> {
         text.close(b']');
         Ok(())
     }
-}
-
-/// An IEEE 754 binary16 number.
-fn half(bits: u16) -> f32 {
-    let (exponent, fraction) = ((bits >> 10) & 31, u64::from(bits & 1023));
-    let units = match exponent {
-        0 => fraction,
-        31 => return f32::NAN,
-        _ => (1024 + fraction) << (exponent - 1),
-    };
-    units as f32 / if bits >> 15 == 0 { 16_777_216.0 } else { -16_777_216.0 }
 }

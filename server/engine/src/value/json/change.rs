@@ -69,6 +69,7 @@ events! {
     ArrInsert = 11 "json.arrinsert",
     ArrPop = 12 "json.arrpop",
     ArrTrim = 13 "json.arrtrim",
+    NumPowBy = 14 "json.numpowby",
 }
 
 impl Change<'_> {

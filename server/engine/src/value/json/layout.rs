@@ -4,7 +4,7 @@
 //!
 //! | Block | Bytes |
 //! |---|---|
-//! | string | its length as the tag, or a tag and the length; then UTF-8 |
+//! | string | its length as the tag, or a tag and the length; then UTF-8, and slack if it is long |
 //! | number | tag, 8 bytes |
 //! | array | [`Header`], one node per element |
 //! | object | [`Header`], one offset per member in order, and if it is wide a hash index of the same offsets |
@@ -83,6 +83,17 @@ pub(super) fn with_slack(len: usize) -> usize {
     len + len / 4
 }
 
+/// The bytes of a string's block. A long one has up to a sixteenth of slack, so that appending takes amortized constant time.
+#[inline]
+fn string_block_len(len: usize) -> usize {
+    match len {
+        _ if len < LONG_STRING.into() => 1 + len,
+        ..1024 => 1 + WORD + len,
+        // Stays a little below a size class, which leaves space for the rest of a small document.
+        _ => (len + 256).next_multiple_of(1 << ((len + 256).ilog2() - 4)) - 256 + 1 + WORD,
+    }
+}
+
 /// The node of a value that needs no block.
 #[inline]
 fn inline_node(value: Value<'_>) -> Option<usize> {
@@ -105,7 +116,7 @@ impl Value<'_> {
     /// The bytes of all its blocks.
     pub(crate) fn memory_bytes(self) -> usize {
         match self {
-            Self::String(text) => text.len() + if text.len() < LONG_STRING.into() { 1 } else { 1 + WORD },
+            Self::String(text) => string_block_len(text.len()),
             Self::Array(array) => {
                 array.header().block_len() + array.elements().map(Self::memory_bytes).sum::<usize>()
             }
@@ -255,7 +266,13 @@ impl Document {
     fn new_string(&mut self, text: &[u8]) -> usize {
         match (text.len() as u32).to_le_bytes() {
             [len @ ..LONG_STRING, 0, 0, 0] => self.append([len], text),
-            [a, b, c, d] => self.append([LONG_STRING, a, b, c, d], text),
+            [a, b, c, d] => {
+                let block_len = string_block_len(text.len());
+                let at = self.reserve(block_len);
+                self.append([LONG_STRING, a, b, c, d], text);
+                self.heap.resize(at + block_len, 0);
+                at
+            }
         }
     }
 
@@ -263,8 +280,11 @@ impl Document {
     pub(super) fn extend_string(&mut self, at: usize, suffix: &[u8]) -> usize {
         let old = self.string(at);
         let (len, block_len) = (old.len(), Value::String(old).memory_bytes());
-        if self.heap[at] == LONG_STRING && at + block_len == self.heap.len() {
-            self.append([], suffix);
+        let growth = string_block_len(len + suffix.len()) - block_len;
+        if self.heap[at] == LONG_STRING && (growth == 0 || at + block_len == self.heap.len()) {
+            let end = self.reserve(growth);
+            self.heap.resize(end + growth, 0);
+            self.heap[at + 1 + WORD + len..][..suffix.len()].copy_from_slice(suffix);
             self.set_word(at + 1, len + suffix.len());
             return at;
         }

@@ -67,6 +67,36 @@ impl Location {
         self.0.truncate(self.0.len() - step.encoded_len());
     }
 
+    /// The path that selects it.
+    pub(crate) fn to_path(&self) -> Vec<u8> {
+        let mut path = b"$".to_vec();
+        for step in self.steps() {
+            path.push(b'[');
+            match step {
+                Step::Index(index) => path.extend(itoa::Buffer::new().format(index).bytes()),
+                Step::Name(name) => {
+                    path.push(b'"');
+                    for &byte in name {
+                        // Redis knows no other escapes.
+                        path.extend(matches!(byte, b'"' | b'\\').then_some(b'\\'));
+                        path.push(byte);
+                    }
+                    path.push(b'"');
+                }
+            }
+            path.push(b']');
+        }
+        path
+    }
+
+    /// The container's location and the step from there.
+    pub(crate) fn split_last(&self) -> Option<(Self, Step<'_>)> {
+        let last = self.steps().last()?;
+        let mut parent = self.clone();
+        parent.pop(last);
+        Some((parent, last))
+    }
+
     pub(crate) fn child(&self, step: Step<'_>) -> Self {
         let mut child = self.clone();
         child.push(step);
@@ -74,7 +104,7 @@ impl Location {
     }
 
     #[inline]
-    pub(super) fn steps(&self) -> impl Iterator<Item = Step<'_>> {
+    pub(crate) fn steps(&self) -> impl Iterator<Item = Step<'_>> {
         let mut rest = self.bytes();
         std::iter::from_fn(move || {
             let [kind, number @ ..]: [u8; HEAD_LEN] = rest.split_off(..HEAD_LEN)?.try_into().ok()?;

@@ -24,12 +24,22 @@ impl<'a> Plan<'a> {
     #[inline]
     pub(crate) fn add(&mut self, location: &Location, operation: Operation<'a>, budget: &Budget) -> Result {
         budget.spend(STEPS_PER_CHANGE, 4 * location.bytes().len())?;
-        self.changes.push((self.changes.len(), Change { location: location.clone(), operation }));
+        if budget.keeps_change(size_of::<Change<'_>>() + location.bytes().len()) {
+            self.changes.push((self.changes.len(), Change { location: location.clone(), operation }));
+        }
         Ok(())
     }
 
     pub(crate) fn len(&self) -> usize {
         self.changes.len()
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.changes.clear();
+    }
+
+    pub(crate) fn locations(&self) -> impl Iterator<Item = &Location> {
+        self.changes.iter().map(|(_, change)| &change.location)
     }
 
     /// Ends the planning. Returns the number of distinct values that change.
@@ -96,12 +106,12 @@ impl<'a> Plan<'a> {
         &self,
         document: &mut Document,
         max_size: usize,
-        mut applied: impl FnMut(&Change<'_>),
+        mut applied: impl FnMut(&Change<'_>, &Document),
     ) -> Result {
         debug_assert!(self.is_checked || self.len() <= 1);
         let max_size = if self.is_checked { MAX_INTERIM_SIZE } else { max_size };
         self.changes
             .iter()
-            .try_for_each(|(_, change)| document.edit(change, max_size).map(|()| applied(change)))
+            .try_for_each(|(_, change)| document.edit(change, max_size).map(|()| applied(change, document)))
     }
 }

@@ -26,7 +26,7 @@ impl<F: FnMut(&[u8])> Sink for Callback<F> {
 impl Value<'_> {
     /// Writes compact text, which contains no line break.
     #[inline]
-    pub(super) fn print(self, write: impl FnMut(&[u8])) {
+    pub(crate) fn print(self, write: impl FnMut(&[u8])) {
         let Ok(()) = Printer::new(Callback(write), None).value(self);
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn json() -> impl Strategy<Value = Model> {
         1 => prop_oneof![any::<i64>().prop_map(Model::from), any::<u64>().prop_map(Model::from)],
         2 => prop_oneof![any::<f64>(), (-4..4).prop_map(|halves| f64::from(halves) / 2.0)].prop_map(Model::from),
         2 => r#"[ab]?|[\x00-\x22\\é]{1,4}"#.prop_map(Model::from),
-        1 => (245..252_usize).prop_map(|len| Model::from("x".repeat(len))),
+        1 => prop_oneof![245..252_usize, 1020..1026_usize].prop_map(|len| Model::from("x".repeat(len))),
     ];
     scalar.prop_recursive(3, 24, 4, |inner| {
         prop_oneof![
@@ -220,4 +220,23 @@ fn typed_arrays_follow_rfc_8746() {
     for (bytes, expected) in cases {
         assert_eq!(cbor::to_text(bytes).as_deref(), expected.map(str::as_bytes), "{bytes:?}");
     }
+}
+
+#[test]
+fn strings_that_grow_in_turn_rarely_move() {
+    let mut expected = "x".repeat(100_000);
+    let mut document = document(&json!({"a": expected, "b": expected}).to_string());
+    let mut moves = 0;
+    for _ in 0..2000 {
+        expected.push_str("line\n");
+        for name in ["a", "b"] {
+            let before = document.heap.len();
+            document
+                .edit(&Change { location: at(name), operation: Operation::Append(b"line\n") }, MAX_SIZE)
+                .unwrap();
+            moves += usize::from(document.heap.len() != before);
+        }
+    }
+    assert!(moves <= 8, "{moves}");
+    assert_matches(&document, &json!({"a": expected, "b": expected}));
 }

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::layout::{Header, REMOVED, ROOT};
-use super::{Budget, Document, Result};
+use super::{Budget, Document, Location, Result, Step};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Value<'a> {
@@ -76,8 +76,8 @@ impl Value<'_> {
         match self {
             Self::Null => "null",
             Self::Bool(_) => "boolean",
-            Self::Integer(number) if i64::try_from(number).is_ok() => "integer",
-            Self::Integer(_) | Self::Float(_) => "number",
+            Self::Integer(_) => "integer",
+            Self::Float(_) => "number",
             Self::String(_) => "string",
             Self::Array(_) => "array",
             Self::Object(_) => "object",
@@ -88,6 +88,18 @@ impl Value<'_> {
     pub(crate) fn member(self, name: &[u8]) -> Option<Self> {
         let Self::Object(object) = self else { return None };
         object.document.find(object.header(), name).map(|member| object.document.value(member))
+    }
+
+    pub(crate) fn at(self, location: &Location) -> Option<Self> {
+        location.steps().try_fold(self, |value, step| match (value, step) {
+            (_, Step::Name(name)) => value.member(name),
+            (Self::Array(array), Step::Index(index)) if index < array.len() => Some(array.element(index)),
+            (_, Step::Index(_)) => None,
+        })
+    }
+
+    pub(crate) fn is_empty_container(self) -> bool {
+        matches!(self, Self::Array(container) | Self::Object(container) if container.len() == 0)
     }
 
     pub(crate) fn as_float(self) -> Option<f64> {

@@ -5,6 +5,7 @@
 //! backlog is inactive, writes may go uncounted, and there is no position.
 
 use bytes::Bytes;
+use nuthatch_engine::JsonDialect;
 use nuthatch_proto::ids::ReplicationOffset;
 
 use crate::effects::log::Found;
@@ -24,6 +25,8 @@ pub(crate) struct Position {
     pub(crate) offset: u64,
     /// The database that the stream has selected there.
     pub(crate) db: usize,
+    /// That of the server which writes the stream.
+    pub(crate) dialect: JsonDialect,
 }
 
 /// What INFO shows.
@@ -46,6 +49,7 @@ pub(super) struct Backlog {
     offset: u64,
     /// `None`: the next command comes with a SELECT.
     pub(super) selected: Option<usize>,
+    pub(super) dialect: JsonDialect,
     ring: Option<Ring>,
     size: usize,
 }
@@ -58,6 +62,7 @@ impl Default for Backlog {
             is_shared: false,
             offset: 0,
             selected: None,
+            dialect: JsonDialect::default(),
             ring: None,
             size: SIZE_MIN,
         }
@@ -106,7 +111,12 @@ impl Backlog {
     }
 
     fn end(&self) -> Position {
-        Position { replid: self.replid.clone(), offset: self.offset, db: self.selected.unwrap_or(0) }
+        Position {
+            replid: self.replid.clone(),
+            offset: self.offset,
+            db: self.selected.unwrap_or(0),
+            dialect: self.dialect,
+        }
     }
 
     /// The end of the stream, for a replica that continues from there.
@@ -124,7 +134,12 @@ impl Backlog {
     /// Starts to count this node's own writes, unless it does.
     pub(super) fn activate(&mut self) {
         if !self.is_active() {
-            self.adopt(Position { replid: new_id(), offset: self.offset, db: 0 });
+            self.adopt(Position {
+                replid: new_id(),
+                offset: self.offset,
+                db: 0,
+                dialect: JsonDialect::default(),
+            });
             self.selected = None;
         }
     }
@@ -153,6 +168,7 @@ impl Backlog {
         self.former.take_if(|former| former.replid == position.replid);
         (self.replid, self.offset) = (position.replid, position.offset);
         (self.selected, self.is_shared) = (Some(position.db), true);
+        self.dialect = position.dialect;
     }
 
     /// The primary continues the stream under that ID; whether it is a new one.
@@ -168,6 +184,7 @@ impl Backlog {
     /// What follows are this node's own writes.
     pub(super) fn fork(&mut self) {
         self.rename(&new_id());
+        self.dialect = JsonDialect::default();
         (self.selected, self.is_shared) = (None, false);
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use nuthatch_engine::Engine;
+use nuthatch_engine::{Engine, JsonDialect};
 
 use super::backlog::{Position, Status};
 use super::{FOLLOWED, Feed, Follower, Place, RELAYED, REPLICA, Stream};
@@ -124,9 +124,10 @@ impl Feed {
     }
 
     /// The primary has granted a partial resync under that ID.
-    pub(crate) fn continue_as(&self, replid: &str) {
+    pub(crate) fn continue_as(&self, replid: &str, dialect: JsonDialect) {
         let mut stream = self.stream.lock();
         if self.is_relaying() && stream.backlog.rename(replid) {
+            stream.backlog.dialect = dialect;
             stream.disconnect();
         }
     }

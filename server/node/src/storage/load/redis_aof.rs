@@ -12,7 +12,7 @@ use nuthatch_acl::{Renames, Resolved};
 use nuthatch_config::Settings;
 use nuthatch_engine::aof::{self, ReplayError};
 use nuthatch_engine::libraries::Libraries;
-use nuthatch_engine::{Context, NoEffects, Rng, Stats};
+use nuthatch_engine::{Context, JsonDialect, NoEffects, Rng, Stats};
 use nuthatch_proto::resp::Args;
 use nuthatch_storage::Loader;
 
@@ -56,6 +56,12 @@ impl RedisAof {
         let bytes = files.iter().map(size).sum::<Result<u64, CannotLoad>>()?;
         tracing::info!(file = %self.path.display(), bytes, "Importing the append-only file of Redis");
         loader.progress.total.store(bytes, Ordering::Relaxed);
+        // A snapshot at the start of the log tells the version. Without one, only the layout does.
+        loader.engine.set_source_dialect(if self.is_manifest {
+            JsonDialect::Redis8
+        } else {
+            JsonDialect::Redis7
+        });
         for (index, path) in files.iter().enumerate() {
             let input = loader.progress.open(path).map_err(|error| failure(path, error))?;
             let (mut stats, mut rng) = (Stats::default(), Rng::new(0));

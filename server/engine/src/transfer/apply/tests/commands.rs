@@ -80,6 +80,7 @@ const WRITES: &[&str] = &[
     "JSON.MSET $j . $J $j . $J",
     "JSON.NUMINCRBY $j ..b $r",
     "JSON.NUMMULTBY $j .b $r",
+    "JSON.NUMPOWBY $j .b 2",
     "JSON.SET $j . $J",
     "JSON.SET $j $f $J",
     "JSON.STRAPPEND $j .c \"x\"",

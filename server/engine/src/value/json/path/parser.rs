@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 
-use super::{Condition, Operand, Operator, Path, Segment, Segments, Selector};
+use super::pattern::{Patterns, Search};
+use super::{Condition, Function, Operand, Operator, Path, Segment, Segments, Selector};
 use crate::base::error::CommandError;
+use crate::base::json_dialect::JsonDialect;
 use crate::value::json::{Result, parse};
 
 /// The most selectors and conditions in a path.
@@ -16,10 +18,15 @@ const OPERATORS: [(&str, Operator); 7] = [
     ("!=", Operator::NotEqual),
     ("<=", Operator::LessOrEqual),
     (">=", Operator::GreaterOrEqual),
-    ("=~", Operator::Matches),
+    ("=~", Operator::Matches(Search::Operator)),
     ("<", Operator::Less),
     (">", Operator::Greater),
 ];
+
+const FUNCTIONS: [(&str, Function); 3] =
+    [("length(", Function::Length), ("count(", Function::Count), ("value(", Function::Value)];
+
+const SEARCHES: [(&str, Search); 2] = [("match(", Search::Whole), ("search(", Search::Part)];
 
 /// The bytes that a name may have without quotes.
 const IN_NAME: [bool; 256] = {
@@ -34,12 +41,12 @@ const IN_NAME: [bool; 256] = {
 
 impl<'a> Path<'a> {
     #[inline]
-    pub(crate) fn parse(text: &'a [u8]) -> Result<Self> {
+    pub(crate) fn parse(text: &'a [u8], dialect: JsonDialect) -> Result<Self> {
         let Ok(text) = str::from_utf8(text) else {
             return Err(CommandError::Other("ERR invalid JSON path: it is not UTF-8"));
         };
-        let mut path = Self { text, segments: Segments::new() };
-        let mut parser = Parser { rest: text, terms: 0, nesting: 0 };
+        let mut path = Self { text, segments: Segments::new(), dialect, patterns: Patterns::default() };
+        let mut parser = Parser { rest: text, terms: 0, nesting: 0, is_redis: dialect.is_redis() };
         match parser.path(&mut path) {
             Ok(()) => Ok(path),
             Err(cause) => {
@@ -56,6 +63,7 @@ struct Parser<'a> {
     rest: &'a str,
     terms: usize,
     nesting: usize,
+    is_redis: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -72,6 +80,14 @@ impl<'a> Parser<'a> {
         let taken;
         (taken, self.rest) = self.rest.split_at(self.rest.bytes().take_while(|&byte| accepts(byte)).count());
         taken
+    }
+
+    /// Redis skips spaces before a name, even inside quotes.
+    #[inline]
+    fn skip_spaces_of_redis(&mut self) {
+        if self.is_redis {
+            self.rest = self.rest.trim_start_matches(' ');
+        }
     }
 
     fn count_term(&mut self) -> Parse {
@@ -107,6 +123,7 @@ impl<'a> Parser<'a> {
     #[inline]
     fn shorthand(&mut self) -> Parse<Selector<'a>> {
         self.count_term()?;
+        self.skip_spaces_of_redis();
         match self.take_while(|byte| IN_NAME[usize::from(byte)]) {
             "" if self.eat("*") => Ok(Selector::Wildcard),
             "" => Err("expected a name or '*'"),
@@ -160,12 +177,17 @@ impl<'a> Parser<'a> {
         self.rest = self.rest.trim_ascii_start();
         match self.take_while(|byte| byte == b'-' || byte.is_ascii_digit()) {
             "" => Ok(None),
+            // Redis saturates.
+            digits if self.is_redis => {
+                digits.parse::<f64>().map(|number| Some(number as i64)).map_err(|_| "expected an integer")
+            }
             digits => digits.parse().map(Some).map_err(|_| "expected a 64-bit integer"),
         }
     }
 
     fn string(&mut self) -> Parse<Option<Cow<'a, str>>> {
         let Some(quote) = ["\"", "'"].into_iter().find(|quote| self.eat(quote)) else { return Ok(None) };
+        self.skip_spaces_of_redis();
         let is_plain = |byte| byte != b'\\' && quote.as_bytes() != [byte];
         let mut text = Cow::Borrowed(self.take_while(is_plain));
         while self.eat("\\") {
@@ -194,15 +216,24 @@ impl<'a> Parser<'a> {
         Some(character)
     }
 
-    fn condition(&mut self) -> Parse<Condition<'a>> {
+    fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parse<T>) -> Parse<T> {
         self.nesting += 1;
         if self.nesting > MAX_NESTING {
             return Err("more than 32 nested filters and parentheses");
         }
-        let condition =
-            self.list("||", |parser| parser.list("&&", Self::term, Condition::All), Condition::Any);
+        let parsed = parse(self);
         self.nesting -= 1;
-        condition
+        parsed
+    }
+
+    fn close<T>(&mut self, inner: T) -> Parse<T> {
+        self.eat(")").then_some(inner).ok_or("expected ')'")
+    }
+
+    fn condition(&mut self) -> Parse<Condition<'a>> {
+        self.nested(|parser| {
+            parser.list("||", |parser| parser.list("&&", Self::term, Condition::All), Condition::Any)
+        })
     }
 
     fn term(&mut self) -> Parse<Condition<'a>> {
@@ -210,28 +241,76 @@ impl<'a> Parser<'a> {
         let is_negated = self.eat("!");
         let condition = if self.eat("(") {
             let inner = self.condition()?;
-            self.eat(")").then_some(inner).ok_or("expected ')'")?
+            self.close(inner)?
+        } else if let Some((_, search)) = SEARCHES.into_iter().find(|(token, _)| self.eat(token)) {
+            let text = self.single_operand()?;
+            self.eat(",").then_some(()).ok_or("expected ','")?;
+            let pattern = self.single_operand()?;
+            self.close(Condition::Compare(text, Operator::Matches(search), pattern))?
         } else {
-            let left = self.operand()?;
-            match OPERATORS.into_iter().find(|(token, _)| self.eat(token)) {
-                Some((_, operator)) => Condition::Compare(left, operator, self.operand()?),
-                None => Condition::Exists(left),
-            }
+            self.comparison()?
         };
         Ok(if is_negated { Condition::Not(Box::new(condition)) } else { condition })
+    }
+
+    fn comparison(&mut self) -> Parse<Condition<'a>> {
+        let left = self.operand()?;
+        let Some((token, operator)) = OPERATORS.into_iter().find(|(token, _)| self.eat(token)) else {
+            return if let Operand::Call(..) = left {
+                Err("expected a comparison")
+            } else {
+                Ok(Condition::Exists(left))
+            };
+        };
+        let right = self.operand()?;
+        // Redis finds nothing in a literal, nor with a literal pattern that has a backslash or a quote.
+        let never_holds = self.is_redis
+            && token == "=~"
+            && (matches!(left, Operand::String(_))
+                || matches!(&right, Operand::String(pattern) if pattern.contains(['\\', '"', '\''])));
+        Ok(if never_holds { Condition::Any(Vec::new()) } else { Condition::Compare(left, operator, right) })
+    }
+
+    fn single_operand(&mut self) -> Parse<Operand<'a>> {
+        let operand = self.operand()?;
+        if matches!(&operand, Operand::Query { segments, .. } if !segments.iter().all(Segment::is_singular)) {
+            return Err("the function takes a path of only names and indexes");
+        }
+        Ok(operand)
+    }
+
+    fn call(&mut self, function: Function) -> Parse<Operand<'a>> {
+        self.count_term()?;
+        let argument = if function == Function::Length { self.single_operand() } else { self.operand() }?;
+        if function != Function::Length && !matches!(argument, Operand::Query { .. }) {
+            return Err("the function takes a path");
+        }
+        self.close(Operand::Call(function, Box::new(argument)))
     }
 
     fn operand(&mut self) -> Parse<Operand<'a>> {
         let from_root = self.eat("$");
         if from_root || self.eat("@") {
             let mut segments = Segments::new();
+            self.skip_spaces_of_redis();
+            // Redis needs no dot before the first name.
+            if self.is_redis
+                && self.rest.bytes().next().is_some_and(|byte| byte == b'*' || IN_NAME[usize::from(byte)])
+            {
+                segments.push(Segment { descends: false, selector: self.shorthand()? });
+            }
             self.segments(&mut segments)?;
             return Ok(Operand::Query { from_root, segments: segments.into_vec() });
+        }
+        if let Some((_, function)) = FUNCTIONS.into_iter().find(|(token, _)| self.eat(token)) {
+            return self.nested(|parser| parser.call(function));
         }
         if let Some(text) = self.string()? {
             return Ok(Operand::String(text));
         }
         let word = self.take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
-        parse::scalar(word.as_bytes()).map(Operand::Scalar).ok_or("expected '@', '$' or a literal")
+        parse::scalar(word.as_bytes())
+            .map(Operand::Scalar)
+            .ok_or("expected '@', '$', a function or a literal")
     }
 }

@@ -9,7 +9,7 @@ use crate::value::json::tests::{document, json, text};
 
 fn matches(source: &str, path: &str, budget: &Budget) -> Result<Vec<String>> {
     let (document, mut found) = (document(source), Vec::new());
-    Path::parse(path.as_bytes())?.select(document.root(), budget, |_, value| {
+    Path::parse(path.as_bytes(), JsonDialect::Current)?.select(document.root(), budget, |_, value| {
         found.push(text(value));
         Ok(())
     })?;
@@ -28,6 +28,7 @@ fn condition() -> impl Strategy<Value = String> {
         r#"(@|@|\$)(\.[abc]|\[[01]\])? ?(==|!=|<|<=|>|>=) ?(-1|0|1|2|1\.0|1\.5|'a'|"b"|'')"#,
         r"@(\.[abc])?(==|!=)(null|true|false)",
         r"(0|1|'a')(<|>=)@",
+        r"(length\(@(\.a)?\)|(count|value)\(@(\.\*|\.\.a)\)|length\(value\(@\.\*\)\))(==|!=|<|>=)[012]",
         r"!?@(\.[abc*]|\.\.[ab]|\[[01]\]|\[\?@>0\])",
     ];
     term.prop_recursive(2, 4, 2, |inner| {
@@ -64,10 +65,23 @@ proptest! {
     }
 
     #[test]
+    fn patterns_agree_with_regex_lite(
+        source in r"(\(\?[ism]\))?(([aKé.]|\\[wWdsS]|\[\^?(a-k|É|\\W|\[:upper:])]|\((\?-?i:)?a\|k\))[*+?]?|[$^|]|\\[bB]){1,4}",
+        texts in vec("[aAkKéÉ1 \n\r\u{212A}\u{663}]{0,4}", 16),
+    ) {
+        let oracle = regex_lite::Regex::new(&source).unwrap();
+        let patterns = Patterns::default();
+        for text in texts {
+            let found = patterns.matches(source.as_bytes(), Search::Operator, false, text.as_bytes(), &Budget::new());
+            prop_assert_eq!(found.unwrap(), oracle.is_match(&text), "{} in {:?}", source, text);
+        }
+    }
+
+    #[test]
     fn a_damaged_path_is_evaluated_or_refused(path in path(), at: prop::sample::Index, byte: u8) {
         let (mut path, document) = (path.into_bytes(), document(r#"{"a":[1,"b",{"c":null}]}"#));
         *at.get_mut(&mut path) = byte;
-        if let Err(error) = Path::parse(&path).and_then(|path| path.first(document.root(), &Budget::new())) {
+        if let Err(error) = Path::parse(&path, JsonDialect::Current).and_then(|path| path.first(document.root(), &Budget::new())) {
             prop_assert!(error.to_string().starts_with("ERR invalid"), "{}", error);
         }
     }
@@ -87,6 +101,19 @@ fn legacy_paths_loose_names_and_patterns() {
         ("$.t[?@==$.a-b:c || @==$.o]", r#"[1,2.0] {"x":1}"#),
         ("$.t[?@[-1]==2]", "[1,2.0]"),
         ("$.s[?@.x==@.y]", ""),
+        ("$.o[?length(@)==@.y]", "1"),
+        ("$\n.o.x", "1"),
+        ("$.s[?match(@, 'b|ba')]", r#""ba""#),
+        ("$.s[?search(@, 'b') && !match(@, 'b')]", r#""Ab" "ba""#),
+        ("$.o[?search('\r\n', '.')]", ""),
+        ("$.t[?@.*==2]", "[1,2.0]"),
+        ("$.t[?@.*!=2]", r#"{"x":1}"#),
+        ("$.t[?1<@.*]", "[1,2.0]"),
+        ("$.t[?@.*>$.a-b:c.*]", "[1,2.0]"),
+        ("$[?@.*=~'^b'][2]", "5"),
+        (r"$.s[?match(@, '\\p{Lu}.') || search(@, '(')]", r#""Ab""#),
+        ("$[?count(1)>0]", "ERR invalid JSON path at position 10: the function takes a path"),
+        ("$[?length(@)]", "ERR invalid JSON path at position 12: expected a comparison"),
         ("$.s[0::-9223372036854775808]", r#""Ab""#),
         ("$.s[2::9223372036854775807]", "5"),
         ("$.", "ERR invalid JSON path at position 2: expected a name or '*'"),
@@ -110,11 +137,21 @@ fn expensive_paths_end_at_a_limit() {
             "work limit",
         ),
         (&deep, format!("$[?{}", "(".repeat(100_000)), "more than 32 nested"),
+        (&deep, format!("$[?{}", "length(".repeat(100_000)), "more than 32 nested"),
+        (&deep, "$[?$..*..*<$..*..*]".to_owned(), "work limit"),
         (&deep, ".a".repeat(10_001), "more than 10000"),
-        (&long, "$[?@=~'a{500}b']".to_owned(), "work limit"),
+        (&long, "$[?@=~'a{999}b']".to_owned(), "work limit"),
         (&long, "$[?@=~'(a{999}){999}']".to_owned(), "size limit"),
         (&long, "$[?@=~@]".to_owned(), "longer than 1024"),
     ] {
         assert!(shown(source, &path).contains(cause), "{path:.50}");
+    }
+}
+
+#[test]
+fn a_search_pays_for_the_text_and_not_for_the_pattern_again() {
+    let source = serde_json::json!(vec!["user.name@example.test"; 2000]).to_string();
+    for pattern in ["^.{1,255}$", r"^[\\w.]{1,64}@\\w{1,255}", "[0-9a-f]{8}-[0-9a-f]{12}|test$"] {
+        assert_eq!(shown(&source, &format!("$[?@=~'{pattern}']")).matches("user").count(), 2000, "{pattern}");
     }
 }
