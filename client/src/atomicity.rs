@@ -18,7 +18,7 @@ pub(crate) enum Atomicity {
 
 /// Errors that a server sends instead of starting a command. A script may return an error with any code, so the code alone does not
 /// tell, except for those that a server replaces once the script has written.
-const NOT_STARTED: [&str; 17] = [
+const NOT_STARTED: [&str; 19] = [
     "ASK ",
     "BUSY Redis is busy",
     "BUSY Valkey is busy",
@@ -29,11 +29,13 @@ const NOT_STARTED: [&str; 17] = [
     "ERR unknown command",
     "ERR wrong number of arguments",
     "LOADING Redis is loading",
+    "LOADING This node is checking",
     "LOADING Valkey is loading",
     "MASTERDOWN Link with",
     "MOVED ",
     "NOAUTH ",
     "NOSCRIPT No matching script",
+    "READONLY This cluster is not the active one",
     "READONLY You can't write",
     "TRYAGAIN ",
 ];

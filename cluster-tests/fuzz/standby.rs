@@ -11,7 +11,7 @@ use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::Primary;
 use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note, State, Table};
 use nuthatch_cluster::standby::frame::{Batch, Body, FRAME_MAX, Frame, Request};
-use nuthatch_cluster::standby::pair::Pair;
+use nuthatch_cluster::standby::pair::{Pair, generation_in_refusal};
 use nuthatch_cluster::standby::position::{Lineage, shard_key};
 use nuthatch_cluster::standby::receiver::Receiver;
 use nuthatch_cluster::standby::sender::Sender;
@@ -31,6 +31,7 @@ fn check(data: &[u8]) {
     if let Some(pair) = str::from_utf8(data).ok().and_then(Pair::parse) {
         assert_eq!(Pair::parse(&pair.to_string()), Some(pair));
     }
+    assert_ne!(str::from_utf8(data).ok().and_then(generation_in_refusal), Some(u64::MAX));
     if let Ok(note) = Note::parse(data) {
         assert!(note.iter().count() <= SLOT_COUNT.into());
         let (mut table, mut loaded) = (Table::default(), Table::default());

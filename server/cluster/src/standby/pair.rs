@@ -100,6 +100,13 @@ pub fn cluster_key(origin: GroupId) -> u64 {
     origin.0.iter().fold(0, |key: u64, &byte| key.rotate_left(8) ^ u64::from(byte))
 }
 
+/// The peer's generation, from its [`Pair::refusal`]. Every release with standbys tells it in this way.
+#[doc(hidden)]
+pub fn generation_in_refusal(text: &str) -> Option<u64> {
+    let (_role, rest) = text.strip_prefix("the peer's role is ")?.split_once(" in generation ")?;
+    rest.split_once(',')?.0.parse().ok().filter(|generation| *generation < u64::MAX)
+}
+
 impl Pair {
     /// Reads what `Display` writes.
     pub fn parse(text: &str) -> Option<Self> {
@@ -206,6 +213,17 @@ impl Pair {
         self.next(self.role, self.generation, self.since)
     }
 
+    /// Why it refuses a link from a cluster of that generation. The text is part of the protocol: see
+    /// [`generation_in_refusal`].
+    #[doc(hidden)]
+    pub fn refusal(&self, generation: u64) -> String {
+        format!(
+            "the peer's role is {} in generation {}, and this cluster is in generation {generation}",
+            self.role.name(),
+            self.generation
+        )
+    }
+
     /// Whether it sends to a standby of that generation. After its demotion it still does, until the peer is active.
     pub fn sends_to(&self, generation: u64) -> bool {
         match self.role {
@@ -254,6 +272,29 @@ impl Topology {
             Err("ERR A cluster cannot be a standby and run CLUSTER IMPORT at the same time")
         } else {
             Ok(())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn the_refusal_of_cluster_version_4_stays_readable() {
+        let text = "the peer's role is active in generation 3, and this cluster is in generation 1";
+        assert_eq!(generation_in_refusal(text), Some(3));
+        assert_eq!(generation_in_refusal("the peer speaks standby protocol 2, not 1"), None);
+    }
+
+    proptest! {
+        #[test]
+        fn a_refusal_tells_its_own_generation_or_none(generation in 0..u64::MAX, caller: u64, cut in 0..70_usize) {
+            let text = Pair { generation, ..Pair::default() }.refusal(caller);
+            prop_assert_eq!(generation_in_refusal(&text), Some(generation));
+            prop_assert!(generation_in_refusal(&text[..cut]).is_none_or(|told| told == generation));
         }
     }
 }

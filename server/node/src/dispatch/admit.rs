@@ -330,7 +330,7 @@ fn is_for_primary(batch: &Batch<'_>, Command { spec, args, .. }: Command<'_>) ->
 #[cold]
 pub(super) fn check_script_role(batch: &Batch<'_>) -> Result<(), Refusal> {
     if batch.thread.node.engine.is_frozen() {
-        return Err(standby::NOT_ACTIVE);
+        return Err(standby::refuse_write(batch));
     }
     if !has_anothers_data(&batch.thread.node, batch.view.as_deref()) {
         return Err(Redirect::ClusterDown.into());

@@ -11,6 +11,7 @@ use nuthatch_proto::slot::Slot;
 use parking_lot::{Mutex, RwLock};
 
 use super::{Effects, PAIRED};
+use crate::sys::clock;
 
 #[derive(Debug, Default)]
 pub(crate) struct Standby {
@@ -18,6 +19,9 @@ pub(crate) struct Standby {
     pair: RwLock<Pair>,
     /// The slots of that topology. Its lock orders the changes of the role.
     served: Mutex<Option<Arc<Served>>>,
+    pub(crate) peer_check: Mutex<PeerCheck>,
+    /// The lease clock when this node learned the role and generation.
+    pub(crate) learned: AtomicU64,
     /// The links on which this primary sends.
     pub(crate) senders: AtomicU64,
     /// Bytes of records that were sent or received.
@@ -27,6 +31,16 @@ pub(crate) struct Standby {
     /// Complete slots that had to be copied again.
     pub(crate) recopies: AtomicU64,
     pub(crate) links: Mutex<Links>,
+}
+
+/// Whether this process has asked the peer about a promotion, and heard of none.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PeerCheck {
+    #[default]
+    Pending,
+    /// Only for this role: before it registers, a node may have an old topology.
+    PassedFor(Pair),
+    Passed,
 }
 
 /// The links on which this primary receives.
@@ -45,6 +59,12 @@ pub(crate) struct Links {
 impl Standby {
     pub(crate) fn pair(&self) -> Pair {
         *self.pair.read()
+    }
+
+    /// Whether writes in that role have to wait for the peer's answer.
+    pub(crate) fn awaits_peer(&self, pair: &Pair) -> bool {
+        matches!(pair.role, Role::Active | Role::Demoting)
+            && ![PeerCheck::Passed, PeerCheck::PassedFor(*pair)].contains(&self.peer_check.lock())
     }
 
     pub(crate) fn count_bytes(&self, records: usize, frames: usize) {
@@ -73,7 +93,7 @@ impl Effects {
         self.obey(engine, pair, self.standby.served.lock().insert(Arc::clone(served)));
     }
 
-    /// Allows writes if only incomplete slots have prevented them, and those are emptied.
+    /// Allows or stops writes after incomplete slots were emptied, or the peer was asked.
     pub(crate) fn review_pair(&self, engine: &Engine) {
         if let Some(served) = &*self.standby.served.lock() {
             self.obey(engine, self.standby.pair(), served);
@@ -83,6 +103,7 @@ impl Effects {
     fn obey(&self, engine: &Engine, pair: Pair, served: &Served) {
         let must_freeze = || {
             !pair.role.is_writable()
+                || self.standby.awaits_peer(&pair)
                 || self
                     .log
                     .checkpoints
@@ -94,6 +115,9 @@ impl Effects {
         let old = self.standby.pair();
         if old == pair && engine.is_frozen() == must_freeze() {
             return;
+        }
+        if (old.role, old.generation) != (pair.role, pair.generation) {
+            self.standby.learned.store(clock::lease(), Ordering::Relaxed);
         }
         engine.stand_still(|| {
             *self.standby.pair.write() = pair;

@@ -17,7 +17,8 @@ pub(crate) enum Readiness {
     Ready,
     /// It is reading a snapshot or the append log.
     Loading,
-    /// Its cluster has not registered this process yet, or has yet to give it a role with data.
+    /// Its cluster has not registered this process yet, or has yet to give it a role with data. Or it is asking the standby
+    /// about a promotion.
     Joining,
     /// It may lack writes of its shard or its primary.
     CatchingUp,
@@ -47,6 +48,7 @@ impl Readiness {
             return Self::Loading;
         }
         match &node.cluster {
+            Some(_) if node.effects.standby.awaits_peer(&node.effects.standby.pair()) => Self::Joining,
             Some(cluster) => Self::of_member(cluster),
             None if node.role.is_replica() && !node.role.is_linked() => Self::CatchingUp,
             None => Self::Ready,

@@ -1,10 +1,12 @@
 //! Does what the cluster's standby role asks of this node.
 //!
 //! A standby's primaries follow the active cluster, and empty their incomplete slots once it is writable. The metadata
-//! leader aborts an abandoned switchover, and tells the peer of a forced promotion.
+//! leader aborts an abandoned switchover, and tells the peer of a forced promotion. The nodes of an active cluster ask
+//! the peer whether they have missed one.
 
 mod follower;
 mod link;
+mod peer_check;
 pub(crate) mod status;
 
 use std::future::pending;
@@ -35,6 +37,7 @@ pub(crate) fn unix_ms() -> u64 {
 pub(crate) async fn run(node: Arc<Node>, cluster: MetadataHandle) {
     let as_primary = |view: &View| Some((view.topology.pair(), own_shard(view)?, node.engine.is_frozen()));
     let as_leader = |view: &View| view.leads.then(|| view.topology.pair());
+    let as_member = |view: &View| Some((view.topology.pair(), view.is_registered()));
     let (node, cluster) = (&node, &cluster);
     tokio::join!(
         for_each_state(cluster, as_primary, |(pair, shard, _)| async move {
@@ -45,6 +48,12 @@ pub(crate) async fn run(node: Arc<Node>, cluster: MetadataHandle) {
             }
         }),
         for_each_state(cluster, as_leader, |pair| lead(node, cluster, pair)),
+        for_each_state(cluster, as_member, |(pair, is_registered)| peer_check::run(
+            node,
+            cluster,
+            pair,
+            is_registered
+        )),
     );
 }
 
@@ -106,10 +115,12 @@ async fn empty_incomplete(node: &Arc<Node>, cluster: &MetadataHandle, pair: Pair
 }
 
 async fn lead(node: &Node, cluster: &MetadataHandle, pair: Pair) {
-    let next = if pair.must_fence {
-        while !link::fence(node, &cluster.topology()).await {
+    if pair.must_fence || pair.role == Role::Fenced {
+        while !link::announce(node, &cluster.topology()).await {
             sleep(RETRY).await;
         }
+    }
+    let next = if pair.must_fence {
         pair.peer_fenced()
     } else if let Some(active) = pair.abort(unix_ms() + DEMOTION_TIMEOUT_MS) {
         sleep(Duration::from_millis(DEMOTION_TIMEOUT_MS)).await;

@@ -2,6 +2,7 @@
 
 use nuthatch_cluster::standby::pair::Role;
 use nuthatch_proto::command_table::{CommandSpec, DataCommand, Flags, Handler, keys};
+use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
@@ -10,14 +11,24 @@ use crate::dispatch::Batch;
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::request::Command;
 
-pub(super) const NOT_ACTIVE: Refusal =
+const STARTING: Refusal = Refusal::Role("LOADING This node is checking that its cluster is the active one");
+const NOT_ACTIVE: Refusal =
     Refusal::Role("READONLY This cluster is not the active one. See `nuthatch standby status`");
 const INCOMPLETE: &str = "LOADING This standby cluster has no complete copy of the slot yet";
 const UNBOUNDED: &str = "ERR CLIENT STALENESS and CLIENT AFTER need the active cluster";
 
+/// In a writable role the refusal is brief, so the proxy port sends the write again.
+pub(super) fn refuse_write(batch: &Batch<'_>) -> Refusal {
+    match batch.thread.node.effects.standby.pair().role.is_writable() {
+        true if batch.session.client.forwarded.is_some() => Redirect::TryAgain.into(),
+        true => STARTING,
+        false => NOT_ACTIVE,
+    }
+}
+
 pub(super) fn by_role(batch: &Batch<'_>, Command { spec, args, .. }: Command<'_>) -> Option<Refusal> {
     if runs_any(batch, spec, |spec| spec.flags.contains(Flags::WRITE)) {
-        return Some(NOT_ACTIVE);
+        return Some(refuse_write(batch));
     }
     if batch.session.reads.any()
         && matches!(batch.thread.node.effects.standby.pair().role, Role::Standby | Role::Fenced)

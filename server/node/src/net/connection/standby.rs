@@ -70,12 +70,7 @@ fn check(hello: &Hello, pair: &Pair) -> io::Result<()> {
         "the peer is not paired with this cluster: it was detached, rebuilt or given another standby"
             .to_owned()
     } else if !hello.fences && !pair.sends_to(hello.generation) {
-        format!(
-            "the peer's role is {} in generation {}, and this cluster is in generation {}",
-            pair.role.name(),
-            pair.generation,
-            hello.generation
-        )
+        pair.refusal(hello.generation)
     } else {
         return Ok(());
     }))
@@ -126,11 +121,14 @@ impl Connection<'_> {
         self.send_apart_raw(b"+STANDBY\r\n".to_vec()).await?;
         let hello = timeout(LINK_TIMEOUT, self.read_hello(&mut input)).await??;
         let (mut view, mut heard) = (cluster.view(), clock::monotonic());
-        check(&hello, &view.topology.pair())?;
-        if let Some(fenced) = view.topology.pair().fence(hello.generation, unix_ms()).filter(|_| hello.fences)
-        {
+        let pair = view.topology.pair();
+        check(&hello, &pair)?;
+        if let Some(fenced) = pair.fence(hello.generation, unix_ms()).filter(|_| hello.fences) {
             tracing::warn!("Refusing writes: the peer cluster was promoted by force");
             cluster.propose(vec![fenced.change()]).await.map_err(io::Error::other)?;
+        } else if pair.must_fence && !hello.fences {
+            // The caller has committed this generation, perhaps at an address that this cluster does not know.
+            cluster.propose(vec![pair.peer_fenced().change()]).await.map_err(io::Error::other)?;
         }
         if let Some(shard) =
             own_shard(&view).filter(|(id, _)| hello.shard == Some(shard_key(*id)) && !hello.fences)

@@ -155,8 +155,8 @@ pub(super) async fn ask(node: &Node, topology: &Topology, address: &str) -> io::
     Ok(map)
 }
 
-/// Tells the peer of this cluster's forced promotion, and returns whether it has committed that.
-pub(super) async fn fence(node: &Node, topology: &Topology) -> bool {
+/// Tells the peer that this cluster was promoted by force, or is fenced. Returns whether the peer has committed that.
+pub(super) async fn announce(node: &Node, topology: &Topology) -> bool {
     let mut attempts = Vec::new();
     for address in seeds(topology).1 {
         attempts.push(Box::pin(ask(node, topology, address)));
