@@ -41,7 +41,14 @@ pub(crate) fn column(
     words.chunks_exact(2).filter(|pair| pair[0] == field).map(|pair| pair[1].clone()).collect()
 }
 
-fn subscribe(mut sentinel: Connection) -> Connection {
+/// Lettuce opens with HELLO and Redisson with PING. Neither asks another Sentinel once that has worked.
+#[track_caller]
+pub(crate) fn assert_fails_handshakes(node: &Server) {
+    assert_eq!(node.connect_sentinel().try_say("HELLO 3"), None);
+    assert!(node.connect_sentinel().say("PING").starts_with("-ERR This node names no primary"));
+}
+
+pub(crate) fn subscribe(mut sentinel: Connection) -> Connection {
     assert_eq!(ask(&mut sentinel, "PSUBSCRIBE *"), ["psubscribe", "*"]);
     sentinel
 }
@@ -126,6 +133,7 @@ fn an_isolated_member_sends_clients_to_the_next() {
             ask(&mut sentinel, "SENTINEL MASTERS")[0].starts_with("LOADING This node hears neither")
         });
         assert_eq!(sentinel.say(ADDRESS), "*-1");
+        assert_fails_handshakes(&nodes[survivor]);
         eventually("it has no quorum", || {
             sentinel.say("SENTINEL CKQUORUM mymaster").starts_with("-NOQUORUM 1")
         });

@@ -57,6 +57,9 @@ pub enum NoPrimary {
          TLS) on every node"
     )]
     Sharded,
+    /// The cluster is a standby, or fenced.
+    #[error("LOADING This cluster is not the active one; ask another Sentinel")]
+    NotActive,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

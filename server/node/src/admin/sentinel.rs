@@ -1,7 +1,11 @@
-//! The commands whose answer is special to the Sentinel port: SENTINEL, ROLE and INFO.
+//! The commands whose answer is special to the Sentinel port: SENTINEL, ROLE, INFO, HELLO and PING.
+//!
+//! A node that names no primary must make each client ask the next Sentinel. Most do so after a null, but Lettuce and Redisson
+//! only if their handshake fails.
 
 mod commands;
 
+use nuthatch_cluster::standby::pair::Role as PairRole;
 use nuthatch_cluster::topology::{Layout, Role};
 use nuthatch_cluster::views::sentinel::{NoPrimary, Service};
 use nuthatch_proto::command_table::NodeCommand;
@@ -12,7 +16,7 @@ pub(crate) use self::commands::{is_for_discovery, resolve, waives_login};
 use super::{Call, Deferral, Flow, NO_CLUSTER, audit};
 use crate::clients::ListenerKind;
 use crate::cluster::control::MetadataHandle;
-use crate::ops::sentinel::{describe, master_name};
+use crate::ops::sentinel::{describe, describe_in_any_role, master_name};
 use crate::state::Node;
 use crate::state::session::Session;
 
@@ -20,6 +24,10 @@ use crate::state::session::Session;
 const ANONYMOUS_SUBSCRIPTIONS_MAX: usize = 64;
 
 const NO_REPLICA: &str = "NOGOODSLAVE No suitable replica to promote";
+
+/// Not `LOADING`, after which Redisson repeats its handshake at the same node.
+const NO_PRIMARY: &str =
+    "ERR This node names no primary; ask another Sentinel. SENTINEL MASTERS gives the reason";
 
 const UNSUPPORTED: &str = "ERR This port reports on its own cluster, which elects the primary itself. Use CONFIG SET on a \
                            data port to change options, and --join or nuthatch remove to change members";
@@ -46,6 +54,11 @@ pub(super) fn run(command: NodeCommand, call: &Call<'_>, reply: &mut ReplyWriter
             Ok(flow) => return Some(flow),
             Err(error) => reply.error_bytes(&error),
         }
+    } else if command == NodeCommand::Hello && fails_handshake(call) {
+        // Clients take an error here for a wrong password or an old server.
+        return Some(Flow::Close);
+    } else if command == NodeCommand::Ping && fails_handshake(call) {
+        reply.error(NO_PRIMARY);
     } else if command == NodeCommand::Info {
         info(call, reply);
     } else if command == NodeCommand::Role {
@@ -64,17 +77,35 @@ pub(super) fn run(command: NodeCommand, call: &Call<'_>, reply: &mut ReplyWriter
     Some(Flow::Done)
 }
 
+fn others_may_know(described: &Result<Service, NoPrimary>) -> bool {
+    matches!(described, Err(NoPrimary::Starting | NoPrimary::Isolated | NoPrimary::NotActive))
+}
+
+fn fails_handshake(call: &Call<'_>) -> bool {
+    // A script that forms a cluster by hand may first wait for PONG.
+    let awaits_setup = call.node.cluster.as_ref().is_some_and(|cluster| {
+        let view = cluster.view();
+        view.is_registered() && view.topology.assigned() == 0 && !cluster.will_join()
+    });
+    let client = &call.session.client;
+    !awaits_setup && !client.is_subscribed() && others_may_know(&describe(call.node, client.addr.is_tls()))
+}
+
 fn sentinel(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<Flow, Vec<u8>> {
     let (node, args) = (call.node, call.args);
     let cluster = node.cluster.as_ref().ok_or(NO_CLUSTER)?;
     let is_known = args.get(2).is_none_or(|name| name == master_name(node).as_bytes());
-    let described = describe(node, call.session.client.addr.is_tls());
+    let subcommand = Subcommand::parse(args)?;
+    let tls = call.session.client.addr.is_tls();
+    // A standby's replicas serve reads.
+    let is_for_readers = matches!(subcommand, Subcommand::Replicas | Subcommand::Sentinels)
+        && node.effects.standby.pair().role == PairRole::Standby;
+    let described = if is_for_readers { describe_in_any_role(node, tls) } else { describe(node, tls) };
     let service = described.as_ref().map_err(NoPrimary::to_string);
-    // After a null every client asks the next Sentinel. redis-rb 4 gives up after an error.
-    let others_may_know = matches!(described, Err(NoPrimary::Starting | NoPrimary::Isolated));
-    match Subcommand::parse(args)? {
+    match subcommand {
         Subcommand::Unsupported => return Err(UNSUPPORTED.into()),
-        Subcommand::Address if !is_known || others_may_know => reply.null_array(),
+        // redis-rb 4 asks no other Sentinel after an error.
+        Subcommand::Address if !is_known || others_may_know(&described) => reply.null_array(),
         _ if !is_known => return Err("ERR No such master with that name".into()),
         Subcommand::Address => service?.address(reply),
         Subcommand::Primary => service?.primary(reply),
@@ -135,8 +166,10 @@ async fn promote(node: &Node) -> Result<(), String> {
             "ERR In a sharded cluster, send CLUSTER FAILOVER to the replica that should take over".into()
         );
     }
-    let successor =
-        describe(node, false).map_err(|error| error.to_string())?.successor().ok_or(NO_REPLICA)?;
+    let successor = describe_in_any_role(node, false)
+        .map_err(|error| error.to_string())?
+        .successor()
+        .ok_or(NO_REPLICA)?;
     let shard = topology.shard_of(successor).ok_or(NO_REPLICA)?;
     let replica = shard.isr.iter().find(|member| member.node == successor).ok_or(NO_REPLICA)?;
     cluster.promote(shard, *replica).await.map_err(|error| error.to_string())

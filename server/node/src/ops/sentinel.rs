@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::standby::pair::Role;
 use nuthatch_cluster::topology::Layout;
 use nuthatch_cluster::views::sentinel::{Context, NoPrimary, Service};
 use tokio::time::timeout;
@@ -18,7 +19,20 @@ pub(crate) fn master_name(node: &Node) -> String {
     node.config.value("sentinel-master-name")
 }
 
+/// A switchover that has only stopped the writes may still be aborted.
+fn is_active(node: &Node) -> bool {
+    !matches!(node.effects.standby.pair().role, Role::Standby | Role::Fenced)
+}
+
+/// The service, if clients may be sent to its primary.
 pub(crate) fn describe(node: &Node, tls: bool) -> Result<Service, NoPrimary> {
+    if node.effects.standby.awaits_peer(&node.effects.standby.pair()) {
+        return Err(NoPrimary::Starting);
+    }
+    if is_active(node) { describe_in_any_role(node, tls) } else { Err(NoPrimary::NotActive) }
+}
+
+pub(crate) fn describe_in_any_role(node: &Node, tls: bool) -> Result<Service, NoPrimary> {
     let cluster = node.cluster.as_ref().ok_or(NoPrimary::Starting)?;
     let (view, settings, replication) = (cluster.view(), node.config.settings(), cluster.replication());
     let is_unreadable =
@@ -43,7 +57,14 @@ pub(crate) async fn publish_events(node: Arc<Node>, tls: bool) {
     let port = if tls { settings.tls_port } else { settings.port };
     let Some(cluster) = node.cluster.as_ref().filter(|_| port != 0) else { return };
     let (mut views, mut last) = (cluster.subscribe(), None);
+    let mut was_active = is_active(&node);
     loop {
+        if std::mem::replace(&mut was_active, is_active(&node)) != was_active {
+            // No event can name the other cluster's primary. Subscribers ask for the primary when they reconnect.
+            let clients = node.clients.all();
+            let own = clients.iter().filter(|client| client.is_sentinel() && client.addr.is_tls() == tls);
+            own.filter(|client| client.is_subscribed()).for_each(|client| client.kill());
+        }
         // An isolated node keeps its last description, and later publishes the switch that it missed.
         if let Ok(current) = describe(&node, tls) {
             for (channel, message) in last.iter().flat_map(|last| current.events_since(last)) {
