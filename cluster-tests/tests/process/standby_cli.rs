@@ -4,22 +4,29 @@ use nuthatch_harness::{Kind, Server, eventually, free_port};
 use nuthatch_tls::authority::{Authority, server_options};
 
 use crate::subcommands::{nuthatch, report};
-use crate::{SERVER, http};
+use crate::{SERVER, http, single_layout};
 
-fn serve(node: &Server) {
+pub(crate) fn serve(node: &Server) {
     node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
     eventually("it takes writes", || node.command("DEL missing") == "0");
 }
 
 /// Runs a subcommand, and checks its exit status and a part of its output.
 #[track_caller]
-fn expect(line: &str, status: i32, part: &str) {
+pub(crate) fn expect(line: &str, status: i32, part: &str) {
     let (actual, text) = nuthatch(line);
     assert!(actual == status && text.contains(part), "{line}: status {actual}: {text}");
 }
 
+/// The exit status of `doctor` also depends on its other findings.
 #[track_caller]
-fn await_output(line: &str, part: &str) {
+fn expect_finding(line: &str, part: &str) {
+    let (_, text) = nuthatch(line);
+    assert!(text.contains(part), "{line}: {text}");
+}
+
+#[track_caller]
+pub(crate) fn await_output(line: &str, part: &str) {
     eventually(&format!("{line} says {part}"), || nuthatch(line).1.contains(part));
 }
 
@@ -34,6 +41,9 @@ fn mistakes_are_refused_and_change_nothing() {
     serve(&standby);
     standby.ok("SET own 1");
     expect(&follow, 1, "it has 1 key; pass --replace");
+    for flag in ["--yes", "--force"] {
+        expect(&format!("{follow} {flag}"), 1, "only --replace discards data for an empty source");
+    }
     expect(&format!("{follow} --replace --dry-run"), 0, "would follow");
     expect(&format!("standby follow {a} {a}"), 1, "the same cluster");
     expect(&format!("standby follow {s} {t}"), 1, "has 1 database, and needs the 2");
@@ -47,6 +57,7 @@ fn mistakes_are_refused_and_change_nothing() {
     }
     assert_eq!([standby.command("GET own"), standby.info("standby_role")], ["1", "none"]);
 
+    active.ok("SET key 1");
     expect(&format!("{follow} --force --yes"), 0, "now follows");
     assert_eq!(standby.command("EXISTS own"), "0");
     expect(&follow, 0, "already follows");
@@ -99,6 +110,7 @@ fn links_use_tls_and_their_own_user_in_both_directions() {
         "{clients}"
     );
 
+    expect_finding(&format!("doctor {s} {own} --peer-password east"), "standby-reverse-link");
     expect(&switchover, 1, "set masteruser and masterauth");
     active.ok("SET key 2");
     active.ok("CONFIG SET masterauth secret");
@@ -146,4 +158,64 @@ fn every_view_shows_the_lag_and_a_broken_link() {
     assert_eq!(standby.command("APPEND key y"), "1000001");
     active.restart();
     await_output(&format!("doctor {a}"), "CRITICAL standby-fenced");
+}
+
+#[test]
+fn yes_keeps_the_copy_of_a_source_that_restarted_empty() {
+    let [mut active, standby] = [(); 2].map(|()| Server::start(SERVER, &["--cluster-restart-empty", "yes"]));
+    [&active, &standby].into_iter().for_each(serve);
+    let follow = format!("standby follow {} {}", standby.address(), active.address());
+    active.ok("SET key 1");
+    expect(&follow, 0, "now follows");
+    active.restart();
+    eventually("the loss is noticed", || standby.info("standby_lost_slots") != "0");
+    expect(&format!("{follow} --yes"), 1, "only --replace");
+    assert_eq!(standby.command("GET key"), "1");
+    expect(&format!("{follow} --yes --replace"), 0, "now follows");
+    assert_eq!(standby.command("EXISTS key"), "0");
+}
+
+#[test]
+fn a_standby_is_displaced_only_once_it_has_left() {
+    let [active, mut first, second] = [(); 3].map(|()| Server::start(SERVER, &["--appendonly", "yes"]));
+    [&active, &first, &second].into_iter().for_each(serve);
+    let [a, f, s] = [&active, &first, &second].map(Server::address);
+    expect(&format!("standby follow {f} {a}"), 0, "now follows");
+    first.kill();
+    eventually("the link ends", || active.info("standby_senders") == "0");
+    expect(&format!("standby follow {s} {a} --replace"), 1, "already has a standby");
+    expect(&format!("standby follow {a} {s} --replace"), 1, "already has a standby");
+    first.restart();
+    await_output(&format!("standby status {f}"), "State: following");
+    expect(&format!("standby detach {f} --yes"), 0, "is detached");
+    eventually("the link ends", || active.info("standby_senders") == "0");
+    expect(&format!("standby follow {s} {a}"), 0, "now follows");
+}
+
+#[test]
+fn settings_that_lose_keys_are_named_and_stop_a_switchover() {
+    let cache = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"];
+    let active = Server::start(SERVER, &[&cache[..], &["--appendonly", "yes"]].concat());
+    let [standby, replica] = single_layout::start(&cache);
+    let protect = |node: &Server| {
+        let reply = node.try_command(&["CONFIG", "SET", "database-maxmemory-policy", "0 noeviction"]);
+        assert_eq!(reply.unwrap().as_text(), Some("OK"));
+    };
+    serve(&active);
+    protect(&active);
+    let [a, s] = [&active, &standby].map(Server::address);
+    let policy = "`database-maxmemory-policy` of database 0 is 'allkeys-lru' instead of 'noeviction'";
+    let switchover = format!("standby switchover {s}");
+    expect(&format!("standby follow {s} {a}"), 0, &format!("Warning: at {s}, {policy}"));
+    expect(&switchover, 1, &format!("replication: at {s}, {policy}"));
+    expect_finding(&format!("doctor {s}"), &format!("At the standby, {policy}"));
+    expect_finding(&format!("doctor {a}"), "At the standby, `appendonly` is 'no' instead of 'yes'");
+
+    protect(&standby);
+    for address in [a, s] {
+        expect_finding(&format!("doctor {address}"), &format!("{policy}.\n  At:     {}", replica.address()));
+    }
+    expect(&switchover, 1, &format!("replication: at {s}, the number of databases is 16 instead of 1."));
+    active.ok("SET key 1");
+    expect(&format!("{switchover} --force"), 0, "is now the active cluster");
 }

@@ -5,6 +5,7 @@
 mod cluster;
 mod node;
 mod options;
+mod replicas;
 mod standby;
 
 use std::borrow::Cow;
@@ -121,7 +122,7 @@ fn examine(cluster: &Cluster) -> Report {
     }
     findings.extend(of_nodes(node::NODE, cluster));
     findings.extend(of_nodes(standby::NODE, cluster).chain(standby::lag(cluster)));
-    findings.extend(options::findings(cluster));
+    findings.extend(options::findings(cluster).chain(replicas::findings(cluster)));
     findings.sort_by_key(|finding| finding.risk.severity);
     Report { findings }
 }
@@ -219,7 +220,7 @@ mod tests {
             ("used_memory:95\nmaxmemory_policy:noeviction\neviction_enabled:1", ""),
             ("connected_clients:95", "clients-full"),
             ("aof_last_write_status:err", "disk-error"),
-            ("appendonly:no\nsave:", "no-persistence"),
+            ("appendonly:no\nsave:", "no-persistence replica-durability"),
             ("replica-priority:0", "no-failover"),
             ("nuthatch_version:2", "mixed-versions"),
             ("nuthatch_build:0123abcd", "mixed-versions"),

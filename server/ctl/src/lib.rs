@@ -15,6 +15,7 @@ mod progress;
 mod rebalance;
 mod recover;
 mod reply;
+mod retention;
 mod session;
 mod slots;
 mod standby;

@@ -9,7 +9,10 @@ pub(crate) mod side;
 mod status;
 mod switchover;
 
+use crate::output::tell;
 use crate::progress::EXIT_HELP;
+use crate::retention::{self, Difference};
+use crate::survey::Cluster;
 use crate::{Error, Exit, interruptible};
 
 /// The arguments of `standby`.
@@ -52,6 +55,21 @@ impl Standby {
 
 /// The lag from which `status` and `doctor` warn, as the alert does.
 pub(crate) const LAG_WARNING_SECONDS: f64 = 30.0;
+
+/// Warns of the settings that differ at the standby, and returns them.
+fn compare_settings(active: &Cluster, standby: &Cluster, name: &str) -> Result<Vec<Difference>, Error> {
+    if let Some(shard) =
+        active.owners().chain(standby.owners()).find(|shard| !retention::is_known(&shard.primary))
+    {
+        let address = &shard.primary.address;
+        tell(&format!("Warning: not all settings were compared, because CONFIG GET failed at {address}.\n"))?;
+    }
+    let differences = retention::of_clusters(active, standby);
+    for difference in &differences {
+        tell(&format!("Warning: at {name}, {difference}.\n"))?;
+    }
+    Ok(differences)
+}
 
 fn refuse<T>(reason: impl Into<String>) -> Result<T, Error> {
     Err(Error::Refused(reason.into()))

@@ -63,7 +63,9 @@ pub(crate) struct Migration {
 
 /// The options that status and doctor read. Not `*`, which would fetch passwords.
 const OPTIONS: &str = "witness bind protected-mode appendonly save enable-debug-command replica-priority \
-                       cluster-replica-no-failover cluster-min-insync cluster-writes-when-cut-off";
+                       cluster-replica-no-failover cluster-min-insync cluster-writes-when-cut-off \
+                       appendfsync cluster-durability cluster-restart-empty database-maxmemory \
+                       database-reserved-memory database-maxmemory-policy";
 
 impl Migration {
     pub(crate) fn is_running(&self) -> bool {

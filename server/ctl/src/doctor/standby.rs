@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use nuthatch_client::Frame;
+use nuthatch_cluster::standby::pair::Role;
 
 use super::Severity::{Critical, Note, Warning};
-use super::{Arguments, Check, Finding, Risk, check, of_nodes};
+use super::{Arguments, Check, Finding, Risk, check, of_nodes, replicas};
 use crate::Error;
+use crate::retention::{self, Topic};
 use crate::session::Session;
 use crate::standby::LAG_WARNING_SECONDS;
 use crate::standby::side::Side;
@@ -186,5 +188,29 @@ async fn compare(arguments: &Arguments, session: Session, cluster: &Cluster) -> 
     profiles.sort_by_key(|profile| profile.is_standby);
     let found = PAIR.iter().filter(|check| (check.applies)(&profiles));
     let found = found.map(|check| Finding { risk: check.risk.clone(), nodes: Vec::new() });
-    Ok(found.chain(of_nodes(NODE, &other)).chain(lag(&other)).collect())
+    let mut findings = Vec::from_iter(found.chain(of_nodes(NODE, &other)).chain(lag(&other)));
+    findings.extend(replicas::findings(&other));
+    let mut sides = [(&own, cluster), (&peer, &other)];
+    sides.sort_by_key(|(side, _)| matches!(side.pair.role, Role::Standby | Role::Fenced));
+    let [(active, present), (_, successor)] = sides;
+    findings.extend(settings(present, successor));
+    if active.check_links(active.stored_seeds()).await.is_err() {
+        let problem = "The active cluster cannot log in to its peer, so after a restart it cannot ask about a promotion.";
+        let remedy =
+            "Set masteruser and masterauth on both sides. `nuthatch standby follow` stores new addresses.";
+        findings.push(finding("standby-reverse-link", Warning, problem.to_owned(), remedy));
+    }
+    Ok(findings)
+}
+
+/// [`PAIR`] covers `maxmemory` and the number of databases.
+fn settings(active: &Cluster, standby: &Cluster) -> impl Iterator<Item = Finding> {
+    let differences = retention::of_clusters(active, standby);
+    let checks = [(Topic::Eviction, "standby-eviction"), (Topic::Durability, "standby-durability")];
+    checks.into_iter().filter_map(move |(topic, check)| {
+        let list = retention::list(differences.iter().filter(|found| found.topic == topic))?;
+        let problem =
+            format!("A switchover or promotion would change which keys survive. At the standby, {list}.");
+        Some(finding(check, Warning, problem, "Configure both clusters alike. Options are not replicated."))
+    })
 }

@@ -1,5 +1,6 @@
 //! `nuthatch standby follow`: checks both clusters, pairs them, and waits for the copy.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -8,13 +9,13 @@ use nuthatch_cluster::standby::pair::Role;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::side::{ALL_SLOTS, Side};
-use super::{refuse, seconds};
+use super::side::{ALL_SLOTS, Side, union};
+use super::{compare_settings, refuse, seconds};
 use crate::Error;
 use crate::output::{Exit, Format, count};
 use crate::progress::{Pending, Wait};
 use crate::session::{self, PeerLogin, Target};
-use crate::survey::Cluster;
+use crate::survey::{Cluster, Shard};
 
 /// How long a link may fail without any progress. A failover takes less.
 const ERROR_TIMEOUT: Duration = Duration::from_secs(15);
@@ -30,8 +31,11 @@ pub(super) struct Arguments {
     #[command(flatten)]
     peer: PeerLogin,
     /// Discard what only the standby has: its own keys and functions, writes that a promotion left behind, slots that ACTIVE has lost
-    #[arg(long, aliases = ["force", "yes"], overrides_with = "replace")]
+    #[arg(long, overrides_with = "replace")]
     replace: bool,
+    /// Like --replace, but discard nothing for an ACTIVE that is empty
+    #[arg(long, visible_alias = "force", overrides_with = "yes")]
+    yes: bool,
     /// Return without waiting for the copy
     #[arg(long)]
     no_wait: bool,
@@ -52,7 +56,8 @@ struct Report<'a> {
 }
 
 pub(super) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
-    let &Arguments { ref target, ref wait, replace, .. } = arguments;
+    let Arguments { target, wait, .. } = arguments;
+    let replace = arguments.replace || arguments.yes;
     let mut standby = Side::new(target.connect().await?).await?;
     let mut active = Side::new(target.connect_peer(&arguments.active, &arguments.peer).await?).await?;
     if standby.key() == active.key() {
@@ -69,11 +74,20 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
         && (standby.pair.id, standby.pair.generation) == (active.pair.id, active.pair.generation);
     let is_tls = standby.session.is_tls;
     let [to_active, to_standby] = [&active, &standby].map(|side| side.seeds(is_tls, Some(side.name())));
-    let has_moved = standby.link_error().is_some() && standby.stored_seeds() != to_active;
+    let has_moved = (standby.link_error().is_some() && standby.stored_seeds() != to_active)
+        || !active.knows_address_of(&standby);
     let changed = !follows || replace || has_moved;
+    let (own, source) =
+        tokio::try_join!(Cluster::inspect(&standby.session), Cluster::inspect(&active.session))?;
     if !follows {
-        check(&standby, &active, replace).await?;
+        check_unpaired(&active, &standby, arguments).await?;
+        check_unpaired(&standby, &active, arguments).await?;
+        check((&standby, &own), (&active, &source), replace)?;
     }
+    if arguments.yes && !arguments.replace {
+        check_source((&standby, &own), (&active, &source))?;
+    }
+    compare_settings(&source, &own, standby.name())?;
     standby.check_links(&active.seeds(is_tls, None)).await?;
     if changed && !wait.dry_run {
         // Its leader may clear `must_fence` at any moment.
@@ -95,10 +109,60 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
     Ok(Exit::Success)
 }
 
-async fn check(standby: &Side, active: &Side, replace: bool) -> Result<(), Error> {
-    let (own, source) =
-        tokio::try_join!(Cluster::inspect(&standby.session), Cluster::inspect(&active.session))?;
-    for (name, cluster) in [(standby.name(), &own), (active.name(), &source)] {
+/// Refuses to displace the standby of `side`. One that does not answer may be restarting, or have been promoted.
+async fn check_unpaired(side: &Side, newcomer: &Side, arguments: &Arguments) -> Result<(), Error> {
+    let is_sending = side.primaries().any(|node| node.number("senders") > 0);
+    let has_standby = is_sending || matches!(side.pair.role, Role::Active | Role::Demoting);
+    if !has_standby || side.pair.peer == newcomer.key() {
+        return Ok(());
+    }
+    let is_gone = !is_sending
+        && match side.peer(&arguments.target, &arguments.peer).await {
+            Ok(peer) => peer.pair.id != side.pair.id,
+            // It was rebuilt in place.
+            Err(_) => side.knows_address_of(newcomer),
+        };
+    if is_gone {
+        return Ok(());
+    }
+    let name = side.name();
+    refuse(format!("{name} already has a standby; to end that pairing, run `nuthatch standby detach {name}`"))
+}
+
+fn has_keys(shard: &Shard) -> bool {
+    shard.primary.info.keys() > 0
+}
+
+fn has_libraries(shard: &Shard) -> bool {
+    shard.primary.info.number::<u64>("number_of_libraries") > Some(0)
+}
+
+/// Scripts pass `--yes` to every subcommand, so it is no decision to replace data by nothing.
+fn check_source((standby, own): (&Side, &Cluster), (active, source): (&Side, &Cluster)) -> Result<(), Error> {
+    let loses_keys = own.owners().any(|shard| has_keys(shard) || shard.primary.error.is_some());
+    let loses_libraries = own.owners().any(has_libraries) && !source.owners().any(has_libraries);
+    let lost = BTreeSet::from_iter(union(standby.primaries(), "lost").iter().flat_map(|range| range.slots()));
+    let has_lost =
+        |shard: &Shard| shard.slots.iter().flat_map(|range| range.slots()).any(|slot| lost.contains(&slot));
+    let empty = if !source.owners().any(has_keys) && (loses_keys || loses_libraries) {
+        active.name()
+    } else if let Some(shard) = source.owners().find(|shard| !has_keys(shard) && has_lost(shard)) {
+        &shard.primary.address
+    } else {
+        return Ok(());
+    };
+    let name = standby.name();
+    refuse(format!(
+        "{empty} shows no keys, so following it would erase data at {name}. Check that the standby's address comes first; only --replace discards data for an empty source"
+    ))
+}
+
+fn check(
+    (standby, own): (&Side, &Cluster),
+    (active, source): (&Side, &Cluster),
+    replace: bool,
+) -> Result<(), Error> {
+    for (name, cluster) in [(standby.name(), own), (active.name(), source)] {
         if cluster.unassigned_slots() > 0 {
             let slots = count(cluster.unassigned_slots(), "slot");
             return refuse(format!("{name} has {slots} without an owner; see `nuthatch doctor {name}`"));
@@ -117,14 +181,6 @@ async fn check(standby: &Side, active: &Side, replace: bool) -> Result<(), Error
     if let Some((has, needs)) = own.databases().zip(source.databases()).filter(|(has, needs)| has < needs) {
         return refuse(format!("{name} has {}, and needs the {needs} of {other}", count(has, "database")));
     }
-    for (side, peer) in [(active, standby), (standby, active)] {
-        if side.pair.peer != peer.key() && side.primaries().any(|node| node.number("senders") > 0) {
-            let name = side.name();
-            return refuse(format!(
-                "{name} already has a standby; run `nuthatch standby detach` on that first"
-            ));
-        }
-    }
     let keys = own.owners().map(|shard| shard.primary.info.keys() as usize).sum();
     if !replace && standby.pair.role != Role::None && standby.pair.id == active.pair.id {
         return refuse(format!(
@@ -137,8 +193,7 @@ async fn check(standby: &Side, active: &Side, replace: bool) -> Result<(), Error
             count(keys, "key")
         ));
     }
-    if !replace && own.owners().any(|shard| shard.primary.info.number::<u64>("number_of_libraries") > Some(0))
-    {
+    if !replace && own.owners().any(has_libraries) {
         return refuse(format!("{name} has function libraries; pass --replace to discard them"));
     }
     Ok(())

@@ -192,7 +192,7 @@ impl fmt::Display for Report<'_> {
             (true, true) => "is detached. Its peer keeps its role until you detach it too.",
             (true, false) => "has no peer.",
             (false, true) => {
-                "is now the active cluster. Redirect the clients: the old one takes writes until this one reaches it."
+                "is now the active cluster. Redirect the clients: the old one takes writes until either reaches the other."
             }
             (false, false) => "is already the active cluster.",
         };

@@ -122,7 +122,7 @@ impl Side {
         self.contact.number("time").saturating_add(self.contact.received.elapsed().as_millis() as u64)
     }
 
-    pub(super) fn stored_seeds(&self) -> &str {
+    pub(crate) fn stored_seeds(&self) -> &str {
         self.contact.fields.get("seeds").unwrap_or_default()
     }
 
@@ -134,6 +134,15 @@ impl Side {
         words.extend(first.map(str::to_owned));
         words.extend(nodes.filter(|address| Some(address.as_str()) != first).take(SEEDS_MAX));
         words.join(" ")
+    }
+
+    /// Whether it has stored any address that the other cluster's nodes announce.
+    pub(super) fn knows_address_of(&self, other: &Self) -> bool {
+        let announced = other.seeds(false, None);
+        announced
+            .split(' ')
+            .skip(1)
+            .any(|address| self.stored_seeds().split(' ').any(|stored| stored == address))
     }
 
     fn address<'a>(&'a self, node: &'a Node) -> &'a str {
@@ -202,7 +211,7 @@ impl Side {
     }
 
     /// Has every running data node log in at the peer, because any of them may become a primary.
-    pub(super) async fn check_links(&self, seeds: &str) -> Result<(), Error> {
+    pub(crate) async fn check_links(&self, seeds: &str) -> Result<(), Error> {
         let check = async |node| {
             let command = ["CLUSTER", "STANDBY", "CHECK", seeds];
             self.session.reads.command_at(self.address(node), &command).await.map_err(Error::from)
@@ -222,8 +231,24 @@ impl Side {
 
     /// Commits the next role. Returns false if another change came first.
     pub(super) async fn try_commit(&mut self, next: Pair, seeds: Option<&str>) -> Result<bool, Error> {
+        self.try_set(next, seeds.as_slice()).await
+    }
+
+    /// Commits the last step of a switchover, after which this cluster honours the read tokens of `old`.
+    pub(super) async fn try_take_over(&mut self, next: Pair, old: &Self) -> Result<bool, Error> {
+        // Below cluster version 5, `old` stores none. It has this cluster's if a switchover made it active.
+        let own = self.contact.fields.number("history").filter(|_| self.pair.demotion != 0);
+        let history = old.contact.fields.number("history").or(own).unwrap_or(old.key()).to_string();
+        match self.try_set(next, &["HISTORY", &history]).await {
+            // A node of an older release, whose cluster has no history.
+            Err(error) if error.says("syntax error") => self.try_commit(next, None).await,
+            outcome => outcome,
+        }
+    }
+
+    async fn try_set(&mut self, next: Pair, rest: &[&str]) -> Result<bool, Error> {
         let (text, began) = (next.to_string(), Instant::now());
-        let command = Vec::from_iter(["CLUSTER", "STANDBY", "SET", &text].into_iter().chain(seeds));
+        let command = [&["CLUSTER", "STANDBY", "SET", &text], rest].concat();
         let (mut address, mut attempts) = (self.contact.address.clone(), 0);
         while let Err(error) = self.session.reads.command_at(&address, &command).await.map_err(Error::from) {
             if !error.is_transient() || began.elapsed() > COMMIT_TIMEOUT {

@@ -11,11 +11,11 @@ use tokio::signal::ctrl_c;
 use tokio::time::{Instant, sleep};
 
 use super::side::{ALL_SLOTS, RETRY, Side, union};
-use super::{refuse, seconds};
+use super::{compare_settings, refuse, seconds};
 use crate::output::{Exit, Format, count, tell};
 use crate::session::{self, PeerLogin, Target};
-use crate::survey::Migration;
-use crate::{Error, slots};
+use crate::survey::{Cluster, Migration};
+use crate::{Error, retention, slots};
 
 /// The lag at which writes may stop: the pause lasts at least as long.
 const LAG_MAX_MS: u64 = 1_000;
@@ -31,6 +31,9 @@ pub(super) struct Arguments {
     /// Abort after this long
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     timeout: u32,
+    /// Switch although the standby would evict other keys, or has another number of databases
+    #[arg(long)]
+    force: bool,
     /// Only check that a switchover could begin
     #[arg(long)]
     dry_run: bool,
@@ -67,7 +70,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
     let mut switchover = Switchover { old, new, paused: None, waits_for: "the link check".to_owned() };
     let (changed, dry_run) = (switchover.step()? != Step::Done, arguments.dry_run);
     let (cause, exit) = tokio::select! {
-        outcome = switchover.complete(dry_run) => match outcome {
+        outcome = switchover.complete(dry_run, arguments.force) => match outcome {
             Ok(()) => {
                 let pause_ms = switchover.paused.map(|paused| paused.elapsed().as_millis() as u64);
                 let (active, standby) = (switchover.new.name(), switchover.old.name());
@@ -111,7 +114,6 @@ impl Switchover {
     /// Waits until the pause would be short.
     async fn prepare(&mut self) -> Result<(), Error> {
         let Self { old, new, waits_for, .. } = self;
-        old.check_links(old.stored_seeds()).await?;
         loop {
             let (first, second) = tokio::join!(old.refresh(), new.refresh());
             tokio::join!(old.poll(), new.poll());
@@ -143,8 +145,32 @@ impl Switchover {
         }
     }
 
-    async fn complete(&mut self, dry_run: bool) -> Result<(), Error> {
+    async fn check_settings(&mut self, force: bool) -> Result<(), Error> {
+        self.waits_for = "the settings of both clusters".to_owned();
+        let (old, new) = match tokio::try_join!(
+            Cluster::inspect(&self.old.session),
+            Cluster::inspect(&self.new.session)
+        ) {
+            // The switchover itself needs no INFO.
+            Err(error) if error.says("NOPERM") => {
+                return Ok(tell(&format!("Warning: the settings were not compared: {error}.\n"))?);
+            }
+            inspected => inspected?,
+        };
+        let name = self.new.name();
+        let differences = compare_settings(&old, &new, name)?;
+        match retention::list(differences.iter().filter(|difference| difference.is_lossy && !force)) {
+            Some(list) => refuse(format!(
+                "a switchover could lose keys or stop the replication: at {name}, {list}. Configure both clusters alike, or pass --force"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    async fn complete(&mut self, dry_run: bool, force: bool) -> Result<(), Error> {
         if self.old.pair.role == Role::Active {
+            self.old.check_links(self.old.stored_seeds()).await?;
+            self.check_settings(force).await?;
             self.prepare().await?;
         }
         if dry_run {
@@ -165,7 +191,7 @@ impl Switchover {
                 self.old.try_commit(next, None).await?;
             } else if let Step::New(next) = step {
                 self.waits_for = format!("{} to commit its role", self.new.name());
-                self.new.try_commit(next, None).await?;
+                self.new.try_take_over(next, &self.old).await?;
             } else if step == Step::Wait {
                 self.waits_for = "the standby to catch up".to_owned();
                 sleep(POLL_INTERVAL).await;
