@@ -104,8 +104,8 @@ impl Client {
         self.with_freshness(|freshness| _ = freshness.written.get_or_insert_default())
     }
 
-    /// A clone that reads its own writes and those of a position, which may come from another process. If a failover has lost
-    /// them, its reads fail with the code `POSITIONLOST`.
+    /// A clone that reads its own writes and those of a position, which may come from another process. If a failover or a standby's
+    /// promotion may have lost them, or they went to an unrelated cluster, its reads fail with the code `POSITIONLOST`.
     ///
     /// ```no_run
     /// # async fn example(one: nuthatch_client::Client, another: nuthatch_client::Client) -> Result<(), nuthatch_client::Error> {

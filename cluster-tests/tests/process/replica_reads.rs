@@ -63,7 +63,7 @@ fn a_replica_serves_only_what_meets_the_bound_and_the_token() {
 
     fail_over(&replica, &primary);
     replica.ok("SET b new");
-    assert_eq!(run(&mut writer, "CLIENT POSITION").split('_').nth(1), token.split('_').nth(1));
+    assert_eq!(run(&mut writer, "CLIENT POSITION").split('_').next_back(), token.split('_').next_back());
     assert_eq!(run(&mut reader, &format!("CLIENT STALENESS 0; CLIENT AFTER {token}; GET b")), "OK; OK; new");
     for client in [&mut reader, &mut primary.connect_proxy()] {
         assert_eq!(run(client, &format!("CLIENT AFTER {}; SET c 1", later(&token))), "OK; OK");
@@ -100,7 +100,7 @@ fn the_proxy_port_reads_from_replicas_and_tracks_the_writes() {
     read_own_writes(&mut client, &replica);
 
     let token = write(&mut client, "MSET a x b y c z");
-    assert_eq!(token.matches('_').count(), 2, "{token}");
+    assert_eq!(token.matches('_').count(), 3, "the cluster and two shards: {token}");
     assert_eq!(
         run(&mut other, &format!("CLIENT STALENESS 60000; CLIENT AFTER {token}; MGET a b c")),
         "OK; OK; x y z"

@@ -45,6 +45,7 @@ mod service;
 mod single_layout;
 mod standby;
 mod standby_cli;
+mod standby_roles;
 mod stopping;
 mod subcommands;
 mod tls;

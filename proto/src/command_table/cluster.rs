@@ -279,6 +279,6 @@ const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
         .since("7.2.0")
         .cost("O(N), N the number of slots")
         .tips(&["nondeterministic_output"])
-        .syntax("<STATUS | CHECK seeds | SET pair [seeds]>")
+        .syntax("<STATUS | CHECK seeds | SET pair [seeds | HISTORY id]>")
         .about("Reads or changes the cluster's role towards a standby, for `nuthatch standby`; not in Redis."),
 ];

@@ -13,6 +13,8 @@
 pub mod ancestry;
 pub mod checkpoint;
 pub mod frame;
+#[doc(hidden)]
+pub mod history;
 pub mod pair;
 pub mod position;
 pub mod receiver;

@@ -10,6 +10,7 @@ use std::fmt;
 
 use super::change::is_member_setting;
 use super::{DATABASES, FAILOVER_TIMEOUT, LAYOUT, ProcessId, Rejected, Topology, TopologyChange};
+use crate::standby::history::HISTORY;
 use crate::standby::pair::{PAIR, SEEDS};
 
 /// A version of the protocol between nodes and of the metadata they store.
@@ -50,6 +51,7 @@ impl TopologyChange {
             Self::Config { key, .. } if is_member_setting(key) || [LAYOUT, DATABASES, FAILOVER_TIMEOUT].contains(&&**key) => ClusterVersion::V4,
             Self::Config { key, .. } if ["user-database", PAIR, SEEDS].contains(&&**key) => ClusterVersion::V4,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v5) => ClusterVersion::V5,
+            Self::Config { key, .. } if key == HISTORY => ClusterVersion::V5,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v4) => ClusterVersion::V4,
             Self::Register { .. }
             // A registration on the wire, whose copy every member ignores at version 1.

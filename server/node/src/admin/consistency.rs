@@ -36,7 +36,7 @@ fn merged(words: Args<'_>) -> Result<Token, String> {
     let mut token = Token::default();
     for word in words.iter() {
         token.merge(&Token::parse(word).map_err(|error| format!("ERR {error}"))?);
-        if token.shards() > SHARDS_MAX {
+        if !token.is_within_limits() {
             return Err(format!("ERR The position tokens name more than {SHARDS_MAX} shards"));
         }
     }

@@ -68,7 +68,7 @@ pub(super) enum Refusal {
     #[error("{0}")]
     Stale(String),
     #[error(
-        "POSITIONLOST A failover or restart may have lost the writes of this connection's token. Send CLIENT AFTER with a newer token, or OFF"
+        "POSITIONLOST A failover or restart may have lost the writes of this connection's token, or it is another cluster's. Send CLIENT AFTER with a newer token, or OFF"
     )]
     PositionLost,
     #[error("ERR This Redis command is not allowed from script")]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_cluster::replication::disk::Label;
+use nuthatch_cluster::standby::history;
 use nuthatch_proto::ids::{ReplicationOffset, Timestamp};
 use nuthatch_proto::position::Token;
 
@@ -80,6 +81,6 @@ impl LastWrite {
             Some(label) => label.point(self.offset),
             None => current.as_ref().and_then(|label| label.point(end)),
         };
-        Token::new(cluster.view().topology.applied(), point)
+        history::token(&cluster.view().topology, point)
     }
 }

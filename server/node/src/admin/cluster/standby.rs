@@ -4,8 +4,9 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
 use nuthatch_cluster::standby::frame::SEEDS_MAX;
-use nuthatch_cluster::standby::pair::{Pair, Role, SEEDS, cluster_key};
-use nuthatch_cluster::topology::TopologyChange;
+use nuthatch_cluster::standby::history;
+use nuthatch_cluster::standby::pair::{CONFLICT, Pair, Role, SEEDS, cluster_key};
+use nuthatch_cluster::topology::{ClusterVersion, TopologyChange};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
@@ -14,17 +15,24 @@ use super::{Call, Refusal};
 use crate::admin::SYNTAX_ERROR;
 use crate::ops::standby::status::{Progress, check_login, confirm, is_writable};
 use crate::ops::standby::unix_ms;
+use crate::sys::clock;
 use crate::telemetry::escape::Escaped;
 
 const ADDRESS_MAX: usize = 300;
 
-/// `STATUS` describes this node. `SET pair [seeds]` commits the next role. `CHECK seeds` tries a link's login.
+/// `STATUS` describes this node. `SET pair [seeds]` commits the next role, and `SET pair HISTORY id` the last one of a
+/// switchover. `CHECK seeds` tries a link's login.
 pub(super) async fn run(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
     let args = call.args;
     match (args.at(2), args.len()) {
         (action, 3) if is(action, "status") => reply.verbatim("txt", status(call).await.as_bytes()),
         (action, 4 | 5) if is(action, "set") => {
-            set(call, &text(args.at(3)), args.get(4).map(text)).await?;
+            set(call, &text(args.at(3)), args.get(4).map(text), None).await?;
+            reply.ok();
+        }
+        (action, 6) if is(action, "set") && is(args.at(4), "history") => {
+            let inherited = text(args.at(5)).parse().map_err(|_| "ERR Invalid history ID")?;
+            set(call, &text(args.at(3)), None, Some(inherited)).await?;
             reply.ok();
         }
         (action, 4) if is(action, "check") => {
@@ -56,11 +64,23 @@ fn parse_seeds(seeds: &str) -> Result<(bool, Vec<&str>), Refusal> {
     Err(format!("ERR Invalid seeds: expected tcp or tls, then 1 to {} words of host:port", SEEDS_MAX + 1))
 }
 
-async fn set(call: &Call<'_>, pair: &str, seeds: Option<String>) -> Result<(), Refusal> {
+async fn set(
+    call: &Call<'_>,
+    pair: &str,
+    seeds: Option<String>,
+    inherited: Option<u64>,
+) -> Result<(), Refusal> {
     let pair = Pair::parse(pair).ok_or("ERR Invalid standby role")?;
     seeds.as_deref().map(parse_seeds).transpose()?;
     let mut changes = vec![pair.change()];
-    call.handle.topology().check_version(&changes[0]).map_err(|error| error.to_string())?;
+    let topology = call.handle.topology();
+    topology.check_version(&changes[0]).map_err(|error| error.to_string())?;
+    // The history depends on the role before, which this node may not have seen yet.
+    if pair.role.is_writable() && pair.revision != topology.pair().revision.wrapping_add(1) {
+        return Err(CONFLICT.to_owned());
+    }
+    let id = inherited.map_or_else(clock::seed, Ok).map_err(|error| format!("ERR {error}"))?;
+    changes.extend(history::change(&topology, &pair, id));
     if seeds.is_some() || pair.role == Role::None {
         changes.push(TopologyChange::Config { key: SEEDS.to_owned(), value: seeds });
     }
@@ -74,9 +94,12 @@ async fn status(call: &Call<'_>) -> String {
     // A switchover or promotion must not count on checkpoints that a failover could take back.
     let is_confirmed = lag.is_some() && confirm(node, &view).await;
     let links = node.effects.standby.links.lock().clone();
-    let fields: [(&str, &dyn Display); 19] = [
+    let history =
+        (view.topology.version() >= ClusterVersion::V5).then(|| history::id(&view.topology).to_string());
+    let fields: [(&str, &dyn Display); 20] = [
         ("pair", &pair),
         ("cluster_key", &cluster_key(view.topology.origin())),
+        ("history", &history.unwrap_or_default()),
         ("seeds", &view.topology.setting(SEEDS).unwrap_or_default()),
         ("time", &unix_ms()),
         ("writable", &u8::from(is_writable(node, &view))),

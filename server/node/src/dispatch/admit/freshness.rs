@@ -4,10 +4,12 @@
 //! may follow one that never comes to serve. A token's writes to other shards matter only if their slots have moved here, and
 //! routing serves such a slot only once it is complete.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nuthatch_cluster::replication::freshness::Missing;
 use nuthatch_cluster::routing::Access;
+use nuthatch_cluster::standby::history;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, ScriptCommand};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::position::Token;
@@ -109,6 +111,7 @@ fn may_read(spec: &CommandSpec) -> bool {
 }
 
 fn in_log(node: &Node, view: &View, token: &Token) -> Result<(), Missing> {
+    history::check(&view.topology, token)?;
     // First the offset: a new primary's records must not count under its predecessor's label.
     let applied = node.effects.log.tip();
     view.replication.freshness.label().as_ref().ok_or(Missing::Behind)?.covers(token, applied)
@@ -116,7 +119,16 @@ fn in_log(node: &Node, view: &View, token: &Token) -> Result<(), Missing> {
 
 fn at_replica(node: &Node, view: &View, token: &Token) -> Result<(), Missing> {
     in_log(node, view, token)?;
-    if token.index() <= view.topology.applied() { Ok(()) } else { Err(Missing::Behind) }
+    let applied = view.topology.applied();
+    let is_current = match history::own_index(&view.topology, token) {
+        None => token.index() <= applied,
+        // The other cluster's writes have no point in this log, but the primary had them all when it became active.
+        Some(index) => {
+            let since = clock::lease().saturating_sub(node.effects.standby.learned.load(Ordering::Relaxed));
+            index <= applied && view.replication.freshness.age(applied).is_some_and(|age| age <= since)
+        }
+    };
+    if is_current { Ok(()) } else { Err(Missing::Behind) }
 }
 
 /// Sends the client to the primary, in the way that it understands.

@@ -7,7 +7,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use nuthatch_cluster::forwarding::replies::string;
-use nuthatch_proto::position::{SHARDS_MAX, Token};
+use nuthatch_cluster::standby::history;
+use nuthatch_proto::position::Token;
 
 use super::{Exchange, Outcome};
 use crate::dispatch::forward::owner;
@@ -41,8 +42,7 @@ impl Reads {
         self.for_primaries = Some(owner::reads(None, session.reads.token()).into());
         let token = self.token(session);
         // Pushes would come from replicas as well as from primaries.
-        let may =
-            session.tracker.is_none() && !session.client.is_restricted() && token.shards() <= SHARDS_MAX;
+        let may = session.tracker.is_none() && !session.client.is_restricted() && token.is_within_limits();
         let bound = session.reads.staleness.filter(|&bound| bound > 0 && may);
         self.for_replicas = bound.map(|_| owner::reads(bound, Some(&token)).into());
     }
@@ -79,7 +79,7 @@ impl Exchange<'_, '_> {
         if std::mem::take(&mut self.channels.reads.has_gap) {
             let routes = self.thread.routes();
             // The shard that took the writes may have given all its slots away.
-            self.channels.reads.written.merge(&Token::new(routes.topology.applied(), None));
+            self.channels.reads.written.merge(&history::token(&routes.topology, None));
             for &node in routes.primaries.keys() {
                 let index = self.channels.to(node);
                 self.channels.open[index].state.needs_position = true;
