@@ -347,9 +347,7 @@ impl Link {
             Heard::Everything(position) => {
                 let is_behind =
                     self.place.as_ref().is_some_and(|place| position.offset < place.position.offset);
-                if import::held_replid(&node).is_some_and(|held| held != position.replid || is_behind)
-                    && staging::has_keys(&node.engine)
-                {
+                if import::held_replid(&node).is_some_and(|held| held != position.replid || is_behind) {
                     return Err(Ended::OtherHistory);
                 }
                 // Until all of it is here the data is that of no stream.

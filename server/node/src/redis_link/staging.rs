@@ -5,8 +5,7 @@ use std::io::{self, BufWriter, Read, Seek, Write};
 
 use nuthatch_config::Settings;
 use nuthatch_engine::{Engine, LoadError, Wanted};
-
-use crate::sys::clock;
+use nuthatch_proto::slot::Slot;
 
 /// The temporary file cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -16,8 +15,9 @@ use crate::sys::clock;
 )]
 pub(super) struct CannotStage(#[from] io::Error);
 
+/// Also behind shut gates, as in a cluster node that has just started.
 pub(super) fn has_keys(engine: &Engine) -> bool {
-    (0..engine.databases()).any(|db| engine.database_stats(db, clock::now()).keys > 0)
+    Slot::all().any(|slot| engine.count_slot(slot, || ()).0 > 0)
 }
 
 /// An unnamed file, which disappears with the process.
