@@ -47,7 +47,7 @@ def render(helm, existing=None):
     with ThreadingHTTPServer(("127.0.0.1", 0), Api) as api, tempfile.TemporaryDirectory() as home:
         api.paths = discovery() | {SECRET: existing}
         threading.Thread(target=api.serve_forever, daemon=True).start()
-        flags = "-n shop -o json --dry-run=server --disable-openapi-validation --take-ownership".split()
+        flags = ["-n", "shop", "-o", "json", "--dry-run=server", "--disable-openapi-validation", "--take-ownership"]
         command = [shutil.which(helm), "install", "cache", CHART, "-f", CHART / "values-single.yaml", *flags]
         command += ["--kube-apiserver", f"http://127.0.0.1:{api.server_port}"]
         release = json.loads(subprocess.check_output(command, env={"HOME": home}))
