@@ -92,8 +92,8 @@ enum Ended {
     #[error("the primary offered a partial resync that was not requested")]
     NoPlace,
     #[error(
-        "the source has restarted or was replaced, and may lack keys that this shard has; keep them with CLUSTER IMPORT STOP, \
-         or replace them with CLUSTER IMPORT FROM"
+        "the source has restarted, was replaced or has dropped its backlog, and may lack keys that this shard has; keep them with \
+         REPLICAOF NO ONE, or replace them with REPLICAOF host port"
     )]
     OtherHistory,
 }
@@ -348,7 +348,10 @@ impl Link {
                 let is_behind =
                     self.place.as_ref().is_some_and(|place| position.offset < place.position.offset);
                 if import::held_replid(&node).is_some_and(|held| held != position.replid || is_behind) {
-                    return Err(Ended::OtherHistory);
+                    wire.finish(node.effects.disk.loaded())?;
+                    if staging::has_keys(&node.engine) {
+                        return Err(Ended::OtherHistory);
+                    }
                 }
                 // Until all of it is here the data is that of no stream.
                 self.place = None;

@@ -134,11 +134,17 @@ fn a_replica_saves_the_writes_that_its_primary_has_lost() {
 #[test]
 fn an_import_keeps_its_keys_when_the_source_restarts_empty() {
     let mut source = Server::standalone(SERVER, &["--repl-diskless-sync-delay", "0"]);
-    let mut node = one_node(&["--appendonly", "yes"]).nodes.remove(0);
+    let mut node = one_node(&["--appendonly", "yes", "--cluster-max-version", "4"]).nodes.remove(0);
     let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
     source.ok("SET key value");
     node.ok(&import);
     eventually("the import follows", || node.info("import_link_status") == "up");
+    let index = || node.cluster_info("cluster_metadata_applied").parse::<u64>().unwrap();
+    let before = index();
+    node.ok("CONFIG SET cluster-max-version 0");
+    eventually("the version and the source's history are committed", || {
+        node.cluster_info("cluster_version") == "5" && index() >= before + 2
+    });
     assert!(node.command(&import).starts_with("OK Already"));
     source.restart();
     let is_halted = |node: &Server| {
@@ -150,4 +156,12 @@ fn an_import_keeps_its_keys_when_the_source_restarts_empty() {
     eventually("it halts again after a restart", || is_halted(&node));
     node.ok(&import);
     eventually("the command replaces the keys", || node.command("EXISTS key") == "0");
+
+    source.restart();
+    source.ok("SET key value");
+    eventually("an empty shard resyncs by itself", || {
+        node.command("EXISTS key") == "1" && node.info("import_link_status") == "up"
+    });
+    source.restart();
+    eventually("the new keys are protected", || is_halted(&node));
 }

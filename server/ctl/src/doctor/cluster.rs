@@ -47,6 +47,13 @@ pub(super) const CLUSTER: &[Check<Cluster>] = &[
         |cluster| cluster.nodes().any(|node| node.info.is("rollback_file_present", "1")),
     ),
     check(
+        "import-halted",
+        Critical,
+        "An import has stopped, so its shard neither follows the source nor takes writes.",
+        "Read import_link_error in INFO replication at the shard's primary.",
+        |cluster| cluster.nodes().any(|node| node.info.is("import_halted", "1")),
+    ),
+    check(
         "unassigned-slots",
         Critical,
         "Some slots have no owner.",

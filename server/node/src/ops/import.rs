@@ -18,7 +18,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{Shard, TopologyChange};
+use nuthatch_cluster::topology::{ClusterVersion, Shard, TopologyChange};
 use nuthatch_proto::ids::ShardId;
 use tokio::time::{sleep, timeout};
 
@@ -38,6 +38,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// How long replicas may take to have the last of it.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+
+const PROPOSAL_RETRY: Duration = Duration::from_secs(1);
 
 /// The cluster's setting that names the Redis.
 fn setting(shard: ShardId) -> String {
@@ -87,12 +89,28 @@ fn source(view: &View) -> Option<Primary> {
 /// Follows whom the cluster has agreed on, for as long as the node runs.
 pub(crate) async fn obey(node: Arc<Node>) {
     let Some(cluster) = &node.cluster else { return };
+    tokio::join!(follow_topology(&node, cluster), set_replid_after_upgrade(&node, cluster));
+}
+
+/// A link that came up below cluster version 5 could not store its history.
+async fn set_replid_after_upgrade(node: &Node, cluster: &MetadataHandle) {
+    let _ = cluster.subscribe().wait_for(|view| view.topology.version() >= ClusterVersion::V5).await;
+    while node.role.is_linked() {
+        let replid = node.role.primary_replid().clone();
+        if set_replid(cluster, &replid).await.is_ok() {
+            return;
+        }
+        sleep(PROPOSAL_RETRY).await;
+    }
+}
+
+async fn follow_topology(node: &Node, cluster: &MetadataHandle) {
     let mut views = cluster.subscribe();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         match source(&view) {
             Some(primary) if node.role.primary().as_ref() != Some(&primary) => {
-                follow(&node, primary);
+                follow(node, primary);
             }
             Some(_) => {}
             // What came is deleted first.
@@ -101,7 +119,7 @@ pub(crate) async fn obey(node: Arc<Node>) {
         }
         let changed = tokio::select! {
             changed = views.changed() => changed,
-            () = mend(&node, cluster, &view), if is_to_mend(&view) => views.changed().await,
+            () = mend(node, cluster, &view), if is_to_mend(&view) => views.changed().await,
         };
         // An error means that the node is ending.
         if changed.is_err() {
