@@ -88,7 +88,7 @@ mod standby {
 
     #[test]
     fn writes_that_a_failback_discarded_do_not_return() {
-        RUNS.check(650, Options::default());
+        RUNS.check(1015, Options::default());
     }
 
     #[test]
