@@ -3,6 +3,7 @@
 use nuthatch_harness::eventually;
 
 use super::{one_node, repeat};
+use crate::subcommands::nuthatch;
 
 #[test]
 fn a_standby_follows_a_full_cache_within_the_same_limit() {
@@ -39,9 +40,30 @@ fn a_full_standby_takes_deletions_and_resumes_when_its_source_has_shrunk() {
         eventually("no slot is paused", || copy.info("standby_link_error").is_empty());
         repeat(source, grow, 0..1000, 30_000);
         eventually("slots are paused", || copy.info("standby_link_error").contains("maxmemory"));
+        assert_eq!(nuthatch(&format!("standby status {}", standby.address())).0, 2);
         assert_eq!(source.command("DEL other"), "1");
         eventually("the deletion arrives", || copy.command("EXISTS other") == "0");
         repeat(source, shrink, 0..1000, 0);
     }
+    standby.await_equal(&active);
+}
+
+#[test]
+fn a_full_standby_takes_a_replacement_that_has_longer_records_but_needs_less_memory() {
+    let [active, standby] = [(); 2].map(|()| one_node(&[]));
+    let source = &active.nodes[0];
+    let members = String::from_iter((0..1000).map(|member| format!(" m{member}")));
+    repeat(source, &format!("SADD {{t}}#{members}"), 0..50, 0);
+    standby.run("follow", &active.address());
+    let copied = standby.count("standby_uncompressed_bytes");
+    standby.nodes[0].ok("CONFIG SET maxmemory 1");
+    source.ok("SET {t}more value");
+    eventually("the slot is paused", || standby.nodes[0].info("standby_link_error").contains("maxmemory"));
+    let memory: usize = standby.nodes[0].command("MEMORY USAGE {t}0 SAMPLES 0").parse().unwrap();
+    let size = memory * 3 / 4;
+    assert!(50 * size as u64 > copied, "the strings have longer records than the sets");
+    active.link.cut(true);
+    repeat(source, "SET {t}# $", 0..50, size);
+    active.link.cut(false);
     standby.await_equal(&active);
 }

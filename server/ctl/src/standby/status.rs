@@ -121,6 +121,13 @@ fn state(sides: &[&Side], standby: Option<&Side>) -> (&'static str, Exit, &'stat
         Some(side) if side.primaries().any(|node| node.number("links_down") > 0) => {
             ("disconnected", Warning, "")
         }
+        Some(side) if side.primaries().filter_map(Status::error).any(|error| error.starts_with("paused")) => {
+            (
+                "lagging",
+                Warning,
+                "Some slots do not follow, because the standby is full. Raise its maxmemory.",
+            )
+        }
         Some(side) if side.count("incomplete") > 0 => ("copying", Warning, ""),
         Some(_) | None => match standby.and_then(Side::lag_ms).map(seconds) {
             Some(lag) if lag > LAG_WARNING_SECONDS => ("lagging", Warning, ""),

@@ -203,12 +203,19 @@ impl Follower {
     }
 
     fn apply(&mut self, source: u64, batch: &Batch, records: Vec<u8>) -> io::Result<()> {
-        let limit = self.check_memory();
+        self.check_memory();
         let (node, view) = (&*self.node, self.cluster.view());
         let applied = self.primary(node, &view).and_then(|primary| {
             let staging = &mut self.links.get_mut(&source)?.staging;
             primary.exclusively(|| {
-                staging.receive(&mut self.receiver, &primary, batch, records, limit, &node.pubsub)
+                staging.receive(
+                    &mut self.receiver,
+                    &primary,
+                    batch,
+                    records,
+                    &node.config.settings(),
+                    &node.pubsub,
+                )
             })
         });
         applied.unwrap_or_else(|| Err(io::Error::other("this node's role is changing")))

@@ -2,6 +2,7 @@
 //!
 //! The rules are in [`nuthatch_cluster::standby::receiver::memory`]. Staged records are in no log, and end with their link.
 
+use std::cell::{LazyCell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
@@ -10,8 +11,9 @@ use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::frame::Batch;
 use nuthatch_cluster::standby::receiver::memory::{Admission, Capacity, Change};
 use nuthatch_cluster::standby::receiver::{Receiver, Update};
+use nuthatch_config::Settings;
 use nuthatch_engine::effect::record::{self, Record};
-use nuthatch_engine::{Effect, Engine, Walk};
+use nuthatch_engine::{Effect, Engine, NoEffects};
 use nuthatch_proto::slot::Slot;
 
 use super::LocalPrimary;
@@ -29,6 +31,8 @@ const HEADROOM_MIN: usize = 16 * headroom::LARGE;
 const MEMORY_MARGIN: u64 = 10;
 /// About the most that a record has besides its key and its value.
 const RECORD_OVERHEAD: usize = 16;
+/// Records also have the values that were overwritten during a copy, so their size ends only the copies that are far too large.
+const ESTIMATE_SLACK: u64 = 2;
 
 /// The memory that a standby's primary may use.
 #[derive(Debug, Clone, Copy)]
@@ -44,18 +48,23 @@ impl MemoryLimit {
     }
 }
 
-/// What some records add to one slot.
-#[derive(Debug, Default, Clone, Copy)]
-struct Growth {
-    encoded: u64,
-    /// A low estimate of their values in memory.
+/// A batch's records for one slot.
+#[derive(Debug, Default)]
+struct Part {
+    records: Vec<u8>,
+    /// Not all of them are removals.
+    adds: bool,
+    /// About the size of their values.
     values: u64,
 }
 
-impl Growth {
-    fn plus(self, other: Self) -> Self {
-        Self { encoded: self.encoded + other.encoded, values: self.values + other.values }
-    }
+/// The memory of a slot that is being replaced.
+#[derive(Debug, Default)]
+struct Sizes {
+    /// Measured only when memory is short.
+    old: Option<u64>,
+    /// The sum of [`Part::values`].
+    new: u64,
 }
 
 /// The unfinished replacements of one link.
@@ -63,21 +72,13 @@ impl Growth {
 pub(crate) struct Staging {
     source: u64,
     records: BTreeMap<Slot, Vec<u8>>,
-    growth: BTreeMap<Slot, Growth>,
-    /// They measure the old copies, as far as a full node has needed that.
-    walks: BTreeMap<Slot, Walk>,
+    sizes: BTreeMap<Slot, Sizes>,
     exempt: Exempt,
 }
 
 impl Staging {
     pub(crate) fn new(source: u64) -> Self {
-        Self {
-            source,
-            records: BTreeMap::new(),
-            growth: BTreeMap::new(),
-            walks: BTreeMap::new(),
-            exempt: Exempt::default(),
-        }
+        Self { source, records: BTreeMap::new(), sizes: BTreeMap::new(), exempt: Exempt::default() }
     }
 
     /// Takes a batch, within [`LocalPrimary::exclusively`].
@@ -87,41 +88,63 @@ impl Staging {
         primary: &LocalPrimary<'_>,
         batch: &Batch,
         records: Vec<u8>,
-        limit: MemoryLimit,
+        settings: &Settings,
         pubsub: &Pubsub,
     ) -> io::Result<()> {
+        let limit = MemoryLimit::new(settings.maxmemory);
         let total = records.len() + self.records.values().map(Vec::len).sum::<usize>();
         let capacity = Capacity {
             is_full: limit.is_reached(),
             can_stage: total <= STAGED_MAX.min(headroom::available() / HEADROOM_FACTOR),
         };
         let must_measure = capacity.is_full || !self.records.is_empty();
-        let added = if must_measure { growth_by_slot(&records)? } else { BTreeMap::new() };
+        let parts = if must_measure { split_by_slot(&records)? } else { BTreeMap::new() };
+        let staged = RefCell::new(&mut self.records);
+        let scratch = LazyCell::new(|| {
+            let Ok((engine, ())) = primary.engine.load_aside(|_| Ok::<_, Infallible>(()));
+            engine.tune(settings.tuning);
+            engine
+        });
         let mut admit = |slot, change| {
-            let Change::Copy { is_continued, .. } = change else {
-                return capacity.admit(change, || added.contains_key(&slot));
+            let part = parts.get(&slot);
+            let Change::Copy { is_continued, needs_staging } = change else {
+                return capacity.admit(change, || part.is_some_and(|part| part.adds));
             };
             if !is_continued {
-                self.growth.remove(&slot);
-                self.walks.remove(&slot);
+                self.sizes.remove(&slot);
+                staged.borrow_mut().remove(&slot);
             }
-            let growth = self.growth.entry(slot).or_default();
-            *growth = growth.plus(added.get(&slot).copied().unwrap_or_default());
-            if growth.values > limit.0 {
+            let sizes = self.sizes.entry(slot).or_default();
+            sizes.new += part.map_or(0, |part| part.values);
+            let least = sizes.new / ESTIMATE_SLACK;
+            let mut old = || *sizes.old.get_or_insert_with(|| primary.engine.slot_memory(slot));
+            if least > limit.0 && least > old() {
                 return Admission::Pause;
             }
             capacity.admit(change, || {
-                let walk = self.walks.entry(slot).or_insert_with(|| primary.engine.walk([slot]));
-                !has_at_least(primary.engine, walk, growth.encoded)
+                let staged = staged.borrow();
+                let copy = staged.get(&slot).into_iter().chain(part.map(|part| &part.records));
+                least > old() || (!needs_staging && primary.measure(&scratch, slot, copy) > old())
             })
         };
         receiver.receive_with(Time(clock::lease()), self.source, batch, primary, &mut admit, |update| {
-            primary.ingest(update, batch, exchange(&mut self.records, update, records)?, pubsub)
+            primary.ingest(update, batch, exchange(&mut staged.borrow_mut(), update, records)?, pubsub)
         })?;
-        self.growth.retain(|slot, _| self.records.contains_key(slot));
-        self.walks.retain(|slot, _| self.records.contains_key(slot));
+        self.sizes.retain(|slot, _| self.records.contains_key(slot));
         self.exempt.resize(self.records.values().map(Vec::capacity).sum());
         Ok(())
+    }
+}
+
+impl LocalPrimary<'_> {
+    /// Builds a slot in `scratch` and returns its memory, which for collections can be many times the size of its records.
+    fn measure<'r>(&self, scratch: &Engine, slot: Slot, mut copy: impl Iterator<Item = &'r Vec<u8>>) -> u64 {
+        self.effects.clock.with_context(&NoEffects, |cx| {
+            let is_built = copy.all(|records| scratch.apply(cx, records).is_ok());
+            let memory = if is_built { scratch.slot_memory(slot) } else { u64::MAX };
+            (0..scratch.databases()).for_each(|db| drop(scratch.flush_slot(cx, db, slot)));
+            memory
+        })
     }
 }
 
@@ -144,18 +167,18 @@ fn exchange(staged: &mut BTreeMap<Slot, Vec<u8>>, update: &Update, records: Vec<
     Ok(finished.chain([records]).reduce(join).unwrap_or_default())
 }
 
-/// Leaves out the slots that only lose keys or elements.
-fn growth_by_slot(mut records: &[u8]) -> io::Result<BTreeMap<Slot, Growth>> {
-    let mut slots = BTreeMap::<Slot, Growth>::new();
+fn split_by_slot(mut records: &[u8]) -> io::Result<BTreeMap<Slot, Part>> {
+    let mut parts = BTreeMap::<Slot, Part>::new();
     while let Some((Record { slot, change, .. }, len)) = Record::read(records).map_err(io::Error::other)? {
+        let part = parts.entry(slot).or_default();
+        part.records.extend_from_slice(&records[..len]);
         if !is_removal(&change) {
-            let values = len.saturating_sub(change.key().map_or(0, <[u8]>::len) + RECORD_OVERHEAD);
-            let growth = slots.entry(slot).or_default();
-            *growth = growth.plus(Growth { encoded: len as u64, values: values as u64 });
+            part.adds = true;
+            part.values += len.saturating_sub(change.key().map_or(0, <[u8]>::len) + RECORD_OVERHEAD) as u64;
         }
         records = &records[len..];
     }
-    Ok(slots)
+    Ok(parts)
 }
 
 /// Other ways to shrink a slot arrive with its next copy.
@@ -175,23 +198,4 @@ fn is_removal(change: &record::Change<'_>) -> bool {
                 | Effect::SortedSetPop { .. }
         )
     )
-}
-
-/// Whether a copy of the walk's slot would have so many bytes; `false` while a slow command has the slot.
-fn has_at_least(engine: &Engine, walk: &mut Walk, bytes: u64) -> bool {
-    let mut piece = Vec::new();
-    let mut had_lock = true;
-    while std::mem::take(&mut had_lock) && walk.progress().bytes < bytes {
-        piece.clear();
-        let Ok(_) = engine.walk_on(
-            walk,
-            &mut piece,
-            || (),
-            |_, (), _| {
-                had_lock = true;
-                Ok::<_, Infallible>(())
-            },
-        );
-    }
-    walk.progress().bytes >= bytes
 }
