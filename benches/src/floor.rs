@@ -3,11 +3,16 @@
 //! It counts requests by their `*`, which redis-benchmark's keys never contain, and answers each with the same 64 bytes.
 
 use std::io::{self, Read, Write};
+use std::thread::sleep;
+use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 
 const LISTENER: Token = Token(usize::MAX);
+
+/// Lets requests accumulate. Otherwise each would cost a wakeup, which a busier server shares among several.
+const COALESCE: Duration = Duration::from_micros(60);
 
 /// Serves a loopback port until the process ends.
 pub fn run(port: u16) -> io::Result<()> {
@@ -18,6 +23,7 @@ pub fn run(port: u16) -> io::Result<()> {
     let reply = format!("$64\r\n{:064}\r\n", 0);
     let replies = reply.repeat(input.len()).into_bytes();
     loop {
+        sleep(COALESCE);
         poll.poll(&mut events, None)?;
         for event in &events {
             let Some(client) = clients.get_mut(event.token().0) else {
