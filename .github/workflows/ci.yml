@@ -73,6 +73,6 @@ jobs:
           cd cluster-tests/fuzz
           for target in $(cargo fuzz list --fuzz-dir .); do
             mkdir -p "corpus/$target"
-            cargo +nightly fuzz run --fuzz-dir . "$target" "corpus/$target" "seeds/$target" -- \
+            cargo +nightly fuzz run --fuzz-dir . --features fuzzer "$target" "corpus/$target" "seeds/$target" -- \
               -max_total_time=60 -max_len=1024
           done

@@ -1,5 +1,49 @@
 //! Builds each fuzz target in two ways: for libFuzzer under `cargo fuzz`, and otherwise as a test that replays its corpus.
 
+#[cfg(test)]
+extern crate self as nuthatch_fuzz;
+
+#[cfg(test)]
+mod acl_rules;
+#[cfg(test)]
+mod backup_manifest;
+#[cfg(test)]
+mod bloom;
+#[cfg(test)]
+mod certificate;
+#[cfg(test)]
+mod client_url;
+#[cfg(test)]
+mod cluster_nodes;
+#[cfg(test)]
+mod data_files;
+#[cfg(test)]
+mod effect_record;
+#[cfg(test)]
+mod forwarded_replies;
+#[cfg(test)]
+mod frame_decode;
+#[cfg(test)]
+mod function_library;
+#[cfg(test)]
+mod json;
+#[cfg(test)]
+mod node_frames;
+#[cfg(test)]
+mod position_token;
+#[cfg(test)]
+mod rdb_file;
+#[cfg(test)]
+mod redis_aof;
+#[cfg(test)]
+mod request_decode;
+#[cfg(test)]
+mod script_source;
+#[cfg(test)]
+mod standby;
+#[cfg(test)]
+mod topology;
+
 use std::path::Path;
 use std::{fs, panic};
 
@@ -12,7 +56,7 @@ pub use libfuzzer_sys::fuzz_target;
 macro_rules! fuzz_target {
     ($target:expr) => {
         fn main() {
-            $crate::replay(env!("CARGO_CRATE_NAME"), $target);
+            $crate::replay(module_path!().trim_start_matches("nuthatch_fuzz::"), $target);
         }
 
         #[test]
@@ -36,4 +80,15 @@ pub fn replay(name: &str, target: fn(&[u8])) {
         let input = fs::read(&path).expect("the input is readable");
         assert!(panic::catch_unwind(|| target(&input)).is_ok(), "{name} fails on {}", path.display());
     }
+}
+
+#[test]
+fn every_target_is_replayed() {
+    let targets =
+        include_str!("Cargo.toml").split("[[bin]]").skip(1).filter_map(|table| table.split('"').nth(1));
+    let mut targets = Vec::from_iter(targets);
+    targets.sort_unstable();
+    let modules =
+        include_str!("lib.rs").lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
+    assert_eq!(targets, Vec::from_iter(modules));
 }

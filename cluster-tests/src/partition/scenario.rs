@@ -679,7 +679,7 @@ pub const ALL: [Scenario; 59] = [
 pub const ELSEWHERE: [(u32, &str, &str); 1] = [(
     21,
     "packets that come twice or in another order",
-    "cargo test -p nuthatch-cluster-tests --test sim --test replication --test handover",
+    "cargo test -p nuthatch-cluster-tests --test protocols",
 )];
 
 /// The scenario of that name or number.

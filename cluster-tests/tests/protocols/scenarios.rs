@@ -3,7 +3,6 @@
 //! Each file starts without a cluster. Nodes are called n1 to n9; a node's ids are its digit forty times, its address is
 //! 10.0.0.N:700N. The commands are documented where they are read, in `scenarios/world.rs`.
 
-#[path = "scenarios/world.rs"]
 mod world;
 
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! A shard under faults: a few hundred seeds, and the proof that each rule of the machines counts.
 //!
-//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-cluster-tests --test replication` replays a seed with its trace;
+//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-cluster-tests --test protocols replication::` replays a seed with its trace;
 //! `NUTHATCH_SIM_SEEDS=10000` runs more of them.
 
 use nuthatch_cluster::mutation::Mutation;

@@ -8,11 +8,8 @@
 //!
 //! Each rule can be taken away, and must be missed within the same bound.
 
-#[path = "shard_model/recovery.rs"]
 mod recovery;
-#[path = "shard_model/state.rs"]
 mod state;
-#[path = "shard_model/steps.rs"]
 mod steps;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};

@@ -8,9 +8,7 @@
 //!
 //! Each rule can be taken away, and must be missed within the same bound. `shard_model` does the same for one shard.
 
-#[path = "handover_model/state.rs"]
 mod state;
-#[path = "handover_model/steps.rs"]
 mod steps;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};

@@ -1,6 +1,6 @@
 //! Slots that move between shards under faults: a few hundred seeds, and the proof that each rule counts.
 //!
-//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-cluster-tests --test handover` replays a seed with its trace;
+//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-cluster-tests --test protocols handover::` replays a seed with its trace;
 //! `NUTHATCH_SIM_SEEDS=10000` runs more of them.
 
 use nuthatch_cluster::mutation::Mutation;

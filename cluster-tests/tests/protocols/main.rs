@@ -1,0 +1,8 @@
+//! Simulations, models and transcripts of the cluster's protocols, in one binary because each binary takes long to build.
+
+mod handover;
+mod handover_model;
+mod metadata;
+mod replication;
+mod scenarios;
+mod shard_model;
