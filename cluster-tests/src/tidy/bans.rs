@@ -38,6 +38,10 @@ const CLUSTER: [Ban; 2] = [
     ("HashSet", "use BTreeSet: its order is the same everywhere"),
 ];
 
+/// Not in the replication log: the disk subscribes to it.
+const EFFECT_LOG: [Ban; 2] =
+    [("disk", "tell the log's `Subscriber`"), ("nuthatch_storage", "tell the log's `Subscriber`")];
+
 /// Not in any code.
 const EVERYWHERE: [Ban; 5] = [
     ("todo!", "finish it, or return an error that says what is missing"),
@@ -81,6 +85,9 @@ pub fn check(sources: &[Source]) -> Vec<Finding> {
         }
         if source.path.starts_with("server/cluster/src/") {
             search(source, &CLUSTER, false, &mut findings);
+        }
+        if source.path.starts_with("server/node/src/effects/log") {
+            search(source, &EFFECT_LOG, true, &mut findings);
         }
         search(source, &EVERYWHERE, true, &mut findings);
         search(

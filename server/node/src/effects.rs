@@ -53,10 +53,11 @@ pub(crate) struct Effects {
 
 impl Default for Effects {
     fn default() -> Self {
-        let (log, feed) = (EffectLog::default(), Feed::default());
-        let (disk, clock) = (Arc::clone(&log.disk), Arc::clone(&feed.clock));
+        let disk = Arc::new(Disk::default());
+        let feed = Feed::default();
+        let clock = Arc::clone(&feed.clock);
         Self {
-            log,
+            log: EffectLog::with_subscriber(disk.clone()),
             disk,
             feed,
             tracking: Arc::default(),

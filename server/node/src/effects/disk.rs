@@ -24,6 +24,7 @@ use self::ownership::OwnFiles;
 use self::rollback::Rollback;
 pub(crate) use self::saves::Moment;
 use self::saves::Saves;
+use super::log::Subscriber;
 use crate::sys::memory::Exempt;
 
 /// How soon a write is tried again while another thread has the file.
@@ -69,6 +70,32 @@ impl Default for Disk {
             only_saves,
             saves,
         }
+    }
+}
+
+impl Subscriber for Disk {
+    fn is_active(&self) -> bool {
+        self.is_logging()
+    }
+
+    fn on_written(&self, records: &[u8], end: u64) {
+        self.log.append(records, end);
+    }
+
+    fn on_received(&self, records: &[u8], end: u64) {
+        self.log.append(records, end);
+        // No connection on this node waits for these records, so none would ask for the sync.
+        if self.is_strict() {
+            self.request_sync();
+        }
+    }
+
+    fn on_gap(&self) {
+        self.log.detach();
+    }
+
+    fn on_slot_emptied(&self) {
+        self.note_emptied_slot();
     }
 }
 

@@ -20,6 +20,7 @@ pub(crate) mod checkpoints;
 pub(crate) mod lane;
 pub(super) mod ring;
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -33,15 +34,13 @@ use tokio::sync::Notify;
 
 use self::lane::{Lane, Records, SlotStatus};
 use self::ring::{CHUNK, LONG, Ring};
-use super::disk::Disk;
 use crate::sys::memory;
 
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct EffectLog {
     ring: Mutex<Ring>,
-    /// Gets every record under the lock of the ring, and so in the same order.
-    pub(super) disk: Arc<Disk>,
+    subscriber: Option<Arc<dyn Subscriber>>,
     /// How many records came from other nodes.
     received: AtomicU64,
     /// Where that ends, for who does not want to wait for it.
@@ -58,6 +57,22 @@ pub(crate) struct EffectLog {
     pub(crate) checkpoints: RwLock<Table>,
 }
 
+/// A consumer that must not miss a record, as a reader of the bounded log can.
+///
+/// It gets records under the lock of the ring: in the log's order, and before any reader sees them. It must not call the log.
+pub(super) trait Subscriber: Debug + Send + Sync {
+    /// Whether it wants records now.
+    fn is_active(&self) -> bool;
+    /// Records of this node's writes, which end at that offset.
+    fn on_written(&self, records: &[u8], end: u64);
+    /// Records from another node, which end at that offset.
+    fn on_received(&self, records: &[u8], end: u64);
+    /// A change was too large for a record.
+    fn on_gap(&self);
+    /// Received records emptied a slot. Called without the lock, and also while it is not active.
+    fn on_slot_emptied(&self);
+}
+
 /// What a reader finds at an offset.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Found {
@@ -71,13 +86,30 @@ pub(crate) enum Found {
 
 impl Default for EffectLog {
     fn default() -> Self {
-        let slots = (0..SLOT_COUNT).map(|_| SlotStatus::default()).collect();
-        let (ring, disk, received, tip, lanes, told, grown, staging, checkpoints) = Default::default();
-        Self { ring, disk, received, tip, lanes, slots, told, grown, staging, checkpoints }
+        Self {
+            ring: Mutex::default(),
+            subscriber: None,
+            received: AtomicU64::new(0),
+            tip: AtomicU64::new(0),
+            lanes: RwLock::default(),
+            slots: (0..SLOT_COUNT).map(|_| SlotStatus::default()).collect(),
+            told: AtomicBool::new(false),
+            grown: Notify::new(),
+            staging: Mutex::new(()),
+            checkpoints: RwLock::default(),
+        }
     }
 }
 
 impl EffectLog {
+    pub(super) fn with_subscriber(subscriber: Arc<dyn Subscriber>) -> Self {
+        Self { subscriber: Some(subscriber), ..Self::default() }
+    }
+
+    fn active_subscriber(&self) -> Option<&dyn Subscriber> {
+        self.subscriber.as_deref().filter(|subscriber| subscriber.is_active())
+    }
+
     /// Keeps so many bytes from now on.
     pub(crate) fn set_capacity(&self, bytes: usize) {
         let mut ring = self.ring.lock();
@@ -94,10 +126,10 @@ impl EffectLog {
     /// Puts records behind the others; where they end.
     fn add(&self, records: &mut Records) -> u64 {
         let mut ring = self.ring.lock();
-        if self.disk.is_logging() {
+        if let Some(subscriber) = self.active_subscriber() {
             match records.bytes() {
-                Some(bytes) => self.disk.log.append(bytes, ring.end + bytes.len() as u64),
-                None => self.disk.log.detach(),
+                Some(bytes) => subscriber.on_written(bytes, ring.end + bytes.len() as u64),
+                None => subscriber.on_gap(),
             }
         }
         match records.bytes() {
@@ -135,7 +167,8 @@ impl EffectLog {
     /// Returns where they end. `keep` gives a long record as it is to be stored, and the memory that this takes.
     fn extend_with(&self, records: &[u8], mut keep: impl FnMut(&[u8]) -> (Bytes, usize)) -> u64 {
         let mut ring = self.ring.lock();
-        let (mut at, mut count, is_stored) = (0, 0, self.disk.is_logging());
+        let subscriber = self.active_subscriber();
+        let (mut at, mut count) = (0, 0);
         let (mut has_flush, mut added) = (false, 0);
         // They were checked when they were applied. To read one again may take milliseconds, for which writers would wait.
         while let Ok(Some((slot, taken))) = Record::slot_of(&records[at..]) {
@@ -146,11 +179,11 @@ impl EffectLog {
             match &records[std::mem::replace(&mut added, end)..end] {
                 [] => {}
                 long if long.len() >= LONG => {
-                    let (kept, memory) = match is_stored {
-                        // The disk gets these records in one piece, so nothing may come between them.
-                        true => keep(long),
+                    let (kept, memory) = match subscriber {
+                        // The subscriber gets these records in one piece, so nothing may come between them.
+                        Some(_) => keep(long),
                         // What clients append meanwhile is about other slots.
-                        false => MutexGuard::unlocked(&mut ring, || keep(long)),
+                        None => MutexGuard::unlocked(&mut ring, || keep(long)),
                     };
                     ring.add_long(kept, memory);
                 }
@@ -164,17 +197,16 @@ impl EffectLog {
             }
         }
         self.received.fetch_add(count, Ordering::Relaxed);
-        if is_stored && at > 0 {
-            self.disk.log.append(&records[..at], ring.end);
-            if self.disk.is_strict() {
-                self.disk.request_sync();
-            }
+        if at > 0
+            && let Some(subscriber) = subscriber
+        {
+            subscriber.on_received(&records[..at], ring.end);
         }
         self.note(&ring);
         let end = ring.end;
         drop(ring);
-        if has_flush {
-            self.disk.note_emptied_slot();
+        if has_flush && let Some(subscriber) = &self.subscriber {
+            subscriber.on_slot_emptied();
         }
         end
     }
@@ -296,6 +328,63 @@ mod tests {
                 Found::Gone => return None,
             }
         }
+    }
+
+    #[derive(Debug, Default)]
+    struct Recorder {
+        is_paused: AtomicBool,
+        records: Mutex<Vec<u8>>,
+        events: Mutex<Vec<&'static str>>,
+    }
+
+    impl Recorder {
+        fn record(&self, event: &'static str, records: &[u8], end: u64) {
+            let mut all = self.records.lock();
+            all.extend_from_slice(records);
+            assert_eq!(all.len() as u64, end);
+            self.events.lock().push(event);
+        }
+    }
+
+    impl Subscriber for Recorder {
+        fn is_active(&self) -> bool {
+            !self.is_paused.load(Ordering::Relaxed)
+        }
+
+        fn on_written(&self, records: &[u8], end: u64) {
+            self.record("written", records, end);
+        }
+
+        fn on_received(&self, records: &[u8], end: u64) {
+            self.record("received", records, end);
+        }
+
+        fn on_gap(&self) {
+            self.events.lock().push("gap");
+        }
+
+        fn on_slot_emptied(&self) {
+            self.events.lock().push("emptied");
+        }
+    }
+
+    #[test]
+    fn the_subscriber_gets_every_record_at_its_offset() {
+        let recorder = Arc::new(Recorder::default());
+        let log = EffectLog::with_subscriber(recorder.clone());
+        log.set_capacity(4 * LONG);
+        let mut flush = Vec::new();
+        nuthatch_engine::effect::record::append(&mut flush, 0, Slot::of_key(b"a"), &Effect::FlushSlot)
+            .unwrap();
+        set(&log, b"a", b"1");
+        log.extend(&flush);
+        set(&log, b"b", &vec![2; LONG]);
+        assert!(read_on(&log, ReplicationOffset(0)).unwrap() == *recorder.records.lock());
+
+        recorder.is_paused.store(true, Ordering::Relaxed);
+        set(&log, b"a", b"3");
+        log.extend(&flush);
+        assert_eq!(*recorder.events.lock(), ["written", "received", "emptied", "written", "emptied"]);
     }
 
     #[test]
