@@ -3,7 +3,8 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use nuthatch_engine::{Context, Engine, EngineOptions, JsonDialect, NoEffects, Rng, Stats};
+use nuthatch_engine::internal::JsonDialect;
+use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;

@@ -20,7 +20,6 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use parking_lot::{Mutex, RwLock};
 
-use crate::base::json_dialect::JsonDialect;
 use crate::engine::locked::Guard;
 use crate::engine::locking::Reservations;
 use crate::engine::observer::Observer;
@@ -146,17 +145,6 @@ impl Engine {
         self.hash.tuned.modules.enable(enabled);
     }
 
-    /// The dialect of replayed commands. Loading an RDB file sets it to that of the file's writer.
-    #[doc(hidden)]
-    pub fn source_dialect(&self) -> JsonDialect {
-        self.hash.tuned.modules.source_dialect()
-    }
-
-    #[doc(hidden)]
-    pub fn set_source_dialect(&self, dialect: JsonDialect) {
-        self.hash.tuned.modules.set_source_dialect(dialect);
-    }
-
     /// Whether the engine is a copy.
     pub fn is_passive(&self) -> bool {
         self.hash.passive.load(Ordering::Relaxed)
@@ -196,7 +184,7 @@ impl Engine {
     /// What was told is whole, unless it is a part of a transaction.
     pub(crate) fn end_unit(&self, cx: &Context<'_>) {
         if self.is_followed() && cx.held_back.is_none() {
-            cx.effects.end();
+            cx.sink().end();
         }
     }
 
@@ -331,13 +319,13 @@ impl Engine {
     /// Removes all keys of databases but those in slots whose gate is shut; they are freed later.
     pub(crate) fn flush(&self, cx: &mut Context<'_>, databases: Range<usize>) {
         // A flush runs alone, so its effects can be kept together without holding every lock.
-        cx.effects.join();
+        cx.sink().join();
         for db in databases.filter(|&db| self.databases.existing(db).is_some()) {
             let remove = |(slot, guard)| flush_locked(cx, &self.hash, Place { db, slot }, guard);
             let tables = self.slots(db).filter_map(remove).map(|removed| removed.table).collect();
             self.hash.reclaim.tables(tables);
         }
-        cx.effects.part();
+        cx.sink().part();
         self.tell_observer(|observer| observer.all_changed());
         self.databases.forget_empty(&self.hash.occupied);
     }

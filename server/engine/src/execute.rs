@@ -110,7 +110,7 @@ impl Engine {
         let heard = propagation::changes(command) && self.is_followed();
         if heard {
             self.preserve_all();
-            cx.effects.begin(db, Running::Keyspace(command, args));
+            cx.sink().begin(db, Running::Keyspace(command, args));
         }
         cx.note_read(None);
         let ran = match command {
@@ -125,7 +125,7 @@ impl Engine {
         };
         cx.note_read(None);
         if heard {
-            cx.effects.done(ran.is_ok());
+            cx.sink().done(ran.is_ok());
             self.end_unit(cx);
         }
         if let Err(error) = ran {
@@ -138,14 +138,13 @@ impl Engine {
 /// Does the work of a command under its locks, and says that its effects belong together if there may be several.
 #[inline]
 fn together<'c>(command: DataCommand, cx: &mut Context<'c>, work: impl FnOnce(&mut Context<'c>)) {
-    let effects = cx.effects;
     let single = command::tells_once(command);
     if !single {
-        effects.join();
+        cx.sink().join();
     }
     work(cx);
     if !single {
-        effects.part();
+        cx.sink().part();
     }
 }
 
@@ -177,9 +176,9 @@ pub(crate) fn answer_followed(
         return answer(command, cx, slots, args, reply);
     }
     slots.engine().preserve_command(slots, cx, command, args);
-    cx.effects.begin(slots.db(), Running::Data(command, args));
+    cx.sink().begin(slots.db(), Running::Data(command, args));
     answer(command, cx, slots, args, reply);
-    cx.effects.done(true);
+    cx.sink().done(true);
 }
 
 /// Works off what a command changed, or keeps it for the end of the transaction that the command belongs to.

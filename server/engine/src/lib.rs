@@ -5,13 +5,17 @@
 //! [`Engine`] and call it at the same time; a command locks the hash slots of its keys, runs, and unlocks them.
 //!
 //! The way in is [`Engine::execute`]. The modules are layers, and each uses only those before it: `base`, [`value`], `store`,
-//! `format`, `engine`, `command`, `execute`, `upkeep`, `transfer`.
+//! `format`, `engine`, `command`, `execute`, `upkeep`, `transfer`. On top, `internal` exports the current types to Nuthatch's own
+//! crates, and `compat` converts them to the released ones.
 
 mod base;
 mod command;
+mod compat;
 mod engine;
 mod execute;
 mod format;
+#[doc(hidden)]
+pub mod internal;
 mod store;
 mod transfer;
 mod upkeep;
@@ -20,25 +24,34 @@ pub mod value;
 /// What a write changed: the unit of replication and of slot migration.
 pub mod effect {
     pub use crate::base::End;
-    pub use crate::format::record;
-    pub use crate::store::effect::{Effect, EffectSink, Indexes, NoEffects, Running};
+    pub use crate::compat::effects::Effect;
+    pub use crate::compat::effects::sink::{EffectSink, Running};
+    pub use crate::store::effect::{Indexes, NoEffects};
+
+    /// Effects as bytes. A record holds its length, a database, a slot and one effect. [`Engine::apply`](crate::Engine::apply)
+    /// applies records to a copy.
+    pub mod record {
+        pub use crate::compat::effects::record::{Change, Record, append};
+        pub use crate::format::record::{
+            Group, LIBRARY_SLOT, Malformed, RECORD_MAX, TooLong, VERSION, append_library, shift_times,
+        };
+    }
 }
 
 pub use base::charge::snapshot_bytes;
 pub use base::error::CommandError;
-#[doc(hidden)]
-pub use base::json_dialect::JsonDialect;
 pub use base::notice::{self, Classes, NoNotices, NoticeSink};
 pub use base::prefetch::value as prefetch_value;
 pub use base::rng::Rng;
 pub use base::time_shift::TimeShift;
 pub use command::hyperloglog_self_test;
+pub use compat::effects::unit::Unit;
+pub use effect::{Effect, EffectSink, NoEffects, Running};
 pub use engine::observer::Observer;
 pub use engine::snapshot::SnapshotSink;
 pub use engine::standstill::{Seat, Turn};
 pub use engine::{DatabaseStats, Engine, EngineOptions, Lazyfree, Refused, Removed};
 pub use execute::ahead::{Awaited, NewScore, Sought, Trail};
-pub use execute::propagation::Unit;
 pub use execute::reservation::Reservation;
 pub use execute::transaction::{Places, Transaction};
 pub use execute::waiting::Wait;
@@ -46,7 +59,6 @@ pub use execute::watch::{TouchFlag, Watching};
 pub use format::libraries;
 pub use format::rdb::file::{LoadError, Outline, RdbKey, RdbReader, RdbWriter};
 pub use store::context::{Context, Stats};
-pub use store::effect::{Effect, EffectSink, NoEffects, Running};
 pub use store::mark::Conflict;
 pub use store::module_tuning::ModuleTuning;
 pub use store::reclaim::Debt;

@@ -13,7 +13,8 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use crate::{Classes, Context, Effect, EffectSink, Engine, EngineOptions, NoticeSink, Rng, Stats};
+use crate::internal::{Effect, EffectSink};
+use crate::{Classes, Context, Engine, EngineOptions, NoticeSink, Rng, Stats};
 
 /// An engine under test.
 pub(crate) struct Bench {
@@ -89,6 +90,8 @@ pub(crate) fn text_of(effect: Effect<'_>) -> String {
         Effect::SortedSetRemove { key, member } => format!("zrem {} {}", s(key), s(member)),
         Effect::SortedSetPop { key, from, member, .. } => format!("zpop {} {from:?} {}", s(key), s(member)),
         Effect::Stream { key, change } => format!("stream {} {change:?}", s(key)),
+        Effect::SetModule { key, bytes } => format!("module {} {}", s(key), s(bytes)),
+        Effect::ChangeModule { key, kind, bytes } => format!("change {} {kind} {}", s(key), s(bytes)),
         Effect::SwapSlot { with } => format!("swap {with}"),
         Effect::FlushSlot => "flush".to_owned(),
     }
@@ -159,7 +162,7 @@ impl Bench {
         let args = owned.as_args();
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, self.protocol);
-        let mut cx = Context::new(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
+        let mut cx = Context::with_sink(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
             .with_notices(&self.notices, self.classes);
         cx.keep_expired = self.keep_expired;
         cx.for_script = self.for_script;
@@ -186,14 +189,14 @@ impl Bench {
 
     /// The engine, and surroundings for what is not a command.
     pub(crate) fn parts(&mut self) -> (&Engine, Context<'_>) {
-        let cx = Context::new(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
+        let cx = Context::with_sink(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
             .with_notices(&self.notices, self.classes);
         (&self.engine, cx)
     }
 
     /// Removes the keys of a slot; how many there were.
     pub(crate) fn flush_slot(&mut self, slot: Slot) -> usize {
-        let mut cx = Context::new(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng);
+        let mut cx = Context::with_sink(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng);
         self.engine.flush_slot(&mut cx, self.db, slot).map_or(0, |removed| removed.keys())
     }
 
@@ -223,7 +226,7 @@ impl Bench {
 
     /// Removes what is due now; how many keys that were.
     pub(crate) fn expire(&mut self, budget: usize) -> usize {
-        let mut cx = Context::new(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
+        let mut cx = Context::with_sink(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
             .with_notices(&self.notices, self.classes);
         self.engine.expire_due(&mut cx, budget)
     }

@@ -12,7 +12,7 @@ pub(crate) mod tap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use nuthatch_engine::{Effect, EffectSink};
+use nuthatch_engine::internal::{Effect, EffectSink};
 use nuthatch_proto::slot::Slot;
 
 use self::disk::Disk;

@@ -223,7 +223,7 @@ impl Loader<'_> {
     }
 
     fn with_context<R>(&self, work: impl FnOnce(&mut Context<'_>) -> R) -> R {
-        work(&mut Context::new(self.now, &NoEffects, &mut Stats::default(), &mut Rng::new(0)))
+        work(&mut Context::with_sink(self.now, &NoEffects, &mut Stats::default(), &mut Rng::new(0)))
     }
 }
 

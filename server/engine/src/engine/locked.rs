@@ -232,15 +232,15 @@ impl<'a> LockedSlots<'a> {
         one.into_iter().chain(many)
     }
 
-    /// Reports all of them as read: see [`crate::EffectSink::note_read`].
+    /// Reports all of them as read: see [`crate::store::effect::EffectSink::note_read`].
     #[inline]
     pub(crate) fn note_reads(&self, cx: &Context<'_>) {
         if !cx.reports_reads {
             return;
         }
         match &self.held {
-            Held::One(slot, _) => cx.effects.note_read(Some(*slot)),
-            Held::Many(guards) => guards.iter().for_each(|(place, _)| cx.effects.note_read(Some(place.slot))),
+            Held::One(slot, _) => cx.sink().note_read(Some(*slot)),
+            Held::Many(guards) => guards.iter().for_each(|(place, _)| cx.sink().note_read(Some(place.slot))),
         }
     }
 

@@ -73,7 +73,7 @@ impl Unit {
         self.running
     }
 
-    /// See [`crate::EffectSink::begin`].
+    /// See [`crate::store::effect::EffectSink::begin`].
     pub fn begin(&mut self, db: usize, running: Running<'_>) {
         self.running = true;
         self.manner = Manner::of(running);
@@ -103,7 +103,6 @@ impl Unit {
     }
 
     /// Writes this command instead of the one that runs.
-    #[doc(hidden)]
     pub fn replicate_as(&mut self, words: &[&[u8]]) {
         if let Some(told) = &mut self.told {
             told.supersede();
@@ -112,7 +111,7 @@ impl Unit {
         }
     }
 
-    /// See [`crate::EffectSink::done`].
+    /// See [`crate::store::effect::EffectSink::done`].
     pub fn done(&mut self, succeeded: bool) {
         if let Some(told) = self.told.take().filter(|told| told.is_needed(succeeded)) {
             let words = told.words();

@@ -85,7 +85,7 @@ impl Engine {
             |db| Slot::all().map(move |slot| (Place { db, slot }, self.databases.slot(db, slot).lock()));
         let mut slots: SmallVec<[(Place, Guard<'_>); 4]> = lock(one).chain(lock(other)).collect();
         let (left, right) = slots.split_at_mut(usize::from(SLOT_COUNT));
-        cx.effects.join();
+        cx.sink().join();
         for ((place, left), (there, right)) in left.iter_mut().zip(right) {
             if left.len() + right.len() > 0 {
                 self.expire_watched(cx, (*place, left), (*there, right));
@@ -101,13 +101,13 @@ impl Engine {
                 place.emit(cx, Effect::SwapSlot { with: other });
             }
         }
-        cx.effects.part();
+        cx.sink().part();
         self.tell_observer(|observer| observer.all_changed());
         if let (Some(left), Some(right)) = (self.databases.existing(one), self.databases.existing(other)) {
             left.wheels.swap(&right.wheels);
         }
         if self.is_followed() {
-            cx.effects.done(true);
+            cx.sink().done(true);
             self.end_unit(cx);
         }
         // Those who wait in one may find in it now what was in the other.

@@ -141,7 +141,7 @@ impl Transaction<'_> {
     /// Lets others see what was done, and unlocks the slots.
     pub fn end(mut self, cx: &mut Context<'_>) {
         if self.slots.is_followed() {
-            cx.effects.end();
+            cx.sink().end();
         }
         cx.touched.take_over(&mut self.held);
         super::settle(cx, &mut self.slots);
@@ -237,7 +237,7 @@ mod tests {
         let engine = &Engine::new(EngineOptions { databases: 1, in_cluster: false, hash_seed: 5 });
         let run = |seed: u64, work: &dyn Fn(&mut Context<'_>)| {
             let (mut stats, mut rng) = (Stats::default(), Rng::new(seed));
-            let mut cx = Context::new(Timestamp(1), &NoEffects, &mut stats, &mut rng);
+            let mut cx = Context::with_sink(Timestamp(1), &NoEffects, &mut stats, &mut rng);
             work(&mut cx);
         };
         let both = [(DataCommand::Incr, "INCR a"), (DataCommand::Incr, "INCR b")];

@@ -107,15 +107,15 @@ impl Engine {
         cx.touched.set_noting(slots.is_attended());
         if slots.is_followed() {
             self.preserve_command(&slots, cx, command, args);
-            cx.effects.begin(db, Running::Data(command, args));
+            cx.sink().begin(db, Running::Data(command, args));
         }
-        cx.effects.join();
+        cx.sink().join();
         let tried = command::attempt(command, cx, &mut slots, args, reply);
-        cx.effects.part();
+        cx.sink().part();
         slots.note_reads(cx);
         if slots.is_followed() {
-            cx.effects.done(true);
-            cx.effects.end();
+            cx.sink().done(true);
+            cx.sink().end();
         }
         cx.touched.set_noting(false);
         match tried {
@@ -261,21 +261,21 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key:
     let mut out = Vec::new();
     // Also without followers: a writable replica must tell this write from those of its primary.
     if waiter.writes() {
-        cx.effects.begin(slots.db(), Running::Serving);
+        cx.sink().begin(slots.db(), Running::Serving);
     }
     let mut reply = ReplyWriter::new(&mut out, waiter.protocol).fallible(cx.can_allocate);
     let begin = reply.mark();
     // After a transaction or a script, nothing else keeps the effects of BLMOVE or XREADGROUP together.
-    cx.effects.join();
+    cx.sink().join();
     command::meet(&waiter.demand, cx, slots, key, &mut reply);
-    cx.effects.part();
+    cx.sink().part();
     if reply.is_cut() {
         reply.refuse(begin);
     }
     if waiter.writes() {
-        cx.effects.done(true);
+        cx.sink().done(true);
         if slots.is_followed() {
-            cx.effects.end();
+            cx.sink().end();
         }
     }
     waiter.mailbox.deliver(Outcome::Reply(out));

@@ -9,7 +9,7 @@ use nuthatch_proto::slot::Slot;
 use crate::base::notice::{Classes, NoNotices, NoticeSink};
 use crate::base::rng::Rng;
 use crate::base::time_shift::TimeShift;
-use crate::store::effect::EffectSink;
+use crate::store::effect::{EffectSink, NoEffects};
 use crate::store::mark::{Conflict, Holder};
 use crate::store::text::SharedRequest;
 use crate::store::touched::{HeldBack, Touched};
@@ -21,7 +21,9 @@ pub struct Context<'a> {
     /// How far the wall clock, which absolute times in requests, replies and files use, is ahead of `now`.
     pub wall_offset: TimeShift,
     /// Who hears of every change, under the lock of its slot.
-    pub effects: &'a dyn EffectSink,
+    pub effects: &'a dyn crate::compat::effects::sink::EffectSink,
+    /// Takes the place of `effects`, which only callers of the released API set.
+    pub(crate) sink: Option<&'a dyn EffectSink>,
     /// The thread's counters.
     pub stats: &'a mut Stats,
     /// The thread's randomness.
@@ -44,8 +46,7 @@ pub struct Context<'a> {
     /// The buffer that the command's arguments lie in, if the store may keep it instead of copying a value.
     pub request: Option<&'a SharedRequest>,
     /// Whether to call [`EffectSink::note_read`].
-    #[doc(hidden)]
-    pub reports_reads: bool,
+    pub(crate) reports_reads: bool,
     /// What the running command changed, while somebody attends to it.
     pub(crate) touched: Touched,
     /// Where that goes until all commands of a transaction are done, instead of being worked off.
@@ -56,13 +57,13 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// Surroundings in which nobody asks for keyspace notices.
     #[inline]
-    pub fn new(now: Timestamp, effects: &'a dyn EffectSink, stats: &'a mut Stats, rng: &'a mut Rng) -> Self {
+    pub(crate) fn without_sink(now: Timestamp, stats: &'a mut Stats, rng: &'a mut Rng) -> Self {
         Self {
             now,
             wall_offset: TimeShift::ZERO,
-            effects,
+            effects: &NoEffects,
+            sink: None,
             stats,
             rng,
             notices: &NoNotices,
@@ -95,10 +96,16 @@ impl<'a> Context<'a> {
         self.holder = held.map_or(Holder::NONE, |held| held.holder);
     }
 
+    /// The receiver of effects.
+    #[inline]
+    pub(crate) fn sink(&self) -> &dyn EffectSink {
+        self.sink.unwrap_or(&self.effects)
+    }
+
     #[inline]
     pub(crate) fn note_read(&self, slot: Option<Slot>) {
         if self.reports_reads {
-            self.effects.note_read(slot);
+            self.sink().note_read(slot);
         }
     }
 

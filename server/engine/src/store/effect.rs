@@ -1,7 +1,8 @@
 //! What a write changed: the unit of replication and of slot migration.
+//!
+//! These types are internal and may grow. `compat/effects` derives the released ones from them.
 
 mod indexes;
-mod module;
 
 use nuthatch_proto::command_table::{DataCommand, KeyspaceCommand};
 use nuthatch_proto::ids::Timestamp;
@@ -12,7 +13,6 @@ use crate::base::End;
 use crate::value::stream::StreamChange;
 use crate::value::{Extreme, Object};
 pub use indexes::Indexes;
-pub(crate) use module::ModuleEffect;
 
 /// One change.
 ///
@@ -39,9 +39,6 @@ pub enum Effect<'a> {
     },
     /// The string at the key, which keeps its deadline, has these bytes from that offset on; what was missing up to
     /// there is zeros.
-    ///
-    /// Once [module types are enabled](crate::Engine::enable_module_types), an offset above `isize::MAX` marks an opaque change to
-    /// a JSON document or a Bloom filter. Pass it on unchanged.
     SetRange {
         /// The key.
         key: &'a [u8],
@@ -218,6 +215,22 @@ pub enum Effect<'a> {
         /// How.
         change: StreamChange<'a>,
     },
+    /// The key now holds this value of a module type, such as a JSON document, without an expiry time.
+    SetModule {
+        /// The key.
+        key: &'a [u8],
+        /// The value, as in an RDB file.
+        bytes: &'a [u8],
+    },
+    /// A value of a module type changed, or the change created it.
+    ChangeModule {
+        /// The key.
+        key: &'a [u8],
+        /// The number of its type, from 1. A record may name a type that this release does not know.
+        kind: u8,
+        /// The change, in the format of that type.
+        bytes: &'a [u8],
+    },
     /// The slot's keys and those of the same slot in another database were exchanged.
     SwapSlot {
         /// The other database.
@@ -253,7 +266,9 @@ impl<'a> Effect<'a> {
             | Self::SortedSetAdd { key, .. }
             | Self::SortedSetRemove { key, .. }
             | Self::SortedSetPop { key, .. }
-            | Self::Stream { key, .. } => Some(key),
+            | Self::Stream { key, .. }
+            | Self::SetModule { key, .. }
+            | Self::ChangeModule { key, .. } => Some(key),
             Self::SwapSlot { .. } | Self::FlushSlot => None,
         }
     }
@@ -269,12 +284,20 @@ impl<'a> Effect<'a> {
         self.key().filter(|_| !matches!(self, Self::Stream { change, .. } if !change.is_noticed()))
     }
 
+    /// Whether it names only its key, because the sink did not [read values](EffectSink::reads_values).
+    #[inline]
+    pub fn lacks_value(&self) -> bool {
+        matches!(self, Self::SetModule { bytes: [], .. } | Self::ChangeModule { bytes: [], .. })
+    }
+
     /// About how many bytes the change is about, beside names: its record takes more, but not much.
     #[inline]
     pub fn weight(&self) -> usize {
         match *self {
             Self::Set { value, .. } | Self::HashSet { value, .. } => value.len(),
-            Self::SetRange { bytes, .. } => bytes.len(),
+            Self::SetRange { bytes, .. }
+            | Self::SetModule { bytes, .. }
+            | Self::ChangeModule { bytes, .. } => bytes.len(),
             Self::SetObject { object, .. } => object.memory_bytes(),
             Self::ListPush { element, .. }
             | Self::ListInsert { element, .. }
@@ -317,8 +340,7 @@ pub trait EffectSink: Sync {
     /// Takes one effect. Called under the slot's lock, in order: it must be short and must not call the engine.
     fn emit(&self, db: usize, slot: Slot, effect: &Effect<'_>);
 
-    /// Whether anybody listens; if not, nothing is emitted. The answer may change only while no command runs on the
-    /// slots it concerns.
+    /// `false` if [`Self::emit`] discards every effect.
     fn listens(&self) -> bool {
         true
     }
@@ -335,16 +357,14 @@ pub trait EffectSink: Sync {
     /// The effects since [`Self::join`] are all.
     fn part(&self) {}
 
-    /// With [`Context::reports_reads`](crate::Context::reports_reads): a request may have read that slot, or any slot if `None`.
+    /// With `Context::report_reads`: a request may have read that slot, or any slot if `None`.
     /// Called before it releases the slot. A request on several slots also calls it before its effects.
-    #[doc(hidden)]
     fn note_read(&self, _slot: Option<Slot>) {}
 
     /// A command begins, in that database. Like the next two, called only while the engine is followed.
     fn begin(&self, _db: usize, _running: Running<'_>) {}
 
     /// Redis replicas are to get this command instead of the one that runs. Further calls add more.
-    #[doc(hidden)]
     fn replicate_as(&self, _words: &[&[u8]]) {}
 
     /// The command is done; whether it did what it was to do.

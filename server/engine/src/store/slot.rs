@@ -147,9 +147,7 @@ impl Place {
         {
             cx.touched.note(self, key, serves);
         }
-        if cx.effects.listens() {
-            cx.effects.emit(self.db, self.slot, &effect);
-        }
+        cx.sink().emit(self.db, self.slot, &effect);
     }
 
     /// Notes a key for those who attend to it, of a command that counts as a change whatever it found.

@@ -133,7 +133,7 @@ impl Engine {
                     target.finish(&first, applied, &mut coming)?;
                     self.apply_run(target, place, &mut coming)?;
                 }
-                None => coming.note(self.apply_record(cx, &first))?,
+                None => coming.note(apply_record(self, cx, &first))?,
             }
         }
         Ok(coming.at())
@@ -202,19 +202,19 @@ impl Engine {
         let swaps = matches!(record.change, Change::Effect(Effect::SwapSlot { .. }));
         (!swaps && record.db < self.databases()).then_some(Place { db: record.db, slot: record.slot })
     }
+}
 
-    /// Applies one record.
-    pub fn apply_record(&self, cx: &mut Context<'_>, record: &Record<'_>) -> Result<(), Divergence> {
-        let Record { db, slot, ref change } = *record;
-        if db >= self.databases() {
-            return Err(Divergence::NoDatabase(db));
-        }
-        let mut target = Target::lock(self, cx, Place { db, slot });
-        if let Change::Effect(Effect::SwapSlot { with }) = *change {
-            return target.swap(with);
-        }
-        target.apply(change)
+/// Applies one record.
+pub fn apply_record(engine: &Engine, cx: &mut Context<'_>, record: &Record<'_>) -> Result<(), Divergence> {
+    let Record { db, slot, ref change } = *record;
+    if db >= engine.databases() {
+        return Err(Divergence::NoDatabase(db));
     }
+    let mut target = Target::lock(engine, cx, Place { db, slot });
+    if let Change::Effect(Effect::SwapSlot { with }) = *change {
+        return target.swap(with);
+    }
+    target.apply(change)
 }
 
 impl Target<'_, '_, '_> {
@@ -247,10 +247,7 @@ impl Target<'_, '_, '_> {
     fn take(&mut self, effect: Effect<'_>) -> Applied {
         match effect {
             Effect::Set { key, value, deadline } => self.set(key, value, deadline),
-            Effect::SetRange { key, offset, bytes } => match effect.as_module() {
-                Some(effect) => self.change_module(effect),
-                None => self.write_at(key, offset, bytes),
-            },
+            Effect::SetRange { key, offset, bytes } => self.write_at(key, offset, bytes),
             Effect::Reserve { key, capacity } => self.reserve(key, capacity),
             Effect::SetObject { key, object, deadline } => self.put(key, object.clone(), deadline),
             Effect::Delete { key } => self.remove(key),
@@ -297,6 +294,8 @@ impl Target<'_, '_, '_> {
                 let absent = if change.may_create() { Absent::Empty } else { Absent::Wrong };
                 self.change(key, absent, elements::streamed(change))
             }
+            Effect::SetModule { key, bytes } => self.set_module(key, bytes),
+            Effect::ChangeModule { key, kind, bytes } => self.change_module(key, kind, bytes),
             // It needs the locks of two slots, and is seen to before.
             Effect::SwapSlot { with } => Err(Divergence::NoDatabase(with)),
             Effect::FlushSlot => self.flush(),

@@ -61,7 +61,7 @@ impl Engine {
         while let Some(key) = reader.next_key()? {
             self.load_key(cx, &key, wanted, &mut loaded)?;
         }
-        self.set_source_dialect(JsonDialect::of_snapshot(|name| reader.aux(name)));
+        self.hash().tuned.modules.set_source_dialect(JsonDialect::of_snapshot(|name| reader.aux(name)));
         let stream_db = reader.aux(STREAM_DB).and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
         loaded.stream_db = stream_db.filter(|&db| db < self.usable_databases());
         loaded.passed_over += reader.skipped();

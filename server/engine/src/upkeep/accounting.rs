@@ -93,13 +93,6 @@ impl Engine {
             .sum()
     }
 
-    /// The memory of one slot's keys in all databases, from a pass over them.
-    #[doc(hidden)]
-    pub fn slot_memory(&self, slot: Slot) -> u64 {
-        let (slots, ()) = self.lock_everywhere(slot, || ());
-        slots.iter().flat_map(|(_, keys)| keys.iter()).map(cost).sum::<i64>() as u64
-    }
-
     /// Sets the hits, misses and evictions of all databases to zero.
     pub fn reset_database_usage(&self) {
         (0..self.databases())

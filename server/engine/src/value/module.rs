@@ -100,6 +100,10 @@ macro_rules! module_types {
         impl ModuleKind {
             pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
 
+            pub(crate) fn numbered(number: u8) -> Option<Self> {
+                Self::ALL.iter().copied().find(|&kind| kind as u8 == number)
+            }
+
             pub(crate) fn name(self) -> &'static str {
                 match self { $(Self::$name => <$type as ModuleType>::NAME),* }
             }

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use nuthatch_config::parse_memory;
 use nuthatch_engine::Engine;
-use nuthatch_engine::{EffectSink, NoEffects, Rng, Stats};
+use nuthatch_engine::internal::EffectSink;
+use nuthatch_engine::{NoEffects, Rng, Stats};
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::glob::{Case, matches};
 use nuthatch_proto::resp::args::OwnedArgs;

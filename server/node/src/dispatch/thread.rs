@@ -155,7 +155,7 @@ impl EngineSide {
             false => memory::admit_working,
         };
         cx.request = self.request.as_ref();
-        cx.reports_reads = thread.node.effects.is_recorded();
+        cx.report_reads(thread.node.effects.is_recorded());
         cx.no_touch = no_touch;
         cx.sees_expired = sees_expired;
         cx

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use nuthatch_cluster::standby::checkpoint::Table;
-use nuthatch_engine::effect::record::{Group, Record};
+use nuthatch_engine::internal::record::{Group, Record};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -305,7 +305,7 @@ impl EffectLog {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_engine::Effect;
+    use nuthatch_engine::internal::Effect;
 
     use super::*;
 
@@ -374,7 +374,7 @@ mod tests {
         let log = EffectLog::with_subscriber(recorder.clone());
         log.set_capacity(4 * LONG);
         let mut flush = Vec::new();
-        nuthatch_engine::effect::record::append(&mut flush, 0, Slot::of_key(b"a"), &Effect::FlushSlot)
+        nuthatch_engine::internal::record::append(&mut flush, 0, Slot::of_key(b"a"), &Effect::FlushSlot)
             .unwrap();
         set(&log, b"a", b"1");
         log.extend(&flush);
@@ -391,8 +391,8 @@ mod tests {
     fn a_received_group_is_read_in_one_piece() {
         let (log, mut group, value) = (EffectLog::default(), Vec::new(), vec![0; CHUNK / 3]);
         for key in [b"a", b"b"] {
-            let set = nuthatch_engine::Effect::Set { key, value: &value, deadline: None };
-            nuthatch_engine::effect::record::append(&mut group, 0, Slot::of_key(key), &set).unwrap();
+            let set = nuthatch_engine::internal::Effect::Set { key, value: &value, deadline: None };
+            nuthatch_engine::internal::record::append(&mut group, 0, Slot::of_key(key), &set).unwrap();
         }
         Group::wrap(&mut group);
         log.set_capacity(4 * CHUNK);
@@ -546,7 +546,7 @@ mod tests {
         let mut records = Vec::with_capacity(8 * LONG);
         for len in [LONG, CHUNK] {
             let set = Effect::Set { key: b"a", value: &vec![1; len], deadline: None };
-            nuthatch_engine::effect::record::append(&mut records, 0, Slot::of_key(b"a"), &set).unwrap();
+            nuthatch_engine::internal::record::append(&mut records, 0, Slot::of_key(b"a"), &set).unwrap();
         }
         let replica = EffectLog::default();
         replica.set_capacity(8 * LONG);

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use nuthatch_engine::{Effect, EffectSink, Running, Unit};
+use nuthatch_engine::internal::{Effect, EffectSink, Running, Unit};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
@@ -348,7 +348,7 @@ mod tests {
         ] {
             let from = effects.log.end();
             let watched = Watched(&tap, Mutex::default());
-            let mut cx = Context::new(Timestamp(1), &watched, &mut stats, &mut rng);
+            let mut cx = Context::with_sink(Timestamp(1), &watched, &mut stats, &mut rng);
             let args: OwnedArgs = words.iter().collect();
             let mut reply = Vec::new();
             let mut reply = ReplyWriter::new(&mut reply, Protocol::Resp2);

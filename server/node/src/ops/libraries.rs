@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nuthatch_cluster::topology::{ClusterVersion, LibraryUpdate, Rejected, Topology, TopologyChange};
-use nuthatch_engine::Unit;
-use nuthatch_engine::effect::record;
+use nuthatch_engine::internal::Unit;
+use nuthatch_engine::internal::record;
 use nuthatch_engine::libraries::{self, Conflicts, Edit, Libraries};
 use nuthatch_lua::{LOAD_TIMEOUT, RELOAD_TIMEOUT, Update};
 use tokio::task::spawn_blocking;

@@ -156,7 +156,7 @@ mod tests {
         queue.push(lookup(b"EVAL").expect("a command"), Some(slot), args.as_args());
         engine.set_gate(slot, Gate::Shut);
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+        let mut cx = Context::with_sink(clock::now(), &NoEffects, &mut stats, &mut rng);
         assert_eq!(engine.begin(&mut cx, &queue.places(&engine, 0), None).err(), Some(Refused { slot }));
     }
 }

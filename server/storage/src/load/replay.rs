@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use nuthatch_engine::effect::record::{Group, LIBRARY_SLOT, Record};
+use nuthatch_engine::internal::record::{Group, LIBRARY_SLOT, Record};
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Divergence, Unapplied};
 

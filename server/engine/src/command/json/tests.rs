@@ -4,8 +4,9 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use super::trial;
+use crate::internal::JsonDialect;
 use crate::testing::{Bench, row};
-use crate::{Classes, JsonDialect, ModuleTuning, aof};
+use crate::{Classes, ModuleTuning, aof};
 
 fn with(document: &str) -> Bench {
     let mut bench = Bench::new();

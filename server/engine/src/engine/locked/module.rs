@@ -7,7 +7,7 @@ use crate::base::error::CommandError;
 use crate::base::notice::Classes;
 use crate::format::rdb;
 use crate::store::context::Context;
-use crate::store::effect::{Effect, ModuleEffect};
+use crate::store::effect::Effect;
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::slot::Place;
 use crate::value::module::{Module, Variant};
@@ -26,8 +26,8 @@ pub(super) fn emit_whole(
     module: &Module,
     deadline: Option<Timestamp>,
 ) {
-    let bytes = if cx.effects.reads_values() { rdb::module::encode(module) } else { Vec::new() };
-    place.emit(cx, ModuleEffect::whole(key, &bytes));
+    let bytes = if cx.sink().reads_values() { rdb::module::encode(module) } else { Vec::new() };
+    place.emit(cx, Effect::SetModule { key, bytes: &bytes });
     if deadline.is_some() {
         place.emit(cx, Effect::Deadline { key, deadline });
     }
@@ -41,7 +41,7 @@ impl<'c> Emitter<'_, 'c> {
     /// Emits one change, in the type's format.
     #[inline]
     pub(crate) fn emit_module<T: Variant>(&self, change: &[u8]) {
-        self.emit(ModuleEffect::change(self.key, T::KIND, change));
+        self.emit(Effect::ChangeModule { key: self.key, kind: T::KIND as u8, bytes: change });
     }
 }
 
@@ -93,7 +93,7 @@ impl LockedSlots<'_> {
         let (place, slot) = self.at(self.db, key);
         slot.insert(cx, hashed, place, Entry::module(key, value.into_module(), None));
         cx.notify(place.db, Classes::NEW, "new", key);
-        place.emit(cx, ModuleEffect::change(key, T::KIND, change));
+        place.emit(cx, Effect::ChangeModule { key, kind: T::KIND as u8, bytes: change });
     }
 
     /// Emits the whole value at a key, for Redis replicas, where the running command would have another result.

@@ -154,6 +154,8 @@ pub(super) fn of_record<'a>(
         Effect::Set { key, .. }
         | Effect::SetRange { key, .. }
         | Effect::SetObject { key, .. }
+        | Effect::SetModule { key, .. }
+        | Effect::ChangeModule { key, .. }
         | Effect::HashDeadline { key, .. }
         | Effect::HashExpire { key, .. }
         | Effect::ListInsert { key, .. }

@@ -13,9 +13,16 @@ use super::Unit;
 use crate::base::End;
 use crate::base::time_shift::TimeShift;
 use crate::format::rdb::{self, Version};
-use crate::store::effect::{Effect, ModuleEffect};
+use crate::store::effect::Effect;
 use crate::store::entry::ValueRef;
+use crate::value::module::ModuleKind;
 use crate::value::{Extreme, Hash, IntegerText, Object};
+
+/// The command for a change to a module type's value, unless the client's command covers it.
+pub(super) fn module_command(effect: Effect<'_>) -> Option<Vec<&[u8]>> {
+    let Effect::ChangeModule { key, kind, bytes } = effect else { return None };
+    ModuleKind::numbered(kind)?.command(key, bytes)
+}
 
 impl Unit {
     /// Adds the command that has that effect.
@@ -38,10 +45,9 @@ impl Unit {
                 ];
                 self.push(db, &words);
             }
-            Effect::SetRange { key, offset, bytes } => match effect.as_module() {
-                Some(effect) => self.module(db, effect),
-                None => self.push(db, &[b"SETRANGE", key, number.format(offset).as_bytes(), bytes]),
-            },
+            Effect::SetRange { key, offset, bytes } => {
+                self.push(db, &[b"SETRANGE", key, number.format(offset).as_bytes(), bytes]);
+            }
             Effect::Reserve { .. } => {}
             Effect::Delete { key } if self.manner.unlink => self.say(db, "UNLINK", None, &[key]),
             Effect::Delete { key } | Effect::Expire { key } => self.say(db, "DEL", None, &[key]),
@@ -93,17 +99,16 @@ impl Unit {
                 self.push(db, &[verb, key, number.format(count).as_bytes()]);
             }
             Effect::Stream { key, change } => self.render_stream(db, key, change),
+            Effect::SetModule { key, bytes } => {
+                self.push(db, &[b"RESTORE", key, b"0", &rdb::module::payload(bytes), b"REPLACE"]);
+            }
+            Effect::ChangeModule { .. } => {
+                if let Some(words) = module_command(effect) {
+                    self.push(db, &words);
+                }
+            }
             // They are told by the commands that have them, which are written as they came.
             Effect::ListInsert { .. } | Effect::SwapSlot { .. } | Effect::FlushSlot => {}
-        }
-    }
-
-    /// Other changes are covered by the client's command.
-    fn module(&mut self, db: usize, effect: ModuleEffect<'_>) {
-        if effect.is_whole() {
-            self.push(db, &[b"RESTORE", effect.key, b"0", &rdb::module::payload(effect.bytes), b"REPLACE"]);
-        } else if let Some(words) = effect.command() {
-            self.push(db, &words);
         }
     }
 

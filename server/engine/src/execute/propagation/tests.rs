@@ -10,15 +10,15 @@ use nuthatch_proto::slot::Slot;
 use proptest::prelude::*;
 
 use crate::Context;
-use crate::Effect;
-use crate::EffectSink;
-use crate::JsonDialect;
 use crate::Places;
 use crate::Rng;
-use crate::Running;
 use crate::Stats;
-use crate::Unit;
 use crate::format::rdb::Version;
+use crate::internal::Effect;
+use crate::internal::EffectSink;
+use crate::internal::JsonDialect;
+use crate::internal::Running;
+use crate::internal::Unit;
 use crate::testing::{Bench, printed, row};
 
 const NOW: u64 = 1_000_000;
@@ -81,7 +81,7 @@ impl Primary {
 
     fn with<R>(&mut self, work: impl FnOnce(&crate::Engine, &mut Context<'_>) -> R) -> R {
         let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
-        let mut cx = Context::new(Timestamp(self.bench.now), &self.stream, &mut stats, &mut rng);
+        let mut cx = Context::with_sink(Timestamp(self.bench.now), &self.stream, &mut stats, &mut rng);
         work(&self.bench.engine, &mut cx)
     }
 
@@ -202,7 +202,7 @@ fn restored(version: Version) -> String {
     );
     let words: [&[u8]; 4] = [b"RESTORE", b"a", b"500", &payload];
     let args: OwnedArgs = words.iter().collect();
-    cx.effects = &primary.stream;
+    cx.sink = Some(&primary.stream);
     let (command, slot) = row(args.as_args());
     let mut out = Vec::new();
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);

@@ -11,6 +11,7 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 
 use super::Manner;
+use super::render::module_command;
 use crate::base::module_command;
 use crate::command::is_old_operation;
 use crate::format::rdb;
@@ -88,11 +89,10 @@ impl Told {
         if self.when == When::Succeeded {
             return true;
         }
-        let module = effect.as_module().filter(|_| self.renders_modules);
-        if module.is_some_and(|effect| effect.is_whole()) {
+        if self.renders_modules && matches!(effect, Effect::SetModule { .. }) {
             self.when = When::Superseded;
         }
-        if self.when == When::Superseded || module.is_some_and(|effect| effect.command().is_some()) {
+        if self.when == When::Superseded || (self.renders_modules && module_command(effect).is_some()) {
             return false;
         }
         self.when = if !self.restores {

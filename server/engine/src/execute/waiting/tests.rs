@@ -426,7 +426,7 @@ impl<'e> Racer<'e> {
         let words: OwnedArgs = command.split(' ').collect();
         let (handler, slot) = row(words.as_args());
         let impatient = self.rng.below(3) == 0;
-        let mut cx = Context::new(Timestamp(1), &NoEffects, &mut self.stats, &mut self.rng);
+        let mut cx = Context::with_sink(Timestamp(1), &NoEffects, &mut self.stats, &mut self.rng);
         let (mailbox, received) = letterbox();
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);

@@ -3,7 +3,7 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
-use super::{KIND_BITS, LIBRARY_SLOT, RECORD_MAX, VERSION, kind};
+use super::{KIND_BITS, LIBRARY_SLOT, RECORD_MAX, VERSION, WHOLE_MODULE, kind};
 use crate::base::End;
 use crate::format::rdb;
 use crate::store::effect::Effect;
@@ -98,10 +98,9 @@ fn make_room(out: &mut Vec<u8>, begin: usize, length: u64) {
 fn fields<'b, 'o>(body: &'b mut Body<'o>, effect: &Effect<'_>) -> &'b mut Body<'o> {
     match *effect {
         Effect::Set { key, value, deadline } => body.of(kind::SET).bytes(key).deadline(deadline).bytes(value),
-        Effect::SetRange { key, offset, bytes } => match effect.as_module() {
-            Some(module) => body.of(kind::MODULE).bytes(key).byte(module.subkind).bytes(bytes),
-            None => body.of(kind::SET_RANGE).bytes(key).count(offset).bytes(bytes),
-        },
+        Effect::SetRange { key, offset, bytes } => {
+            body.of(kind::SET_RANGE).bytes(key).count(offset).bytes(bytes)
+        }
         Effect::Reserve { key, capacity } => body.of(kind::RESERVE).bytes(key).count(capacity),
         Effect::SetObject { key, object, deadline } => body
             .of(kind::SET_OBJECT)
@@ -138,6 +137,8 @@ fn fields<'b, 'o>(body: &'b mut Body<'o>, effect: &Effect<'_>) -> &'b mut Body<'
             body.of(kind::SORTED_SET_REMOVE).bytes(key).bytes(member)
         }
         Effect::Stream { key, change } => body.of(kind::STREAM).bytes(key).stream_change(change),
+        Effect::SetModule { key, bytes } => body.of(kind::MODULE).bytes(key).byte(WHOLE_MODULE).bytes(bytes),
+        Effect::ChangeModule { key, kind, bytes } => body.of(kind::MODULE).bytes(key).byte(kind).bytes(bytes),
         Effect::SwapSlot { with } => body.of(kind::SWAP_SLOT).count(with),
         Effect::FlushSlot => body.of(kind::FLUSH_SLOT),
     }

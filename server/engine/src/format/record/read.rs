@@ -3,10 +3,11 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
-use super::{KIND_BITS, RECORD_MAX, VERSION, kind};
+use super::{KIND_BITS, RECORD_MAX, RESERVED_OFFSETS, VERSION, WHOLE_MODULE, kind};
 use crate::base::End;
-use crate::store::effect::{Effect, Indexes, ModuleEffect};
+use crate::store::effect::{Effect, Indexes};
 use crate::store::stamp::Used;
+use crate::value::module::ModuleKind;
 
 const HISTORY_HEAD: u8 = VERSION << KIND_BITS | kind::HISTORY;
 
@@ -64,10 +65,6 @@ pub enum Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    pub(crate) fn as_module(&self) -> Option<ModuleEffect<'a>> {
-        if let Self::Effect(effect) = self { effect.as_module() } else { None }
-    }
-
     /// The key that changed; none if all of the slot did.
     pub fn key(&self) -> Option<&'a [u8]> {
         match self {
@@ -137,8 +134,8 @@ impl<'a> Record<'a> {
         while let Ok(Some((record, taken))) = Self::read(bytes) {
             if let Change::Effect(Effect::Reserve { capacity, .. }) = record.change {
                 sum = sum.saturating_add(capacity);
-            } else if let Some(effect) = record.change.as_module() {
-                sum = sum.saturating_add(effect.changed_kind().map_or(0, |kind| kind.reserves(effect.bytes)));
+            } else if let Change::Effect(Effect::ChangeModule { kind, bytes, .. }) = record.change {
+                sum = sum.saturating_add(ModuleKind::numbered(kind).map_or(0, |kind| kind.reserves(bytes)));
             }
             bytes = &bytes[taken..];
         }
@@ -195,20 +192,15 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
             Effect::Set { key, deadline, value: fields.bytes("value")? }
         }
         kind::SET_RANGE => {
-            let effect = Effect::SetRange {
-                key: key()?,
-                offset: fields.count("offset")?,
-                bytes: fields.bytes("value")?,
-            };
-            if effect.as_module().is_some() {
+            let key = key()?;
+            let offset = fields.count("offset")?;
+            let bytes = fields.bytes("value")?;
+            if RESERVED_OFFSETS.contains(&offset) {
                 return Err(Malformed::Value("offset"));
             }
-            effect
+            Effect::SetRange { key, offset, bytes }
         }
-        kind::MODULE => {
-            ModuleEffect { key: key()?, subkind: fields.byte("subkind")?, bytes: fields.bytes("value")? }
-                .into()
-        }
+        kind::MODULE => module_effect(key()?, fields.byte("subkind")?, fields.bytes("value")?),
         kind::SET_OBJECT => {
             let (key, deadline) = (key()?, fields.deadline()?);
             return Ok(Change::Object { key, deadline, bytes: fields.rest() });
@@ -256,6 +248,14 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
         unknown => return Err(Malformed::Kind(unknown)),
     };
     Ok(Change::Effect(effect))
+}
+
+/// The effect that a module record with that subkind holds.
+pub(crate) fn module_effect<'a>(key: &'a [u8], subkind: u8, bytes: &'a [u8]) -> Effect<'a> {
+    match subkind {
+        WHOLE_MODULE => Effect::SetModule { key, bytes },
+        kind => Effect::ChangeModule { key, kind, bytes },
+    }
 }
 
 /// What is left of a record.

@@ -7,7 +7,6 @@ use proptest::prelude::*;
 use super::{Change, KIND_BITS, Malformed, RECORD_MAX, Record, TooLong, VERSION, append};
 use crate::base::End;
 use crate::format::rdb;
-use crate::store::effect::ModuleEffect;
 use crate::store::effect::{Effect, Indexes};
 use crate::value::stream::{Activity, Cursor, Delivery, Fields, StreamChange, StreamId, Tally};
 use crate::value::{Collection, Hash, Limits, List, Object, Set, SortedSet};
@@ -102,7 +101,7 @@ fn effect(kind: u8, parts: &Parts) -> Option<Effect<'_>> {
         23 => Effect::Stream { key, change: stream_change(parts) },
         24 => Effect::Rename { key, to: key },
         25 => Effect::Reserve { key, capacity: count },
-        29 => ModuleEffect { key, subkind: count as u8, bytes: value }.into(),
+        29 => module_effect(key, count as u8, value),
         _ => return None,
     })
 }

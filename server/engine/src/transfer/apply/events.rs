@@ -9,6 +9,7 @@ use crate::base::End;
 use crate::base::notice::Classes;
 use crate::format::record::Change;
 use crate::store::effect::Effect;
+use crate::value::module::ModuleKind;
 use crate::value::stream::{Position, StreamChange, producers};
 
 pub(super) type Event = (Classes, &'static str);
@@ -64,12 +65,11 @@ impl Events {
 fn event(effect: Effect<'_>) -> Option<Event> {
     Some(match effect {
         Effect::Set { .. } => (Classes::STRING, "set"),
-        Effect::SetRange { .. } => match effect.as_module() {
-            None => (Classes::STRING, "setrange"),
-            Some(module) if module.is_whole() => (Classes::GENERIC, "restore"),
-            Some(module) => (Classes::MODULE, module.changed_kind()?.event(module.bytes)?),
-        },
-        Effect::SetObject { .. } => (Classes::GENERIC, "restore"),
+        Effect::SetRange { .. } => (Classes::STRING, "setrange"),
+        Effect::ChangeModule { kind, bytes, .. } => {
+            (Classes::MODULE, ModuleKind::numbered(kind)?.event(bytes)?)
+        }
+        Effect::SetObject { .. } | Effect::SetModule { .. } => (Classes::GENERIC, "restore"),
         Effect::Delete { .. } => (Classes::GENERIC, "del"),
         Effect::Expire { .. } => (Classes::EXPIRED, "expired"),
         Effect::Rename { .. } => (Classes::GENERIC, "rename_from"),

@@ -16,11 +16,11 @@ use crate::engine::snapshot::Snapshot;
 use crate::format::rdb;
 use crate::format::record::Change;
 use crate::store::context::Context;
-use crate::store::effect::ModuleEffect;
 use crate::store::entry::Entry;
 use crate::store::slot::{Gate, Hashed, Place, SlotData};
 use crate::store::stamp::Used;
 use crate::store::tuning::Tuning;
+use crate::value::module::ModuleKind;
 use crate::value::{Collection, Hash, Kind, Limits, Object};
 
 /// What it means that the collection an effect changes is not there.
@@ -183,24 +183,26 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         Ok(())
     }
 
-    pub(super) fn change_module(&mut self, effect: ModuleEffect<'_>) -> Applied {
-        let (key, hashed) = (effect.key, self.hashed(effect.key));
-        let created = if effect.is_whole() {
-            rdb::module::decode(effect.bytes, self.limits().hash_seed).ok_or(Divergence::BadValue)?
+    pub(super) fn set_module(&mut self, key: &[u8], bytes: &[u8]) -> Applied {
+        let module = rdb::module::decode(bytes, self.limits().hash_seed).ok_or(Divergence::BadValue)?;
+        self.replace(key, Some(Entry::module(key, module, None)));
+        Ok(())
+    }
+
+    pub(super) fn change_module(&mut self, key: &[u8], kind: u8, change: &[u8]) -> Applied {
+        let kind = ModuleKind::numbered(kind).ok_or(Divergence::BadValue)?;
+        let hashed = self.hashed(key);
+        let meter = self.slot.meter(hashed.hasher, self.place);
+        if let Some(entry) = self.slot.stored(self.cx, hashed, self.place) {
+            meter.change(entry, |entry| {
+                let module = entry.module_mut().filter(|module| module.kind() == kind);
+                module.ok_or(Divergence::OtherType)?.apply(change).ok_or(Divergence::BadValue)
+            })?;
+            self.touch(key);
         } else {
-            let kind = effect.changed_kind().ok_or(Divergence::BadValue)?;
-            let meter = self.slot.meter(hashed.hasher, self.place);
-            if let Some(entry) = self.slot.stored(self.cx, hashed, self.place) {
-                meter.change(entry, |entry| {
-                    let module = entry.module_mut().filter(|module| module.kind() == kind);
-                    module.ok_or(Divergence::OtherType)?.apply(effect.bytes).ok_or(Divergence::BadValue)
-                })?;
-                self.touch(key);
-                return Ok(());
-            }
-            kind.create(effect.bytes, self.limits().hash_seed).ok_or(Divergence::NoKey)?
-        };
-        self.replace(key, Some(Entry::module(key, created, None)));
+            let module = kind.create(change, self.limits().hash_seed).ok_or(Divergence::NoKey)?;
+            self.replace(key, Some(Entry::module(key, module, None)));
+        }
         Ok(())
     }
 

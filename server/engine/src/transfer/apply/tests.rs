@@ -20,8 +20,6 @@ use crate::Among;
 use crate::Chart;
 use crate::Context;
 use crate::DatabaseStats;
-use crate::Effect;
-use crate::EffectSink;
 use crate::Engine;
 use crate::Evicted;
 use crate::Eviction;
@@ -36,6 +34,8 @@ use crate::Stats;
 use crate::Tuning;
 use crate::Wait;
 use crate::format::record::{Malformed, Record, append};
+use crate::internal::Effect;
+use crate::internal::EffectSink;
 use crate::store::slot::Place;
 use crate::testing::{printed, row};
 use crate::value::Limits;
@@ -105,7 +105,7 @@ impl Node {
         now: u64,
         work: impl FnOnce(&Engine, &mut Context<'_>) -> R,
     ) -> R {
-        work(&self.engine, &mut Context::new(Timestamp(now), effects, &mut self.stats, &mut self.rng))
+        work(&self.engine, &mut Context::with_sink(Timestamp(now), effects, &mut self.stats, &mut self.rng))
     }
 
     pub(crate) fn run(
@@ -246,7 +246,7 @@ impl Pair {
             let offset = self.applied + at;
             if self.copied.get(&record.slot).is_none_or(|&from| offset >= from) {
                 let applied =
-                    self.copy.with(&Nothing, self.now, |engine, cx| engine.apply_record(cx, &record));
+                    self.copy.with(&Nothing, self.now, |engine, cx| super::apply_record(engine, cx, &record));
                 assert_eq!(applied, Ok(()), "{record:?} after {:#?}", self.history);
             }
             at += taken;

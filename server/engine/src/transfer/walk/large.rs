@@ -98,19 +98,15 @@ impl Large {
 
     /// What the target is to be told of a change of the key.
     pub(super) fn judge<'a>(&mut self, change: &Change<'a>, order: &ScanOrder) -> Verdict<'a> {
-        if let Some(effect) = change.as_module() {
-            return match (effect.is_whole(), self.sent) {
-                (false, Sent::Nothing) => Verdict::Later,
-                (false, Sent::Module(_)) => Verdict::Same,
-                _ => self.replaced(),
-            };
-        }
         let effect = match *change {
             Change::Effect(effect) => effect,
             Change::Object { .. } => return self.replaced(),
         };
         match effect {
-            Effect::Set { .. } | Effect::SetObject { .. } => self.replaced(),
+            Effect::Set { .. } | Effect::SetObject { .. } | Effect::SetModule { .. } => self.replaced(),
+            Effect::ChangeModule { .. } if self.sent == Sent::Nothing => Verdict::Later,
+            Effect::ChangeModule { .. } if matches!(self.sent, Sent::Module(_)) => Verdict::Same,
+            Effect::ChangeModule { .. } => self.replaced(),
             Effect::Delete { .. } | Effect::Expire { .. } => {
                 let had = std::mem::replace(&mut self.sent, Sent::All);
                 if had == Sent::Nothing { Verdict::Later } else { Verdict::Gone }

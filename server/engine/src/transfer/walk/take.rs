@@ -9,7 +9,7 @@ use crate::base::End;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::format::{rdb, record};
-use crate::store::effect::{Effect, ModuleEffect};
+use crate::store::effect::Effect;
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::slot::{Hashed, Place};
 use crate::store::stamp::Used;
@@ -147,7 +147,8 @@ fn whole(records: &mut Vec<u8>, place: Place, entry: &Entry, used: Used) -> bool
         ValueRef::Object(object) => Effect::SetObject { key, object, deadline },
         ValueRef::Module(module) => {
             let bytes = rdb::module::encode(module);
-            let appended = record::append(records, place.db, place.slot, &ModuleEffect::whole(key, &bytes));
+            let appended =
+                record::append(records, place.db, place.slot, &Effect::SetModule { key, bytes: &bytes });
             return appended.map(|()| Trailer { deadline, used }.append(records, place, key)).is_ok();
         }
     };
@@ -223,7 +224,7 @@ impl Taken<'_> {
         let start = if let Sent::Module(bytes) = sent { bytes } else { 0 };
         let end = start + self.enough - self.records.len();
         module.piece(start..end, &mut |change| {
-            self.tell(ModuleEffect::change(self.key, module.kind(), change))
+            self.tell(Effect::ChangeModule { key: self.key, kind: module.kind() as u8, bytes: change })
         });
         if end < module.divisible_bytes() { Sent::Module(end) } else { Sent::All }
     }

@@ -289,7 +289,7 @@ impl Gates {
 fn sweep(engine: &Engine, departures: &Departures, reclaimer: &Reclaimer<Removed>, slot: Slot) {
     departures.begin(slot);
     let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-    let mut context = Context::new(clock::now(), departures, &mut stats, &mut rng);
+    let mut context = Context::with_sink(clock::now(), departures, &mut stats, &mut rng);
     for db in 0..engine.databases() {
         if let Some(removed) = engine.flush_slot(&mut context, db, slot) {
             tracing::debug!(%slot, keys = removed.keys(), "Deleted the keys of a slot that another node now owns");
@@ -345,7 +345,7 @@ pub(super) mod tests {
 
     pub(super) fn fill(engine: &Engine) {
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut context = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
+        let mut context = Context::with_sink(clock::now(), &NoEffects, &mut stats, &mut rng);
         for number in 0..KEYS {
             let key = format!("{{t}}{number}");
             let args = OwnedArgs::from_iter([&b"SET"[..], key.as_bytes(), b"v"]);

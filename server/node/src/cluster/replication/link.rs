@@ -22,7 +22,8 @@ use bytes::Bytes;
 use nuthatch_cluster::replication::Input;
 use nuthatch_cluster::replication::message::{Ack, Append, Hello, Message, Session, SyncKind};
 use nuthatch_cluster::topology::Grant;
-use nuthatch_engine::effect::record::{Group, Record};
+use nuthatch_engine::internal::apply_record;
+use nuthatch_engine::internal::record::{Group, Record};
 use nuthatch_engine::{BadPiece, Context, Engine, NoEffects, Rng, SlotCopy, Stats, TimeShift, Unapplied};
 use nuthatch_proto::ids::{LogIndex, ReplicationOffset, Timestamp};
 use nuthatch_proto::rpc::primary_frame::Frame;
@@ -413,7 +414,7 @@ impl Core {
             return Err(Ended::Misfit("a gap in the records"));
         }
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut cx = Context::new(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
+        let mut cx = Context::with_sink(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
         let _turn = self.seat.turn();
         let mut at = 0;
         while at < records.len() {
@@ -426,7 +427,7 @@ impl Core {
                 return Err(Ended::Misfit("malformed record"));
             };
             if copying.held[record.slot.index()]
-                && let Err(why) = self.engine.apply_record(&mut cx, &record)
+                && let Err(why) = apply_record(&self.engine, &mut cx, &record)
             {
                 give_up(&self.effects, &format!("cannot apply a record to slot {}: {why}", record.slot));
             }

@@ -303,7 +303,7 @@ impl Core {
         };
         let departures = Departures::new(Arc::clone(&self.effects));
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut cx = Context::new(self.effects.clock.now(), &departures, &mut stats, &mut rng);
+        let mut cx = Context::with_sink(self.effects.clock.now(), &departures, &mut stats, &mut rng);
         for slot in slots {
             departures.begin(slot);
             if self.engine.count_slot(slot, || ()).0 == 0 {

@@ -5,7 +5,7 @@
 //! backlog is inactive, writes may go uncounted, and there is no position.
 
 use bytes::Bytes;
-use nuthatch_engine::JsonDialect;
+use nuthatch_engine::internal::JsonDialect;
 use nuthatch_proto::ids::ReplicationOffset;
 
 use crate::effects::log::Found;

@@ -11,8 +11,9 @@ use std::sync::atomic::Ordering;
 use nuthatch_acl::{Renames, Resolved};
 use nuthatch_config::Settings;
 use nuthatch_engine::aof::{self, ReplayError};
+use nuthatch_engine::internal::JsonDialect;
 use nuthatch_engine::libraries::Libraries;
-use nuthatch_engine::{Context, JsonDialect, NoEffects, Rng, Stats};
+use nuthatch_engine::{Context, NoEffects, Rng, Stats};
 use nuthatch_proto::resp::Args;
 use nuthatch_storage::Loader;
 
@@ -65,7 +66,7 @@ impl RedisAof {
         for (index, path) in files.iter().enumerate() {
             let input = loader.progress.open(path).map_err(|error| failure(path, error))?;
             let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-            let cx = &mut Context::new(loader.now, &NoEffects, &mut stats, &mut rng);
+            let cx = &mut Context::with_sink(loader.now, &NoEffects, &mut stats, &mut rng);
             match aof::replay_renamed(loader.engine, cx, &mut libraries, input, unalias) {
                 Ok(()) => {}
                 // A crash can tear only the last file.

@@ -12,8 +12,9 @@ use nuthatch_cluster::standby::frame::Batch;
 use nuthatch_cluster::standby::receiver::memory::{Admission, Capacity, Change};
 use nuthatch_cluster::standby::receiver::{Receiver, Update};
 use nuthatch_config::Settings;
-use nuthatch_engine::effect::record::{self, Record};
-use nuthatch_engine::{Effect, Engine, NoEffects};
+use nuthatch_engine::internal::Effect;
+use nuthatch_engine::internal::record::{self, Record};
+use nuthatch_engine::{Engine, NoEffects};
 use nuthatch_proto::slot::Slot;
 
 use super::LocalPrimary;

@@ -1,0 +1,5 @@
+//! The released types that cannot grow, and the released functions that take them.
+//!
+//! Each function converts its arguments and calls the current code. `lib.rs` exports them at their released paths.
+
+pub(crate) mod effects;

@@ -1,0 +1,55 @@
+//! What only Nuthatch's own crates use. Any release may change it.
+
+use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::slot::Slot;
+
+use crate::base::rng::Rng;
+use crate::engine::Engine;
+use crate::store::account::cost;
+use crate::store::context::{Context, Stats};
+
+pub use crate::base::json_dialect::JsonDialect;
+pub use crate::execute::propagation::Unit;
+pub use crate::format::record;
+pub use crate::store::effect::{Effect, EffectSink, Running};
+pub use crate::transfer::apply::apply_record;
+
+#[doc(hidden)]
+impl<'a> Context<'a> {
+    /// A context whose effects go to a current sink. Its `effects` field is not used.
+    #[inline]
+    pub fn with_sink(
+        now: Timestamp,
+        sink: &'a dyn EffectSink,
+        stats: &'a mut Stats,
+        rng: &'a mut Rng,
+    ) -> Self {
+        let mut cx = Self::without_sink(now, stats, rng);
+        cx.sink = Some(sink);
+        cx
+    }
+
+    /// Sets whether the engine calls [`EffectSink::note_read`].
+    #[inline]
+    pub fn report_reads(&mut self, on: bool) {
+        self.reports_reads = on;
+    }
+}
+
+#[doc(hidden)]
+impl Engine {
+    /// The dialect of replayed commands. Loading an RDB file sets it to that of the file's writer.
+    pub fn source_dialect(&self) -> JsonDialect {
+        self.hash().tuned.modules.source_dialect()
+    }
+
+    pub fn set_source_dialect(&self, dialect: JsonDialect) {
+        self.hash().tuned.modules.set_source_dialect(dialect);
+    }
+
+    /// The memory of one slot's keys in all databases, from a pass over them.
+    pub fn slot_memory(&self, slot: Slot) -> u64 {
+        let (slots, ()) = self.lock_everywhere(slot, || ());
+        slots.iter().flat_map(|(_, keys)| keys.iter()).map(cost).sum::<i64>() as u64
+    }
+}
