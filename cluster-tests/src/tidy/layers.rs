@@ -17,7 +17,7 @@ const ENGINE_LAYERS: &[&str] = &[
 ];
 
 /// These define a released struct with a public field of a frozen type, so they may name `compat`.
-const RELEASED_FIELDS: [&[&str]; 1] = [&["store", "context"]];
+const RELEASED_FIELDS: [&[&str]; 2] = [&["store", "context"], &["store", "tuning"]];
 
 /// Each layered module and its children, lowest first. docs/ARCHITECTURE.md shows the same order.
 const LAYERS: [(&str, &[&str], &[&str]); 3] = [

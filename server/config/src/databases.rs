@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use nuthatch_engine::{Engine, Eviction, Uses};
+use nuthatch_engine::internal::{self, Uses};
+use nuthatch_engine::{Engine, Eviction};
 
 use crate::error::ConfigError;
 use crate::kind::Kind;
@@ -30,6 +31,8 @@ pub struct DatabaseRules {
     /// Whether an option names it.
     pub is_named: bool,
     uses: Uses,
+    /// `eviction` in the type that can name every policy.
+    pub(crate) current_eviction: Option<internal::Eviction>,
 }
 
 /// The rules of all databases.
@@ -40,22 +43,25 @@ pub struct MemoryRules {
     pub databases: Vec<DatabaseRules>,
     /// The sum of the reservations.
     pub reserved: u64,
-    default: DatabaseRules,
+    pub(crate) default: DatabaseRules,
 }
 
 impl MemoryRules {
     /// The eviction policies in use.
     pub fn evictions(&self) -> impl Iterator<Item = Eviction> {
+        self.in_use().filter_map(|rules| rules.eviction)
+    }
+
+    pub(crate) fn in_use(&self) -> impl Iterator<Item = &DatabaseRules> {
         let default = self.databases.is_empty().then_some(&self.default);
-        self.databases.iter().chain(default).filter_map(|rules| rules.eviction)
+        self.databases.iter().chain(default)
     }
 
     /// Has an engine keep the counters and the history that these rules need.
     pub fn apply_to(&self, engine: &Engine) {
         for db in 0..engine.databases() {
             let rules = self.databases.get(db).unwrap_or(&self.default);
-            engine.set_database_uses(db, Some(rules.uses));
-            engine.set_adaptive(db, rules.policy == "allkeys-adaptive");
+            engine.track_uses(db, rules.uses);
         }
         engine.set_accounting(!self.databases.is_empty());
         engine.count_memory(FIRST_COUNT);
@@ -133,8 +139,16 @@ impl Values {
     }
 
     fn with_policy(&self, policy: &str) -> DatabaseRules {
-        let (eviction, uses) = (self.eviction(policy), self.uses(policy));
-        DatabaseRules { limit: 0, reserved: 0, policy: policy.to_owned(), eviction, is_named: false, uses }
+        let current_eviction = self.eviction(policy);
+        DatabaseRules {
+            limit: 0,
+            reserved: 0,
+            policy: policy.to_owned(),
+            eviction: current_eviction.map(internal::Eviction::released),
+            is_named: false,
+            uses: self.uses(policy),
+            current_eviction,
+        }
     }
 }
 
@@ -150,6 +164,14 @@ mod tests {
         for text in ["1", "-1 5", "x 5", "1 much", "1 101%"] {
             assert!(normalize(text, Kind::MemoryOrPercent).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn only_released_callers_see_the_adaptive_policy_as_s3_fifo() {
+        let rules = Values::default().with_policy("allkeys-adaptive");
+        assert_eq!(rules.uses, Uses::Density);
+        assert_eq!(rules.current_eviction.unwrap().first, internal::First::LeastDense);
+        assert_eq!(rules.eviction.unwrap().first, nuthatch_engine::First::Unpromising);
     }
 
     proptest! {

@@ -8,6 +8,8 @@ mod acl;
 mod classes;
 mod databases;
 mod error;
+#[doc(hidden)]
+pub mod internal;
 mod kind;
 mod listeners;
 mod memory;

@@ -4,8 +4,9 @@
 //! new figures from the next command on ([`nuthatch_engine::Engine::tune`]); it is told at the start and after every
 //! CONFIG SET.
 
+use nuthatch_engine::internal::{Eviction, First, Uses};
 use nuthatch_engine::value::Limits;
-use nuthatch_engine::{Among, Counting, EncodingNames, Eviction, First, Tuning, Uses};
+use nuthatch_engine::{Among, Counting, EncodingNames, Tuning};
 
 use crate::values::Values;
 
@@ -32,7 +33,7 @@ impl Values {
             },
             string_max: self.count("proto-max-bulk-len"),
             hll_sparse_max: self.count("hll-sparse-max-bytes"),
-            uses,
+            uses: uses.released(),
             shared_integers: !stamps_matter,
             encoding_names: match self.text("compatibility-version") {
                 "7.0" => EncodingNames::Redis70,
@@ -48,7 +49,8 @@ impl Values {
                 log_factor: self.number("lfu-log-factor"),
                 decay_minutes: self.number("lfu-decay-time"),
             }),
-            "allkeys-s3fifo" | "allkeys-adaptive" => Uses::Queue,
+            "allkeys-s3fifo" => Uses::Queue,
+            "allkeys-adaptive" => Uses::Density,
             _ => Uses::Time,
         }
     }
@@ -58,7 +60,8 @@ impl Values {
         let (among, first) = match policy {
             "allkeys-lru" => (Among::All, First::LeastRecent),
             "allkeys-lfu" => (Among::All, First::LeastFrequent),
-            "allkeys-s3fifo" | "allkeys-adaptive" => (Among::All, First::Unpromising),
+            "allkeys-s3fifo" => (Among::All, First::Unpromising),
+            "allkeys-adaptive" => (Among::All, First::LeastDense),
             "allkeys-random" => (Among::All, First::Any),
             "volatile-lru" => (Among::Expiring, First::LeastRecent),
             "volatile-lfu" => (Among::Expiring, First::LeastFrequent),
@@ -109,7 +112,7 @@ mod tests {
             limits,
             string_max: 2 << 20,
             hll_sparse_max: 1024,
-            uses,
+            uses: uses.released(),
             shared_integers: false,
             encoding_names,
             named_databases,

@@ -3,3 +3,4 @@
 //! Each function converts its arguments and calls the current code. `lib.rs` exports them at their released paths.
 
 pub(crate) mod effects;
+pub(crate) mod eviction;

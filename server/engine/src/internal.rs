@@ -12,7 +12,9 @@ pub use crate::base::json_dialect::JsonDialect;
 pub use crate::execute::propagation::Unit;
 pub use crate::format::record;
 pub use crate::store::effect::{Effect, EffectSink, Running};
+pub use crate::store::tuning::Uses;
 pub use crate::transfer::apply::apply_record;
+pub use crate::upkeep::eviction::{Eviction, First, evict};
 
 #[doc(hidden)]
 impl<'a> Context<'a> {
@@ -38,6 +40,12 @@ impl<'a> Context<'a> {
 
 #[doc(hidden)]
 impl Engine {
+    /// Overrides [`crate::Tuning::uses`] for one database. All databases share one [`crate::Counting`].
+    pub fn track_uses(&self, db: usize, uses: Uses) {
+        self.hash().set_uses(db, Some(uses));
+        self.hash().set_adaptive(db, uses == Uses::Density);
+    }
+
     /// The dialect of replayed commands. Loading an RDB file sets it to that of the file's writer.
     pub fn source_dialect(&self) -> JsonDialect {
         self.hash().tuned.modules.source_dialect()

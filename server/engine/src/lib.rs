@@ -46,6 +46,7 @@ pub use base::rng::Rng;
 pub use base::time_shift::TimeShift;
 pub use command::hyperloglog_self_test;
 pub use compat::effects::unit::Unit;
+pub use compat::eviction::{Eviction, First, Uses};
 pub use effect::{Effect, EffectSink, NoEffects, Running};
 pub use engine::observer::Observer;
 pub use engine::snapshot::SnapshotSink;
@@ -65,7 +66,7 @@ pub use store::reclaim::Debt;
 pub use store::slot::Gate;
 pub use store::text::{SharedRequest, orphaned_bytes};
 pub use store::touched::HeldBack;
-pub use store::tuning::{Counting, EncodingNames, Tuning, Uses};
+pub use store::tuning::{Counting, EncodingNames, Tuning};
 pub use store::waiter::{Mailbox, Outcome, Waiter};
 pub use transfer::aof;
 pub use transfer::apply::{Divergence, Prepared, Unapplied};
@@ -78,7 +79,7 @@ pub use transfer::piece::BadPiece;
 pub use transfer::walk::{Progress, Walk};
 pub use upkeep::accounting::DatabaseUsage;
 pub use upkeep::defrag::{Defrag, DefragCounts, DefragStep};
-pub use upkeep::eviction::{Among, Chart, Evicted, Eviction, First};
+pub use upkeep::eviction::{Among, Chart, Evicted};
 
 #[cfg(test)]
 mod testing;

@@ -20,8 +20,9 @@ use std::sync::atomic::AtomicBool;
 
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Config;
+use nuthatch_engine::Engine;
+use nuthatch_engine::internal::First;
 use nuthatch_engine::libraries::Libraries;
-use nuthatch_engine::{Engine, First};
 use nuthatch_lua::Scripts;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
@@ -260,9 +261,13 @@ impl Node {
 
     /// Has copies of keys carry their eviction history if the policy uses it and every node can read it.
     pub(crate) fn update_history_time(&self) {
-        let has_history =
-            |first| matches!(first, First::LeastRecent | First::LeastFrequent | First::Unpromising);
-        let is_wanted = self.config.memory_rules().evictions().any(|eviction| has_history(eviction.first))
+        let has_history = |first| {
+            matches!(
+                first,
+                First::LeastRecent | First::LeastFrequent | First::Unpromising | First::LeastDense
+            )
+        };
+        let is_wanted = self.config.memory_rules().policies().any(|eviction| has_history(eviction.first))
             && self.cluster.as_ref().is_none_or(|cluster| cluster.topology().version() >= ClusterVersion::V4);
         self.engine.set_history_time(is_wanted.then(|| self.time()));
     }

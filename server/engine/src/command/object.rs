@@ -70,7 +70,6 @@ pub(super) fn freq(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let is_adaptive = slots.engine().hash().is_adaptive(slots.db());
     let (uses, now) = (slots.engine().hash().uses(slots.db()), cx.now);
     let Some(entry) = slots.inspected_entry(cx, args.at(2)) else {
         reply.null();
@@ -78,7 +77,7 @@ pub(super) fn freq(
     };
     let count = match uses {
         Uses::Count(law) => entry.stamp().count(now, law),
-        Uses::Queue if is_adaptive => Standing::of(entry.stamp()).frequency(),
+        Uses::Density => Standing::of(entry.stamp()).frequency(),
         Uses::Queue => Standing::of(entry.stamp()).uses,
         Uses::Time => {
             return Err(CommandError::Other(
@@ -158,7 +157,8 @@ pub(super) fn memory_usage(
 #[cfg(test)]
 mod tests {
     use crate::Classes;
-    use crate::store::tuning::{Counting, EncodingNames, Tuning, Uses};
+    use crate::Uses;
+    use crate::store::tuning::{Counting, EncodingNames, Tuning};
     use crate::testing::Bench;
 
     #[test]

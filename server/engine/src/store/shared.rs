@@ -82,15 +82,16 @@ impl KeyHash {
     /// What the stamps of a database's keys mean.
     #[inline]
     pub(crate) fn uses(&self, db: usize) -> Uses {
+        let queued = || if self.is_adaptive(db) { Uses::Density } else { Uses::Queue };
         match self.databases[db].uses.load(Ordering::Relaxed) {
             TIME => Uses::Time,
             COUNT => Uses::Count(self.tuned.counting()),
-            QUEUE => Uses::Queue,
-            _ => self.tuned.uses(),
+            QUEUE => queued(),
+            _ => Some(self.tuned.uses()).filter(|uses| *uses != Uses::Queue).unwrap_or_else(queued),
         }
     }
 
-    /// Whether [`Uses::Queue`] stands for the adaptive policy.
+    /// Tells [`Uses::Density`] from [`Uses::Queue`]. It is stored apart because the released API sets it apart.
     #[inline]
     pub(crate) fn is_adaptive(&self, db: usize) -> bool {
         self.databases[db].is_adaptive.load(Ordering::Relaxed)
@@ -109,7 +110,7 @@ impl KeyHash {
                 self.tuned.set_counting(counting);
                 COUNT
             }
-            Some(Uses::Queue) => QUEUE,
+            Some(Uses::Queue | Uses::Density) => QUEUE,
         };
         self.databases[db].uses.store(code, Ordering::Relaxed);
     }

@@ -186,7 +186,7 @@ fn renew(cx: &mut Context<'_>, hasher: &KeyHash, db: usize, entry: &mut Entry) {
     let stamp = match hasher.uses(db) {
         Uses::Time => Stamp::time(cx.now),
         Uses::Count(law) => entry.stamp().counted(cx.now, law, cx.rng),
-        Uses::Queue if hasher.is_adaptive(db) => hasher.queues(db).use_adaptive(entry.stamp(), cx.rng),
+        Uses::Density => hasher.queues(db).use_adaptive(entry.stamp(), cx.rng),
         Uses::Queue => Standing::used(entry.stamp()),
     };
     entry.set_stamp(stamp);
@@ -596,7 +596,7 @@ impl SlotData {
         entry.set_stamp(match key.hasher.uses(at.db) {
             Uses::Time => Stamp::time(cx.now),
             Uses::Count(_) => Stamp::first(cx.now),
-            Uses::Queue if key.hasher.is_adaptive(at.db) => key.hasher.queues(at.db).join_adaptive(key.hash),
+            Uses::Density => key.hasher.queues(at.db).join_adaptive(key.hash),
             Uses::Queue => key.hasher.queues(at.db).join(key.hash),
         });
         self.count_deadline(None, entry.deadline());

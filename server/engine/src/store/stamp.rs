@@ -53,7 +53,7 @@ impl Used {
                 let count = if is_later { stamp.0 & COUNTER_MAX } else { stamp.count(now, law) };
                 Self { idle: None, count: Some(count as u8) }
             }
-            Uses::Queue => queues.export(stamp),
+            Uses::Queue | Uses::Density => queues.export(stamp),
         }
     }
 
@@ -67,7 +67,7 @@ impl Used {
         match uses {
             Uses::Time => self.idle.map(|idle| Stamp::idle_since(now, idle)),
             Uses::Count(_) => self.count.map(|count| Stamp::counting_from(u32::from(count), now)),
-            Uses::Queue => queues.import(self),
+            Uses::Queue | Uses::Density => queues.import(self),
         }
     }
 }

@@ -23,7 +23,7 @@ pub struct Tuning {
     /// The longest HyperLogLog that is kept sparse, its header included: `hll-sparse-max-bytes`.
     pub hll_sparse_max: usize,
     /// What is remembered of the use of keys.
-    pub uses: Uses,
+    pub uses: crate::compat::eviction::Uses,
     /// Whether OBJECT REFCOUNT may say of small integers that many keys share them, as Redis's do.
     pub shared_integers: bool,
     /// Whose names OBJECT ENCODING gives.
@@ -41,6 +41,8 @@ pub enum Uses {
     Count(Counting),
     /// Its place in the queues of S3-FIFO.
     Queue,
+    /// Its frequency and age, from which the adaptive policy learns hit densities.
+    Density,
 }
 
 /// Whose names the forms of values have.
@@ -58,7 +60,7 @@ impl Default for Tuning {
             limits: Limits::default(),
             string_max: 512 * 1024 * 1024,
             hll_sparse_max: 3000,
-            uses: Uses::Time,
+            uses: Uses::Time.released(),
             shared_integers: true,
             encoding_names: EncodingNames::Redis72,
             named_databases: 16,
@@ -130,7 +132,8 @@ impl Tuned {
     }
 
     pub(crate) fn set(&self, tuning: Tuning) {
-        let Tuning { limits, string_max, hll_sparse_max, uses, .. } = tuning;
+        let Tuning { limits, string_max, hll_sparse_max, .. } = tuning;
+        let uses = tuning.uses.current();
         self.hash_entries.store(limits.hash_entries, Relaxed);
         self.hash_value.store(limits.hash_value, Relaxed);
         self.list_size.store(limits.list_size, Relaxed);
@@ -245,7 +248,7 @@ mod tests {
             limits,
             string_max: 5,
             hll_sparse_max: 6,
-            uses,
+            uses: uses.released(),
             shared_integers: false,
             encoding_names,
             named_databases: 8,

@@ -10,7 +10,6 @@ use crate::command::key::{copy_database, move_database};
 use crate::engine::Engine;
 use crate::store::account::{Account, Event, cost};
 use crate::store::slot::Place;
-use crate::store::tuning::Uses;
 
 /// The counters of one database.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -27,11 +26,6 @@ pub struct DatabaseUsage {
 }
 
 impl Engine {
-    /// Overrides [`crate::Tuning::uses`] for one database. All databases share one [`crate::Counting`].
-    pub fn set_database_uses(&self, db: usize, uses: Option<Uses>) {
-        self.hash().set_uses(db, uses);
-    }
-
     /// Turns accounting on or off. Existing databases follow through [`Self::count_memory`].
     pub fn set_accounting(&self, is_on: bool) {
         let mut uncounted = self.uncounted.lock();

@@ -73,6 +73,8 @@ pub enum First {
     /// The one that S3-FIFO would evict: a newcomer that nobody came back for, or else the one that has gone longest through the
     /// main queue.
     Unpromising,
+    /// The one with the lowest hit density, as the adaptive policy has learned it.
+    LeastDense,
     /// The one that expires soonest.
     Soonest,
     /// Any.
@@ -122,60 +124,54 @@ impl Eviction {
     fn samples(self) -> usize {
         match self.first {
             First::LeastRecent | First::LeastFrequent | First::Soonest | First::Any => self.samples,
-            First::Unpromising => self.samples.max(QUEUE_SAMPLES),
+            First::Unpromising | First::LeastDense => self.samples.max(QUEUE_SAMPLES),
         }
     }
 }
 
-impl Engine {
-    /// Has [`Uses::Queue`] and [`First::Unpromising`] rank a database's keys by learned hit density instead of by S3-FIFO. A
-    /// [`Chart`] of all databases follows database 0.
-    pub fn set_adaptive(&self, db: usize, is_adaptive: bool) {
-        self.hash().set_adaptive(db, is_adaptive);
+/// Removes one key to make room. To be called between commands. `chart` is the caller's, and always the same. A key's
+/// memory may come back only by [`Engine::reclaim`], if it is much.
+/// [`Stats::evicted_keys`](crate::Stats) counts what was evicted.
+pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) -> Evicted {
+    if engine.hash().is_passive() {
+        return Evicted::Nothing;
     }
+    let _no_swap = engine.swapping.read();
+    let mut chances = CHANCES_MAX;
+    loop {
+        let Some(candidate) = engine.stalest(cx, eviction, chart) else {
+            return if chart.is_waiting() { Evicted::Later } else { Evicted::Nothing };
+        };
+        if let Some(queues) = engine.adaptive(eviction, chart) {
+            queues.advance(chart.keys());
+            queues.model().remember(
+                engine.hash().of(&candidate.key),
+                Standing::of(candidate.stamp).frequency(),
+                cx.rng,
+            );
+        } else if eviction.first == First::Unpromising && candidate.staleness != EXPIRED {
+            let standing = Standing::of(candidate.stamp);
+            if standing.uses > 0 && chances > 0 {
+                chances -= 1;
+                engine.let_go_on(&candidate, standing);
+                continue;
+            }
+            engine.hash().queues(candidate.place.db).leave(
+                standing,
+                engine.hash().of(&candidate.key),
+                chart.keys(),
+            );
+        }
+        engine.evict_key(cx, candidate.place, &candidate.key);
+        return Evicted::Key;
+    }
+}
 
+impl Engine {
     /// The state of the adaptive policy, if that is in use.
     fn adaptive(&self, eviction: Eviction, chart: &Chart) -> Option<&Queues> {
         let db = chart.db.unwrap_or(0);
-        (eviction.first == First::Unpromising && self.hash().is_adaptive(db)).then(|| self.hash().queues(db))
-    }
-
-    /// Removes one key to make room. To be called between commands. `chart` is the caller's, and always the same. A key's
-    /// memory may come back only by [`Self::reclaim`], if it is much.
-    /// [`Stats::evicted_keys`](crate::Stats) counts what was evicted.
-    pub fn evict(&self, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) -> Evicted {
-        if self.hash().is_passive() {
-            return Evicted::Nothing;
-        }
-        let _no_swap = self.swapping.read();
-        let mut chances = CHANCES_MAX;
-        loop {
-            let Some(candidate) = self.stalest(cx, eviction, chart) else {
-                return if chart.is_waiting() { Evicted::Later } else { Evicted::Nothing };
-            };
-            if let Some(queues) = self.adaptive(eviction, chart) {
-                queues.advance(chart.keys());
-                queues.model().remember(
-                    self.hash().of(&candidate.key),
-                    Standing::of(candidate.stamp).frequency(),
-                    cx.rng,
-                );
-            } else if eviction.first == First::Unpromising && candidate.staleness != EXPIRED {
-                let standing = Standing::of(candidate.stamp);
-                if standing.uses > 0 && chances > 0 {
-                    chances -= 1;
-                    self.let_go_on(&candidate, standing);
-                    continue;
-                }
-                self.hash().queues(candidate.place.db).leave(
-                    standing,
-                    self.hash().of(&candidate.key),
-                    chart.keys(),
-                );
-            }
-            self.evict_key(cx, candidate.place, &candidate.key);
-            return Evicted::Key;
-        }
+        (eviction.first == First::LeastDense).then(|| self.hash().queues(db))
     }
 
     /// The key that is to go first, of some.
@@ -256,7 +252,7 @@ impl Engine {
             First::LeastFrequent => match self.hash().uses(db) {
                 Uses::Count(law) => u64::from(u32::MAX - entry.stamp().count(now, law)),
                 // The policy has just changed.
-                Uses::Time | Uses::Queue => 0,
+                Uses::Time | Uses::Queue | Uses::Density => 0,
             },
             First::Unpromising => {
                 let standing = Standing::of(entry.stamp());
@@ -265,6 +261,8 @@ impl Engine {
             }
             First::Soonest => entry.deadline().map_or(0, |deadline| EXPIRED - 1 - deadline.0),
             First::Any => 0,
+            // The caller ranks these with the model.
+            First::LeastDense => 0,
         }
     }
 
@@ -320,7 +318,7 @@ mod tests {
         for _ in 0..count {
             let (engine, mut cx) = bench.parts();
             let eviction = Eviction { among, first, samples: 400 };
-            if engine.evict(&mut cx, eviction, &mut chart) == Evicted::Nothing {
+            if super::evict(engine, &mut cx, eviction, &mut chart) == Evicted::Nothing {
                 break;
             }
         }
@@ -370,7 +368,7 @@ mod tests {
     fn the_key_that_was_used_least_goes_first_where_uses_are_counted() {
         let mut bench = Bench::new();
         let uses = Uses::Count(crate::Counting { log_factor: 0, decay_minutes: 1 });
-        bench.engine.tune(crate::Tuning { uses, ..crate::Tuning::default() });
+        bench.engine.tune(crate::Tuning { uses: uses.released(), ..crate::Tuning::default() });
         for (key, uses) in [("a", 9), ("b", 3), ("c", 6)] {
             bench.check(&format!("SET {key} 1"), "+OK");
             (0..uses).for_each(|_| bench.check(&format!("GET {key}"), "1"));
@@ -382,7 +380,7 @@ mod tests {
     #[test]
     fn keys_that_are_used_outlive_any_number_that_come_once() {
         let mut bench = Bench::new();
-        bench.engine.tune(crate::Tuning { uses: Uses::Queue, ..crate::Tuning::default() });
+        bench.engine.tune(crate::Tuning { uses: Uses::Queue.released(), ..crate::Tuning::default() });
         let eviction = Eviction { among: Among::All, first: First::Unpromising, samples: 5 };
         let mut chart = Chart::default();
         for n in 0..5_000 {
@@ -392,7 +390,7 @@ mod tests {
                     bench.check(&format!("SET {key} 1"), "+OK");
                     if n >= 400 {
                         let (engine, mut cx) = bench.parts();
-                        assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Key);
+                        assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Key);
                     }
                 }
             }
@@ -405,16 +403,15 @@ mod tests {
     #[test]
     fn the_adaptive_policy_follows_a_workload_from_a_loop_to_recency() {
         let mut bench = Bench::new();
-        bench.engine.set_database_uses(0, Some(Uses::Queue));
-        bench.engine.set_adaptive(0, true);
-        let eviction = Eviction { among: Among::All, first: First::Unpromising, samples: 5 };
+        bench.engine.track_uses(0, Uses::Density);
+        let eviction = Eviction { among: Among::All, first: First::LeastDense, samples: 5 };
         let (mut chart, mut stored) = (Chart::default(), 0);
         let mut is_hit = |key: &usize| {
             let is_new = bench.run(&format!("SETNX {{t}}{key} 1")) == ":1";
             stored += usize::from(is_new);
             if is_new && stored > 200 {
                 let (engine, mut cx) = bench.parts();
-                assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Key);
+                assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Key);
             }
             !is_new
         };
@@ -461,11 +458,11 @@ mod tests {
             let eviction = Eviction { among, first: First::Any, samples: 5 };
             for _ in 0..3 {
                 let (engine, mut cx) = bench.parts();
-                assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Nothing);
+                assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Nothing);
             }
             bench.check("SET a 1 EX 100", "+OK");
             let (engine, mut cx) = bench.parts();
-            assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Key);
+            assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Key);
             bench.check("DBSIZE", ":0");
         }
     }
@@ -482,7 +479,7 @@ mod tests {
         let (engine, mut cx) = bench.parts();
         // It may be served again in a moment: nobody is to be told that there is no memory.
         let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };
-        assert_eq!(engine.evict(&mut cx, eviction, &mut Chart::default()), Evicted::Later);
+        assert_eq!(super::evict(engine, &mut cx, eviction, &mut Chart::default()), Evicted::Later);
         bench.engine.set_gate(slot, Gate::Open);
         bench.check("EXISTS a", ":1");
     }
@@ -511,7 +508,7 @@ mod tests {
             let mut chart = Chart::default();
             for _ in 0..500 {
                 let (engine, mut cx) = bench.parts();
-                assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Key);
+                assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Key);
             }
             let left = bench.run("KEYS *").matches("hot").count();
             assert!(left >= 980, "{left} keys of {hot} are left beside {cold}");

@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use nuthatch_engine::internal::evict;
 use nuthatch_engine::{Chart, Engine, Evicted};
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 use nuthatch_proto::ids::Timestamp;
@@ -248,9 +249,9 @@ impl EngineSide {
         if self.has_database_rules() {
             return self.evict_from_borrower(thread, now);
         }
-        let Some(eviction) = self.settings.eviction else { return Evicted::Nothing };
+        let Some(eviction) = self.memory_rules.policy(None) else { return Evicted::Nothing };
         let mut chart = mem::take(&mut self.charts.all);
-        let evicted = thread.node.engine.evict(&mut self.context(thread, now), eviction, &mut chart);
+        let evicted = evict(&thread.node.engine, &mut self.context(thread, now), eviction, &mut chart);
         self.charts.all = chart;
         evicted
     }
@@ -274,10 +275,10 @@ impl EngineSide {
     }
 
     fn evict_from(&mut self, thread: &Thread, now: Timestamp, db: usize) -> Evicted {
-        let Some(eviction) = self.memory_rules.databases[db].eviction else { return Evicted::Nothing };
+        let Some(eviction) = self.memory_rules.policy(Some(db)) else { return Evicted::Nothing };
         let mut charts = mem::take(&mut self.charts.databases);
         let chart = charts.entry(db).or_insert_with(|| Chart::of_database(db));
-        let evicted = thread.node.engine.evict(&mut self.context(thread, now), eviction, chart);
+        let evicted = evict(&thread.node.engine, &mut self.context(thread, now), eviction, chart);
         self.charts.databases = charts;
         evicted
     }

@@ -23,7 +23,7 @@ const REMEMBERED: f32 = 512.0;
 #[derive(Debug, Default)]
 pub struct Chart {
     /// The only database that it covers.
-    pub(super) db: Option<usize>,
+    pub(crate) db: Option<usize>,
     slots: Weights,
     among: Option<Among>,
     /// Whether there are more in slots that are shut.
@@ -95,9 +95,12 @@ impl Chart {
         let keys = self.keys();
         self.left = (keys / SERVES).max(SERVES_MIN);
         let db = self.db.unwrap_or(0);
-        if keys > 0 && engine.hash().uses(db) == Uses::Queue {
-            let queues = engine.hash().queues(db);
-            if engine.hash().is_adaptive(db) { queues.model().resize(keys) } else { queues.suit(keys) }
+        if keys > 0 {
+            match engine.hash().uses(db) {
+                Uses::Queue => engine.hash().queues(db).suit(keys),
+                Uses::Density => engine.hash().queues(db).model().resize(keys),
+                Uses::Time | Uses::Count(_) => {}
+            }
         }
     }
 }
