@@ -102,21 +102,21 @@ fn module_effects_arrive_as_ranges_and_can_be_passed_on() {
 
 #[test]
 fn a_sink_gets_no_more_than_it_asks_for() {
-    let engine = bench().engine;
+    let engine = &bench().engine;
     let deaf = Forwarder { is_deaf: true, ..Forwarder::default() };
-    run(&engine, &deaf, &["JSON.SET j $ 1"]);
+    run(engine, &deaf, &["JSON.SET j $ 1"]);
     assert!(deaf.records.lock().is_empty());
     let keys_only = Forwarder { skips_values: true, ..Forwarder::default() };
-    run(&engine, &keys_only, &["COPY j {j}2"]);
+    run(engine, &keys_only, &["COPY j {j}2"]);
     assert_eq!(*keys_only.ranges.lock(), [(FIRST_OFFSET, true)]);
 }
 
 #[test]
 fn a_unit_writes_a_json_command_as_it_came() {
-    let engine = bench().engine;
+    let engine = &bench().engine;
     engine.follow(true);
     let sink = Forwarder::default();
-    run(&engine, &sink, &["JSON.SET j $ 1"]);
+    run(engine, &sink, &["JSON.SET j $ 1"]);
     assert_eq!(*sink.commands.lock(), [DataCommand::PfDebug]);
     let mut out = Vec::new();
     sink.unit.lock().write(&mut out, &mut Some(0));

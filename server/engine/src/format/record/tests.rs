@@ -101,7 +101,7 @@ fn effect(kind: u8, parts: &Parts) -> Option<Effect<'_>> {
         23 => Effect::Stream { key, change: stream_change(parts) },
         24 => Effect::Rename { key, to: key },
         25 => Effect::Reserve { key, capacity: count },
-        29 => module_effect(key, count as u8, value),
+        29 => super::module_effect(key, count as u8, value),
         _ => return None,
     })
 }
