@@ -12,11 +12,12 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io::{self, Read};
 
 use clap::{Args, ValueEnum};
+use nuthatch_engine::internal::execute;
 use nuthatch_engine::{
     Among, Chart, Context, Counting, Evicted, Eviction, First, NoEffects, Rng, Stats, Tuning, Uses,
 };
-use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -117,7 +118,7 @@ fn ours(trace: &[u64], room: usize, eviction: Eviction, is_adaptive: bool) -> u6
             replies.clear();
             let mut reply = ReplyWriter::new(&mut replies, Protocol::Resp2);
             // All gates are open, so nothing is refused.
-            let _ = engine.execute(cx, 0, command, args.as_args(), slot, &mut reply);
+            let _ = execute(&engine, cx, 0, command, args.as_args(), slot, &mut reply);
         };
         run(&mut cx, DataCommand::Get, &["GET", &key]);
         if cx.stats.keyspace_hits == hits {

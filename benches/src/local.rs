@@ -5,9 +5,10 @@
 
 use std::ops::Range;
 
+use nuthatch_engine::internal::execute;
 use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
-use nuthatch_proto::command_table::{DataCommand, Handler, lookup};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{DataCommand, Handler, lookup};
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter, Span};
 use nuthatch_proto::slot::Slot;
 
@@ -84,7 +85,7 @@ impl Thread {
             let mut reply = ReplyWriter::new(&mut self.replies, Protocol::Resp2);
             let args = Args::new(&requests.buffer, &requests.spans[request.spans.clone()]);
             // All gates are open, so nothing is refused.
-            let _ = engine.execute(&mut cx, 0, request.command, args, request.slot, &mut reply);
+            let _ = execute(engine, &mut cx, 0, request.command, args, request.slot, &mut reply);
         }
         self.replies.len()
     }

@@ -3,6 +3,10 @@
 //! Most commands check first and write afterwards, so their errors mean that nothing ran. The exceptions are listed
 //! here. The client reports them as [`Effect::Unknown`] and never retries them.
 
+use nuthatch_proto::internal::command_table::{
+    CommandSpec, Flags, Group, Handler, NodeCommand, ScriptCommand,
+};
+
 use crate::error::Effect;
 
 /// How a command can fail.
@@ -41,12 +45,15 @@ const NOT_STARTED: [&str; 19] = [
 ];
 
 impl Atomicity {
-    /// Classifies a command by its name and by whether it is administrative.
-    pub(crate) fn of(name: &[u8], is_admin: bool) -> Self {
-        let is = |word: &str| name.eq_ignore_ascii_case(word.as_bytes());
-        if ["EVAL", "EVALSHA", "FCALL", "MIGRATE"].into_iter().any(is) {
+    /// Classifies a command.
+    pub(crate) fn of(spec: &CommandSpec) -> Self {
+        use ScriptCommand::{Eval, EvalSha, FCall};
+        if matches!(
+            spec.handler,
+            Handler::Script(Eval | EvalSha | FCall) | Handler::Node(NodeCommand::Migrate)
+        ) {
             Self::Partial
-        } else if is_admin && is("CLUSTER") {
+        } else if spec.group == Group::Cluster && spec.flags.contains(Flags::ADMIN) {
             Self::Proposal
         } else {
             Self::AllOrNothing

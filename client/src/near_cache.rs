@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_proto::command_table::{self, CommandSpec, Flags, Group, Handler};
+use nuthatch_proto::internal::command_table::{self, CommandSpec, DataCommand as C, Flags, Group, Handler};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::resp::args::OwnedArgs;
 use quick_cache::Weighter;
@@ -36,7 +36,7 @@ const READS_PER_KEY: usize = 64;
 const OVERHEAD: usize = 160;
 
 /// Reads whose reply changes without a write.
-const UNSTABLE: [&str; 6] = ["ttl", "pttl", "httl", "hpttl", "touch", "sort_ro"];
+const UNSTABLE: [C; 6] = [C::Ttl, C::PTtl, C::HTtl, C::HPTtl, C::Touch, C::SortRo];
 
 /// The tracking connection to one node.
 struct Source {
@@ -276,12 +276,14 @@ impl Drop for InvalidateOnDrop<'_> {
 
 /// The key of a read whose reply depends on that key's value alone.
 fn cacheable(request: &Request) -> Option<&[u8]> {
-    let has_one_key =
-        |spec: &CommandSpec| spec.has_one_key() || (spec.name == "exists" && request.words().count() == 2);
+    let has_one_key = |spec: &CommandSpec| {
+        spec.has_one_key() || (spec.handler == Handler::Data(C::Exists) && request.words().count() == 2)
+    };
     let spec = request.spec.filter(|spec| spec.flags.contains(Flags::READONLY) && has_one_key(spec))?;
-    let is_stable = !UNSTABLE.contains(&spec.name)
+    let is_stable = !UNSTABLE.map(Handler::Data).contains(&spec.handler)
         && !spec.tips.contains(&"nondeterministic_output")
-        && (spec.group != Group::Stream || matches!(spec.name, "xrange" | "xrevrange" | "xlen"));
+        && (spec.group != Group::Stream
+            || matches!(spec.handler, Handler::Data(C::XRange | C::XRevRange | C::XLen)));
     // Subcommands have their key second, and report on the server rather than the value.
     (is_stable && request.class == Class::Plain && spec.first_key() == Some(1))
         .then(|| request.words().nth(1))?

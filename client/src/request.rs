@@ -10,7 +10,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_proto::command_table::{self, CommandSpec, Flags, Handler, KeyFlags, NodeCommand};
+use nuthatch_proto::internal::command_table::{
+    self, CommandSpec, DataCommand, Flags, Group, Handler, KeyFlags, KeyspaceCommand, NodeCommand,
+    TransactionCommand,
+};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::slot::Slot;
@@ -65,13 +68,10 @@ impl Request {
     /// Refuses what would change the connection under everyone else's feet.
     pub(crate) fn from_args(args: Args) -> Result<Self, Error> {
         let request = Self::unchecked(args)?;
-        if !request.spec.is_some_and(|spec| matches!(spec.handler, Handler::Data(_))) {
-            let mut words = request.words();
-            let name = words.next().unwrap_or_default();
-            if changes_connection(name, words.next().unwrap_or_default()) {
-                let name = String::from_utf8_lossy(name).to_ascii_uppercase();
-                return Err(Error::new(ErrorKind::NotShared(name), Effect::NotSent));
-            }
+        if request.spec.is_some_and(|spec| changes_connection(spec, &request)) {
+            let name =
+                String::from_utf8_lossy(request.words().next().unwrap_or_default()).to_ascii_uppercase();
+            return Err(Error::new(ErrorKind::NotShared(name), Effect::NotSent));
         }
         Ok(request)
     }
@@ -83,7 +83,7 @@ impl Request {
         let name = words.clone().next().ok_or_else(|| Error::new(ErrorKind::Empty, Effect::NotSent))?;
         let spec = spec(name, words.clone());
         let has = |flag| spec.is_some_and(|spec| spec.flags.contains(flag));
-        let atomicity = Atomicity::of(name, has(Flags::ADMIN));
+        let atomicity = spec.map_or(Atomicity::AllOrNothing, Atomicity::of);
         let class = spec.map_or(Class::Plain, |spec| class(spec, words.clone()));
         let publishes = spec.is_some_and(|spec| matches!(spec.handler, Handler::Node(NodeCommand::Publish)));
         Ok(Self {
@@ -137,7 +137,7 @@ impl Request {
 
     /// Whether a replica may answer. A scan's cursor is valid only on the node that returned it.
     pub(crate) fn suits_replica(&self) -> bool {
-        let reads = |spec: &CommandSpec| spec.flags.contains(Flags::READONLY) && !spec.name.ends_with("scan");
+        let reads = |spec: &CommandSpec| spec.flags.contains(Flags::READONLY) && !has_cursor(spec);
         self.slot.is_some() && self.class == Class::Plain && self.spec.is_some_and(reads)
     }
 
@@ -173,13 +173,22 @@ fn first_key<'a>(spec: Option<&CommandSpec>, mut words: Words<'a>) -> Option<&'a
     words.nth(position)
 }
 
+fn has_cursor(spec: &CommandSpec) -> bool {
+    matches!(
+        spec.handler,
+        Handler::Data(DataCommand::HScan | DataCommand::SScan | DataCommand::ZScan)
+            | Handler::Keyspace(KeyspaceCommand::Scan | KeyspaceCommand::ClusterScan)
+    )
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other blocking commands end with their timeout")]
 fn class(spec: &CommandSpec, mut words: Words<'_>) -> Class {
-    let (timeout, per_second) = match spec.name {
-        "wait" | "waitaof" => return Class::Wait,
-        "durability" => return Class::Durability,
+    let (timeout, per_second) = match spec.handler {
+        Handler::Node(NodeCommand::Wait | NodeCommand::WaitAof) => return Class::Wait,
+        Handler::Node(NodeCommand::ClientDurability) => return Class::Durability,
         _ if !spec.flags.contains(Flags::BLOCKING) => return Class::Plain,
-        "blmpop" | "bzmpop" => (words.nth(1), 1.0),
-        "xread" | "xreadgroup" => (block_option(words), 1000.0),
+        Handler::Data(DataCommand::BLMPop | DataCommand::BZMPop) => (words.nth(1), 1.0),
+        Handler::Data(DataCommand::XRead | DataCommand::XReadGroup) => (block_option(words), 1000.0),
         _ => (words.last(), 1.0),
     };
     let Some(timeout) = timeout else { return Class::Plain };
@@ -201,43 +210,44 @@ fn block_option(mut words: Words<'_>) -> Option<&[u8]> {
     }
 }
 
-fn changes_connection(name: &[u8], subcommand: &[u8]) -> bool {
-    const NAMES: [&str; 22] = [
-        "ASKING",
-        "AUTH",
-        "DISCARD",
-        "EXEC",
-        "HELLO",
-        "MONITOR",
-        "MULTI",
-        "PSUBSCRIBE",
-        "PSYNC",
-        "PUNSUBSCRIBE",
-        "QUIT",
-        "READONLY",
-        "READWRITE",
-        "REPLCONF",
-        "RESET",
-        "SELECT",
-        "SSUBSCRIBE",
-        "SUBSCRIBE",
-        "SUNSUBSCRIBE",
-        "SYNC",
-        "UNSUBSCRIBE",
-        "WATCH",
-    ];
-    const SUBCOMMANDS: [(&str, &str); 7] = [
-        ("CLIENT", "AFTER"),
-        ("CLIENT", "POSITION"),
-        ("CLIENT", "REPLY"),
-        ("CLIENT", "STALENESS"),
-        ("CLIENT", "TRACKING"),
-        ("CLUSTER", "SYNCSLOTS"),
-        ("SCRIPT", "DEBUG"),
-    ];
-    let is = |word: &str, text: &[u8]| text.eq_ignore_ascii_case(word.as_bytes());
-    NAMES.iter().any(|word| is(word, name))
-        || SUBCOMMANDS.iter().any(|(first, second)| is(first, name) && is(second, subcommand))
+fn changes_connection(spec: &CommandSpec, request: &Request) -> bool {
+    use NodeCommand as C;
+    match spec.handler {
+        Handler::Node(command) => matches!(
+            command,
+            C::Asking
+                | C::Auth
+                | C::ClientAfter
+                | C::ClientPosition
+                | C::ClientReply
+                | C::ClientStaleness
+                | C::ClientTracking
+                | C::Hello
+                | C::Monitor
+                | C::PSubscribe
+                | C::PSync
+                | C::PUnsubscribe
+                | C::Quit
+                | C::ReadOnly
+                | C::ReadWrite
+                | C::ReplConf
+                | C::Reset
+                | C::ScriptDebug
+                | C::Select
+                | C::SSubscribe
+                | C::Subscribe
+                | C::SUnsubscribe
+                | C::Sync
+                | C::Unsubscribe
+        ),
+        Handler::Transaction(command) => command != TransactionCommand::Unwatch,
+        // Only other servers have CLUSTER SYNCSLOTS, so it has no row.
+        Handler::Container => {
+            spec.group == Group::Cluster
+                && request.words().nth(1).is_some_and(|word| word.eq_ignore_ascii_case(b"SYNCSLOTS"))
+        }
+        Handler::Data(_) | Handler::Keyspace(_) | Handler::Script(_) => false,
+    }
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
+use nuthatch_engine::internal::execute;
 use nuthatch_engine::{Context, Engine, EngineOptions, ModuleTuning, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
-use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{Handler, lookup};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -25,8 +26,10 @@ fuzz_target!(|data: &[u8]| {
     let mut run = |words: &[&[u8]]| {
         let (args, mut out): (OwnedArgs, _) = (words.iter().collect(), Vec::new());
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-        engine
-            .execute(&mut cx, 0, DataCommand::MODULE, args.as_args(), Slot::of_key(b"k"), &mut reply)
+        let Handler::Data(command) = lookup(args.as_args().at(0)).expect("a command").handler else {
+            panic!("not a command on keys")
+        };
+        execute(&engine, &mut cx, 0, command, args.as_args(), Slot::of_key(b"k"), &mut reply)
             .expect("gates are open");
         out
     };

@@ -3,11 +3,11 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use nuthatch_engine::internal::JsonDialect;
+use nuthatch_engine::internal::{JsonDialect, execute};
 use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
-use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{Handler, lookup};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -23,9 +23,10 @@ fn file(version: u8, data: &[u8]) -> Vec<u8> {
 fn run(engine: &Engine, cx: &mut Context<'_>, name: &str, rest: &[&[u8]]) -> Vec<u8> {
     let (args, mut out): (OwnedArgs, _) = ([name.as_bytes(), b"k"].iter().chain(rest).collect(), Vec::new());
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-    engine
-        .execute(cx, 0, DataCommand::MODULE, args.as_args(), Slot::of_key(b"k"), &mut reply)
-        .expect("gates are open");
+    let Handler::Data(command) = lookup(args.as_args().at(0)).expect("a command").handler else {
+        panic!("not a command on keys")
+    };
+    execute(engine, cx, 0, command, args.as_args(), Slot::of_key(b"k"), &mut reply).expect("gates are open");
     out
 }
 

@@ -1,6 +1,6 @@
 //! Prints docs/reference/COMMANDS.md: `cargo run -p nuthatch-proto --example commands-md > docs/reference/COMMANDS.md`.
 //!
-//! A test in `command_table::markdown` fails when the committed file is not what this prints.
+//! A test in `commands::markdown` fails when the committed file is not what this prints.
 
 use nuthatch_proto::command_table::markdown;
 use std::io::Write;

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::{iter, thread};
 
 use nuthatch_harness::{Connection, Kind, Server, eventually};
-use nuthatch_proto::command_table::{Handler, commands};
+use nuthatch_proto::internal::command_table::{Handler, commands};
 
 use crate::{SERVER, join};
 

@@ -1,9 +1,10 @@
 //! Why a request is denied, and Redis's texts for it.
 
-use nuthatch_proto::command_table::CommandSpec;
+use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
 
-use crate::{Dialect, full_name};
+use crate::Dialect;
+use crate::commands::full_name;
 
 /// How much of a key or channel is repeated in messages and logs.
 const OBJECT_MAX: usize = 1024;
@@ -22,41 +23,9 @@ pub enum Denial {
 }
 
 impl Denial {
-    /// The name of the command, key or channel.
-    pub fn object(self, spec: &CommandSpec, args: Args<'_>) -> String {
-        match self {
-            Self::Command => full_name(spec),
-            Self::SortPattern(_) => "*".to_owned(),
-            Self::Key(position) | Self::Channel(position) => {
-                let name = args.get(position).unwrap_or_default();
-                String::from_utf8_lossy(&name[..name.len().min(OBJECT_MAX)]).into_owned()
-            }
-        }
-    }
-
     /// The error code of the reply.
     pub fn code(self) -> &'static str {
         if matches!(self, Self::SortPattern(_)) { "ERR" } else { "NOPERM" }
-    }
-
-    /// What the denied client is told.
-    pub fn message(self, user: &str, spec: &CommandSpec, dialect: Dialect) -> String {
-        let noun = if matches!(self, Self::Channel(_)) { "channel" } else { "key" };
-        match (self, dialect) {
-            (Self::SortPattern(option), _) => {
-                format!("{option} option of SORT denied due to insufficient ACL permissions.")
-            }
-            (Self::Command, Dialect::Redis70) => {
-                format!("this user has no permissions to run the '{}' command", full_name(spec))
-            }
-            (Self::Command, Dialect::Redis72) => {
-                format!("User {user} has no permissions to run the '{}' command", full_name(spec))
-            }
-            (_, Dialect::Redis70) => {
-                format!("this user has no permissions to access one of the {noun}s used as arguments")
-            }
-            (_, Dialect::Redis72) => format!("No permissions to access a {noun}"),
-        }
     }
 
     /// The error in the reply of EXEC for a command that was allowed when it was queued.
@@ -67,21 +36,6 @@ impl Denial {
             Self::Channel(_) => "access one of the channels used as arguments",
         };
         revoked(action)
-    }
-
-    /// The reply of ACL DRYRUN.
-    pub fn explain(self, user: &str, spec: &CommandSpec, args: Args<'_>, dialect: Dialect) -> String {
-        let subject = match dialect {
-            Dialect::Redis70 => "This user".to_owned(),
-            Dialect::Redis72 => format!("User {user}"),
-        };
-        let (verb, noun) = match self {
-            Self::Command => ("run", "command"),
-            Self::Key(_) => ("access", "key"),
-            Self::Channel(_) => ("access", "channel"),
-            Self::SortPattern(_) => return self.message(user, spec, dialect),
-        };
-        format!("{subject} has no permissions to {verb} the '{}' {noun}", self.object(spec, args))
     }
 }
 
@@ -108,43 +62,79 @@ impl Violation {
         if let Self::Other(denial) = self { Some(denial) } else { None }
     }
 
-    /// Like [`Denial::object`].
-    pub fn object(self, spec: &CommandSpec, args: Args<'_>) -> String {
-        match self {
-            Self::Database(0) => full_name(spec),
-            Self::Database(position) => Denial::Key(position).object(spec, args),
-            Self::Other(denial) => denial.object(spec, args),
-        }
-    }
-
     /// Like [`Denial::code`].
     pub fn code(self) -> &'static str {
         self.denial().map_or("NOPERM", Denial::code)
-    }
-
-    /// Like [`Denial::message`].
-    pub fn message(self, user: &str, spec: &CommandSpec, dialect: Dialect) -> String {
-        match self {
-            Self::Database(_) => "No permissions to access database".to_owned(),
-            Self::Other(denial) => denial.message(user, spec, dialect),
-        }
     }
 
     /// Like [`Denial::exec_error`].
     pub fn exec_error(self) -> String {
         self.denial().map_or_else(|| revoked("access the database"), Denial::exec_error)
     }
+}
 
-    /// Like [`Denial::explain`].
-    pub fn explain(self, user: &str, spec: &CommandSpec, args: Args<'_>, dialect: Dialect) -> String {
-        match self {
-            Self::Database(position) => {
-                format!(
-                    "User {user} has no permissions to access database {}",
-                    Denial::Key(position).object(spec, args)
-                )
-            }
-            Self::Other(denial) => denial.explain(user, spec, args, dialect),
-        }
+/// The name of the command, key, channel or database.
+pub fn denied_object(violation: Violation, spec: &CommandSpec, args: Args<'_>) -> String {
+    match violation {
+        Violation::Database(0) | Violation::Other(Denial::Command) => full_name(spec),
+        Violation::Other(Denial::SortPattern(_)) => "*".to_owned(),
+        Violation::Database(position)
+        | Violation::Other(Denial::Key(position) | Denial::Channel(position)) => argument(args, position),
     }
+}
+
+fn argument(args: Args<'_>, position: usize) -> String {
+    let name = args.get(position).unwrap_or_default();
+    String::from_utf8_lossy(&name[..name.len().min(OBJECT_MAX)]).into_owned()
+}
+
+/// What the denied client is told.
+pub fn denial_message(violation: Violation, user: &str, spec: &CommandSpec, dialect: Dialect) -> String {
+    let denial = match violation {
+        Violation::Database(_) => return "No permissions to access database".to_owned(),
+        Violation::Other(denial) => denial,
+    };
+    let noun = if matches!(denial, Denial::Channel(_)) { "channel" } else { "key" };
+    match (denial, dialect) {
+        (Denial::SortPattern(option), _) => {
+            format!("{option} option of SORT denied due to insufficient ACL permissions.")
+        }
+        (Denial::Command, Dialect::Redis70) => {
+            format!("this user has no permissions to run the '{}' command", full_name(spec))
+        }
+        (Denial::Command, Dialect::Redis72) => {
+            format!("User {user} has no permissions to run the '{}' command", full_name(spec))
+        }
+        (_, Dialect::Redis70) => {
+            format!("this user has no permissions to access one of the {noun}s used as arguments")
+        }
+        (_, Dialect::Redis72) => format!("No permissions to access a {noun}"),
+    }
+}
+
+/// The reply of ACL DRYRUN.
+pub fn explain_denial(
+    violation: Violation,
+    user: &str,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    dialect: Dialect,
+) -> String {
+    let denial = match violation {
+        Violation::Database(position) => {
+            return format!("User {user} has no permissions to access database {}", argument(args, position));
+        }
+        Violation::Other(denial) => denial,
+    };
+    let subject = match dialect {
+        Dialect::Redis70 => "This user".to_owned(),
+        Dialect::Redis72 => format!("User {user}"),
+    };
+    let (verb, noun) = match denial {
+        Denial::Command => ("run", "command"),
+        Denial::Key(_) => ("access", "key"),
+        Denial::Channel(_) => ("access", "channel"),
+        Denial::SortPattern(_) => return denial_message(violation, user, spec, dialect),
+    };
+    format!("{subject} has no permissions to {verb} the '{}' {noun}", denied_object(violation, spec, args))
 }

@@ -6,10 +6,13 @@
 
 mod basic;
 mod commands;
+mod compat;
 mod databases;
 mod denial;
 mod error;
 pub mod file;
+#[doc(hidden)]
+pub mod internal;
 mod password;
 mod patterns;
 mod rename;
@@ -20,7 +23,7 @@ mod tests;
 mod user;
 
 pub use basic::basic_credentials;
-pub use commands::{commands_in, full_name};
+pub use compat::{commands_in, full_name};
 pub use denial::{Denial, Violation};
 pub use error::{Error, RuleError};
 pub use password::PasswordHash;

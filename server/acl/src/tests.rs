@@ -1,6 +1,6 @@
 //! Checks of requests, and properties of the rule parser.
 
-use nuthatch_proto::command_table::lookup;
+use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::args::OwnedArgs;
 use proptest::prelude::*;
 
@@ -14,7 +14,7 @@ fn check(user: &User, request: &str) -> Result<(), Denial> {
     let args: OwnedArgs = request.split(' ').collect();
     let args = args.as_args();
     let spec = lookup(args.at(0)).expect("a command");
-    user.check(args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec), args)
+    internal::check(user, args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec), args)
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, iter};
 
-use nuthatch_proto::command_table::{CommandSpec, Flags};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::Args;
 
 use crate::{
@@ -164,18 +164,6 @@ impl User {
         self.root.is_unrestricted()
     }
 
-    /// Checks a request in database 0. `spec` is the subcommand's, if there is one.
-    #[inline]
-    pub fn check(&self, spec: &CommandSpec, args: Args<'_>) -> Result<(), Denial> {
-        self.check_in(0, spec, args).map_err(|violation| violation.denial().unwrap_or(Denial::Command))
-    }
-
-    /// Checks a request of a connection that has selected `db`.
-    #[inline]
-    pub fn check_in(&self, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(), Violation> {
-        self.root.check_in(db, spec, args).or_else(|denial| self.check_selectors(db, spec, args, denial))
-    }
-
     #[inline(never)]
     fn check_selectors(
         &self,
@@ -230,16 +218,6 @@ impl User {
         self.all_selectors().any(|selector| selector.databases.is_all() && selector.may_read_all())
     }
 
-    /// Whether it has read access to all keys that a request names, whoever may run that request.
-    pub fn may_read_keys_of(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
-        let check = |position, _| {
-            let is_readable = args.get(position).is_some_and(|key| self.may_read_key(key));
-            if is_readable { Ok(()) } else { Err(Denial::Key(position)) }
-        };
-        request::each_key(spec, args, check).is_ok()
-            && (request::sort_pattern(spec, args).is_none() || self.may_read_all_keys())
-    }
-
     /// Its flags, as ACL GETUSER lists them.
     pub fn flags(&self) -> Vec<&'static str> {
         let state = if self.enabled { "on" } else { "off" };
@@ -260,6 +238,28 @@ impl User {
     pub fn selectors(&self) -> &[Selector] {
         &self.selectors
     }
+}
+
+/// Checks a request in database 0. `spec` is the subcommand's, if there is one.
+#[inline]
+pub fn check(user: &User, spec: &CommandSpec, args: Args<'_>) -> Result<(), Denial> {
+    check_in(user, 0, spec, args).map_err(|violation| violation.denial().unwrap_or(Denial::Command))
+}
+
+/// Checks a request of a connection that has selected `db`.
+#[inline]
+pub fn check_in(user: &User, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(), Violation> {
+    user.root.check_in(db, spec, args).or_else(|denial| user.check_selectors(db, spec, args, denial))
+}
+
+/// Whether it has read access to all keys that a request names, whoever may run that request.
+pub fn may_read_keys_of(user: &User, spec: &CommandSpec, args: Args<'_>) -> bool {
+    let check = |position, _| {
+        let is_readable = args.get(position).is_some_and(|key| user.may_read_key(key));
+        if is_readable { Ok(()) } else { Err(Denial::Key(position)) }
+    };
+    request::each_key(spec, args, check).is_ok()
+        && (request::sort_pattern(spec, args).is_none() || user.may_read_all_keys())
 }
 
 impl fmt::Display for User {

@@ -4,7 +4,6 @@ pub(crate) mod charge;
 pub(crate) mod defrag_pass;
 pub(crate) mod error;
 pub(crate) mod json_dialect;
-pub(crate) mod module_command;
 pub(crate) mod murmur;
 pub mod notice;
 pub(crate) mod prefetch;

@@ -38,7 +38,7 @@ mod string_lcs;
 mod string_set;
 
 use deadline::Form;
-use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use sorted_set::{By, Use};
 
@@ -48,8 +48,8 @@ pub(crate) use blocking::{Request, attempt, meet};
 pub use hyperloglog::self_test as hyperloglog_self_test;
 pub(crate) use places::places;
 
+use crate::base::End;
 use crate::base::error::CommandError;
-use crate::base::{End, module_command};
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
 use crate::value::{Extreme, Hash, List, Set, SortedSet, Stream};
@@ -149,10 +149,7 @@ pub(crate) fn run(
         C::SetBit => bitmap::setbit(cx, slots, args, reply),
         C::PfAdd => hyperloglog::pfadd(cx, slots, args, reply),
         C::PfCount => hyperloglog::pfcount(cx, slots, args, reply),
-        C::MODULE => match module_command::spec(command, args) {
-            Some(spec) => module::run(spec, cx, slots, args, reply),
-            None => hyperloglog::pfdebug(cx, slots, args, reply),
-        },
+        C::PfDebug => hyperloglog::pfdebug(cx, slots, args, reply),
         C::PfMerge => hyperloglog::pfmerge(cx, slots, args, reply),
         C::GetDel => string::getdel(cx, slots, args, reply),
         C::GetEx => string::getex(cx, slots, args, reply),
@@ -160,7 +157,7 @@ pub(crate) fn run(
         C::GetSet => string_set::getset(cx, slots, args, reply),
         C::Incr => counter::incr(cx, slots, args, reply),
         C::IncrBy => counter::incrby(cx, slots, args, reply),
-        C::IncrByFloat if args::is(args.at(0), "INCREX") => bounded_counter::increx(cx, slots, args, reply),
+        C::IncrEx => bounded_counter::increx(cx, slots, args, reply),
         C::IncrByFloat => counter::incrbyfloat(cx, slots, args, reply),
         C::Lcs => string_lcs::lcs(cx, slots, args, reply),
         C::MGet => string::mget(cx, slots, args, reply),
@@ -290,10 +287,8 @@ pub(crate) fn run(
         C::XPending => stream::pending::xpending(cx, slots, args, reply),
         C::XRange => stream::xrange(false, cx, slots, args, reply),
         C::XRevRange => stream::xrange(true, cx, slots, args, reply),
-        C::XSetId if args::is(args.at(0), "XCFGSET") => stream::idempotent::xcfgset(cx, slots, args, reply),
-        C::XSetId if args::is(args.at(0), "XIDMPRECORD") => {
-            stream::idempotent::xidmprecord(cx, slots, args, reply)
-        }
+        C::XCfgSet => stream::idempotent::xcfgset(cx, slots, args, reply),
+        C::XIdmpRecord => stream::idempotent::xidmprecord(cx, slots, args, reply),
         C::XSetId => stream::write::xsetid(cx, slots, args, reply),
         C::XTrim => stream::write::xtrim(cx, slots, args, reply),
         C::ZAdd => sorted_set::add(sorted_set::AddOptions::NONE, cx, slots, args, reply),
@@ -334,5 +329,40 @@ pub(crate) fn run(
         C::ZScore => sorted_set::zscore(cx, slots, args, reply),
         C::ZUnion => sorted_set::combine(Operation::Union, Use::Reply, cx, slots, args, reply),
         C::ZUnionStore => sorted_set::combine(Operation::Union, Use::Store, cx, slots, args, reply),
+        C::JsonArrAppend => json::run(command, json::array::append, cx, slots, args, reply),
+        C::JsonArrIndex => json::run(command, json::array::index, cx, slots, args, reply),
+        C::JsonArrInsert => json::run(command, json::array::insert, cx, slots, args, reply),
+        C::JsonArrLen => json::run(command, json::read::arrlen, cx, slots, args, reply),
+        C::JsonArrPop => json::run(command, json::array::pop, cx, slots, args, reply),
+        C::JsonArrTrim => json::run(command, json::array::trim, cx, slots, args, reply),
+        C::JsonClear => json::run(command, json::set::clear, cx, slots, args, reply),
+        C::JsonDebugMemory => json::run(command, json::read::memory, cx, slots, args, reply),
+        C::JsonDel | C::JsonForget => json::run(command, json::set::delete, cx, slots, args, reply),
+        C::JsonGet => json::run(command, json::text::get, cx, slots, args, reply),
+        C::JsonMerge => json::run(command, json::set::merge, cx, slots, args, reply),
+        C::JsonMGet => json::run(command, json::text::mget, cx, slots, args, reply),
+        C::JsonMSet => json::run(command, json::mset::mset, cx, slots, args, reply),
+        C::JsonNumIncrBy => json::run(command, json::scalar::add, cx, slots, args, reply),
+        C::JsonNumMultBy => json::run(command, json::scalar::multiply, cx, slots, args, reply),
+        C::JsonNumPowBy => json::run(command, json::scalar::power, cx, slots, args, reply),
+        C::JsonObjKeys => json::run(command, json::read::objkeys, cx, slots, args, reply),
+        C::JsonObjLen => json::run(command, json::read::objlen, cx, slots, args, reply),
+        C::JsonResp => json::run(command, json::read::resp, cx, slots, args, reply),
+        C::JsonSet => json::run(command, json::set::set, cx, slots, args, reply),
+        C::JsonStrAppend => json::run(command, json::scalar::append, cx, slots, args, reply),
+        C::JsonStrLen => json::run(command, json::read::strlen, cx, slots, args, reply),
+        C::JsonToggle => json::run(command, json::scalar::toggle, cx, slots, args, reply),
+        C::JsonType => json::run(command, json::read::type_name, cx, slots, args, reply),
+        C::BfAdd => module::run(command, bloom::write::add, cx, slots, args, reply),
+        C::BfCard => module::run(command, bloom::card, cx, slots, args, reply),
+        C::BfDebug => module::run(command, bloom::debug, cx, slots, args, reply),
+        C::BfExists => module::run(command, bloom::exists, cx, slots, args, reply),
+        C::BfInfo => module::run(command, bloom::info, cx, slots, args, reply),
+        C::BfInsert => module::run(command, bloom::write::insert, cx, slots, args, reply),
+        C::BfLoadChunk => module::run(command, bloom::write::loadchunk, cx, slots, args, reply),
+        C::BfMAdd => module::run(command, bloom::write::madd, cx, slots, args, reply),
+        C::BfMExists => module::run(command, bloom::mexists, cx, slots, args, reply),
+        C::BfReserve => module::run(command, bloom::write::reserve, cx, slots, args, reply),
+        C::BfScanDump => module::run(command, bloom::scandump, cx, slots, args, reply),
     }
 }

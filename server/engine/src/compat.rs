@@ -2,5 +2,6 @@
 //!
 //! Each function converts its arguments and calls the current code. `lib.rs` exports them at their released paths.
 
+mod commands;
 pub(crate) mod effects;
 pub(crate) mod eviction;

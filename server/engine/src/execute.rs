@@ -10,7 +10,7 @@ pub(crate) mod transaction;
 pub(crate) mod waiting;
 pub(crate) mod watch;
 
-use nuthatch_proto::command_table::{DataCommand, KeyspaceCommand};
+use nuthatch_proto::internal::command_table::{DataCommand, KeyspaceCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -22,46 +22,46 @@ use crate::store::effect::Running;
 use crate::store::slot::{Gate, Place};
 use crate::store::touched::TouchedKey;
 
-impl Engine {
-    /// Runs a command on keys. `slot` is that of its first key; the caller has checked the number of arguments against
-    /// the table, and `db` against [`Self::databases`].
-    pub fn execute(
-        &self,
-        cx: &mut Context<'_>,
-        db: usize,
-        command: DataCommand,
-        args: Args<'_>,
-        slot: Slot,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Result<(), Refused> {
-        let first = Place { db, slot };
-        let mut slots = match command::places(command, args, first, self) {
-            None => {
-                let guard = self.databases.slot(db, slot).lock();
-                if guard.gate == Gate::Shut {
-                    return Err(Refused { slot });
-                }
-                if guard.is_attended() || guard.mark.excludes(cx.holder) || self.is_followed() {
-                    drop(guard);
-                    return self.execute_attended(cx, db, command, args, &[first], reply);
-                }
-                LockedSlots::one(self, db, slot, guard)
+/// Runs a command on keys. `slot` is that of its first key; the caller has checked the number of arguments against
+/// the table, and `db` against [`Engine::databases`].
+pub fn execute(
+    engine: &Engine,
+    cx: &mut Context<'_>,
+    db: usize,
+    command: DataCommand,
+    args: Args<'_>,
+    slot: Slot,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), Refused> {
+    let first = Place { db, slot };
+    let mut slots = match command::places(command, args, first, engine) {
+        None => {
+            let guard = engine.databases.slot(db, slot).lock();
+            if guard.gate == Gate::Shut {
+                return Err(Refused { slot });
             }
-            Some(places) => {
-                let slots = self.lock_available(cx, &places, || self.lock(db, &places))?;
-                if slots.is_attended() || self.is_followed() {
-                    drop(slots);
-                    return self.execute_attended(cx, db, command, args, &places, reply);
-                }
-                slots.note_reads(cx);
-                slots
+            if guard.is_attended() || guard.mark.excludes(cx.holder) || engine.is_followed() {
+                drop(guard);
+                return engine.execute_attended(cx, db, command, args, &[first], reply);
             }
-        };
-        together(command, cx, |cx| answer(command, cx, &mut slots, args, reply));
-        slots.note_reads(cx);
-        Ok(())
-    }
+            LockedSlots::one(engine, db, slot, guard)
+        }
+        Some(places) => {
+            let slots = engine.lock_available(cx, &places, || engine.lock(db, &places))?;
+            if slots.is_attended() || engine.is_followed() {
+                drop(slots);
+                return engine.execute_attended(cx, db, command, args, &places, reply);
+            }
+            slots.note_reads(cx);
+            slots
+        }
+    };
+    together(command, cx, |cx| answer(command, cx, &mut slots, args, reply));
+    slots.note_reads(cx);
+    Ok(())
+}
 
+impl Engine {
     /// The same where somebody attends to keys of the slots or follows all of them: what the command changes is worked
     /// off for them.
     #[cold]
@@ -89,49 +89,49 @@ impl Engine {
         slots.note_reads(cx);
         Ok(())
     }
+}
 
-    /// Whether a command on a whole database is to see or change all of it at one moment: one that empties it, one that a
-    /// follower must see at its place among the others, and one that counts or lists so few keys that nobody waits long.
-    pub fn wants_moment(&self, db: usize, command: KeyspaceCommand) -> bool {
-        propagation::changes(command) && self.is_followed() || keyspace::is_momentary(self, db, command)
+/// Whether a command on a whole database is to see or change all of it at one moment: one that empties it, one that a
+/// follower must see at its place among the others, and one that counts or lists so few keys that nobody waits long.
+pub fn wants_moment(engine: &Engine, db: usize, command: KeyspaceCommand) -> bool {
+    propagation::changes(command) && engine.is_followed() || keyspace::is_momentary(engine, db, command)
+}
+
+/// Runs a command on a whole database, slot after slot. Slots whose gate is shut are passed over. One that
+/// [wants a moment](wants_moment) is to be run while no other thread has a turn.
+pub fn execute_keyspace(
+    engine: &Engine,
+    cx: &mut Context<'_>,
+    db: usize,
+    command: KeyspaceCommand,
+    args: Args<'_>,
+    reply: &mut ReplyWriter<'_>,
+) {
+    let start = reply.mark();
+    let heard = propagation::changes(command) && engine.is_followed();
+    if heard {
+        engine.preserve_all();
+        cx.sink().begin(db, Running::Keyspace(command, args));
     }
-
-    /// Runs a command on a whole database, slot after slot. Slots whose gate is shut are passed over. One that
-    /// [wants a moment](Self::wants_moment) is to be run while no other thread has a turn.
-    pub fn execute_keyspace(
-        &self,
-        cx: &mut Context<'_>,
-        db: usize,
-        command: KeyspaceCommand,
-        args: Args<'_>,
-        reply: &mut ReplyWriter<'_>,
-    ) {
-        let start = reply.mark();
-        let heard = propagation::changes(command) && self.is_followed();
-        if heard {
-            self.preserve_all();
-            cx.sink().begin(db, Running::Keyspace(command, args));
-        }
-        cx.note_read(None);
-        let ran = match command {
-            KeyspaceCommand::DbSize => keyspace::dbsize(self, db, reply),
-            KeyspaceCommand::FlushAll => keyspace::flushall(self, cx, args, reply),
-            KeyspaceCommand::FlushDb => keyspace::flushdb(self, cx, db, args, reply),
-            KeyspaceCommand::Keys => keyspace::keys(self, cx, db, args, reply),
-            KeyspaceCommand::RandomKey => keyspace::randomkey(self, cx, db, reply),
-            KeyspaceCommand::ClusterScan => cluster_scan::cluster_scan(self, cx, db, args, reply),
-            KeyspaceCommand::Scan => keyspace::scan(self, cx, db, args, reply),
-            KeyspaceCommand::SwapDb => swap::swapdb(self, cx, args, reply),
-        };
-        cx.note_read(None);
-        if heard {
-            cx.sink().done(ran.is_ok());
-            self.end_unit(cx);
-        }
-        if let Err(error) = ran {
-            reply.rewind(start);
-            reply.error(&error.to_string());
-        }
+    cx.note_read(None);
+    let ran = match command {
+        KeyspaceCommand::DbSize => keyspace::dbsize(engine, db, reply),
+        KeyspaceCommand::FlushAll => keyspace::flushall(engine, cx, args, reply),
+        KeyspaceCommand::FlushDb => keyspace::flushdb(engine, cx, db, args, reply),
+        KeyspaceCommand::Keys => keyspace::keys(engine, cx, db, args, reply),
+        KeyspaceCommand::RandomKey => keyspace::randomkey(engine, cx, db, reply),
+        KeyspaceCommand::ClusterScan => cluster_scan::cluster_scan(engine, cx, db, args, reply),
+        KeyspaceCommand::Scan => keyspace::scan(engine, cx, db, args, reply),
+        KeyspaceCommand::SwapDb => swap::swapdb(engine, cx, args, reply),
+    };
+    cx.note_read(None);
+    if heard {
+        cx.sink().done(ran.is_ok());
+        engine.end_unit(cx);
+    }
+    if let Err(error) = ran {
+        reply.rewind(start);
+        reply.error(&error.to_string());
     }
 }
 

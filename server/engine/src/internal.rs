@@ -10,10 +10,15 @@ use crate::store::context::{Context, Stats};
 
 pub use crate::base::json_dialect::JsonDialect;
 pub use crate::execute::propagation::Unit;
+pub use crate::execute::reservation::reserve_for;
+pub use crate::execute::transaction::{add_places, execute_in};
+pub use crate::execute::waiting::execute_or_wait;
+pub use crate::execute::{execute, execute_keyspace, wants_moment};
 pub use crate::format::record;
 pub use crate::store::effect::{Effect, EffectSink, Running};
 pub use crate::store::tuning::Uses;
 pub use crate::transfer::apply::apply_record;
+pub use crate::upkeep::accounting::destination_database;
 pub use crate::upkeep::eviction::{Eviction, First, evict};
 
 #[doc(hidden)]

@@ -7,13 +7,13 @@ pub(crate) mod peers;
 
 use std::sync::Mutex;
 
-use nuthatch_proto::command_table::{self, CommandSpec, DataCommand, Handler};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{self, CommandSpec, DataCommand, Handler};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use crate::internal::{Effect, EffectSink};
+use crate::internal::{Effect, EffectSink, execute, execute_keyspace};
 use crate::{Classes, Context, Engine, EngineOptions, NoticeSink, Rng, Stats};
 
 /// An engine under test.
@@ -172,11 +172,12 @@ impl Bench {
         let spec = spec(args);
         match spec.handler {
             Handler::Keyspace(command) => {
-                self.engine.execute_keyspace(&mut cx, self.db, command, args, &mut reply);
+                execute_keyspace(&self.engine, &mut cx, self.db, command, args, &mut reply);
             }
             Handler::Data(command) => {
                 let slot = first_slot(spec, args);
-                if let Err(refused) = self.engine.execute(&mut cx, self.db, command, args, slot, &mut reply) {
+                if let Err(refused) = execute(&self.engine, &mut cx, self.db, command, args, slot, &mut reply)
+                {
                     return format!("-{refused}\r\n").into_bytes();
                 }
             }

@@ -36,8 +36,8 @@ pub(crate) mod wait;
 
 use std::sync::Arc;
 
-use nuthatch_proto::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -125,7 +125,10 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
 
         C::ClientCaching => tracking::caching(call, reply),
         C::ClientCapa => client::capa(call, reply),
-        C::ClientDurability => consistency::run(call, reply),
+        C::ClientDurability => client::durability(call, reply),
+        C::ClientAfter => consistency::after(call, reply),
+        C::ClientPosition => consistency::position(call, reply),
+        C::ClientStaleness => consistency::staleness(call, reply),
         C::ClientGetRedir => reply.integer(tracking::redirect(call.session.tracker.as_deref())),
         C::ClientTracking => tracking::switch(call, reply),
         C::ClientTrackingInfo => tracking::info(&call, reply),
@@ -177,6 +180,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         | C::ModuleHelp
         | C::SlowlogHelp
         | C::ClusterHelp
+        | C::JsonDebugHelp
         | C::ObjectHelp
         | C::XGroupHelp
         | C::XInfoHelp
@@ -278,6 +282,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ClusterReplicate => return change(Change::Replicate, &call, reply),
         C::ClusterReset => return change(Change::Reset, &call, reply),
         C::ClusterSetSlot => return change(Change::SetSlot, &call, reply),
+        C::ClusterStandby => return change(Change::Standby, &call, reply),
     }
     Flow::Done
 }

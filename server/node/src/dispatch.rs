@@ -40,8 +40,8 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_proto::command_table::Handler;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::Handler;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
 

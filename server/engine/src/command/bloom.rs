@@ -3,30 +3,15 @@
 //! Source: Redis documentation, and the replies of RedisBloom 2.8.
 
 mod options;
-mod write;
+pub(super) mod write;
 
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use super::args::{is, parse_integer};
-use super::module::Run;
 use super::{CommandError, Handled};
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
 use crate::value::bloom::{Filter, ItemHash, Layer};
-
-pub(super) const HANDLERS: &[(&str, Run)] = &[
-    ("bf.add", write::add),
-    ("bf.card", card),
-    ("bf.debug", debug),
-    ("bf.exists", exists),
-    ("bf.info", info),
-    ("bf.insert", write::insert),
-    ("bf.loadchunk", write::loadchunk),
-    ("bf.madd", write::madd),
-    ("bf.mexists", mexists),
-    ("bf.reserve", write::reserve),
-    ("bf.scandump", scandump),
-];
 
 const NOT_FOUND: CommandError = CommandError::Other("ERR not found");
 
@@ -37,7 +22,7 @@ const CHUNK_MAX: usize = 1 << 20;
 const FILTER_OVERHEAD: usize = 32;
 const LAYER_OVERHEAD: usize = 64;
 
-fn exists(
+pub(super) fn exists(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -51,7 +36,7 @@ fn exists(
     Ok(())
 }
 
-fn mexists(
+pub(super) fn mexists(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -61,7 +46,7 @@ fn mexists(
     exists(cx, slots, args, reply)
 }
 
-fn card(
+pub(super) fn card(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -76,7 +61,7 @@ fn signed(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-fn info(
+pub(super) fn info(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -117,7 +102,7 @@ fn info(
     Ok(())
 }
 
-fn debug(
+pub(super) fn debug(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -137,7 +122,7 @@ fn debug(
 }
 
 /// The iterator is 1 after the header, and then grows by the length of each chunk.
-fn scandump(
+pub(super) fn scandump(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,

@@ -5,24 +5,25 @@
 //!
 //! Handlers write their reply while they evaluate the path. An error takes it back.
 
-mod array;
-mod mset;
-mod read;
+pub(super) mod array;
+pub(super) mod mset;
+pub(super) mod read;
 mod redis;
 mod resolved;
-mod scalar;
-mod set;
+pub(super) mod scalar;
+pub(super) mod set;
 #[cfg(test)]
 mod tests;
-mod text;
+pub(super) mod text;
 mod trial;
 mod write;
 
 use std::cell::Cell;
 
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::{CommandError, Handled, allocation};
+use super::{CommandError, Handled, allocation, module};
 use crate::base::json_dialect::JsonDialect;
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
@@ -30,53 +31,32 @@ use crate::value::json::{Budget, EXPANSION, Location, MAX_SIZE, Parsed, Path};
 
 type Handler = fn(&mut Context<'_>, &mut LockedSlots<'_>, &Call<'_>, &mut ReplyWriter<'_>) -> Handled;
 
-macro_rules! handlers {
-    ($($name:literal => $handler:path,)*) => {
-        pub(super) const HANDLERS: &[(&str, super::module::Run)] = &[$(($name, |cx, slots, args, reply| {
-            let (mark, call) = (reply.mark(), Call::new(cx, slots, args));
-            let handled = if call.dialect.is_redis() {
-                redis::replay($name, $handler, cx, slots, call, reply)
-            } else {
-                $handler(cx, slots, &call, reply)
-            };
-            handled.inspect_err(|_| reply.rewind(mark))
-        }),)*];
+/// Runs the handler of `command`, in the dialect of the request's source.
+#[inline(never)]
+pub(super) fn run(
+    command: DataCommand,
+    handler: Handler,
+    cx: &mut Context<'_>,
+    slots: &mut LockedSlots<'_>,
+    args: Args<'_>,
+    reply: &mut ReplyWriter<'_>,
+) -> Handled {
+    module::check_command(command, slots)?;
+    let mark = reply.mark();
+    let call = Call::new(cx, slots, args);
+    let handled = if call.dialect.is_redis() {
+        redis::replay(command, handler, cx, slots, call, reply)
+    } else {
+        handler(cx, slots, &call, reply)
     };
-}
-
-handlers! {
-    "json.arrappend" => array::append,
-    "json.arrindex" => array::index,
-    "json.arrinsert" => array::insert,
-    "json.arrlen" => read::arrlen,
-    "json.arrpop" => array::pop,
-    "json.arrtrim" => array::trim,
-    "json.clear" => set::clear,
-    "json.debug" => read::memory,
-    "json.del" => set::delete,
-    "json.forget" => set::delete,
-    "json.get" => text::get,
-    "json.merge" => set::merge,
-    "json.mget" => text::mget,
-    "json.mset" => mset::mset,
-    "json.numincrby" => scalar::add,
-    "json.nummultby" => scalar::multiply,
-    "json.numpowby" => scalar::power,
-    "json.objkeys" => read::objkeys,
-    "json.objlen" => read::objlen,
-    "json.resp" => read::resp,
-    "json.set" => set::set,
-    "json.strappend" => scalar::append,
-    "json.strlen" => read::strlen,
-    "json.toggle" => scalar::toggle,
-    "json.type" => read::type_name,
+    handled.inspect_err(|_| reply.rewind(mark))
 }
 
 const NO_KEY: CommandError =
     CommandError::Other("ERR could not perform this operation on a key that doesn't exist");
 
 /// A command's arguments and limits.
-struct Call<'a> {
+pub(crate) struct Call<'a> {
     args: Args<'a>,
     budget: Budget,
     max_size: usize,

@@ -3,14 +3,13 @@
 //! The command table says where keys stand for everybody who is not the engine; here the same is a closed match,
 //! because nearly every command has one key, and then nothing must be computed at all.
 
-use nuthatch_proto::command_table::{self, DataCommand, stream_keys};
+use nuthatch_proto::internal::command_table::{DataCommand, stream_keys};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 use smallvec::SmallVec;
 
 use super::sort::{self, Needs};
 use super::{args, geo, key};
-use crate::base::module_command;
 use crate::engine::Engine;
 use crate::store::slot::Place;
 
@@ -36,6 +35,8 @@ enum Keys {
     AllButLast,
     /// The first of every pair.
     EverySecond,
+    /// The first of every triple.
+    EveryThird,
     /// As many as the argument at `count` says, behind it; and the first argument if it is a destination.
     Counted { count: usize, destination: bool },
     /// The first of every pair, for as many pairs as the first argument says.
@@ -46,8 +47,6 @@ enum Keys {
     Stored,
     /// The first half of what stands behind `STREAMS`.
     Streams,
-    /// Where the row of a module command says.
-    Module,
 }
 
 /// The places of a command's keys in ascending order, each once; `None` if all keys are where the first one is. None at
@@ -57,12 +56,10 @@ pub(crate) fn places(command: DataCommand, args: Args<'_>, first: Place, engine:
     let keys = keys(command);
     let alone = match keys {
         Keys::First => true,
-        Keys::Module => {
-            args.len() <= 3 || module_command::spec(command, args).is_none_or(|spec| spec.has_one_key())
-        }
         Keys::All => args.len() == 2,
         Keys::AllButLast => args.len() == 3,
         Keys::EverySecond => args.len() == 3,
+        Keys::EveryThird => args.len() == 4,
         Keys::AllButFirst
         | Keys::FirstTwo
         | Keys::FirstTwoAcross
@@ -107,11 +104,6 @@ fn several(keys: Keys, args: Args<'_>, first: Place, engine: &Engine) -> Option<
             .flatten()
             .map(|at| Place { slot: Slot::of_key(args.at(at)), ..first })
             .collect(),
-        Keys::Module => {
-            let spec = module_command::spec(DataCommand::MODULE, args)?;
-            let positions = command_table::keys(spec, args).into_iter().flatten();
-            positions.map(|at| Place { slot: Slot::of_key(args.at(at)), ..first }).collect()
-        }
         Keys::FirstAcross => {
             let db = key::move_database(args, engine.databases()).unwrap_or(first.db);
             SmallVec::from_slice(&[first, Place { db, ..first }])
@@ -122,7 +114,8 @@ fn several(keys: Keys, args: Args<'_>, first: Place, engine: &Engine) -> Option<
         | Keys::All
         | Keys::AllButFirst
         | Keys::AllButLast
-        | Keys::EverySecond => listed(keys, args, first, engine.databases()),
+        | Keys::EverySecond
+        | Keys::EveryThird => listed(keys, args, first, engine.databases()),
     };
     places.sort_unstable_by_key(|place| place.rank());
     places.dedup();
@@ -130,7 +123,13 @@ fn several(keys: Keys, args: Args<'_>, first: Place, engine: &Engine) -> Option<
 }
 
 fn listed(keys: Keys, args: Args<'_>, first: Place, databases: usize) -> Places {
-    let step = if keys == Keys::EverySecond { 2 } else { 1 };
+    let step = if keys == Keys::EverySecond {
+        2
+    } else if keys == Keys::EveryThird {
+        3
+    } else {
+        1
+    };
     let count = match keys {
         Keys::FirstTwo | Keys::FirstTwoAcross => 2,
         Keys::AllButLast => args.len() - 2,
@@ -139,11 +138,11 @@ fn listed(keys: Keys, args: Args<'_>, first: Place, databases: usize) -> Places 
         | Keys::All
         | Keys::AllButFirst
         | Keys::EverySecond
+        | Keys::EveryThird
         | Keys::Counted { .. }
         | Keys::CountedPairs
         | Keys::Sorted
         | Keys::Stored
-        | Keys::Module
         | Keys::Streams => args.len(),
     };
     let begin = if keys == Keys::AllButFirst { 2 } else { 1 };
@@ -177,7 +176,7 @@ fn keys(command: DataCommand) -> Keys {
         C::BitOp => Keys::AllButFirst,
         C::MSet | C::MSetNx => Keys::EverySecond,
         C::MSetEx => Keys::CountedPairs,
-        C::BLPop | C::BRPop | C::BZPopMax | C::BZPopMin => Keys::AllButLast,
+        C::BLPop | C::BRPop | C::BZPopMax | C::BZPopMin | C::JsonMGet => Keys::AllButLast,
         C::BLMove
         | C::BRPopLPush
         | C::Lcs
@@ -194,14 +193,15 @@ fn keys(command: DataCommand) -> Keys {
         C::BLMPop | C::BZMPop => Keys::Counted { count: 2, destination: false },
         C::ZDiffStore | C::ZInterStore | C::ZUnionStore => Keys::Counted { count: 2, destination: true },
         C::XRead | C::XReadGroup => Keys::Streams,
-        C::MODULE => Keys::Module,
+        C::JsonMSet => Keys::EveryThird,
         C::Copy => Keys::FirstTwoAcross,
         C::Move => Keys::FirstAcross,
         C::Sort | C::SortRo => Keys::Sorted,
         C::GeoRadius | C::GeoRadiusByMember => Keys::Stored,
         // The first key is the only one, wherever it stands.
         C::ObjectEncoding | C::ObjectFreq | C::ObjectIdleTime | C::ObjectRefCount => Keys::First,
-        C::MemoryUsage
+        C::JsonDebugMemory
+        | C::MemoryUsage
         | C::XGroupCreate
         | C::XGroupCreateConsumer
         | C::XGroupDelConsumer
@@ -224,6 +224,7 @@ fn keys(command: DataCommand) -> Keys {
         | C::GetBit
         | C::SetBit
         | C::PfAdd
+        | C::PfDebug
         | C::Dump
         | C::Restore
         | C::RestoreAsking
@@ -234,6 +235,7 @@ fn keys(command: DataCommand) -> Keys {
         | C::Incr
         | C::IncrBy
         | C::IncrByFloat
+        | C::IncrEx
         | C::PSetEx
         | C::Set
         | C::SetEx
@@ -321,6 +323,8 @@ fn keys(command: DataCommand) -> Keys {
         | C::XPending
         | C::XRange
         | C::XRevRange
+        | C::XCfgSet
+        | C::XIdmpRecord
         | C::XSetId
         | C::XTrim
         | C::ZAdd
@@ -345,13 +349,46 @@ fn keys(command: DataCommand) -> Keys {
         | C::ZRevRangeByScore
         | C::ZRevRank
         | C::ZScan
-        | C::ZScore => Keys::First,
+        | C::ZScore
+        | C::JsonArrAppend
+        | C::JsonArrIndex
+        | C::JsonArrInsert
+        | C::JsonArrLen
+        | C::JsonArrPop
+        | C::JsonArrTrim
+        | C::JsonClear
+        | C::JsonDel
+        | C::JsonForget
+        | C::JsonGet
+        | C::JsonMerge
+        | C::JsonNumIncrBy
+        | C::JsonNumMultBy
+        | C::JsonNumPowBy
+        | C::JsonObjKeys
+        | C::JsonObjLen
+        | C::JsonResp
+        | C::JsonSet
+        | C::JsonStrAppend
+        | C::JsonStrLen
+        | C::JsonToggle
+        | C::JsonType
+        | C::BfAdd
+        | C::BfCard
+        | C::BfDebug
+        | C::BfExists
+        | C::BfInfo
+        | C::BfInsert
+        | C::BfLoadChunk
+        | C::BfMAdd
+        | C::BfMExists
+        | C::BfReserve
+        | C::BfScanDump => Keys::First,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::command_table::{self, CommandSpec, Handler};
+    use nuthatch_proto::internal::command_table::{self, CommandSpec, Handler};
     use nuthatch_proto::resp::args::OwnedArgs;
     use proptest::prelude::*;
 

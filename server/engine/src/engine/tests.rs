@@ -1,11 +1,12 @@
 //! Gates, counts and locks of the engine as a whole.
 
-use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::Protocol;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
 
 use super::*;
+use crate::internal::execute;
 use crate::testing::{Bench, printed};
 use crate::{NoEffects, Rng, Stats};
 
@@ -60,7 +61,7 @@ fn run(engine: &Engine, command: DataCommand, words: &[String]) -> String {
     let mut cx = Context::with_sink(Timestamp(1), &NoEffects, &mut stats, &mut rng);
     let slot = Slot::of_key(words[1].as_bytes());
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-    engine.execute(&mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
+    execute(engine, &mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
     printed(&out)
 }
 

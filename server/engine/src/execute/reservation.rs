@@ -11,7 +11,7 @@
 
 use std::sync::atomic::Ordering;
 
-use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 use smallvec::SmallVec;
@@ -114,23 +114,6 @@ impl Engine {
         self.reserve(reservation, db, &places)
     }
 
-    /// Reserves the slots that a command needs, or none; `slot` is that of its first key. A shut gate is the command's to report.
-    #[inline]
-    pub fn reserve_for(
-        &self,
-        reservation: &mut Reservation,
-        db: usize,
-        (command, args, slot): (DataCommand, Args<'_>, Slot),
-    ) -> Result<(), Conflict> {
-        let first = Place { db, slot };
-        let several = command::places(command, args, first, self);
-        let places = several.as_deref().unwrap_or(std::slice::from_ref(&first));
-        if places.iter().all(|place| reservation.has(*place)) {
-            return Ok(());
-        }
-        self.reserve(reservation, db, places).map(|_refused| ())
-    }
-
     /// Also reserves the slots that blocked clients move elements to: they are served when the script ends.
     fn reserve(
         &self,
@@ -229,6 +212,23 @@ impl Engine {
     }
 }
 
+/// Reserves the slots that a command needs, or none; `slot` is that of its first key. A shut gate is the command's to report.
+#[inline]
+pub fn reserve_for(
+    engine: &Engine,
+    reservation: &mut Reservation,
+    db: usize,
+    (command, args, slot): (DataCommand, Args<'_>, Slot),
+) -> Result<(), Conflict> {
+    let first = Place { db, slot };
+    let several = command::places(command, args, first, engine);
+    let places = several.as_deref().unwrap_or(std::slice::from_ref(&first));
+    if places.iter().all(|place| reservation.has(*place)) {
+        return Ok(());
+    }
+    engine.reserve(reservation, db, places).map(|_refused| ())
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -237,6 +237,7 @@ mod tests {
     use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
     use super::*;
+    use crate::internal::execute;
     use crate::testing::Bench;
 
     fn reserve(engine: &Engine, reservation: &mut Reservation, keys: &str) -> Result<(), Conflict> {
@@ -267,7 +268,7 @@ mod tests {
         let (args, mut out) = (["SET", "a", "3"].iter().collect::<OwnedArgs>(), Vec::new());
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let ran =
-            engine.execute(&mut cx, 0, DataCommand::Set, args.as_args(), Slot::of_key(b"a"), &mut reply);
+            execute(engine, &mut cx, 0, DataCommand::Set, args.as_args(), Slot::of_key(b"a"), &mut reply);
         assert_eq!(ran, Ok(()));
         drop(cx);
         assert!(!end(&mut bench, &mut script), "nothing waits");

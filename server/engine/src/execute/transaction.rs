@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -34,24 +34,6 @@ pub struct Transaction<'e> {
 }
 
 impl Engine {
-    /// Adds the slots that a command needs; `slot` is that of its first key.
-    pub fn add_places(
-        &self,
-        places: &mut Places,
-        db: usize,
-        command: DataCommand,
-        args: Args<'_>,
-        slot: Slot,
-    ) {
-        let first = Place { db, slot };
-        match command::places(command, args, first, self) {
-            None => {
-                places.0.insert(first);
-            }
-            Some(several) => places.0.extend(several),
-        }
-    }
-
     /// Locks the slots. `None` if a key that the client watches has changed, or if its slot is not served here any more:
     /// then nothing is to run.
     pub fn begin(
@@ -87,6 +69,24 @@ impl Engine {
     }
 }
 
+/// Adds the slots that a command needs; `slot` is that of its first key.
+pub fn add_places(
+    engine: &Engine,
+    places: &mut Places,
+    db: usize,
+    command: DataCommand,
+    args: Args<'_>,
+    slot: Slot,
+) {
+    let first = Place { db, slot };
+    match command::places(command, args, first, engine) {
+        None => {
+            places.0.insert(first);
+        }
+        Some(several) => places.0.extend(several),
+    }
+}
+
 /// Whether a watched key changed or expired, or cannot be told because it is another node's now.
 fn has_changed(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, watching: &Watching) -> bool {
     let gone = watching.keys().any(|(place, key)| {
@@ -103,22 +103,6 @@ fn has_changed(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, watching: &Wat
 }
 
 impl Transaction<'_> {
-    /// Runs one command in a database. Its places must be among those that were given at the beginning.
-    pub fn run(
-        &mut self,
-        cx: &mut Context<'_>,
-        db: usize,
-        command: DataCommand,
-        args: Args<'_>,
-        reply: &mut ReplyWriter<'_>,
-    ) {
-        self.slots.select(db);
-        cx.touched.set_noting(self.slots.is_attended());
-        super::answer_followed(command, cx, &mut self.slots, args, reply);
-        cx.touched.set_noting(false);
-        cx.touched.append_to(&mut self.held);
-    }
-
     /// The memory that a key takes; 0 if it is absent.
     pub(crate) fn memory_bytes(&mut self, cx: &mut Context<'_>, db: usize, key: &[u8]) -> usize {
         self.slots.preserve_expired(cx.now, db, key);
@@ -149,6 +133,22 @@ impl Transaction<'_> {
     }
 }
 
+/// Runs one command in a database. Its places must be among those that were given at the beginning.
+pub fn execute_in(
+    transaction: &mut Transaction<'_>,
+    cx: &mut Context<'_>,
+    db: usize,
+    command: DataCommand,
+    args: Args<'_>,
+    reply: &mut ReplyWriter<'_>,
+) {
+    transaction.slots.select(db);
+    cx.touched.set_noting(transaction.slots.is_attended());
+    super::answer_followed(command, cx, &mut transaction.slots, args, reply);
+    cx.touched.set_noting(false);
+    cx.touched.append_to(&mut transaction.held);
+}
+
 #[cfg(test)]
 mod tests {
     use nuthatch_proto::ids::Timestamp;
@@ -156,6 +156,7 @@ mod tests {
     use nuthatch_proto::resp::args::OwnedArgs;
 
     use super::*;
+    use crate::internal::execute;
     use crate::testing::{Bench, printed};
     use crate::{EngineOptions, Gate, NoEffects, Rng, Stats};
 
@@ -173,13 +174,13 @@ mod tests {
         for (command, text) in commands {
             let args = words(text);
             let slot = Slot::of_key(args.as_args().at(1));
-            engine.add_places(&mut places, 0, *command, args.as_args(), slot);
+            add_places(engine, &mut places, 0, *command, args.as_args(), slot);
         }
         let Some(mut transaction) = engine.begin(cx, &places, watching)? else { return Ok(None) };
         let mut out = Vec::new();
         for (command, text) in commands {
             let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-            transaction.run(cx, 0, *command, words(text).as_args(), &mut reply);
+            execute_in(&mut transaction, cx, 0, *command, words(text).as_args(), &mut reply);
         }
         transaction.end(cx);
         Ok(Some(printed(&out)))
@@ -221,8 +222,7 @@ mod tests {
         let (args, mut out) = (["SET", "a", "1"].iter().collect::<OwnedArgs>(), Vec::new());
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let slot = Slot::of_key(b"a");
-        engine
-            .execute(&mut cx, 0, DataCommand::Set, args.as_args(), slot, &mut reply)
+        execute(engine, &mut cx, 0, DataCommand::Set, args.as_args(), slot, &mut reply)
             .expect("gates are open");
         assert!(!watching.is_touched());
         drop(cx);

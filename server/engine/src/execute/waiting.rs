@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use smallvec::{SmallVec, smallvec};
@@ -87,46 +87,6 @@ impl Engine {
                 .count();
         }
         (all, in_groups)
-    }
-
-    /// Runs a command that may have to wait. `None` if it did not: then its reply is written. Otherwise nothing is
-    /// written, and the mailbox hears of the end.
-    pub fn execute_or_wait(
-        &self,
-        cx: &mut Context<'_>,
-        db: usize,
-        (command, args, slot): (DataCommand, Args<'_>, Slot),
-        mailbox: Arc<dyn Mailbox>,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Result<Option<Wait>, Refused> {
-        let first = Place { db, slot };
-        let places = command::places(command, args, first, self).unwrap_or_else(|| smallvec![first]);
-        let mut slots = self.lock_available(cx, &places, || self.lock_with_destinations(db, &places))?;
-        slots.note_reads(cx);
-        let start = reply.mark();
-        cx.touched.set_noting(slots.is_attended());
-        if slots.is_followed() {
-            self.preserve_command(&slots, cx, command, args);
-            cx.sink().begin(db, Running::Data(command, args));
-        }
-        cx.sink().join();
-        let tried = command::attempt(command, cx, &mut slots, args, reply);
-        cx.sink().part();
-        slots.note_reads(cx);
-        if slots.is_followed() {
-            cx.sink().done(true);
-            cx.sink().end();
-        }
-        cx.touched.set_noting(false);
-        match tried {
-            Ok(None) => super::settle(cx, &mut slots),
-            Ok(Some(request)) => return Ok(Some(self.enter(request, &mut slots, reply.protocol(), mailbox))),
-            Err(error) => {
-                reply.rewind(start);
-                reply.error(&error.to_string());
-            }
-        }
-        Ok(None)
     }
 
     /// Whether a waiting XREADGROUP would find entries if it ran again at `now`.
@@ -218,6 +178,46 @@ impl Engine {
             }
         }
     }
+}
+
+/// Runs a command that may have to wait. `None` if it did not: then its reply is written. Otherwise nothing is
+/// written, and the mailbox hears of the end.
+pub fn execute_or_wait(
+    engine: &Engine,
+    cx: &mut Context<'_>,
+    db: usize,
+    (command, args, slot): (DataCommand, Args<'_>, Slot),
+    mailbox: Arc<dyn Mailbox>,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Option<Wait>, Refused> {
+    let first = Place { db, slot };
+    let places = command::places(command, args, first, engine).unwrap_or_else(|| smallvec![first]);
+    let mut slots = engine.lock_available(cx, &places, || engine.lock_with_destinations(db, &places))?;
+    slots.note_reads(cx);
+    let start = reply.mark();
+    cx.touched.set_noting(slots.is_attended());
+    if slots.is_followed() {
+        engine.preserve_command(&slots, cx, command, args);
+        cx.sink().begin(db, Running::Data(command, args));
+    }
+    cx.sink().join();
+    let tried = command::attempt(command, cx, &mut slots, args, reply);
+    cx.sink().part();
+    slots.note_reads(cx);
+    if slots.is_followed() {
+        cx.sink().done(true);
+        cx.sink().end();
+    }
+    cx.touched.set_noting(false);
+    match tried {
+        Ok(None) => super::settle(cx, &mut slots),
+        Ok(Some(request)) => return Ok(Some(engine.enter(request, &mut slots, reply.protocol(), mailbox))),
+        Err(error) => {
+            reply.rewind(start);
+            reply.error(&error.to_string());
+        }
+    }
+    Ok(None)
 }
 
 /// Gives those who wait for a key what it has for them now, until it has nothing more or nobody is left.

@@ -8,7 +8,7 @@ mod manifest;
 
 use std::io::{self, BufRead};
 
-use nuthatch_proto::command_table::{self, Flags, Handler};
+use nuthatch_proto::internal::command_table::{self, Flags, Handler};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
@@ -17,6 +17,7 @@ use nuthatch_proto::slot::Slot;
 use self::commands::Commands;
 pub use self::manifest::{BadManifest, parse_manifest};
 use crate::engine::Engine;
+use crate::execute::{execute, execute_keyspace};
 use crate::format::libraries::{Conflicts, Edit, Libraries};
 use crate::format::rdb::file::LoadError;
 use crate::format::rdb::printable;
@@ -174,12 +175,11 @@ impl Replayer<'_> {
         let reply = &mut ReplyWriter::new(&mut self.reply, Protocol::Resp2);
         match handler {
             Some(Handler::Data(command)) => {
-                self.engine
-                    .execute(cx, self.db, command, args, slot, reply)
+                execute(self.engine, cx, self.db, command, args, slot, reply)
                     .map_err(|refused| refused.to_string())?;
             }
             Some(Handler::Keyspace(command)) => {
-                self.engine.execute_keyspace(cx, self.db, command, args, reply)
+                execute_keyspace(self.engine, cx, self.db, command, args, reply)
             }
             _ => {
                 return Err("unsupported command".to_owned());

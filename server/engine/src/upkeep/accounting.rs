@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
@@ -93,17 +93,17 @@ impl Engine {
             .filter_map(|db| self.hash().existing_account(db))
             .for_each(Account::reset_events);
     }
+}
 
-    /// The database that MOVE or COPY names as its destination.
-    #[inline]
-    pub fn destination_database(&self, command: DataCommand, args: Args<'_>) -> Option<usize> {
-        if command == DataCommand::Move {
-            move_database(args, self.usable_databases())
-        } else if command == DataCommand::Copy {
-            copy_database(args, self.usable_databases())
-        } else {
-            None
-        }
+/// The database that MOVE or COPY names as its destination.
+#[inline]
+pub fn destination_database(engine: &Engine, command: DataCommand, args: Args<'_>) -> Option<usize> {
+    if command == DataCommand::Move {
+        move_database(args, engine.usable_databases())
+    } else if command == DataCommand::Copy {
+        copy_database(args, engine.usable_databases())
+    } else {
+        None
     }
 }
 

@@ -1,7 +1,8 @@
 //! Records security events: administrative commands in the audit log, denials and failed logins there and in ACL LOG.
 
-use nuthatch_acl::{Denial, Violation, full_name};
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand};
+use nuthatch_acl::internal::{denied_object, full_name};
+use nuthatch_acl::{Denial, Violation};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 use nuthatch_proto::resp::Args;
 
 use super::{Flow, client, text};
@@ -93,7 +94,7 @@ pub(crate) fn denial(
         Some(Denial::Key(_) | Denial::SortPattern(_)) => Reason::Key,
         Some(Denial::Channel(_)) => Reason::Channel,
     };
-    let (user, object) = (session.user_name(), denial.object(spec, args));
+    let (user, object) = (session.user_name(), denied_object(denial, spec, args));
     let shown = if reason == Reason::Command { Vec::new() } else { vec![object.clone()] };
     write(node, session, user, Outcome::Denied, full_name(spec), shown);
     log(

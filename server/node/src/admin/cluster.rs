@@ -98,6 +98,7 @@ pub(crate) enum Change {
     Replicate,
     Reset,
     SetSlot,
+    Standby,
 }
 
 /// Answers at once.
@@ -158,10 +159,7 @@ pub(crate) async fn change(change: Change, call: Call<'_>, reply: &mut ReplyWrit
         Change::GetKeysInSlot => return say(slots::get_keys_left(&call, reply).await, reply),
         Change::Node => return say(node::run(&call, reply).await, reply),
         Change::Rebalance => return say(shares::rebalance(&call, reply).await, reply),
-        // The two commands share a handler.
-        Change::Recover if words::is(call.args.at(1), "standby") => {
-            return say(standby::run(&call, reply).await, reply);
-        }
+        Change::Standby => return say(standby::run(&call, reply).await, reply),
         Change::Recover => return say(recover::recover(&call, reply).await, reply),
         Change::Meet => membership::meet(&call).await,
         Change::MigrateSlots => migrations::migrate(&call).await,

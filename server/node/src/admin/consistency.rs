@@ -1,26 +1,32 @@
-//! `CLIENT STALENESS`, `CLIENT POSITION` and `CLIENT AFTER`, which share the handler of `CLIENT DURABILITY`.
+//! `CLIENT STALENESS`, `CLIENT POSITION` and `CLIENT AFTER`.
 
 use nuthatch_proto::position::{SHARDS_MAX, Token};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::{Call, client};
+use super::Call;
 
-pub(super) fn run(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
-    let (args, reads) = (call.args, &mut call.session.reads);
-    let is = |index, word: &str| args.at(index).eq_ignore_ascii_case(word.as_bytes());
-    let is_on = !(args.len() == 3 && is(2, "off"));
-    let outcome = if is(1, "staleness") {
-        is_on.then(|| milliseconds(args.at(2))).transpose().map(|bound| reads.staleness = bound)
-    } else if is(1, "after") {
-        is_on.then(|| merged(args.skip(2))).transpose().map(|token| reads.set_token(token))
-    } else if is(1, "position") {
-        let mut token = call.session.last_write.token(call.node);
-        reads.token().into_iter().for_each(|after| token.merge(after));
-        return reply.bulk(token.to_string().as_bytes());
-    } else {
-        return client::durability(call, reply);
-    };
+pub(super) fn staleness(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
+    let bound = is_on(call.args).then(|| milliseconds(call.args.at(2))).transpose();
+    answer(bound.map(|bound| call.session.reads.staleness = bound), reply);
+}
+
+pub(super) fn after(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
+    let token = is_on(call.args).then(|| merged(call.args.skip(2))).transpose();
+    answer(token.map(|token| call.session.reads.set_token(token)), reply);
+}
+
+pub(super) fn position(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
+    let mut token = call.session.last_write.token(call.node);
+    call.session.reads.token().into_iter().for_each(|after| token.merge(after));
+    reply.bulk(token.to_string().as_bytes());
+}
+
+fn is_on(args: Args<'_>) -> bool {
+    !(args.len() == 3 && args.at(2).eq_ignore_ascii_case(b"off"))
+}
+
+fn answer(outcome: Result<(), String>, reply: &mut ReplyWriter<'_>) {
     match outcome {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(&error),

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use nuthatch_config::parse_memory;
 use nuthatch_engine::Engine;
-use nuthatch_engine::internal::EffectSink;
+use nuthatch_engine::internal::{EffectSink, execute};
 use nuthatch_engine::{NoEffects, Rng, Stats};
-use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::glob::{Case, matches};
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
@@ -205,7 +205,7 @@ fn run_on_key(
     let mut out = Vec::new();
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
     let slot = Slot::of_key(key);
-    match call.node.engine.execute(&mut cx, call.session.db, command, args.as_args(), slot, &mut reply) {
+    match execute(&call.node.engine, &mut cx, call.session.db, command, args.as_args(), slot, &mut reply) {
         Ok(()) => out,
         Err(_) => Vec::new(),
     }

@@ -8,7 +8,7 @@
 //! `cluster-allow-pubsubshard-when-down` forbids it.
 
 use nuthatch_cluster::routing::{Access, route};
-use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

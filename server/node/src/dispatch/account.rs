@@ -10,7 +10,7 @@ mod sampling;
 use std::time::Duration;
 
 use nuthatch_config::Settings;
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand, lookup};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, TransactionCommand, lookup};
 use nuthatch_proto::resp::Args;
 
 use super::deferred::Deferred;

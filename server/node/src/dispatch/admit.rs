@@ -10,7 +10,7 @@ mod standby;
 use std::sync::atomic::Ordering;
 
 use nuthatch_config::Settings;
-use nuthatch_proto::command_table::{
+use nuthatch_proto::internal::command_table::{
     CommandSpec, Flags, Handler, NodeCommand, ScriptCommand, TransactionCommand,
 };
 use nuthatch_proto::redirect::Redirect;

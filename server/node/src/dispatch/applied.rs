@@ -10,8 +10,8 @@
 
 use nuthatch_engine::Engine;
 use nuthatch_engine::libraries::{Conflicts, Edit};
-use nuthatch_proto::command_table::{
-    CommandSpec, DataCommand, Flags, Handler, NodeCommand, TransactionCommand, keys,
+use nuthatch_proto::internal::command_table::{
+    CommandSpec, FindKeys, Flags, Handler, NodeCommand, Routing, TransactionCommand, keys,
 };
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, ProtocolError};
@@ -243,28 +243,17 @@ fn share(engine: &Engine, spec: &CommandSpec, args: Args<'_>) -> Result<Share, &
     let places: Vec<usize> = keys(spec, args).map(Iterator::collect).unwrap_or_default();
     let is_ours = |&&place: &&usize| args.get(place).is_some_and(|key| engine.serves(Slot::of_key(key)));
     let ours = places.iter().filter(is_ours).count();
-    let width = match spec.handler {
-        Handler::Data(DataCommand::Del | DataCommand::Unlink) => 1,
-        // A primary replicates the conditional forms only if the condition held for every key.
-        Handler::Data(DataCommand::MSet | DataCommand::MSetNx | DataCommand::MSetEx) => 2,
-        Handler::Data(_) if spec.name == "json.mset" => 3,
-        Handler::Data(_)
-        | Handler::Keyspace(_)
-        | Handler::Node(_)
-        | Handler::Transaction(_)
-        | Handler::Script(_)
-        | Handler::Container => 0,
-    };
     if ours == places.len() {
         Ok(Share::All)
     } else if ours == 0 {
         Ok(Share::None)
-    } else if width == 0 {
+    } else if !matches!(spec.routing, Routing::Split(_) | Routing::SplitOnReplay) {
         Err(b"its keys belong to several shards")
     } else {
+        let width = spec.words_per_key();
         let words = places.iter().filter(is_ours).flat_map(|&place| args.skip(place).take(width).iter());
         let mut own: OwnedArgs = args.take(1).iter().collect();
-        if spec.handler == Handler::Data(DataCommand::MSetEx) {
+        if spec.keys.iter().any(|keys| matches!(keys.find, FindKeys::KeyNum { .. })) {
             own.push(ours.to_string().as_bytes());
         }
         let options = args.iter().skip(places.last().map_or(0, |last| last + width));

@@ -2,7 +2,8 @@
 //!
 //! A blocked command is checked again by its `Letterbox`. For a user without restrictions each check is one branch.
 
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand};
+use nuthatch_acl::internal::denial_message;
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 
 use super::Batch;
 use super::refusal::Refusal;
@@ -12,9 +13,13 @@ use crate::clients::users::Login;
 
 /// Rejecting one of these would change the meaning of the pipelined commands behind it.
 fn is_exempt_from_rate(spec: &CommandSpec) -> bool {
-    use NodeCommand::{Asking, ClientDurability, ClientReply, ReadOnly, ReadWrite, Select};
+    use NodeCommand::{
+        Asking, ClientAfter, ClientDurability, ClientPosition, ClientReply, ClientStaleness, ReadOnly,
+        ReadWrite, Select,
+    };
     spec.flags.contains(Flags::NO_AUTH)
         || matches!(spec.handler, Handler::Transaction(_))
+        || matches!(spec.handler, Handler::Node(ClientAfter | ClientPosition | ClientStaleness))
         || matches!(
             spec.handler,
             Handler::Node(Asking | ClientDurability | ClientReply | ReadOnly | ReadWrite | Select)
@@ -53,7 +58,7 @@ fn deny(batch: &Batch<'_>, login: &Login, command: Command<'_>, origin: &Origin<
         ));
     };
     audit::denial(&batch.thread.node, batch.session, spec, args, denial, origin.sender());
-    let message = denial.message(name, spec, batch.engine.settings.acl.options.dialect);
+    let message = denial_message(denial, name, spec, batch.engine.settings.acl.options.dialect);
     Refusal::Denied(match origin {
         Origin::Client | Origin::Primary => format!("{} {message}", denial.code()),
         Origin::Transaction(_) => denial.exec_error(),

@@ -7,7 +7,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use nuthatch_proto::command_table::DataCommand;
+use nuthatch_engine::internal::execute_or_wait;
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::Batch;
@@ -37,9 +38,9 @@ pub(super) fn run(
             Arc::new(Letterbox::new(Arc::clone(&session.client), replication, batch.status.insync));
         let stake = batch.engine.ledger.basis();
         let mut cx = batch.engine.context(batch.thread, batch.now);
-        let wait = engine
-            .execute_or_wait(&mut cx, session.db, (which, args, slot), letterbox.clone(), reply)
-            .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))?;
+        let wait =
+            execute_or_wait(engine, &mut cx, session.db, (which, args, slot), letterbox.clone(), reply)
+                .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))?;
         drop(cx);
         let Some(wait) = wait else { return Ok(Flow::Done) };
         session.client.set_awaited_keys(cost);

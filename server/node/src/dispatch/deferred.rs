@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
-use nuthatch_proto::command_table::lookup;
+use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::sync::oneshot;

@@ -15,10 +15,10 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use nuthatch_engine::internal::evict;
+use nuthatch_engine::internal::{destination_database, evict};
 use nuthatch_engine::{Chart, Engine, Evicted};
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 
@@ -122,7 +122,7 @@ pub(super) fn check_room(batch: &Batch<'_>, db: usize) -> Result<(), Full> {
 pub(super) fn target(batch: &Batch<'_>, db: usize, spec: &CommandSpec, args: Args<'_>) -> Option<usize> {
     let own = spec.flags.contains(Flags::DENYOOM).then_some(db);
     let Handler::Data(command) = spec.handler else { return own };
-    batch.thread.node.engine.destination_database(command, args).or(own)
+    destination_database(&batch.thread.node.engine, command, args).or(own)
 }
 
 /// With rules per database: makes room where a command that runs in `db` adds data.

@@ -1,7 +1,8 @@
 //! The execute phase: hands a command to the engine, to `admin`, or to the code for transactions and scripts.
 
+use nuthatch_engine::internal::{execute, execute_in, execute_keyspace, wants_moment};
 use nuthatch_engine::{Conflict, HeldBack, Transaction};
-use nuthatch_proto::command_table::{
+use nuthatch_proto::internal::command_table::{
     CommandSpec, DataCommand, Flags, Handler, KeyspaceCommand, NodeCommand, keys,
 };
 use nuthatch_proto::redirect::Redirect;
@@ -74,8 +75,7 @@ fn alone(batch: &mut Batch<'_>, command: Command<'_>, reply: &mut ReplyWriter<'_
                 let slot = first.map(|key| Slot::of_key(args.at(key)));
                 slot.map_or(Ok(()), |slot| route::keys_here(batch, Command { slot, ..command }))?;
             }
-            if which == NodeCommand::ClientDurability {
-                // For CLIENT POSITION.
+            if which == NodeCommand::ClientPosition {
                 batch.log_writes();
             }
             let flow = on_node(batch, which, args, reply);
@@ -113,9 +113,9 @@ fn nested(
             cx.keep_expired = keep_expired;
             cx.for_script = sender == Sender::Script;
             match transaction {
-                Some(transaction) => transaction.run(&mut cx, db, command, args, reply),
+                Some(transaction) => execute_in(transaction, &mut cx, db, command, args, reply),
                 None => {
-                    if node.engine.execute(&mut cx, db, command, args, slot, reply).is_err() {
+                    if execute(&node.engine, &mut cx, db, command, args, slot, reply).is_err() {
                         reply.error(&Redirect::TryAgain.to_string());
                     }
                 }
@@ -132,7 +132,7 @@ fn nested(
             let mut cx = batch.engine.context(batch.thread, batch.now);
             cx.hold_back(held);
             cx.keep_expired = keep_expired;
-            node.engine.execute_keyspace(&mut cx, db, command, args, reply);
+            execute_keyspace(&node.engine, &mut cx, db, command, args, reply);
             if !reply.since(begin).starts_with(b"-") {
                 flush::note(command, node, &batch.session.client);
             }
@@ -165,7 +165,8 @@ pub(super) fn data(
         let keep_expired = !batch.free && keeps_expired(batch, command.spec);
         let mut cx = batch.engine.context(batch.thread, batch.now);
         cx.keep_expired = keep_expired;
-        let ran = batch.thread.node.engine.execute(
+        let ran = execute(
+            &batch.thread.node.engine,
             &mut cx,
             batch.session.db,
             which,
@@ -217,9 +218,9 @@ fn keyspace(
     let run = |side: &mut EngineSide, reply: &mut ReplyWriter<'_>| {
         let mut cx = side.context(thread, now);
         cx.keep_expired = keep_expired;
-        engine.execute_keyspace(&mut cx, db, command, args, reply);
+        execute_keyspace(engine, &mut cx, db, command, args, reply);
     };
-    if command != KeyspaceCommand::SwapDb && !engine.wants_moment(db, command) {
+    if command != KeyspaceCommand::SwapDb && !wants_moment(engine, db, command) {
         let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
         run(batch.engine, reply);
         // Slots may have been shut while it went through them.

@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use nuthatch_cluster::forwarding::retry::Attempt;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_lua::Digest;
-use nuthatch_proto::command_table::{Flags, Handler, NodeCommand, ScriptCommand, TransactionCommand};
+use nuthatch_proto::internal::command_table::{
+    Flags, Handler, Merge, NodeCommand, Routing, ScriptCommand, TransactionCommand,
+};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;
 
@@ -20,7 +22,7 @@ use super::refusal::Refusal;
 use super::request::Command;
 use super::{Batch, admit};
 use crate::admin::Flow;
-use crate::state::proxy::{Kind, Merge, Part, Proxy, Request, Round};
+use crate::state::proxy::{Kind, Part, Proxy, Request, Round};
 use crate::state::queue::Queued;
 use crate::state::session::Replies;
 use crate::sys::headroom;
@@ -36,7 +38,8 @@ const SCRIPTS_MAX: usize = 256;
 pub(super) fn must_wait(batch: &Batch<'_>, command: Command<'_>) -> bool {
     let Some(Proxy { round, .. }) = batch.session.proxy.as_deref() else { return false };
     let Some(last) = round.requests.last() else { return false };
-    if !matches!(last.kind, Kind::Plain | Kind::Split(_) | Kind::Publish(_)) || round.parts.len() >= PARTS_MAX
+    if !matches!(last.kind, Kind::Plain | Kind::Split(..) | Kind::Publish(_))
+        || round.parts.len() >= PARTS_MAX
     {
         return true;
     }
@@ -114,14 +117,14 @@ pub(super) fn add(
                 encode(round, command.args.iter())
             })
         }
-        (None, None) => kind = Kind::Split(parts.split_command(command)),
+        (None, None) => kind = parts.split_command(command),
         (Some(queue), Some(slot)) => parts.add_transaction(slot, queue.commands.iter()),
-        (Some(queue), None) => kind = Kind::Split(parts.split_transaction(&queue.commands)),
+        (Some(queue), None) => kind = parts.split_transaction(&queue.commands),
     }
     let (round, is_silent) = (&mut proxy.round, session.replies != Replies::On);
     round.is_ordered |= is_ordered;
     round.needs_primary |= proxy.watch.is_some()
-        || !matches!((&kind, command.spec.handler), (Kind::Plain | Kind::Split(_), Handler::Data(_)))
+        || !matches!((&kind, command.spec.handler), (Kind::Plain | Kind::Split(..), Handler::Data(_)))
         || !command.spec.flags.contains(Flags::READONLY);
     round.requests.push(Request { kind, parts: first..round.parts.len(), position, is_silent });
     session.last_command = counters::place(command.spec);
@@ -167,10 +170,10 @@ impl Parts<'_> {
         });
     }
 
-    fn split_command(&mut self, Command { spec, args, .. }: Command<'_>) -> Merge {
-        let (width, merge) = target::split_rule(spec).unwrap_or((1, Merge::First));
-        // Each part of JSON.MGET needs the path.
-        let end = args.len() - usize::from(spec.name == "json.mget");
+    fn split_command(&mut self, Command { spec, args, .. }: Command<'_>) -> Kind {
+        let merge = if let Routing::Split(merge) = spec.routing { merge } else { Merge::First };
+        let width = spec.words_per_key();
+        let end = args.len() - spec.trailing_words();
         let (groups, order) = by_slot((1..end).step_by(width).map(|at| (Slot::of_key(args.at(at)), at)));
         for (slot, keys) in groups {
             let words = keys.iter().flat_map(|&at| args.skip(at).take(width).iter());
@@ -178,18 +181,18 @@ impl Parts<'_> {
                 encode(round, args.take(1).iter().chain(words).chain(args.skip(end).iter()))
             });
         }
-        if let Merge::Interleave(_) = merge { Merge::Interleave(order) } else { merge }
+        Kind::Split(merge, order)
     }
 
     /// A command without keys stays with the one before it.
-    fn split_transaction(&mut self, commands: &[Queued]) -> Merge {
+    fn split_transaction(&mut self, commands: &[Queued]) -> Kind {
         let mut slot = commands.iter().find_map(|queued| queued.slot);
         let (groups, order) = by_slot(commands.iter().filter_map(|queued| {
             slot = queued.slot.or(slot);
             Some((slot?, queued))
         }));
         groups.into_iter().for_each(|(slot, commands)| self.add_transaction(slot, commands.into_iter()));
-        Merge::Interleave(order)
+        Kind::Split(Merge::Interleave, order)
     }
 }
 

@@ -6,7 +6,7 @@
 use std::mem;
 
 use nuthatch_engine::SharedRequest;
-use nuthatch_proto::command_table::{CommandSpec, Flags};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::{Args, Attachments};
 use nuthatch_proto::slot::Slot;
 

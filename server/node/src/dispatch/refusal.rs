@@ -1,6 +1,6 @@
 //! Every reason for which a command is refused before it runs, and how a refusal is counted and answered.
 
-use nuthatch_proto::command_table::{CommandSpec, Handler, TransactionCommand};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
 

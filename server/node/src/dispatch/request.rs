@@ -11,7 +11,7 @@
 //!
 //! A phase ends the path early with a [`Refusal`], or with a [`Flow`] if the command waits or is queued.
 
-use nuthatch_proto::command_table::{CommandSpec, DataCommand};
+use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 

@@ -1,7 +1,7 @@
 //! The resolve phase: which command a request means. [`super::window`] has looked its name up already.
 
 use nuthatch_acl::Resolved;
-use nuthatch_proto::command_table::{CommandSpec, lookup};
+use nuthatch_proto::internal::command_table::{CommandSpec, lookup};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 

@@ -21,7 +21,7 @@ use nuthatch_acl::Dialect;
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, Refused, Turn};
 use nuthatch_lua::{Digest, Invocation, Outcome, Retention, Script, ScriptFlags, Source};
-use nuthatch_proto::command_table::ScriptCommand;
+use nuthatch_proto::internal::command_table::ScriptCommand;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;

@@ -16,7 +16,7 @@
 //! [`Engine::stand_still`]: nuthatch_engine::Engine::stand_still
 
 use nuthatch_engine::{Conflict, HeldBack, Transaction, Watching};
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
@@ -317,8 +317,9 @@ impl<'a> Batch<'a> {
         let ran = node.engine.alone(&thread.seat, || {
             // Slots that are not shut now stay open until all has run.
             self.in_handover = node.pause.has_it_miss_slots(self.now);
-            let scans =
-                |(spec, args): (&CommandSpec, _)| node.scripts.names_keyspace_command(spec.handler, args);
+            let scans = |(spec, args): (&CommandSpec, _)| {
+                nuthatch_lua::internal::names_keyspace_command(&node.scripts, spec.handler, args)
+            };
             if self.in_handover && (queue.is_about_all_slots() || queue.requests().any(scans)) {
                 return Ok(Flow::Defer(Deferral::Paused));
             }

@@ -286,9 +286,10 @@ impl EffectSink for Tap {
 
 #[cfg(test)]
 mod tests {
+    use nuthatch_engine::internal::execute;
     use nuthatch_engine::{Context, Engine, EngineOptions, Rng, Stats};
-    use nuthatch_proto::command_table::DataCommand;
     use nuthatch_proto::ids::Timestamp;
+    use nuthatch_proto::internal::command_table::DataCommand;
     use nuthatch_proto::resp::args::OwnedArgs;
     use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
@@ -352,7 +353,7 @@ mod tests {
             let args: OwnedArgs = words.iter().collect();
             let mut reply = Vec::new();
             let mut reply = ReplyWriter::new(&mut reply, Protocol::Resp2);
-            let ran = engine.execute(&mut cx, 0, command, args.as_args(), Slot::of_key(b"a"), &mut reply);
+            let ran = execute(&engine, &mut cx, 0, command, args.as_args(), Slot::of_key(b"a"), &mut reply);
             assert_eq!(ran, Ok(()));
             let seen = watched.1.into_inner();
             assert!(seen.len() >= 2 && seen.iter().all(|end| *end == from), "{command:?}: {seen:?}");

@@ -14,7 +14,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use nuthatch_acl::{DEFAULT_USER, User, basic_credentials};
 use nuthatch_config::AuthClients;
-use nuthatch_proto::command_table::{CommandSpec, lookup};
+use nuthatch_proto::internal::command_table::{CommandSpec, lookup};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_tls::Certificate;
@@ -42,7 +42,8 @@ impl Viewer {
     /// Whether the user may run a command without keys, named as in an ACL rule: `slowlog|get`.
     pub(super) fn may_run(&self, command: &str) -> bool {
         let words: OwnedArgs = command.split('|').collect();
-        command_of(words.as_args()).is_some_and(|spec| self.0.check(spec, words.as_args()).is_ok())
+        command_of(words.as_args())
+            .is_some_and(|spec| nuthatch_acl::internal::check(&self.0, spec, words.as_args()).is_ok())
     }
 
     pub(super) fn require(&self, command: &str) -> Result<(), Failure> {

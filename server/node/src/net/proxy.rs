@@ -18,6 +18,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use nuthatch_proto::internal::command_table::Targets;
 use nuthatch_proto::resp::ReplyWriter;
 
 pub(super) use self::channels::Channels;
@@ -25,7 +26,7 @@ pub(super) use self::links::Links;
 use super::socket::{Closed, OnEof, Socket};
 use crate::dispatch::forward::owner;
 use crate::dispatch::thread::{REPLIES_MAX, Thread};
-use crate::state::proxy::{Kind, Request, Round, Targets};
+use crate::state::proxy::{Kind, Request, Round};
 use crate::state::routes::Routes;
 use crate::state::session::Session;
 use crate::sys::clock;
@@ -117,7 +118,7 @@ impl Exchange<'_, '_> {
                 Kind::FanOut(..) | Kind::Scan(_) => Box::pin(self.fan_out(round)).await?,
                 Kind::Position => Box::pin(self.position(first)).await?,
                 Kind::Plain
-                | Kind::Split(_)
+                | Kind::Split(..)
                 | Kind::Publish(_)
                 | Kind::Blocking
                 | Kind::Watch

@@ -5,9 +5,10 @@
 
 use std::sync::{Arc, OnceLock};
 
+use nuthatch_acl::internal::check_in;
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::{Mailbox, Outcome, Wait};
-use nuthatch_proto::command_table::CommandSpec;
+use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
@@ -77,7 +78,7 @@ impl Mailbox for Letterbox {
 
     fn is_revoked(&self) -> bool {
         let Some((login, db, spec, args)) = self.request.get() else { return false };
-        login.changed().is_some_and(|user| user.check_in(*db, spec, args.as_args()).is_err())
+        login.changed().is_some_and(|user| check_in(&user, *db, spec, args.as_args()).is_err())
     }
 
     fn is_refused(&self) -> bool {

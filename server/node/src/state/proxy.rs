@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use nuthatch_cluster::forwarding::retry::Attempt;
 use nuthatch_lua::Digest;
+use nuthatch_proto::internal::command_table::{Merge, Targets};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::slot::Slot;
 
@@ -79,7 +80,8 @@ pub(crate) struct Part {
 #[derive(Debug)]
 pub(crate) enum Kind {
     Plain,
-    Split(Merge),
+    /// With the part that has each key or command of the request.
+    Split(Merge, Vec<usize>),
     /// The owner counts the subscribers, and the entry node then sends the message. One sender keeps the order across failovers.
     Publish(OwnedArgs),
     Blocking,
@@ -90,33 +92,4 @@ pub(crate) enum Kind {
     Scan(OwnedArgs),
     /// `CLIENT POSITION`.
     Position,
-}
-
-/// The nodes that get a command without keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Targets {
-    /// All primaries, whose replies must cover each slot exactly once.
-    Slots,
-    Primaries,
-    /// All primaries, and the other members that answer.
-    Members,
-    /// The primaries that the client has written to.
-    Written,
-}
-
-/// How several replies become one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Merge {
-    /// All say the same.
-    First,
-    /// One success is enough.
-    Any,
-    Sum,
-    /// Of integers, or of each element of arrays of them.
-    Min,
-    Concat,
-    /// One that is not null.
-    Random,
-    /// An array whose elements come from these replies in turn.
-    Interleave(Vec<usize>),
 }

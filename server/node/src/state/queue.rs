@@ -2,8 +2,9 @@
 //!
 //! It runs nothing and answers nothing; `transaction` does.
 
+use nuthatch_engine::internal::add_places;
 use nuthatch_engine::{Engine, Places};
-use nuthatch_proto::command_table::{CommandSpec, DataCommand, Flags, Group, Handler, NodeCommand};
+use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand, Flags, Group, Handler, NodeCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -116,7 +117,8 @@ impl Queue {
         let mut places = Places::default();
         for queued in &self.commands {
             if let Handler::Data(command) = queued.spec.handler {
-                engine.add_places(
+                add_places(
+                    engine,
                     &mut places,
                     db,
                     command,
@@ -125,7 +127,7 @@ impl Queue {
                 );
             } else if let (Handler::Script(_), Some(slot)) = (queued.spec.handler, queued.slot) {
                 // It locks its keys itself, but could not wait in its midst for a slot that was shut just now.
-                engine.add_places(&mut places, db, DataCommand::Get, queued.args.as_args().skip(2), slot);
+                add_places(engine, &mut places, db, DataCommand::Get, queued.args.as_args().skip(2), slot);
             }
         }
         places
@@ -143,7 +145,7 @@ pub(crate) const NO_SLOT: Slot = Slot::new(0).expect("0 is a slot");
 #[cfg(test)]
 mod tests {
     use nuthatch_engine::{Context, EngineOptions, Gate, NoEffects, Refused, Rng, Stats};
-    use nuthatch_proto::command_table::lookup;
+    use nuthatch_proto::internal::command_table::lookup;
 
     use super::*;
     use crate::sys::clock;

@@ -6,10 +6,11 @@
 use std::mem;
 use std::sync::Arc;
 
+use nuthatch_acl::internal::check_in;
 use nuthatch_acl::{DEFAULT_USER, Violation};
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_engine::{Engine, Watching};
-use nuthatch_proto::command_table::CommandSpec;
+use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use super::blocked::Blocked;
@@ -280,7 +281,7 @@ impl Session {
     #[inline]
     pub(crate) fn check(&self, spec: &CommandSpec, args: Args<'_>) -> Result<(), Violation> {
         let db = self.queue.as_ref().and_then(|queue| queue.db).unwrap_or(self.db);
-        self.restrictions().map_or(Ok(()), |login| login.user.check_in(db, spec, args))
+        self.restrictions().map_or(Ok(()), |login| check_in(&login.user, db, spec, args))
     }
 
     pub(crate) fn user_name(&self) -> &str {

@@ -74,7 +74,7 @@ fn create(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key: &[u8], filter:
     slots.notify(cx, Classes::MODULE, "bloom.reserve", key);
 }
 
-pub(super) fn reserve(
+pub(crate) fn reserve(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -90,7 +90,7 @@ pub(super) fn reserve(
     Ok(())
 }
 
-pub(super) fn add(
+pub(crate) fn add(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -101,7 +101,7 @@ pub(super) fn add(
     if added.is_full { Err(Other(FULL)) } else { Ok(()) }
 }
 
-pub(super) fn madd(
+pub(crate) fn madd(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -111,7 +111,7 @@ pub(super) fn madd(
     as_array(reply, |reply| add_items(cx, slots, args.at(1), Some(wanted), args.skip(2), reply))
 }
 
-pub(super) fn insert(
+pub(crate) fn insert(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -207,7 +207,7 @@ fn fill(
     added
 }
 
-pub(super) fn loadchunk(
+pub(crate) fn loadchunk(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,

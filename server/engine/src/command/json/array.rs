@@ -28,7 +28,7 @@ fn nearest_element(index: i64, len: usize) -> usize {
     nearest_bound(index, len).min(len.saturating_sub(1))
 }
 
-pub(super) fn append(
+pub(crate) fn append(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -37,7 +37,7 @@ pub(super) fn append(
     insert_at(cx, slots, call, reply, None)
 }
 
-pub(super) fn insert(
+pub(crate) fn insert(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -68,7 +68,7 @@ fn insert_at(
     })
 }
 
-pub(super) fn pop(
+pub(crate) fn pop(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -90,7 +90,7 @@ pub(super) fn pop(
     })
 }
 
-pub(super) fn trim(
+pub(crate) fn trim(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -107,7 +107,7 @@ pub(super) fn trim(
     })
 }
 
-pub(super) fn index(
+pub(crate) fn index(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,

@@ -24,7 +24,7 @@ pub(super) fn triples(
     }
 }
 
-pub(super) fn mset(
+pub(crate) fn mset(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,

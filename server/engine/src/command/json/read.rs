@@ -70,7 +70,7 @@ fn length(
     })
 }
 
-pub(super) fn strlen(
+pub(crate) fn strlen(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -79,7 +79,7 @@ pub(super) fn strlen(
     length(cx, slots, call, reply, "string", Missing::Error)
 }
 
-pub(super) fn arrlen(
+pub(crate) fn arrlen(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -88,7 +88,7 @@ pub(super) fn arrlen(
     length(cx, slots, call, reply, "array", Missing::Error)
 }
 
-pub(super) fn objlen(
+pub(crate) fn objlen(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -97,7 +97,7 @@ pub(super) fn objlen(
     length(cx, slots, call, reply, "object", Missing::Null)
 }
 
-pub(super) fn objkeys(
+pub(crate) fn objkeys(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -111,7 +111,7 @@ pub(super) fn objkeys(
     })
 }
 
-pub(super) fn type_name(
+pub(crate) fn type_name(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -128,7 +128,7 @@ pub(super) fn type_name(
     })
 }
 
-pub(super) fn resp(
+pub(crate) fn resp(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -173,7 +173,7 @@ pub(super) fn as_resp(value: Value<'_>, budget: &Budget, reply: &mut ReplyWriter
 }
 
 /// JSON.DEBUG MEMORY.
-pub(super) fn memory(
+pub(crate) fn memory(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,

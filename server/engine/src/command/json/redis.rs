@@ -3,6 +3,7 @@
 //! Redis finds all matches and then changes them one after the other, so a repeated match changes twice. It also takes
 //! arguments that clients cannot use here. Paths, arithmetic and JSON.DEL look at the dialect themselves. Nobody reads the replies.
 
+use nuthatch_proto::internal::command_table::DataCommand as C;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
@@ -14,28 +15,33 @@ use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
 use crate::value::json::{Document, Event, Location, Operation, Path, Plan, Precision, Vacancy, Value};
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other commands behave as in Redis")]
 pub(super) fn replay(
-    name: &str,
+    command: C,
     handler: Handler,
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: Call<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let rewritten = match name {
-        "json.mset" => return mset(cx, slots, call, reply),
-        "json.set" | "json.merge" if call.args.len() > 5 => Some(without_options(cx, &call)?),
-        "json.arrpop" => Some(pop_arguments(call.args)),
-        "json.del" | "json.forget" => Some(call.args.iter().take(3).collect()),
-        "json.strappend" => Some(call.args.iter().take(4).collect()),
+    let rewritten = match command {
+        C::JsonMSet => return mset(cx, slots, call, reply),
+        C::JsonSet | C::JsonMerge if call.args.len() > 5 => Some(without_options(cx, &call)?),
+        C::JsonArrPop => Some(pop_arguments(call.args)),
+        C::JsonDel | C::JsonForget => Some(call.args.iter().take(3).collect()),
+        C::JsonStrAppend => Some(call.args.iter().take(4).collect()),
         _ => None,
     };
     let call = Call { args: rewritten.as_ref().map_or(call.args, OwnedArgs::as_args), ..call };
-    let shifts = match name {
-        "json.del" | "json.forget" | "json.arrinsert" | "json.arrpop" | "json.arrtrim" => true,
-        "json.strappend" if call.args.len() == 4 => false,
-        "json.arrappend" | "json.merge" | "json.toggle" | "json.numincrby" | "json.nummultby"
-        | "json.numpowby" => false,
+    let shifts = match command {
+        C::JsonDel | C::JsonForget | C::JsonArrInsert | C::JsonArrPop | C::JsonArrTrim => true,
+        C::JsonStrAppend if call.args.len() == 4 => false,
+        C::JsonArrAppend
+        | C::JsonMerge
+        | C::JsonToggle
+        | C::JsonNumIncrBy
+        | C::JsonNumMultBy
+        | C::JsonNumPowBy => false,
         _ => return handler(cx, slots, &call, reply),
     };
     let path = call.path(2)?;
@@ -50,7 +56,7 @@ pub(super) fn replay(
     let mut descending = Vec::from_iter(matches.locations());
     descending.sort_unstable_by(|a, b| b.cmp(a));
     let overlaps = |pair: &[&Location]| {
-        pair[0] == pair[1] || (name == "json.merge" && pair[0].bytes().starts_with(pair[1].bytes()))
+        pair[0] == pair[1] || (command == C::JsonMerge && pair[0].bytes().starts_with(pair[1].bytes()))
     };
     if !descending.windows(2).any(overlaps) {
         return handler(cx, slots, &call, reply);

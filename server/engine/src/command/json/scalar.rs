@@ -10,7 +10,7 @@ use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
 use crate::value::json::{Event, Location, Operation, Step, Value};
 
-pub(super) fn toggle(
+pub(crate) fn toggle(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -28,7 +28,7 @@ pub(super) fn toggle(
     })
 }
 
-pub(super) fn append(
+pub(crate) fn append(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -57,7 +57,7 @@ pub(super) fn append(
     )
 }
 
-pub(super) fn add(
+pub(crate) fn add(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -66,7 +66,7 @@ pub(super) fn add(
     calculate(cx, slots, call, reply, Event::NumIncrBy, Arithmetic(i128::checked_add, |a, b| a + b))
 }
 
-pub(super) fn multiply(
+pub(crate) fn multiply(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -75,7 +75,7 @@ pub(super) fn multiply(
     calculate(cx, slots, call, reply, Event::NumMultBy, Arithmetic(i128::checked_mul, |a, b| a * b))
 }
 
-pub(super) fn power(
+pub(crate) fn power(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,

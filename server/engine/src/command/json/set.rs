@@ -85,7 +85,7 @@ pub(super) fn create(
     write::create(cx, slots, call, call.key(), &plan, event)
 }
 
-pub(super) fn set(
+pub(crate) fn set(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -150,7 +150,7 @@ fn plan_null_removal(plan: &mut Plan<'_>, location: &Location, value: Value<'_>,
     })
 }
 
-pub(super) fn merge(
+pub(crate) fn merge(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -190,7 +190,7 @@ pub(super) fn merge(
     Ok(())
 }
 
-pub(super) fn delete(
+pub(crate) fn delete(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -224,7 +224,7 @@ pub(super) fn delete(
     Ok(())
 }
 
-pub(super) fn clear(
+pub(crate) fn clear(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,

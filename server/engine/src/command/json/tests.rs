@@ -4,7 +4,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use super::trial;
-use crate::internal::JsonDialect;
+use crate::internal::{JsonDialect, execute};
 use crate::testing::{Bench, row};
 use crate::{Classes, ModuleTuning, aof};
 
@@ -205,7 +205,7 @@ fn a_refused_command_builds_no_large_reply() {
             assert!(bytes < 2 * trial::MAX_BYTES);
             true
         });
-        engine.execute(&mut cx, 0, handler, args.as_args(), slot, &mut reply).unwrap();
+        execute(engine, &mut cx, 0, handler, args.as_args(), slot, &mut reply).unwrap();
         assert!(out.starts_with(b"-ERR JSON command exceeds the work limit"), "{command:.20}");
     }
 }

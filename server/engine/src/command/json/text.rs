@@ -66,7 +66,7 @@ fn print_matches(
     printer.close(b']')
 }
 
-pub(super) fn get(
+pub(crate) fn get(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,
@@ -123,7 +123,7 @@ pub(super) fn get(
     trial::run(reply, budget, |reply| bulk(reply, budget, style.as_ref(), print_all))
 }
 
-pub(super) fn mget(
+pub(crate) fn mget(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     call: &Call<'_>,

@@ -1,7 +1,7 @@
 //! What all module types share: generic commands, stored formats, and the files of Redis.
 
-use nuthatch_proto::command_table::commands;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{Handler, commands};
 
 use super::*;
 use crate::aof;
@@ -32,7 +32,8 @@ fn dump_and_restore(bench: &mut Bench) -> String {
 #[test]
 fn every_row_has_a_handler() {
     for spec in commands().iter().filter(|spec| spec.module().is_some()) {
-        assert!(HANDLERS[usize::from(spec.index())].is_some(), "{}", spec.name);
+        let mut rows = spec.subcommands.iter().chain([spec]);
+        assert!(rows.any(|row| matches!(row.handler, Handler::Data(_))), "{}", spec.name);
     }
 }
 

@@ -2,6 +2,9 @@
 
 use nuthatch_proto::command_table::{DataCommand, KeyspaceCommand};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::released_commands::{
+    current_data, current_keyspace, released_data, released_keyspace,
+};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
@@ -25,16 +28,19 @@ pub enum Running<'a> {
 impl<'a> Running<'a> {
     fn of(running: current::Running<'a>) -> Self {
         match running {
-            current::Running::Data(command, args) => Self::Data(command, args),
-            current::Running::Keyspace(command, args) => Self::Keyspace(command, args),
+            current::Running::Data(command, args) => Self::Data(released_data(command), args),
+            // A later command is known only by its effects, like the serving of a client.
+            current::Running::Keyspace(command, args) => {
+                released_keyspace(command).map_or(Self::Serving, |command| Self::Keyspace(command, args))
+            }
             current::Running::Serving => Self::Serving,
         }
     }
 
     pub(super) fn current(self) -> current::Running<'a> {
         match self {
-            Self::Data(command, args) => current::Running::Data(command, args),
-            Self::Keyspace(command, args) => current::Running::Keyspace(command, args),
+            Self::Data(command, args) => current::Running::Data(current_data(command, args), args),
+            Self::Keyspace(command, args) => current::Running::Keyspace(current_keyspace(command), args),
             Self::Serving => current::Running::Serving,
         }
     }

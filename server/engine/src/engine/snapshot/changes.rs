@@ -2,27 +2,16 @@
 //!
 //! Saying too much is safe, and only saves more at once. Commands that are not named here may change any of their keys in any way.
 
-use std::sync::LazyLock;
-
-use nuthatch_proto::command_table::{self, CommandSpec, DataCommand as C, Flags, Handler};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{DataCommand as C, Flags};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 
-use crate::base::{End, module_command};
+use crate::base::End;
 use crate::format::rdb::sliced::Change;
 use crate::format::record;
 use crate::store::effect::Effect;
 use crate::value::stream::StreamChange;
-
-/// The rows of the command table by [`Handler::index`]. The request's first word does not find them: it may be a new name.
-static SPECS: LazyLock<Vec<Option<&CommandSpec>>> = LazyLock::new(|| {
-    let mut specs = vec![None; Handler::INDEXES.into()];
-    for spec in command_table::commands().iter().flat_map(|spec| spec.subcommands.iter().chain([spec])) {
-        specs[usize::from(spec.index())] = Some(spec);
-    }
-    specs
-});
 
 /// Calls `visit` with each key that a command may change; with `None` for one that it only reads, which removes it if it has
 /// expired. Returns `false` if the arguments do not name all keys.
@@ -32,8 +21,10 @@ pub(super) fn of_command<'a>(
     now: Timestamp,
     mut visit: impl FnMut(&'a [u8], Option<Change<'a>>),
 ) -> bool {
-    let spec = module_command::spec(command, args).or(SPECS[usize::from(Handler::Data(command).index())]);
-    let Some(spec) = spec.filter(|_| !matches!(command, C::Sort | C::SortRo)) else { return false };
+    if matches!(command, C::Sort | C::SortRo) {
+        return false;
+    }
+    let spec = command.spec();
     let only_reads = spec.flags.contains(Flags::READONLY) && command != C::PfCount;
     let Some(key) = spec.first_key().and_then(|first| args.get(first)).filter(|_| spec.has_one_key()) else {
         let changes = of_several_keys(command, args);

@@ -2,8 +2,8 @@
 
 use std::sync::Mutex;
 
-use nuthatch_proto::command_table::Handler;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::Handler;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -14,11 +14,11 @@ use crate::Places;
 use crate::Rng;
 use crate::Stats;
 use crate::format::rdb::Version;
-use crate::internal::Effect;
 use crate::internal::EffectSink;
 use crate::internal::JsonDialect;
 use crate::internal::Running;
 use crate::internal::Unit;
+use crate::internal::{Effect, add_places, execute, execute_in, execute_keyspace};
 use crate::testing::{Bench, printed, row};
 
 const NOW: u64 = 1_000_000;
@@ -92,14 +92,14 @@ impl Primary {
         let args: OwnedArgs = text.split(' ').collect();
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-        let spec = nuthatch_proto::command_table::lookup(args.as_args().at(0)).expect("a command");
+        let spec = nuthatch_proto::internal::command_table::lookup(args.as_args().at(0)).expect("a command");
         self.with(|engine, cx| match spec.handler {
             Handler::Keyspace(command) => {
-                engine.execute_keyspace(cx, db, command, args.as_args(), &mut reply)
+                execute_keyspace(engine, cx, db, command, args.as_args(), &mut reply)
             }
             Handler::Data(_) => {
                 let (command, slot) = row(args.as_args());
-                engine.execute(cx, db, command, args.as_args(), slot, &mut reply).expect("gates are open");
+                execute(engine, cx, db, command, args.as_args(), slot, &mut reply).expect("gates are open");
             }
             Handler::Node(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Container => {
                 panic!("not the engine's")
@@ -206,7 +206,7 @@ fn restored(version: Version) -> String {
     let (command, slot) = row(args.as_args());
     let mut out = Vec::new();
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-    engine.execute(&mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
+    execute(engine, &mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
     drop(cx);
     primary.written()
 }
@@ -230,14 +230,14 @@ fn a_transaction_is_one_unit_unless_it_changes_one_thing() {
             let mut places = Places::default();
             for args in &all {
                 let (command, slot) = row(args.as_args());
-                engine.add_places(&mut places, 0, command, args.as_args(), slot);
+                add_places(engine, &mut places, 0, command, args.as_args(), slot);
             }
             let begun = engine.begin(cx, &places, None).expect("gates are open");
             let mut transaction = begun.expect("nothing is watched");
             let mut out = Vec::new();
             for args in &all {
                 let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-                transaction.run(cx, 0, row(args.as_args()).0, args.as_args(), &mut reply);
+                execute_in(&mut transaction, cx, 0, row(args.as_args()).0, args.as_args(), &mut reply);
             }
             transaction.end(cx);
         });

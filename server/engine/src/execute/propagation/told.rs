@@ -5,14 +5,13 @@
 //! random choice or the order of a set in it is not, and none that may wait. RESTORE is, with its deadline made absolute,
 //! unless its payload may be too new for a replica.
 
-use nuthatch_proto::command_table::{DataCommand, Flags, KeyspaceCommand};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{DataCommand, Flags, KeyspaceCommand};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 
 use super::Manner;
 use super::render::module_command;
-use crate::base::module_command;
 use crate::command::is_old_operation;
 use crate::format::rdb;
 use crate::store::effect::{Effect, Running};
@@ -71,7 +70,10 @@ impl Told {
             Running::Serving => return None,
         };
         // Redis cannot COPY a Bloom filter.
-        let renders_modules = matches!(running, Running::Data(DataCommand::MODULE | DataCommand::Copy, _));
+        let renders_modules = matches!(
+            running,
+            Running::Data(command, _) if command == DataCommand::Copy || is_of_module(command)
+        );
         Some(Self { db, words: args.iter().collect(), restores, renders_modules, when })
     }
 
@@ -133,10 +135,15 @@ impl Manner {
         let Running::Data(command, args) = running else { return Self::default() };
         let says_so = |args: Args<'_>| args.skip(3).iter().any(|word| word.eq_ignore_ascii_case(b"KEEPTTL"));
         Self {
-            keep_ttl: command == DataCommand::IncrByFloat || (command == DataCommand::Set && says_so(args)),
+            keep_ttl: matches!(command, DataCommand::IncrByFloat | DataCommand::IncrEx)
+                || (command == DataCommand::Set && says_so(args)),
             unlink: command == DataCommand::Unlink,
         }
     }
+}
+
+fn is_of_module(command: DataCommand) -> bool {
+    command.spec().module().is_some()
 }
 
 fn is_restore(command: DataCommand) -> bool {
@@ -150,8 +157,8 @@ pub(crate) fn changes(command: KeyspaceCommand) -> bool {
 
 fn is_told(command: DataCommand, args: Args<'_>) -> bool {
     use DataCommand as C;
-    if let Some(spec) = module_command::spec(command, args) {
-        return spec.flags.contains(Flags::WRITE);
+    if is_of_module(command) {
+        return command.spec().flags.contains(Flags::WRITE);
     }
     (is_restore(command) && rdb::is_widely_read(args.at(RESTORE_PAYLOAD)))
         || (command == C::BitOp && is_old_operation(args.at(1)))

@@ -11,6 +11,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::internal::{add_places, execute, execute_in};
 use crate::testing::{Bench, printed, row};
 use crate::{EngineOptions, HeldBack, NoEffects, Places, Rng, Stats};
 
@@ -69,7 +70,7 @@ fn try_to_wait(bench: &mut Bench, command: &str) -> Result<Client, String> {
     let mut reply = ReplyWriter::new(&mut out, protocol);
     let call = (handler, words.as_args(), slot);
     let mailbox: Arc<dyn Mailbox> = letterbox.clone();
-    match engine.execute_or_wait(&mut cx, db, call, mailbox, &mut reply).expect("gates are open") {
+    match execute_or_wait(engine, &mut cx, db, call, mailbox, &mut reply).expect("gates are open") {
         Some(wait) => {
             assert!(out.is_empty(), "a command that waits has no reply yet");
             Ok(Client { letterbox, received, wait })
@@ -307,19 +308,19 @@ fn transactions(commands: &[&str]) -> [Client; 2] {
         if locked {
             let mut places = Places::default();
             for ((command, slot), args) in &rows {
-                engine.add_places(&mut places, 0, *command, *args, *slot);
+                add_places(engine, &mut places, 0, *command, *args, *slot);
             }
             let begun = engine.begin(&mut cx, &places, None).expect("gates are open");
             let mut transaction = begun.expect("nothing is watched");
             for ((command, _), args) in &rows {
-                transaction.run(&mut cx, 0, *command, *args, &mut reply);
+                execute_in(&mut transaction, &mut cx, 0, *command, *args, &mut reply);
             }
             transaction.end(&mut cx);
         } else {
             let held = HeldBack::default();
             cx.hold_back(Some(&held));
             for ((command, slot), args) in &rows {
-                engine.execute(&mut cx, 0, *command, *args, *slot, &mut reply).expect("gates are open");
+                execute(engine, &mut cx, 0, *command, *args, *slot, &mut reply).expect("gates are open");
             }
             drop(cx);
             let (engine, mut cx) = bench.parts();
@@ -397,7 +398,7 @@ fn timeouts_are_seconds() {
 
 #[test]
 fn every_command_that_blocks_waits() {
-    use nuthatch_proto::command_table::{Flags, Group, Handler, commands};
+    use nuthatch_proto::internal::command_table::{Flags, Group, Handler, commands};
     for spec in
         commands().iter().filter(|spec| spec.flags.contains(Flags::BLOCKING) && spec.group != Group::Stream)
     {
@@ -431,7 +432,7 @@ impl<'e> Racer<'e> {
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let call = (handler, words.as_args(), slot);
-        let waits = self.engine.execute_or_wait(&mut cx, 0, call, mailbox, &mut reply);
+        let waits = execute_or_wait(&self.engine, &mut cx, 0, call, mailbox, &mut reply);
         let Some(wait) = waits.expect("gates are open") else { return Some(printed(&out)) };
         if impatient {
             std::thread::yield_now();

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nuthatch_proto::command_table::Handler;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::Handler;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -34,8 +34,8 @@ use crate::Stats;
 use crate::Tuning;
 use crate::Wait;
 use crate::format::record::{Malformed, Record, append};
-use crate::internal::Effect;
 use crate::internal::EffectSink;
+use crate::internal::{Effect, add_places, execute, execute_in, execute_keyspace, execute_or_wait};
 use crate::store::slot::Place;
 use crate::testing::{printed, row};
 use crate::value::Limits;
@@ -121,18 +121,17 @@ impl Node {
         let spec = commands::row(words).expect("a command");
         let wait = self.with(effects, now, |engine, cx| match spec.handler {
             Handler::Keyspace(command) => {
-                engine.execute_keyspace(cx, db, command, args, &mut reply);
+                execute_keyspace(engine, cx, db, command, args, &mut reply);
                 None
             }
             Handler::Data(_) | Handler::Container => {
                 let (command, slot) = row(args);
-                if spec.flags.contains(nuthatch_proto::command_table::Flags::BLOCKING) {
+                if spec.flags.contains(nuthatch_proto::internal::command_table::Flags::BLOCKING) {
                     let asked = (command, args, slot);
-                    engine
-                        .execute_or_wait(cx, db, asked, Arc::new(Silent), &mut reply)
+                    execute_or_wait(engine, cx, db, asked, Arc::new(Silent), &mut reply)
                         .expect("gates are open")
                 } else {
-                    engine.execute(cx, db, command, args, slot, &mut reply).expect("gates are open");
+                    execute(engine, cx, db, command, args, slot, &mut reply).expect("gates are open");
                     None
                 }
             }
@@ -224,7 +223,7 @@ impl Pair {
             let mut places = Places::default();
             for words in &all {
                 let (command, slot) = row(words.as_args());
-                engine.add_places(&mut places, db, command, words.as_args(), slot);
+                add_places(engine, &mut places, db, command, words.as_args(), slot);
             }
             let begun = engine.begin(cx, &places, None).expect("gates are open");
             let mut transaction = begun.expect("nothing is watched");
@@ -232,7 +231,7 @@ impl Pair {
                 let (command, _) = row(words.as_args());
                 let mut out = Vec::new();
                 let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-                transaction.run(cx, db, command, words.as_args(), &mut reply);
+                execute_in(&mut transaction, cx, db, command, words.as_args(), &mut reply);
             }
             transaction.end(cx);
         });

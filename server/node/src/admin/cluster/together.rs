@@ -6,7 +6,7 @@
 //! Source: what redis-cli 7.0.15 sends, and which replies it looks at.
 
 use nuthatch_cluster::topology::{NodeState, SlotRange, TopologyChange};
-use nuthatch_proto::command_table::{CommandSpec, Handler};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::words::{self, SlotAction};
@@ -114,7 +114,8 @@ fn planned(change: Change, view: &View, args: Args<'_>) -> Result<Option<Topolog
         | Change::Recover
         | Change::Replicate
         | Change::Reset
-        | Change::SetSlot => return Err(NOT_ALLOWED.to_owned()),
+        | Change::SetSlot
+        | Change::Standby => return Err(NOT_ALLOWED.to_owned()),
     }))
 }
 

@@ -3,7 +3,7 @@
 //! SENTINEL has no row in the command table, because the other ports must not know it. It is authorized, audited and
 //! counted as the CLUSTER subcommand that does the same job.
 
-use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand, lookup};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, lookup};
 use nuthatch_proto::resp::Args;
 
 use crate::admin::resolve::{self, unknown_command, unknown_subcommand, wrong_number};
@@ -65,16 +65,17 @@ pub(crate) fn resolve(
     args: Args<'_>,
 ) -> Result<&'static CommandSpec, Vec<u8>> {
     use NodeCommand::{AclWhoAmI, ClientInfo, ClientKill, ClientList};
+    let is_for_operators = |sub: &CommandSpec| {
+        matches!(sub.handler, Handler::Node(AclWhoAmI | ClientInfo | ClientKill | ClientList))
+    };
     let found = match spec {
         None if args.get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"sentinel")) => {
             let name = if Subcommand::parse(args)? == Subcommand::Failover { "failover" } else { "shards" };
             lookup(b"cluster").and_then(|cluster| cluster.subcommand(name.as_bytes()))
         }
-        Some(spec) if matches!(spec.name, "client" | "acl") => {
+        Some(spec) if spec.subcommands.iter().any(is_for_operators) => {
             let sub = resolve::resolve(Some(spec), args)?;
-            let is_for_operators =
-                matches!(sub.handler, Handler::Node(AclWhoAmI | ClientInfo | ClientKill | ClientList));
-            if !is_for_discovery(sub) && !is_for_operators {
+            if !is_for_discovery(sub) && !is_for_operators(sub) {
                 return Err(unknown_subcommand(spec.name, args.at(1)));
             }
             Some(sub)

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use nuthatch_acl::{Options, User};
-use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
 
@@ -135,7 +135,9 @@ fn check_subscriptions(client: &Client, user: &User) {
     });
     // Monitors and replicas hear every database. The entry node checks a forwarded client.
     let may_run = |name: &[u8]| {
-        lookup(name).is_some_and(|spec| user.check(spec, OwnedArgs::default().as_args()).is_ok())
+        lookup(name).is_some_and(|spec| {
+            nuthatch_acl::internal::check(user, spec, OwnedArgs::default().as_args()).is_ok()
+        })
     };
     let overhears = user.is_confined()
         && client.forwarded.is_none()

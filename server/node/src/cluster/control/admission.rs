@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use nuthatch_acl::{DEFAULT_USER, PasswordHash};
 use nuthatch_cluster::topology::{ClusterVersion, GroupId};
-use nuthatch_proto::command_table::lookup;
+use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::rpc::PeerLogin;
 use parking_lot::Mutex;
@@ -154,9 +154,9 @@ fn may_join(
     }
     let meet = lookup(b"cluster").and_then(|cluster| cluster.subcommand(b"meet")).expect("a command");
     let may_meet = |name: &str, credential| {
-        users
-            .verify(name, credential)
-            .is_some_and(|user| user.check(meet, OwnedArgs::default().as_args()).is_ok())
+        users.verify(name, credential).is_some_and(|user| {
+            nuthatch_acl::internal::check(&user, meet, OwnedArgs::default().as_args()).is_ok()
+        })
     };
     let is_valid = |login: &PeerLogin| {
         may_meet(&login.user, Credential::Password(PasswordHash::of(login.password.as_bytes())))

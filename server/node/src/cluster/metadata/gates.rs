@@ -303,9 +303,10 @@ pub(super) mod tests {
     use nuthatch_cluster::topology::{
         Address, Grant, GroupId, Joiner, ProcessId, Role, StorageId, TopologyChange,
     };
+    use nuthatch_engine::internal::execute;
     use nuthatch_engine::{EngineOptions, NoEffects};
-    use nuthatch_proto::command_table::DataCommand;
     use nuthatch_proto::ids::LogIndex;
+    use nuthatch_proto::internal::command_table::DataCommand;
     use nuthatch_proto::resp::args::OwnedArgs;
     use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
@@ -352,7 +353,7 @@ pub(super) mod tests {
             let mut out = Vec::new();
             let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
             let slot = Slot::of_key(key.as_bytes());
-            let done = engine.execute(&mut context, 0, DataCommand::Set, args.as_args(), slot, &mut reply);
+            let done = execute(engine, &mut context, 0, DataCommand::Set, args.as_args(), slot, &mut reply);
             assert_eq!((done, &out[..]), (Ok(()), &b"+OK\r\n"[..]));
         }
     }

@@ -10,12 +10,11 @@ use std::sync::Arc;
 
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_lua::{Digest, Retention, Source};
-use nuthatch_proto::command_table::{CommandSpec, Handler};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, Routing, Targets};
 use nuthatch_proto::position::Token;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter, encode_request};
 
-use super::target::{Subject, subject};
 use crate::admin::Flow;
 use crate::clients::pubsub::Kind;
 use crate::clients::tracking::{Mode, Options};
@@ -24,7 +23,6 @@ use crate::dispatch::ledger::ELSEWHERE;
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::{Batch, execute};
 use crate::state::Node;
-use crate::state::proxy::Targets;
 use crate::state::session::Session;
 use crate::sys::memory;
 
@@ -103,7 +101,7 @@ pub(in crate::dispatch) fn fence(batch: &mut Batch<'_>) {
 /// Refuses what is meant for a primary if this node is none. Commands on keys are left to routing.
 pub(in crate::dispatch) fn admit(batch: &Batch<'_>, spec: &CommandSpec) -> Result<(), Refusal> {
     let may_run = matches!(spec.handler, Handler::Data(_))
-        || matches!(subject(spec), Subject::Nodes(Targets::Members, _))
+        || matches!(spec.routing, Routing::FanOut(Targets::Members, _))
         || batch.thread.routes().served(&batch.thread.node.engine).is_some();
     if may_run && !batch.session.is_fenced { Ok(()) } else { Err(Redirect::TryAgain.into()) }
 }

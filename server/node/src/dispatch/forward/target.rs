@@ -1,18 +1,17 @@
-//! Where the proxy port sends each command. docs/reference/PROXY.md has the same table.
+//! Where the proxy port sends a request, given the [`Routing`] of its command and the client's state.
 
 use nuthatch_cluster::topology::Layout;
-use nuthatch_proto::command_table::{
-    CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, ScriptCommand,
+use nuthatch_proto::internal::command_table::{
+    CommandSpec, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Routing, ScriptCommand, Targets,
     TransactionCommand, keys,
 };
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::slot::Slot;
 
-use crate::admin::pubsub;
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::request::Command;
 use crate::dispatch::{Batch, transaction};
-use crate::state::proxy::{Kind, Merge, Targets};
+use crate::state::proxy::Kind;
 use crate::state::queue::Queue;
 use crate::state::routes::FIRST_SLOT;
 
@@ -31,54 +30,6 @@ pub(super) enum Target {
     Alone(Slot, Kind),
 }
 
-/// What a command is about, whatever its arguments.
-#[derive(PartialEq, Eq)]
-pub(super) enum Subject {
-    /// The connection, or something that every member knows.
-    Connection,
-    /// Its keys; without any, one primary.
-    Keys,
-    Nodes(Targets, Merge),
-    /// A particular node, which a client of the proxy port does not choose.
-    OneNode,
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "any other command goes to one primary")]
-pub(super) fn subject(spec: &CommandSpec) -> Subject {
-    use {KeyspaceCommand as K, NodeCommand as N};
-    match spec.handler {
-        Handler::Keyspace(K::DbSize) => Subject::Nodes(Targets::Slots, Merge::Sum),
-        Handler::Keyspace(K::FlushAll | K::FlushDb) => Subject::Nodes(Targets::Slots, Merge::First),
-        Handler::Keyspace(K::Keys | K::Scan) => Subject::Nodes(Targets::Slots, Merge::Concat),
-        Handler::Keyspace(K::RandomKey) => Subject::Nodes(Targets::Slots, Merge::Random),
-        Handler::Keyspace(K::ClusterScan) => Subject::OneNode,
-        Handler::Script(ScriptCommand::Load) => Subject::Nodes(Targets::Members, Merge::First),
-        Handler::Node(command) => match command {
-            N::ConfigSet | N::ConfigResetStat | N::ConfigRewrite | N::ScriptFlush => {
-                Subject::Nodes(Targets::Members, Merge::First)
-            }
-            N::Save | N::BgSave | N::BgRewriteAof => Subject::Nodes(Targets::Primaries, Merge::First),
-            N::ClientPause | N::ClientUnpause | N::MemoryPurge => {
-                Subject::Nodes(Targets::Primaries, Merge::First)
-            }
-            N::ScriptExists | N::LastSave => Subject::Nodes(Targets::Primaries, Merge::Min),
-            N::ScriptKill | N::FunctionKill => Subject::Nodes(Targets::Primaries, Merge::Any),
-            N::ClientUnblock => Subject::Nodes(Targets::Primaries, Merge::Sum),
-            N::Wait | N::WaitAof => Subject::Nodes(Targets::Written, Merge::Min),
-            N::Shutdown | N::ReplicaOf | N::SlaveOf | N::Failover => Subject::OneNode,
-            N::Sync | N::PSync | N::ReplConf => Subject::OneNode,
-            N::Ping | N::Echo => Subject::Keys,
-            N::AclSetUser | N::AclDelUser | N::AclLoad | N::AclSave | N::AclLog => Subject::Connection,
-            N::AclWhoAmI | N::AclCat | N::AclGenPass | N::AclHelp => Subject::Connection,
-            N::AclGetUser | N::AclList | N::AclUsers | N::AclDryRun | N::Monitor => Subject::Connection,
-            _ if pubsub::allowed_when_subscribed(command) => Subject::Connection,
-            _ if matches!(spec.group, Group::Connection | Group::Cluster) => Subject::Connection,
-            _ => Subject::Keys,
-        },
-        _ => Subject::Keys,
-    }
-}
-
 pub(super) fn target(batch: &Batch<'_>, command: Command<'_>) -> Result<Target, Refusal> {
     let (Command { spec, args, .. }, queue) = (command, batch.session.queue.as_deref());
     if let Handler::Transaction(which) = spec.handler {
@@ -92,39 +43,42 @@ pub(super) fn target(batch: &Batch<'_>, command: Command<'_>) -> Result<Target, 
             _ => Ok(Target::Local),
         };
     }
-    Ok(match subject(spec) {
+    Ok(match spec.routing {
         _ if queue.is_some() && spec.flags.contains(Flags::NO_MULTI) => {
             return Err(Refusal::NotInTransaction);
         }
-        Subject::OneNode => return Err(Refusal::NotOnProxy),
+        Routing::OneNode => return Err(Refusal::NotOnProxy),
         _ if queue.is_some() && transaction::waits(spec) => Target::Queue,
-        Subject::Connection if spec.name == "position" => Target::Alone(FIRST_SLOT, Kind::Position),
-        Subject::Connection => Target::Local,
-        Subject::Nodes(..) if spec.handler == Handler::Keyspace(KeyspaceCommand::Scan) => {
+        Routing::Connection if spec.handler == Handler::Node(NodeCommand::ClientPosition) => {
+            Target::Alone(FIRST_SLOT, Kind::Position)
+        }
+        Routing::Connection => Target::Local,
+        Routing::FanOut(..) if spec.handler == Handler::Keyspace(KeyspaceCommand::Scan) => {
             Target::Alone(FIRST_SLOT, Kind::Scan(args.into()))
         }
-        Subject::Nodes(targets, merge) => Target::Alone(FIRST_SLOT, Kind::FanOut(targets, merge)),
-        Subject::Keys
+        Routing::FanOut(targets, merge) => Target::Alone(FIRST_SLOT, Kind::FanOut(targets, merge)),
+        Routing::Keys
             if spec.handler == Handler::Node(NodeCommand::Ping) && batch.session.client.is_restricted() =>
         {
             Target::Local
         }
-        Subject::Keys => match slot_of(batch, command) {
+        Routing::Keys | Routing::Split(_) | Routing::SplitOnReplay => match slot_of(batch, command) {
             Ok(Some(slot)) if may_block(command) => Target::Alone(slot, Kind::Blocking),
             Ok(Some(slot)) => Target::Slot(slot),
             Ok(None) if spec.group == Group::PubSub => Target::Ordered(FIRST_SLOT),
             Ok(None) => Target::Ordered(batch.thread.routes().home),
-            Err(error) => match split_rule(spec).ok_or(error)? {
-                (width, _) if (args.len() - 1).is_multiple_of(width) => Target::Split,
-                _ => return Err(Refusal::Malformed(crate::admin::resolve::wrong_number(spec.name))),
-            },
+            Err(error) if !matches!(spec.routing, Routing::Split(_)) => return Err(error.into()),
+            Err(_) if (args.len() - 1 - spec.trailing_words()).is_multiple_of(spec.words_per_key()) => {
+                Target::Split
+            }
+            Err(_) => return Err(Refusal::Malformed(crate::admin::resolve::wrong_number(spec.name))),
         },
     })
 }
 
 fn of_transaction(batch: &Batch<'_>, queue: &Queue) -> Result<Target, Refusal> {
     let is_watched = batch.session.proxy.as_ref().is_some_and(|proxy| proxy.watch.is_some());
-    let is_local = |spec: &CommandSpec| subject(spec) == Subject::Connection;
+    let is_local = |spec: &CommandSpec| spec.routing == Routing::Connection;
     if queue.specs().any(|spec| is_local(spec) && spec.handler != Handler::Node(NodeCommand::Select)) {
         let fits = |spec| {
             is_local(spec) || matches!(spec.handler, Handler::Node(NodeCommand::Ping | NodeCommand::Echo))
@@ -136,7 +90,7 @@ fn of_transaction(batch: &Batch<'_>, queue: &Queue) -> Result<Target, Refusal> {
         };
     }
     let routes = batch.thread.routes();
-    let needs_all = |spec| matches!(subject(spec), Subject::Nodes(targets, _) if targets != Targets::Written);
+    let needs_all = |spec: &CommandSpec| matches!(spec.routing, Routing::FanOut(targets, _) if targets != Targets::Written);
     if routes.primaries.len() > 1 && queue.specs().any(needs_all) {
         return Err(Refusal::NeedsAllShards);
     }
@@ -180,20 +134,6 @@ pub(in crate::dispatch) fn slot_of(
     // The owner of the first key reports arguments that make no sense.
     let first = slots.next().or_else(|| args.get(spec.first_key()?).map(Slot::of_key));
     if slots.all(|slot| Some(slot) == first) { Ok(first) } else { Err(Redirect::CrossSlot) }
-}
-
-/// How many words each key has, and how the replies merge, if the command can run slot by slot.
-pub(super) fn split_rule(spec: &CommandSpec) -> Option<(usize, Merge)> {
-    use DataCommand::{Del, Exists, MGet, MSet, Touch, Unlink};
-    if matches!(spec.handler, Handler::Data(Del | Exists | Touch | Unlink)) {
-        Some((1, Merge::Sum))
-    } else if spec.handler == Handler::Data(MGet) || spec.name == "json.mget" {
-        Some((1, Merge::Interleave(Vec::new())))
-    } else if spec.name == "json.mset" {
-        Some((3, Merge::First))
-    } else {
-        (spec.handler == Handler::Data(MSet)).then_some((2, Merge::First))
-    }
 }
 
 fn may_block(Command { spec, args, .. }: Command<'_>) -> bool {

@@ -3,9 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use nuthatch_engine::internal::reserve_for;
 use nuthatch_engine::{Conflict, Reservation};
 use nuthatch_lua::{Control, Host, NotRun, Progress, Rejected};
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler};
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -72,7 +73,7 @@ impl Caller<'_> {
         let reserved = match spec.handler {
             _ if self.isolation != Isolation::Reservation => Ok(()),
             Handler::Data(command) => {
-                node.engine.reserve_for(self.reservation, batch.session.db, (command, args, slot))
+                reserve_for(&node.engine, self.reservation, batch.session.db, (command, args, slot))
             }
             Handler::Keyspace(_) => node.engine.reserve_all(self.reservation).map(|()| {
                 // No gate shuts from here on.

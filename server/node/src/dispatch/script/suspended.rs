@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
-use nuthatch_proto::command_table::CommandSpec;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 use nuthatch_proto::resp::{Args, Decoder, ReplyWriter};

@@ -8,13 +8,14 @@ use std::ops::Range;
 
 use nuthatch_cluster::forwarding::replies::integer;
 use nuthatch_cluster::topology::NodeState;
+use nuthatch_proto::internal::command_table::{Merge, Targets};
 use nuthatch_proto::slot::SLOT_COUNT;
 
 use super::merge::merge;
 use super::{Exchange, Outcome, scan};
 use crate::dispatch::forward::owner;
 use crate::net::socket::Closed;
-use crate::state::proxy::{Kind, Merge, Round, Targets};
+use crate::state::proxy::{Kind, Round};
 use crate::state::routes::Routes;
 use crate::sys::clock;
 
@@ -30,10 +31,10 @@ struct FanOut {
 impl Exchange<'_, '_> {
     pub(super) async fn fan_out(&mut self, round: &Round) -> Result<(), Closed> {
         let (request, writes) = (&round.requests[0], round.attempts[0].writes);
-        let (targets, how) = if let Kind::FanOut(targets, how) = &request.kind {
-            (*targets, how)
+        let (targets, how) = if let Kind::FanOut(targets, how) = request.kind {
+            (targets, how)
         } else {
-            (Targets::Slots, &Merge::Concat)
+            (Targets::Slots, Merge::Concat)
         };
         let scan = if let Kind::Scan(args) = &request.kind { Some(args.as_args()) } else { None };
         let mut state = FanOut { targets, writes, replies: BTreeMap::new(), has_run: false, is_lost: false };
@@ -74,7 +75,7 @@ impl Exchange<'_, '_> {
                 Some(_) => scan::merge(&routes, &replies, out),
                 None if is_unknown && replies[0].starts_with(b":") => out.integer(0),
                 None if is_unknown => out.raw(b"*2\r\n:0\r\n:0\r\n"),
-                None => merge(how, &replies, writes, clock::since_epoch().subsec_micros() as usize, out),
+                None => merge(how, &[], &replies, writes, clock::since_epoch().subsec_micros() as usize, out),
             }
         });
         Ok(())

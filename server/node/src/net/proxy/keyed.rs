@@ -115,7 +115,7 @@ impl Exchange<'_, '_> {
     fn answer_request(&mut self, round: &Round, request: &Request) {
         let (parts, attempts) = (&round.parts[request.parts.clone()], &round.attempts[request.parts.clone()]);
         let error = |status| (status != Status::Answered).then(|| self.error(status == Status::Uncertain));
-        if let Kind::Split(how) = &request.kind {
+        if let Kind::Split(how, order) = &request.kind {
             let errors: Vec<_> = attempts.iter().map(|attempt| error(attempt.status)).collect();
             return self.answer(request, parts.iter().map(|part| part.reply.len()).sum(), |kept, out| {
                 let replies = parts
@@ -123,7 +123,8 @@ impl Exchange<'_, '_> {
                     .zip(errors)
                     .map(|(part, error)| error.unwrap_or_else(|| &kept[part.reply.clone()]));
                 merge(
-                    how,
+                    *how,
+                    order,
                     &replies.collect::<Vec<_>>(),
                     attempts.iter().any(|attempt| attempt.writes),
                     0,

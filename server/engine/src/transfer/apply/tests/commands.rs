@@ -1,6 +1,6 @@
 //! Random commands of all families, on few keys, so that they meet.
 
-use nuthatch_proto::command_table::{self, CommandSpec, Flags, Handler};
+use nuthatch_proto::internal::command_table::{self, CommandSpec, Flags, Handler};
 
 use crate::Rng;
 

@@ -4,7 +4,7 @@
 //! specification marked as not naming a key.
 
 use super::row::{FAST, LOADING, MAY_REPLICATE, NOSCRIPT, PUBSUB, STALE, key, keys_from, row};
-use super::{CommandSpec, Group, Handler, KeyFlags, KeySpec, NodeCommand};
+use super::{CommandSpec, Group, Handler, KeyFlags, KeySpec, NodeCommand, Routing};
 
 const fn node(name: &'static str, command: NodeCommand, arity: i8) -> CommandSpec {
     row(name, Handler::Node(command), arity, Group::PubSub)
@@ -16,6 +16,7 @@ const SHARD_CHANNELS: &[KeySpec] = &[keys_from(1, KeyFlags::NOT_KEY)];
 pub(super) const ROWS: &[CommandSpec] = &[
     node("psubscribe", NodeCommand::PSubscribe, -2)
         .flags(&[PUBSUB, NOSCRIPT, LOADING, STALE])
+        .routing(Routing::Connection)
         .since("2.0.0")
         .cost("O(N), N the number of patterns the client has already")
         .syntax("pattern [pattern ...]")
@@ -33,6 +34,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .subcommands(PUBSUB_SUBCOMMANDS),
     node("punsubscribe", NodeCommand::PUnsubscribe, -1)
         .flags(&[PUBSUB, NOSCRIPT, LOADING, STALE])
+        .routing(Routing::Connection)
         .since("2.0.0")
         .cost("O(N), N the number of patterns")
         .syntax("[pattern [pattern ...]]")
@@ -47,12 +49,14 @@ pub(super) const ROWS: &[CommandSpec] = &[
     node("ssubscribe", NodeCommand::SSubscribe, -2)
         .flags(&[PUBSUB, NOSCRIPT, LOADING, STALE])
         .keys(SHARD_CHANNELS)
+        .routing(Routing::Connection)
         .since("7.0.0")
         .cost("O(N), N the number of channels")
         .syntax("shardchannel [shardchannel ...]")
         .about("Subscribes the client to channels of a shard."),
     node("subscribe", NodeCommand::Subscribe, -2)
         .flags(&[PUBSUB, NOSCRIPT, LOADING, STALE])
+        .routing(Routing::Connection)
         .since("2.0.0")
         .cost("O(N), N the number of channels")
         .syntax("channel [channel ...]")
@@ -60,12 +64,14 @@ pub(super) const ROWS: &[CommandSpec] = &[
     node("sunsubscribe", NodeCommand::SUnsubscribe, -1)
         .flags(&[PUBSUB, NOSCRIPT, LOADING, STALE])
         .keys(SHARD_CHANNELS)
+        .routing(Routing::Connection)
         .since("7.0.0")
         .cost("O(N), N the number of channels")
         .syntax("[shardchannel [shardchannel ...]]")
         .about("Ends the client's subscriptions to channels of shards, all of them if none is named."),
     node("unsubscribe", NodeCommand::Unsubscribe, -1)
         .flags(&[PUBSUB, NOSCRIPT, LOADING, STALE])
+        .routing(Routing::Connection)
         .since("2.0.0")
         .cost("O(N), N the number of channels")
         .syntax("[channel [channel ...]]")

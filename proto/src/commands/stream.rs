@@ -55,16 +55,14 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .tips(VARIES)
         .syntax("key group consumer min-idle-time start [COUNT count] [JUSTID]")
         .about("Gives a consumer the next entries that have been pending for long."),
-    data("xcfgset", DataCommand::XSetId, -2)
-        .shares_handler(1)
+    data("xcfgset", DataCommand::XCfgSet, -2)
         .flags(&[WRITE, FAST])
         .keys(&[key(1, UPDATES)])
         .since("8.6.0")
         .cost("O(N), N the number of messages forgotten")
         .syntax("key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]")
         .about("Sets how long a stream remembers idempotent messages, and how many."),
-    data("xidmprecord", DataCommand::XSetId, 5)
-        .shares_handler(2)
+    data("xidmprecord", DataCommand::XIdmpRecord, 5)
         .flags(&[WRITE, DENYOOM, FAST])
         .keys(&[key(1, UPDATES)])
         .since("8.6.2")

@@ -1,10 +1,13 @@
 //! Rows of ACL and its subcommands.
 
 use super::row::{ADMIN, LOADING, NOSCRIPT, STALE, row};
-use super::{CommandSpec, Group, Handler, NodeCommand};
+use super::{CommandSpec, Group, Handler, NodeCommand, Routing};
 
 const fn node(name: &'static str, command: NodeCommand, arity: i8) -> CommandSpec {
-    row(name, Handler::Node(command), arity, Group::Server).flags(&[LOADING, STALE]).since("6.0.0")
+    row(name, Handler::Node(command), arity, Group::Server)
+        .routing(Routing::Connection)
+        .flags(&[LOADING, STALE])
+        .since("6.0.0")
 }
 
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];

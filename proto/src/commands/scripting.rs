@@ -7,7 +7,7 @@ use super::row::{
     ALLOW_BUSY, DENYOOM, LOADING, MAY_REPLICATE, MOVABLEKEYS, NO_MANDATORY_KEYS, NOSCRIPT, READONLY, READS,
     READS_AND_UPDATES, SKIP_MONITOR, STALE, WRITE, counted_keys, row,
 };
-use super::{Acl, CommandSpec, Flags, Group, Handler, NodeCommand, ScriptCommand};
+use super::{Acl, CommandSpec, Flags, Group, Handler, Merge, NodeCommand, Routing, ScriptCommand, Targets};
 
 const fn node(name: &'static str, command: NodeCommand, arity: i8) -> CommandSpec {
     row(name, Handler::Node(command), arity, Group::Scripting).acl(Acl::SCRIPTING)
@@ -97,6 +97,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .about("Lists the subcommands."),
             node("kill", NodeCommand::FunctionKill, 2)
                 .flags(&[NOSCRIPT, ALLOW_BUSY])
+                .routing(Routing::FanOut(Targets::Primaries, Merge::Any))
                 .since("7.0.0")
                 .cost("O(1)")
                 .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
@@ -142,6 +143,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .about("Asks for the debugger, of which there is none."),
             node("exists", NodeCommand::ScriptExists, -3)
                 .flags(&[NOSCRIPT, STALE])
+                .routing(Routing::FanOut(Targets::Primaries, Merge::Min))
                 .since("2.6.0")
                 .cost("O(N), N the number of scripts asked for")
                 .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
@@ -149,6 +151,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .about("Says which scripts the server knows."),
             node("flush", NodeCommand::ScriptFlush, -2)
                 .flags(&[NOSCRIPT, STALE])
+                .routing(Routing::FanOut(Targets::Members, Merge::First))
                 .since("2.6.0")
                 .history(&[("6.2.0", "Takes ASYNC and SYNC.")])
                 .cost("O(N), N the number of scripts")
@@ -162,6 +165,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .about("Lists the subcommands."),
             node("kill", NodeCommand::ScriptKill, 2)
                 .flags(&[NOSCRIPT, ALLOW_BUSY])
+                .routing(Routing::FanOut(Targets::Primaries, Merge::Any))
                 .since("2.6.0")
                 .cost("O(1)")
                 .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
@@ -169,6 +173,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
             row("load", Handler::Script(ScriptCommand::Load), 3, Group::Scripting)
                 .acl(Acl::SCRIPTING)
                 .flags(&[NOSCRIPT, STALE])
+                .routing(Routing::FanOut(Targets::Members, Merge::First))
                 .since("2.6.0")
                 .cost("O(N), N the length of the script")
                 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])

@@ -4,7 +4,7 @@
 
 use super::key_spec::KeyFlags;
 use super::row::{ADMIN, LOADING, NOSCRIPT, READONLY, STALE, key, row};
-use super::{CommandSpec, DataCommand, Group, Handler, NodeCommand};
+use super::{CommandSpec, DataCommand, Group, Handler, Merge, NodeCommand, Routing, Targets};
 
 const fn node(name: &'static str, command: NodeCommand, arity: i8) -> CommandSpec {
     row(name, Handler::Node(command), arity, Group::Server)
@@ -128,6 +128,7 @@ const MEMORY_SUBCOMMANDS: &[CommandSpec] = &[
         .about("Returns what the allocator says of itself."),
     memory("purge", NodeCommand::MemoryPurge)
         .flags(&[LOADING])
+        .routing(Routing::FanOut(Targets::Primaries, Merge::First))
         .cost("O(N) where N is the number of keys")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .about("Gives unused memory back to the system."),

@@ -7,8 +7,9 @@
 //! The order by names is also the order in which COMMAND and docs/reference/COMMANDS.md list them.
 
 use super::{
-    CommandSpec, acl, bitmap, blocking, bloom, cluster, connection, generic, geo, hash, hyperloglog, json,
-    list, monitoring, pubsub, replication, scripting, server, set, sorted_set, stream, string, transaction,
+    CommandSpec, DataCommand, Handler, acl, bitmap, blocking, bloom, cluster, connection, generic, geo, hash,
+    hyperloglog, json, list, monitoring, pubsub, replication, scripting, server, set, sorted_set, stream,
+    string, transaction,
 };
 
 const FAMILIES: [&[CommandSpec]; 22] = [
@@ -63,6 +64,28 @@ struct Entry {
 
 static INDEX: [Entry; INDEX_LEN] = index();
 
+static BY_HANDLER: [Option<&CommandSpec>; Handler::INDEXES as usize] = {
+    let mut rows = [None; Handler::INDEXES as usize];
+    enter(&COMMANDS, &mut rows);
+    rows
+};
+
+const fn enter(mut specs: &'static [CommandSpec], rows: &mut [Option<&'static CommandSpec>]) {
+    while let [spec, rest @ ..] = specs {
+        rows[spec.handler.index() as usize] = Some(spec);
+        enter(spec.subcommands, rows);
+        specs = rest;
+    }
+}
+
+impl DataCommand {
+    /// Its row.
+    #[inline]
+    pub fn spec(self) -> &'static CommandSpec {
+        BY_HANDLER[usize::from(Handler::Data(self).index())].expect("every command has a row")
+    }
+}
+
 /// All commands in the order of their names; subcommands stand under their containers.
 pub fn commands() -> &'static [CommandSpec] {
     &COMMANDS
@@ -71,6 +94,12 @@ pub fn commands() -> &'static [CommandSpec] {
 /// The command of that name, in any case.
 #[inline]
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
+    position(name).map(|position| &COMMANDS[position])
+}
+
+/// Where [`commands`] has the command of that name.
+#[inline]
+pub(crate) fn position(name: &[u8]) -> Option<usize> {
     let word = fold(first_word(name));
     let mut place = bucket(word, name.len());
     loop {
@@ -82,7 +111,7 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
             let spec = &COMMANDS[usize::from(entry.command)];
             // The word holds the first eight bytes exactly; only longer names have more to compare.
             if name.len() <= 8 || name[8..].eq_ignore_ascii_case(&spec.name.as_bytes()[8..]) {
-                return Some(spec);
+                return Some(usize::from(entry.command));
             }
         }
         place = (place + 1) % INDEX_LEN;

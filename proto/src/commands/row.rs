@@ -4,8 +4,7 @@
 //! are named by what is done to the key, so that equal ones are equal by construction.
 
 use super::{
-    Acl, BeginSearch, CommandSpec, DataCommand, Deprecation, FindKeys, Flags, Group, Handler, KeyFlags,
-    KeySpec,
+    Acl, BeginSearch, CommandSpec, Deprecation, FindKeys, Flags, Group, Handler, KeyFlags, KeySpec, Routing,
 };
 
 pub(super) const WRITE: Flags = Flags::WRITE;
@@ -61,6 +60,7 @@ pub(super) const fn row(name: &'static str, handler: Handler, arity: i8, group: 
         flags: Flags::empty(),
         acl: Acl::empty(),
         keys: &[],
+        routing: Routing::Keys,
         since: "",
         history: &[],
         deprecated: None,
@@ -71,11 +71,6 @@ pub(super) const fn row(name: &'static str, handler: Handler, arity: i8, group: 
         syntax: "",
         subcommands: &[],
     }
-}
-
-/// A command of the module with that category. `number` is as for [`CommandSpec::shares_handler`]; the keys may stand anywhere.
-pub(super) const fn module_row(name: &'static str, number: u32, arity: i8, category: Acl) -> CommandSpec {
-    row(name, Handler::Data(DataCommand::MODULE), arity, Group::Generic).shares_handler(number).acl(category)
 }
 
 /// One key, at this argument.
@@ -161,10 +156,8 @@ impl CommandSpec {
         self
     }
 
-    /// Marks a row that uses another row's handler, because the released enums of handlers cannot grow. The handler tells
-    /// them apart by name. Both rows need the same key positions. `number` is unique in the table, from 1 to 63.
-    pub(super) const fn shares_handler(self, number: u32) -> Self {
-        self.flags(&[Flags::from_bits_retain(number << super::SHARED_SHIFT)])
+    pub(super) const fn routing(self, routing: Routing) -> Self {
+        Self { routing, ..self }
     }
 
     pub(super) const fn acl(self, acl: Acl) -> Self {

@@ -8,7 +8,7 @@ use super::row::{
     READS_AND_UPDATES, REMOVES, SETS, TAKES, UPDATES, WRITE, counted_pairs, every_second_from, key,
     keys_between, keys_from, row,
 };
-use super::{Acl, CommandSpec, DataCommand, Group, Handler};
+use super::{Acl, CommandSpec, DataCommand, Group, Handler, Merge, Routing};
 
 const fn data(name: &'static str, command: DataCommand, arity: i8) -> CommandSpec {
     row(name, Handler::Data(command), arity, Group::String)
@@ -128,8 +128,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(1)")
         .syntax("key increment")
         .about("Adds a number to the floating-point number a string holds; an absent key counts as 0."),
-    data("increx", DataCommand::IncrByFloat, -2)
-        .shares_handler(3)
+    data("increx", DataCommand::IncrEx, -2)
         .acl(Acl::STRING)
         .flags(&[WRITE, DENYOOM, FAST])
         .keys(&[key(1, READS_AND_UPDATES)])
@@ -152,6 +151,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[READONLY, FAST])
         .acl(Acl::STRING)
         .keys(&[keys_from(1, READS)])
+        .routing(Routing::Split(Merge::Interleave))
         .since("1.0.0")
         .cost("O(N), N the number of keys")
         .tips(&["request_policy:multi_shard"])
@@ -161,6 +161,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[WRITE, DENYOOM])
         .acl(Acl::STRING)
         .keys(&[every_second_from(1, OVERWRITES)])
+        .routing(Routing::Split(Merge::First))
         .since("1.0.1")
         .cost("O(N), N the number of keys")
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
@@ -170,6 +171,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[WRITE, DENYOOM, MOVABLEKEYS])
         .acl(Acl::STRING)
         .keys(&[counted_pairs(1, OVERWRITES)])
+        .routing(Routing::SplitOnReplay)
         .since("8.4.0")
         .cost("O(N), N the number of keys")
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
@@ -182,6 +184,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[WRITE, DENYOOM])
         .acl(Acl::STRING)
         .keys(&[every_second_from(1, CREATES)])
+        .routing(Routing::SplitOnReplay)
         .since("1.0.1")
         .cost("O(N), N the number of keys")
         .syntax("key value [key value ...]")

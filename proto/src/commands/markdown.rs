@@ -3,18 +3,15 @@
 //! The file in the repository is written by the example `commands-md`; a test here compares the two, so that a changed
 //! row and a stale document do not pass together.
 
-use super::{CommandSpec, Group, MODULES, commands};
+use super::{CommandSpec, Group, commands};
 use std::fmt::Write;
 
 /// The whole document.
 pub fn markdown() -> String {
     let mut text = String::from(HEAD);
     let mut total = 0;
-    let groups = GROUPS.into_iter().map(|(group, title)| (group, None, title));
-    let modules = MODULES.iter().map(|module| (Group::Generic, Some(module), module.title));
-    for (group, module, title) in groups.chain(modules) {
-        let rows: Vec<_> =
-            commands().iter().filter(|spec| spec.group == group && spec.module() == module).collect();
+    for (group, title) in GROUPS {
+        let rows: Vec<_> = commands().iter().filter(|spec| spec.group == group).collect();
         if rows.is_empty() {
             continue;
         }
@@ -43,7 +40,7 @@ What Nuthatch understands today. Syntax, arity, flags, key positions and replies
 version of Redis that brought the command. `COMMAND DOCS` answers the same from a running server.
 ";
 
-const GROUPS: [(Group, &str); 16] = [
+const GROUPS: [(Group, &str); 18] = [
     (Group::String, "Strings"),
     (Group::Bitmap, "Bitmaps"),
     (Group::HyperLogLog, "HyperLogLogs"),
@@ -60,6 +57,8 @@ const GROUPS: [(Group, &str); 16] = [
     (Group::PubSub, "Pub/sub"),
     (Group::Transactions, "Transactions"),
     (Group::Scripting, "Scripting"),
+    (Group::Json, "JSON"),
+    (Group::Bloom, "Bloom filters"),
 ];
 
 /// One row; a container has none of its own. Returns how many it wrote.

@@ -4,7 +4,7 @@
 //! flags are simple strings.
 
 use super::super::syntax::{Argument, Kind, arguments};
-use super::super::{CommandSpec, Group, commands};
+use super::super::{CommandSpec, DataCommand, Group, Handler, NodeCommand, commands};
 use super::{NAMES_MAX, find, full_name};
 use crate::resp::{Args, ReplyWriter};
 
@@ -30,8 +30,11 @@ pub fn docs(args: Args<'_>, reply: &mut ReplyWriter<'_>) {
 fn named(spec: &CommandSpec, container: Option<&str>, reply: &mut ReplyWriter<'_>) {
     reply.bulk(full_name(spec, container).as_bytes());
     let arguments = arguments(spec);
-    let is_internal = container.is_none()
-        && matches!(spec.name, "debug" | "pfdebug" | "pfselftest" | "replconf" | "restore-asking");
+    let is_internal = matches!(
+        spec.handler,
+        Handler::Data(DataCommand::PfDebug | DataCommand::RestoreAsking)
+            | Handler::Node(NodeCommand::Debug | NodeCommand::PfSelfTest | NodeCommand::ReplConf)
+    );
     let optional = [
         is_internal,
         !spec.complexity.is_empty(),
@@ -43,7 +46,7 @@ fn named(spec: &CommandSpec, container: Option<&str>, reply: &mut ReplyWriter<'_
     reply.map(3 + optional.into_iter().filter(|present| *present).count() + deprecation);
     text("summary", spec.summary, reply);
     text("since", spec.since, reply);
-    text("group", spec.module().map_or(group(spec.group), |module| module.prefix), reply);
+    text("group", group(spec.group), reply);
     if !spec.complexity.is_empty() {
         text("complexity", spec.complexity, reply);
     }
@@ -165,6 +168,8 @@ fn group(group: Group) -> &'static str {
         Group::Server => "server",
         Group::Scripting => "scripting",
         Group::Cluster => "cluster",
+        Group::Json => "json",
+        Group::Bloom => "bf",
     }
 }
 

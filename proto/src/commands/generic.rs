@@ -8,7 +8,7 @@ use super::row::{
 };
 use super::{
     Acl, BeginSearch, CommandSpec, DataCommand, FindKeys, Group, Handler, KeyFlags, KeySpec, KeyspaceCommand,
-    NodeCommand,
+    Merge, NodeCommand, Routing, Targets,
 };
 
 const fn data(name: &'static str, command: DataCommand, arity: i8) -> CommandSpec {
@@ -44,6 +44,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[WRITE])
         .acl(Acl::KEYSPACE)
         .keys(&[keys_from(1, REMOVES)])
+        .routing(Routing::Split(Merge::Sum))
         .since("1.0.0")
         .cost("O(N), N the number of keys and of their elements")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
@@ -62,6 +63,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[READONLY, FAST])
         .acl(Acl::KEYSPACE)
         .keys(&[keys_from(1, EXAMINES)])
+        .routing(Routing::Split(Merge::Sum))
         .since("1.0.0").history(&[("3.0.3", "Takes several keys.")])
         .cost("O(N), N the number of keys")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
@@ -97,6 +99,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[READONLY])
         .acl(Acl::KEYSPACE)
         .keys(&[key(1, KeyFlags::NOT_KEY)])
+        .routing(Routing::OneNode)
         .since("9.1.0")
         .cost("O(1) per call, O(N) for all N keys")
         .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
@@ -105,6 +108,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     keyspace("keys", KeyspaceCommand::Keys, 2)
         .flags(&[READONLY])
         .acl(Acl::DANGEROUS.union(Acl::KEYSPACE))
+        .routing(Routing::FanOut(Targets::Slots, Merge::Concat))
         .since("1.0.0")
         .cost("O(N), N the number of keys in the database")
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
@@ -183,6 +187,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     keyspace("randomkey", KeyspaceCommand::RandomKey, 1)
         .flags(&[READONLY])
         .acl(Acl::KEYSPACE)
+        .routing(Routing::FanOut(Targets::Slots, Merge::Random))
         .since("1.0.0")
         .cost("O(1)")
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"])
@@ -225,6 +230,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     keyspace("scan", KeyspaceCommand::Scan, -2)
         .flags(&[READONLY])
         .acl(Acl::KEYSPACE)
+        .routing(Routing::FanOut(Targets::Slots, Merge::Concat))
         .since("2.8.0")
         .history(&[("6.0.0", "Takes TYPE.")])
         .cost("O(1) per call, O(N) for all N keys")
@@ -251,6 +257,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[READONLY, FAST])
         .acl(Acl::KEYSPACE)
         .keys(&[keys_from(1, EXAMINES)])
+        .routing(Routing::Split(Merge::Sum))
         .since("3.2.1")
         .cost("O(N), N the number of keys")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
@@ -278,6 +285,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[WRITE, FAST])
         .acl(Acl::KEYSPACE)
         .keys(&[keys_from(1, REMOVES)])
+        .routing(Routing::Split(Merge::Sum))
         .since("4.0.0")
         .cost("O(N), N the number of keys; memory is freed afterwards")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
@@ -286,6 +294,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     row("wait", Handler::Node(NodeCommand::Wait), 3, Group::Generic)
         .flags(&[BLOCKING])
         .acl(Acl::CONNECTION)
+        .routing(Routing::FanOut(Targets::Written, Merge::Min))
         .since("3.0.0")
         .cost("O(1)")
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
@@ -294,6 +303,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     row("waitaof", Handler::Node(NodeCommand::WaitAof), 4, Group::Generic)
         .flags(&[NOSCRIPT, BLOCKING])
         .acl(Acl::CONNECTION)
+        .routing(Routing::FanOut(Targets::Written, Merge::Min))
         .since("7.2.0")
         .cost("O(1)")
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])

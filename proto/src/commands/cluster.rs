@@ -5,10 +5,10 @@
 //! choose here.
 
 use super::row::{ADMIN, FAST, LOADING, NO_ASYNC_LOADING, NO_MULTI, NOSCRIPT, STALE, row};
-use super::{Acl, CommandSpec, Group, Handler, NodeCommand};
+use super::{Acl, CommandSpec, Group, Handler, NodeCommand, Routing};
 
 const fn node(name: &'static str, command: NodeCommand, arity: i8) -> CommandSpec {
-    row(name, Handler::Node(command), arity, Group::Cluster)
+    row(name, Handler::Node(command), arity, Group::Cluster).routing(Routing::Connection)
 }
 
 const fn container(name: &'static str) -> CommandSpec {
@@ -273,9 +273,8 @@ const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
         .cost("O(N), N the number of nodes")
         .tips(&["nondeterministic_output"])
         .about("Returns ranges of slots with the nodes that serve them."),
-    node("standby", NodeCommand::ClusterRecover, -3)
+    node("standby", NodeCommand::ClusterStandby, -3)
         .flags(&[ADMIN, STALE, NO_ASYNC_LOADING])
-        .shares_handler(7)
         .since("7.2.0")
         .cost("O(N), N the number of slots")
         .tips(&["nondeterministic_output"])

@@ -3,10 +3,10 @@
 //! The node runs them all; none takes a key. Those with `NO_AUTH` are what a client may say before it is known.
 
 use super::row::{ADMIN, ALLOW_BUSY, FAST, LOADING, NO_AUTH, NO_MULTI, NOSCRIPT, STALE, row};
-use super::{Acl, CommandSpec, Group, Handler, NodeCommand};
+use super::{Acl, CommandSpec, Group, Handler, Merge, NodeCommand, Routing, Targets};
 
 const fn node(name: &'static str, command: NodeCommand, arity: i8) -> CommandSpec {
-    row(name, Handler::Node(command), arity, Group::Connection)
+    row(name, Handler::Node(command), arity, Group::Connection).routing(Routing::Connection)
 }
 
 const fn container(name: &'static str) -> CommandSpec {
@@ -30,6 +30,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     node("echo", NodeCommand::Echo, 2)
         .flags(&[LOADING, STALE, FAST])
         .acl(Acl::CONNECTION)
+        .routing(Routing::Keys)
         .since("1.0.0")
         .cost("O(1)")
         .syntax("message")
@@ -45,6 +46,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     node("ping", NodeCommand::Ping, -1)
         .flags(&[FAST])
         .acl(Acl::CONNECTION)
+        .routing(Routing::Keys)
         .since("1.0.0")
         .cost("O(1)")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
@@ -73,9 +75,8 @@ pub(super) const ROWS: &[CommandSpec] = &[
 ];
 
 const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
-    node("after", NodeCommand::ClientDurability, -3)
+    node("after", NodeCommand::ClientAfter, -3)
         .flags(&[NOSCRIPT, LOADING, STALE, NO_MULTI, ALLOW_BUSY])
-        .shares_handler(4)
         .acl(Acl::CONNECTION)
         .since("7.2.0")
         .cost("O(N), N the number of shards in the token")
@@ -167,14 +168,14 @@ const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
     node("pause", NodeCommand::ClientPause, -3)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE])
         .acl(Acl::CONNECTION)
+        .routing(Routing::FanOut(Targets::Primaries, Merge::First))
         .since("3.0.0")
         .history(&[("6.2.0", "Takes a mode: ALL or WRITE.")])
         .cost("O(1)")
         .syntax("timeout [WRITE | ALL]")
         .about("Holds the commands of all clients back for some time."),
-    node("position", NodeCommand::ClientDurability, 2)
+    node("position", NodeCommand::ClientPosition, 2)
         .flags(&[NOSCRIPT, LOADING, STALE, NO_MULTI, ALLOW_BUSY])
-        .shares_handler(5)
         .acl(Acl::CONNECTION)
         .since("7.2.0")
         .cost("O(N), N the number of shards in the token")
@@ -202,9 +203,8 @@ const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .syntax("connection-name")
         .about("Names the connection."),
-    node("staleness", NodeCommand::ClientDurability, 3)
+    node("staleness", NodeCommand::ClientStaleness, 3)
         .flags(&[NOSCRIPT, LOADING, STALE, NO_MULTI, ALLOW_BUSY])
-        .shares_handler(6)
         .acl(Acl::CONNECTION)
         .since("7.2.0")
         .cost("O(1)")
@@ -226,6 +226,7 @@ const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
     node("unblock", NodeCommand::ClientUnblock, -3)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE])
         .acl(Acl::CONNECTION)
+        .routing(Routing::FanOut(Targets::Primaries, Merge::Sum))
         .since("5.0.0")
         .cost("O(1)")
         .syntax("client-id [TIMEOUT | ERROR]")
@@ -233,6 +234,7 @@ const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
     node("unpause", NodeCommand::ClientUnpause, 2)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE])
         .acl(Acl::CONNECTION)
+        .routing(Routing::FanOut(Targets::Primaries, Merge::First))
         .since("6.2.0")
         .cost("O(1)")
         .about("Lets the commands of all clients go on."),

@@ -1,6 +1,6 @@
 //! The families of commands that Redis implements as modules. Here they are built in.
 
-use super::{Acl, CommandSpec, DataCommand};
+use super::{Acl, CommandSpec};
 
 /// A built-in module, as clients discover it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,19 +14,13 @@ pub struct Module {
     pub category: Acl,
     /// Its group in COMMAND DOCS, and the part of its commands' names before the dot.
     pub prefix: &'static str,
-    pub(super) title: &'static str,
 }
 
 /// All built-in modules.
 pub const MODULES: &[Module] = &[
-    Module { name: "ReJSON", version: 20803, category: Acl::JSON, prefix: "json", title: "JSON" },
-    Module { name: "bf", version: 20802, category: Acl::BLOOM, prefix: "bf", title: "Bloom filters" },
+    Module { name: "ReJSON", version: 20803, category: Acl::JSON, prefix: "json" },
+    Module { name: "bf", version: 20802, category: Acl::BLOOM, prefix: "bf" },
 ];
-
-impl DataCommand {
-    /// The handler that all commands of modules share with PFDEBUG, because this enum cannot grow.
-    pub const MODULE: Self = Self::PfDebug;
-}
 
 impl CommandSpec {
     /// The module that the command belongs to.

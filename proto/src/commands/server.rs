@@ -3,7 +3,7 @@
 //! COMMAND is both a command and a container. DEBUG is a command alone, as in Redis: its subcommands are no commands.
 
 use super::row::{ADMIN, ALLOW_BUSY, FAST, LOADING, NO_MULTI, NOSCRIPT, READONLY, STALE, WRITE, row};
-use super::{Acl, CommandSpec, Group, Handler, KeyspaceCommand, NodeCommand};
+use super::{Acl, CommandSpec, Group, Handler, KeyspaceCommand, Merge, NodeCommand, Routing, Targets};
 
 const fn keyspace(name: &'static str, command: KeyspaceCommand, arity: i8) -> CommandSpec {
     row(name, Handler::Keyspace(command), arity, Group::Server)
@@ -34,6 +34,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     keyspace("dbsize", KeyspaceCommand::DbSize, 1)
         .flags(&[READONLY, FAST])
         .acl(Acl::KEYSPACE)
+        .routing(Routing::FanOut(Targets::Slots, Merge::Sum))
         .since("1.0.0")
         .cost("O(1)")
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
@@ -47,6 +48,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     keyspace("flushall", KeyspaceCommand::FlushAll, -1)
         .flags(&[WRITE])
         .acl(Acl::DANGEROUS.union(Acl::KEYSPACE))
+        .routing(Routing::FanOut(Targets::Slots, Merge::First))
         .since("1.0.0")
         .history(&[("4.0.0", "Takes ASYNC."), ("6.2.0", "Takes SYNC.")])
         .cost("O(N), N the number of keys in all databases")
@@ -56,6 +58,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     keyspace("flushdb", KeyspaceCommand::FlushDb, -1)
         .flags(&[WRITE])
         .acl(Acl::DANGEROUS.union(Acl::KEYSPACE))
+        .routing(Routing::FanOut(Targets::Slots, Merge::First))
         .since("1.0.0")
         .history(&[("4.0.0", "Takes ASYNC."), ("6.2.0", "Takes SYNC.")])
         .cost("O(N), N the number of keys in the database")
@@ -84,11 +87,13 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .subcommands(MODULE_SUBCOMMANDS),
     node("monitor", NodeCommand::Monitor, 1)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE])
+        .routing(Routing::Connection)
         .since("1.0.0")
         .cost("O(1), and a little with every command of any client")
         .about("Shows the client every command that the node runs."),
     node("shutdown", NodeCommand::Shutdown, -1)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE, NO_MULTI, ALLOW_BUSY])
+        .routing(Routing::OneNode)
         .since("1.0.0")
         .history(&[("7.0.0", "Takes NOW, FORCE and ABORT.")])
         .cost("O(1)")
@@ -192,18 +197,21 @@ const CONFIG_SUBCOMMANDS: &[CommandSpec] = &[
         .about("Returns help on the subcommands."),
     node("resetstat", NodeCommand::ConfigResetStat, 2)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE])
+        .routing(Routing::FanOut(Targets::Members, Merge::First))
         .since("2.0.0")
         .cost("O(1)")
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .about("Sets the statistics of INFO to zero."),
     node("rewrite", NodeCommand::ConfigRewrite, 2)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE])
+        .routing(Routing::FanOut(Targets::Members, Merge::First))
         .since("2.8.0")
         .cost("O(1)")
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .about("Writes the configuration in force to the configuration file."),
     node("set", NodeCommand::ConfigSet, -4)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE])
+        .routing(Routing::FanOut(Targets::Members, Merge::First))
         .since("2.0.0")
         .history(&[("7.0.0", "Takes several parameters, and sets all or none.")])
         .cost("O(N), N the number of parameters")

@@ -8,7 +8,7 @@
 //! An argument's type follows from its name, for the documentation uses the same names everywhere; the few commands
 //! that give a name another type are listed here. Read at run time, when somebody asks; a test reads every row.
 
-use super::{CommandSpec, Group};
+use super::{CommandSpec, DataCommand, Group, Handler};
 
 /// An argument, as COMMAND DOCS describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -159,33 +159,42 @@ impl Reader<'_> {
     }
 
     fn kind(&self, name: &str) -> Kind {
-        match (name, self.spec.name, self.spec.group) {
-            ("key", "bitop" | "sdiffstore" | "sinterstore" | "sunionstore", _) => Kind::Key { spec_index: 1 },
-            ("destination", "sdiffstore" | "sinterstore" | "sunionstore" | "geosearchstore", _) => {
+        use {DataCommand as C, Handler::Data};
+        match (name, self.spec.handler, self.spec.group) {
+            ("key", Data(C::BitOp | C::SDiffStore | C::SInterStore | C::SUnionStore), _) => {
+                Kind::Key { spec_index: 1 }
+            }
+            ("destination", Data(C::SDiffStore | C::SInterStore | C::SUnionStore | C::GeoSearchStore), _) => {
                 Kind::Key { spec_index: 0 }
             }
-            ("source", "geosearchstore", _) | ("storekey", _, Group::Geo) => Kind::Key { spec_index: 1 },
+            ("source", Data(C::GeoSearchStore), _) | ("storekey", _, Group::Geo) => {
+                Kind::Key { spec_index: 1 }
+            }
             ("storedistkey", _, Group::Geo) => Kind::Key { spec_index: 2 },
             ("key" | "key1" | "key2" | "source", _, _) if !self.spec.keys.is_empty() => {
                 Kind::Key { spec_index: 0 }
             }
-            ("destkey", "bitop" | "pfmerge", _) | ("dst", "zrangestore", _) => Kind::Key { spec_index: 0 },
-            ("sourcekey", "pfmerge", _) | ("src", "zrangestore", _) => Kind::Key { spec_index: 1 },
-            ("destination", "sort", _) => Kind::Key { spec_index: 2 },
+            ("destkey", Data(C::BitOp | C::PfMerge), _) | ("dst", Data(C::ZRangeStore), _) => {
+                Kind::Key { spec_index: 0 }
+            }
+            ("sourcekey", Data(C::PfMerge), _) | ("src", Data(C::ZRangeStore), _) => {
+                Kind::Key { spec_index: 1 }
+            }
+            ("destination", Data(C::Sort), _) => Kind::Key { spec_index: 2 },
             ("newkey" | "destination", _, _) if !self.spec.keys.is_empty() => Kind::Key { spec_index: 1 },
-            ("increment", "incrbyfloat" | "hincrbyfloat", _) | ("seconds", "sleep", _) | ("score", _, _) => {
-                Kind::Double
-            }
+            ("increment", Data(C::IncrByFloat | C::HIncrByFloat), _) | ("score", _, _) => Kind::Double,
             ("longitude" | "latitude" | "radius" | "width" | "height", _, Group::Geo) => Kind::Double,
-            ("min" | "max", "zcount" | "zrangebyscore" | "zremrangebyscore" | "zrevrangebyscore", _) => {
-                Kind::Double
-            }
+            (
+                "min" | "max",
+                Data(C::ZCount | C::ZRangeByScore | C::ZRemRangeByScore | C::ZRevRangeByScore),
+                _,
+            ) => Kind::Double,
             // Of commands that wait for an element; others take whole milliseconds.
             ("timeout", _, Group::List | Group::SortedSet) => Kind::Double,
             // Bounds of ZRANGE may be scores or names.
-            ("start" | "stop", "zrange", _) | ("start" | "end", _, Group::Stream) => Kind::String,
+            ("start" | "stop", Data(C::ZRange), _) | ("start" | "end", _, Group::Stream) => Kind::String,
             ("entries-read" | "entries-added" | "ms" | "numids", _, Group::Stream) => Kind::Integer,
-            ("min-idle-time", "xreadgroup", _) | ("num-vertices", _, _) => Kind::Integer,
+            ("min-idle-time", Data(C::XReadGroup), _) | ("num-vertices", _, _) => Kind::Integer,
             ("bit" | "value", _, Group::Bitmap) => Kind::Integer,
             ("unix-time-seconds" | "unix-time-milliseconds", _, _) => Kind::UnixTime,
             ("capacity" | "expansion" | "iterator", _, _) => Kind::Integer,

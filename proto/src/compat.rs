@@ -1,0 +1,3 @@
+//! Released types that cannot grow, and their conversions. The server does not use them.
+
+pub(crate) mod commands;
