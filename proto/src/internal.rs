@@ -1,5 +1,9 @@
 //! What only Nuthatch's own crates use. It may change in any release.
 
+mod issuer;
+
+pub use issuer::Issuer;
+
 /// The current command table.
 pub mod command_table {
     pub use crate::commands::*;
@@ -8,4 +12,13 @@ pub mod command_table {
 /// Conversions from and to the released command types.
 pub mod released_commands {
     pub use crate::compat::commands::convert::*;
+}
+
+#[doc(hidden)]
+impl crate::resp::ReplyWriter<'_> {
+    /// Changes the bound of [`Self::up_to`], and returns the former one.
+    #[inline]
+    pub fn replace_bound(&mut self, most: usize) -> usize {
+        std::mem::replace(&mut self.most, most)
+    }
 }

@@ -2,25 +2,16 @@
 //!
 //! As text, a token is `1.INDEX`, followed by `_SHARD.HISTORY.EPOCH.OFFSET` for each shard in ascending order. The 1 is the
 //! format's version. The characters are safe in cookies, headers and URLs.
-//!
-//! From cluster version 5, a token also names each cluster that issued it, in a part `_CLUSTER.INDEX.HISTORY.GENERATION` before
-//! the shards. Released clients refuse any other syntax, so `CLUSTER` is an ID from a reserved range. They keep the greater
-//! of two parts with the same ID, which is the right way to merge these too.
+
+mod codec;
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 
 use crate::ids::{Epoch, LogIndex, ReplicationOffset, ShardId};
+use crate::internal::Issuer;
 
 /// The most shards in a valid token. Each cluster that it names counts as one.
 pub const SHARDS_MAX: usize = 1024;
-
-/// The length of a shard's part with the longest numbers.
-const PART_LEN_MAX: usize = 41 + 3 * 21;
-
-/// Begins the ID of a cluster's part, whose key follows. Another meaning for the part's numbers needs another prefix.
-const CLUSTER_PREFIX: &[u8; 12] = b"\0\0\0\0\0\0\0\0\0\0\0\x01";
 
 /// The text is not a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -47,36 +38,18 @@ impl Point {
     }
 }
 
-/// The state of a cluster when it issued a token. Later states compare greater.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Issuer {
-    /// The index of its topology.
-    pub index: LogIndex,
-    /// The ID of its data's history.
-    pub history: u64,
-    /// Its generation in a standby pair, offset by the pair's ID.
-    pub generation: u64,
-}
-
 /// The writes that a read must reflect. The default token covers none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Token {
     index: LogIndex,
     points: BTreeMap<ShardId, Point>,
-    issuers: BTreeMap<u64, Issuer>,
+    pub(crate) issuers: BTreeMap<u64, Issuer>,
 }
 
 impl Token {
     /// A token for writes up to a point of one shard, under a topology no newer than `index`.
     pub fn new(index: LogIndex, point: Option<(ShardId, Point)>) -> Self {
         Self { index, points: point.into_iter().collect(), issuers: BTreeMap::new() }
-    }
-
-    /// Reads a token.
-    pub fn parse(text: &[u8]) -> Result<Self, InvalidToken> {
-        let text = (text.len() <= (SHARDS_MAX + 1) * PART_LEN_MAX).then_some(text);
-        text.and_then(|text| read(str::from_utf8(text).ok()?)).ok_or(InvalidToken)
     }
 
     /// Makes it cover the other token's writes too. Of two points in one shard, the later one stays.
@@ -86,24 +59,6 @@ impl Token {
             self.points.entry(shard).and_modify(|own| *own = point.max(*own)).or_insert(point);
         }
         other.issuers().for_each(|(cluster, issuer)| self.add_issuer(cluster, issuer));
-    }
-
-    /// Names a cluster by its key. Of two states of one cluster, the later one stays.
-    #[doc(hidden)]
-    pub fn add_issuer(&mut self, cluster: u64, issuer: Issuer) {
-        self.issuers.entry(cluster).and_modify(|own| *own = issuer.max(*own)).or_insert(issuer);
-    }
-
-    /// The clusters that it names.
-    #[doc(hidden)]
-    pub fn issuers(&self) -> impl ExactSizeIterator<Item = (u64, Issuer)> {
-        self.issuers.iter().map(|(&cluster, &issuer)| (cluster, issuer))
-    }
-
-    /// Whether its text can be parsed again.
-    #[doc(hidden)]
-    pub fn is_within_limits(&self) -> bool {
-        self.points.len() + self.issuers.len() <= SHARDS_MAX
     }
 
     /// A node with an older topology may not know that a written slot has moved.
@@ -119,52 +74,6 @@ impl Token {
     /// How many shards it has a point in.
     pub fn shards(&self) -> usize {
         self.points.len()
-    }
-}
-
-fn read(text: &str) -> Option<Token> {
-    let number = |text: &str| text.parse().ok().filter(|_| !text.starts_with('+'));
-    let mut parts = text.strip_prefix("1.")?.split('_');
-    let mut token = Token::new(LogIndex(number(parts.next()?)?), None);
-    for part in parts {
-        let mut fields = part.splitn(4, '.');
-        let id: ShardId = fields.next()?.parse().ok()?;
-        let mut next = || number(fields.next()?);
-        let is_repeated = if let Some(key) = id.0.strip_prefix(CLUSTER_PREFIX) {
-            let issuer = Issuer { index: LogIndex(next()?), history: next()?, generation: next()? };
-            token.issuers.insert(u64::from_be_bytes(key.try_into().ok()?), issuer).is_some()
-        } else {
-            let point = Point::new(LogIndex(next()?), Epoch(next()?), ReplicationOffset(next()?));
-            token.points.insert(id, point).is_some()
-        };
-        if is_repeated || !token.is_within_limits() {
-            return None;
-        }
-    }
-    Some(token)
-}
-
-impl FromStr for Token {
-    type Err = InvalidToken;
-
-    fn from_str(text: &str) -> Result<Self, InvalidToken> {
-        Self::parse(text.as_bytes())
-    }
-}
-
-impl fmt::Display for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "1.{}", self.index)?;
-        for (cluster, Issuer { index, history, generation }) in self.issuers() {
-            let mut id = ShardId([0; 20]);
-            let (prefix, key) = id.0.split_at_mut(CLUSTER_PREFIX.len());
-            prefix.copy_from_slice(CLUSTER_PREFIX);
-            key.copy_from_slice(&cluster.to_be_bytes());
-            write!(f, "_{id}.{index}.{history}.{generation}")?;
-        }
-        self.points
-            .iter()
-            .try_for_each(|(shard, at)| write!(f, "_{shard}.{}.{}.{}", at.history, at.epoch, at.offset))
     }
 }
 

@@ -19,7 +19,7 @@ use crate::topology::Cluster;
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Builder {
-    pub(super) options: Options,
+    pub(crate) options: Options,
 }
 
 impl Builder {
@@ -46,20 +46,6 @@ impl Builder {
     pub fn password(mut self, password: impl Into<String>) -> Self {
         self.options.password = Some(password.into());
         self.options.untrimmed_password = None;
-        self
-    }
-
-    /// Takes the password from an environment variable, if that is set.
-    ///
-    /// The value often comes from a file that the server reads without its line end and byte order mark. So the login
-    /// omits them, and uses the exact value only if that is refused.
-    #[doc(hidden)]
-    pub fn password_from_env(mut self, variable: &str) -> Self {
-        if let Ok(value) = std::env::var(variable) {
-            let trimmed = value.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-            self.options.password = Some(trimmed.to_owned());
-            self.options.untrimmed_password = (trimmed != value).then_some(value);
-        }
         self
     }
 

@@ -44,7 +44,7 @@ pub struct Mark {
 pub struct ReplyWriter<'a> {
     out: &'a mut Vec<u8>,
     protocol: Protocol,
-    most: usize,
+    pub(crate) most: usize,
     can_allocate: Option<fn(usize) -> bool>,
     /// Output was dropped because the buffer could not grow.
     failed: bool,
@@ -74,13 +74,6 @@ impl<'a> ReplyWriter<'a> {
     #[must_use]
     pub fn up_to(self, most: usize) -> Self {
         Self { most, ..self }
-    }
-
-    /// Changes the bound of [`Self::up_to`], and returns the former one.
-    #[doc(hidden)]
-    #[inline]
-    pub fn replace_bound(&mut self, most: usize) -> usize {
-        std::mem::replace(&mut self.most, most)
     }
 
     /// Asks `can_allocate` before the buffer grows to a new capacity. If it or the allocator refuses, the reply is cut.
