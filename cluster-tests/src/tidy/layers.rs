@@ -9,6 +9,7 @@ use super::Finding;
 use super::source::Source;
 
 const NODE: &str = "server/node/src/";
+const DISPATCH: &str = "server/node/src/dispatch/";
 const ENGINE: &str = "server/engine/src/";
 
 const ENGINE_LAYERS: &[&str] = &[
@@ -19,9 +20,21 @@ const ENGINE_LAYERS: &[&str] = &[
 /// These define a released struct with a public field of a frozen type, so they may name `compat`.
 const RELEASED_FIELDS: [&[&str]; 2] = [&["store", "context"], &["store", "tuning"]];
 
+/// In the groups of `dispatch.rs`.
+#[rustfmt::skip]
+const DISPATCH_LAYERS: &[&str] = &[
+    "asked", "window", "gather", "intake", "scheduler", "ledger", "refusal", "status", "runner", "job", "thread",
+    "command", "env", "wait", "eviction", "reply", "track",
+    "account", "reject", "resolve", "authorize", "forward", "route", "admit",
+    "expiry", "migrate", "deferred",
+    "batch", "execute", "block", "request", "script", "transaction",
+    "resume", "pipeline", "large", "applied", "tests",
+];
+
 /// Each layered module and its children, lowest first. docs/ARCHITECTURE.md shows the same order.
-const LAYERS: [(&str, &[&str], &[&str]); 3] = [
+const LAYERS: &[(&str, &[&str], &[&str])] = &[
     (ENGINE, &[], ENGINE_LAYERS),
+    (NODE, &["dispatch"], DISPATCH_LAYERS),
     (
         NODE,
         &[],
@@ -49,7 +62,13 @@ const LAYERS: [(&str, &[&str], &[&str]); 3] = [
 
 /// The upward imports and calls.
 pub fn check(sources: &[Source]) -> Vec<Finding> {
-    [imports(NODE, sources), imports(ENGINE, sources), engine_calls(sources)].concat()
+    [
+        imports(NODE, sources),
+        imports(ENGINE, sources),
+        calls(ENGINE, ENGINE_LAYERS, "Engine", sources),
+        calls(DISPATCH, DISPATCH_LAYERS, "Batch", sources),
+    ]
+    .concat()
 }
 
 fn imports(root: &str, sources: &[Source]) -> Vec<Finding> {
@@ -78,12 +97,18 @@ fn imports(root: &str, sources: &[Source]) -> Vec<Finding> {
     findings
 }
 
-/// Several layers add methods to `Engine`, and calling one needs no import.
-fn engine_calls(sources: &[Source]) -> Vec<Finding> {
+/// Several layers add methods to one type, and calling one needs no import.
+fn calls(root: &str, layers: &[&str], owner: &str, sources: &[Source]) -> Vec<Finding> {
+    let receiver = owner.to_lowercase();
+    let is_owners = |block: &&str| {
+        let name = block.split(' ').nth(1).and_then(|name| name.split('<').next());
+        name == Some(owner)
+    };
     let ranked = sources.iter().filter_map(|source| {
-        let layer = source.path.strip_prefix(ENGINE)?.split(['/', '.']).next()?;
-        let blocks = source.code.split("\nimpl Engine {").skip(1).filter_map(|rest| rest.split("\n}").next());
-        Some((ENGINE_LAYERS.iter().position(|name| *name == layer)?, source, blocks.collect::<String>()))
+        let layer = source.path.strip_prefix(root)?.split(['/', '.']).next()?;
+        let blocks =
+            source.code.split("\nimpl").skip(1).filter(is_owners).filter_map(|rest| rest.split("\n}").next());
+        Some((layers.iter().position(|name| *name == layer)?, source, blocks.collect::<String>()))
     });
     let mut methods = BTreeMap::new();
     for (rank, _, blocks) in ranked.clone() {
@@ -92,8 +117,8 @@ fn engine_calls(sources: &[Source]) -> Vec<Finding> {
     }
     let mut findings = Vec::new();
     for (rank, source, blocks) in ranked {
-        let receivers = source.words("engine").filter(|&offset| !source.is_test(offset));
-        let rests = receivers.map(|offset| source.code[offset + "engine".len()..].trim_start_matches("()"));
+        let receivers = source.words(&receiver).filter(|&offset| !source.is_test(offset));
+        let rests = receivers.map(|offset| source.code[offset + receiver.len()..].trim_start_matches("()"));
         for rest in rests.chain(blocks.split("self").skip(1)) {
             if let Some((name, _)) = rest.trim_start().strip_prefix('.').and_then(|call| call.split_once('('))
                 && methods.get(name).is_some_and(|&layer| layer > rank)
@@ -101,7 +126,7 @@ fn engine_calls(sources: &[Source]) -> Vec<Finding> {
                 findings.push(Finding::new(
                     &source.path,
                     0,
-                    format!("`Engine::{name}` is in a higher layer"),
+                    format!("`{owner}::{name}` is in a higher layer"),
                 ));
             }
         }
@@ -206,6 +231,23 @@ mod tests {
         ] {
             let source = Source::new(&format!("{ENGINE}command/a.rs"), text);
             assert_eq!(check(&[above.clone(), source]).len(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn phases_cannot_see_the_batch_nor_scripts_their_callers() {
+        let above =
+            Source::new(&format!("{DISPATCH}transaction.rs"), "\nimpl<'a> Batch<'a> { fn exec(&self) {}\n}");
+        for (file, text, expected) in [
+            ("admit.rs", "use super::batch::Batch;", 1),
+            ("admit/single.rs", "use crate::dispatch::Batch;", 1),
+            ("route.rs", "use super::admit;", 1),
+            ("script.rs", "\nimpl Batch<'_> { fn f(&self) { self.exec() }\n}", 1),
+            ("execute.rs", "fn f() { batch.exec() }", 1),
+            ("pipeline.rs", "fn f() { batch.exec() }", 0),
+        ] {
+            let source = Source::new(&format!("{DISPATCH}{file}"), text);
+            assert_eq!(check(&[above.clone(), source]).len(), expected, "{file}: {text}");
         }
     }
 

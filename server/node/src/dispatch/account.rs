@@ -13,17 +13,15 @@ use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, TransactionCommand, lookup};
 use nuthatch_proto::resp::Args;
 
-use super::deferred::Deferred;
-use super::request::Command;
-use super::route::first_slot;
-use super::script::SUSPENDED;
+use super::command::{Command, SUSPENDED, first_slot};
+use super::env::Env;
 use super::thread::Thread;
-use super::window::Request;
-use super::{Batch, Window};
+use super::window::{Request, Window};
+use crate::admin::Flow;
 use crate::admin::resolve::resolve;
-use crate::admin::{Deferral, Flow};
 use crate::clients::Client;
 use crate::clients::monitors::{Occasion, Sender};
+use crate::state::session::Session;
 use crate::sys::clock;
 use crate::telemetry::counters;
 use crate::telemetry::events::{Event, Sample};
@@ -42,24 +40,37 @@ pub(super) struct Span {
     pub(super) counted: u32,
 }
 
-/// Whether the command takes the same time however much data there is.
-#[inline]
-pub(super) fn is_quick(spec: &CommandSpec) -> bool {
-    spec.flags.contains(Flags::FAST) || spec.complexity == "O(1)"
+/// What the phase remembers from one command of a batch to the next.
+#[derive(Default)]
+pub(super) struct Tally {
+    /// The last reading of the clock.
+    pub(super) started: Duration,
+    /// Whether the last request was counted as a command that ran, and is at its end.
+    pub(super) counted: bool,
+    /// Whether the reply of the command that runs is an error which was counted where it came from.
+    pub(super) error_counted: bool,
 }
 
-impl Batch<'_> {
+/// The parts of a batch that the phase uses.
+pub(super) struct Account<'b> {
+    pub(super) env: &'b Env<'b>,
+    pub(super) session: &'b mut Session,
+    pub(super) settings: &'b Settings,
+    pub(super) tally: &'b mut Tally,
+}
+
+impl Account<'_> {
     /// Shares the time since the clock was read last among the commands of the span.
     #[inline]
-    pub(super) fn account(&mut self, span: Span, window: &Window, buffer: &[u8]) {
+    pub(super) fn span(&mut self, span: Span, window: &Window, buffer: &[u8]) {
         let ran = u64::from(span.counted.count_ones());
         let now = clock::since_epoch();
-        let elapsed = u64::try_from(now.saturating_sub(self.started).as_nanos()).unwrap_or(u64::MAX);
-        self.started = now;
+        let elapsed = u64::try_from(now.saturating_sub(self.tally.started).as_nanos()).unwrap_or(u64::MAX);
+        self.tally.started = now;
         let Some(share) = elapsed.checked_div(ran) else { return };
-        let settings = &self.engine.settings;
+        let settings = self.settings;
         let (mut counted, is_noteworthy) = (span.counted, share >= settings.noteworthy);
-        let is_tracked = self.thread.node.telemetry.hot_keys.stride(Metric::Cpu) != 0;
+        let is_tracked = self.env.thread.node.telemetry.hot_keys.stride(Metric::Cpu) != 0;
         // Commands in a row that are the same are counted together.
         for alike in window.requests()[span.first..].chunk_by(Request::is_alike) {
             let Some(first) = alike.first().filter(|_| counted != 0) else { break };
@@ -67,108 +78,112 @@ impl Batch<'_> {
             let mut these = counted & u32::MAX >> (u32::BITS - len);
             counted = counted.checked_shr(len).unwrap_or(0);
             let Some(spec) = first.command(window.args(buffer, first)) else { continue };
-            count(self.thread, settings, spec, share, u64::from(these.count_ones()));
+            count(self.env.thread, settings, spec, share, u64::from(these.count_ones()));
             while these != 0 && (is_noteworthy || is_tracked) {
                 let args = || window.args(buffer, &alike[these.trailing_zeros() as usize]);
                 if is_noteworthy {
-                    note(self.thread, settings, Some(&self.session.client), spec, args(), share);
+                    note(self.env.thread, settings, Some(&self.session.client), spec, args(), share);
                 }
-                if sampling::is_due(self.thread, Metric::Cpu) {
-                    sampling::track(self.thread, Metric::Cpu, spec, args(), share);
+                if sampling::is_due(self.env.thread, Metric::Cpu) {
+                    sampling::track(self.env.thread, Metric::Cpu, spec, args(), share);
                 }
                 these &= these - 1;
             }
         }
     }
-}
 
-/// Counts a client's command by its reply. Its duration is counted with its [`Span`].
-#[inline]
-pub(super) fn finish(
-    batch: &mut Batch<'_>,
-    Command { spec, args, .. }: Command<'_>,
-    flow: Flow,
-    reply: &[u8],
-) {
-    batch.session.last_command = counters::place(spec);
-    let waits = matches!(flow, Flow::Defer(_));
-    if waits && (flow.is_retry() || (flow == SUSPENDED && matches!(spec.handler, Handler::Script(_)))) {
-        // It has not run, or is counted when it ends.
-        return;
-    }
-    count_call(batch, spec, reply);
-    count_traffic(batch, spec, args, reply);
-    if batch.counted {
-        show(batch, spec, args, Sender::Client);
-    }
-    if waits && flow.is_timed_later() {
-        batch.counted = false;
-    }
-}
-
-/// The start of a command that is timed by itself.
-pub(super) struct Nested {
-    started: Duration,
-    effects: u64,
-}
-
-impl Nested {
+    /// Counts a client's command by its reply. Its duration is counted with its [`Span`].
     #[inline]
-    pub(super) fn begin(batch: &Batch<'_>) -> Self {
-        Self::at(batch, clock::since_epoch())
+    pub(super) fn finish(&mut self, Command { spec, args, .. }: Command<'_>, flow: Flow, reply: &[u8]) {
+        self.session.last_command = counters::place(spec);
+        let waits = matches!(flow, Flow::Defer(_));
+        if waits && (flow.is_retry() || (flow == SUSPENDED && matches!(spec.handler, Handler::Script(_)))) {
+            // It has not run, or is counted when it ends.
+            return;
+        }
+        self.count_call(spec, reply);
+        self.count_traffic(spec, args, reply);
+        if self.tally.counted {
+            self.show(spec, args, Sender::Client);
+        }
+        if waits && flow.is_timed_later() {
+            self.tally.counted = false;
+        }
     }
 
-    #[inline]
-    pub(super) fn at(batch: &Batch<'_>, started: Duration) -> Self {
-        Self { started, effects: batch.thread.counters.effects() }
-    }
-
-    /// Counts the command, unless it is a script that is suspended.
-    pub(super) fn end(
-        self,
-        batch: &mut Batch<'_>,
+    /// Counts a command of a transaction or a script, which is timed by itself.
+    pub(super) fn nested(
+        &mut self,
         command: Command<'_>,
+        started: Duration,
         sender: Sender,
         flow: Flow,
         reply: &[u8],
     ) {
         let Command { spec, args, .. } = command;
-        if let Flow::Defer(_) = flow {
-            return;
-        }
-        let client = (sender == Sender::Client).then_some(&*batch.session.client);
-        took(batch.thread, &batch.engine.settings, client, spec, args, since(self.started));
+        let client = (sender == Sender::Client).then_some(&*self.session.client);
+        took(self.env.thread, self.settings, client, spec, args, since(started));
         if sender == Sender::Client {
-            finish(batch, command, flow, reply);
+            self.finish(command, flow, reply);
         } else {
-            count_call(batch, spec, reply);
-            show(batch, spec, args, sender);
+            self.count_call(spec, reply);
+            self.show(spec, args, sender);
         }
-        batch.enter_within(spec, args, reply, batch.thread.counters.effects() != self.effects);
+    }
+
+    #[inline]
+    fn count_call(&mut self, spec: &CommandSpec, reply: &[u8]) {
+        if self.env.view.is_some() && is_redirection(reply) {
+            self.session.fence();
+            return refused(self.env.thread, Some(spec), reply);
+        }
+        let counted = self.env.thread.counters.command(spec);
+        counted.calls.add(1);
+        self.tally.counted = true;
+        self.env.thread.counters.commands.add(1);
+        if reply.first() == Some(&b'-') {
+            counted.failed.add(1);
+            if !std::mem::take(&mut self.tally.error_counted) {
+                count_error(self.env.thread, reply);
+            }
+        }
+    }
+
+    /// Shows a command that was run to those in MONITOR mode.
+    #[inline]
+    fn show(&self, spec: &CommandSpec, args: Args<'_>, sender: Sender) {
+        let monitors = &self.env.thread.node.monitors;
+        if monitors.any() {
+            monitors.show(spec, args, occasion(self.session, sender));
+        }
+    }
+
+    /// Counts a client's command that was run and its reply towards their slot, if that is asked for, and notes large ones.
+    #[inline]
+    fn count_traffic(&self, spec: &CommandSpec, args: Args<'_>, reply: &[u8]) {
+        if self.tally.counted && self.env.thread.counters.sampler.is_request_due() {
+            sampling::sample_request(self.env.thread, self.env.now, spec, args);
+        }
+        if self.tally.counted && sampling::is_due(self.env.thread, Metric::Net) {
+            sampling::track(self.env.thread, Metric::Net, spec, args, length(args) + reply.len() as u64);
+        }
+        if may_be_large(self.settings, args, reply) && self.tally.counted {
+            note_sizes(self.env.thread, self.settings, &self.session.client, args, reply);
+        }
+        if self.settings.slot_stats && self.tally.counted {
+            charge(
+                self.env.thread,
+                spec,
+                args,
+                &[(Cost::BytesIn, length(args)), (Cost::BytesOut, reply.len() as u64)],
+            );
+        }
     }
 }
 
 /// Nanoseconds since then.
 pub(super) fn since(started: Duration) -> u64 {
     u64::try_from(clock::since_epoch().saturating_sub(started).as_nanos()).unwrap_or(u64::MAX)
-}
-
-#[inline]
-fn count_call(batch: &mut Batch<'_>, spec: &CommandSpec, reply: &[u8]) {
-    if batch.view.is_some() && is_redirection(reply) {
-        super::forward::owner::fence(batch);
-        return refused(batch.thread, Some(spec), reply);
-    }
-    let counted = batch.thread.counters.command(spec);
-    counted.calls.add(1);
-    batch.counted = true;
-    batch.thread.counters.commands.add(1);
-    if reply.first() == Some(&b'-') {
-        counted.failed.add(1);
-        if !std::mem::take(&mut batch.error_counted) {
-            count_error(batch.thread, reply);
-        }
-    }
 }
 
 /// Counts a command that has not run, and its error.
@@ -193,53 +208,10 @@ fn is_redirection(reply: &[u8]) -> bool {
     reply.first() == Some(&b'-') && words.iter().any(|word| reply.starts_with(word))
 }
 
-/// Shows a command that was run to those in MONITOR mode.
-#[inline]
-fn show(batch: &Batch<'_>, spec: &CommandSpec, args: Args<'_>, sender: Sender) {
-    let monitors = &batch.thread.node.monitors;
-    if monitors.any() {
-        monitors.show(spec, args, occasion(batch, sender));
-    }
-}
-
 #[cold]
-pub(super) fn occasion(batch: &Batch<'_>, sender: Sender) -> Occasion {
-    let addr = (sender == Sender::Client).then(|| batch.session.client.addr.clone());
-    Occasion { time: clock::wall(), db: batch.session.db, addr }
-}
-
-/// Counts a client's command that was run and its reply towards their slot, if that is asked for, and notes large ones.
-#[inline]
-fn count_traffic(batch: &Batch<'_>, spec: &CommandSpec, args: Args<'_>, reply: &[u8]) {
-    if batch.counted && batch.thread.counters.sampler.is_request_due() {
-        sampling::sample_request(batch.thread, batch.now, spec, args);
-    }
-    if batch.counted && sampling::is_due(batch.thread, Metric::Net) {
-        sampling::track(batch.thread, Metric::Net, spec, args, length(args) + reply.len() as u64);
-    }
-    if may_be_large(&batch.engine.settings, args, reply) && batch.counted {
-        note_sizes(batch.thread, &batch.engine.settings, &batch.session.client, args, reply);
-    }
-    if batch.engine.settings.slot_stats && batch.counted {
-        charge(
-            batch.thread,
-            spec,
-            args,
-            &[(Cost::BytesIn, length(args)), (Cost::BytesOut, reply.len() as u64)],
-        );
-    }
-}
-
-/// Counts a command that was deferred, when it is answered.
-pub(crate) fn deferral_ended(thread: &Thread, client: &Client, deferred: &Deferred, reply: &[u8]) {
-    let args = deferred.args.as_args();
-    // A script's commands are counted where it runs.
-    if deferred.command != Deferral::Script {
-        answered_apart(thread, args, reply);
-    }
-    if deferred.command.is_work() {
-        ended_apart(thread, client, args, since(deferred.began));
-    }
+pub(super) fn occasion(session: &Session, sender: Sender) -> Occasion {
+    let addr = (sender == Sender::Client).then(|| session.client.addr.clone());
+    Occasion { time: clock::wall(), db: session.db, addr }
 }
 
 /// Counts how long a command took that did not end among those of its window.

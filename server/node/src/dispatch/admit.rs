@@ -4,6 +4,7 @@
 //! that it would run. A batch asks once whether anything but a limit can apply ([`is_open`]).
 
 pub(super) mod freshness;
+pub(super) mod memory;
 mod single;
 mod standby;
 
@@ -16,69 +17,40 @@ use nuthatch_proto::internal::command_table::{
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Protocol;
 
+use self::memory::memory_needed;
+use super::command::{Caller, Command, Origin};
+use super::env::Env;
 use super::forward::owner;
-use super::refusal::Refusal;
-use super::request::{Command, Origin};
-use super::script::host::Caller;
-use super::{Batch, eviction, route};
+use super::refusal::{Refusal, busy_error};
+use super::status::{has_anothers_data, has_part, is_cut_off};
+use super::thread::EngineSide;
+use super::{eviction, route};
 use crate::admin::client::command_name;
 use crate::admin::{Deferral, Flow, pause, pubsub, sentinel};
 use crate::clients::pause::Concern;
-use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
 use crate::state::Node;
 use crate::state::role::{LOADING, Primary, READ_ONLY};
 use crate::state::session::Session;
-use crate::sys::{clock, headroom};
+use crate::sys::headroom;
 use crate::telemetry::counters;
-
-/// The node's state as a batch found it. It does not change within a script or transaction.
-#[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Status {
-    /// The node is loading, importing, a replica, or a primary without a lease.
-    pub(super) limited: bool,
-    /// The client's writes are answered when all in-sync replicas have them.
-    pub(super) insync: bool,
-    /// Why writes cannot be made durable.
-    unwritable: Option<&'static Refusal>,
-}
-
-impl Status {
-    #[inline]
-    pub(super) fn of(node: &Node, view: Option<&View>, settings: &Settings, session: &Session) -> Self {
-        let reign =
-            view.map(|view| &view.replication.reign).filter(|reign| reign.is_insync(session.durability));
-        let insync = reign.is_some();
-        let unwritable = if node.effects.disk.log.is_failing() {
-            Some(&Refusal::LogFailed)
-        } else if settings.persistence.stop_writes_on_save_error && node.persistence.has_failed() {
-            Some(&Refusal::SaveFailed)
-        } else {
-            reign.is_some_and(|reign| reign.is_short()).then_some(&Refusal::TooFewReplicas)
-        };
-        let limited = has_anothers_data(node, view)
-            || is_cut_off(node.cluster.as_ref(), insync)
-            || node.role.is_loading()
-            || view.is_some_and(|view| !node.is_sharded() && single::is_limited(view, insync));
-        Self { limited, insync, unwritable }
-    }
-}
 
 /// `Some` if the command has to wait, or the connection ends.
 #[inline]
 pub(super) fn check(
-    batch: &mut Batch<'_>,
+    env: &Env<'_>,
+    session: &mut Session,
+    side: &mut EngineSide,
     command: Command<'_>,
     origin: &Origin<'_, '_>,
 ) -> Result<Option<Flow>, Refusal> {
     match origin {
-        Origin::Client if batch.session.client.is_sentinel() => {
-            from_sentinel_client(batch, command.spec).map(|()| None)
+        Origin::Client if session.client.is_sentinel() => {
+            from_sentinel_client(&env.thread.node, session, command.spec).map(|()| None)
         }
-        Origin::Client => from_client(batch, command),
-        Origin::Script(caller) => from_script(batch, command, caller).map(|()| None),
-        Origin::Transaction(_) if batch.status.limited => {
-            standby::check_copy(batch, command.spec, command.args).map(|()| None)
+        Origin::Client => from_client(env, session, side, command),
+        Origin::Script(caller) => from_script(env, session, side, command, caller).map(|()| None),
+        Origin::Transaction(_) if env.status.limited => {
+            standby::check_copy(&env.thread.node, command.spec, command.args).map(|()| None)
         }
         Origin::Primary | Origin::Transaction(_) => Ok(None),
     }
@@ -86,131 +58,137 @@ pub(super) fn check(
 
 /// Whether only [`check_limits`] can keep the client's commands from running at once.
 #[inline]
-pub(super) fn is_open(batch: &Batch<'_>) -> bool {
-    let (session, node) = (&*batch.session, &batch.thread.node);
+pub(super) fn is_open(env: &Env<'_>, session: &Session) -> bool {
+    let node = &env.thread.node;
     session.authenticated()
-        && !batch.status.limited
+        && !env.status.limited
         && !session.client.is_restricted()
         && !session.client.is_sentinel()
-        && !batch.busy
+        && !env.busy
         && !node.effects.is_closed()
-        && !node.pause.is_on(batch.now)
+        && !node.pause.is_on(env.now)
         && session.queue.is_none()
         && session.tracker.is_none()
         && session.proxy.is_none()
         && !session.is_fenced
-        && freshness::is_met_by_primary(batch)
+        && freshness::is_met_by_primary(env, session)
 }
 
-fn from_client(batch: &mut Batch<'_>, command: Command<'_>) -> Result<Option<Flow>, Refusal> {
-    let (Command { spec, args, .. }, node) = (command, &*batch.thread.node);
-    if !headroom::can_allocate(batch.memory_needed(spec, args)) {
-        return refuse_here(batch, command, Refusal::ProcessMemory);
+fn from_client(
+    env: &Env<'_>,
+    session: &mut Session,
+    side: &mut EngineSide,
+    command: Command<'_>,
+) -> Result<Option<Flow>, Refusal> {
+    let (Command { spec, args, .. }, node) = (command, &*env.thread.node);
+    if !headroom::can_allocate(memory_needed(node, spec, args)) {
+        return refuse_here(env, session, command, Refusal::ProcessMemory);
     }
     if node.effects.is_closed() {
         // The data has a half of what a script does.
         return Ok(Some(Flow::Close));
     }
-    if !batch.session.authenticated() && !spec.flags.contains(Flags::NO_AUTH) {
+    if !session.authenticated() && !spec.flags.contains(Flags::NO_AUTH) {
         return Err(Refusal::Unauthenticated);
     }
-    if batch.session.proxy.is_some() {
+    if session.proxy.is_some() {
         // The state of the node that runs the command counts, not this one's.
-        return by_client_mode(batch.session, spec).map_or(Ok(None), Err);
+        return by_client_mode(session, spec).map_or(Ok(None), Err);
     }
-    if batch.session.client.forwarded.is_some() {
-        owner::admit(batch, spec)?;
+    if session.client.forwarded.is_some() {
+        owner::admit(env.thread, session, spec)?;
     }
-    if batch.status.limited && !node.effects.disk.is_loaded() && !spec.flags.contains(Flags::LOADING) {
+    if env.status.limited && !node.effects.disk.is_loaded() && !spec.flags.contains(Flags::LOADING) {
         return Err(Refusal::Role(LOADING));
     }
-    if has_limits(batch) {
-        check_limits(batch, command)?;
+    if has_limits(env, &side.settings) {
+        check_limits(env, session, side, command)?;
     }
-    if batch.free {
+    if env.is_open {
         return Ok(None);
     }
-    let is_paused = node.pause.is_on(batch.now);
-    if batch.status.limited
-        && !(is_paused && node.pause.is_switching(batch.now))
-        && let Some(refusal) = by_role(batch, command)
+    let is_paused = node.pause.is_on(env.now);
+    if env.status.limited
+        && !(is_paused && node.pause.is_switching(env.now))
+        && let Some(refusal) = by_role(env, session, &side.settings, command)
     {
-        return refuse_here(batch, command, refusal);
+        return refuse_here(env, session, command, refusal);
     }
-    if batch.session.client.is_restricted()
-        && let Some(refusal) = by_client_mode(batch.session, spec)
+    if session.client.is_restricted()
+        && let Some(refusal) = by_client_mode(session, spec)
     {
-        return refuse_here(batch, command, refusal);
+        return refuse_here(env, session, command, refusal);
     }
     // WATCH looks at keys, so it needs the thread's execution guard.
-    let lacks_guard = spec.handler == Handler::Transaction(TransactionCommand::Watch) && batch.turn.is_none();
-    if batch.busy && (lacks_guard || !spec.flags.contains(Flags::ALLOW_BUSY)) {
+    let lacks_guard = spec.handler == Handler::Transaction(TransactionCommand::Watch) && env.guard.is_none();
+    if env.busy && (lacks_guard || !spec.flags.contains(Flags::ALLOW_BUSY)) {
         return Err(Refusal::Busy(busy_error(node)));
     }
-    if is_paused && pause::is_held(&node.pause, batch.now, (spec, args), batch.session, &node.scripts) {
-        batch.session.last_command = counters::place(spec);
+    if is_paused && pause::is_held(&node.pause, env.now, (spec, args), session, &node.scripts) {
+        session.last_command = counters::place(spec);
         return Ok(Some(Flow::Defer(Deferral::Paused)));
     }
-    if batch.session.reads.any() { freshness::check(batch, command) } else { Ok(None) }
+    if session.reads.any() { freshness::check(env, session, command) } else { Ok(None) }
 }
 
 /// The Sentinel port has no command on data, so it answers during a pause or a long script.
 #[cold]
-fn from_sentinel_client(batch: &Batch<'_>, spec: &CommandSpec) -> Result<(), Refusal> {
-    let is_waived =
-        sentinel::waives_login(&batch.thread.node, batch.session) && sentinel::is_for_discovery(spec);
-    if !batch.session.authenticated() && !spec.flags.contains(Flags::NO_AUTH) && !is_waived {
+fn from_sentinel_client(node: &Node, session: &Session, spec: &CommandSpec) -> Result<(), Refusal> {
+    let is_waived = sentinel::waives_login(node, session) && sentinel::is_for_discovery(spec);
+    if !session.authenticated() && !spec.flags.contains(Flags::NO_AUTH) && !is_waived {
         return Err(Refusal::Unauthenticated);
     }
-    by_client_mode(batch.session, spec).map_or(Ok(()), Err)
+    by_client_mode(session, spec).map_or(Ok(()), Err)
 }
 
 fn from_script(
-    batch: &Batch<'_>,
+    env: &Env<'_>,
+    session: &Session,
+    side: &EngineSide,
     Command { spec, args, .. }: Command<'_>,
     caller: &Caller<'_>,
 ) -> Result<(), Refusal> {
     let (flags, rules) = (spec.flags, &caller.rules);
-    if flags.contains(Flags::NOSCRIPT) && !batch.thread.node.scripts.undenied.load(Ordering::Relaxed) {
+    if flags.contains(Flags::NOSCRIPT) && !env.thread.node.scripts.undenied.load(Ordering::Relaxed) {
         return Err(Refusal::NotInScript);
     }
     if rules.read_only && flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE)) {
         return Err(Refusal::ScriptIsReadOnly);
     }
     if matches!(spec.handler, Handler::Keyspace(_))
-        && batch.session.client.forwarded.is_some()
-        && batch.thread.routes().primaries.len() > 1
+        && session.client.forwarded.is_some()
+        && env.thread.routes().primaries.len() > 1
     {
         return Err(Refusal::NeedsAllShards);
     }
-    if batch.status.limited && !flags.contains(Flags::STALE) && is_stale(batch) {
+    if env.status.limited && !flags.contains(Flags::STALE) && is_stale(env, &side.settings) {
         return Err(Refusal::ScriptOnStaleReplica);
     }
-    if batch.status.limited {
+    if env.status.limited {
         if flags.contains(Flags::WRITE) {
-            check_script_role(batch)?;
+            check_script_role(env, session, &side.settings)?;
         }
-        standby::check_copy(batch, spec, args)?;
+        standby::check_copy(&env.thread.node, spec, args)?;
     }
-    if !has_limits(batch)
-        || batch.engine.sees_expired
+    if !has_limits(env, &side.settings)
+        || side.sees_expired
         || !flags.intersects(Flags::WRITE.union(Flags::DENYOOM))
     {
         return Ok(());
     }
     let (target, has_rules) =
-        (eviction::target(batch, batch.session.db, spec, args), batch.engine.has_database_rules());
-    let written_db = Some(target.unwrap_or(batch.session.db));
+        (eviction::target(&env.thread.node, session.db, spec, args), side.has_database_rules());
+    let written_db = Some(target.unwrap_or(session.db));
     // A script that has written runs to its end, but space in one database admits it to no other.
     if caller.progress.has_written() {
         if !has_rules || rules.written_db.get() == written_db {
             return Ok(());
         }
     } else if flags.contains(Flags::WRITE) {
-        check_durability(batch)?;
+        check_durability(env, &side.settings)?;
     }
     let full = match target {
-        Some(db) if db != rules.db && has_rules => eviction::check_room(batch, db).err(),
+        Some(db) if db != rules.db && has_rules => eviction::check_room(&env.thread.node, side, db).err(),
         Some(_) | None => rules.full.filter(|_| flags.contains(Flags::DENYOOM)),
     };
     full.filter(|_| !rules.allows_oom).map_or(Ok(()), Err)?;
@@ -220,50 +198,61 @@ fn from_script(
 
 /// The refusal, or a redirection if the command's keys are served elsewhere.
 #[cold]
-fn refuse_here<T>(batch: &mut Batch<'_>, command: Command<'_>, refusal: Refusal) -> Result<T, Refusal> {
-    if !batch.thread.node.is_plain(&batch.session.client) {
-        route::slot_here(batch, command)?;
+fn refuse_here<T>(
+    env: &Env<'_>,
+    session: &mut Session,
+    command: Command<'_>,
+    refusal: Refusal,
+) -> Result<T, Refusal> {
+    if !env.thread.node.is_plain(&session.client) {
+        route::slot_here(env, session, command)?;
     }
     Err(refusal)
 }
 
 /// Whether [`check_limits`] has anything to check.
 #[inline]
-pub(super) fn has_limits(batch: &Batch<'_>) -> bool {
-    batch.engine.settings.is_guarded || batch.status.unwritable.is_some()
+pub(super) fn has_limits(env: &Env<'_>, settings: &Settings) -> bool {
+    settings.is_guarded || env.status.unwritable.is_some()
 }
 
 /// Checks memory, the disk and the number of replicas. Queueing a command needs memory too.
 #[cold]
-pub(super) fn check_limits(batch: &mut Batch<'_>, command: Command<'_>) -> Result<(), Refusal> {
-    let (spec, queue) = (command.spec, batch.session.queue.as_deref());
+pub(super) fn check_limits(
+    env: &Env<'_>,
+    session: &mut Session,
+    side: &mut EngineSide,
+    command: Command<'_>,
+) -> Result<(), Refusal> {
+    let (spec, queue) = (command.spec, session.queue.as_deref());
     let flags = match (spec.handler, queue) {
         (Handler::Transaction(TransactionCommand::Exec), Some(queue)) => queue.flags(),
         _ => spec.flags,
     };
-    let (db, is_queued) = (batch.session.db, queue.is_some() && !ends_transaction(spec));
-    let room = match batch.engine.has_database_rules() {
-        false if is_queued || flags.contains(Flags::DENYOOM) => eviction::make_room(batch, db, command.args),
-        true if queue.is_none() => eviction::make_room_for(batch, db, spec, command.args),
+    let (db, is_queued) = (session.db, queue.is_some() && !ends_transaction(spec));
+    let room = match side.has_database_rules() {
+        false if is_queued || flags.contains(Flags::DENYOOM) => {
+            eviction::make_room(env, session, side, db, command.args)
+        }
+        true if queue.is_none() => eviction::make_room_for(env, session, side, db, spec, command.args),
         // A transaction may select other databases, so it is checked as a whole.
         true if spec.handler == Handler::Transaction(TransactionCommand::Exec) => {
-            eviction::make_room_for_exec(batch)
+            eviction::make_room_for_exec(env, session, side)
         }
         true | false => Ok(()),
     };
-    room.or_else(|full| refuse_here(batch, command, full.into()))?;
+    room.or_else(|full| refuse_here(env, session, command, full.into()))?;
     if !flags.contains(Flags::WRITE) {
         return Ok(());
     }
-    check_durability(batch).or_else(|refusal| refuse_here(batch, command, refusal))
+    check_durability(env, &side.settings).or_else(|refusal| refuse_here(env, session, command, refusal))
 }
 
 /// Whether a write would reach the disk and enough replicas.
-pub(super) fn check_durability(batch: &Batch<'_>) -> Result<(), Refusal> {
-    let settings = &batch.engine.settings;
+pub(super) fn check_durability(env: &Env<'_>, settings: &Settings) -> Result<(), Refusal> {
     let (wanted, max_lag) = (settings.min_replicas, settings.replication.max_lag);
-    let heard = || batch.thread.node.replicas_heard_within(max_lag, batch.now);
-    match batch.status.unwritable {
+    let heard = || env.thread.node.replicas_heard_within(max_lag, env.now);
+    match env.status.unwritable {
         Some(refusal) => Err(refusal.clone()),
         None if wanted > 0 && max_lag > 0 && heard() < wanted => Err(Refusal::TooFewReplicas),
         None => Ok(()),
@@ -286,96 +275,76 @@ fn by_client_mode(session: &Session, spec: &CommandSpec) -> Option<Refusal> {
 
 /// For a node whose status is `limited`.
 #[cold]
-fn by_role(batch: &Batch<'_>, command: Command<'_>) -> Option<Refusal> {
-    let (node, spec) = (&batch.thread.node, command.spec);
-    if let Some(refusal) = single::by_role(batch, command) {
+fn by_role(env: &Env<'_>, session: &Session, settings: &Settings, command: Command<'_>) -> Option<Refusal> {
+    let (node, spec) = (&env.thread.node, command.spec);
+    if let Some(refusal) = single::by_role(env, session, command) {
         return Some(refusal);
     }
     if node.engine.is_frozen()
-        && let Some(refusal) = standby::by_role(batch, command)
+        && let Some(refusal) = standby::by_role(node, session, command)
     {
         return Some(refusal);
     }
-    if batch.session.redirects
+    if session.redirects
         && !node.in_cluster()
-        && is_for_primary(batch, command)
+        && is_for_primary(node, session, command)
         && let Some(Primary { host, port }) = node.role.primary()
     {
         return Some(Refusal::ToPrimary(host, port));
     }
     if node.engine.is_passive() {
         // A command that names keys is redirected instead.
-        return runs_any(batch, spec, is_about_all_keys).then_some(Refusal::Role(READ_ONLY));
+        return runs_any(session, spec, is_about_all_keys).then_some(Refusal::Role(READ_ONLY));
     }
-    if runs_any(batch, spec, |spec| spec.flags.contains(Flags::WRITE))
-        && is_cut_off(node.cluster.as_ref(), batch.status.insync)
+    if runs_any(session, spec, |spec| spec.flags.contains(Flags::WRITE))
+        && is_cut_off(node.cluster.as_ref(), env.status.insync)
     {
         return Some(Redirect::ClusterDown.into());
     }
-    let queued = batch.session.queue.iter().flat_map(|queue| queue.specs());
-    let has_part = has_part(batch.view.as_deref());
-    node.role.refusal(spec, queued, &batch.engine.settings.replication, has_part).map(Refusal::Role)
+    let queued = session.queue.iter().flat_map(|queue| queue.specs());
+    let has_part = has_part(env.view.as_deref());
+    node.role.refusal(spec, queued, &settings.replication, has_part).map(Refusal::Role)
 }
 
 /// Whether a replica redirects the command after `CLIENT CAPA redirect`.
-fn is_for_primary(batch: &Batch<'_>, Command { spec, args, .. }: Command<'_>) -> bool {
-    match pause::concerned(spec, args, batch.session, &batch.thread.node.scripts) {
+fn is_for_primary(node: &Node, session: &Session, Command { spec, args, .. }: Command<'_>) -> bool {
+    match pause::concerned(spec, args, session, &node.scripts) {
         Concern::Writes => !matches!(spec.handler, Handler::Node(_)) || spec.flags.contains(Flags::WRITE),
-        Concern::Data => !batch.session.readonly && spec.handler != Handler::Script(ScriptCommand::Load),
+        Concern::Data => !session.readonly && spec.handler != Handler::Script(ScriptCommand::Load),
         Concern::Other => false,
     }
 }
 
 /// Whether a script may write that began with the status `limited`. A lease that has returned since does not count.
 #[cold]
-pub(super) fn check_script_role(batch: &Batch<'_>) -> Result<(), Refusal> {
-    if batch.thread.node.engine.is_frozen() {
-        return Err(standby::refuse_write(batch));
+pub(super) fn check_script_role(
+    env: &Env<'_>,
+    session: &Session,
+    settings: &Settings,
+) -> Result<(), Refusal> {
+    if env.thread.node.engine.is_frozen() {
+        return Err(standby::refuse_write(&env.thread.node, session));
     }
-    if !has_anothers_data(&batch.thread.node, batch.view.as_deref()) {
+    if !has_anothers_data(&env.thread.node, env.view.as_deref()) {
         return Err(Redirect::ClusterDown.into());
     }
     // A replica in a cluster may be promoted, so it has no writes of its own.
-    let is_read_only = batch.view.is_some() || batch.engine.settings.replication.read_only;
+    let is_read_only = env.view.is_some() || settings.replication.read_only;
     if is_read_only { Err(Refusal::Role(READ_ONLY)) } else { Ok(()) }
 }
 
 /// Whether the node is a replica that has lost its primary and may not serve its data.
 #[cold]
-pub(super) fn is_stale(batch: &Batch<'_>) -> bool {
-    let role = &batch.thread.node.role;
-    !batch.engine.settings.replication.serve_stale
-        && batch.view.is_none()
-        && role.is_replica()
-        && !role.is_linked()
-}
-
-/// What a client is told while a script takes long.
-#[cold]
-pub(super) fn busy_error(node: &Node) -> &'static str {
-    crate::admin::script::busy(node.scripts.running.oldest_is_function(clock::now()))
+pub(super) fn is_stale(env: &Env<'_>, settings: &Settings) -> bool {
+    let role = &env.thread.node.role;
+    !settings.replication.serve_stale && env.view.is_none() && role.is_replica() && !role.is_linked()
 }
 
 /// Whether the command is such a one, or has one run.
-fn runs_any(batch: &Batch<'_>, spec: &CommandSpec, is_such: fn(&CommandSpec) -> bool) -> bool {
+fn runs_any(session: &Session, spec: &CommandSpec, is_such: fn(&CommandSpec) -> bool) -> bool {
     let runs = spec.handler == Handler::Transaction(TransactionCommand::Exec);
-    let mut queued = batch.session.queue.iter().filter(|_| runs).flat_map(|queue| queue.specs());
+    let mut queued = session.queue.iter().filter(|_| runs).flat_map(|queue| queue.specs());
     is_such(spec) || queued.any(is_such)
-}
-
-#[inline]
-fn has_anothers_data(node: &Node, view: Option<&View>) -> bool {
-    node.role.is_replica() || node.engine.is_passive() || node.engine.is_frozen() || has_part(view)
-}
-
-#[inline]
-fn has_part(view: Option<&View>) -> bool {
-    view.is_some_and(|view| view.has_part)
-}
-
-#[inline]
-fn is_cut_off(cluster: Option<&MetadataHandle>, insync: bool) -> bool {
-    cluster.is_some_and(|cluster| cluster.replication().reign.is_shut(insync))
 }
 
 /// Whether a command changes keys without naming any.

@@ -17,15 +17,15 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, ProtocolError};
 use nuthatch_proto::slot::Slot;
 
-use super::request::{self, Command, Origin};
+use super::batch::Batch;
+use super::command::{Command, Origin};
+use super::pipeline::prefetch;
+use super::reply;
 use super::resolve::unalias;
-use super::thread::{EngineSide, Thread};
 use super::window::{Filled, Request, Window};
-use super::{Batch, prefetch, reply};
 use crate::admin::resolve::resolve;
 use crate::admin::{Deferral, Flow, text};
 use crate::ops::libraries::{self, EditError};
-use crate::state::session::Session;
 use crate::telemetry::totals::Total;
 
 /// How long a command waits before it tries again, if a client's script is in its way.
@@ -74,26 +74,13 @@ pub(crate) enum Stuck {
     Form(ProtocolError),
 }
 
-impl<'a> Batch<'a> {
-    /// A run over what the server that is followed has sent. Waits for the thread's turn.
-    pub(crate) fn of_primary(
-        thread: &'a Thread,
-        session: &'a mut Session,
-        decoder: &'a mut Decoder,
-        engine: &'a mut EngineSide,
-    ) -> Self {
-        engine.sees_expired = true;
-        let turn = thread.seat.turn();
-        let mut batch = Self::unrestricted(thread, session, decoder, engine);
-        batch.turn = Some(turn);
-        batch
-    }
-
+impl Batch<'_> {
     /// Runs the commands that begin at `buffer[*start..]`, and moves `start` behind those that were run. `known_only`: what
     /// cannot be applied is passed over. `consumed` gets the bytes of each command under the guard under which it ran, and the
     /// selected database unless a transaction is open.
     pub(crate) fn apply(
         &mut self,
+        decoder: &mut Decoder,
         buffer: &mut [u8],
         start: &mut usize,
         window: &mut Window,
@@ -102,10 +89,10 @@ impl<'a> Batch<'a> {
     ) -> Result<Applied, Stuck> {
         let (mut applied, mut replies) = (Applied::default(), Vec::new());
         loop {
-            let (limits, engine, db) = (self.limits(), &self.thread.node.engine, self.session.db);
-            let filled = window
-                .fill(buffer, *start, self.decoder, &limits, |slot, key| engine.prefetch(db, slot, key));
-            prefetch(self.thread, db, buffer, window);
+            let (limits, engine, db) = (self.limits(), &self.env.thread.node.engine, self.session.db);
+            let filled =
+                window.fill(buffer, *start, decoder, &limits, |slot, key| engine.prefetch(db, slot, key));
+            prefetch(self.env.thread, db, buffer, window);
             for request in window.requests() {
                 let args = window.args(buffer, request);
                 let bytes = &buffer[std::mem::replace(start, request.end)..request.end];
@@ -114,7 +101,7 @@ impl<'a> Batch<'a> {
                     Ok(asked) => applied.asked |= asked,
                     Err(unapplied) if known_only => {
                         applied.passed_over += 1;
-                        self.thread.node.effects.feed.stop_relaying();
+                        self.env.thread.node.effects.feed.stop_relaying();
                         tracing::warn!(reason = %unapplied, "Skipped a command from the primary");
                     }
                     Err(unapplied) => return Err(Stuck::Command(unapplied)),
@@ -131,7 +118,7 @@ impl<'a> Batch<'a> {
                 Filled::Broken(error) => return Err(Stuck::Form(error)),
             }
         }
-        self.thread.counters.publish(&self.engine.stats);
+        self.env.thread.counters.publish(&self.engine.stats);
         Ok(applied)
     }
 
@@ -145,12 +132,12 @@ impl<'a> Batch<'a> {
     ) -> Result<bool, Unapplied> {
         // A Redis primary with the same `rename-command` lines sends the new names.
         if request.spec.is_none()
-            && let Some(original) = unalias(self, args)
+            && let Some(original) = unalias(&self.env.thread.node, self.session, args)
         {
             return self.apply_one(&Request::alone(original.as_args()), original.as_args(), replies, edits);
         }
         if let Some(edit) = Edit::parse(args) {
-            let node = &self.thread.node;
+            let node = &self.env.thread.node;
             let applied = edit.map_err(EditError::from).and_then(|edit| {
                 if !node.in_cluster() {
                     return libraries::apply(node, &edit, Conflicts::Overwrite);
@@ -168,17 +155,17 @@ impl<'a> Batch<'a> {
         }
         if spec.handler == Handler::Node(NodeCommand::Ping)
             && args.len() == 2
-            && !self.thread.node.in_cluster()
+            && !self.env.thread.node.in_cluster()
         {
-            self.thread.node.effects.feed.follow_ping(args.at(1));
-            self.engine.refresh(&self.thread.node);
+            self.env.thread.node.effects.feed.follow_ping(args.at(1));
+            self.engine.refresh(&self.env.thread.node);
         }
         if !belongs_in_stream(spec) {
             return Err(unapplied(Some(spec), args, b"not a write command"));
         }
         let own;
-        let (args, slot) = if self.thread.node.in_cluster() {
-            match share(&self.thread.node.engine, spec, args)
+        let (args, slot) = if self.env.thread.node.in_cluster() {
+            match share(&self.env.thread.node.engine, spec, args)
                 .map_err(|text| unapplied(Some(spec), args, text))?
             {
                 Share::All => (args, request.slot),
@@ -193,28 +180,29 @@ impl<'a> Batch<'a> {
         } else {
             (args, request.slot)
         };
-        let errors = self.thread.counters.error_replies.get();
+        let errors = self.env.thread.counters.error_replies.get();
         let flow = loop {
             let mut reply = reply::bounded(replies, self.session.protocol(), usize::MAX);
-            let flow = request::run(self, Command { spec, args, slot }, &mut Origin::Primary, &mut reply)
+            let flow = self
+                .run_command(Command { spec, args, slot }, Origin::Primary, &mut reply)
                 .map_err(|refusal| unapplied(Some(spec), args, &Vec::from(refusal)))?;
             if !flow.is_retry() {
                 break flow;
             }
             // It has not run: somebody else has everybody stand still first, this thread too.
             replies.clear();
-            self.turn = None;
+            self.env.guard = None;
             if flow != Flow::Defer(Deferral::Paused) {
                 std::thread::sleep(SCRIPT_POLL);
             }
-            self.turn = Some(self.thread.seat.turn());
+            self.env.guard = Some(self.env.thread.seat.turn());
         };
         if flow == Flow::Close {
             return Err(unapplied(Some(spec), args, b"its transaction is too large"));
         }
         // Of a transaction, a command within it may have failed.
         let runs = spec.handler == Handler::Transaction(TransactionCommand::Exec);
-        let failed = runs && self.thread.counters.error_replies.get() != errors;
+        let failed = runs && self.env.thread.counters.error_replies.get() != errors;
         if failed || replies.first() == Some(&b'-') {
             Total::UnexpectedErrors.add(1);
             let begin = replies.iter().position(|&byte| byte == b'-').unwrap_or(0);

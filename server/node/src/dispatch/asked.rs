@@ -9,7 +9,6 @@ use nuthatch_proto::internal::command_table::{
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
-use super::account::is_quick;
 use crate::state::queue::NO_SLOT;
 
 /// A command that was asked for.
@@ -132,6 +131,12 @@ fn plain(spec: &CommandSpec, args: usize) -> Option<DataCommand> {
 fn searched_slot(spec: &CommandSpec, args: Args<'_>) -> Slot {
     let first = keys(spec, args).ok().and_then(|mut keys| keys.next());
     first.map_or(NO_SLOT, |index| Slot::of_key(args.at(index)))
+}
+
+/// Whether the command takes the same time however much data there is.
+#[inline]
+fn is_quick(spec: &CommandSpec) -> bool {
+    spec.flags.contains(Flags::FAST) || spec.complexity == "O(1)"
 }
 
 #[cfg(test)]

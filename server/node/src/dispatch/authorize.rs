@@ -3,13 +3,16 @@
 //! A blocked command is checked again by its `Letterbox`. For a user without restrictions each check is one branch.
 
 use nuthatch_acl::internal::denial_message;
+use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 
-use super::Batch;
+use super::command::{Command, Origin};
+use super::env::Env;
 use super::refusal::Refusal;
-use super::request::{Command, Origin};
 use crate::admin::audit;
 use crate::clients::users::Login;
+use crate::state::Node;
+use crate::state::session::Session;
 
 /// Rejecting one of these would change the meaning of the pipelined commands behind it.
 fn is_exempt_from_rate(spec: &CommandSpec) -> bool {
@@ -28,37 +31,58 @@ fn is_exempt_from_rate(spec: &CommandSpec) -> bool {
 
 /// Checks a command, and charges a client's own to the rate limit.
 #[inline]
-pub(super) fn check(batch: &Batch<'_>, command: Command<'_>, origin: &Origin<'_, '_>) -> Result<(), Refusal> {
-    match batch.session.restrictions() {
-        Some(login) if !allows(batch, login, command, origin) => Err(deny(batch, login, command, origin)),
+pub(super) fn check(
+    env: &Env<'_>,
+    session: &Session,
+    settings: &Settings,
+    command: Command<'_>,
+    origin: &Origin<'_, '_>,
+) -> Result<(), Refusal> {
+    match session.restrictions() {
+        Some(login) if !allows(env, session, login, command, origin) => {
+            Err(deny(&env.thread.node, session, settings, login, command, origin))
+        }
         Some(_) | None => Ok(()),
     }
 }
 
 /// [`check`] for the fast path. If it fails, nothing has been charged or recorded.
 #[inline]
-pub(super) fn passes(batch: &Batch<'_>, command: Command<'_>) -> bool {
-    batch.session.restrictions().is_none_or(|login| allows(batch, login, command, &Origin::Client))
+pub(super) fn passes(env: &Env<'_>, session: &Session, command: Command<'_>) -> bool {
+    session.restrictions().is_none_or(|login| allows(env, session, login, command, &Origin::Client))
 }
 
 // Out of line, to keep the loop over requests small.
 #[inline(never)]
-fn allows(batch: &Batch<'_>, login: &Login, command: Command<'_>, origin: &Origin<'_, '_>) -> bool {
-    batch.session.check(command.spec, command.args).is_ok()
-        && (origin.is_nested() || login.try_charge(batch.now) || is_exempt_from_rate(command.spec))
+fn allows(
+    env: &Env<'_>,
+    session: &Session,
+    login: &Login,
+    command: Command<'_>,
+    origin: &Origin<'_, '_>,
+) -> bool {
+    session.check(command.spec, command.args).is_ok()
+        && (origin.is_nested() || login.try_charge(env.now) || is_exempt_from_rate(command.spec))
 }
 
 #[cold]
-fn deny(batch: &Batch<'_>, login: &Login, command: Command<'_>, origin: &Origin<'_, '_>) -> Refusal {
+fn deny(
+    node: &Node,
+    session: &Session,
+    settings: &Settings,
+    login: &Login,
+    command: Command<'_>,
+    origin: &Origin<'_, '_>,
+) -> Refusal {
     let (Command { spec, args, .. }, name, rate) = (command, login.name(), login.rate);
-    let Err(denial) = batch.session.check(spec, args) else {
+    let Err(denial) = session.check(spec, args) else {
         login.count_rejected_command();
         return Refusal::Denied(format!(
             "RATELIMIT User {name} has exceeded its limit of {rate} commands per second"
         ));
     };
-    audit::denial(&batch.thread.node, batch.session, spec, args, denial, origin.sender());
-    let message = denial_message(denial, name, spec, batch.engine.settings.acl.options.dialect);
+    audit::denial(node, session, spec, args, denial, origin.sender());
+    let message = denial_message(denial, name, spec, settings.acl.options.dialect);
     Refusal::Denied(match origin {
         Origin::Client | Origin::Primary => format!("{} {message}", denial.code()),
         Origin::Transaction(_) => denial.exec_error(),

@@ -11,8 +11,9 @@ use nuthatch_engine::internal::execute_or_wait;
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::ReplyWriter;
 
-use super::Batch;
-use super::request::Command;
+use super::batch::Batch;
+use super::command::Command;
+use super::execute;
 use super::route::{self, Unserved};
 use crate::admin::{Deferral, Flow};
 use crate::clients::admit_registrations;
@@ -30,14 +31,14 @@ pub(super) fn run(
     let Command { spec, args, slot } = command;
     let Ok(cost) = admit_registrations(args).map_err(|error| reply.error(error)) else { return Flow::Done };
     let began = clock::monotonic();
-    route::serve(batch, reply, |batch, reply| {
-        route::keys_here(batch, command)?;
-        let (session, engine) = (&mut *batch.session, &batch.thread.node.engine);
-        let replication = batch.view.as_ref().map(|view| Arc::clone(&view.replication));
+    execute::serve(batch, reply, |batch, reply| {
+        route::keys_here(&batch.env, batch.session, command)?;
+        let (session, engine) = (&mut *batch.session, &batch.env.thread.node.engine);
+        let replication = batch.env.view.as_ref().map(|view| Arc::clone(&view.replication));
         let letterbox =
-            Arc::new(Letterbox::new(Arc::clone(&session.client), replication, batch.status.insync));
+            Arc::new(Letterbox::new(Arc::clone(&session.client), replication, batch.env.status.insync));
         let stake = batch.engine.ledger.basis();
-        let mut cx = batch.engine.context(batch.thread, batch.now);
+        let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
         let wait =
             execute_or_wait(engine, &mut cx, session.db, (which, args, slot), letterbox.clone(), reply)
                 .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))?;

@@ -3,7 +3,6 @@
 //! The connection keeps the arguments, lets other connections run, and awaits [`Deferred::run`].
 
 use std::cell::RefCell;
-use std::pin::pin;
 use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
@@ -11,24 +10,19 @@ use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
 
+use super::account;
 use super::admit::freshness;
+use super::job::Done;
 use super::ledger::Held;
 use super::migrate::migrate;
-use super::script::suspended::Done;
 use super::thread::Thread;
+use super::wait::wait_for_scripts;
 use crate::admin::resolve::resolve;
 use crate::admin::{self, Deferral, Flow, audit};
+use crate::clients::Client;
 use crate::state::session::Session;
-use crate::sys::clock;
 use crate::sys::memory::Exempt;
-
-/// How often a wait checks what nothing announces, such as a script becoming busy.
-pub(super) const POLL: Duration = Duration::from_millis(20);
-
-/// How long new scripts leave the way free for the global lock after the last suspended script has ended.
-const DRAIN_GRACE: Duration = Duration::from_millis(2);
 
 /// A command that has to wait for something.
 #[derive(Debug)]
@@ -95,28 +89,14 @@ impl Deferred {
     }
 }
 
-/// Waits until the scripts of other clients are out of the way; `false` if one has become busy first.
-pub(super) async fn wait_for_scripts(thread: &Thread, reason: Deferral) -> bool {
-    let node = &thread.node;
-    loop {
-        let mut released = pin!(node.released.notified());
-        released.as_mut().enable();
-        let lasts = if let Deferral::Conflict(conflict) = reason {
-            node.engine.is_in_conflict(conflict)
-        } else if reason == Deferral::Interpreter {
-            !thread.runners.has_spare()
-        } else if node.engine.has_suspended_scripts() {
-            node.engine.is_draining()
-        } else {
-            if node.engine.is_draining() {
-                sleep(DRAIN_GRACE).await;
-                node.engine.stop_draining();
-            }
-            false
-        };
-        if !lasts || node.scripts.running.is_busy(clock::now(), node.config.settings().busy_reply_threshold) {
-            return !lasts;
-        }
-        let _ = timeout(POLL, released).await;
+/// Counts a command that was deferred, when it is answered.
+pub(crate) fn count_answer(thread: &Thread, client: &Client, deferred: &Deferred, reply: &[u8]) {
+    let args = deferred.args.as_args();
+    // A script's commands are counted where it runs.
+    if deferred.command != Deferral::Script {
+        account::answered_apart(thread, args, reply);
+    }
+    if deferred.command.is_work() {
+        account::ended_apart(thread, client, args, account::since(deferred.began));
     }
 }

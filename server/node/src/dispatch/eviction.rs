@@ -12,7 +12,6 @@
 //!
 //! Not here: which keys go ([`nuthatch_engine::Eviction`]), and what is used ([`memory`]).
 
-use std::collections::BTreeMap;
 use std::mem;
 
 use nuthatch_engine::internal::{destination_database, evict};
@@ -22,9 +21,11 @@ use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeC
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 
-use super::Batch;
-use super::refusal::Refusal;
+use super::env::Env;
+use super::refusal::Full;
 use super::thread::{EngineSide, Thread};
+use crate::state::Node;
+use crate::state::session::Session;
 use crate::sys::memory;
 
 /// For how many milliseconds a database that had nothing to evict is tried last. Finding that out can lock every slot.
@@ -44,56 +45,34 @@ fn share(args: Args<'_>) -> usize {
     SHARE + args.iter().map(<[u8]>::len).sum::<usize>() / BYTES_PER_KEY
 }
 
-/// The limit that leaves no room.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Full {
-    Node,
-    Database(usize),
-    Reserved,
-}
-
-impl From<Full> for Refusal {
-    fn from(full: Full) -> Self {
-        match full {
-            Full::Node => Self::MaxMemory,
-            Full::Database(db) => Self::DatabaseMemory(db),
-            Full::Reserved => Self::ReservedMemory,
-        }
-    }
-}
-
-/// Where a thread looks for keys to evict.
-#[derive(Default)]
-pub(super) struct Charts {
-    all: Chart,
-    databases: BTreeMap<usize, Chart>,
-    retry_at: BTreeMap<usize, u64>,
-}
-
 /// Makes room for a request that adds data to a database.
 #[inline]
-pub(super) fn make_room(batch: &mut Batch<'_>, db: usize, args: Args<'_>) -> Result<(), Full> {
+pub(super) fn make_room(
+    env: &Env<'_>,
+    session: &Session,
+    side: &mut EngineSide,
+    db: usize,
+    args: Args<'_>,
+) -> Result<(), Full> {
     memory::release_working();
-    let engine = &batch.thread.node.engine;
-    if batch.engine.is_above_limit(engine, db) || memory::is_over_limit(&batch.engine.settings) {
-        if !may_evict(batch) {
-            return check_room(batch, db);
+    let engine = &env.thread.node.engine;
+    if side.is_above_limit(engine, db) || memory::is_over_limit(&side.settings) {
+        if !may_evict(env, session) {
+            return check_room(&env.thread.node, side, db);
         }
-        batch.engine.trim_database(batch.thread, batch.now, db, share(args))?;
-        if !batch.engine.trim_node(batch.thread, batch.now, share(args))
-            && !batch.engine.is_within_reservation(engine, db)
-        {
+        side.trim_database(env.thread, env.now, db, share(args))?;
+        if !side.trim_node(env.thread, env.now, share(args)) && !side.is_within_reservation(engine, db) {
             return Err(Full::Node);
         }
     }
-    batch.engine.check_reservations(engine, db)
+    side.check_reservations(engine, db)
 }
 
 /// What a replica has is its primary's to decide; and nothing else may change beside a script or within a transaction.
-fn may_evict(batch: &Batch<'_>) -> bool {
-    let node = &batch.thread.node;
-    !(batch.busy
-        || batch.session.executing
+fn may_evict(env: &Env<'_>, session: &Session) -> bool {
+    let node = &env.thread.node;
+    !(env.busy
+        || session.executing
         || node.role.is_loading()
         || node.role.is_replica()
         || node.engine.is_frozen()
@@ -101,8 +80,8 @@ fn may_evict(batch: &Batch<'_>) -> bool {
 }
 
 /// Whether there is room in a database, or eviction can make it later.
-pub(super) fn check_room(batch: &Batch<'_>, db: usize) -> Result<(), Full> {
-    let (side, engine) = (&*batch.engine, &batch.thread.node.engine);
+pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<(), Full> {
+    let engine = &node.engine;
     let may_grow = match side.memory_rules.databases.get(db) {
         None => side.settings.eviction.is_some(),
         Some(_) if side.sees_expired || engine.is_passive() || engine.is_frozen() => return Ok(()),
@@ -119,38 +98,42 @@ pub(super) fn check_room(batch: &Batch<'_>, db: usize) -> Result<(), Full> {
 
 /// The database to which a command that runs in `db` may add data.
 #[inline]
-pub(super) fn target(batch: &Batch<'_>, db: usize, spec: &CommandSpec, args: Args<'_>) -> Option<usize> {
+pub(super) fn target(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Option<usize> {
     let own = spec.flags.contains(Flags::DENYOOM).then_some(db);
     let Handler::Data(command) = spec.handler else { return own };
-    destination_database(&batch.thread.node.engine, command, args).or(own)
+    destination_database(&node.engine, command, args).or(own)
 }
 
 /// With rules per database: makes room where a command that runs in `db` adds data.
 #[inline]
 pub(super) fn make_room_for(
-    batch: &mut Batch<'_>,
+    env: &Env<'_>,
+    session: &Session,
+    side: &mut EngineSide,
     db: usize,
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Result<(), Full> {
-    target(batch, db, spec, args).map_or(Ok(()), |db| make_room(batch, db, args))
+    target(&env.thread.node, db, spec, args).map_or(Ok(()), |db| make_room(env, session, side, db, args))
 }
 
 /// The same for each command of a transaction.
-pub(super) fn make_room_for_exec(batch: &mut Batch<'_>) -> Result<(), Full> {
-    let (queue, mut db) = (batch.session.queue.take(), batch.session.db);
-    let outcome = queue.iter().flat_map(|queue| queue.requests()).try_for_each(|(spec, args)| {
+pub(super) fn make_room_for_exec(
+    env: &Env<'_>,
+    session: &Session,
+    side: &mut EngineSide,
+) -> Result<(), Full> {
+    let mut db = session.db;
+    session.queue.iter().flat_map(|queue| queue.requests()).try_for_each(|(spec, args)| {
         if spec.handler == Handler::Node(NodeCommand::Select) {
             let named = parse_integer(args.at(1)).and_then(|db| usize::try_from(db).ok());
-            db = named.filter(|&db| db < batch.thread.node.engine.usable_databases()).unwrap_or(db);
+            db = named.filter(|&db| db < env.thread.node.engine.usable_databases()).unwrap_or(db);
         } else if matches!(spec.handler, Handler::Script(_)) {
             // It may only read or delete, so it is refused when it writes.
-            let _ = make_room(batch, db, args);
+            let _ = make_room(env, session, side, db, args);
         }
-        make_room_for(batch, db, spec, args)
-    });
-    batch.session.queue = queue;
-    outcome
+        make_room_for(env, session, side, db, spec, args)
+    })
 }
 
 impl EngineSide {

@@ -1,7 +1,8 @@
-//! The execute phase: hands a command to the engine, to `admin`, or to the code for transactions and scripts.
+//! The execute phase: hands a command to the engine or to `admin`.
 
+use nuthatch_config::Settings;
+use nuthatch_engine::Conflict;
 use nuthatch_engine::internal::{execute, execute_in, execute_keyspace, wants_moment};
-use nuthatch_engine::{Conflict, HeldBack, Transaction};
 use nuthatch_proto::internal::command_table::{
     CommandSpec, DataCommand, Flags, Handler, KeyspaceCommand, NodeCommand, keys,
 };
@@ -9,106 +10,147 @@ use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use super::admit::Status;
+use super::admit::memory::memory_needed;
+use super::batch::Batch;
+use super::command::{Command, Origin};
+use super::env::Env;
 use super::refusal::Refusal;
-use super::request::{Command, Origin};
 use super::route::{self, Unserved};
 use super::thread::EngineSide;
-use super::transaction::Scope;
-use super::{Batch, block, reply};
-use crate::admin::{self, Call, Deferral, Flow, audit, flush};
+use crate::admin::{self, Call, Deferral, Flow, flush};
 use crate::clients::monitors::Sender;
+use crate::state::Node;
+use crate::state::session::Session;
 use crate::sys::headroom;
 
 const NO_MEMORY: &str = "OOM the script or transaction has used up the memory available to the server";
 
-pub(super) fn run(
-    batch: &mut Batch<'_>,
-    command: Command<'_>,
-    origin: &mut Origin<'_, '_>,
+/// Repeats an attempt to route and run a command until it runs, waits or is redirected.
+#[inline]
+pub(super) fn serve<'a>(
+    batch: &mut Batch<'a>,
     reply: &mut ReplyWriter<'_>,
+    mut attempt: impl FnMut(&mut Batch<'a>, &mut ReplyWriter<'_>) -> Result<Flow, Unserved>,
 ) -> Flow {
-    let (Command { spec, args, slot }, begin) = (command, reply.mark());
-    let is_tracked = batch.session.tracker.is_some();
-    if is_tracked {
-        batch.track(spec, args);
-    }
-    let flow = match (&mut *origin, spec.handler) {
-        (Origin::Client | Origin::Primary, _) => alone(batch, command, reply),
-        (Origin::Transaction(Scope::Scripts(runner)), Handler::Script(script)) => {
-            batch.run_isolated(runner, script, args, reply)
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let flow = attempt(batch, reply)
+            .map_or_else(|why| route::reroute(&mut batch.env, batch.session, why, attempts, reply), Some);
+        if let Some(flow) = flow {
+            return flow;
         }
-        (Origin::Transaction(scope), _) => nested(batch, command, Sender::Client, scope.locks(), reply),
-        (Origin::Script(caller), _) => {
-            nested(batch, command, Sender::Script, (None, Some(caller.reservation.held())), reply)
-        }
-    };
-    if is_tracked {
-        batch.end_tracked(spec, flow);
     }
-    audit::command(&batch.thread.node, batch.session, spec, args, flow, reply.since(begin));
-    if origin.is_nested() { flow } else { reply::complete(batch, slot, flow, begin, reply) }
 }
 
-/// Runs a command that takes its own locks, and may wait.
-fn alone(batch: &mut Batch<'_>, command: Command<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
-    let (Command { spec, args, .. }, begin) = (command, reply.mark());
-    batch.free &= matches!(spec.handler, Handler::Data(_));
-    match spec.handler {
-        Handler::Data(which) if spec.flags.contains(Flags::BLOCKING) => {
-            block::run(batch, command, which, reply)
+/// Routes and runs a command on keys.
+#[inline]
+pub(super) fn data(
+    batch: &mut Batch<'_>,
+    command: Command<'_>,
+    which: DataCommand,
+    reply: &mut ReplyWriter<'_>,
+) -> Flow {
+    serve(batch, reply, |batch, reply| {
+        route::keys_here(&batch.env, batch.session, command)?;
+        let keep_expired = !batch.env.is_open && keeps_expired(&batch.env, command.spec);
+        let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
+        cx.keep_expired = keep_expired;
+        let ran = execute(
+            &batch.env.thread.node.engine,
+            &mut cx,
+            batch.session.db,
+            which,
+            command.args,
+            command.slot,
+            reply,
+        );
+        ran.map(|()| Flow::Done).map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))
+    })
+}
+
+/// Routes and runs a command on whole databases.
+pub(super) fn keyspace(
+    batch: &mut Batch<'_>,
+    command: Command<'_>,
+    which: KeyspaceCommand,
+    reply: &mut ReplyWriter<'_>,
+) -> Flow {
+    let Command { spec, args, .. } = command;
+    let begin = reply.mark();
+    serve(batch, reply, |batch, reply| {
+        if which == KeyspaceCommand::ClusterScan {
+            route::cursor_here(&batch.env, batch.session, command)?;
         }
-        Handler::Data(which) => data(batch, command, which, reply),
-        Handler::Keyspace(which) => route::serve(batch, reply, |batch, reply| {
-            if which == KeyspaceCommand::ClusterScan {
-                route::cursor_here(batch, command)?;
-            }
-            if route::lacks_its_shard(batch) {
-                return Err(Redirect::ClusterDown.into());
-            }
-            let flow = keyspace(batch, which, spec, args, reply);
-            Ok(if flow == Flow::Done { after_keyspace(batch, which, args, begin, reply) } else { flow })
-        }),
-        Handler::Node(which) => route::serve(batch, reply, |batch, reply| {
-            if which == NodeCommand::Migrate {
-                let first = keys(spec, args).ok().and_then(|mut keys| keys.next());
-                let slot = first.map(|key| Slot::of_key(args.at(key)));
-                slot.map_or(Ok(()), |slot| route::keys_here(batch, Command { slot, ..command }))?;
-            }
-            if which == NodeCommand::ClientPosition {
-                batch.log_writes();
-            }
-            let flow = on_node(batch, which, args, reply);
-            if which == NodeCommand::ConfigSet {
-                batch.engine.refresh(&batch.thread.node);
-            }
-            refresh(batch);
-            Ok(flow)
-        }),
-        Handler::Transaction(which) => batch.transact(which, command, reply),
-        Handler::Script(which) => batch.run_script(which, command, reply),
-        Handler::Container => Flow::Done,
-    }
+        if route::lacks_its_shard(&batch.env, batch.engine) {
+            return Err(Redirect::ClusterDown.into());
+        }
+        let flow = on_databases(&batch.env, batch.session, batch.engine, which, spec, args, reply);
+        Ok(if flow == Flow::Done {
+            after_keyspace(
+                &batch.env.thread.node,
+                batch.session,
+                &batch.engine.settings,
+                which,
+                args,
+                begin,
+                reply,
+            )
+        } else {
+            flow
+        })
+    })
+}
+
+/// Routes and runs a command of `admin`.
+pub(super) fn node(
+    batch: &mut Batch<'_>,
+    command: Command<'_>,
+    which: NodeCommand,
+    reply: &mut ReplyWriter<'_>,
+) -> Flow {
+    let Command { spec, args, .. } = command;
+    serve(batch, reply, |batch, reply| {
+        if which == NodeCommand::Migrate {
+            let first = keys(spec, args).ok().and_then(|mut keys| keys.next());
+            let slot = first.map(|key| Slot::of_key(args.at(key)));
+            slot.map_or(Ok(()), |slot| {
+                route::keys_here(&batch.env, batch.session, Command { slot, ..command })
+            })?;
+        }
+        if which == NodeCommand::ClientPosition {
+            batch.log_writes();
+        }
+        let flow = on_node(&batch.env, batch.session, which, args, reply);
+        if which == NodeCommand::ConfigSet {
+            batch.engine.refresh(&batch.env.thread.node);
+        }
+        batch.env.refresh(batch.session, batch.engine);
+        Ok(flow)
+    })
 }
 
 /// Runs a command under the locks of a transaction or a script.
-fn nested(
+pub(super) fn nested(
     batch: &mut Batch<'_>,
     Command { spec, args, slot }: Command<'_>,
-    sender: Sender,
-    (transaction, held): (Option<&mut Transaction<'_>>, Option<&HeldBack>),
+    origin: &mut Origin<'_, '_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    let (node, db, begin) = (&*batch.thread.node, batch.session.db, reply.mark());
-    let keep_expired = keeps_expired(batch, spec);
+    let sender = origin.sender();
+    let (transaction, held) = origin.locks();
+    let (node, db, begin) = (&*batch.env.thread.node, batch.session.db, reply.mark());
+    let keep_expired = keeps_expired(&batch.env, spec);
     let grows_data = spec.flags.contains(Flags::DENYOOM) && !batch.engine.sees_expired;
     match spec.handler {
         // The reply of EXEC is lost already; only its writes still matter.
         _ if reply.is_cut() && spec.flags.contains(Flags::READONLY) => {}
         // `maxmemory` is checked only before the first write.
-        _ if grows_data && headroom::is_exhausted(batch.memory_needed(spec, args)) => reply.error(NO_MEMORY),
+        _ if grows_data && headroom::is_exhausted(memory_needed(&batch.env.thread.node, spec, args)) => {
+            reply.error(NO_MEMORY)
+        }
         Handler::Data(command) => {
-            let mut cx = batch.engine.context(batch.thread, batch.now);
+            let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
             cx.hold_back(held);
             cx.keep_expired = keep_expired;
             cx.for_script = sender == Sender::Script;
@@ -121,15 +163,15 @@ fn nested(
                 }
             }
         }
-        Handler::Keyspace(_) if route::lacks_its_shard(batch) => {
-            reply.error(&route::error_text(batch, &Redirect::ClusterDown))
+        Handler::Keyspace(_) if route::lacks_its_shard(&batch.env, batch.engine) => {
+            reply.error(&route::error_text(&batch.env.thread.node, batch.session, &Redirect::ClusterDown))
         }
         // Nothing waits here. What stays would be there again when the slots are served, here or elsewhere. EXEC has waited before it began.
-        Handler::Keyspace(_) if sender == Sender::Script && batch.in_handover => {
+        Handler::Keyspace(_) if sender == Sender::Script && batch.env.in_handover => {
             reply.error(&Redirect::TryAgain.to_string());
         }
         Handler::Keyspace(command) => {
-            let mut cx = batch.engine.context(batch.thread, batch.now);
+            let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
             cx.hold_back(held);
             cx.keep_expired = keep_expired;
             execute_keyspace(&node.engine, &mut cx, db, command, args, reply);
@@ -140,8 +182,10 @@ fn nested(
         Handler::Node(NodeCommand::Time) => {
             admin::server::time(batch.engine.frozen_time, batch.engine.clock.total(), reply)
         }
-        Handler::Node(command) => match on_node(batch, command, args, reply) {
-            flow @ Flow::Defer(_) => answer_at_once(batch, flow, args, begin, reply),
+        Handler::Node(command) => match on_node(&batch.env, batch.session, command, args, reply) {
+            flow @ Flow::Defer(_) => {
+                answer_at_once(&batch.env.thread.node, batch.session, flow, args, begin, reply)
+            }
             flow @ (Flow::Done | Flow::Close) => return flow,
         },
         // UNWATCH: EXEC has ended the watch already.
@@ -152,69 +196,39 @@ fn nested(
     Flow::Done
 }
 
-/// Routes and runs a command on keys.
-#[inline]
-pub(super) fn data(
-    batch: &mut Batch<'_>,
-    command: Command<'_>,
-    which: DataCommand,
+fn on_node(
+    env: &Env<'_>,
+    session: &mut Session,
+    which: NodeCommand,
+    args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    route::serve(batch, reply, |batch, reply| {
-        route::keys_here(batch, command)?;
-        let keep_expired = !batch.free && keeps_expired(batch, command.spec);
-        let mut cx = batch.engine.context(batch.thread, batch.now);
-        cx.keep_expired = keep_expired;
-        let ran = execute(
-            &batch.thread.node.engine,
-            &mut cx,
-            batch.session.db,
-            which,
-            command.args,
-            command.slot,
-            reply,
-        );
-        ran.map(|()| Flow::Done).map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))
-    })
-}
-
-fn on_node(batch: &mut Batch<'_>, which: NodeCommand, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
-    let node = &*batch.thread.node;
+    let node = &*env.thread.node;
     // The command may tell other clients of these writes, or log records of its own.
-    batch.thread.tap.log_writes();
-    let flow = admin::run(which, Call { node, session: batch.session, now: batch.now, args }, reply);
+    env.thread.tap.log_writes();
+    let flow = admin::run(which, Call { node, session, now: env.now, args }, reply);
     if which == NodeCommand::Publish && node.effects.feed.is_on() {
-        batch.thread.tap.publish(batch.session.db, &args.iter().collect::<Vec<_>>());
+        env.thread.tap.publish(session.db, &args.iter().collect::<Vec<_>>());
     }
     if matches!(which, NodeCommand::ClusterCountKeysInSlot | NodeCommand::ClusterGetKeysInSlot) {
         node.effects.log_all_writes();
     }
-    batch.session.refresh_login();
+    session.refresh_login();
     flow
 }
 
-/// Reads again what a command of the node may have changed.
-pub(super) fn refresh(batch: &mut Batch<'_>) {
-    let node = &*batch.thread.node;
-    batch.engine.no_touch = batch.session.no_touch;
-    if !batch.engine.sees_expired {
-        batch.status = Status::of(node, batch.view.as_deref(), &batch.engine.settings, batch.session);
-    }
-    if batch.status.insync {
-        batch.engine.ledger.raise(node.effects.log.end());
-    }
-}
-
 /// A command on whole databases.
-fn keyspace(
-    batch: &mut Batch<'_>,
+fn on_databases(
+    env: &Env<'_>,
+    session: &Session,
+    side: &mut EngineSide,
     command: KeyspaceCommand,
     spec: &CommandSpec,
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    let (thread, db, now) = (batch.thread, batch.session.db, batch.now);
-    let (engine, keep_expired) = (&thread.node.engine, keeps_expired(batch, spec));
+    let (thread, db, now) = (env.thread, session.db, env.now);
+    let (engine, keep_expired) = (&thread.node.engine, keeps_expired(env, spec));
     let run = |side: &mut EngineSide, reply: &mut ReplyWriter<'_>| {
         let mut cx = side.context(thread, now);
         cx.keep_expired = keep_expired;
@@ -222,7 +236,7 @@ fn keyspace(
     };
     if command != KeyspaceCommand::SwapDb && !wants_moment(engine, db, command) {
         let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
-        run(batch.engine, reply);
+        run(side, reply);
         // Slots may have been shut while it went through them.
         if !spec.flags.contains(Flags::WRITE) && thread.node.pause.has_it_miss_slots(now) {
             reply.rewind(begin);
@@ -239,7 +253,7 @@ fn keyspace(
         if thread.node.pause.has_it_miss_slots(now) {
             return Flow::Defer(Deferral::Paused);
         }
-        run(batch.engine, reply);
+        run(side, reply);
         Flow::Done
     };
     let flow = match spec.flags.contains(Flags::WRITE) {
@@ -252,7 +266,9 @@ fn keyspace(
 
 /// Whether the answer that begins at `begin` waits until the memory of what was flushed is free.
 fn after_keyspace(
-    batch: &Batch<'_>,
+    node: &Node,
+    session: &Session,
+    settings: &Settings,
     command: KeyspaceCommand,
     args: Args<'_>,
     begin: Mark,
@@ -261,8 +277,8 @@ fn after_keyspace(
     if reply.since(begin).starts_with(b"-") {
         return Flow::Done;
     }
-    flush::note(command, &batch.thread.node, &batch.session.client);
-    if !flush::waits(command, args, &batch.engine.settings, &batch.thread.node.engine) {
+    flush::note(command, node, &session.client);
+    if !flush::waits(command, args, settings, &node.engine) {
         return Flow::Done;
     }
     reply.rewind(begin);
@@ -272,13 +288,20 @@ fn after_keyspace(
 /// Whether the command only passes over keys whose time has come: while there is a pause, data stays as it is, and a
 /// replica's until its primary says so.
 #[inline]
-fn keeps_expired(batch: &Batch<'_>, spec: &CommandSpec) -> bool {
-    (batch.status.limited || batch.thread.node.pause.is_on(batch.now)) && !spec.flags.contains(Flags::WRITE)
+fn keeps_expired(env: &Env<'_>, spec: &CommandSpec) -> bool {
+    (env.status.limited || env.thread.node.pause.is_on(env.now)) && !spec.flags.contains(Flags::WRITE)
 }
 
 /// Answers a command that would wait if it ran alone.
 #[cold]
-fn answer_at_once(batch: &Batch<'_>, flow: Flow, args: Args<'_>, begin: Mark, reply: &mut ReplyWriter<'_>) {
+fn answer_at_once(
+    node: &Node,
+    session: &Session,
+    flow: Flow,
+    args: Args<'_>,
+    begin: Mark,
+    reply: &mut ReplyWriter<'_>,
+) {
     if flow == Flow::Defer(Deferral::DebugSleep) {
         // All stand still for this transaction: a sleep within it is one of the whole server, as in Redis.
         admin::debug::sleep_here(args, reply);
@@ -286,9 +309,9 @@ fn answer_at_once(batch: &Batch<'_>, flow: Flow, args: Args<'_>, begin: Mark, re
         reply.ok();
     } else if flow == Flow::Defer(Deferral::Wait) {
         // In a transaction WAIT says how many replicas there are now.
-        reply.count(admin::wait::ready(&batch.thread.node, &batch.session.client));
+        reply.count(admin::wait::ready(node, &session.client));
     } else if flow == Flow::Defer(Deferral::WaitAof) {
-        admin::wait::synced_now(&batch.thread.node, &batch.session.client, reply);
+        admin::wait::synced_now(node, &session.client, reply);
     } else {
         // Nothing waits while the others do.
         reply.rewind(begin);

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use nuthatch_cluster::forwarding::retry::Attempt;
 use nuthatch_cluster::topology::ClusterVersion;
+use nuthatch_config::Settings;
 use nuthatch_lua::Digest;
 use nuthatch_proto::internal::command_table::{
     Flags, Handler, Merge, NodeCommand, Routing, ScriptCommand, TransactionCommand,
@@ -18,13 +19,13 @@ use nuthatch_proto::slot::Slot;
 
 pub(super) use self::target::slot_of;
 use self::target::{Target, target, writes};
-use super::refusal::Refusal;
-use super::request::Command;
-use super::{Batch, admit};
+use super::command::Command;
+use super::env::Env;
+use super::refusal::{Refusal, busy_error};
 use crate::admin::Flow;
 use crate::state::proxy::{Kind, Part, Proxy, Request, Round};
 use crate::state::queue::Queued;
-use crate::state::session::Replies;
+use crate::state::session::{Replies, Session};
 use crate::sys::headroom;
 use crate::telemetry::counters;
 
@@ -35,15 +36,15 @@ const PARTS_MAX: usize = 1024;
 const SCRIPTS_MAX: usize = 256;
 
 /// Whether the command has to wait for the replies to the client's earlier ones.
-pub(super) fn must_wait(batch: &Batch<'_>, command: Command<'_>) -> bool {
-    let Some(Proxy { round, .. }) = batch.session.proxy.as_deref() else { return false };
+pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, command: Command<'_>) -> bool {
+    let Some(Proxy { round, .. }) = session.proxy.as_deref() else { return false };
     let Some(last) = round.requests.last() else { return false };
     if !matches!(last.kind, Kind::Plain | Kind::Split(..) | Kind::Publish(_))
         || round.parts.len() >= PARTS_MAX
     {
         return true;
     }
-    match target(batch, command) {
+    match target(env, session, settings, command) {
         Err(_) | Ok(Target::Queue) => false,
         Ok(Target::Slot(slot)) if round.is_ordered => round.attempts.iter().any(|part| part.slot != slot),
         Ok(Target::Ordered(slot)) => round.attempts.iter().any(|part| part.slot != slot),
@@ -54,23 +55,25 @@ pub(super) fn must_wait(batch: &Batch<'_>, command: Command<'_>) -> bool {
 
 /// Adds the command to the round. `None` if it runs on this node. `position` is where its reply belongs.
 pub(super) fn add(
-    batch: &mut Batch<'_>,
+    env: &Env<'_>,
+    session: &mut Session,
+    settings: &Settings,
     command: Command<'_>,
     position: usize,
 ) -> Result<Option<Flow>, Refusal> {
-    let (target, is_strict) = (target(batch, command)?, batch.engine.settings.service.proxy.strict_order);
+    let (target, is_strict) = (target(env, session, settings, command)?, settings.service.proxy.strict_order);
     let is_ordered = is_strict || matches!(target, Target::Ordered(_));
     let (slot, mut kind) = match target {
         Target::Queue => return Ok(None),
         // A transaction needs the thread's execution guard.
         Target::Local
-            if batch.turn.is_none()
+            if env.guard.is_none()
                 && command.spec.handler == Handler::Transaction(TransactionCommand::Exec) =>
         {
-            return Err(Refusal::Busy(admit::busy_error(&batch.thread.node)));
+            return Err(Refusal::Busy(busy_error(&env.thread.node)));
         }
         Target::Local => {
-            batch.session.proxy.iter_mut().for_each(|proxy| proxy.is_synced = false);
+            session.proxy.iter_mut().for_each(|proxy| proxy.is_synced = false);
             return Ok(None);
         }
         Target::Slot(slot) | Target::Ordered(slot)
@@ -82,11 +85,11 @@ pub(super) fn add(
         Target::Alone(slot, kind) => (Some(slot), kind),
         Target::Split => (None, Kind::Plain),
     };
-    if batch.view.as_ref().is_some_and(|view| view.topology.version() < ClusterVersion::V4) {
+    if env.view.as_ref().is_some_and(|view| view.topology.version() < ClusterVersion::V4) {
         return Err(Refusal::ProxyNeedsUpgrade);
     }
     // The round and the channel each keep a copy, in a buffer that doubles.
-    let (session, node) = (&mut *batch.session, &batch.thread.node);
+    let node = &env.thread.node;
     if !headroom::can_allocate(4 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes()))
     {
         return Err(Refusal::ProcessMemory);

@@ -16,7 +16,7 @@ use std::task::Poll;
 
 use nuthatch_engine::{Engine, Trail};
 
-use super::Window;
+use super::window::Window;
 
 /// Longer input is run at once.
 const REQUEST_MAX: usize = 512;

@@ -15,12 +15,10 @@ use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Group, Handler
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 use nuthatch_proto::resp::{Args, Attachments};
 
-use super::Batch;
-use super::window::Request;
+use crate::clients::Client;
 use crate::cluster::shard::reign::UNCERTAIN;
 use crate::effects::Effects;
 use crate::state::role::NO_CURRENT_DATA;
-use crate::sys::{clock, headroom, memory};
 
 /// What a primary that is cut off answers to reads.
 const CUT_OFF: &str = "CLUSTERDOWN The cluster is down";
@@ -147,7 +145,7 @@ impl Ledger {
 
     /// The batch is over, and what it changed is in the log. `end`: where that ends.
     #[inline]
-    fn settle(&mut self, end: impl FnOnce() -> ReplicationOffset) {
+    pub(super) fn settle(&mut self, end: impl FnOnce() -> ReplicationOffset) {
         if std::mem::take(&mut self.waits)
             && let Some(stake) = &mut self.stake
         {
@@ -272,41 +270,26 @@ fn edits_libraries(spec: &CommandSpec) -> bool {
     spec.group == Group::Scripting && spec.flags.contains(Flags::WRITE)
 }
 
-impl Drop for Batch<'_> {
-    fn drop(&mut self) {
-        // Before the replies are sent, and before anybody else has the turn.
-        self.log_writes();
-        memory::release_working();
-        headroom::release();
-        if let Some(from) = self.charged_from
-            && let Some(login) = self.session.login()
-        {
-            self.thread.scheduler.charge(login, clock::since_epoch().saturating_sub(from));
-        }
-    }
-}
-
-impl Batch<'_> {
-    /// Brings the writes so far into the log, and notes where they end.
+impl Ledger {
+    /// Notes the reply of a request that has run. `offset` is as for [`Self::note`].
     #[inline]
-    pub(super) fn log_writes(&mut self) {
-        self.thread.tap.bring_in();
-        self.engine.ledger.settle(|| self.thread.node.effects.log.appended());
-        self.session.last_write.note(&self.thread.node, self.engine.ledger.stake);
-    }
-
-    /// Notes the reply of a request that has run.
-    #[inline]
-    pub(super) fn enter(&mut self, request: &Request, args: Args<'_>, begin: usize, replies: &[u8]) {
-        let within = self.engine.ledger.within.take();
-        let Some(spec) = request.spec else { return };
+    pub(super) fn enter(
+        &mut self,
+        spec: Option<&CommandSpec>,
+        args: Args<'_>,
+        is_queued: bool,
+        begin: usize,
+        replies: &[u8],
+        offset: impl FnOnce(&CommandSpec) -> Option<ReplicationOffset>,
+    ) {
+        let within = self.within.take();
+        let Some(spec) = spec else { return };
         if begin >= replies.len() {
             if within == Some(Deed::Wrote) || spec.flags.contains(Flags::WRITE) {
-                self.engine.ledger.note_unanswered();
+                self.note_unanswered();
             }
             return;
         }
-        let is_queued = self.session.queue.is_some();
         let has_run = matches!(spec.handler, Handler::Data(_)) && !is_queued && replies[begin] != b'-';
         let deed = match has_run {
             // What nearly every one comes to.
@@ -314,32 +297,25 @@ impl Batch<'_> {
             false => deed(spec, args, is_queued, &replies[begin..], within),
         };
         let Some(deed) = deed else { return };
-        let thread = self.thread;
         let part = Part { begin, end: replies.len(), deed };
-        self.engine.ledger.note(part, || match spec.handler {
-            // It may have read or written any slot.
-            Handler::Data(_) if thread.node.is_single() && !spec.has_one_key() && args.len() > 2 => {
-                Some(thread.node.effects.log.end())
-            }
-            Handler::Data(_) | Handler::Container => thread.tap.seen(request.slot),
-            Handler::Keyspace(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Node(_) => {
-                Some(thread.node.effects.log.end())
-            }
-        });
+        self.note(part, || offset(spec));
     }
 
     /// Notes what a command did that a transaction or a script has run; `changed`: whether that had any effect.
-    pub(super) fn enter_within(&mut self, spec: &CommandSpec, args: Args<'_>, reply: &[u8], changed: bool) {
-        if spec.group == Group::PubSub && self.session.client.forwarded.is_some() {
+    pub(super) fn enter_within(
+        &mut self,
+        client: &Client,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        reply: &[u8],
+        changed: bool,
+    ) {
+        if spec.group == Group::PubSub && client.forwarded.is_some() {
             // The entry node would resend a request that counts as a read, and publish twice.
-            self.engine.ledger.add(Some(Deed::Wrote));
+            self.add(Some(Deed::Wrote));
         }
         let deed = deed(spec, args, false, reply, None);
-        self.engine.ledger.add(if changed || edits_libraries(spec) {
-            deed
-        } else {
-            deed.min(Some(Deed::Read))
-        });
+        self.add(if changed || edits_libraries(spec) { deed } else { deed.min(Some(Deed::Read)) });
     }
 }
 

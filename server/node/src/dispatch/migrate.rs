@@ -16,8 +16,8 @@ use nuthatch_tls::{Connector, Stream};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::timeout;
 
-use super::deferred::wait_for_scripts;
 use super::thread::Thread;
+use super::wait::wait_for_scripts;
 use crate::admin::{Deferral, NOT_INTEGER, SYNTAX_ERROR, text};
 use crate::state::session::Session;
 use crate::sys::clock;

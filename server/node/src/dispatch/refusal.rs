@@ -1,17 +1,9 @@
-//! Every reason for which a command is refused before it runs, and how a refusal is counted and answered.
+//! Every reason for which a command is refused before it runs.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
-use nuthatch_proto::resp::ReplyWriter;
 
-use super::forward::owner;
-use super::{Batch, account};
-use crate::admin::Flow;
-use crate::clients::NO_COMMAND;
-use crate::state::role::{LOADING, NO_CURRENT_DATA, READ_ONLY};
-use crate::telemetry::counters;
-
-const SPLIT_HINT: &str = ", or set proxy-split-transactions if the transaction need not be atomic";
+use crate::state::Node;
+use crate::sys::clock;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum Refusal {
@@ -117,66 +109,26 @@ impl From<Refusal> for Vec<u8> {
     }
 }
 
-impl Refusal {
-    /// [`Self::answer`] as a reply of its own.
-    #[cold]
-    pub(super) fn send(
-        self,
-        batch: &mut Batch<'_>,
-        spec: Option<&CommandSpec>,
-        replies: &mut Vec<u8>,
-    ) -> Flow {
-        let protocol = batch.session.protocol();
-        self.answer(batch, spec, &mut ReplyWriter::new(replies, protocol))
-    }
+/// The limit that leaves no room.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Full {
+    Node,
+    Database(usize),
+    Reserved,
+}
 
-    /// Counts the refusal, writes its error, and fails the client's open transaction.
-    #[cold]
-    pub(super) fn answer(
-        mut self,
-        batch: &mut Batch<'_>,
-        spec: Option<&CommandSpec>,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Flow {
-        let is_cross_slot = matches!(self, Self::Redirect(Redirect::CrossSlot));
-        let is_resent = batch.session.client.forwarded.is_some()
-            && !is_cross_slot
-            && matches!(self, Self::Redirect(_) | Self::Role(LOADING | READ_ONLY));
-        if is_resent {
-            owner::fence(batch);
-            self = Redirect::TryAgain.into();
-        } else if is_cross_slot && batch.session.proxy.is_some() {
-            let may_split = spec
-                .is_some_and(|spec| spec.handler == Handler::Transaction(TransactionCommand::Exec))
-                && !batch.engine.settings.service.proxy.split_transactions;
-            self = Self::NeedsOneSlot(if may_split { SPLIT_HINT } else { "" });
-        } else if matches!(self, Self::Redirect(_)) && batch.thread.node.is_plain(&batch.session.client) {
-            self = Self::Role(NO_CURRENT_DATA);
+impl From<Full> for Refusal {
+    fn from(full: Full) -> Self {
+        match full {
+            Full::Node => Self::MaxMemory,
+            Full::Database(db) => Self::DatabaseMemory(db),
+            Full::Reserved => Self::ReservedMemory,
         }
-        let flow = if matches!(self, Self::NoLease { .. }) { Flow::Close } else { Flow::Done };
-        let session = &mut *batch.session;
-        session.last_command = spec.map_or(NO_COMMAND, counters::place);
-        let is_exec = spec.is_some_and(|spec| spec.handler == Handler::Transaction(TransactionCommand::Exec));
-        // Clients would not follow an EXECABORT.
-        let aborts = is_exec
-            && !is_resent
-            && !matches!(
-                self,
-                Self::ToPrimary(..) | Self::NeedsOneSlot(_) | Self::Stale(_) | Self::PositionLost
-            );
-        let mut text = Vec::from(self);
-        if aborts {
-            let cause = text.strip_prefix(b"ERR ").unwrap_or(&text);
-            text = [b"EXECABORT Transaction discarded because of: ", cause].concat();
-        }
-        if is_exec {
-            session.end_transaction(&batch.thread.node.engine);
-        } else if let Some(queue) = &mut session.queue {
-            queue.spoil();
-            session.show_transaction();
-        }
-        reply.error_bytes(&text);
-        account::refused(batch.thread, spec, &text);
-        flow
     }
+}
+
+/// What a client is told while a script takes long.
+#[cold]
+pub(super) fn busy_error(node: &Node) -> &'static str {
+    crate::admin::script::busy(node.scripts.running.oldest_is_function(clock::now()))
 }

@@ -1,15 +1,17 @@
 //! Replies that cannot be sent as they are: those that are too large, and invitations to retry what has already written.
 
-use nuthatch_proto::resp::{Mark, Protocol, ReplyWriter};
+use nuthatch_proto::resp::{Attachments, Mark, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use super::Batch;
+use super::env::Env;
 use super::ledger::ELSEWHERE;
-use super::thread::REPLIES_MAX;
+use super::thread::{EngineSide, REPLIES_MAX};
 use crate::admin::Flow;
-use crate::clients::Limit;
-use crate::clients::pushes;
+use crate::clients::{Limit, pushes};
+use crate::state::Node;
+use crate::state::session::Session;
 use crate::sys::memory;
+use crate::telemetry::slot_usage::Cost;
 
 /// A writer for one reply of at most `most` bytes.
 #[inline]
@@ -31,43 +33,58 @@ pub(super) fn forbid_retry(reply: &mut ReplyWriter<'_>, begin: Mark) {
     }
 }
 
-impl Batch<'_> {
-    /// Charges long replies to the client before the batch ends, and with it their exemption from `maxmemory`.
-    #[inline]
-    pub(super) fn charge_replies(&self, replies: &mut Vec<u8>) {
-        replies.shrink_to(2 * REPLIES_MAX);
-        if replies.len() > REPLIES_MAX {
-            self.session.client.set_pending_output(replies.len());
-        }
-    }
-}
-
 /// Ends the reply of a client's command.
 #[inline]
 pub(super) fn complete(
-    batch: &mut Batch<'_>,
+    env: &Env<'_>,
+    session: &Session,
+    side: &mut EngineSide,
     slot: Slot,
     flow: Flow,
     begin: Mark,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    let flow = if reply.is_cut() { refuse_reply(batch, reply, begin, flow) } else { flow };
+    let flow = if reply.is_cut() { refuse_reply(env, session, reply, begin, flow) } else { flow };
     if reply.has_attachments() {
-        batch.keep_attachments(slot, reply.take_attachments());
+        keep_attachments(&env.thread.node, side, slot, reply.take_attachments());
     }
     flow
 }
 
 /// Drops a reply that was cut. A client that is over a configured limit is disconnected; any other gets an error.
 #[cold]
-fn refuse_reply(batch: &Batch<'_>, reply: &mut ReplyWriter<'_>, begin: Mark, flow: Flow) -> Flow {
-    let is_configured = (batch.replies_max as u64) < pushes::BYTES_MAX;
-    let disconnects = is_configured && reply.len_since(begin) > batch.replies_max;
+fn refuse_reply(
+    env: &Env<'_>,
+    session: &Session,
+    reply: &mut ReplyWriter<'_>,
+    begin: Mark,
+    flow: Flow,
+) -> Flow {
+    let is_configured = (env.replies_max as u64) < pushes::BYTES_MAX;
+    let disconnects = is_configured && reply.len_since(begin) > env.replies_max;
     reply.refuse(begin);
     if disconnects {
-        batch.session.client.note_exceeded(Limit::OutputBuffer);
+        session.client.note_exceeded(Limit::OutputBuffer);
         reply.rewind(begin);
         return Flow::Close;
     }
     flow
+}
+
+/// Charges long replies to the client before the batch ends, and with it their exemption from `maxmemory`.
+#[inline]
+pub(super) fn charge(session: &Session, replies: &mut Vec<u8>) {
+    replies.shrink_to(2 * REPLIES_MAX);
+    if replies.len() > REPLIES_MAX {
+        session.client.set_pending_output(replies.len());
+    }
+}
+
+/// Keeps the attachments of a reply that is complete.
+#[cold]
+fn keep_attachments(node: &Node, side: &mut EngineSide, slot: Slot, attachments: Attachments) {
+    if let Some(cluster) = node.cluster.as_ref().filter(|_| side.settings.slot_stats) {
+        cluster.replication().usage.add(slot, Cost::BytesOut, attachments.bytes() as u64);
+    }
+    attachments.into_iter().for_each(|one| side.attachments.push(one));
 }

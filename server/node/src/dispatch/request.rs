@@ -7,71 +7,61 @@
 //! | [`admit`] | whether the state of the client and the node lets it run now |
 //! | [`route`] | where it runs |
 //! | [`execute`] | its reply |
-//! | [`account`] | what statistics and monitors see |
+//! | [`account`](super::account) | what statistics and monitors see |
 //!
 //! A phase ends the path early with a [`Refusal`], or with a [`Flow`] if the command waits or is queued.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand};
-use nuthatch_proto::resp::{Args, ReplyWriter};
-use nuthatch_proto::slot::Slot;
+use std::time::Duration;
 
+use nuthatch_proto::internal::command_table::DataCommand;
+use nuthatch_proto::resp::ReplyWriter;
+
+use super::batch::Batch;
+use super::command::{Command, Origin};
 use super::refusal::Refusal;
-use super::script::host::Caller;
-use super::transaction::Scope;
-use super::{Batch, account, admit, authorize, execute, reply, route};
-use crate::admin::Flow;
+use super::thread::Thread;
+use super::{admit, authorize, execute, reply, route, track};
+use crate::admin::{Flow, audit};
 use crate::clients::monitors::Sender;
-
-/// A resolved request.
-#[derive(Clone, Copy)]
-pub(super) struct Command<'r> {
-    pub(super) spec: &'static CommandSpec,
-    pub(super) args: Args<'r>,
-    /// The slot of its first key.
-    pub(super) slot: Slot,
-}
-
-/// Where a command comes from, with the locks that it runs under.
-pub(super) enum Origin<'s, 'e> {
-    Client,
-    /// The Redis primary that this node follows.
-    Primary,
-    /// EXEC. The command was admitted and routed when it was queued.
-    Transaction(Scope<'s, 'e>),
-    Script(Caller<'s>),
-}
-
-impl Origin<'_, '_> {
-    /// Whether the command runs within another one. It cannot wait then, because others wait for its slots.
-    pub(super) fn is_nested(&self) -> bool {
-        matches!(self, Self::Transaction(_) | Self::Script(_))
-    }
-
-    pub(super) fn sender(&self) -> Sender {
-        if let Self::Script(_) = self { Sender::Script } else { Sender::Client }
-    }
-}
+use crate::sys::clock;
 
 /// Takes a resolved command through the other phases. The caller reports a refusal.
+///
+/// The caller also supplies the execute phase, because transactions and scripts come back here for their own commands.
 #[inline]
 pub(super) fn run(
     batch: &mut Batch<'_>,
     command: Command<'_>,
     origin: &mut Origin<'_, '_>,
     reply: &mut ReplyWriter<'_>,
+    execute: impl FnOnce(&mut Batch<'_>, &mut Origin<'_, '_>, &mut ReplyWriter<'_>) -> Flow,
 ) -> Result<Flow, Refusal> {
-    authorize::check(batch, command, origin)?;
-    if let Some(flow) = admit::check(batch, command, origin)? {
+    authorize::check(&batch.env, batch.session, &batch.engine.settings, command, origin)?;
+    if let Some(flow) = admit::check(&batch.env, batch.session, batch.engine, command, origin)? {
         return Ok(flow);
     }
-    if let Some(flow) = route::check(batch, command, origin, reply)? {
+    if let Some(flow) =
+        route::check(&mut batch.env, batch.session, &batch.engine.settings, command, origin, reply)?
+    {
         return Ok(flow);
     }
-    let (begin, nested) = (reply.mark(), origin.is_nested().then(|| account::Nested::begin(batch)));
-    let flow = execute::run(batch, command, origin, reply);
-    match nested {
-        Some(nested) => nested.end(batch, command, origin.sender(), flow, reply.since(begin)),
-        None => account::finish(batch, command, flow, reply.since(begin)),
+    let Command { spec, args, slot } = command;
+    let begin = reply.mark();
+    let nested = origin.is_nested().then(|| Nested::at(batch.env.thread, clock::since_epoch()));
+    let is_tracked = batch.session.tracker.is_some();
+    if is_tracked {
+        track::before_command(batch.env.thread, batch.session, spec, args);
+    }
+    let mut flow = execute(batch, origin, reply);
+    if is_tracked {
+        track::after_command(batch.env.thread, batch.session, spec, flow);
+    }
+    audit::command(&batch.env.thread.node, batch.session, spec, args, flow, reply.since(begin));
+    if let Some(nested) = nested {
+        nested.end(batch, command, origin.sender(), flow, reply.since(begin));
+    } else {
+        flow = reply::complete(&batch.env, batch.session, batch.engine, slot, flow, begin, reply);
+        batch.account().finish(command, flow, reply.since(begin));
     }
     Ok(flow)
 }
@@ -84,16 +74,47 @@ pub(super) fn run_fast(
     data: DataCommand,
     replies: &mut Vec<u8>,
 ) -> Flow {
-    if admit::has_limits(batch)
-        && let Err(refusal) = admit::check_limits(batch, command)
+    if admit::has_limits(&batch.env, &batch.engine.settings)
+        && let Err(refusal) = admit::check_limits(&batch.env, batch.session, batch.engine, command)
     {
-        return refusal.send(batch, Some(command.spec), replies);
+        return batch.refuse(refusal, Some(command.spec), replies);
     }
-    let mut reply =
-        reply::bounded(replies, batch.session.protocol(), batch.replies_max).attaching(batch.may_attach());
+    let mut reply = reply::bounded(replies, batch.session.protocol(), batch.env.replies_max)
+        .attaching(batch.may_attach());
     let begin = reply.mark();
     let flow = execute::data(batch, command, data, &mut reply);
-    let flow = reply::complete(batch, command.slot, flow, begin, &mut reply);
-    account::finish(batch, command, flow, reply.since(begin));
+    let flow =
+        reply::complete(&batch.env, batch.session, batch.engine, command.slot, flow, begin, &mut reply);
+    batch.account().finish(command, flow, reply.since(begin));
     flow
+}
+
+/// The start of a command that is timed by itself.
+pub(super) struct Nested {
+    started: Duration,
+    effects: u64,
+}
+
+impl Nested {
+    #[inline]
+    pub(super) fn at(thread: &Thread, started: Duration) -> Self {
+        Self { started, effects: thread.counters.effects() }
+    }
+
+    /// Counts the command, unless it is a script that is suspended.
+    pub(super) fn end(
+        self,
+        batch: &mut Batch<'_>,
+        command: Command<'_>,
+        sender: Sender,
+        flow: Flow,
+        reply: &[u8],
+    ) {
+        if let Flow::Defer(_) = flow {
+            return;
+        }
+        batch.account().nested(command, self.started, sender, flow, reply);
+        let changed = batch.env.thread.counters.effects() != self.effects;
+        batch.engine.ledger.enter_within(&batch.session.client, command.spec, command.args, reply, changed);
+    }
 }

@@ -1,44 +1,43 @@
 //! The resolve phase: which command a request means. [`super::window`] has looked its name up already.
 
+use std::ops::ControlFlow;
+
 use nuthatch_acl::Resolved;
 use nuthatch_proto::internal::command_table::{CommandSpec, lookup};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 
-use super::Batch;
-use super::forward::owner;
+use super::command::Command;
+use super::env::Env;
 use super::refusal::Refusal;
-use super::request::Command;
 use super::window::Request;
 use crate::admin::resolve::{is_http, resolve};
 use crate::admin::{Deferral, Flow, sentinel};
+use crate::state::Node;
+use crate::state::session::Session;
 
 /// The command of a client's request, or what becomes of a request that is none.
 #[inline]
 pub(super) fn from_client<'r>(
-    batch: &mut Batch<'_>,
+    env: &Env<'_>,
+    session: &Session,
     request: &Request,
     args: Args<'r>,
-    replies: &mut Vec<u8>,
-) -> Result<Command<'r>, Flow> {
-    if request.spec.is_none() && batch.session.client.forwarded.is_some() && args.get(0) == Some(owner::NAME)
-    {
-        return Err(owner::apply(batch, args, replies));
-    }
-    let resolved = match batch.session.client.is_sentinel() {
+) -> Result<ControlFlow<Flow, Command<'r>>, Refusal> {
+    let resolved = match session.client.is_sentinel() {
         true => sentinel::resolve(request.spec, args),
         false => resolve(request.spec, args),
     };
     match resolved {
-        Ok(spec) => Ok(Command { spec, args, slot: request.slot }),
-        Err(_) if request.spec.is_none() && unalias(batch, args).is_some() => {
-            Err(Flow::Defer(Deferral::Renamed))
+        Ok(spec) => Ok(ControlFlow::Continue(Command { spec, args, slot: request.slot })),
+        Err(_) if request.spec.is_none() && unalias(&env.thread.node, session, args).is_some() => {
+            Ok(ControlFlow::Break(Flow::Defer(Deferral::Renamed)))
         }
         Err(_) if is_http(args) => {
-            tell_of_attack(batch);
-            Err(Flow::Close)
+            tell_of_attack(env, session);
+            Ok(ControlFlow::Break(Flow::Close))
         }
-        Err(error) => Err(Refusal::Malformed(error).send(batch, request.spec, replies)),
+        Err(error) => Err(Refusal::Malformed(error)),
     }
 }
 
@@ -60,21 +59,21 @@ pub(super) fn from_script(
 }
 
 /// The request under its command's original name, if it uses one from `rename-command`.
-pub(super) fn unalias(batch: &Batch<'_>, args: Args<'_>) -> Option<OwnedArgs> {
-    if batch.session.client.forwarded.is_some() {
+pub(super) fn unalias(node: &Node, session: &Session, args: Args<'_>) -> Option<OwnedArgs> {
+    if session.client.forwarded.is_some() {
         // The entry node has applied its own `rename-command`.
         return args.get(0).and_then(lookup).map(|_| args.into());
     }
-    match batch.thread.node.config.declared().renames.resolve(args) {
+    match node.config.declared().renames.resolve(args) {
         Resolved::Alias(original) => Some(original),
         Resolved::Unchanged | Resolved::Removed => None,
     }
 }
 
 #[cold]
-fn tell_of_attack(batch: &Batch<'_>) {
-    if batch.thread.node.telemetry.tells_of_attack(batch.now) {
-        let client = &batch.session.client;
+fn tell_of_attack(env: &Env<'_>, session: &Session) {
+    if env.thread.node.telemetry.tells_of_attack(env.now) {
+        let client = &session.client;
         tracing::warn!(client = %client.id, address = %client.addr, "Possible SECURITY ATTACK detected: disconnected a client that sent HTTP (logged once a minute)");
     }
 }

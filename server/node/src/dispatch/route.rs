@@ -2,23 +2,29 @@
 //!
 //! The control plane's [`View`] is read once per batch. In a sharded cluster, a command's keys must share a slot.
 //! `nuthatch_cluster` says where that slot belongs. The view may be stale and the engine's gates may not, so a command
-//! that takes its own locks is routed and run in one loop ([`serve`]).
+//! that takes its own locks is routed and run in one loop ([`super::execute::serve`]).
+
+pub(super) mod queue;
+mod reserve;
 
 use nuthatch_cluster::routing::{Access, Route, route};
 use nuthatch_cluster::topology::SlotRange;
+use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, Refused};
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, keys};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
+use super::command::{Caller, Command, Origin, first_slot, waits_for_exec};
+use super::env::Env;
+use super::forward;
 use super::refusal::Refusal;
-use super::request::{Command, Origin};
-use super::script::host::Caller;
-use super::{Batch, forward, transaction};
+use super::thread::{EngineSide, Thread};
 use crate::admin::{Deferral, Flow, pubsub};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
+use crate::state::Node;
 use crate::state::queue::{NO_SLOT, Queue};
 use crate::state::redirect::Redirector;
 use crate::state::role::NO_CURRENT_DATA;
@@ -50,44 +56,49 @@ impl From<Redirect> for Unserved {
 /// `Some` if the command does not run now.
 #[inline]
 pub(super) fn check(
-    batch: &mut Batch<'_>,
+    env: &mut Env<'_>,
+    session: &mut Session,
+    settings: &Settings,
     command: Command<'_>,
     origin: &mut Origin<'_, '_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<Option<Flow>, Refusal> {
-    if batch.session.proxy.is_some()
+    if session.proxy.is_some()
         && let Origin::Client = origin
-        && let Some(flow) = forward::add(batch, command, reply.written())?
+        && let Some(flow) = forward::add(env, session, settings, command, reply.written())?
     {
         return Ok(Some(flow));
     }
     match origin {
         Origin::Script(caller) => {
-            from_script(batch, command, caller)?;
-            caller.reserve(batch, command)
+            from_script(env, session, command, caller)?;
+            reserve::reserve(env, session, command, caller)
         }
-        Origin::Client | Origin::Primary
-            if batch.session.queue.is_some() && transaction::waits(command.spec) =>
-        {
-            batch.enqueue(command, reply).map(Some)
+        Origin::Client | Origin::Primary if session.queue.is_some() && waits_for_exec(command.spec) => {
+            queue::enqueue(env, session, settings, command, reply).map(Some)
         }
         Origin::Client | Origin::Primary | Origin::Transaction(_) => Ok(None),
     }
 }
 
-fn from_script(batch: &Batch<'_>, command: Command<'_>, caller: &mut Caller<'_>) -> Result<(), Refusal> {
-    let (Command { spec, args, slot }, Some(view)) = (command, &batch.view) else { return Ok(()) };
-    channel_here(batch, command).map_err(|_| Refusal::ScriptKeyNotLocal)?;
+fn from_script(
+    env: &Env<'_>,
+    session: &Session,
+    command: Command<'_>,
+    caller: &mut Caller<'_>,
+) -> Result<(), Refusal> {
+    let (Command { spec, args, slot }, Some(view)) = (command, &env.view) else { return Ok(()) };
+    channel_here(&env.thread.node, session, command).map_err(|_| Refusal::ScriptKeyNotLocal)?;
     if !caller.has_keys {
         return Ok(());
     }
-    let access = Access { asking: caller.rules.asking, ..access(spec, batch.session) };
-    let (node, here) = (&batch.thread.node, check_keys(batch, view, spec, args, slot, access));
+    let access = Access { asking: caller.rules.asking, ..access(spec, session) };
+    let (node, here) = (&env.thread.node, check_keys(env.thread, session, view, spec, args, slot, access));
     // The script of a plain client was admitted as a whole.
-    if here.is_err() && !node.is_plain(&batch.session.client) {
+    if here.is_err() && !node.is_plain(&session.client) {
         return Err(Refusal::ScriptKeyNotLocal);
     }
-    if *caller.rules.slot.get_or_insert(slot) == slot || may_cross_slots(batch) || caller.rules.crosses {
+    if *caller.rules.slot.get_or_insert(slot) == slot || may_cross_slots(env.thread) || caller.rules.crosses {
         Ok(())
     } else {
         Err(Refusal::ScriptCrossesSlots)
@@ -95,43 +106,23 @@ fn from_script(batch: &Batch<'_>, command: Command<'_>, caller: &mut Caller<'_>)
 }
 
 /// Whether a request may name several slots. If so, it is counted.
-fn may_cross_slots(batch: &Batch<'_>) -> bool {
-    let may = batch.thread.node.is_single();
-    batch.thread.counters.cross_slot.add(may.into());
+fn may_cross_slots(thread: &Thread) -> bool {
+    let may = thread.node.is_single();
+    thread.counters.cross_slot.add(may.into());
     may
 }
 
 /// The error for a command that is not served here. Plain clients know none of a cluster's errors.
 #[cold]
-pub(super) fn error_text(batch: &Batch<'_>, redirect: &Redirect) -> String {
-    if batch.thread.node.is_plain(&batch.session.client) {
-        NO_CURRENT_DATA.to_owned()
-    } else {
-        redirect.to_string()
-    }
-}
-
-/// Repeats an attempt to route and run a command until it runs, waits or is redirected.
-#[inline]
-pub(super) fn serve<'a>(
-    batch: &mut Batch<'a>,
-    reply: &mut ReplyWriter<'_>,
-    mut attempt: impl FnMut(&mut Batch<'a>, &mut ReplyWriter<'_>) -> Result<Flow, Unserved>,
-) -> Flow {
-    let mut attempts = 0;
-    loop {
-        attempts += 1;
-        let flow = attempt(batch, reply).map_or_else(|why| reroute(batch, why, attempts, reply), Some);
-        if let Some(flow) = flow {
-            return flow;
-        }
-    }
+pub(super) fn error_text(node: &Node, session: &Session, redirect: &Redirect) -> String {
+    if node.is_plain(&session.client) { NO_CURRENT_DATA.to_owned() } else { redirect.to_string() }
 }
 
 /// `None` if the command is to be tried again with the newest topology.
 #[cold]
-fn reroute(
-    batch: &mut Batch<'_>,
+pub(super) fn reroute(
+    env: &mut Env<'_>,
+    session: &Session,
     why: Unserved,
     attempts: usize,
     reply: &mut ReplyWriter<'_>,
@@ -139,115 +130,119 @@ fn reroute(
     let redirect = match why {
         Unserved::Redirect(redirect) => redirect,
         Unserved::Conflict(conflict) => return Some(Flow::Defer(Deferral::Conflict(conflict))),
-        Unserved::Shut(slot) if is_leaving(batch, slot) => return Some(Flow::Defer(Deferral::Paused)),
+        Unserved::Shut(slot) if is_leaving(env, slot) => return Some(Flow::Defer(Deferral::Paused)),
         Unserved::Shut(slot) => {
-            batch.view = batch.thread.node.cluster.as_ref().map(MetadataHandle::view);
+            env.view = env.thread.node.cluster.as_ref().map(MetadataHandle::view);
             if attempts < REROUTES_MAX {
                 return None;
             }
             // A replica sends the client to its primary, where commands wait for the gate.
-            slot_served(batch, slot, Access::default()).err().unwrap_or(Redirect::TryAgain)
+            slot_served(env, session, slot, Access::default()).err().unwrap_or(Redirect::TryAgain)
         }
     };
-    reply.error(&error_text(batch, &redirect));
+    reply.error(&error_text(&env.thread.node, session, &redirect));
     Some(Flow::Done)
 }
 
 /// Whether a command that found its slot's gate shut is to wait until it is decided whose the slot is: one that looked
 /// just before that began.
 #[cold]
-fn is_leaving(batch: &Batch<'_>, slot: Slot) -> bool {
-    let pause = &batch.thread.node.pause;
-    pause.is_on(batch.now)
-        && (pause.holds_slot(Some(slot)) || (batch.thread.node.is_single() && pause.is_switching(batch.now)))
+fn is_leaving(env: &Env<'_>, slot: Slot) -> bool {
+    let pause = &env.thread.node.pause;
+    pause.is_on(env.now)
+        && (pause.holds_slot(Some(slot)) || (env.thread.node.is_single() && pause.is_switching(env.now)))
 }
 
 /// Whether others have the keys of this node's shard, and it neither serves nor copies them yet: then a command on whole
 /// databases would find nothing, and answer as if that were all.
-pub(super) fn lacks_its_shard(batch: &Batch<'_>) -> bool {
-    let node = &batch.thread.node;
-    if node.is_single() && !batch.engine.sees_expired {
+pub(super) fn lacks_its_shard(env: &Env<'_>, side: &EngineSide) -> bool {
+    let node = &env.thread.node;
+    if node.is_single() && !side.sees_expired {
         // Gates open and shut in ascending order.
         return ![SlotRange::ALL.first(), SlotRange::ALL.last()]
             .into_iter()
             .all(|slot| node.engine.serves(slot));
     }
-    let Some(view) = batch.view.as_ref().filter(|_| !batch.copy && !batch.engine.sees_expired) else {
+    let Some(view) = env.view.as_ref().filter(|_| !env.is_replica && !side.sees_expired) else {
         return false;
     };
     let shard = view.topology.shard_of(view.me).filter(|shard| !shard.replicas.is_empty());
     let mut slots = shard.into_iter().flat_map(|shard| view.topology.slots_of(shard.id)).peekable();
-    slots.peek().is_some() && !slots.any(|slot| node.engine.serves(slot) || is_leaving(batch, slot))
-}
-
-/// The slot of a command's first key.
-pub(super) fn first_slot(spec: &CommandSpec, args: Args<'_>) -> Option<Slot> {
-    let index = spec.first_key().or_else(|| keys(spec, args).ok()?.next())?;
-    args.get(index).map(Slot::of_key)
+    slots.peek().is_some() && !slots.any(|slot| node.engine.serves(slot) || is_leaving(env, slot))
 }
 
 /// Whether the keys of a command are served here.
 #[inline]
 pub(super) fn keys_here(
-    batch: &mut Batch<'_>,
+    env: &Env<'_>,
+    session: &mut Session,
     Command { spec, args, slot }: Command<'_>,
 ) -> Result<(), Redirect> {
-    let Some(view) = &batch.view else { return Ok(()) };
-    let access = access(spec, batch.session);
-    batch.session.asking = false;
-    check_keys(batch, view, spec, args, slot, access)
+    let Some(view) = &env.view else { return Ok(()) };
+    let access = access(spec, session);
+    session.asking = false;
+    check_keys(env.thread, session, view, spec, args, slot, access)
 }
 
 /// The slot of any command's keys or shard channels, if it has some and they are served here.
-pub(super) fn slot_here(batch: &mut Batch<'_>, command: Command<'_>) -> Result<Option<Slot>, Redirect> {
-    if batch.session.proxy.is_some() {
-        return forward::slot_of(batch, command);
+pub(super) fn slot_here(
+    env: &Env<'_>,
+    session: &mut Session,
+    command: Command<'_>,
+) -> Result<Option<Slot>, Redirect> {
+    if session.proxy.is_some() {
+        return forward::slot_of(env, command);
     }
-    if let Some(slot) = channel_here(batch, command)? {
+    if let Some(slot) = channel_here(&env.thread.node, session, command)? {
         return Ok(Some(slot));
     }
     let Some(slot) = first_slot(command.spec, command.args) else { return Ok(None) };
-    keys_here(batch, Command { slot, ..command }).map(|()| Some(slot))
+    keys_here(env, session, Command { slot, ..command }).map(|()| Some(slot))
 }
 
-fn channel_here(batch: &Batch<'_>, command: Command<'_>) -> Result<Option<Slot>, Redirect> {
+fn channel_here(node: &Node, session: &Session, command: Command<'_>) -> Result<Option<Slot>, Redirect> {
     let Some(channels) = pubsub::shard_channels(command.spec, command.args) else { return Ok(None) };
-    let node = &batch.thread.node;
-    pubsub::served(node, batch.session, channels)?;
+    pubsub::served(node, session, channels)?;
     Ok(channels.get(0).map(Slot::of_key))
 }
 
 /// Whether the keys of a transaction are in one slot that is served here.
-pub(super) fn queue_here(batch: &mut Batch<'_>, queue: &Queue) -> Result<(), Redirect> {
-    if batch.view.is_none() || batch.session.proxy.is_some() {
+pub(super) fn queue_here(env: &Env<'_>, session: &mut Session, queue: &Queue) -> Result<(), Redirect> {
+    if env.view.is_none() || session.proxy.is_some() {
         return Ok(());
     }
     let named = queue
         .slot()
-        .or_else(|error| may_cross_slots(batch).then(|| Some((NO_SLOT, queue.flags()))).ok_or(error));
+        .or_else(|error| may_cross_slots(env.thread).then(|| Some((NO_SLOT, queue.flags()))).ok_or(error));
     let Some((slot, flags)) = named? else { return Ok(()) };
-    let (readonly, asking) = (batch.session.readonly, std::mem::take(&mut batch.session.asking));
-    slot_served(batch, slot, Access { write: flags.contains(Flags::WRITE), readonly, asking })
+    let (readonly, asking) = (session.readonly, std::mem::take(&mut session.asking));
+    slot_served(env, session, slot, Access { write: flags.contains(Flags::WRITE), readonly, asking })
 }
 
 /// Whether the slot of a CLUSTERSCAN cursor is served here.
 pub(super) fn cursor_here(
-    batch: &Batch<'_>,
+    env: &Env<'_>,
+    session: &Session,
     Command { spec, args, .. }: Command<'_>,
 ) -> Result<(), Redirect> {
     match args.at(1).contains(&b'{') {
-        true => slot_served(batch, Slot::of_key(args.at(1)), access(spec, batch.session)),
+        true => slot_served(env, session, Slot::of_key(args.at(1)), access(spec, session)),
         false => Ok(()),
     }
 }
 
-pub(super) fn slot_served(batch: &Batch<'_>, slot: Slot, access: Access) -> Result<(), Redirect> {
-    batch.view.as_ref().map_or(Ok(()), |view| check_slot(batch, view, slot, access))
+pub(super) fn slot_served(
+    env: &Env<'_>,
+    session: &Session,
+    slot: Slot,
+    access: Access,
+) -> Result<(), Redirect> {
+    env.view.as_ref().map_or(Ok(()), |view| check_slot(&env.thread.node, session, view, slot, access))
 }
 
 #[inline]
-pub(super) fn redirector<'b>(batch: &'b Batch<'_>) -> Redirector<'b> {
-    Redirector { config: &batch.thread.node.config, session: batch.session }
+pub(super) fn redirector<'b>(node: &'b Node, session: &'b Session) -> Redirector<'b> {
+    Redirector { config: &node.config, session }
 }
 
 /// What the command asks of its slot.
@@ -263,7 +258,8 @@ fn access(spec: &CommandSpec, session: &Session) -> Access {
 /// Whether the command is served here; `slot` is that of its first key.
 #[inline]
 fn check_keys(
-    batch: &Batch<'_>,
+    thread: &Thread,
+    session: &Session,
     view: &View,
     spec: &CommandSpec,
     args: Args<'_>,
@@ -273,7 +269,7 @@ fn check_keys(
     if !spec.has_one_key() {
         match placement(spec, args, slot) {
             Placement::One => {}
-            Placement::Several if may_cross_slots(batch) => {}
+            Placement::Several if may_cross_slots(thread) => {}
             // Who has its first key says what is wrong with the others.
             Placement::None if spec.first_key().is_some() => {}
             Placement::None => return Ok(()),
@@ -282,12 +278,18 @@ fn check_keys(
             Placement::Several => return Err(Redirect::CrossSlot),
         }
     }
-    check_slot(batch, view, slot, access)
+    check_slot(&thread.node, session, view, slot, access)
 }
 
 /// Whether the slot is served here.
 #[inline]
-fn check_slot(batch: &Batch<'_>, view: &View, slot: Slot, access: Access) -> Result<(), Redirect> {
+fn check_slot(
+    node: &Node,
+    session: &Session,
+    view: &View,
+    slot: Slot,
+    access: Access,
+) -> Result<(), Redirect> {
     if view.served.has(slot) {
         return Ok(());
     }
@@ -297,13 +299,13 @@ fn check_slot(batch: &Batch<'_>, view: &View, slot: Slot, access: Access) -> Res
         view.replication.is_readable()
             && view.standing.grant().zip(view.topology.owner(slot)).is_some_and(is_aligned)
     };
-    let reads_here = access.readonly || batch.thread.node.is_plain(&batch.session.client);
+    let reads_here = access.readonly || node.is_plain(&session.client);
     let readonly = reads_here && !view.has_part && is_readable();
     let access = Access { readonly, ..access };
     match route(&view.topology, &view.standing, slot, access) {
         Route::Serve => Ok(()),
         refused @ (Route::Moved { .. } | Route::SlotNotServed | Route::ClusterDown) => {
-            redirector(batch).refusal(&view.topology, refused).map_or(Ok(()), Err)
+            redirector(node, session).refusal(&view.topology, refused).map_or(Ok(()), Err)
         }
     }
 }

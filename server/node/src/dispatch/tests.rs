@@ -1,13 +1,18 @@
 //! The order of the log when batches overlap. One test thread plays two IO threads, so nothing depends on timing.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use nuthatch_config::{Config, Request};
 use nuthatch_engine::{Engine, EngineOptions};
+use nuthatch_proto::resp::Decoder;
 
-use super::*;
+use super::batch::Batch;
+use super::thread::Thread;
 use crate::effects::log::Found;
 use crate::state::Node;
+use crate::state::session::Session;
+use crate::sys::clock;
 
 const SETUP: &str = "MSET a 0 b 0; RPUSH list 1 2; SELECT 1; SET a 0";
 
@@ -37,9 +42,9 @@ fn run(node: &Arc<Node>, pipeline: &str, meanwhile: impl FnOnce()) {
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut session = Session::new(node.clients.register(address, address, -1, clock::now()), &node.users);
     let mut decoder = Decoder::default();
-    let mut batch = Batch::new(&thread, &mut session, &mut decoder, &mut scratch.engine);
+    let mut batch = Batch::new(&thread, &mut session, &mut scratch.engine);
     let mut input = format!("{}\r\n", pipeline.replace("; ", "\r\n")).into_bytes();
-    let turn = batch.run(&mut input, &mut 0, &mut scratch.window, &mut scratch.replies);
+    let turn = batch.run(&mut decoder, &mut input, &mut 0, &mut scratch.window, &mut scratch.replies);
     let replies = String::from_utf8_lossy(&scratch.replies);
     assert!(
         !turn.is_interrupted() && !replies.lines().any(|line| line.starts_with('-')),

@@ -3,30 +3,29 @@
 //! IO threads and the link to a Redis primary each have one.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_config::{Config, MemoryRules, Settings};
-use nuthatch_engine::{Context, Rng, Seat, SharedRequest, Stats};
+use nuthatch_engine::{Chart, Context, Rng, Seat, SharedRequest, Stats};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Attachments;
 
-use super::Window;
-use super::eviction::Charts;
 use super::gather::Gather;
 use super::intake::Intake;
+use super::job::Suspended;
 use super::ledger::Ledger;
+use super::runner::Runners;
 use super::scheduler::Scheduler;
-use super::script::runner::Runners;
-use super::script::suspended::Suspended;
+use super::window::Window;
 use crate::cluster::shard::waiting::Waiting;
 use crate::effects::tap::Tap;
 use crate::state::Node;
 use crate::state::routes::Routes;
 use crate::sys::data_clock::Offsets;
-use crate::sys::headroom;
-use crate::sys::memory;
+use crate::sys::{headroom, memory};
 use crate::telemetry::counters::ThreadCounters;
 
 /// What the tasks of one thread share.
@@ -83,6 +82,14 @@ pub(crate) const READ_LEN: usize = 64 * 1024;
 
 /// Replies beyond this are written before more requests of the batch run.
 pub(crate) const REPLIES_MAX: usize = 256 * 1024;
+
+/// Where a thread looks for keys to evict.
+#[derive(Default)]
+pub(super) struct Charts {
+    pub(super) all: Chart,
+    pub(super) databases: BTreeMap<usize, Chart>,
+    pub(super) retry_at: BTreeMap<usize, u64>,
+}
 
 /// What a thread lends the engine with every batch.
 pub(crate) struct EngineSide {

@@ -15,96 +15,34 @@
 //! [`Engine::begin`]: nuthatch_engine::Engine::begin
 //! [`Engine::stand_still`]: nuthatch_engine::Engine::stand_still
 
+use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, HeldBack, Transaction, Watching};
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
-use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
+use super::batch::Batch;
+use super::command::{Command, Origin, SUSPENDED, Scope};
+use super::env::Env;
+use super::job::Work;
 use super::ledger::Deed;
-use super::refusal::Refusal;
+use super::refusal::busy_error;
 use super::reply::forbid_retry;
-use super::request::{self, Command, Origin};
+use super::route::queue::may_buffer;
 use super::route::{self, Unserved};
-use super::script::SUSPENDED;
-use super::script::runner::{Isolation, Runner};
-use super::script::suspended::Work;
-use super::{Batch, admit};
+use super::runner::Isolation;
+use super::thread::EngineSide;
+use super::{execute, reject, request};
 use crate::admin::{Deferral, Flow};
-use crate::clients::{Limit, admit_registrations};
+use crate::clients::admit_registrations;
 use crate::state::queue::{NO_SLOT, Queue, Queued};
-use crate::state::session::Replies;
+use crate::state::session::{Replies, Session};
 use crate::sys::clock;
-use crate::sys::headroom;
-use crate::telemetry::counters;
 
 const EXEC_ABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
 
-/// What the commands of a transaction run under.
-pub(super) enum Scope<'s, 'e> {
-    /// The locks of their slots.
-    Locks(&'s mut Transaction<'e>),
-    /// The global lock.
-    Alone(&'s HeldBack),
-    /// The same, or the reservation that has replaced it, with an interpreter.
-    Scripts(&'s mut Runner),
-}
-
-impl<'e> Scope<'_, 'e> {
-    pub(super) fn locks(&mut self) -> (Option<&mut Transaction<'e>>, Option<&HeldBack>) {
-        match self {
-            Self::Locks(transaction) => (Some(transaction), None),
-            Self::Alone(held) => (None, Some(held)),
-            Self::Scripts(runner) => (None, Some(runner.reservation.held())),
-        }
-    }
-}
-
-/// Whether the command waits for EXEC if a transaction has begun.
-pub(super) fn waits(spec: &CommandSpec) -> bool {
-    !matches!(
-        spec.handler,
-        Handler::Transaction(
-            TransactionCommand::Multi
-                | TransactionCommand::Exec
-                | TransactionCommand::Discard
-                | TransactionCommand::Watch
-        ) | Handler::Node(NodeCommand::Quit | NodeCommand::Reset)
-    )
-}
-
 impl<'a> Batch<'a> {
-    /// Keeps a command for EXEC, or refuses it.
-    #[cold]
-    pub(super) fn enqueue(
-        &mut self,
-        command: Command<'_>,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Result<Flow, Refusal> {
-        let Command { spec, args, .. } = command;
-        if spec.flags.contains(Flags::NO_MULTI) {
-            return Err(Refusal::NotInTransaction);
-        }
-        let slot = route::slot_here(self, command)?;
-        self.session.last_command = counters::place(spec);
-        let hopeless = self.session.watching.as_ref().is_some_and(|watching| watching.is_touched());
-        let Some(queue) = &mut self.session.queue else { return Ok(Flow::Done) };
-        if spec.handler == Handler::Node(NodeCommand::Select) {
-            queue.db = parse_integer(args.at(1)).and_then(|db| db.try_into().ok()).or(queue.db);
-        }
-        // What will not run need not be kept.
-        if !queue.spoilt && !hopeless {
-            queue.push(spec, slot, args);
-        }
-        if !self.may_buffer(self.session.queued_bytes()) {
-            return Ok(Flow::Close);
-        }
-        self.session.show_transaction();
-        reply.simple("QUEUED");
-        Ok(Flow::Done)
-    }
-
     /// Runs one of the commands that are never queued, or UNWATCH.
     #[cold]
     pub(super) fn transact(
@@ -128,13 +66,13 @@ impl<'a> Batch<'a> {
                 Flow::Done
             }
             TransactionCommand::Discard => {
-                self.session.end_transaction(&self.thread.node.engine);
+                self.session.end_transaction(&self.env.thread.node.engine);
                 reply.ok();
                 Flow::Done
             }
             TransactionCommand::Watch => self.watch(command, reply),
             TransactionCommand::Unwatch => {
-                self.session.unwatch(&self.thread.node.engine);
+                self.session.unwatch(&self.env.thread.node.engine);
                 reply.ok();
                 Flow::Done
             }
@@ -144,57 +82,41 @@ impl<'a> Batch<'a> {
         flow
     }
 
-    /// Whether the client may keep so many bytes of queued commands or watched keys. If not, it records why.
-    fn may_buffer(&self, bytes: usize) -> bool {
-        let limit = if bytes as u64 > self.engine.settings.query_buffer_limit {
-            Limit::QueryBuffer
-        } else if bytes > headroom::available().max(headroom::LARGE) {
-            // The list grows by doubling.
-            Limit::ProcessMemory
-        } else {
-            return true;
-        };
-        self.session.client.note_exceeded(limit);
-        false
-    }
-
     fn watch(&mut self, command: Command<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         if self.session.queue.is_some() {
             // A redirection comes first, and fails the transaction.
-            match route::slot_here(self, command) {
+            match route::slot_here(&self.env, self.session, command) {
                 Ok(_) => reply.error("ERR WATCH inside MULTI is not allowed"),
-                Err(redirect) => return Refusal::from(redirect).answer(self, Some(command.spec), reply),
+                Err(redirect) => {
+                    return reject::answer(
+                        self.env.thread,
+                        self.session,
+                        &self.engine.settings,
+                        redirect.into(),
+                        Some(command.spec),
+                        reply,
+                    );
+                }
             }
             return Flow::Done;
         }
-        route::serve(self, reply, |batch, reply| {
-            route::slot_here(batch, command)?;
-            match admit_registrations(command.args).map(|_| batch.watch_keys(command.args)) {
+        execute::serve(self, reply, |batch, reply| {
+            route::slot_here(&batch.env, batch.session, command)?;
+            match admit_registrations(command.args)
+                .map(|_| watch_keys(&batch.env, batch.session, batch.engine, command.args))
+            {
                 Err(error) => reply.error(error),
-                Ok(Err(Unserved::Conflict(_))) if batch.busy => {
-                    reply.error(admit::busy_error(&batch.thread.node))
+                Ok(Err(Unserved::Conflict(_))) if batch.env.busy => {
+                    reply.error(busy_error(&batch.env.thread.node))
                 }
                 Ok(watched) => watched.map(|()| reply.ok())?,
             }
-            Ok(if batch.may_buffer(batch.session.watched_bytes()) { Flow::Done } else { Flow::Close })
+            Ok(if may_buffer(batch.session, &batch.engine.settings, batch.session.watched_bytes()) {
+                Flow::Done
+            } else {
+                Flow::Close
+            })
         })
-    }
-
-    fn watch_keys(&mut self, args: Args<'_>) -> Result<(), Unserved> {
-        let engine = &self.thread.node.engine;
-        let mut watching = match self.session.watching.take() {
-            Some(watching) => watching,
-            None => Box::new(engine.watching()),
-        };
-        let (db, keep_expired) = (self.session.db, self.is_read_only_replica());
-        let mut cx = self.engine.context(self.thread, self.now);
-        cx.keep_expired = keep_expired;
-        let done = args
-            .skip(1)
-            .iter()
-            .try_for_each(|key| engine.watch(&mut cx, &mut watching, db, Slot::of_key(key), key));
-        self.session.watching = Some(watching);
-        done.map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))
     }
 
     fn exec(&mut self, reply: &mut ReplyWriter<'_>) -> Flow {
@@ -204,18 +126,18 @@ impl<'a> Batch<'a> {
         };
         let flow = if queue.scattered
             && self.session.proxy.is_none()
-            && self.view.is_some()
-            && self.thread.node.is_sharded()
+            && self.env.view.is_some()
+            && self.env.thread.node.is_sharded()
         {
             reply.error(&Redirect::CrossSlot.to_string());
             Flow::Done
         } else if queue.spoilt {
             reply.error(EXEC_ABORT);
             Flow::Done
-        } else if self.view.is_some()
+        } else if self.env.view.is_some()
             && self.session.watching.is_none()
             && queue.is_about_the_cluster()
-            && !self.thread.node.looks_standalone_to(&self.session.client)
+            && !self.env.thread.node.looks_standalone_to(&self.session.client)
             && queue.requests().all(|(spec, args)| self.session.check(spec, args).is_ok())
         {
             self.session.queue = Some(queue);
@@ -223,8 +145,8 @@ impl<'a> Batch<'a> {
         } else {
             let watching = self.session.watching.take();
             self.session.executing = true;
-            let flow = route::serve(self, reply, |batch, reply| {
-                route::queue_here(batch, &queue)?;
+            let flow = execute::serve(self, reply, |batch, reply| {
+                route::queue_here(&batch.env, batch.session, &queue)?;
                 match queue.fits_under_locks() {
                     true => batch.run_under_locks(&queue, watching.as_deref(), reply),
                     false => batch.run_alone(&queue, watching.as_deref(), reply),
@@ -239,23 +161,8 @@ impl<'a> Batch<'a> {
             }
             flow
         };
-        self.session.unwatch(&self.thread.node.engine);
+        self.session.unwatch(&self.env.thread.node.engine);
         flow
-    }
-
-    /// Begins the reply of EXEC. From here on each command decides whether what it writes is sent (`CLIENT REPLY`).
-    fn open_reply(&mut self, len: usize, reply: &mut ReplyWriter<'_>) {
-        let begin = reply.mark();
-        reply.array(len);
-        self.session.decides_in_parts = true;
-        self.silence_part(begin, reply);
-    }
-
-    /// Takes back what was written since then, if the client does not want it.
-    fn silence_part(&self, begin: Mark, reply: &mut ReplyWriter<'_>) {
-        if matches!(self.session.replies, Replies::Off | Replies::SkipOne) {
-            reply.rewind(begin);
-        }
     }
 
     fn run_under_locks(
@@ -264,21 +171,14 @@ impl<'a> Batch<'a> {
         watching: Option<&Watching>,
         reply: &mut ReplyWriter<'_>,
     ) -> Result<Flow, Unserved> {
-        let thread = self.thread;
+        let thread = self.env.thread;
         let Some(mut transaction) = self.begin(queue, watching, reply)? else { return Ok(Flow::Done) };
-        self.open_reply(queue.len(), reply);
+        open_reply(self.session, queue.len(), reply);
         let together = thread.tap.gather();
         let (flow, _) = self.run_all(&queue.commands, queue.writes(), Scope::Locks(&mut transaction), reply);
         drop(together);
-        transaction.end(&mut self.engine.context(self.thread, self.now));
+        transaction.end(&mut self.engine.context(self.env.thread, self.env.now));
         Ok(flow)
-    }
-
-    /// Whether only the primary removes expired keys.
-    fn is_read_only_replica(&self) -> bool {
-        self.status.limited
-            && self.thread.node.role.is_replica()
-            && self.engine.settings.replication.read_only
     }
 
     /// Locks the slots of the queue. `None` if a watched key has changed, which is the reply then.
@@ -289,10 +189,10 @@ impl<'a> Batch<'a> {
         reply: &mut ReplyWriter<'_>,
     ) -> Result<Option<Transaction<'a>>, Unserved> {
         self.freeze_time();
-        let engine = &self.thread.node.engine;
-        let keep_expired = self.is_read_only_replica();
+        let engine = &self.env.thread.node.engine;
+        let keep_expired = is_read_only_replica(&self.env, &self.engine.settings);
         let places = queue.places(engine, self.session.db);
-        let mut cx = self.engine.context(self.thread, self.now);
+        let mut cx = self.engine.context(self.env.thread, self.env.now);
         cx.keep_expired = keep_expired;
         let begun = engine
             .begin(&mut cx, &places, watching)
@@ -312,15 +212,15 @@ impl<'a> Batch<'a> {
         watching: Option<&Watching>,
         reply: &mut ReplyWriter<'_>,
     ) -> Result<Flow, Unserved> {
-        let thread = self.thread;
+        let thread = self.env.thread;
         let node = &*thread.node;
         let ran = node.engine.alone(&thread.seat, || {
             // Slots that are not shut now stay open until all has run.
-            self.in_handover = node.pause.has_it_miss_slots(self.now);
+            self.env.in_handover = node.pause.has_it_miss_slots(self.env.now);
             let scans = |(spec, args): (&CommandSpec, _)| {
                 nuthatch_lua::internal::names_keyspace_command(&node.scripts, spec.handler, args)
             };
-            if self.in_handover && (queue.is_about_all_slots() || queue.requests().any(scans)) {
+            if self.env.in_handover && (queue.is_about_all_slots() || queue.requests().any(scans)) {
                 return Ok(Flow::Defer(Deferral::Paused));
             }
             if self.begin(queue, watching, reply)?.is_none() {
@@ -332,13 +232,13 @@ impl<'a> Batch<'a> {
                 return Ok(flow);
             }
             let held = HeldBack::default();
-            self.open_reply(queue.len(), reply);
+            open_reply(self.session, queue.len(), reply);
             let together = thread.tap.gather();
             let (flow, _) = self.run_all(&queue.commands, queue.writes(), Scope::Alone(&held), reply);
             drop(together);
             // For its commands time stood still, however long they took; not for those who waited for them.
-            self.now = clock::now();
-            node.engine.release(&mut self.engine.context(self.thread, self.now), held);
+            self.env.now = clock::now();
+            node.engine.release(&mut self.engine.context(self.env.thread, self.env.now), held);
             // Only the global lock protects what it has read.
             thread.tap.log_writes();
             Ok(flow)
@@ -349,7 +249,7 @@ impl<'a> Batch<'a> {
 
     /// The thread holds the global lock.
     fn run_with_scripts(&mut self, queue: &Queue, reply: &mut ReplyWriter<'_>) -> Flow {
-        let thread = self.thread;
+        let thread = self.env.thread;
         let mut runner = match thread.runners.take(&thread.node) {
             Ok(runner) => runner.expect("no script is suspended under the global lock"),
             Err(error) => {
@@ -362,7 +262,7 @@ impl<'a> Batch<'a> {
             !self.engine.sees_expired && self.session.replies == Replies::On && queue.leaves_session_alone();
         runner.isolation = Isolation::GlobalLock { may_suspend };
         let begin = reply.mark();
-        self.open_reply(queue.len(), reply);
+        open_reply(self.session, queue.len(), reply);
         let together = thread.tap.gather();
         let (flow, left) = self.run_all(&queue.commands, queue.writes(), Scope::Scripts(&mut runner), reply);
         if flow == SUSPENDED {
@@ -372,7 +272,7 @@ impl<'a> Batch<'a> {
             return self.suspend(runner, work);
         }
         drop(together);
-        self.now = clock::now();
+        self.env.now = clock::now();
         self.release(runner, flow)
     }
 
@@ -393,12 +293,28 @@ impl<'a> Batch<'a> {
                 args: queued.args.as_args(),
                 slot: queued.slot.unwrap_or(NO_SLOT),
             };
-            let next = request::run(self, command, &mut origin, reply)
-                .unwrap_or_else(|refusal| refusal.answer(self, Some(queued.spec), reply));
+            let next = request::run(self, command, &mut origin, reply, |batch, origin, reply| {
+                match (origin, command.spec.handler) {
+                    (Origin::Transaction(Scope::Scripts(runner)), Handler::Script(script)) => {
+                        batch.run_isolated(runner, script, command.args, reply)
+                    }
+                    (origin, _) => execute::nested(batch, command, origin, reply),
+                }
+            })
+            .unwrap_or_else(|refusal| {
+                reject::answer(
+                    self.env.thread,
+                    self.session,
+                    &self.engine.settings,
+                    refusal,
+                    Some(queued.spec),
+                    reply,
+                )
+            });
             if next == SUSPENDED {
                 return (next, &commands[index..]);
             }
-            self.silence_part(begin, reply);
+            silence_part(self.session, begin, reply);
             if writes {
                 forbid_retry(reply, begin);
             }
@@ -410,4 +326,46 @@ impl<'a> Batch<'a> {
         }
         (flow, &[])
     }
+}
+
+fn watch_keys(
+    env: &Env<'_>,
+    session: &mut Session,
+    side: &mut EngineSide,
+    args: Args<'_>,
+) -> Result<(), Unserved> {
+    let engine = &env.thread.node.engine;
+    let mut watching = match session.watching.take() {
+        Some(watching) => watching,
+        None => Box::new(engine.watching()),
+    };
+    let (db, keep_expired) = (session.db, is_read_only_replica(env, &side.settings));
+    let mut cx = side.context(env.thread, env.now);
+    cx.keep_expired = keep_expired;
+    let done = args
+        .skip(1)
+        .iter()
+        .try_for_each(|key| engine.watch(&mut cx, &mut watching, db, Slot::of_key(key), key));
+    session.watching = Some(watching);
+    done.map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))
+}
+
+/// Begins the reply of EXEC. From here on each command decides whether what it writes is sent (`CLIENT REPLY`).
+fn open_reply(session: &mut Session, len: usize, reply: &mut ReplyWriter<'_>) {
+    let begin = reply.mark();
+    reply.array(len);
+    session.decides_in_parts = true;
+    silence_part(session, begin, reply);
+}
+
+/// Takes back what was written since then, if the client does not want it.
+fn silence_part(session: &Session, begin: Mark, reply: &mut ReplyWriter<'_>) {
+    if matches!(session.replies, Replies::Off | Replies::SkipOne) {
+        reply.rewind(begin);
+    }
+}
+
+/// Whether only the primary removes expired keys.
+fn is_read_only_replica(env: &Env<'_>, settings: &Settings) -> bool {
+    env.status.limited && env.thread.node.role.is_replica() && settings.replication.read_only
 }

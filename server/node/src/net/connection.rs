@@ -35,12 +35,12 @@ use crate::admin::{Deferral, Flow};
 use crate::clients::users::Credential;
 use crate::clients::users::LoginError;
 use crate::clients::{Client, Limit};
-use crate::dispatch::deferred::Deferred;
+use crate::dispatch::deferred::{self, Deferred};
 use crate::dispatch::gather::LastRound;
 use crate::dispatch::intake::let_others_read;
 use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Scratch, Thread};
-use crate::dispatch::{Batch, Turn, account};
+use crate::dispatch::{Batch, Turn};
 use crate::state::outwait_scripts;
 use crate::state::session::Session;
 use crate::sys::clock;
@@ -231,7 +231,7 @@ impl<'a> Connection<'a> {
         };
         let mut start = 0;
         let turn =
-            Batch::new(thread, session, decoder, engine).attaching().run(bytes, &mut start, window, replies);
+            Batch::new(thread, session, engine).attaching().run(decoder, bytes, &mut start, window, replies);
         if start < len {
             socket.input.keep(&bytes[start..], turn.is_interrupted(), decoder.pending_argument());
             socket.note_input(decoder.allocated());
@@ -247,14 +247,15 @@ impl<'a> Connection<'a> {
         let Self { thread, session, decoder, socket, .. } = self;
         let mut scratch = thread.scratch.borrow_mut();
         let Scratch { replies, window, engine, .. } = &mut *scratch;
-        let mut batch = Batch::new(thread, session, decoder, engine).attaching();
-        let large = socket.input.offer_large().and_then(|buffer| batch.run_large(buffer, window, replies));
+        let mut batch = Batch::new(thread, session, engine).attaching();
+        let large =
+            socket.input.offer_large().and_then(|buffer| batch.run_large(decoder, buffer, window, replies));
         let turn = if let Some((turn, rest)) = large {
             socket.input.keep(&rest, !rest.is_empty(), None);
             turn
         } else {
             let mut start = 0;
-            let turn = batch.run(socket.input.offer(), &mut start, window, replies);
+            let turn = batch.run(decoder, socket.input.offer(), &mut start, window, replies);
             socket.input.consume(start, turn.is_interrupted());
             turn
         };
@@ -265,9 +266,9 @@ impl<'a> Connection<'a> {
     }
 
     fn turn_of_request(&mut self, args: &OwnedArgs) -> Turn {
-        let Self { thread, session, decoder, .. } = self;
+        let Self { thread, session, .. } = self;
         let Scratch { replies, engine, .. } = &mut *thread.scratch.borrow_mut();
-        Batch::new(thread, session, decoder, engine).run_again(args, replies)
+        Batch::new(thread, session, engine).run_again(args, replies)
     }
 
     /// Sends the replies of the turn, and what was pushed meanwhile.
@@ -345,7 +346,7 @@ impl<'a> Connection<'a> {
         if deferred.command.is_retry() {
             return self.run_again(&deferred.args).await;
         }
-        account::deferral_ended(thread, &client, &deferred, &replies);
+        deferred::count_answer(thread, &client, &deferred, &replies);
         session.silence(&mut replies, 0);
         let held = held.or_else(|| {
             writes.then(|| Held::alone(&self.thread.node.effects, stake, Deed::Wrote, &replies))?

@@ -24,7 +24,7 @@ use crate::cluster::control::MetadataHandle;
 use crate::cluster::shard::waiting::Waiting;
 use crate::dispatch::expiry;
 use crate::dispatch::gather::Gather;
-use crate::dispatch::script::suspended;
+use crate::dispatch::resume;
 use crate::dispatch::thread::Thread;
 use crate::state::Node;
 use crate::sys::{clock, timer};
@@ -100,7 +100,7 @@ async fn serve(
     count: Arc<AtomicUsize>,
 ) {
     spawn_local(expiry::expire(Rc::clone(&thread)));
-    spawn_local(suspended::resume(Rc::clone(&thread)));
+    spawn_local(resume::run(Rc::clone(&thread)));
     let own = Rc::clone(&thread);
     spawn_local(async move { own.scheduler.run().await });
     if let Some(cluster) = &thread.node.cluster {
@@ -117,7 +117,7 @@ async fn serve(
             count.fetch_sub(1, Ordering::Relaxed);
         });
     }
-    suspended::abort_all(&thread);
+    resume::abort_all(&thread);
 }
 
 /// Waits for threads that were told to end. `false` if a script is within one call of Lua's own, which nothing interrupts: its thread

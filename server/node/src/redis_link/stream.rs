@@ -233,11 +233,11 @@ impl Reading<'_, '_, '_> {
         let mut start = from;
         let applied = {
             let mut scratch = thread.scratch.borrow_mut();
-            let mut batch = Batch::of_primary(thread, session, decoder, &mut scratch.engine);
+            let mut batch = Batch::of_primary(thread, session, &mut scratch.engine);
             Resigned::check(&thread.node.engine)?;
             thread.node.engine.set_source_dialect(place.dialect);
             let effects = &thread.node.effects;
-            let applied = batch.apply(buffer, &mut start, window, known_only, |bytes, db| {
+            let applied = batch.apply(decoder, buffer, &mut start, window, known_only, |bytes, db| {
                 open.consume(effects, place, bytes, db)
             });
             // A part of the failed command or transaction may have been applied.

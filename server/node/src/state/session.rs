@@ -294,6 +294,11 @@ impl Session {
         self.client.set_readonly(on);
     }
 
+    /// Refuses the later requests of a forwarded client, so that its entry node can resend them in order.
+    pub(crate) fn fence(&mut self) {
+        self.is_fenced |= self.client.forwarded.is_some();
+    }
+
     /// Forgets the commands that wait for EXEC, and watches no key any longer.
     pub(crate) fn end_transaction(&mut self, engine: &Engine) {
         self.queue = None;

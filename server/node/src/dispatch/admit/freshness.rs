@@ -19,9 +19,10 @@ use tokio::time::timeout;
 use super::{refuse_here, runs_any};
 use crate::admin::{Deferral, Flow};
 use crate::cluster::metadata::shared::View;
+use crate::dispatch::command::{Command, first_slot, waits_for_exec};
+use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;
-use crate::dispatch::request::Command;
-use crate::dispatch::{Batch, route, transaction};
+use crate::dispatch::route;
 use crate::state::Node;
 use crate::state::session::Session;
 use crate::sys::clock;
@@ -41,51 +42,55 @@ const AHEAD: &str = "TRYAGAIN The token of CLIENT AFTER is ahead of this primary
 
 /// Whether a primary can skip [`check`].
 #[inline]
-pub(super) fn is_met_by_primary(batch: &Batch<'_>) -> bool {
-    let token = batch.session.reads.token().zip(batch.view.as_ref());
-    token.is_none_or(|(token, view)| in_log(&batch.thread.node, view, token).is_ok())
+pub(super) fn is_met_by_primary(env: &Env<'_>, session: &Session) -> bool {
+    let token = session.reads.token().zip(env.view.as_ref());
+    token.is_none_or(|(token, view)| in_log(&env.thread.node, view, token).is_ok())
 }
 
 /// `Some` if the command has to wait.
-pub(super) fn check(batch: &mut Batch<'_>, command: Command<'_>) -> Result<Option<Flow>, Refusal> {
-    let (node, spec, reads) = (&*batch.thread.node, command.spec, &batch.session.reads);
-    if (batch.session.queue.is_some() && transaction::waits(spec))
-        || !runs_any(batch, spec, may_read)
-        || runs_any(batch, spec, |spec| spec.flags.contains(Flags::WRITE))
+pub(super) fn check(
+    env: &Env<'_>,
+    session: &mut Session,
+    command: Command<'_>,
+) -> Result<Option<Flow>, Refusal> {
+    let (node, spec, reads) = (&*env.thread.node, command.spec, &session.reads);
+    if (session.queue.is_some() && waits_for_exec(spec))
+        || !runs_any(session, spec, may_read)
+        || runs_any(session, spec, |spec| spec.flags.contains(Flags::WRITE))
     {
         return Ok(None);
     }
-    let Some(view) = batch.view.as_deref() else {
+    let Some(view) = env.view.as_deref() else {
         // The replication protocol of Redis tells a replica neither its age nor its position.
-        return if node.role.is_replica() { Err(redirect(batch, command)) } else { Ok(None) };
+        return if node.role.is_replica() { Err(redirect(env, session, command)) } else { Ok(None) };
     };
-    if !batch.copy {
+    if !env.is_replica {
         // The entry node took this node for a replica, and has added writes to the client's token.
-        let is_misrouted = batch.session.client.forwarded.is_some() && batch.session.readonly;
+        let is_misrouted = session.client.forwarded.is_some() && session.readonly;
         return match reads.token().map_or(Ok(()), |token| in_log(node, view, token)) {
             Ok(()) => Ok(None),
-            Err(Missing::Lost) if !is_misrouted => refuse_here(batch, command, Refusal::PositionLost),
-            Err(_) if batch.session.client.forwarded.is_none() => {
-                refuse_here(batch, command, Refusal::Stale(AHEAD.to_owned()))
+            Err(Missing::Lost) if !is_misrouted => refuse_here(env, session, command, Refusal::PositionLost),
+            Err(_) if session.client.forwarded.is_none() => {
+                refuse_here(env, session, command, Refusal::Stale(AHEAD.to_owned()))
             }
-            Err(_) => refuse_here(batch, command, Redirect::TryAgain.into()),
+            Err(_) => refuse_here(env, session, command, Redirect::TryAgain.into()),
         };
     }
     let is_within =
         |bound| view.replication.freshness.age(view.topology.applied()).is_some_and(|age| age <= bound);
     if reads.staleness.is_some_and(|bound| !is_within(bound.into())) && !mutation::skips(NodeRule::Staleness)
     {
-        return Err(redirect(batch, command));
+        return Err(redirect(env, session, command));
     }
-    let Some(after) = batch.session.reads.after.as_mut().filter(|_| !mutation::skips(NodeRule::Token)) else {
+    let Some(after) = session.reads.after.as_mut().filter(|_| !mutation::skips(NodeRule::Token)) else {
         return Ok(None);
     };
     let Err(missing) = at_replica(node, view, &after.token) else { return Ok(None) };
     let may_wait = missing == Missing::Behind && is_within(WAIT_AGE_MAX_MS);
-    if may_wait && batch.now < *after.timeout.get_or_insert(Timestamp(batch.now.0 + WAIT_MS)) {
+    if may_wait && env.now < *after.timeout.get_or_insert(Timestamp(env.now.0 + WAIT_MS)) {
         return Ok(Some(Flow::Defer(Deferral::Position)));
     }
-    Err(redirect(batch, command))
+    Err(redirect(env, session, command))
 }
 
 /// Waits until the replica is no longer behind the connection's token, or the time for that is over.
@@ -133,21 +138,21 @@ fn at_replica(node: &Node, view: &View, token: &Token) -> Result<(), Missing> {
 
 /// Sends the client to the primary, in the way that it understands.
 #[cold]
-fn redirect(batch: &Batch<'_>, Command { spec, args, .. }: Command<'_>) -> Refusal {
-    let (node, session) = (&batch.thread.node, &*batch.session);
+fn redirect(env: &Env<'_>, session: &Session, Command { spec, args, .. }: Command<'_>) -> Refusal {
+    let node = &env.thread.node;
     Total::StaleReads.add(1);
     if session.client.forwarded.is_some() {
         return Redirect::TryAgain.into();
     }
     if !node.looks_standalone_to(&session.client) {
-        let slot = route::first_slot(spec, args)
+        let slot = first_slot(spec, args)
             .or_else(|| session.queue.as_ref()?.commands.iter().find_map(|queued| queued.slot))
-            .unwrap_or_else(|| batch.thread.routes().home);
-        let moved = route::slot_served(batch, slot, Access::default()).err();
+            .unwrap_or_else(|| env.thread.routes().home);
+        let moved = route::slot_served(env, session, slot, Access::default()).err();
         return Refusal::Stale(moved.unwrap_or(Redirect::TryAgain).to_string());
     }
-    let primary = match &batch.view {
-        Some(view) => super::single::other_primary(batch, view),
+    let primary = match &env.view {
+        Some(view) => super::single::other_primary(node, session, view),
         None => node.role.primary().map(|primary| (primary.host, primary.port)),
     };
     match primary.filter(|_| session.redirects) {

@@ -7,9 +7,10 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
 use super::runs_any;
-use crate::dispatch::Batch;
+use crate::dispatch::command::Command;
 use crate::dispatch::refusal::Refusal;
-use crate::dispatch::request::Command;
+use crate::state::Node;
+use crate::state::session::Session;
 
 const STARTING: Refusal = Refusal::Role("LOADING This node is checking that its cluster is the active one");
 const NOT_ACTIVE: Refusal =
@@ -18,31 +19,34 @@ const INCOMPLETE: &str = "LOADING This standby cluster has no complete copy of t
 const UNBOUNDED: &str = "ERR CLIENT STALENESS and CLIENT AFTER need the active cluster";
 
 /// In a writable role the refusal is brief, so the proxy port sends the write again.
-pub(super) fn refuse_write(batch: &Batch<'_>) -> Refusal {
-    match batch.thread.node.effects.standby.pair().role.is_writable() {
-        true if batch.session.client.forwarded.is_some() => Redirect::TryAgain.into(),
+pub(super) fn refuse_write(node: &Node, session: &Session) -> Refusal {
+    match node.effects.standby.pair().role.is_writable() {
+        true if session.client.forwarded.is_some() => Redirect::TryAgain.into(),
         true => STARTING,
         false => NOT_ACTIVE,
     }
 }
 
-pub(super) fn by_role(batch: &Batch<'_>, Command { spec, args, .. }: Command<'_>) -> Option<Refusal> {
-    if runs_any(batch, spec, |spec| spec.flags.contains(Flags::WRITE)) {
-        return Some(refuse_write(batch));
+pub(super) fn by_role(
+    node: &Node,
+    session: &Session,
+    Command { spec, args, .. }: Command<'_>,
+) -> Option<Refusal> {
+    if runs_any(session, spec, |spec| spec.flags.contains(Flags::WRITE)) {
+        return Some(refuse_write(node, session));
     }
-    if batch.session.reads.any()
-        && matches!(batch.thread.node.effects.standby.pair().role, Role::Standby | Role::Fenced)
+    if session.reads.any()
+        && matches!(node.effects.standby.pair().role, Role::Standby | Role::Fenced)
         && named_slots(spec, args).next().is_some()
     {
         return Some(Refusal::Role(UNBOUNDED));
     }
-    check_copy(batch, spec, args).err()
+    check_copy(node, spec, args).err()
 }
 
 /// Refuses a command that may read a slot whose copy is incomplete.
 #[cold]
-pub(super) fn check_copy(batch: &Batch<'_>, spec: &CommandSpec, args: Args<'_>) -> Result<(), Refusal> {
-    let node = &batch.thread.node;
+pub(super) fn check_copy(node: &Node, spec: &CommandSpec, args: Args<'_>) -> Result<(), Refusal> {
     let is_incomplete = node.engine.is_frozen()
         && match reads_unnamed_keys(spec, args) {
             true => node.has_incomplete_slots(),

@@ -19,9 +19,10 @@ use crate::admin::Flow;
 use crate::clients::pubsub::Kind;
 use crate::clients::tracking::{Mode, Options};
 use crate::clients::users::Credential;
+use crate::dispatch::env::Env;
 use crate::dispatch::ledger::ELSEWHERE;
 use crate::dispatch::refusal::Refusal;
-use crate::dispatch::{Batch, execute};
+use crate::dispatch::thread::{EngineSide, Thread};
 use crate::state::Node;
 use crate::state::session::Session;
 use crate::sys::memory;
@@ -91,53 +92,55 @@ pub(crate) fn is_refusal(reply: &[u8]) -> bool {
     reply.strip_prefix(b"-").is_some_and(|error| ELSEWHERE.iter().any(|code| error.starts_with(code)))
 }
 
-#[cold]
-pub(in crate::dispatch) fn fence(batch: &mut Batch<'_>) {
-    if batch.session.client.forwarded.is_some() {
-        (batch.session.is_fenced, batch.free) = (true, false);
-    }
-}
-
 /// Refuses what is meant for a primary if this node is none. Commands on keys are left to routing.
-pub(in crate::dispatch) fn admit(batch: &Batch<'_>, spec: &CommandSpec) -> Result<(), Refusal> {
+pub(in crate::dispatch) fn admit(
+    thread: &Thread,
+    session: &Session,
+    spec: &CommandSpec,
+) -> Result<(), Refusal> {
     let may_run = matches!(spec.handler, Handler::Data(_))
         || matches!(spec.routing, Routing::FanOut(Targets::Members, _))
-        || batch.thread.routes().served(&batch.thread.node.engine).is_some();
-    if may_run && !batch.session.is_fenced { Ok(()) } else { Err(Redirect::TryAgain.into()) }
+        || thread.routes().served(&thread.node.engine).is_some();
+    if may_run && !session.is_fenced { Ok(()) } else { Err(Redirect::TryAgain.into()) }
 }
 
 /// Applies a control message. A malformed one closes the channel.
 #[cold]
-pub(in crate::dispatch) fn apply(batch: &mut Batch<'_>, args: Args<'_>, replies: &mut Vec<u8>) -> Flow {
-    let (node, client) = (&*batch.thread.node, &batch.session.client);
+pub(in crate::dispatch) fn apply(
+    env: &mut Env<'_>,
+    session: &mut Session,
+    side: &mut EngineSide,
+    args: Args<'_>,
+    replies: &mut Vec<u8>,
+) -> Flow {
+    let (node, client) = (&*env.thread.node, &session.client);
     let kind = Kind::ALL.into_iter().find(|&kind| args.get(2) == Some(&[kind as u8]));
     match (args.get(1).unwrap_or_default(), args.len(), kind) {
         (SESSION, 5.., _) => {
             // The user or the database may be so new that this node does not know it yet.
-            batch.session.is_fenced = adopt(node, batch.session, args.skip(2)).is_none();
-            batch.free = false;
-            execute::refresh(batch);
+            session.is_fenced = adopt(node, session, args.skip(2)).is_none();
+            env.is_open = false;
+            env.refresh(session, side);
         }
         (CHECK, ..) => {
-            let served = || batch.thread.routes().served(&node.engine).map(u64::to_be_bytes);
+            let served = || env.thread.routes().served(&node.engine).map(u64::to_be_bytes);
             if args.get(2).is_some_and(|wanted| served().is_none_or(|served| served != wanted)) {
-                fence(batch);
+                session.fence();
             }
-            let mut reply = ReplyWriter::new(replies, batch.session.protocol());
-            if batch.session.is_fenced { reply.error(&Redirect::TryAgain.to_string()) } else { reply.ok() }
+            let mut reply = ReplyWriter::new(replies, session.protocol());
+            if session.is_fenced { reply.error(&Redirect::TryAgain.to_string()) } else { reply.ok() }
         }
         (READS, 4, _) => {
             let token = (!args.at(3).is_empty()).then(|| Token::parse(args.at(3))).transpose();
             let Ok(token) = token else { return Flow::Close };
-            batch.session.reads.set_token(token);
-            batch.session.reads.staleness = args.at(2).try_into().ok().map(u32::from_be_bytes);
-            batch.session.set_readonly(batch.session.reads.staleness.is_some());
-            batch.free = false;
+            session.reads.set_token(token);
+            session.reads.staleness = args.at(2).try_into().ok().map(u32::from_be_bytes);
+            session.set_readonly(session.reads.staleness.is_some());
+            env.is_open = false;
         }
         (POSITION, ..) => {
-            let (last, mut reply) =
-                (&batch.session.last_write, ReplyWriter::new(replies, batch.session.protocol()));
-            if last.is_recorded() || batch.thread.routes().served(&node.engine).is_some() {
+            let (last, mut reply) = (&session.last_write, ReplyWriter::new(replies, session.protocol()));
+            if last.is_recorded() || env.thread.routes().served(&node.engine).is_some() {
                 reply.bulk(last.token(node).to_string().as_bytes());
             } else {
                 reply.error(&Redirect::TryAgain.to_string());
@@ -146,8 +149,8 @@ pub(in crate::dispatch) fn apply(batch: &mut Batch<'_>, args: Args<'_>, replies:
         (SUBSCRIBE, 4, Some(kind)) => _ = node.pubsub.subscribe(client, kind, args.at(3)),
         (UNSUBSCRIBE, 4, Some(kind)) => _ = node.pubsub.unsubscribe(client, kind, args.at(3)),
         (SCRIPT, 3, _) => keep_script(node, Digest::of(args.at(2)), args.at(2)),
-        (UNWATCH, ..) => batch.session.end_transaction(&node.engine),
-        (CACHING, ..) => batch.session.caching = true,
+        (UNWATCH, ..) => session.end_transaction(&node.engine),
+        (CACHING, ..) => session.caching = true,
         _ => return Flow::Close,
     }
     Flow::Done

@@ -1,6 +1,7 @@
 //! Where the proxy port sends a request, given the [`Routing`] of its command and the client's state.
 
 use nuthatch_cluster::topology::Layout;
+use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{
     CommandSpec, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Routing, ScriptCommand, Targets,
     TransactionCommand, keys,
@@ -8,12 +9,14 @@ use nuthatch_proto::internal::command_table::{
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::slot::Slot;
 
+use crate::dispatch::command::{Command, waits_for_exec};
+use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;
-use crate::dispatch::request::Command;
-use crate::dispatch::{Batch, transaction};
+use crate::dispatch::thread::Thread;
 use crate::state::proxy::Kind;
 use crate::state::queue::Queue;
 use crate::state::routes::FIRST_SLOT;
+use crate::state::session::Session;
 
 pub(super) enum Target {
     /// It runs on this node.
@@ -30,14 +33,21 @@ pub(super) enum Target {
     Alone(Slot, Kind),
 }
 
-pub(super) fn target(batch: &Batch<'_>, command: Command<'_>) -> Result<Target, Refusal> {
-    let (Command { spec, args, .. }, queue) = (command, batch.session.queue.as_deref());
+pub(super) fn target(
+    env: &Env<'_>,
+    session: &Session,
+    settings: &Settings,
+    command: Command<'_>,
+) -> Result<Target, Refusal> {
+    let (Command { spec, args, .. }, queue) = (command, session.queue.as_deref());
     if let Handler::Transaction(which) = spec.handler {
         return match (which, queue) {
             (TransactionCommand::Multi, _) | (TransactionCommand::Unwatch, Some(_)) => Ok(Target::Queue),
-            (TransactionCommand::Exec, Some(queue)) if !queue.spoilt => of_transaction(batch, queue),
+            (TransactionCommand::Exec, Some(queue)) if !queue.spoilt => {
+                of_transaction(env.thread, session, settings, queue)
+            }
             (TransactionCommand::Watch, None) => Ok(Target::Alone(
-                with_watch(batch, slot_of(batch, command)?)?.unwrap_or(FIRST_SLOT),
+                with_watch(session, slot_of(env, command)?)?.unwrap_or(FIRST_SLOT),
                 Kind::Watch,
             )),
             _ => Ok(Target::Local),
@@ -48,7 +58,7 @@ pub(super) fn target(batch: &Batch<'_>, command: Command<'_>) -> Result<Target, 
             return Err(Refusal::NotInTransaction);
         }
         Routing::OneNode => return Err(Refusal::NotOnProxy),
-        _ if queue.is_some() && transaction::waits(spec) => Target::Queue,
+        _ if queue.is_some() && waits_for_exec(spec) => Target::Queue,
         Routing::Connection if spec.handler == Handler::Node(NodeCommand::ClientPosition) => {
             Target::Alone(FIRST_SLOT, Kind::Position)
         }
@@ -58,15 +68,15 @@ pub(super) fn target(batch: &Batch<'_>, command: Command<'_>) -> Result<Target, 
         }
         Routing::FanOut(targets, merge) => Target::Alone(FIRST_SLOT, Kind::FanOut(targets, merge)),
         Routing::Keys
-            if spec.handler == Handler::Node(NodeCommand::Ping) && batch.session.client.is_restricted() =>
+            if spec.handler == Handler::Node(NodeCommand::Ping) && session.client.is_restricted() =>
         {
             Target::Local
         }
-        Routing::Keys | Routing::Split(_) | Routing::SplitOnReplay => match slot_of(batch, command) {
+        Routing::Keys | Routing::Split(_) | Routing::SplitOnReplay => match slot_of(env, command) {
             Ok(Some(slot)) if may_block(command) => Target::Alone(slot, Kind::Blocking),
             Ok(Some(slot)) => Target::Slot(slot),
             Ok(None) if spec.group == Group::PubSub => Target::Ordered(FIRST_SLOT),
-            Ok(None) => Target::Ordered(batch.thread.routes().home),
+            Ok(None) => Target::Ordered(env.thread.routes().home),
             Err(error) if !matches!(spec.routing, Routing::Split(_)) => return Err(error.into()),
             Err(_) if (args.len() - 1 - spec.trailing_words()).is_multiple_of(spec.words_per_key()) => {
                 Target::Split
@@ -76,8 +86,13 @@ pub(super) fn target(batch: &Batch<'_>, command: Command<'_>) -> Result<Target, 
     })
 }
 
-fn of_transaction(batch: &Batch<'_>, queue: &Queue) -> Result<Target, Refusal> {
-    let is_watched = batch.session.proxy.as_ref().is_some_and(|proxy| proxy.watch.is_some());
+fn of_transaction(
+    thread: &Thread,
+    session: &Session,
+    settings: &Settings,
+    queue: &Queue,
+) -> Result<Target, Refusal> {
+    let is_watched = session.proxy.as_ref().is_some_and(|proxy| proxy.watch.is_some());
     let is_local = |spec: &CommandSpec| spec.routing == Routing::Connection;
     if queue.specs().any(|spec| is_local(spec) && spec.handler != Handler::Node(NodeCommand::Select)) {
         let fits = |spec| {
@@ -89,17 +104,17 @@ fn of_transaction(batch: &Batch<'_>, queue: &Queue) -> Result<Target, Refusal> {
             Err(Refusal::MixedTransaction)
         };
     }
-    let routes = batch.thread.routes();
+    let routes = thread.routes();
     let needs_all = |spec: &CommandSpec| matches!(spec.routing, Routing::FanOut(targets, _) if targets != Targets::Written);
     if routes.primaries.len() > 1 && queue.specs().any(needs_all) {
         return Err(Refusal::NeedsAllShards);
     }
-    let db = super::selected(&queue.commands, batch.thread.node.engine.databases());
+    let db = super::selected(&queue.commands, thread.node.engine.databases());
     let is_plain = !is_watched && db.is_none();
-    if is_plain && queue.slot().is_err() && batch.engine.settings.service.proxy.split_transactions {
+    if is_plain && queue.slot().is_err() && settings.service.proxy.split_transactions {
         return Ok(Target::Split);
     }
-    let slot = with_watch(batch, queue.slot()?.map(|(slot, _)| slot))?.unwrap_or(FIRST_SLOT);
+    let slot = with_watch(session, queue.slot()?.map(|(slot, _)| slot))?.unwrap_or(FIRST_SLOT);
     Ok(match is_plain {
         false => Target::Alone(slot, Kind::Exec(db)),
         true if queue.commands.iter().all(|queued| queued.slot.is_some()) => Target::Slot(slot),
@@ -108,20 +123,17 @@ fn of_transaction(batch: &Batch<'_>, queue: &Queue) -> Result<Target, Refusal> {
 }
 
 /// The one slot of these keys and the watched ones.
-fn with_watch(batch: &Batch<'_>, slot: Option<Slot>) -> Result<Option<Slot>, Redirect> {
-    match (slot, batch.session.proxy.as_ref().and_then(|proxy| proxy.watch)) {
+fn with_watch(session: &Session, slot: Option<Slot>) -> Result<Option<Slot>, Redirect> {
+    match (slot, session.proxy.as_ref().and_then(|proxy| proxy.watch)) {
         (Some(slot), Some(watched)) if slot != watched => Err(Redirect::CrossSlot),
         (slot, watched) => Ok(slot.or(watched)),
     }
 }
 
 /// The one slot of a command's keys or shard channel, if it has any.
-pub(in crate::dispatch) fn slot_of(
-    batch: &Batch<'_>,
-    command: Command<'_>,
-) -> Result<Option<Slot>, Redirect> {
+pub(in crate::dispatch) fn slot_of(env: &Env<'_>, command: Command<'_>) -> Result<Option<Slot>, Redirect> {
     let Command { spec, args, slot } = command;
-    if batch.view.as_ref().is_some_and(|view| view.topology.layout() == Layout::Single) {
+    if env.view.as_ref().is_some_and(|view| view.topology.layout() == Layout::Single) {
         return Ok(Some(FIRST_SLOT));
     }
     if matches!(spec.handler, Handler::Data(_)) && spec.has_one_key() {

@@ -7,10 +7,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use nuthatch_config::Settings;
-use nuthatch_engine::Reservation;
+use nuthatch_engine::{Conflict, Reservation};
 use nuthatch_lua::{Progress, Retention, Script, Scripts, Source, Vm};
+use nuthatch_proto::slot::Slot;
 
-use super::host::Rules;
+use super::refusal::Full;
 use crate::state::Node;
 use crate::sys::{allocator, headroom, memory};
 
@@ -22,7 +23,7 @@ const HEAP_MIN: usize = 8 << 20;
 
 /// What keeps other commands from a script's keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::dispatch) enum Isolation {
+pub(super) enum Isolation {
     Reservation,
     /// The thread holds the global lock. A script that is suspended reserves all slots in its place.
     GlobalLock {
@@ -30,10 +31,35 @@ pub(in crate::dispatch) enum Isolation {
     },
 }
 
-pub(in crate::dispatch) struct Runner {
+/// What a script may do, and what it has done.
+#[derive(Debug, Default)]
+pub(super) struct Rules {
+    pub(super) read_only: bool,
+    /// It may use keys of several slots.
+    pub(super) crosses: bool,
+    /// The limit that the client's database had reached when it began.
+    pub(super) full: Option<Full>,
+    pub(super) allows_oom: bool,
+    /// The database of its last admitted write.
+    pub(super) written_db: Cell<Option<usize>>,
+    /// The slot of its keys so far.
+    pub(super) slot: Option<Slot>,
+    /// ASKING was said before it.
+    pub(super) asking: bool,
+    /// The client's database, which the script's SELECT does not change.
+    pub(super) db: usize,
+    /// It has written or published, so a client must not repeat it.
+    pub(super) has_effects: bool,
+    /// It has run a read-only command.
+    pub(super) has_read: bool,
+    /// What it is suspended for; none if its slice was over.
+    pub(super) conflict: Option<Conflict>,
+}
+
+pub(super) struct Runner {
     pub(super) vm: Vm,
-    pub(in crate::dispatch) reservation: Reservation,
-    pub(in crate::dispatch) isolation: Isolation,
+    pub(super) reservation: Reservation,
+    pub(super) isolation: Isolation,
     pub(super) progress: Arc<Progress>,
     /// Of the script that runs.
     pub(super) rules: Rules,
@@ -46,12 +72,12 @@ pub(crate) struct Runners {
 }
 
 impl Runners {
-    pub(in crate::dispatch) fn has_spare(&self) -> bool {
+    pub(super) fn has_spare(&self) -> bool {
         self.in_use.get() < RUNNERS_MAX
     }
 
     /// None if all are in use; an error is a reply.
-    pub(in crate::dispatch) fn take(&self, node: &Node) -> Result<Option<Box<Runner>>, String> {
+    pub(super) fn take(&self, node: &Node) -> Result<Option<Box<Runner>>, String> {
         let runner = match self.idle.take() {
             Some(runner) => runner,
             None if self.has_spare() => Runner::new(node)?,

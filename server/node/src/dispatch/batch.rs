@@ -1,0 +1,156 @@
+//! The state of one run over a connection's requests, from taking the execution guard to logging the writes.
+//!
+//! Only the modules that run commands see it whole. They lend each phase the parts that it uses.
+
+use std::time::Duration;
+
+use nuthatch_proto::internal::command_table::CommandSpec;
+use nuthatch_proto::resp::ReplyWriter;
+
+use super::account::{Account, Tally};
+use super::env::Env;
+use super::refusal::Refusal;
+use super::reject;
+use super::status::Status;
+use super::thread::{EngineSide, Thread};
+use super::wait::wait_for_turn;
+use crate::admin::Flow;
+use crate::clients::pushes;
+use crate::cluster::control::MetadataHandle;
+use crate::state::session::{Replies, Session};
+use crate::sys::{clock, headroom, memory};
+
+/// One run over the requests that one connection sent.
+pub(crate) struct Batch<'a> {
+    pub(super) env: Env<'a>,
+    pub(super) session: &'a mut Session,
+    pub(super) engine: &'a mut EngineSide,
+    pub(super) tally: Tally,
+    /// When it began, if users share the thread by weight.
+    pub(super) charged_from: Option<Duration>,
+    /// Whether replies may have large strings attached.
+    attaches: bool,
+}
+
+impl<'a> Batch<'a> {
+    /// A run over a client's requests. Reads the clock and the topology.
+    #[inline]
+    pub(crate) fn new(thread: &'a Thread, session: &'a mut Session, engine: &'a mut EngineSide) -> Self {
+        let (node, mut batch) = (&thread.node, Self::unrestricted(thread, session, engine));
+        #[cfg(debug_assertions)]
+        crate::sys::failpoints::be_late();
+        let (settings, running) = (&batch.engine.settings, &node.scripts.running);
+        batch.env.guard = thread.seat.try_turn().or_else(|| wait_for_turn(thread, settings));
+        let may_be_busy = node.engine.has_suspended_scripts() || running.was_busy();
+        batch.env.busy = batch.env.guard.is_none()
+            || (may_be_busy && running.is_busy(batch.env.now, settings.busy_reply_threshold));
+        batch.env.view = node.cluster.as_ref().map(MetadataHandle::view);
+        let reign = batch.env.view.as_ref().map(|view| &view.replication.reign);
+        let stake = reign.and_then(|reign| reign.stake(reign.is_insync(batch.session.durability)));
+        match batch.session.proxy {
+            // Its owners hold its replies back.
+            Some(_) => batch.engine.ledger.open(None, false),
+            None => batch.engine.ledger.open(stake, node.effects.disk.is_logging()),
+        }
+        batch.env.status = Status::of(node, batch.env.view.as_deref(), settings, batch.session);
+        batch.env.replies_max = pushes::most(&settings.output_limits, batch.session.client.class());
+        batch.env.is_replica = node.engine.is_passive();
+        batch.charged_from =
+            thread.scheduler.begin(batch.session.login(), batch.tally.started).then_some(batch.tally.started);
+        batch
+    }
+
+    /// A run over what the server that is followed has sent. Waits for the thread's turn.
+    pub(crate) fn of_primary(
+        thread: &'a Thread,
+        session: &'a mut Session,
+        engine: &'a mut EngineSide,
+    ) -> Self {
+        engine.sees_expired = true;
+        let turn = thread.seat.turn();
+        let mut batch = Self::unrestricted(thread, session, engine);
+        batch.env.guard = Some(turn);
+        batch
+    }
+
+    /// A batch to which no limit applies. It has no execution guard yet.
+    #[inline]
+    fn unrestricted(thread: &'a Thread, session: &'a mut Session, engine: &'a mut EngineSide) -> Self {
+        thread.node.activity.note();
+        engine.refresh(&thread.node);
+        engine.no_touch = session.no_touch;
+        let started = clock::since_epoch();
+        Self {
+            env: Env::unrestricted(thread, clock::timestamp(started)),
+            session,
+            engine,
+            tally: Tally { started, ..Tally::default() },
+            charged_from: None,
+            attaches: false,
+        }
+    }
+
+    /// For a caller that sends the thread's attachments with the replies.
+    #[inline]
+    pub(crate) fn attaching(mut self) -> Self {
+        self.attaches = true;
+        self
+    }
+
+    /// Whether the reply of a command on data may have attachments.
+    #[inline]
+    pub(super) fn may_attach(&self) -> bool {
+        self.attaches && self.session.replies == Replies::On
+    }
+
+    /// Takes the one reading of the clock that TIME and expiry go by until the script or transaction ends.
+    #[inline]
+    pub(super) fn freeze_time(&mut self) {
+        self.engine.frozen_time = clock::since_epoch();
+        self.env.now = clock::timestamp(self.engine.frozen_time);
+    }
+
+    /// Brings the writes so far into the log, and notes where they end.
+    #[inline]
+    pub(super) fn log_writes(&mut self) {
+        self.env.thread.tap.bring_in();
+        self.engine.ledger.settle(|| self.env.thread.node.effects.log.appended());
+        self.session.last_write.note(&self.env.thread.node, self.engine.ledger.basis());
+    }
+
+    #[inline]
+    pub(super) fn account(&mut self) -> Account<'_> {
+        Account {
+            env: &self.env,
+            session: self.session,
+            settings: &self.engine.settings,
+            tally: &mut self.tally,
+        }
+    }
+
+    /// Answers a refused request with a reply of its own.
+    #[cold]
+    pub(super) fn refuse(
+        &mut self,
+        refusal: Refusal,
+        spec: Option<&CommandSpec>,
+        replies: &mut Vec<u8>,
+    ) -> Flow {
+        let mut reply = ReplyWriter::new(replies, self.session.protocol());
+        reject::answer(self.env.thread, self.session, &self.engine.settings, refusal, spec, &mut reply)
+    }
+}
+
+impl Drop for Batch<'_> {
+    fn drop(&mut self) {
+        // Before the replies are sent, and before anybody else has the turn.
+        self.log_writes();
+        memory::release_working();
+        headroom::release();
+        if let Some(from) = self.charged_from
+            && let Some(login) = self.session.login()
+        {
+            self.env.thread.scheduler.charge(login, clock::since_epoch().saturating_sub(from));
+        }
+    }
+}

@@ -1,0 +1,315 @@
+//! Runs a client's requests window by window.
+//!
+//! The requests of a [`Window`] are decoded and looked up, their keys hashed and the memory they will touch asked for
+//! ([`nuthatch_engine::Engine::prefetch`]). Then they run in their order.
+
+use std::mem;
+use std::ops::ControlFlow;
+
+use nuthatch_proto::internal::command_table::{Flags, Handler};
+use nuthatch_proto::resp::args::OwnedArgs;
+use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
+
+use super::account::{self, Span};
+use super::admit::memory::RESERVES_FROM;
+use super::batch::Batch;
+use super::command::{Command, Origin, SUSPENDED};
+use super::deferred::Deferred;
+use super::forward::{self, owner};
+use super::refusal::Refusal;
+use super::thread::{REPLIES_MAX, Thread};
+use super::window::{Filled, Request, Window};
+use super::{admit, authorize, block, execute, reply, request, resolve, scheduler, track};
+use crate::admin::{Deferral, Flow};
+use crate::clients::Progress;
+use crate::state::session::Replies;
+use crate::sys::memory::Exempt;
+
+/// How a batch ended.
+pub(crate) enum Turn {
+    /// Every request that is complete was run. `drained`: and the socket has no more.
+    Done {
+        /// Whether the socket was emptied.
+        drained: bool,
+    },
+    /// The replies should be written before the rest runs.
+    Flush,
+    /// A command has to wait for something; the rest comes after it.
+    Wait(Deferred),
+    /// The connection is to be closed once the replies are written.
+    Close,
+}
+
+impl Turn {
+    /// Whether requests may be left that are complete.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        match self {
+            Self::Flush | Self::Wait(_) => true,
+            Self::Done { .. } | Self::Close => false,
+        }
+    }
+}
+
+impl Batch<'_> {
+    /// Runs the requests that begin at `buffer[*start..]` and moves `start` behind those that were run.
+    pub(crate) fn run(
+        &mut self,
+        decoder: &mut Decoder,
+        buffer: &mut [u8],
+        start: &mut usize,
+        window: &mut Window,
+        replies: &mut Vec<u8>,
+    ) -> Turn {
+        self.env.thread.counters.batches.add(1);
+        let turn = loop {
+            let limits = self.limits();
+            let engine = &self.env.thread.node.engine;
+            let db = self.session.db;
+            let filled =
+                window.fill(buffer, *start, decoder, &limits, |slot, key| engine.prefetch(db, slot, key));
+            self.env.thread.counters.requests.add(window.requests().len() as u64);
+            prefetch(self.env.thread, db, buffer, window);
+            let effects = &self.env.thread.node.effects;
+            if effects.is_recorded() {
+                effects.log.look_ahead(window.requests().iter().map(|request| request.slot));
+            }
+            if let Some(turn) = self.run_window(buffer, start, window, replies) {
+                break turn;
+            }
+            match filled {
+                Filled::More
+                    if self
+                        .charged_from
+                        .is_some_and(|from| self.tally.started >= from + scheduler::QUANTUM) =>
+                {
+                    break Turn::Flush;
+                }
+                Filled::More => {}
+                Filled::Incomplete { end } => {
+                    *start = end;
+                    break Turn::Done { drained: true };
+                }
+                Filled::Broken(error) => {
+                    ReplyWriter::new(replies, self.session.protocol()).error_bytes(&error.reply());
+                    break Turn::Close;
+                }
+            }
+        };
+        self.report(replies);
+        turn
+    }
+
+    #[inline]
+    pub(super) fn report(&mut self, replies: &mut Vec<u8>) {
+        reply::charge(self.session, replies);
+        self.session.client.report(Progress {
+            now: self.env.now,
+            db: self.session.db,
+            last_command: self.session.last_command,
+        });
+        self.env.thread.counters.publish(&self.engine.stats);
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        let bulk_max = self.engine.settings.max_bulk_len;
+        Limits { bulk_max, authenticated: self.session.authenticated(), ..Limits::default() }
+    }
+
+    /// Runs the window's requests; `Some` if the batch ends there.
+    pub(super) fn run_window(
+        &mut self,
+        buffer: &[u8],
+        start: &mut usize,
+        window: &Window,
+        replies: &mut Vec<u8>,
+    ) -> Option<Turn> {
+        self.session.refresh_login();
+        self.env.is_open = admit::is_open(&self.env, self.session);
+        // The requests that ran and are not accounted for: where they begin, and a bit for each that was counted.
+        let mut span = Span { first: 0, counted: 0 };
+        for (run, request) in window.requests().iter().enumerate() {
+            let args = window.args(buffer, request);
+            let is_short = request.end - mem::replace(start, request.end) < RESERVES_FROM;
+            let alone = !request.is_quick;
+            if alone && run > span.first {
+                self.account().span(span, window, buffer);
+                span = Span { first: run, counted: 0 };
+            }
+            self.tally.counted = false;
+            if !self.env.is_open && self.session.tracker.is_some() {
+                track::before_request(&self.env, self.session, self.engine, replies);
+            }
+            let begin = replies.len();
+            let flow =
+                match (request.spec.map(|spec| Command { spec, args, slot: request.slot }), request.plain) {
+                    (Some(command), Some(data))
+                        if self.env.is_open
+                            && is_short
+                            && !self.session.is_fenced
+                            && authorize::passes(&self.env, self.session, command) =>
+                    {
+                        request::run_fast(self, command, data, replies)
+                    }
+                    _ => self.run_one(request, args, replies),
+                };
+            if self.session.replies != Replies::On && !matches!(flow, Flow::Defer(_)) {
+                self.session.silence(replies, begin);
+            }
+            if self.engine.ledger.is_open() {
+                self.enter(request, args, begin, replies);
+            }
+            span.counted |= u32::from(self.tally.counted) << (run - span.first);
+            // One that goes on is accounted for below, by the reading of the clock before it.
+            if alone && !matches!(flow, Flow::Defer(_)) {
+                self.account().span(span, window, buffer);
+                span = Span { first: run + 1, counted: 0 };
+            }
+            // What was pushed while a command ran stands behind its reply, the client's own messages among it.
+            if self.session.client.is_pushed() && flow != SUSPENDED {
+                match flow {
+                    Flow::Close => self.session.client.take_all_pushes(replies),
+                    Flow::Done | Flow::Defer(_) => self.session.client.take_pushes(replies),
+                }
+            }
+            let turn = match flow {
+                Flow::Done if replies.len() + self.engine.attachments.bytes() >= REPLIES_MAX => Turn::Flush,
+                Flow::Done => continue,
+                Flow::Close => Turn::Close,
+                Flow::Defer(command) => Turn::Wait(self.defer(command, args)),
+            };
+            self.account().span(span, window, buffer);
+            return Some(turn);
+        }
+        self.account().span(span, window, buffer);
+        None
+    }
+
+    /// Runs a request that was held back, or that has to be routed again.
+    pub(crate) fn run_again(&mut self, args: &OwnedArgs, replies: &mut Vec<u8>) -> Turn {
+        self.session.refresh_login();
+        if self.session.tracker.is_some() {
+            track::before_request(&self.env, self.session, self.engine, replies);
+        }
+        let request = Request::alone(args.as_args());
+        let (begin, args) = (replies.len(), args.as_args());
+        self.tally.counted = false;
+        let flow = self.run_one(&request, args, replies);
+        if self.tally.counted {
+            account::ended_apart(
+                self.env.thread,
+                &self.session.client,
+                args,
+                account::since(self.tally.started),
+            );
+        }
+        match flow {
+            Flow::Defer(command) => Turn::Wait(self.defer(command, args)),
+            flow @ (Flow::Done | Flow::Close) => {
+                self.session.silence(replies, begin);
+                if self.engine.ledger.is_open() {
+                    self.enter(&request, args, begin, replies);
+                }
+                reply::charge(self.session, replies);
+                if flow == Flow::Close { Turn::Close } else { Turn::Flush }
+            }
+        }
+    }
+
+    /// Takes a client's request through all phases.
+    fn run_one(&mut self, request: &Request, args: Args<'_>, replies: &mut Vec<u8>) -> Flow {
+        if request.spec.is_none()
+            && self.session.client.forwarded.is_some()
+            && args.get(0) == Some(owner::NAME)
+        {
+            return owner::apply(&mut self.env, self.session, self.engine, args, replies);
+        }
+        let command = match resolve::from_client(&self.env, self.session, request, args) {
+            Ok(ControlFlow::Continue(command)) => command,
+            Ok(ControlFlow::Break(flow)) => return flow,
+            Err(refusal) => return self.refuse(refusal, request.spec, replies),
+        };
+        if self.session.proxy.is_some()
+            && forward::must_wait(&self.env, self.session, &self.engine.settings, command)
+        {
+            return Flow::Defer(Deferral::Forwarding);
+        }
+        let attaches = self.may_attach() && matches!(command.spec.handler, Handler::Data(_));
+        let mut reply =
+            reply::bounded(replies, self.session.protocol(), self.env.replies_max).attaching(attaches);
+        self.run_command(command, Origin::Client, &mut reply)
+            .unwrap_or_else(|refusal| self.refuse(refusal, Some(command.spec), replies))
+    }
+
+    /// Runs a command that takes its own locks, and may wait.
+    pub(super) fn run_command(
+        &mut self,
+        command: Command<'_>,
+        mut origin: Origin<'_, '_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<Flow, Refusal> {
+        request::run(self, command, &mut origin, reply, |batch, _, reply| {
+            let spec = command.spec;
+            batch.env.is_open &= matches!(spec.handler, Handler::Data(_));
+            match spec.handler {
+                Handler::Data(which) if spec.flags.contains(Flags::BLOCKING) => {
+                    block::run(batch, command, which, reply)
+                }
+                Handler::Data(which) => execute::data(batch, command, which, reply),
+                Handler::Keyspace(which) => execute::keyspace(batch, command, which, reply),
+                Handler::Node(which) => execute::node(batch, command, which, reply),
+                Handler::Transaction(which) => batch.transact(which, command, reply),
+                Handler::Script(which) => batch.run_script(which, command, reply),
+                Handler::Container => Flow::Done,
+            }
+        })
+    }
+
+    /// Records the commit condition of a request's reply.
+    #[inline]
+    fn enter(&mut self, request: &Request, args: Args<'_>, begin: usize, replies: &[u8]) {
+        let thread = self.env.thread;
+        let is_queued = self.session.queue.is_some();
+        self.engine.ledger.enter(request.spec, args, is_queued, begin, replies, |spec| match spec.handler {
+            // It may have read or written any slot.
+            Handler::Data(_) if thread.node.is_single() && !spec.has_one_key() && args.len() > 2 => {
+                Some(thread.node.effects.log.end())
+            }
+            Handler::Data(_) | Handler::Container => thread.tap.seen(request.slot),
+            Handler::Keyspace(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Node(_) => {
+                Some(thread.node.effects.log.end())
+            }
+        });
+    }
+
+    #[cold]
+    fn defer(&mut self, command: Deferral, args: Args<'_>) -> Deferred {
+        let stake = self.engine.ledger.basis();
+        let original = (command == Deferral::Renamed)
+            .then(|| resolve::unalias(&self.env.thread.node, self.session, args))
+            .flatten();
+        let _exempt = Exempt::new(args.bytes() + 8 * args.len());
+        Deferred {
+            command,
+            args: original.unwrap_or_else(|| args.into()),
+            began: self.tally.started,
+            stake,
+            script: self.env.thread.suspended.outcome.take().into(),
+            _exempt,
+        }
+    }
+}
+
+/// Brings what a window's commands will touch closer, one level for all of them before the next. A key alone has
+/// nothing to wait beside and is better run at once.
+#[inline]
+pub(super) fn prefetch(thread: &Thread, db: usize, buffer: &[u8], window: &Window) {
+    if window.requests().len() > 1 || window.keys().len() > 1 {
+        let engine = &thread.node.engine;
+        thread.counters.prefetches.add(1);
+        thread.counters.prefetched_keys.add(window.keys().len() as u64);
+        engine.prefetch_keys(db, window.keys());
+        if window.has_elements() {
+            engine.prefetch_elements(db, window.elements(buffer));
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Counts and answers a [`Refusal`].
+
+use nuthatch_config::Settings;
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, TransactionCommand};
+use nuthatch_proto::redirect::Redirect;
+use nuthatch_proto::resp::ReplyWriter;
+
+use super::account;
+use super::refusal::Refusal;
+use super::thread::Thread;
+use crate::admin::Flow;
+use crate::clients::NO_COMMAND;
+use crate::state::role::{LOADING, NO_CURRENT_DATA, READ_ONLY};
+use crate::state::session::Session;
+use crate::telemetry::counters;
+
+const SPLIT_HINT: &str = ", or set proxy-split-transactions if the transaction need not be atomic";
+
+/// Counts the refusal, writes its error, and fails the client's open transaction.
+#[cold]
+pub(super) fn answer(
+    thread: &Thread,
+    session: &mut Session,
+    settings: &Settings,
+    mut refusal: Refusal,
+    spec: Option<&CommandSpec>,
+    reply: &mut ReplyWriter<'_>,
+) -> Flow {
+    let is_cross_slot = matches!(refusal, Refusal::Redirect(Redirect::CrossSlot));
+    let is_resent = session.client.forwarded.is_some()
+        && !is_cross_slot
+        && matches!(refusal, Refusal::Redirect(_) | Refusal::Role(LOADING | READ_ONLY));
+    if is_resent {
+        session.fence();
+        refusal = Redirect::TryAgain.into();
+    } else if is_cross_slot && session.proxy.is_some() {
+        let may_split = spec
+            .is_some_and(|spec| spec.handler == Handler::Transaction(TransactionCommand::Exec))
+            && !settings.service.proxy.split_transactions;
+        refusal = Refusal::NeedsOneSlot(if may_split { SPLIT_HINT } else { "" });
+    } else if matches!(refusal, Refusal::Redirect(_)) && thread.node.is_plain(&session.client) {
+        refusal = Refusal::Role(NO_CURRENT_DATA);
+    }
+    let flow = if matches!(refusal, Refusal::NoLease { .. }) { Flow::Close } else { Flow::Done };
+    session.last_command = spec.map_or(NO_COMMAND, counters::place);
+    let is_exec = spec.is_some_and(|spec| spec.handler == Handler::Transaction(TransactionCommand::Exec));
+    // Clients would not follow an EXECABORT.
+    let aborts = is_exec
+        && !is_resent
+        && !matches!(
+            refusal,
+            Refusal::ToPrimary(..) | Refusal::NeedsOneSlot(_) | Refusal::Stale(_) | Refusal::PositionLost
+        );
+    let mut text = Vec::from(refusal);
+    if aborts {
+        let cause = text.strip_prefix(b"ERR ").unwrap_or(&text);
+        text = [b"EXECABORT Transaction discarded because of: ", cause].concat();
+    }
+    if is_exec {
+        session.end_transaction(&thread.node.engine);
+    } else if let Some(queue) = &mut session.queue {
+        queue.spoil();
+        session.show_transaction();
+    }
+    reply.error_bytes(&text);
+    account::refused(thread, spec, &text);
+    flow
+}
