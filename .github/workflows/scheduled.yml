@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade builds the last release.
+          # The upgrade builds past releases.
           fetch-depth: 0
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - if: matrix.job == 'miri'

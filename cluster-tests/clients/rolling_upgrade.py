@@ -3,9 +3,11 @@
 
 usage: rolling_upgrade.py OLD_BINARY NEW_BINARY [BASE_PORT]      (pip install redis)
 
-Every write goes to a key of its own, so a later write cannot hide a lost one.
+Every write goes to a key of its own, so a later write cannot hide a lost one. From release 0.1.2 on, each
+string comes with a JSON document and a Bloom filter, whose records then pass between the releases in both directions.
 """
 
+import json
 import shutil
 import subprocess
 import sys
@@ -20,7 +22,7 @@ import harness
 from harness import Node, ReplyError, call, wait
 
 
-def write(port: int, done: threading.Event) -> list[str]:
+def write(port: int, with_modules: bool, done: threading.Event) -> list[str]:
     """Returns the acknowledged keys, and prints each error that the client does not retry by default."""
     client = RedisCluster(host="127.0.0.1", port=port)
     keys: list[str] = []
@@ -28,10 +30,28 @@ def write(port: int, done: threading.Event) -> list[str]:
         key = f"{port}:{len(keys)}"
         try:
             client.set(key, key)
+            if with_modules:
+                client.json().set(f"{key}:json", "$", {"old": 1})
+                client.json().set(f"{key}:json", "$.key", key)
+                client.json().delete(f"{key}:json", "$.old")
+                client.bf().add(f"{key}:bloom", key)
             keys.append(key)
         except RedisError as error:
             print(f"not acknowledged: {error}")
     return keys
+
+
+def is_whole(client: RedisCluster, key: str, with_modules: bool) -> bool:
+    if client.get(key) != key:
+        return False
+    if not with_modules:
+        return True
+    return client.json().get(f"{key}:json") == {"key": key} and client.bf().exists(f"{key}:bloom", key) == 1
+
+
+def doctor_sees_mixed_releases(binary: str, node: Node) -> bool:
+    report = subprocess.run([binary, "doctor", f"127.0.0.1:{node.port}", "--json"], capture_output=True, check=False)
+    return any(finding["check"] == "mixed-versions" for finding in json.loads(report.stdout)["findings"])
 
 
 def version(node: Node) -> int:
@@ -50,6 +70,7 @@ def roll(nodes: list[Node], old: str, new: str, old_version: int) -> None:
     """Upgrades every node. The first one is also rolled back once, and its old metadata file is kept."""
     first = nodes[0]
     restart(nodes, first, new)
+    assert doctor_sees_mixed_releases(new, first)
     restart(nodes, first, old)
     first.stop()
     shutil.copy(Path(first.dir, "metadata.redb"), Path(first.dir, "metadata.old"))
@@ -57,6 +78,7 @@ def roll(nodes: list[Node], old: str, new: str, old_version: int) -> None:
         assert set(map(version, nodes[1:])) == {old_version}, "the version rose while an old node was a member"
         restart(nodes, node, new)
     wait("the version rises", lambda: min(map(version, nodes)) > old_version)
+    assert not doctor_sees_mixed_releases(new, first)
 
 
 def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str, old_version: int) -> None:
@@ -88,16 +110,17 @@ def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str, old_ver
 def main(old: str, new: str, base_port: str = "21801") -> None:
     nodes = harness.start(old, int(base_port))
     old_version = version(nodes[0])
+    with_modules = old_version >= 4
     done = threading.Event()
     with ThreadPoolExecutor() as pool:
-        writers = [pool.submit(write, node.port, done) for node in nodes[3:]]
+        writers = [pool.submit(write, node.port, with_modules, done) for node in nodes[3:]]
         try:
             roll(nodes, old, new, old_version)
         finally:
             done.set()
     keys = [key for writer in writers for key in writer.result()]
     client = RedisCluster(host="127.0.0.1", port=nodes[0].port, decode_responses=True)
-    lost = [key for key in keys if client.get(key) != key]
+    lost = [key for key in keys if not is_whole(client, key, with_modules)]
     print(f"{len(keys)} writes acknowledged, {len(lost)} lost")
     assert keys and not lost, lost[:10]
     check_old_release_is_shut_out(nodes, old, new, old_version)

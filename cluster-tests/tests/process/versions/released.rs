@@ -55,7 +55,7 @@ fn start_from(fixture: &Path, mut server: Server) -> Server {
     server
 }
 
-fn start_cluster(fixture: &Path, ports: [u16; 3], options: &[&str]) -> [Server; 3] {
+fn start_cluster<const N: usize>(fixture: &Path, ports: [u16; N], options: &[&str]) -> [Server; N] {
     ports.map(|port| {
         let mut node = Server::stopped(Kind::Node, SERVER, options);
         node.port = port;
@@ -144,6 +144,61 @@ fn a_killed_cluster_keeps_its_keys_users_and_functions() {
         });
         assert_eq!(routed(&nodes, "FCALL stock 1 key7"), "7", "{fixture:?}");
         nodes.iter().for_each(|node| node.ok("AUTH shop example"));
+    }
+}
+
+#[test]
+fn a_killed_single_layout_keeps_its_databases_documents_and_filters() {
+    let ports = PORTS.lock();
+    let options = [LOGGED, &["--cluster-layout", "single", "--cluster-durability", "insync"]].concat();
+    for (fixture, expected) in fixtures("single") {
+        let nodes = start_cluster(&fixture, *ports, &options);
+        let mut primary = None;
+        eventually("a node takes writes", || {
+            primary = nodes
+                .iter()
+                .find(|node| matches!(node.try_command(&["DEL", "absent"]), Ok(Frame::Integer(0))));
+            primary.is_some()
+        });
+        let primary = primary.unwrap();
+        assert_eq!(replies(primary), expected["replies"], "{fixture:?}");
+        let mut client = primary.connect();
+        let mut ask = |line: &str| to_json(&client.ask(line).unwrap());
+        assert_eq!(ask("SELECT 9"), "OK");
+        assert_eq!(ask("JSON.GET cart"), r#"{"items":[1,2.5,"é"],"total":3}"#, "{fixture:?}");
+        assert!((0..600).all(|item| ask(&format!("BF.EXISTS filter {item}")) == 1), "{fixture:?}");
+    }
+}
+
+#[test]
+fn a_named_log_keeps_its_eviction_history_and_json_and_bloom_records() {
+    let options =
+        "--appendonly yes --appendfilename shop.aof --maxmemory-policy allkeys-lfu --lfu-decay-time 0";
+    let options = Vec::from_iter(options.split(' '));
+    for (fixture, _) in fixtures("stopped") {
+        let server = start_from(&fixture, Server::stopped(Kind::Standalone, SERVER, &options));
+        assert_eq!(server.command("OBJECT FREQ hot"), "25", "{fixture:?}");
+        let document = r#"{"list":[18,4,6],"text":"ab","on":false,"full":[],"new":1.5}"#;
+        assert_eq!(server.command("JSON.GET doc"), document, "{fixture:?}");
+        assert_eq!(array(&server, "BF.MEXISTS seen a b c d e absent"), [1, 1, 1, 1, 1, 0], "{fixture:?}");
+    }
+}
+
+#[test]
+fn a_standby_resumes_from_its_checkpoints() {
+    let ports = PORTS.lock();
+    for (fixture, _) in fixtures("standby") {
+        let [standby] = start_cluster(&fixture, [ports[1]], LOGGED);
+        eventually("the standby serves its own copy", || standby.command("LLEN queue") == "2");
+        let [active] = start_cluster(&fixture, [ports[0]], LOGGED);
+        eventually("the active side takes writes", || active.command("SET ready 1") == "OK");
+        assert_eq!(active.command("RPUSH queue resumed"), "3", "{fixture:?}");
+        eventually("the write arrives", || {
+            array(&standby, "LRANGE queue 0 -1") == ["copied", "streamed", "resumed"]
+        });
+        for field in ["standby_recopied_slots", "standby_lost_slots"] {
+            assert_eq!(standby.info(field), "0", "{field} of {fixture:?}");
+        }
     }
 }
 
