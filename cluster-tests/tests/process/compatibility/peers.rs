@@ -8,7 +8,7 @@ use nuthatch_proto::resp::Frame;
 
 use crate::SERVER;
 
-const MANUAL: &str = include_str!("../../../../docs/reference/PEERS.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/COMPATIBILITY.md");
 
 /// Commands (`CLIENT LIST`), their options, flags and tips (`SET: NX`), and fields of INFO (`used_memory`).
 type Facts = BTreeSet<String>;
