@@ -1,6 +1,13 @@
 //! What only Nuthatch's own crates use. It may change in any release.
 
+#[cfg(feature = "rpc")]
+pub mod forwarding;
 mod issuer;
+#[cfg(feature = "rpc")]
+pub mod rpc;
+
+#[cfg(feature = "rpc")]
+pub use crate::generated::standby_messages;
 
 pub use issuer::Issuer;
 

@@ -9,6 +9,8 @@ mod commands;
 mod compat;
 #[cfg(feature = "rpc")]
 pub mod framing;
+#[cfg(feature = "rpc")]
+mod generated;
 pub mod glob;
 pub mod ids;
 #[doc(hidden)]

@@ -54,6 +54,13 @@ const EVERYWHERE: [Ban; 5] = [
     ("#[allow(", "use #[expect(..., reason = \"...\")]"),
 ];
 
+/// Not in the server outside `compat`, tests excepted: the schema describes every message, and the server uses all of it.
+const MESSAGES: [Ban; 3] = [
+    ("#[prost(", "declare the message in a .proto file"),
+    ("prost::encoding", "declare the message in a .proto file"),
+    ("nuthatch_proto::rpc", "use nuthatch_proto::internal::rpc"),
+];
+
 /// The files that may contain `unsafe`, each for a reason that its header argues.
 const UNSAFE_FILES: [&str; 10] = [
     // Pointers of six bytes, for small collections.
@@ -94,6 +101,10 @@ pub fn check(sources: &[Source]) -> Vec<Finding> {
         }
         if source.path.starts_with("server/node/src/effects/log") {
             search(source, &EFFECT_LOG, true, &mut findings);
+        }
+        let is_server = ["server/", "proto/src/"].iter().any(|folder| source.path.starts_with(folder));
+        if is_server && !source.path.contains("/src/compat/") {
+            search(source, &MESSAGES, false, &mut findings);
         }
         search(source, &EVERYWHERE, true, &mut findings);
         search(
@@ -149,6 +160,14 @@ mod tests {
         }
         for (word, _) in CLUSTER {
             check_text("server/cluster/src/a.rs", &format!("let x: {word}<u8>;"), &[(1, word)]);
+        }
+    }
+
+    #[test]
+    fn only_compat_declares_messages_or_uses_released_ones() {
+        for (word, _) in MESSAGES {
+            check_text("server/node/src/a.rs", word, &[(1, word)]);
+            check_text("server/cluster/src/compat/messages.rs", word, &[]);
         }
     }
 

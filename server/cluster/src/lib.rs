@@ -7,6 +7,7 @@
 //! [`replication`] says who may serve a shard and what of it is committed; [`migration`] hands slots over between shards; [`routing`] answers a command's question;
 //! [`views`] draws the topology as Redis's CLUSTER commands show it. Which rule of all these a test breaks, [`mutation`] says.
 
+mod compat;
 pub mod endpoint;
 pub mod forwarding;
 pub mod intent;

@@ -15,6 +15,7 @@ pub mod checkpoint;
 pub mod frame;
 #[doc(hidden)]
 pub mod history;
+mod messages;
 pub mod pair;
 pub mod position;
 pub mod receiver;

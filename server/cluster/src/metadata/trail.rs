@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use nuthatch_proto::ids::{LogIndex, NodeId};
+use nuthatch_proto::internal::rpc::TopologyDelta;
 use nuthatch_proto::splitmix::mix;
 use prost::Message;
 
@@ -23,21 +24,8 @@ const KEPT: usize = 512;
 const BYTES_MAX: usize = 128 * 1024;
 const KEPT_MIN: usize = 8;
 
-/// Precedes a [`Delta`]: a byte that starts no protobuf message, and the format's version.
+/// Precedes a [`TopologyDelta`]: a byte that starts no protobuf message, and the format's version.
 const DELTA_HEADER: &[u8] = &[0, 1];
-
-/// Sent in place of a topology from cluster version 4 on.
-#[derive(Message)]
-struct Delta {
-    /// The index that the first proposal follows.
-    #[prost(uint64, tag = "1")]
-    after: u64,
-    #[prost(bytes = "vec", repeated, tag = "2")]
-    proposals: Vec<Vec<u8>>,
-    /// Of the result. After a rollback, the receiver's topology may come from another log.
-    #[prost(fixed64, tag = "3")]
-    checksum: u64,
-}
 
 fn checksum(encoded: &[u8]) -> u64 {
     let word = |bytes: &[u8]| bytes.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
@@ -92,7 +80,8 @@ impl Trail {
             self.between(after, topology.applied()).filter(|_| topology.version() >= ClusterVersion::V4);
         let Some(proposals) = between else { return topology.encode() };
         let checksum = *self.checksum.get_or_init(|| checksum(&topology.encode()));
-        let delta = Delta { after: after.0, proposals: proposals.map(<[u8]>::to_vec).collect(), checksum };
+        let proposals = proposals.map(|proposal| proposal.to_vec().into()).collect();
+        let delta = TopologyDelta { after: after.0, proposals, checksum };
         [DELTA_HEADER, &delta.encode_to_vec()].concat()
     }
 
@@ -101,7 +90,8 @@ impl Trail {
         let Some(delta) = update.strip_prefix(DELTA_HEADER) else {
             return Topology::decode(update).map(Some);
         };
-        let (delta, invalid) = (Delta::decode(delta)?, || DecodeError::Impossible("a topology update"));
+        let (delta, invalid) =
+            (TopologyDelta::decode(delta)?, || DecodeError::Impossible("a topology update"));
         let known = own.applied().0.checked_sub(delta.after).and_then(|known| usize::try_from(known).ok());
         let known = known.filter(|_| delta.proposals.len() <= KEPT).ok_or_else(invalid)?;
         let mut result = None;

@@ -7,32 +7,16 @@
 //! an [`Ancestry`] with its checkpoints: each primary adds its own log, and a migration passes all logs on. Being part of
 //! the data, it goes back in time with the keys.
 
-use prost::Message;
-
 use super::Primary;
 use super::checkpoint::Checkpoint;
 use super::frame::Origin;
+use super::messages::Ancestor;
+pub use super::messages::Ancestry;
 use super::position::{Lineage, Position};
 use crate::replication::position::EPOCHS_MAX;
 
 /// Bounds the size of a note. Beyond so many epochs in all, the logs that changed least recently are dropped.
 pub(super) const TOTAL_EPOCHS_MAX: usize = 2048;
-
-/// A log up to `end`.
-#[derive(Clone, PartialEq, Eq, Message)]
-struct Ancestor {
-    #[prost(message, required, tag = "1")]
-    lineage: Lineage,
-    #[prost(uint64, tag = "2")]
-    end: u64,
-}
-
-/// The logs that a shard's data came from, one for each shard and history.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct Ancestry {
-    #[prost(message, repeated, tag = "1")]
-    logs: Vec<Ancestor>,
-}
 
 impl Ancestry {
     pub(super) fn is_empty(&self) -> bool {

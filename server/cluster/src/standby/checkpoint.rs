@@ -8,9 +8,11 @@ use prost::{Enumeration, Message};
 
 use super::Primary;
 use super::ancestry::Ancestry;
+use super::messages::Entry;
+pub use super::messages::{Checkpoint, Note};
 use super::pair::{Pair, Role};
 use super::position::Position;
-use super::slots::{Slots, group, ungroup};
+use super::slots::{group, ungroup};
 use crate::topology::DecodeError;
 
 const VERSION: u32 = 1;
@@ -31,33 +33,6 @@ pub enum State {
     Sealed = 3,
 }
 
-/// One slot's checkpoint.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
-#[non_exhaustive]
-pub struct Checkpoint {
-    /// The ID of the pair. Checkpoints of an earlier pair mean nothing.
-    #[prost(fixed64, tag = "1")]
-    pub pair: u64,
-    /// What the shard holds.
-    #[prost(enumeration = "State", tag = "2")]
-    pub state: i32,
-    /// The position in another log at which the slot had the same keys as it had here at `offset`.
-    #[prost(message, optional, tag = "3")]
-    pub source: Option<Position>,
-    /// In a note, 0 stands for the end of the note's records.
-    #[prost(uint64, tag = "4")]
-    pub offset: u64,
-    /// The generation in which a standby received it, or 0.
-    #[prost(uint64, tag = "5")]
-    pub generation: u64,
-    /// The slot has every write that was acknowledged before this Unix time in milliseconds, by the standby's clock.
-    #[prost(uint64, tag = "6")]
-    pub time: u64,
-    /// The slot has every write from before this [demotion](Pair::demotion).
-    #[prost(uint64, tag = "7")]
-    pub demotion: u64,
-}
-
 impl Checkpoint {
     /// One without a source.
     pub fn new(pair: &Pair, state: State) -> Self {
@@ -74,25 +49,6 @@ impl Checkpoint {
         let is_unchanged = self.generation == pair.generation || written <= self.offset;
         self.source.filter(|_| is_unchanged && self.is_complete(pair))
     }
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Entry {
-    #[prost(message, required, tag = "1")]
-    slots: Slots,
-    #[prost(message, required, tag = "2")]
-    checkpoint: Checkpoint,
-}
-
-/// New checkpoints for some slots.
-#[derive(Clone, PartialEq, Message)]
-pub struct Note {
-    #[prost(uint32, tag = "1")]
-    version: u32,
-    #[prost(message, repeated, tag = "2")]
-    entries: Vec<Entry>,
-    #[prost(message, optional, tag = "3")]
-    ancestry: Option<Ancestry>,
 }
 
 impl FromIterator<(Slot, Checkpoint)> for Note {

@@ -1,8 +1,9 @@
 //! Positions in the log of any shard of either cluster.
 
 use nuthatch_proto::ids::ShardId;
-use prost::Message;
 
+use super::messages::EpochEntry;
+pub use super::messages::{Lineage, Position};
 use crate::replication::position::{EpochStart, History, Log};
 
 /// A shard's random ID in 64 bits (FNV-1a). Stored checkpoints depend on this function.
@@ -11,27 +12,6 @@ pub fn shard_key(shard: ShardId) -> u64 {
         .0
         .iter()
         .fold(0xcbf2_9ce4_8422_2325, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
-}
-
-/// Identifies one prefix of one log.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
-#[non_exhaustive]
-pub struct Position {
-    /// The [`shard_key`].
-    #[prost(fixed64, tag = "1")]
-    pub shard: u64,
-    /// The shard's history.
-    #[prost(uint64, tag = "2")]
-    pub history: u64,
-    /// The epoch of the prefix's last record.
-    #[prost(uint64, tag = "3")]
-    pub epoch: u64,
-    /// The length of the prefix.
-    #[prost(uint64, tag = "4")]
-    pub offset: u64,
-    /// See [`EpochEntry::run_id`].
-    #[prost(fixed64, tag = "5")]
-    pub(super) run_id: u64,
 }
 
 impl Position {
@@ -43,31 +23,8 @@ impl Position {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(super) struct EpochEntry {
-    #[prost(uint64, tag = "1")]
-    pub(super) epoch: u64,
-    #[prost(uint64, tag = "2")]
-    start: u64,
-    /// Identifies the primary's process, because metadata restored from a disk image hands out the same epochs again.
-    /// 0 if unknown, as it is below cluster version 5.
-    #[prost(fixed64, tag = "3")]
-    pub(super) run_id: u64,
-}
-
 fn is_same_run(one: u64, other: u64) -> bool {
     one == other || one == 0 || other == 0
-}
-
-/// A log's shard, history and epochs.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct Lineage {
-    #[prost(fixed64, tag = "1")]
-    pub(super) shard: u64,
-    #[prost(uint64, tag = "2")]
-    pub(super) history: u64,
-    #[prost(message, repeated, tag = "3")]
-    pub(super) epochs: Vec<EpochEntry>,
 }
 
 fn entry(start: &EpochStart) -> EpochEntry {

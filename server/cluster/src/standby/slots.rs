@@ -3,14 +3,8 @@
 use std::collections::BTreeMap;
 
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
-use prost::Message;
 
-/// A set of slots, as alternating lengths of gaps and runs. Every list of lengths is a valid set.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct Slots {
-    #[prost(uint32, repeated, tag = "1")]
-    pub(super) lengths: Vec<u32>,
-}
+pub use super::messages::Slots;
 
 impl Slots {
     /// The slots in ascending order.

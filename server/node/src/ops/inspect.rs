@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::topology::{Migration, MigrationId};
 use nuthatch_engine::{DatabaseStats, DatabaseUsage};
-use nuthatch_proto::rpc::{
+use nuthatch_proto::internal::rpc::{
     DatabaseReport, DatabaseReports, HotKey, InspectRequest, InspectResponse, MigrationReport, NodeReport,
     ReplicaLag, SlowCommandReport,
 };

@@ -222,15 +222,18 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::rpc::primary_frame::Frame;
-    use nuthatch_proto::rpc::{PrimaryFrame, ReplicationAppend};
+    use nuthatch_proto::internal::rpc::primary_frame::Frame;
+    use nuthatch_proto::internal::rpc::{PrimaryFrame, ReplicationAppend};
     use tokio::io::{DuplexStream, duplex};
 
     use super::*;
 
     fn append(end: u64, length: usize) -> PrimaryFrame {
         let records = vec![7; length].into();
-        PrimaryFrame { frame: Some(Frame::Append(ReplicationAppend { end, records, ..Default::default() })) }
+        PrimaryFrame {
+            frame: Some(Frame::Append(ReplicationAppend { end, records, ..Default::default() })),
+            ..Default::default()
+        }
     }
 
     fn connected(room: usize) -> (Writer<DuplexStream>, Reader<DuplexStream>) {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::BytesMut;
-use nuthatch_cluster::forwarding::frame::{Frame, WINDOW};
+use nuthatch_cluster::forwarding::frame::WINDOW;
+use nuthatch_proto::internal::forwarding::Frame;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -5,8 +5,8 @@
 use std::io;
 use std::sync::Arc;
 
-use nuthatch_cluster::forwarding::frame::{Frame, Hello};
 use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::internal::forwarding::{Frame, Hello};
 use subtle::ConstantTimeEq;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -33,8 +33,8 @@ async fn accept(mut line: Line, admission: Admission, shared: Arc<Shared>) -> Op
     let presented = Presented { secret: hello.secret, rest: hello.credentials? };
     admission.check(&presented, Some(line.caller())).ok()?;
     let view = shared.view();
-    let entry = view.topology.node(NodeId(hello.from.try_into().ok()?))?.id;
-    if hello.to != view.me.0 || presented.rest.member_key.ct_ne(&view.topology.member_key().0).into() {
+    let entry = view.topology.node(NodeId(hello.from[..].try_into().ok()?))?.id;
+    if hello.to[..] != view.me.0 || presented.rest.member_key.ct_ne(&view.topology.member_key().0).into() {
         return None;
     }
     if hello.thread == METADATA_THREAD {

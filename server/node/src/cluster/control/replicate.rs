@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_proto::rpc::ReplicaFrame;
-use nuthatch_proto::rpc::replica_frame::Frame;
+use nuthatch_proto::internal::rpc::ReplicaFrame;
+use nuthatch_proto::internal::rpc::replica_frame::Frame;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 
@@ -36,7 +36,7 @@ pub(super) async fn serve(connections: Connections, admission: Admission, shared
 async fn hear(incoming: Incoming, admission: Admission, shared: Arc<Shared>) {
     let mut line = Line::accepted(incoming);
     let first = timeout(GREETING_DEADLINE, line.reader.next()).await;
-    let Ok(Ok(Some(ReplicaFrame { frame: Some(Frame::Hello(hello)) }))) = first else { return };
+    let Ok(Ok(Some(ReplicaFrame { frame: Some(Frame::Hello(hello)), .. }))) = first else { return };
     let presented =
         Presented { secret: hello.secret.clone(), rest: hello.credentials.clone().unwrap_or_default() };
     if admission.check(&presented, Some(line.caller())).is_err() {

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::rpc::{PublishRequest, PublishedMessage};
+use nuthatch_proto::internal::rpc::{PublishRequest, PublishedMessage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use nuthatch_cluster::forwarding::frame::{Frame, Hello};
 use nuthatch_cluster::topology::{ClusterVersion, RaftId};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::rpc::{RaftMessage, RaftMessageKind};
+use nuthatch_proto::internal::forwarding::{Frame, Hello};
+use nuthatch_proto::internal::rpc::{RaftMessage, RaftMessageKind};
 use tokio::time::timeout;
 
 use super::shared::{Event, Shared};
@@ -120,10 +120,14 @@ impl Shared {
         address: &PeerAddress,
     ) -> io::Result<(Reader, Writer)> {
         let (mut reader, mut writer) = self.peers.call_owner(address).await?;
-        let (mut hello, presented) = (Hello::default(), self.peers.credentials.presented());
-        (hello.from, hello.thread, hello.to) = (from.0.to_vec(), thread, to.0.to_vec());
-        (hello.secret, hello.credentials) = (presented.secret, Some(presented.rest));
-        writer.put(hello);
+        let presented = self.peers.credentials.presented();
+        writer.put(Hello {
+            from: from.0.to_vec().into(),
+            thread,
+            to: to.0.to_vec().into(),
+            secret: presented.secret,
+            credentials: Some(presented.rest),
+        });
         writer.flush().await?;
         timeout(HANDSHAKE_TIMEOUT, reader.next::<Frame>()).await??.ok_or(io::ErrorKind::PermissionDenied)?;
         Ok((reader, writer))

@@ -21,7 +21,7 @@ use nuthatch_cluster::topology::{
     Address, GroupId, Joiner, Proposal, ProposalId, Role, Topology, TopologyChange,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::rpc::{
+use nuthatch_proto::internal::rpc::{
     InviteRequest, JoinRequest, NodeAddress, ProbeRequest, ProbeResponse, invite_response, join_response,
 };
 use tokio::time::{sleep, timeout};

@@ -16,7 +16,7 @@ use nuthatch_cluster::topology::{
     GroupId, Node, Outcome, Proposal, ProposalId, Rejected, Role, TopologyChange,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::rpc::{ProposeRequest, propose_response};
+use nuthatch_proto::internal::rpc::{ProposeRequest, propose_response};
 use nuthatch_proto::slot::Slot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -20,7 +20,7 @@ use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Layout, TopologyChange};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::rpc::ProbeResponse;
+use nuthatch_proto::internal::rpc::ProbeResponse;
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{Instant, sleep};
 

@@ -26,7 +26,7 @@ use nuthatch_cluster::topology::{
     Profile, Proposal, RaftId, Role, Shard, SlotRange, StorageId, Topology,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::rpc::{InspectRequest, InspectResponse, RaftMessage, RaftRequest};
+use nuthatch_proto::internal::rpc::{InspectRequest, InspectResponse, RaftMessage, RaftRequest};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -323,7 +323,7 @@ pub struct Rules {
 /// Makes this node's reports. They need parts of the node that this layer cannot see.
 #[tonic::async_trait]
 pub(crate) trait Inspect: Send + Sync {
-    fn databases(&self) -> nuthatch_proto::rpc::DatabaseReports;
+    fn databases(&self) -> nuthatch_proto::internal::rpc::DatabaseReports;
     async fn inspect(&self, request: &InspectRequest) -> InspectResponse;
 }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use nuthatch_cluster::topology::Topology;
-use nuthatch_proto::rpc::{ProbeResponse, SurveyRequest, SurveyResponse};
+use nuthatch_proto::internal::rpc::{ProbeResponse, SurveyRequest, SurveyResponse};
 
 use super::shared::{Event, Shared};
 use crate::transport::peers::{CallError, Client, PeerAddress};

@@ -3,42 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use nuthatch_cluster::replication::timing::Timings;
-use nuthatch_proto::framing::Laden;
-use nuthatch_proto::rpc::replica_frame::Frame;
+use nuthatch_proto::internal::rpc::ReplicaFrame;
+use nuthatch_proto::internal::rpc::replica_frame::Frame;
 use tokio::time::sleep;
 
 use crate::cluster::metadata::shared::{Shared, View};
 
-/// A `ReplicaFrame` with the field of cluster version 4. The generated type is public and exhaustive, so it cannot gain one.
-#[derive(prost::Message)]
-pub(super) struct LeasedFrame {
-    #[prost(oneof = "Frame", tags = "1, 2, 3")]
-    pub(super) frame: Option<Frame>,
-    /// Absent for the default, which is the only length that older releases know.
-    #[prost(uint64, optional, tag = "15")]
-    other_lease_ms: Option<u64>,
+/// A frame whose promise covers a lease of that length.
+pub(super) fn leased_frame(frame: Frame, lease_ms: u64) -> ReplicaFrame {
+    let other_lease_ms = (lease_ms != Timings::default().lease_ms).then_some(lease_ms);
+    ReplicaFrame { frame: Some(frame), other_lease_ms }
 }
 
-impl LeasedFrame {
-    pub(super) fn new(frame: Frame, lease_ms: u64) -> Self {
-        Self {
-            frame: Some(frame),
-            other_lease_ms: (lease_ms != Timings::default().lease_ms).then_some(lease_ms),
-        }
-    }
-
-    /// How long a lease the promise in this frame covers.
-    pub(super) fn lease_ms(&self) -> u64 {
-        self.other_lease_ms.unwrap_or(Timings::default().lease_ms)
-    }
-}
-
-impl Laden for LeasedFrame {
-    fn load(&mut self) -> Option<&mut Bytes> {
-        None
-    }
+/// How long a lease the promise in this frame covers.
+pub(super) fn promised_lease_ms(frame: &ReplicaFrame) -> u64 {
+    frame.other_lease_ms.unwrap_or(Timings::default().lease_ms)
 }
 
 /// After the timeout was lowered, tells the cluster when this node's longer promises have ended.
@@ -61,7 +41,8 @@ pub(crate) async fn clear_former_timeouts(shared: Arc<Shared>) {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::rpc::{ReplicaFrame, ReplicationAck};
+    use nuthatch_proto::internal::rpc::ReplicationAck;
+    use nuthatch_proto::rpc;
     use prost::Message;
 
     use super::*;
@@ -69,10 +50,11 @@ mod tests {
     #[test]
     fn only_a_changed_lease_adds_to_the_released_frame() {
         let ack = || Frame::Ack(ReplicationAck::default());
-        let released = ReplicaFrame { frame: Some(ack()) }.encode_to_vec();
+        let frame = Some(rpc::replica_frame::Frame::Ack(rpc::ReplicationAck::default()));
+        let released = rpc::ReplicaFrame { frame }.encode_to_vec();
         for (lease_ms, bytes) in [(500, &released[..]), (5_000, &b"\x12\x00\x78\x88\x27"[..])] {
-            assert_eq!(LeasedFrame::new(ack(), lease_ms).encode_to_vec(), bytes);
-            assert_eq!(LeasedFrame::decode(bytes).unwrap().lease_ms(), lease_ms);
+            assert_eq!(leased_frame(ack(), lease_ms).encode_to_vec(), bytes);
+            assert_eq!(promised_lease_ms(&ReplicaFrame::decode(bytes).unwrap()), lease_ms);
         }
     }
 }

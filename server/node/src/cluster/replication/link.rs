@@ -26,17 +26,17 @@ use nuthatch_engine::internal::apply_record;
 use nuthatch_engine::internal::record::{Group, Record};
 use nuthatch_engine::{BadPiece, Context, Engine, NoEffects, Rng, SlotCopy, Stats, TimeShift, Unapplied};
 use nuthatch_proto::ids::{LogIndex, ReplicationOffset, Timestamp};
-use nuthatch_proto::rpc::primary_frame::Frame;
-use nuthatch_proto::rpc::replica_frame::Frame as Said;
-use nuthatch_proto::rpc::{ReplicaFrame, ReplicationAppend, ReplicationHello};
+use nuthatch_proto::internal::rpc::primary_frame::Frame;
+use nuthatch_proto::internal::rpc::replica_frame::Frame as Said;
+use nuthatch_proto::internal::rpc::{PrimaryFrame, ReplicaFrame, ReplicationAppend, ReplicationHello};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use self::parts::Parts;
 use super::driver::{Core, Shares, give_up, settle, step};
-use super::lease::LeasedFrame;
-use super::timed_frame::TimedFrame;
+use super::lease::leased_frame;
+use super::timed_frame::loaded_position;
 use super::wire;
 use crate::clients::pause::Switch;
 use crate::sys::clock;
@@ -131,7 +131,9 @@ impl Link {
 
     /// Says something, if there is room on the way; whether there was.
     fn say(&mut self, frame: Said) -> bool {
-        self.out.as_mut().is_some_and(|out| out.say(ReplicaFrame { frame: Some(frame) }))
+        self.out
+            .as_mut()
+            .is_some_and(|out| out.say(ReplicaFrame { frame: Some(frame), ..Default::default() }))
     }
 
     /// Whether it takes appends.
@@ -179,7 +181,7 @@ async fn begin(
 ) -> io::Result<Reader> {
     let shared = Arc::clone(&core.borrow().shared);
     let (reader, mut writer) = shared.peers.call_primary(address).await?;
-    writer.put(ReplicaFrame { frame: Some(Said::Hello(greeting)) });
+    writer.put(ReplicaFrame { frame: Some(Said::Hello(greeting)), ..Default::default() });
     writer.flush().await?;
     if let Some(link) = core.borrow_mut().link.as_mut().filter(|link| link.session == session) {
         link.out = Some(writer);
@@ -189,7 +191,7 @@ async fn begin(
 
 async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result<(), Ended> {
     let (mut parts, mut building) = (Parts::default(), None::<SlotCopy>);
-    while let Some(TimedFrame { frame, time, wall_offset, watermark, loaded }) = reader.next().await? {
+    while let Some(PrimaryFrame { frame, time, wall_offset, watermark, loaded }) = reader.next().await? {
         let frame = frame.ok_or(Ended::Misfit("empty frame"))?;
         Total::ReplicationBytesIn.add(frame.encoded_len() as u64);
         let is_short = matches!(&frame, Frame::Append(append) if append.records.len() <= SHORT);
@@ -207,7 +209,7 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
         match frame {
             Frame::Sync(sync) => {
                 let sync = wire::sync(sync)?;
-                if !core.borrow().may_resync(&sync.log, loaded.map(Into::into)) {
+                if !core.borrow().may_resync(&sync.log, loaded.map(loaded_position)) {
                     continue;
                 }
                 tracing::info!(kind = %sync.kind, "Starting resync from the primary");
@@ -365,7 +367,7 @@ impl Core {
             let held = self.applier.held();
             let offset = ack.offset.map(|offset| held.map_or(offset, |held| held.min(offset)));
             let ack = wire::ack_out(&Ack { offset, ..*ack });
-            out.say(LeasedFrame::new(Said::Ack(ack), lease_ms));
+            out.say(leased_frame(Said::Ack(ack), lease_ms));
         }
     }
 

@@ -17,17 +17,17 @@ use bytes::Bytes;
 use nuthatch_cluster::replication::message::{Ack, Session, Sync, SyncKind};
 use nuthatch_cluster::topology::{ClusterVersion, Grant};
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::rpc::primary_frame::Frame;
-use nuthatch_proto::rpc::replica_frame::Frame as Said;
-use nuthatch_proto::rpc::{CopyEnd, SlotsCopied};
+use nuthatch_proto::internal::rpc::primary_frame::Frame;
+use nuthatch_proto::internal::rpc::replica_frame::Frame as Said;
+use nuthatch_proto::internal::rpc::{CopyEnd, ReplicaFrame, SlotsCopied};
 use nuthatch_proto::slot::Slot;
 use tokio::task::{AbortHandle, spawn_blocking};
 
 use self::copier::{Batch, Copier, Part};
 use self::queue::{Queue, Ready};
 use super::driver::{Core, Shares, drive, now, settle};
-use super::lease::LeasedFrame;
-use super::timed_frame::TimedFrame;
+use super::lease::promised_lease_ms;
+use super::timed_frame::timed_frame;
 use super::wire;
 use crate::effects::Effects;
 use crate::effects::log::Found;
@@ -236,7 +236,7 @@ async fn talk(core: &Shares, to: Grant, session: Session, mut line: Line) -> io:
             match next {
                 Next::Frame(frame) => {
                     Total::ReplicationBytesOut.add(frame.encoded_len() as u64);
-                    writer.put(TimedFrame::new(frame, &core.borrow()));
+                    writer.put(timed_frame(frame, &core.borrow()));
                     // Where one follows the other: ticks and other conversations are for the same thread.
                     if std::mem::replace(&mut has_sent, true) {
                         tokio::task::yield_now().await;
@@ -267,11 +267,11 @@ async fn talk(core: &Shares, to: Grant, session: Session, mut line: Line) -> io:
 }
 
 /// Takes what the replica has said, and what has come with it.
-fn hear(core: &Shares, to: Grant, session: Session, said: LeasedFrame, more: &mut Reader) -> io::Result<()> {
+fn hear(core: &Shares, to: Grant, session: Session, said: ReplicaFrame, more: &mut Reader) -> io::Result<()> {
     let unsound = |what| io::Error::new(io::ErrorKind::InvalidData, what);
     let mut next = Some(said);
     while let Some(said) = next {
-        let lease_ms = said.lease_ms();
+        let lease_ms = promised_lease_ms(&said);
         match said.frame {
             Some(Said::Ack(ack)) => {
                 let ack = wire::ack(ack).map_err(unsound)?;

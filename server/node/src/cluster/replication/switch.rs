@@ -13,7 +13,7 @@ use std::time::Duration;
 use nuthatch_cluster::replication::{HandoverBlocker, Input};
 use nuthatch_cluster::topology::{Grant, Node, Shard};
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
-use nuthatch_proto::rpc::HandOverRequest;
+use nuthatch_proto::internal::rpc::HandOverRequest;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 

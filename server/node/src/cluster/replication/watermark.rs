@@ -3,18 +3,9 @@
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset};
-use nuthatch_proto::rpc::ReplicationAppend;
+use nuthatch_proto::internal::rpc::{ReplicationAppend, Watermark};
 
 use super::driver::{Core, now};
-
-/// Accompanies an append, whose `heard` is its time.
-#[derive(prost::Message)]
-pub(super) struct Watermark {
-    #[prost(uint64, tag = "1")]
-    end: u64,
-    #[prost(uint64, tag = "2")]
-    index: u64,
-}
 
 impl Core {
     /// None while another node may be taking writes to this shard's slots.
@@ -51,14 +42,14 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
+    use nuthatch_proto::internal::rpc::PrimaryFrame;
     use prost::Message;
 
-    use super::super::timed_frame::TimedFrame;
     use super::*;
 
     #[test]
     fn the_encoding_of_version_4_stays_readable() {
-        let frame = TimedFrame::decode(&b"\x1a\x00\x6a\x04\x08\x07\x10\x09"[..]).unwrap();
+        let frame = PrimaryFrame::decode(&b"\x1a\x00\x6a\x04\x08\x07\x10\x09"[..]).unwrap();
         assert!(matches!(frame.watermark, Some(Watermark { end: 7, index: 9 })));
     }
 }

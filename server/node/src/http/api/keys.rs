@@ -6,8 +6,8 @@ use std::cmp::Reverse;
 
 use nuthatch_acl::internal::{full_name, may_read_keys_of};
 use nuthatch_proto::internal::command_table::Handler;
+use nuthatch_proto::internal::rpc::SlowCommandReport;
 use nuthatch_proto::resp::args::OwnedArgs;
-use nuthatch_proto::rpc::SlowCommandReport;
 use nuthatch_proto::slot::Slot;
 use serde_json::{Value, json};
 

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use nuthatch_cluster::forwarding::frame::Frame;
 use nuthatch_cluster::replication::timing::Timings;
 use nuthatch_cluster::topology::{Grant, NodeState, Topology};
 use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::internal::forwarding::Frame;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use nuthatch_engine::Engine;
-use nuthatch_proto::rpc::BigKey;
+use nuthatch_proto::internal::rpc::BigKey;
 use nuthatch_proto::slot::Slot;
 
 use crate::sys::clock;

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use nuthatch_engine::{Engine, Seat, Walk};
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::rpc::SlotPiece;
+use nuthatch_proto::internal::rpc::SlotPiece;
 use nuthatch_proto::slot::Slot;
 
 use crate::effects::log::{EffectLog, Found};

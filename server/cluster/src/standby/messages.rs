@@ -1,0 +1,5 @@
+//! The messages of `standby.proto`. Their methods are in the modules that re-export them.
+
+use super::checkpoint::State;
+
+nuthatch_proto::internal::standby_messages!();
