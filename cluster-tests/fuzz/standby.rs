@@ -6,12 +6,13 @@
 use std::convert::Infallible;
 
 use bytes::BytesMut;
+use nuthatch_cluster::internal::standby::generation_in_refusal;
 use nuthatch_cluster::replication::position::{EpochStart, History};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::Primary;
 use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note, State, Table};
 use nuthatch_cluster::standby::frame::{Batch, Body, FRAME_MAX, Frame, Request};
-use nuthatch_cluster::standby::pair::{Pair, generation_in_refusal};
+use nuthatch_cluster::standby::pair::Pair;
 use nuthatch_cluster::standby::position::{Lineage, shard_key};
 use nuthatch_cluster::standby::receiver::Receiver;
 use nuthatch_cluster::standby::sender::Sender;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 
+use nuthatch_cluster::internal::standby::{Admission, Capacity, Change, LimitedReceiver};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::Primary;
 use nuthatch_cluster::standby::checkpoint::Note;
 use nuthatch_cluster::standby::frame::{Batch, Request};
 use nuthatch_cluster::standby::pair::Pair;
 use nuthatch_cluster::standby::receiver::Receiver;
-use nuthatch_cluster::standby::receiver::memory::{Admission, Capacity, Change};
 use nuthatch_cluster::standby::sender::Sender;
 use nuthatch_proto::slot::Slot;
 
@@ -152,8 +152,8 @@ impl Follower {
         let is_separate = mistake == Some(Mistake::SeparateNote);
         let Ok(()) = self.receiver.receive_with(Time(now), source, &batch, shard, &mut admit, |update| {
             let all =
-                earlier.iter().filter(|(slot, _)| update.continued.contains(slot)).chain(&records).copied();
-            staged.extend(all.clone().filter(|(slot, _)| update.staged.contains(slot)));
+                earlier.iter().filter(|(slot, _)| update.continued().contains(slot)).chain(&records).copied();
+            staged.extend(all.clone().filter(|(slot, _)| update.staged().contains(slot)));
             applied = Vec::from_iter(all.filter(|(slot, _)| update.slots.contains(slot)));
             (note, reset, report.recopies) = (update.note.clone(), update.reset.clone(), update.recopies);
             is_idle = update.is_idle && applied.is_empty();

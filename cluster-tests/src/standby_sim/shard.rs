@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
+use nuthatch_cluster::internal::standby::Ancestry;
 use nuthatch_cluster::replication::position::{History, Log};
 use nuthatch_cluster::standby::Primary;
-use nuthatch_cluster::standby::ancestry::Ancestry;
 use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note, State, Table};
 use nuthatch_cluster::standby::position::Lineage;
 use nuthatch_cluster::topology::MigrationId;

@@ -55,6 +55,7 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "http",
             "server",
             "cli",
+            "compat",
         ],
     ),
     (NODE, &["cluster"], &["shard", "metadata", "replication", "control"]),

@@ -11,6 +11,8 @@ mod compat;
 pub mod endpoint;
 pub mod forwarding;
 pub mod intent;
+#[doc(hidden)]
+pub mod internal;
 pub mod metadata;
 pub mod migration;
 pub mod mutation;

@@ -5,23 +5,24 @@
 //! Both replicas need a full resync, so one swap runs at a time, and only while every
 //! copy in the cluster is in sync and no slots move.
 
-mod replicas;
-mod single;
+pub(crate) mod replicas;
+pub(crate) mod single;
 mod stopping;
 
 use std::collections::BTreeMap;
 
-pub use self::replicas::{REPLICAS, assign_replicas};
-pub use self::single::form_single_shard;
+pub use self::replicas::REPLICAS;
 pub use self::stopping::reason_to_stay;
-use crate::topology::{Grant, Migration, Node, RaftId, Shard, Topology, TopologyChange};
+pub use crate::compat::planning::{assign_replicas, form_single_shard};
+use crate::internal::{TopologyChange, property};
+use crate::topology::{Grant, Migration, Node, RaftId, Shard, Topology};
 
 /// The option, and the member setting, that names a node's machine.
 pub const MACHINE: &str = "cluster-announce-machine";
 
 /// Empty if the node has published none.
 fn machine<'a>(topology: &'a Topology, node: &Node) -> &'a str {
-    topology.member_setting(node.id, MACHINE).unwrap_or_default()
+    property::machine(topology, node.id).unwrap_or_default()
 }
 
 /// What voters are spread over: zones, or machines if all nodes share a zone.
@@ -42,13 +43,13 @@ pub struct Swap<'a> {
     pub replicas: [(&'a Node, &'a Shard); 2],
 }
 
-impl Swap<'_> {
-    /// The changes, to be proposed together.
-    pub fn changes(&self) -> Vec<TopologyChange> {
-        let [(first, first_shard), (second, second_shard)] = self.replicas;
+impl TopologyChange {
+    /// The changes of a swap, to be proposed together.
+    pub fn swap(swap: &Swap<'_>) -> Vec<Self> {
+        let [(first, first_shard), (second, second_shard)] = swap.replicas;
         vec![
-            TopologyChange::Replicate { node: first.id, primary: second_shard.primary.node },
-            TopologyChange::Replicate { node: second.id, primary: first_shard.primary.node },
+            Self::Replicate { node: first.id, primary: second_shard.primary.node },
+            Self::Replicate { node: second.id, primary: first_shard.primary.node },
         ]
     }
 }
@@ -112,6 +113,7 @@ pub(crate) mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::internal::Property;
     use crate::topology::arbitrary::{after, alone, joiner, life, node_id};
     use crate::topology::{ClusterVersion, Profile, Role, SlotRange};
 
@@ -159,7 +161,7 @@ pub(crate) mod tests {
 
     fn settle(mut topology: Topology) -> Topology {
         while let Some(swap) = next_swap(&topology, 1) {
-            let swapped = apply(topology.clone(), &swap.changes());
+            let swapped = apply(topology.clone(), &TopologyChange::swap(&swap));
             let (before, now) = (zone_counts(&topology), zone_counts(&swapped));
             assert!(before != now && before.iter().zip(&now).all(|(before, now)| before <= now));
             assert!(next_swap(&swapped, 1).is_none(), "one swap at a time");
@@ -184,15 +186,14 @@ pub(crate) mod tests {
     #[test]
     fn copies_on_one_machine_are_spread_unless_that_costs_a_zone() {
         let placed = |zones: &str, machines: &str| {
-            let publish = |(n, name): (u8, char)| {
-                TopologyChange::member_setting(node_id(n), MACHINE, Some(name.into()))
-            };
+            let publish =
+                |(n, name): (u8, char)| TopologyChange::Set(Property::Machine(node_id(n), Some(name.into())));
             let changes: Vec<_> = [10, 11, 20, 21].into_iter().zip(machines.chars()).map(publish).collect();
             apply(cluster(zones).at_version(ClusterVersion::V4), &changes)
         };
         for zones in ["-- --", "aa aa"] {
             let crowded = placed(zones, "xxyz");
-            let changes = next_swap(&crowded, 1).unwrap().changes();
+            let changes = TopologyChange::swap(&next_swap(&crowded, 1).unwrap());
             assert!(next_swap(&sync_all(apply(crowded, &changes)), 1).is_none());
         }
         assert!(next_swap(&placed("aa ab", "xxyz"), 1).is_none());

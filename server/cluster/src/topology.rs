@@ -20,7 +20,6 @@
 pub(crate) mod arbitrary;
 pub mod change;
 mod failover_timeout;
-mod import;
 pub(crate) mod intent;
 mod layout;
 mod libraries;
@@ -28,8 +27,9 @@ mod lineage;
 pub mod migration;
 pub mod node;
 mod options;
-mod ports;
+pub(crate) mod ports;
 mod profile;
+pub(crate) mod property;
 pub mod proposal;
 pub mod rejected;
 pub mod shard;

@@ -10,6 +10,7 @@ mod admin;
 mod cli;
 mod clients;
 mod cluster;
+mod compat;
 mod dispatch;
 mod effects;
 mod http;

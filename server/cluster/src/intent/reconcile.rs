@@ -4,13 +4,12 @@ use nuthatch_proto::ids::NodeId;
 
 use super::progress::held_slots;
 use super::{remaining, successors};
-use crate::placement::MACHINE;
+use crate::internal::{TopologyChange, property};
 use crate::rebalance::{is_served, takers};
-use crate::topology::{Node, Shard, Topology, TopologyChange};
+use crate::topology::{Node, Shard, Topology};
 
 /// Something for the leader to do about one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Step {
     /// The member.
     pub node: NodeId,
@@ -85,8 +84,7 @@ pub fn next_steps(topology: &Topology, copies: usize, responds: impl Fn(NodeId) 
 /// The primary of the smallest shard, preferably one without a copy near the node.
 fn new_primary(topology: &Topology, node: NodeId) -> Option<NodeId> {
     let node = topology.node(node)?;
-    let machine =
-        |one: &Node| topology.member_setting(one.id, MACHINE).unwrap_or(&one.address.host).to_owned();
+    let machine = |one: &Node| property::machine(topology, one.id).unwrap_or(&one.address.host).to_owned();
     let open = takers(topology).filter(|shard| shard.weight > 0 && is_served(topology, shard));
     let best = open.min_by_key(|shard| {
         let members = remaining(topology, shard);

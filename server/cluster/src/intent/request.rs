@@ -3,10 +3,10 @@
 use nuthatch_proto::ids::{NodeId, ShardId};
 
 use super::{remaining, shard_of, successors};
+use crate::internal::{Property, TopologyChange, property};
 use crate::rebalance::takers;
 use crate::ring::USUAL_WEIGHT;
-use crate::topology::intent::{DISSOLVING, FORMER_WEIGHT, REMOVING};
-use crate::topology::{ClusterVersion, Layout, Shard, Topology, TopologyChange};
+use crate::topology::{ClusterVersion, Layout, Shard, Topology};
 
 /// The setting that lets a repeated command name nodes which have left: `id,host:port,hostname` for each, newest first.
 pub const RECENT_REMOVALS: &str = "recent-removals";
@@ -30,7 +30,6 @@ pub enum Request {
 
 /// An acceptable request.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Plan {
     /// The proposal. Empty if the request is stored already.
     pub changes: Vec<TopologyChange>,
@@ -42,20 +41,25 @@ pub struct Plan {
     pub emptied: Vec<ShardId>,
 }
 
-impl Request {
-    /// The proposal for this request, or the error for the client. `replicas` is the wanted number per shard.
-    pub fn plan(&self, topology: &Topology, replicas: usize) -> Result<Plan, String> {
+pub(super) fn drains_shard(topology: &Topology, node: NodeId) -> bool {
+    let own = topology.shard_of(node).filter(|shard| shard.primary.node == node);
+    own.is_some_and(|shard| shard.replicas.is_empty() || !topology.has_slots(shard.id))
+}
+
+impl Plan {
+    /// The proposal for a request, or the error for the client. `replicas` is the wanted number per shard.
+    pub fn new(request: &Request, topology: &Topology, replicas: usize) -> Result<Self, String> {
         let mut plan =
-            Plan { changes: Vec::new(), after: topology.clone(), replaced: Vec::new(), emptied: Vec::new() };
-        match self {
-            &Self::Drain(node) if !drains_shard(topology, node) => {
+            Self { changes: Vec::new(), after: topology.clone(), replaced: Vec::new(), emptied: Vec::new() };
+        match request {
+            &Request::Drain(node) if !drains_shard(topology, node) => {
                 plan.replace(node)?;
                 plan.add(TopologyChange::Drain { node })?;
             }
-            &Self::Drain(node) | &Self::DrainShard(node) => plan.empty(shard_of(topology, node)?)?,
-            Self::Remove(nodes, shards) => plan.remove(topology, nodes, *shards, replicas)?,
-            Self::Cancel(nodes) => nodes.iter().try_for_each(|node| plan.cancel(*node))?,
-            &Self::Weight(node, weight) => {
+            &Request::Drain(node) | &Request::DrainShard(node) => plan.empty(shard_of(topology, node)?)?,
+            Request::Remove(nodes, shards) => plan.remove(topology, nodes, *shards, replicas)?,
+            Request::Cancel(nodes) => nodes.iter().try_for_each(|node| plan.cancel(*node))?,
+            &Request::Weight(node, weight) => {
                 if weight > 0 && topology.is_dissolving(shard_of(topology, node)?.id) {
                     return Err(format!(
                         "ERR The shard is being removed. Send CLUSTER NODE CANCEL {node} first"
@@ -66,25 +70,20 @@ impl Request {
         }
         plan.check_takers()?;
         // An unchanged weight still ends a drain, which this node may not have heard of yet.
-        let always = matches!(self, Self::Cancel(_) | Self::Weight(..));
-        if !always && plan.changes.iter().all(|change| topology.satisfies(change)) {
+        let always = matches!(request, Request::Cancel(_) | Request::Weight(..));
+        if !always && plan.changes.iter().all(|change| topology.satisfies_change(change)) {
             plan.changes.clear();
         } else if topology.version() >= ClusterVersion::V4 {
             plan.add(topology.next_revision())?;
         }
         Ok(plan)
     }
-}
 
-pub(super) fn drains_shard(topology: &Topology, node: NodeId) -> bool {
-    let own = topology.shard_of(node).filter(|shard| shard.primary.node == node);
-    own.is_some_and(|shard| shard.replicas.is_empty() || !topology.has_slots(shard.id))
-}
-
-impl Plan {
     fn add(&mut self, change: TopologyChange) -> Result<(), String> {
-        self.after =
-            self.after.apply(self.after.applied(), &change).map_err(|rejected| rejected.to_string())?;
+        self.after = self
+            .after
+            .apply_change(self.after.applied(), &change)
+            .map_err(|rejected| rejected.to_string())?;
         self.changes.push(change);
         Ok(())
     }
@@ -100,11 +99,7 @@ impl Plan {
     fn weigh(&mut self, node: NodeId, weight: u32) -> Result<(), String> {
         let &Shard { id, weight: former, .. } = shard_of(&self.after, node)?;
         if (former == 0) != (weight == 0) && self.after.version() >= ClusterVersion::V4 {
-            self.add(TopologyChange::shard_setting(
-                id,
-                FORMER_WEIGHT,
-                (weight == 0).then(|| former.to_string()),
-            ))?;
+            self.add(Property::FormerWeight(id, (weight == 0).then_some(former)).into())?;
         }
         self.add(TopologyChange::SetWeight { node, weight })
     }
@@ -116,7 +111,7 @@ impl Plan {
 
     fn dissolve(&mut self, shard: &Shard) -> Result<(), String> {
         self.empty(shard)?;
-        self.add(TopologyChange::shard_setting(shard.id, DISSOLVING, Some("yes".to_owned())))
+        self.add(Property::Dissolving(shard.id, true).into())
     }
 
     fn check_takers(&self) -> Result<(), String> {
@@ -133,14 +128,14 @@ impl Plan {
     fn cancel(&mut self, node: NodeId) -> Result<(), String> {
         let (shard, mut members) = (shard_of(&self.after, node)?.clone(), vec![node]);
         if self.after.is_dissolving(shard.id) {
-            self.add(TopologyChange::shard_setting(shard.id, DISSOLVING, None))?;
+            self.add(Property::Dissolving(shard.id, false).into())?;
             members = shard.members().collect();
         }
         members.retain(|member| self.after.is_being_removed(*member));
         for member in members {
-            self.add(TopologyChange::member_setting(member, REMOVING, None))?;
+            self.add(Property::Removing(member, false).into())?;
         }
-        let former = self.after.shard_setting(shard.id, FORMER_WEIGHT).and_then(|weight| weight.parse().ok());
+        let former = property::former_weight(&self.after, shard.id);
         self.weigh(node, if shard.weight > 0 { shard.weight } else { former.unwrap_or(USUAL_WEIGHT) })
     }
 
@@ -155,7 +150,7 @@ impl Plan {
         for &node in nodes {
             if !before.is_forgotten(node) && !self.after.is_being_removed(node) {
                 marked.push((node, shard_of(before, node)?));
-                self.add(TopologyChange::member_setting(node, REMOVING, Some("yes".to_owned())))?;
+                self.add(Property::Removing(node, true).into())?;
             }
         }
         for shard in before.shards().iter().filter(|shard| shard.members().any(|node| nodes.contains(&node)))
@@ -204,14 +199,12 @@ impl Plan {
         let new = nodes.filter_map(|id| before.node(id)).map(|node| {
             format!("{},{}:{},{}", node.id, node.address.host, node.address.port, node.address.hostname)
         });
-        let old = before.setting(RECENT_REMOVALS).unwrap_or_default().split_whitespace().map(str::to_owned);
+        let old = property::recent_removals(before);
         let mut bytes = 0;
         let fits = |entry: &String| {
             bytes += entry.len() + 1;
             bytes <= RECENT_REMOVALS_BYTES
         };
-        let value =
-            Some(Vec::from_iter(new.chain(old).take_while(fits)).join(" ")).filter(|all| !all.is_empty());
-        self.add(TopologyChange::Config { key: RECENT_REMOVALS.to_owned(), value })
+        self.add(Property::RecentRemovals(new.chain(old).take_while(fits).collect()).into())
     }
 }

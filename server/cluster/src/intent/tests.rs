@@ -4,10 +4,10 @@ use nuthatch_proto::ids::LogIndex;
 use proptest::prelude::*;
 
 use super::*;
-use crate::placement::assign_replicas;
+use crate::internal::{Plan, Proposal, Step, TopologyChange as Change, assign_replicas, next_steps};
 use crate::placement::tests::{apply, sync_all};
 use crate::topology::arbitrary::{alone, joiner, node_id};
-use crate::topology::{ClusterVersion, Outcome, Proposal, ProposalId, Role, TopologyChange as Change};
+use crate::topology::{ClusterVersion, Outcome, ProposalId, Role};
 
 /// Nodes 1 to `shards` are the primaries, and the others follow them in turn.
 fn cluster(shards: u8, replicas: u8) -> Topology {
@@ -22,12 +22,12 @@ fn propose(topology: &mut Topology, changes: Vec<Change>) -> bool {
     let index = LogIndex(topology.applied().0 + 1);
     let proposal = Proposal { id: ProposalId { node: node_id(1), seq: index.0 }, changes };
     let outcome;
-    (*topology, outcome) = topology.apply_proposal(index, &proposal);
+    (*topology, outcome) = topology.apply_entry(index, &proposal);
     matches!(outcome, Outcome::Applied(_))
 }
 
 fn ask(topology: &mut Topology, request: &Request) {
-    let changes = request.plan(topology, 1).expect("it is accepted").changes;
+    let changes = Plan::new(request, topology, 1).expect("it is accepted").changes;
     assert!(propose(topology, changes));
 }
 
@@ -75,7 +75,7 @@ fn a_cancelled_drain_or_removal_restores_the_weight() {
         [Request::Drain(replica), Request::DrainShard(replica), Request::Remove(vec![primary, replica], None)]
     {
         ask(&mut topology, &request);
-        assert_eq!(request.plan(&topology, 1).unwrap().changes, [], "a repeat proposes nothing");
+        assert_eq!(Plan::new(&request, &topology, 1).unwrap().changes, [], "a repeat proposes nothing");
         (0..2).for_each(|_| ask(&mut topology, &Request::Cancel(vec![replica])));
         assert_eq!(topology.shards(), before);
         assert!(!is_pending(&topology) && request.progress(&topology).is_err());
@@ -95,8 +95,11 @@ fn a_cancellation_stops_a_step_that_is_on_its_way() {
 fn the_stored_form_is_stable_and_waits_for_version_4() {
     let (mut topology, node) = (cluster(2, 0), node_id(2));
     let (old, removal) = (topology.clone().at_version(ClusterVersion::V3), Request::Remove(vec![node], None));
-    assert!(removal.plan(&old, 0).unwrap_err().contains("version 4"));
-    assert_eq!(Request::Drain(node).plan(&old, 0).unwrap().changes, [Change::SetWeight { node, weight: 0 }]);
+    assert!(Plan::new(&removal, &old, 0).unwrap_err().contains("version 4"));
+    assert_eq!(
+        Plan::new(&Request::Drain(node), &old, 0).unwrap().changes,
+        [Change::SetWeight { node, weight: 0 }]
+    );
     ask(&mut topology, &removal);
     let crate::topology::Node { shard, address, .. } = topology.node(node).unwrap();
     let expected = [
@@ -137,7 +140,7 @@ proptest! {
         let topology = settle(topology, 2);
         prop_assert_eq!(Vec::from_iter(topology.shards().iter().map(|shard| shard.isr.len())), vec![2; kept]);
         prop_assert_eq!(request.progress(&topology), Ok(None));
-        prop_assert_eq!(request.plan(&topology, 1).map(|plan| plan.changes), Ok(Vec::new()));
+        prop_assert_eq!(Plan::new(&request, &topology, 1).map(|plan| plan.changes), Ok(Vec::new()));
     }
 
     #[test]
@@ -149,7 +152,7 @@ proptest! {
             let mut topology = history[history.len() - 1].clone();
             let seen = &history[(history.len() - 1).saturating_sub(lag)];
             let changes = match request {
-                Some(request) => request.plan(seen, 1).ok().map(|plan| plan.changes),
+                Some(request) => Plan::new(&request, seen, 1).ok().map(|plan| plan.changes),
                 None => next(&topology),
             };
             propose(&mut topology, changes.unwrap_or_default());

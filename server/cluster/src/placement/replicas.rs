@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::slot::SLOT_COUNT;
 
+use crate::internal::{TopologyChange, property};
 use crate::rebalance::is_served;
-use crate::topology::{Grant, Node, NodeState, Shard, Topology, TopologyChange};
+use crate::topology::{Grant, Node, NodeState, Shard, Topology};
 
 /// The cluster's setting for the number of replicas per shard.
 pub const REPLICAS: &str = "cluster-replicas";
@@ -54,7 +55,7 @@ pub fn assign_replicas(
     let kept = wanted.max(min_copies.saturating_sub(1));
     let machines = topology
         .nodes()
-        .map(|node| (node.id, topology.member_setting(node.id, super::MACHINE).unwrap_or(&node.address.host)))
+        .map(|node| (node.id, property::machine(topology, node.id).unwrap_or(&node.address.host)))
         .collect();
     let mut plan =
         Plan { machines, wanted, kept, groups: Vec::new(), spares: Vec::new(), changes: Vec::new() };

@@ -5,10 +5,8 @@
 
 use nuthatch_proto::ids::LogIndex;
 
-use crate::topology::{Topology, TopologyChange};
-
-/// The cluster's setting for it.
-const KEY: &str = "cluster-rebalance";
+use crate::internal::{TopologyChange, property};
+use crate::topology::Topology;
 
 /// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,32 +21,23 @@ pub enum Order {
 impl Order {
     /// The one in force.
     pub fn agreed(topology: &Topology) -> Option<Self> {
-        let word = topology.setting(KEY)?;
-        let Ok(index) = word.parse().map(LogIndex) else { return Some(Self::Once) };
+        let Self::Halt(index) = property::rebalance_order(topology)? else { return Some(Self::Once) };
         super::takers(topology).all(|shard| shard.founded <= index).then_some(Self::Halt(index))
     }
 
-    /// The change that gives an order, or ends it.
-    pub fn change(order: Option<Self>) -> TopologyChange {
-        let word = |order| match order {
-            Self::Once => "once".to_owned(),
-            Self::Halt(index) => index.0.to_string(),
-        };
-        TopologyChange::Config { key: KEY.to_owned(), value: order.map(word) }
-    }
-
-    /// The setting that one change of a topology has made obsolete, if any.
-    pub(crate) fn ended_by(before: &Topology, change: &TopologyChange) -> Option<&'static str> {
+    /// Whether a change ends the order in force.
+    pub(crate) fn is_ended_by(before: &Topology, change: &TopologyChange) -> bool {
         let is_weighed = matches!(change, TopologyChange::SetWeight { node, weight }
             if before.shard_of(*node).is_some_and(|shard| shard.weight != *weight));
         let is_replaced = matches!(change, TopologyChange::Config { key, .. } if key == super::AUTOMATIC);
-        (is_replaced || (is_weighed && Self::agreed(before) != Some(Self::Once))).then_some(KEY)
+        is_replaced || (is_weighed && Self::agreed(before) != Some(Self::Once))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::internal::Property;
     use crate::rebalance::{AUTOMATIC, Scope};
     use crate::topology::Role;
     use crate::topology::arbitrary::{after, alone, joiner, node_id, restart};
@@ -59,7 +48,7 @@ mod tests {
             |word: &str| TopologyChange::Config { key: AUTOMATIC.to_owned(), value: Some(word.to_owned()) };
         let join = |number| TopologyChange::Join { joiner: joiner(number, Vec::new()), role: Role::Watcher };
         let weigh = |weight| TopologyChange::SetWeight { node: node_id(1), weight };
-        let once = || Order::change(Some(Order::Once));
+        let once = || TopologyChange::Set(Property::RebalanceOrder(Some(Order::Once)));
         let mut topology = alone();
         // None is a halt.
         for (change, scope) in [
@@ -76,9 +65,11 @@ mod tests {
             (Some(weigh(60)), Scope::All),
             (None, Scope::Drained),
             (Some(once()), Scope::All),
-            (Some(Order::change(None)), Scope::All),
+            (Some(TopologyChange::Set(Property::RebalanceOrder(None))), Scope::All),
         ] {
-            let change = change.unwrap_or_else(|| Order::change(Some(Order::Halt(topology.applied()))));
+            let change = change.unwrap_or_else(|| {
+                TopologyChange::Set(Property::RebalanceOrder(Some(Order::Halt(topology.applied()))))
+            });
             topology = after(&topology, &change).expect("it is legal");
             assert_eq!(Scope::agreed(&topology), scope, "{change:?}");
         }
@@ -95,7 +86,8 @@ mod tests {
                 .expect("they are legal")
         };
         let two = all(&alone(), &[automatic, join(2)]);
-        let halted = all(&two, &[Order::change(Some(Order::Halt(two.applied())))]);
+        let halted =
+            all(&two, &[TopologyChange::Set(Property::RebalanceOrder(Some(Order::Halt(two.applied()))))]);
         assert_eq!(Scope::agreed(&restart(&halted, 2)), Scope::Drained);
         let witness = TopologyChange::SetWitness { node: node_id(3), witness: true };
         assert_eq!(Scope::agreed(&all(&halted, &[join(3), witness])), Scope::Drained);

@@ -3,7 +3,8 @@
 //! A setting that the metadata group was never told is what the node was started with, and unless that is the default the node
 //! tells it ([`Policy::unagreed`]): so a failover never changes what replies promise.
 
-use crate::topology::{Topology, TopologyChange};
+use crate::internal::TopologyChange;
+use crate::topology::Topology;
 
 /// The setting of [`Policy::durability`].
 pub const DURABILITY: &str = "cluster-durability";
@@ -58,25 +59,26 @@ impl Policy {
             min_insync: min_insync.unwrap_or(self.min_insync),
         }
     }
+}
 
-    /// The changes that have all go by this, where it is not the default and the cluster has agreed on nothing.
-    pub fn unagreed(self, topology: &Topology) -> Vec<TopologyChange> {
+impl TopologyChange {
+    /// The changes that have all go by that policy, where it is not the default and the cluster has agreed on nothing.
+    pub fn share_policy(topology: &Topology, policy: Policy) -> Vec<Self> {
         let own = [
-            (DURABILITY, (self.durability == Durability::Insync).then(|| "insync".to_owned())),
+            (DURABILITY, (policy.durability == Durability::Insync).then(|| "insync".to_owned())),
             (
                 MIN_INSYNC,
-                (self.min_insync != Self::default().min_insync).then(|| self.min_insync.to_string()),
+                (policy.min_insync != Policy::default().min_insync).then(|| policy.min_insync.to_string()),
             ),
         ];
         let news = own.into_iter().filter(|(key, value)| value.is_some() && topology.setting(key).is_none());
-        news.map(|(key, value)| TopologyChange::Config { key: key.to_owned(), value }).collect()
+        news.map(|(key, value)| Self::Config { key: key.to_owned(), value }).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::topology::TopologyChange;
     use crate::topology::arbitrary::{after, alone};
 
     #[test]

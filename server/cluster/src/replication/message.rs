@@ -14,7 +14,8 @@ use nuthatch_proto::ids::{Epoch, ReplicationOffset, ShardId};
 use super::disk::Synced;
 use super::position::{Log, Position};
 use super::timing::Time;
-use crate::topology::{Grant, TopologyChange};
+use crate::internal::TopologyChange;
+use crate::topology::Grant;
 
 /// A replica's life, counting its conversations.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -224,19 +225,17 @@ pub enum Change {
     },
 }
 
-impl Change {
+impl TopologyChange {
     /// The change of that shard.
-    pub fn of_shard(self, shard: ShardId) -> TopologyChange {
-        match self {
-            Self::Shrink { epoch, isr_version, by, out } => {
-                TopologyChange::ShrinkIsr { shard, epoch, isr_version, by, out }
+    pub fn of_shard(shard: ShardId, change: Change) -> Self {
+        match change {
+            Change::Shrink { epoch, isr_version, by, out } => {
+                Self::ShrinkIsr { shard, epoch, isr_version, by, out }
             }
-            Self::Grow { epoch, isr_version, by, member } => {
-                TopologyChange::GrowIsr { shard, epoch, isr_version, by, member }
+            Change::Grow { epoch, isr_version, by, member } => {
+                Self::GrowIsr { shard, epoch, isr_version, by, member }
             }
-            Self::Promote { epoch, primary, fenced } => {
-                TopologyChange::Promote { shard, epoch, primary, fenced }
-            }
+            Change::Promote { epoch, primary, fenced } => Self::Promote { shard, epoch, primary, fenced },
         }
     }
 }

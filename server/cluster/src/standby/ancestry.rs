@@ -27,12 +27,12 @@ impl Ancestry {
         self.logs.iter().find(|log| (log.lineage.shard, log.lineage.history) == (shard, history))
     }
 
-    pub(super) fn has(&self, lineage: &Lineage) -> bool {
+    pub(crate) fn has(&self, lineage: &Lineage) -> bool {
         self.logs.iter().any(|log| log.lineage == *lineage)
     }
 
     /// Adds a log, unless a later state of it is known.
-    pub(super) fn insert(&mut self, lineage: &Lineage, end: u64) {
+    pub(crate) fn insert(&mut self, lineage: &Lineage, end: u64) {
         let known = self.find(lineage.shard, lineage.history);
         if known.is_some_and(|known| (known.lineage.last_epoch(), known.end) > (lineage.last_epoch(), end)) {
             return;

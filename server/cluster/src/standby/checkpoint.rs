@@ -58,26 +58,17 @@ impl FromIterator<(Slot, Checkpoint)> for Note {
 }
 
 impl Note {
-    fn new(checkpoints: &[(Slot, Checkpoint)]) -> Self {
+    pub(crate) fn new(checkpoints: &[(Slot, Checkpoint)]) -> Self {
         let entries = group(checkpoints).map(|(slots, checkpoint)| Entry { slots, checkpoint }).collect();
         Self { version: VERSION, entries, ancestry: None }
     }
 
-    pub(super) fn with_ancestry(self, ancestry: Ancestry) -> Self {
+    pub(crate) fn with_ancestry(self, ancestry: Ancestry) -> Self {
         if ancestry.is_empty() {
             self
         } else {
             Self { version: ANCESTRY_VERSION, ancestry: Some(ancestry), ..self }
         }
-    }
-
-    /// The note that adds a primary's epoch to its shard's ancestry, unless that has it.
-    #[doc(hidden)]
-    pub fn for_epoch(primary: &dyn Primary) -> Option<Self> {
-        primary.ancestry().filter(|known| !known.has(primary.lineage()))?;
-        let mut ancestry = Ancestry::default();
-        ancestry.insert(primary.lineage(), primary.end());
-        Some(Self::new(&[]).with_ancestry(ancestry))
     }
 
     /// Reads a stored note.
@@ -139,19 +130,13 @@ impl Note {
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Table {
     slots: Vec<Checkpoint>,
-    ancestry: Ancestry,
+    pub(crate) ancestry: Ancestry,
 }
 
 impl Table {
     /// Whether no slot has ever had a checkpoint.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
-    }
-
-    /// The logs that the slots came from.
-    #[doc(hidden)]
-    pub fn ancestry(&self) -> &Ancestry {
-        &self.ancestry
     }
 
     /// A slot's checkpoint.

@@ -11,22 +11,19 @@ use nuthatch_proto::internal::Issuer;
 use nuthatch_proto::position::{Point, Token};
 
 use super::pair::{Pair, Role, cluster_key};
+use crate::internal::{Property, TopologyChange, property};
 use crate::replication::freshness::Missing;
-use crate::topology::{ClusterVersion, Topology, TopologyChange};
-
-/// The setting that holds the ID in decimal.
-pub(crate) const HISTORY: &str = "standby-history";
+use crate::topology::{ClusterVersion, Topology};
 
 /// The ID of the cluster's history.
 pub fn id(topology: &Topology) -> u64 {
-    topology.setting(HISTORY).and_then(|id| id.parse().ok()).unwrap_or_else(|| cluster_key(topology.origin()))
+    property::standby_history(topology).unwrap_or_else(|| cluster_key(topology.origin()))
 }
 
 /// The change to commit with the role `next`, if that makes a copy writable.
 pub fn change(topology: &Topology, next: &Pair, id: u64) -> Option<TopologyChange> {
     let begins = matches!(topology.pair().role, Role::Standby | Role::Fenced) && next.role.is_writable();
-    (begins && topology.version() >= ClusterVersion::V5)
-        .then(|| TopologyChange::Config { key: HISTORY.to_owned(), value: Some(id.to_string()) })
+    (begins && topology.version() >= ClusterVersion::V5).then(|| Property::StandbyHistory(id).into())
 }
 
 /// The random ID keeps the generations of different pairs far apart.

@@ -5,12 +5,14 @@
 //!              standby: Standby g ───── catches up ────────────► Active g+1
 //! ```
 //!
-//! The role is one setting with a revision, so each step commits only against the state that it was planned from. A
+//! The role is one property with a revision, so each step commits only against the state that it was planned from. A
 //! standby becomes active only after its peer has committed the next generation, or by force.
 
 use std::fmt;
 
-use crate::topology::{GroupId, Topology, TopologyChange};
+use crate::internal::{TopologyChange, property};
+use crate::topology::rejected::Refusal;
+use crate::topology::{GroupId, Topology};
 
 /// The setting that holds the [`Pair`].
 pub const PAIR: &str = "standby";
@@ -100,13 +102,6 @@ pub fn cluster_key(origin: GroupId) -> u64 {
     origin.0.iter().fold(0, |key: u64, &byte| key.rotate_left(8) ^ u64::from(byte))
 }
 
-/// The peer's generation, from its [`Pair::refusal`]. Every release with standbys tells it in this way.
-#[doc(hidden)]
-pub fn generation_in_refusal(text: &str) -> Option<u64> {
-    let (_role, rest) = text.strip_prefix("the peer's role is ")?.split_once(" in generation ")?;
-    rest.split_once(',')?.0.parse().ok().filter(|generation| *generation < u64::MAX)
-}
-
 impl Pair {
     /// Reads what `Display` writes.
     pub fn parse(text: &str) -> Option<Self> {
@@ -119,19 +114,18 @@ impl Pair {
             revision: number()?,
             id: number()?,
             peer: number()?,
-            generation: number().filter(|generation| *generation < u64::MAX)?,
+            generation: number()?,
             demotion: number()?,
             since: number()?,
             replace_before: number()?,
             must_fence: number()? != 0,
         };
-        let is_paired = pair.id != 0 && pair.generation != 0;
-        (words.next().is_none() && is_paired == (pair.role != Role::None)).then_some(pair)
+        (words.next().is_none() && pair.is_valid()).then_some(pair)
     }
 
-    /// The change that commits it.
-    pub fn change(&self) -> TopologyChange {
-        TopologyChange::Config { key: PAIR.to_owned(), value: Some(self.to_string()) }
+    pub(crate) fn is_valid(&self) -> bool {
+        let is_paired = self.id != 0 && self.generation != 0;
+        self.generation < u64::MAX && is_paired == (self.role != Role::None)
     }
 
     fn next(&self, role: Role, generation: u64, now: u64) -> Self {
@@ -213,17 +207,6 @@ impl Pair {
         self.next(self.role, self.generation, self.since)
     }
 
-    /// Why it refuses a link from a cluster of that generation. The text is part of the protocol: see
-    /// [`generation_in_refusal`].
-    #[doc(hidden)]
-    pub fn refusal(&self, generation: u64) -> String {
-        format!(
-            "the peer's role is {} in generation {}, and this cluster is in generation {generation}",
-            self.role.name(),
-            self.generation
-        )
-    }
-
     /// Whether it sends to a standby of that generation. After its demotion it still does, until the peer is active.
     pub fn sends_to(&self, generation: u64) -> bool {
         match self.role {
@@ -247,54 +230,20 @@ impl fmt::Display for Pair {
 }
 
 impl Topology {
-    /// This cluster's role towards its peer.
-    pub fn pair(&self) -> Pair {
-        self.setting(PAIR).and_then(Pair::parse).unwrap_or_default()
-    }
-
-    /// The error for a change that the role forbids.
-    pub(crate) fn check_pair(&self, change: &TopologyChange) -> Result<(), &'static str> {
+    /// Refuses a change that the role forbids.
+    pub(crate) fn check_pair(&self, change: &TopologyChange) -> Result<(), Refusal> {
         if matches!(change, TopologyChange::SetLibraries { .. }) && self.pair().role == Role::Demoting {
-            return Err("READONLY A switchover to the standby cluster is in progress");
+            return Err(Refusal::Switchover);
         }
-        let TopologyChange::Config { key, value } = change else { return Ok(()) };
-        let is_import = |key: &str| key.starts_with("import ");
-        let imports = if key == PAIR {
-            let next = value.as_deref().and_then(Pair::parse).ok_or("ERR Invalid standby role")?;
+        let imports = if let Some(next) = change.new_pair() {
+            let next = next.ok_or(Refusal::InvalidPair)?;
             if next.revision != self.pair().revision.wrapping_add(1) {
-                return Err(CONFLICT);
+                return Err(Refusal::PairChanged);
             }
-            !next.role.is_writable() && self.settings().any(|(key, _)| is_import(key))
+            !next.role.is_writable() && property::has_imports(self)
         } else {
-            is_import(key) && value.is_some() && !self.pair().role.is_writable()
+            change.starts_import() && !self.pair().role.is_writable()
         };
-        if imports {
-            Err("ERR A cluster cannot be a standby and run CLUSTER IMPORT at the same time")
-        } else {
-            Ok(())
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    #[test]
-    fn the_refusal_of_cluster_version_4_stays_readable() {
-        let text = "the peer's role is active in generation 3, and this cluster is in generation 1";
-        assert_eq!(generation_in_refusal(text), Some(3));
-        assert_eq!(generation_in_refusal("the peer speaks standby protocol 2, not 1"), None);
-    }
-
-    proptest! {
-        #[test]
-        fn a_refusal_tells_its_own_generation_or_none(generation in 0..u64::MAX, caller: u64, cut in 0..70_usize) {
-            let text = Pair { generation, ..Pair::default() }.refusal(caller);
-            prop_assert_eq!(generation_in_refusal(&text), Some(generation));
-            prop_assert!(generation_in_refusal(&text[..cut]).is_none_or(|told| told == generation));
-        }
+        if imports { Err(Refusal::StandbyImport) } else { Ok(()) }
     }
 }

@@ -62,12 +62,6 @@ impl Lineage {
         }
     }
 
-    /// Where the epoch ends that continues from `offset`, if it has ended.
-    #[doc(hidden)]
-    pub fn epoch_end(&self, offset: u64) -> Option<u64> {
-        self.epochs.iter().map(|entry| entry.start).find(|start| *start > offset)
-    }
-
     pub(super) fn last_epoch(&self) -> u64 {
         self.epochs.last().map_or(0, |entry| entry.epoch)
     }

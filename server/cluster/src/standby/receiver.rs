@@ -6,14 +6,13 @@
 //! The replacement of a complete copy is staged outside the data, and takes its place in one step. A slot whose records do
 //! not fit in memory leaves its link at its checkpoint (`memory`), so that the deletions of other slots still arrive.
 
-#[doc(hidden)]
-pub mod memory;
+pub(crate) mod memory;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
-use self::memory::{Admission, Change, Paused};
+use self::memory::{Admission, Change, LimitedReceiver, Paused};
 use super::Primary;
 use super::checkpoint::{Checkpoint, Note, State};
 use super::frame::{Batch, Held, Map, Origin, Reason, Request, SLOTS_PER_REQUEST, Wanted};
@@ -59,11 +58,9 @@ pub struct Update {
     /// Only times have advanced: the note may be applied without being logged.
     pub is_idle: bool,
     /// The slots whose records the driver holds back, ascending.
-    #[doc(hidden)]
-    pub staged: Vec<Slot>,
+    pub(crate) staged: Vec<Slot>,
     /// The slots whose records from this link's earlier batches still count, ascending. Those in `reset` apply now.
-    #[doc(hidden)]
-    pub continued: Vec<Slot>,
+    pub(crate) continued: Vec<Slot>,
 }
 
 /// The standby side of all links of one primary. Sources are named by their shard's key.
@@ -198,23 +195,6 @@ impl Receiver {
         apply: impl FnOnce(&Update) -> Result<Option<u64>, E>,
     ) -> Result<(), E> {
         self.receive_with(now, source, batch, primary, &mut |_, _| Admission::Apply, apply)
-    }
-
-    /// The same for a driver that stages copies and limits its memory. `admit` decides for each slot of the link.
-    #[doc(hidden)]
-    pub fn receive_with<E>(
-        &mut self,
-        now: Time,
-        source: u64,
-        batch: &Batch,
-        primary: &dyn Primary,
-        admit: &mut dyn FnMut(Slot, Change) -> Admission,
-        apply: impl FnOnce(&Update) -> Result<Option<u64>, E>,
-    ) -> Result<(), E> {
-        let update = self.update(now, source, batch, primary, admit);
-        let end = apply(&update)?;
-        self.settle(now, source, batch, &update.note, end);
-        Ok(())
     }
 
     fn update(

@@ -7,7 +7,8 @@ use std::ops::RangeInclusive;
 
 use nuthatch_proto::ids::NodeId;
 
-use super::{Rejected, Topology, TopologyChange};
+use super::{Rejected, Topology};
+use crate::internal::{Property, TopologyChange, property};
 use crate::replication::timing::Timings;
 
 /// The setting that holds the length of a lease in milliseconds. Needs cluster version 4.
@@ -16,12 +17,26 @@ pub const FAILOVER_TIMEOUT: &str = "cluster-failover-timeout";
 /// Its values. The heartbeats and elections of the metadata group allow no shorter one.
 pub const FAILOVER_TIMEOUTS: RangeInclusive<u64> = 500..=30_000;
 
-/// Precedes the log index of the change in a member's setting, so that a late removal cannot clear a newer one.
-const FORMER: &str = "failover-timeout before ";
+fn or_default(ms: Option<u64>) -> u64 {
+    ms.filter(|ms| FAILOVER_TIMEOUTS.contains(ms)).unwrap_or(Timings::default().lease_ms)
+}
 
 fn parse(value: Option<&str>) -> u64 {
-    let valid = value.and_then(|ms| ms.parse().ok()).filter(|ms| FAILOVER_TIMEOUTS.contains(ms));
-    valid.unwrap_or(Timings::default().lease_ms)
+    or_default(value.and_then(|ms| ms.parse().ok()))
+}
+
+/// It names the index of the change, so that a late removal cannot clear a newer timeout.
+fn cleared(topology: &Topology, node: NodeId) -> Option<Property> {
+    let (index, _) = property::former_timeouts(topology, node).next()?;
+    Some(Property::FormerTimeout(node, index, None))
+}
+
+impl TopologyChange {
+    /// The change that clears a member's former timeout. The member proposes it once it has followed this topology, or
+    /// later ones, for the promise of [`Topology::longest_timings`].
+    pub fn clear_former_timeout(topology: &Topology, node: NodeId) -> Option<Self> {
+        cleared(topology, node).map(Self::Set)
+    }
 }
 
 impl Topology {
@@ -32,15 +47,8 @@ impl Topology {
 
     /// The longest timers under which a promise of that member may still be open.
     pub fn longest_timings(&self, node: NodeId) -> Timings {
-        let former = self.member_settings(node, FORMER).map(|(_, ms)| parse(Some(ms)));
+        let former = property::former_timeouts(self, node).map(|(_, ms)| or_default(ms));
         Timings::with_lease(former.fold(self.timings().lease_ms, u64::max))
-    }
-
-    /// The change that clears a member's former timeout. The member proposes it once it has followed this topology, or
-    /// later ones, for the promise of [`Self::longest_timings`].
-    pub fn clear_former_timeout(&self, node: NodeId) -> Option<TopologyChange> {
-        let (index, _) = self.member_settings(node, FORMER).next()?;
-        Some(TopologyChange::member_setting(node, &format!("{FORMER}{index}"), None))
     }
 
     /// Runs before the setting gets that value.
@@ -48,13 +56,13 @@ impl Topology {
         if parse(value) >= self.timings().lease_ms {
             return Ok(());
         }
-        let (name, mut changes) = (format!("{FORMER}{}", self.applied.0), Vec::new());
+        let mut properties = Vec::new();
         for node in self.nodes() {
-            let longest = self.longest_timings(node.id).lease_ms.to_string();
-            changes.extend(self.clear_former_timeout(node.id));
-            changes.push(TopologyChange::member_setting(node.id, &name, Some(longest)));
+            let longest = self.longest_timings(node.id).lease_ms;
+            properties.extend(cleared(self, node.id));
+            properties.push(Property::FormerTimeout(node.id, self.applied, Some(longest)));
         }
-        changes.iter().try_for_each(|change| self.make(self.applied, change))
+        properties.iter().try_for_each(|property| self.set_property(property))
     }
 }
 
@@ -82,10 +90,10 @@ mod tests {
         };
         let owed = |topology: &Topology| [1, 2].map(|node| topology.longest_timings(node_id(node)).lease_ms);
         let topology = apply(copied().at_version(ClusterVersion::V4), &[set(9_000), set(2_000)]);
-        let outdated = topology.clear_former_timeout(node_id(1)).unwrap();
+        let outdated = TopologyChange::clear_former_timeout(&topology, node_id(1)).unwrap();
         let topology = apply(topology, &[set(1_000), outdated]);
         assert_eq!(owed(&topology), [9_000, 9_000]);
-        let current = topology.clear_former_timeout(node_id(1)).unwrap();
+        let current = TopologyChange::clear_former_timeout(&topology, node_id(1)).unwrap();
         assert_eq!(owed(&apply(topology, &[current])), [1_000, 9_000]);
     }
 }

@@ -5,7 +5,9 @@
 
 use nuthatch_proto::slot::SLOT_COUNT;
 
+use super::rejected::Refusal;
 use super::{Migration, Topology};
+use crate::internal::property;
 
 /// The setting that holds the layout.
 pub const LAYOUT: &str = "cluster-layout";
@@ -50,9 +52,9 @@ impl Topology {
     }
 
     pub(super) fn raise_databases(&mut self) {
-        let least = self.nodes().try_fold(usize::MAX, |least, node| {
-            Some(least.min(self.member_setting(node.id, DATABASES)?.parse().ok()?))
-        });
+        let least = self
+            .nodes()
+            .try_fold(usize::MAX, |least, node| Some(least.min(property::member_databases(self, node.id)?)));
         if let Some(count) = least.filter(|&count| count > self.databases()) {
             // While the settings are full, the next change tries again.
             let _ = self.set_config(DATABASES, Some(&count.to_string()));
@@ -60,13 +62,13 @@ impl Topology {
     }
 
     /// The error for a proposal that would lead to this topology, if the layout forbids it.
-    pub(super) fn check_layout(&self) -> Result<(), &'static str> {
+    pub(super) fn check_layout(&self) -> Result<(), Refusal> {
         let is_split = || {
             let is_whole = self.assigned() == usize::from(SLOT_COUNT) && self.ranges().len() == 1;
             (self.assigned() > 0 && !is_whole) || self.migrations.iter().any(Migration::is_syncing)
         };
         if self.layout() == Layout::Single && is_split() {
-            return Err("ERR With cluster-layout single, one shard owns all slots and none migrates");
+            return Err(Refusal::SplitSingleLayout);
         }
         Ok(())
     }
@@ -78,13 +80,14 @@ mod tests {
     use nuthatch_proto::slot::Slot;
 
     use super::super::arbitrary::{after, copied, joiner, node_id};
-    use super::super::{ClusterVersion, Outcome, Proposal, ProposalId, Role, SlotRange, TopologyChange};
+    use super::super::{ClusterVersion, Outcome, ProposalId, Role, SlotRange};
     use super::*;
+    use crate::internal::{Property, Proposal, TopologyChange};
 
     fn is_accepted(topology: &Topology, change: &TopologyChange) -> bool {
         let proposal =
             Proposal { id: ProposalId { node: node_id(1), seq: 1 }, changes: vec![change.clone()] };
-        matches!(topology.apply_proposal(LogIndex(100), &proposal).1, Outcome::Applied(_))
+        matches!(topology.apply_entry(LogIndex(100), &proposal).1, Outcome::Applied(_))
     }
 
     #[test]
@@ -114,7 +117,7 @@ mod tests {
     fn the_databases_rise_to_what_every_member_has() {
         let mut topology = copied().at_version(ClusterVersion::V4);
         for (node, count, agreed) in [(1, 16, 1), (2, 8, 1), (3, 4, 4), (3, 2, 4)] {
-            let change = TopologyChange::member_setting(node_id(node), DATABASES, Some(count.to_string()));
+            let change = Property::MemberDatabases(node_id(node), Some(count)).into();
             topology = after(&topology, &change).unwrap();
             assert_eq!(topology.databases(), agreed);
         }

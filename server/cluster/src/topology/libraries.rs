@@ -64,9 +64,10 @@ impl Topology {
 
 #[cfg(test)]
 mod tests {
+    use super::super::ClusterVersion;
     use super::super::arbitrary::{after, copied};
-    use super::super::{ClusterVersion, TopologyChange};
     use super::*;
+    use crate::internal::TopologyChange;
 
     fn cluster() -> Topology {
         copied().at_version(ClusterVersion::V3)

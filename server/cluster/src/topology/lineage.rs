@@ -64,8 +64,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::super::arbitrary::{any_step, copied, node_id};
-    use super::super::{ClusterVersion, Proposal, ProposalId, TopologyChange, UserUpdate};
+    use super::super::{ClusterVersion, ProposalId, UserUpdate};
     use super::*;
+    use crate::internal::{Proposal, TopologyChange};
 
     fn skip(topology: &Topology, entries: u64) -> Topology {
         topology.advanced(LogIndex(topology.applied.0 + entries))
@@ -73,7 +74,7 @@ mod tests {
 
     fn decide(topology: &Topology, node: u8, seq: u64, changes: Vec<TopologyChange>) -> Topology {
         let proposal = Proposal { id: ProposalId { node: node_id(node), seq }, changes };
-        topology.apply_proposal(LogIndex(topology.applied.0 + 1), &proposal).0
+        topology.apply_entry(LogIndex(topology.applied.0 + 1), &proposal).0
     }
 
     #[test]

@@ -7,46 +7,33 @@
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::slot::SLOT_COUNT;
 
+use super::Topology;
 use super::change::MAX_VALUE;
-use super::{Topology, TopologyChange};
+use crate::internal::{Property, TopologyChange, property};
 use crate::rebalance::AUTOMATIC;
-
-/// Precedes an option's name: in a member's settings for its own value, in the cluster's for the last unanimous one.
-const CONFIGURED: &str = "configured ";
-
-fn key(option: &str) -> String {
-    format!("{CONFIGURED}{option}")
-}
 
 impl TopologyChange {
     /// Publishes the value that a member's configuration gives a cluster-wide option. One that is too long counts as none.
     pub fn configured(node: NodeId, option: &str, value: Option<&str>) -> Self {
-        Self::member_setting(
-            node,
-            &key(option),
-            value.filter(|value| value.len() <= MAX_VALUE).map(str::to_owned),
-        )
+        let value = value.filter(|value| value.len() <= MAX_VALUE).map(str::to_owned);
+        Self::Set(Property::Configured(node, option.to_owned(), value))
     }
 
     /// Marks a value as copied from the cluster to the members' files, so that it never undoes a later CONFIG SET.
     pub fn rewritten(option: &str, value: &str) -> Self {
-        Self::Config { key: key(option), value: Some(value.to_owned()) }
+        Self::Set(Property::Unanimous(option.to_owned(), value.to_owned()))
     }
 }
 
 impl Topology {
-    /// The value that a member's configuration gives a cluster-wide option.
-    pub fn configured(&self, node: NodeId, option: &str) -> Option<&str> {
-        self.member_setting(node, &key(option))
-    }
-
     /// Runs after every proposal.
     pub(super) fn adopt_configured_options(&mut self) {
         for (option, value) in self.newly_unanimous() {
-            let is_edit = self.setting(&key(&option)).is_some();
+            let is_edit = property::unanimous(self, &option).is_some();
             // A new cluster starts to rebalance only after a delay, in which tools attach replicas.
             let is_first = self.setting(&option).is_none() && option != AUTOMATIC;
-            if self.set_config(&key(&option), Some(&value)).is_ok() && (is_edit || is_first) {
+            let unanimous = Property::Unanimous(option.clone(), value.clone());
+            if self.set_property(&unanimous).is_ok() && (is_edit || is_first) {
                 let mut draft = self.clone();
                 if draft.set_config(&option, Some(&value)).is_ok() && draft.check_layout().is_ok() {
                     *self = draft;
@@ -58,9 +45,9 @@ impl Topology {
     fn newly_unanimous(&self) -> Vec<(String, String)> {
         let members = || self.nodes().filter(|node| !node.witness).map(|node| node.id);
         let Some(first) = members().next() else { return Vec::new() };
-        self.member_settings(first, CONFIGURED)
+        property::configured_options(self, first)
             .filter(|&(option, value)| {
-                self.setting(&key(option)) != Some(value)
+                property::unanimous(self, option) != Some(value)
                     && self.assigned() == usize::from(SLOT_COUNT)
                     && members().all(|member| self.configured(member, option) == Some(value))
             })

@@ -1,12 +1,28 @@
-//! Each member's Sentinel and proxy ports. They are member settings, one for each port, and need cluster version 4.
+//! Each member's Sentinel and proxy ports. They need cluster version 4.
 
 use std::num::NonZeroU16;
 
 use nuthatch_proto::ids::NodeId;
 
-use super::{Topology, TopologyChange};
+use super::Topology;
+use crate::internal::{Property, TopologyChange, property};
 
-const SETTINGS: [&str; 4] = ["sentinel-port", "tls-sentinel-port", "proxy-port", "tls-proxy-port"];
+/// One field of [`Ports`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PortKind {
+    /// The Sentinel port.
+    Sentinel,
+    /// The Sentinel port for TLS.
+    TlsSentinel,
+    /// The proxy port.
+    Proxy,
+    /// The proxy port for TLS.
+    TlsProxy,
+}
+
+impl PortKind {
+    pub(super) const ALL: [Self; 4] = [Self::Sentinel, Self::TlsSentinel, Self::Proxy, Self::TlsProxy];
+}
 
 /// The ports on which a member serves clients without cluster support.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -22,15 +38,15 @@ pub struct Ports {
     pub tls_proxy: Option<NonZeroU16>,
 }
 
-impl Ports {
+impl TopologyChange {
     /// The changes that publish these as the member's ports; none if the topology has them already.
-    pub fn changes(self, topology: &Topology, node: NodeId) -> Vec<TopologyChange> {
-        let ports = [self.sentinel, self.tls_sentinel, self.proxy, self.tls_proxy];
-        SETTINGS
+    pub fn publish_ports(topology: &Topology, node: NodeId, ports: Ports) -> Vec<Self> {
+        PortKind::ALL
             .into_iter()
-            .zip(ports.map(|port| port.map(|port| port.to_string())))
-            .filter(|(name, port)| topology.member_setting(node, name) != port.as_deref())
-            .map(|(name, port)| TopologyChange::member_setting(node, name, port))
+            .zip([ports.sentinel, ports.tls_sentinel, ports.proxy, ports.tls_proxy])
+            .map(|(kind, port)| Property::Port(node, kind, port))
+            .filter(|port| !property::is_stored(topology, port))
+            .map(Self::Set)
             .collect()
     }
 }
@@ -39,7 +55,7 @@ impl Topology {
     /// The ports that a member has published.
     pub fn ports(&self, node: NodeId) -> Ports {
         let [sentinel, tls_sentinel, proxy, tls_proxy] =
-            SETTINGS.map(|name| self.member_setting(node, name)?.parse().ok());
+            PortKind::ALL.map(|kind| property::port(self, node, kind));
         Ports { sentinel, tls_sentinel, proxy, tls_proxy }
     }
 }

@@ -221,3 +221,22 @@ pub enum Rejected {
     #[error("ERR The weight must be at most {0}")]
     TooHeavy(u32),
 }
+
+/// Why a proposal is refused. New reasons go here, because [`Rejected`] is public and exhaustive.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(transparent)]
+    Change(#[from] Rejected),
+    #[error("ERR With cluster-layout single, one shard owns all slots and none migrates")]
+    SplitSingleLayout,
+    #[error("{}", crate::intent::CONFLICT)]
+    IntentChanged,
+    #[error("{}", crate::standby::pair::CONFLICT)]
+    PairChanged,
+    #[error("ERR Invalid standby role")]
+    InvalidPair,
+    #[error("READONLY A switchover to the standby cluster is in progress")]
+    Switchover,
+    #[error("ERR A cluster cannot be a standby and run CLUSTER IMPORT at the same time")]
+    StandbyImport,
+}

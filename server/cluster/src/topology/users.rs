@@ -93,9 +93,10 @@ fn expire_tombstones(records: &mut UserRecords) {
 
 #[cfg(test)]
 mod tests {
+    use super::super::ClusterVersion;
     use super::super::arbitrary::{after, copied};
-    use super::super::{ClusterVersion, TopologyChange};
     use super::*;
+    use crate::internal::TopologyChange;
 
     fn update(name: &str, rules: Option<&str>) -> UserUpdate {
         UserUpdate {

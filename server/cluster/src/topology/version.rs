@@ -8,10 +8,9 @@
 
 use std::fmt;
 
-use super::change::is_member_setting;
-use super::{DATABASES, FAILOVER_TIMEOUT, LAYOUT, ProcessId, Rejected, Topology, TopologyChange};
-use crate::standby::history::HISTORY;
-use crate::standby::pair::{PAIR, SEEDS};
+use super::property::codec;
+use super::{DATABASES, FAILOVER_TIMEOUT, LAYOUT, ProcessId, Rejected, Topology};
+use crate::internal::TopologyChange;
 
 /// A version of the protocol between nodes and of the metadata they store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,13 +44,26 @@ impl fmt::Display for ClusterVersion {
 }
 
 impl TopologyChange {
+    /// The change that raises the version as far as all members allow, if it can rise. `supported` gives the highest
+    /// version that a process has reported.
+    pub fn next_version(
+        topology: &Topology,
+        supported: impl Fn(ProcessId) -> Option<ClusterVersion>,
+    ) -> Option<Self> {
+        let processes = topology.nodes().map(|node| node.process);
+        // `None` sorts first, so one member that has not reported holds the version back.
+        let to = processes.clone().map(supported).min()??;
+        (to > topology.version && topology.departing.is_empty())
+            .then(|| Self::RaiseVersion { to, supporters: processes.collect() })
+    }
+
     /// The cluster version from which this change may enter the log.
     pub fn min_version(&self) -> ClusterVersion {
         match self {
-            Self::Config { key, .. } if is_member_setting(key) || [LAYOUT, DATABASES, FAILOVER_TIMEOUT].contains(&&**key) => ClusterVersion::V4,
-            Self::Config { key, .. } if ["user-database", PAIR, SEEDS].contains(&&**key) => ClusterVersion::V4,
+            Self::Set(property) => property.min_version(),
+            Self::Config { key, .. } if [LAYOUT, DATABASES, FAILOVER_TIMEOUT, "user-database"].contains(&&**key) => ClusterVersion::V4,
+            Self::Config { key, .. } => codec::min_version(key),
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v5) => ClusterVersion::V5,
-            Self::Config { key, .. } if key == HISTORY => ClusterVersion::V5,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v4) => ClusterVersion::V4,
             Self::Register { .. }
             // A registration on the wire, whose copy every member ignores at version 1.
@@ -66,7 +78,6 @@ impl TopologyChange {
             | Self::AssignByRing
             | Self::SetRole { .. }
             | Self::SetState { .. }
-            | Self::Config { .. }
             | Self::Replicate { .. }
             | Self::ShrinkIsr { .. }
             | Self::GrowIsr { .. }
@@ -111,25 +122,6 @@ impl Topology {
         Self { version, ..self }
     }
 
-    /// The change that raises the version as far as all members allow, if it can rise. `supported` gives the highest
-    /// version that a process has reported.
-    pub fn next_version(
-        &self,
-        supported: impl Fn(ProcessId) -> Option<ClusterVersion>,
-    ) -> Option<TopologyChange> {
-        let processes = self.nodes().map(|node| node.process);
-        // `None` sorts first, so one member that has not reported holds the version back.
-        let to = processes.clone().map(supported).min()??;
-        (to > self.version && self.departing.is_empty())
-            .then(|| TopologyChange::RaiseVersion { to, supporters: processes.collect() })
-    }
-
-    /// Rejects a change that belongs to a later version.
-    pub fn check_version(&self, change: &TopologyChange) -> Result<(), Rejected> {
-        let (needed, current) = (change.min_version(), self.version);
-        if needed <= current { Ok(()) } else { Err(Rejected::VersionTooLow { needed, current }) }
-    }
-
     /// Rejected if a member has joined or restarted since the reports, because it may run an older release.
     pub(super) fn raise_version(
         &mut self,
@@ -157,13 +149,13 @@ mod tests {
     fn one_old_or_silent_member_holds_the_version_back() {
         for third in [None, Some(V1)] {
             let supported = |process| if process == ProcessId([3; 16]) { third } else { Some(V2) };
-            assert_eq!(copied().next_version(supported), None);
+            assert_eq!(TopologyChange::next_version(&copied(), supported), None);
         }
     }
 
     #[test]
     fn a_restart_after_the_reports_voids_them() {
-        let raise = copied().next_version(|_| Some(V2)).unwrap();
+        let raise = TopologyChange::next_version(&copied(), |_| Some(V2)).unwrap();
         let unconfirmed = Rejected::VersionUnconfirmed { node: node_id(3), version: V2 };
         assert_eq!(after(&restart(&copied(), 3), &raise), Err(unconfirmed));
     }
@@ -172,7 +164,8 @@ mod tests {
     fn a_new_change_waits_for_its_version() {
         let change = TopologyChange::SetProfile { node: node_id(1), profile: Profile::default() };
         assert_eq!(after(&copied(), &change), Err(Rejected::VersionTooLow { needed: V2, current: V1 }));
-        let raised = after(&copied(), &copied().next_version(|_| Some(V2)).unwrap()).unwrap();
+        let raised =
+            after(&copied(), &TopologyChange::next_version(&copied(), |_| Some(V2)).unwrap()).unwrap();
         assert!(after(&raised, &change).is_ok());
     }
 

@@ -198,8 +198,9 @@ mod tests {
     use prost::Message as _;
 
     use super::super::arbitrary::{alone, any_proposal, any_topology};
-    use super::super::{Proposal, ShardState, Topology};
+    use super::super::{ShardState, Topology};
     use super::DecodeError;
+    use crate::internal::Proposal;
 
     proptest! {
         #[test]

@@ -20,7 +20,7 @@ mod standby;
 mod together;
 mod words;
 
-use nuthatch_cluster::topology::TopologyChange;
+use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::views;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -187,5 +187,5 @@ pub(crate) fn is_leaving(call: Call<'_>) -> bool {
 
 /// Makes the change, also where it seems to be made: what this node knows may be old.
 async fn make(call: &Call<'_>, change: TopologyChange) -> Result<(), Refusal> {
-    call.handle.propose(vec![change]).await.map(|_| ()).map_err(|error| error.to_string())
+    call.handle.commit(vec![change]).await.map(|_| ()).map_err(|error| error.to_string())
 }

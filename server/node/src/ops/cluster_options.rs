@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::placement::REPLICAS;
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::topology::{
-    ClusterVersion, DATABASES, FAILOVER_TIMEOUT, LAYOUT, Layout, Role, Topology, TopologyChange,
+    ClusterVersion, DATABASES, FAILOVER_TIMEOUT, LAYOUT, Layout, Role, Topology,
 };
 use nuthatch_config::Config;
 use nuthatch_proto::slot::SLOT_COUNT;
@@ -113,7 +114,7 @@ pub(crate) async fn watch(node: Arc<Node>, cluster: MetadataHandle) {
         if view.is_registered() && !view.joining && !is_blank {
             let changes = unpublished(&node, &view, &at_startup);
             if !changes.is_empty() {
-                match cluster.propose(changes).await {
+                match cluster.commit(changes).await {
                     Ok(_) => log_omitted(&node, &view),
                     Err(error) => {
                         tracing::debug!(%error, "Cluster-wide options not published yet");

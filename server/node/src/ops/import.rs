@@ -1,6 +1,6 @@
 //! Whose keys a shard takes in: a running Redis that the cluster moves in from (`CLUSTER IMPORT`).
 //!
-//! That is agreed by the metadata group, as a setting of the shard, and whoever is its primary follows that Redis
+//! That is agreed by the metadata group, as a property of the shard, and whoever is its primary follows that Redis
 //! (`redis_link`). So a primary that fails or makes way leaves the import to its successor, which takes no writes of clients
 //! either, and a copy never follows anybody but its primary.
 //!
@@ -18,12 +18,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{ClusterVersion, Shard, TopologyChange};
+use nuthatch_cluster::internal::{Property, TopologyChange, property};
+use nuthatch_cluster::topology::{ClusterVersion, Shard};
 use nuthatch_proto::ids::ShardId;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::import_marks::{mark, marks, unmark};
+use crate::cluster::metadata::import_marks::unmark;
 use crate::cluster::metadata::propose::ProposeError;
 use crate::cluster::metadata::shared::View;
 use crate::cluster::shard::reign::UNCERTAIN;
@@ -41,9 +42,11 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
 const PROPOSAL_RETRY: Duration = Duration::from_secs(1);
 
-/// The cluster's setting that names the Redis.
-fn setting(shard: ShardId) -> String {
-    format!("import {shard}")
+/// The change that sets or clears the imported replication ID, if one is needed and the cluster version allows it.
+fn change_replid(view: &View, shard: ShardId, replid: Option<&str>) -> Option<TopologyChange> {
+    let topology = &view.topology;
+    (topology.version() >= ClusterVersion::V5 && property::imported_replid(topology, shard) != replid)
+        .then(|| Property::ImportedReplid(shard, replid.map(str::to_owned)).into())
 }
 
 /// Has the cluster agree that from now on the shard of this node, its primary, has a part only. A standalone node needs nobody.
@@ -52,10 +55,10 @@ pub(crate) async fn begin_with_part(cluster: Option<&MetadataHandle>) -> Result<
     let view = cluster.view();
     let shard = own_shard(&view).ok_or_else(|| ProposeError::Rejected(NOT_PRIMARY.to_owned()))?.id;
     // No mark that is there came later, so none is called the same.
-    let key = mark(shard, view.topology.applied().0);
-    let mut changes = unmark(marks(&view.topology, shard));
-    changes.push(TopologyChange::Config { key, value: Some("yes".to_owned()) });
-    changes.extend(view.topology.change_imported_replid(shard, None));
+    let mark = Property::PartialImport(shard, view.topology.applied(), true);
+    let mut changes = unmark(&view.topology, shard);
+    changes.push(mark.into());
+    changes.extend(change_replid(&view, shard, None));
     // Were it made later, a shard that has stopped the import by then would lose its data.
     cluster.insist(changes).await.map(|_| ())
 }
@@ -63,8 +66,8 @@ pub(crate) async fn begin_with_part(cluster: Option<&MetadataHandle>) -> Result<
 /// Has the cluster agree that the shard's keys belong to that history of the source.
 pub(crate) async fn set_replid(cluster: &MetadataHandle, replid: &str) -> Result<(), ProposeError> {
     let view = cluster.view();
-    match own_shard(&view).and_then(|shard| view.topology.change_imported_replid(shard.id, Some(replid))) {
-        Some(change) => cluster.propose(vec![change]).await.map(drop),
+    match own_shard(&view).and_then(|shard| change_replid(&view, shard.id, Some(replid))) {
+        Some(change) => cluster.commit(vec![change]).await.map(drop),
         None => Ok(()),
     }
 }
@@ -72,7 +75,9 @@ pub(crate) async fn set_replid(cluster: &MetadataHandle, replid: &str) -> Result
 /// The history that this node's shard has a whole copy of, unless an operator has allowed replacing it.
 pub(crate) fn held_replid(node: &Node) -> Option<String> {
     let view = node.cluster.as_ref()?.view();
-    view.topology.imported_replid(own_shard(&view)?.id).filter(|_| !view.has_part).map(str::to_owned)
+    property::imported_replid(&view.topology, own_shard(&view)?.id)
+        .filter(|_| !view.has_part)
+        .map(str::to_owned)
 }
 
 /// The shard that this node is the primary of.
@@ -82,8 +87,8 @@ fn own_shard(view: &View) -> Option<&Shard> {
 
 /// The Redis that this node is to follow.
 fn source(view: &View) -> Option<Primary> {
-    let (host, port) = view.topology.setting(&setting(own_shard(view)?.id))?.rsplit_once(' ')?;
-    Some(Primary { host: host.to_owned(), port: port.parse().ok()? })
+    let (host, port) = property::import_source(&view.topology, own_shard(view)?.id)?;
+    Some(Primary { host, port })
 }
 
 /// Follows whom the cluster has agreed on, for as long as the node runs.
@@ -136,7 +141,7 @@ fn is_to_mend(view: &View) -> bool {
 /// Takes the marks away that are in that view, when the shard has all data, or none because it is to take none in any more.
 async fn mend(node: &Node, cluster: &MetadataHandle, view: &View) {
     let Some(shard) = own_shard(view) else { return };
-    let changes = unmark(marks(&view.topology, shard.id));
+    let changes = unmark(&view.topology, shard.id);
     loop {
         // Every transfer that has a mark in the view began before this is asked.
         let is_mended = match source(view) {
@@ -145,7 +150,7 @@ async fn mend(node: &Node, cluster: &MetadataHandle, view: &View) {
         };
         if is_mended
             && is_everywhere(&node.effects.log, cluster).await
-            && cluster.propose(changes.clone()).await.is_ok()
+            && cluster.commit(changes.clone()).await.is_ok()
         {
             return;
         }
@@ -177,16 +182,15 @@ async fn is_everywhere(log: &EffectLog, cluster: &MetadataHandle) -> bool {
     }
 }
 
-/// Has the cluster agree on a setting of this node's shard.
-async fn agree(node: &Node, cluster: &MetadataHandle, value: Option<String>) -> Result<(), String> {
+/// Has the cluster agree on the source of this node's shard.
+async fn agree(node: &Node, cluster: &MetadataHandle, source: Option<(String, u16)>) -> Result<(), String> {
     let view = cluster.view();
     let shard = own_shard(&view).ok_or(NOT_PRIMARY)?.id;
-    let key = setting(shard);
     let is_halted = node.role.standing().phase == Phase::Halted;
-    if view.topology.setting(&key) != value.as_deref() || is_halted {
-        let mut changes = vec![TopologyChange::Config { key, value }];
-        changes.extend(view.topology.change_imported_replid(shard, None));
-        cluster.propose(changes).await.map_err(|error| error.to_string())?;
+    if property::import_source(&view.topology, shard) != source || is_halted {
+        let mut changes = vec![Property::ImportSource(shard, source).into()];
+        changes.extend(change_replid(&view, shard, None));
+        cluster.commit(changes).await.map_err(|error| error.to_string())?;
     }
     Ok(())
 }
@@ -203,7 +207,7 @@ pub(crate) async fn begin(
         );
     }
     let follows = node.role.primary().as_ref() == Some(&primary);
-    agree(node, cluster, Some(format!("{} {}", primary.host, primary.port))).await?;
+    agree(node, cluster, Some((primary.host.clone(), primary.port))).await?;
     // A link that has given up tries again.
     match follow(node, primary) || !follows {
         true => Ok("OK"),

@@ -13,6 +13,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::internal::Property;
 use nuthatch_cluster::standby::pair::{DEMOTION_TIMEOUT_MS, Pair, Role};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -129,7 +130,7 @@ async fn lead(node: &Node, cluster: &MetadataHandle, pair: Pair) {
     } else {
         return;
     };
-    while cluster.propose(vec![next.change()]).await.is_err() {
+    while cluster.commit(vec![Property::Pair(next).into()]).await.is_err() {
         sleep(RETRY).await;
     }
 }

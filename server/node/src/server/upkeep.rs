@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::TopologyChange;
+use nuthatch_cluster::internal::TopologyChange;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -109,7 +109,7 @@ pub(crate) async fn pin_users(users: &Users, cluster: &MetadataHandle) {
         let updates = users.unpinned();
         if !updates.is_empty() {
             // The next round retries after a conflict or an election.
-            let _ = cluster.propose(vec![TopologyChange::SetUsers { updates }]).await;
+            let _ = cluster.commit(vec![TopologyChange::SetUsers { updates }]).await;
         }
         tokio::time::sleep_until(timer::next_second()).await;
     }

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use nuthatch_proto::slot::Slot;
 
-use super::Receiver;
+use super::{Receiver, Update};
 use crate::replication::timing::Time;
 use crate::standby::Primary;
-use crate::standby::frame::Reason;
+use crate::standby::frame::{Batch, Reason};
 
 const ROUND_INTERVAL_MS: u64 = 1_000;
 /// The wait after a round that had copies refused, as a multiple of its length. It limits the load on the source.
@@ -87,20 +87,54 @@ impl Paused {
     }
 }
 
-#[doc(hidden)]
-impl Receiver {
+/// The part of a [`Receiver`] that limits memory.
+pub trait LimitedReceiver {
+    /// [`Receiver::receive`] for a driver that stages copies and limits its memory. `admit` decides for each slot of the link.
+    fn receive_with<E>(
+        &mut self,
+        now: Time,
+        source: u64,
+        batch: &Batch,
+        primary: &dyn Primary,
+        admit: &mut dyn FnMut(Slot, Change) -> Admission,
+        apply: impl FnOnce(&Update) -> Result<Option<u64>, E>,
+    ) -> Result<(), E>;
+
     /// Whether slots have been paused, and have not all followed for a round since.
-    pub fn has_paused(&self) -> bool {
+    fn has_paused(&self) -> bool;
+
+    /// Memory has become free, so the next round need not wait long.
+    fn end_backoff(&mut self);
+
+    /// Begins a round of requests for the paused slots, if one is due. Call it before [`Receiver::plan`].
+    fn resume(&mut self, now: Time, is_full: bool, primary: &dyn Primary);
+}
+
+impl LimitedReceiver for Receiver {
+    fn receive_with<E>(
+        &mut self,
+        now: Time,
+        source: u64,
+        batch: &Batch,
+        primary: &dyn Primary,
+        admit: &mut dyn FnMut(Slot, Change) -> Admission,
+        apply: impl FnOnce(&Update) -> Result<Option<u64>, E>,
+    ) -> Result<(), E> {
+        let update = self.update(now, source, batch, primary, admit);
+        let end = apply(&update)?;
+        self.settle(now, source, batch, &update.note, end);
+        Ok(())
+    }
+
+    fn has_paused(&self) -> bool {
         self.paused.began.is_some()
     }
 
-    /// Memory has become free, so the next round need not wait long.
-    pub fn end_backoff(&mut self) {
+    fn end_backoff(&mut self) {
         self.paused.due = Time::default();
     }
 
-    /// Begins a round of requests for the paused slots, if one is due. Call it before [`Self::plan`].
-    pub fn resume(&mut self, now: Time, is_full: bool, primary: &dyn Primary) {
+    fn resume(&mut self, now: Time, is_full: bool, primary: &dyn Primary) {
         let Paused { slots, began, due } = &mut self.paused;
         if began.is_none_or(|began| now < began.after(ROUND_INTERVAL_MS).max(*due)) {
             return;

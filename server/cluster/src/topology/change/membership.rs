@@ -154,8 +154,8 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::super::super::arbitrary::{alone, joiner, node_id};
-    use super::super::TopologyChange;
     use super::*;
+    use crate::internal::TopologyChange;
 
     fn numbered(number: usize) -> NodeId {
         let mut id = [0xee; 20];
@@ -167,12 +167,12 @@ mod tests {
         let id = numbered(number);
         let joiner = Joiner { id, shard: nuthatch_proto::ids::ShardId(id.0), ..joiner(2, Vec::new()) };
         let index = LogIndex(topology.applied().0 + 1);
-        topology.apply(index, &TopologyChange::Join { joiner, role: Role::Watcher })
+        topology.apply_change(index, &TopologyChange::Join { joiner, role: Role::Watcher })
     }
 
     fn forget(topology: &Topology, id: NodeId) -> Result<Topology, Rejected> {
         let index = LogIndex(topology.applied().0 + 1);
-        topology.apply(index, &TopologyChange::Forget { node: id, by: node_id(1) })
+        topology.apply_change(index, &TopologyChange::Forget { node: id, by: node_id(1) })
     }
 
     #[test]

@@ -197,8 +197,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::super::super::arbitrary::{after, any_topology, copied, grow, joiner, node_id, shard_id};
-    use super::super::super::{ClusterVersion, CopyReport, TopologyChange};
+    use super::super::super::{ClusterVersion, CopyReport};
     use super::*;
+    use crate::internal::TopologyChange;
 
     const NEW: GroupId = GroupId([7; 16]);
 

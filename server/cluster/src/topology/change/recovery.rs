@@ -114,10 +114,9 @@ mod tests {
     use nuthatch_proto::ids::ReplicationOffset;
 
     use super::super::super::arbitrary::{address, after, copied, life, node_id, restart, shard_id};
-    use super::super::super::{
-        NodeState, ProcessId, Profile, Proposal, ProposalId, StorageId, TopologyChange,
-    };
+    use super::super::super::{NodeState, ProcessId, Profile, ProposalId, StorageId};
     use super::*;
+    use crate::internal::{Proposal, TopologyChange};
     use crate::replication::durability::DURABILITY;
 
     /// Node 1 is the primary, node 2 is in sync, node 3 is not.

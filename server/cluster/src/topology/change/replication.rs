@@ -282,8 +282,8 @@ mod tests {
     use super::super::super::migration::Migration;
     use super::super::super::node::{NodeState, Role};
     use super::super::super::slots::SlotRange;
-    use super::super::TopologyChange;
     use super::*;
+    use crate::internal::TopologyChange;
 
     fn shard(topology: &Topology) -> &Shard {
         topology.shard(shard_id(1)).expect("it stays")

@@ -6,58 +6,20 @@
 use nuthatch_proto::ids::{Incarnation, NodeId};
 
 use super::super::node::{Node, NodeState, Role};
-use super::super::{FAILOVER_TIMEOUT, MAX_NODES, MAX_SETTINGS, Rejected, Topology, TopologyChange};
+use super::super::property::codec::is_scoped;
+use super::super::{FAILOVER_TIMEOUT, MAX_NODES, MAX_SETTINGS, Rejected, Topology};
 
 /// The longest name of a setting.
 const MAX_KEY: usize = 128;
 /// The longest value of a setting.
 pub(in crate::topology) const MAX_VALUE: usize = 4096;
 
-/// Starts the name of a setting that describes one member. These have a limit of their own.
-const MEMBER_PREFIX: &str = "member ";
+/// How many settings may describe single members and shards.
 const MAX_MEMBER_SETTINGS: usize = 24 * MAX_NODES;
 
-fn member_key(node: NodeId, name: &str) -> String {
-    format!("{MEMBER_PREFIX}{node} {name}")
-}
-
-pub(in crate::topology) fn is_member_setting(key: &str) -> bool {
-    // Those of shards share the limit and the version.
-    key.starts_with(MEMBER_PREFIX) || key.starts_with(super::super::intent::SHARD_PREFIX)
-}
-
-impl TopologyChange {
-    /// Sets or removes a setting that describes one member, and is removed with it. Needs cluster version 4.
-    pub fn member_setting(node: NodeId, name: &str, value: Option<String>) -> Self {
-        Self::Config { key: member_key(node, name), value }
-    }
-}
-
 impl Topology {
-    /// What a member has published with [`TopologyChange::member_setting`].
-    pub fn member_setting(&self, node: NodeId, name: &str) -> Option<&str> {
-        self.setting(&member_key(node, name))
-    }
-
-    /// A member's settings whose names start with `prefix`, without the prefix.
-    pub(in crate::topology) fn member_settings(
-        &self,
-        node: NodeId,
-        prefix: &str,
-    ) -> impl Iterator<Item = (&str, &str)> {
-        let prefix = member_key(node, prefix);
-        self.settings
-            .range(prefix.clone()..)
-            .map_while(move |(key, value)| Some((key.strip_prefix(&prefix)?, value.as_str())))
-    }
-
-    pub(super) fn remove_member_settings(&mut self, node: NodeId) {
-        let prefix = member_key(node, "");
-        self.settings.retain(|key, _| !key.starts_with(&prefix));
-    }
-
     pub(in crate::topology) fn settings_fit(&self) -> bool {
-        let of_members = self.settings.keys().filter(|key| is_member_setting(key)).count();
+        let of_members = self.settings.keys().filter(|key| is_scoped(key)).count();
         of_members <= MAX_MEMBER_SETTINGS && self.settings.len() - of_members <= MAX_SETTINGS
     }
 

@@ -147,7 +147,7 @@ impl Topology {
     }
 
     /// The same, if it may get slots.
-    pub(super) fn shard_for_slots(&self, node: NodeId) -> Result<ShardId, Rejected> {
+    pub(crate) fn shard_for_slots(&self, node: NodeId) -> Result<ShardId, Rejected> {
         let shard = self.shard_served_by(node)?;
         if self.is_witness(node) { Err(Rejected::Witness(node)) } else { Ok(shard) }
     }

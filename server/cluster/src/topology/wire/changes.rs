@@ -7,10 +7,12 @@ use nuthatch_proto::internal::rpc;
 use nuthatch_proto::internal::rpc::topology_change as kinds;
 use prost::Message;
 
+use super::super::ClusterVersion;
 use super::super::node::{Joiner, ProcessId, Role};
-use super::super::proposal::{Proposal, ProposalId};
-use super::super::{ClusterVersion, TopologyChange};
+use super::super::property::codec;
+use super::super::proposal::ProposalId;
 use super::{DecodeError, libraries, migration, recovery, replication, users};
+use crate::internal::{Proposal, TopologyChange};
 
 impl Proposal {
     /// The proposal as bytes: the data of a log entry.
@@ -80,6 +82,10 @@ fn to_kind(change: &TopologyChange) -> kinds::Kind {
         }),
         TopologyChange::SetUsers { updates } => users::to_change(updates),
         TopologyChange::SetLibraries { expected, updates } => libraries::to_change(*expected, updates),
+        TopologyChange::Set(property) => {
+            let (key, value) = codec::encode(property);
+            kinds::Kind::Config(kinds::Config { key, value })
+        }
         TopologyChange::Config { key, value } => {
             kinds::Kind::Config(kinds::Config { key: key.clone(), value: value.clone() })
         }
@@ -186,7 +192,7 @@ fn from_kind(kind: kinds::Kind) -> Result<TopologyChange, DecodeError> {
         },
         kinds::Kind::SetUsers(message) => users::from_change(message),
         kinds::Kind::SetLibraries(message) => libraries::from_change(message),
-        kinds::Kind::Config(message) => TopologyChange::Config { key: message.key, value: message.value },
+        kinds::Kind::Config(message) => codec::decode(message.key, message.value),
         kinds::Kind::Replicate(message) => replication::from_replicate(&message)?,
         kinds::Kind::ShrinkIsr(message) => replication::from_shrink(&message)?,
         kinds::Kind::GrowIsr(message) => replication::from_grow(&message)?,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::internal::rpc::{TopologyLibraries, TopologyLibrary, topology_change as kinds};
 
-use super::super::{LibraryRecords, LibraryUpdate, TopologyChange};
+use super::super::{LibraryRecords, LibraryUpdate};
+use crate::internal::TopologyChange;
 
 fn to_message(name: &str, code: Option<&Arc<[u8]>>) -> TopologyLibrary {
     TopologyLibrary { name: name.to_owned(), code: code.map(|code| code.to_vec().into()) }

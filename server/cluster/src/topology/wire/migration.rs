@@ -4,9 +4,9 @@ use nuthatch_proto::ids::Epoch;
 use nuthatch_proto::internal::rpc::topology_change as kinds;
 use nuthatch_proto::internal::rpc::{self, TopologyAbortReason as Reason, TopologyMigrationState as State};
 
-use super::super::TopologyChange;
 use super::super::migration::{AbortReason, Migration, MigrationId, MigrationState};
 use super::DecodeError;
+use crate::internal::TopologyChange;
 
 fn id(number: u64) -> Result<MigrationId, DecodeError> {
     super::counter(number, "a migration's id").map(MigrationId)

@@ -6,8 +6,9 @@ use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ReplicationOffse
 use nuthatch_proto::internal::rpc;
 use nuthatch_proto::internal::rpc::topology_change as kinds;
 
-use super::super::{Address, CopyReport, Grant, ProcessId, Restarted, StorageId, TopologyChange};
+use super::super::{Address, CopyReport, Grant, ProcessId, Restarted, StorageId};
 use super::{DecodeError, grant_message, required_grant};
+use crate::internal::TopologyChange;
 
 pub(super) fn to_register(
     node: NodeId,

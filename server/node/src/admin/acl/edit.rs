@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nuthatch_acl::{self as acl, DEFAULT_USER, Dialect, Options, User, user_name};
-use nuthatch_cluster::topology::{Rejected, TopologyChange};
+use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::topology::Rejected;
 use nuthatch_config::read_acl_file;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
@@ -102,11 +103,11 @@ impl<'a> Edit<'a> {
             let change = TopologyChange::SetUsers { updates: node.users.updates(|table| self.plan(table))? };
             // The leader would drop these without an answer.
             if let [Err(rejected @ (Rejected::VersionTooLow { .. } | Rejected::UsersTooLarge(_)))] =
-                &cluster.topology().rehearse([&change])[..]
+                &cluster.topology().rehearse_changes([&change])[..]
             {
                 return Err(rejected.to_string());
             }
-            match cluster.propose(vec![change]).await {
+            match cluster.commit(vec![change]).await {
                 Err(ProposeError::Rejected(reason)) if reason == conflict => {}
                 outcome => return outcome.map(drop).map_err(|error| error.to_string()),
             }

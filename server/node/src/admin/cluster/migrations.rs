@@ -7,11 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::rebalance::{self, Scope, UNIT_SLOTS, Unit};
 use nuthatch_cluster::topology::migration::MAX_MIGRATIONS;
-use nuthatch_cluster::topology::{
-    AbortReason, Migration, MigrationState, Rejected, SlotRange, Topology, TopologyChange,
-};
+use nuthatch_cluster::topology::{AbortReason, Migration, MigrationState, Rejected, SlotRange, Topology};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -115,7 +114,7 @@ pub(super) async fn cancel(call: &Call<'_>) -> Result<(), Refusal> {
         if aborts.is_empty() {
             return Ok(());
         }
-        match call.handle.propose(aborts).await {
+        match call.handle.commit(aborts).await {
             Ok(_) | Err(ProposeError::Rejected(_)) => {}
             Err(error) => return Err(error.to_string()),
         }

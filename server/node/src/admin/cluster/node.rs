@@ -3,8 +3,9 @@
 //! `nuthatch_cluster::intent` plans a request, and the metadata leader carries it out. This file adds the checks that
 //! need a running node. All checks come before the one proposal, so a refused command changes nothing.
 
-use nuthatch_cluster::intent::{CONFLICT, Plan, RECENT_REMOVALS, Request};
-use nuthatch_cluster::topology::{MAX_NODES, Shard, Topology, TopologyChange};
+use nuthatch_cluster::intent::{CONFLICT, Request};
+use nuthatch_cluster::internal::{Plan, Property, property};
+use nuthatch_cluster::topology::{MAX_NODES, Shard, Topology};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;
@@ -18,7 +19,7 @@ const RETRIES: usize = 16;
 
 pub(super) async fn run(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
     if call.args.len() == 4 && is(call.args.at(2), "list") && is(call.args.at(3), "removed") {
-        reply.bulk(call.handle.topology().setting(RECENT_REMOVALS).unwrap_or_default().as_bytes());
+        reply.bulk(property::recent_removals(&call.handle.topology()).join(" ").as_bytes());
         return Ok(());
     }
     let mut words: Vec<_> = call.args.skip(3).iter().collect();
@@ -56,12 +57,12 @@ fn parse(action: &[u8], words: &[&[u8]]) -> Result<Request, Refusal> {
 
 /// Waits until this node has applied all that was committed before, by committing a change without effect.
 async fn catch_up(call: &Call<'_>) -> Result<(), Refusal> {
-    make(call, TopologyChange::Config { key: "barrier".to_owned(), value: None }).await
+    make(call, Property::Barrier.into()).await
 }
 
 async fn checked_plan(call: &Call<'_>, request: &Request) -> Result<Plan, Refusal> {
     let view = call.handle.view();
-    let plan = request.plan(&view.topology, call.handle.wanted_replicas(&view))?;
+    let plan = Plan::new(request, &view.topology, call.handle.wanted_replicas(&view))?;
     for &node in &plan.replaced {
         call.handle.successor(&plan.after, node).await?;
     }
@@ -93,7 +94,7 @@ async fn submit(call: &Call<'_>, request: &Request) -> Result<Option<String>, Re
         if changes.is_empty() {
             break;
         }
-        match call.handle.propose(changes).await.map_err(|error| error.to_string()) {
+        match call.handle.commit(changes).await.map_err(|error| error.to_string()) {
             Ok(_) => break,
             Err(error) if error == CONFLICT && retry < RETRIES => {}
             Err(error) => return Err(error),

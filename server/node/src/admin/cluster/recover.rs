@@ -1,12 +1,11 @@
 //! CLUSTER RECOVER, the command behind `nuthatch recover`.
 
-use nuthatch_cluster::topology::TopologyChange;
+use nuthatch_cluster::internal::Property;
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::words::{is, text};
 use super::{Call, Refusal};
 use crate::admin::SYNTAX_ERROR;
-use crate::cluster::metadata::rollback::ROLLED_BACK;
 
 /// `PLAN` replies with the plan's id followed by its lines. `APPLY id` carries that plan out.
 /// `DISMISS` clears the report of a metadata rollback.
@@ -23,8 +22,8 @@ pub(super) async fn recover(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Res
             reply.ok();
         }
         (action, None, None) if is(action, "dismiss") => {
-            let change = TopologyChange::Config { key: ROLLED_BACK.to_owned(), value: None };
-            call.handle.propose(vec![change]).await.map_err(|error| error.to_string())?;
+            let change = Property::RolledBack(None).into();
+            call.handle.commit(vec![change]).await.map_err(|error| error.to_string())?;
             reply.ok();
         }
         _ => return Err(SYNTAX_ERROR.to_owned()),

@@ -2,8 +2,8 @@
 //!
 //! Such options are set apart from the node's own: what is agreed with others and what is not cannot be all or nothing.
 
+use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::rebalance::AUTOMATIC;
-use nuthatch_cluster::topology::TopologyChange;
 use nuthatch_config::{Config, PerUser, SetError};
 
 use super::words::text;
@@ -35,10 +35,10 @@ pub(super) async fn set(call: &Call<'_>) -> Result<(), Refusal> {
     }
     changes
         .iter()
-        .try_for_each(|change| topology.check_version(change))
+        .try_for_each(|change| topology.check_min_version(change))
         .map_err(|error| error.to_string())?;
     // Also where it seems to be set already: what this node knows may be old.
-    let index = call.handle.propose(changes).await.map_err(|error| error.to_string())?;
+    let index = call.handle.commit(changes).await.map_err(|error| error.to_string())?;
     // Whoever is answered may count on it at once, here.
     call.handle.replication().await_agreed(index).await;
     Ok(())

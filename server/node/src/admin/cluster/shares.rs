@@ -2,8 +2,9 @@
 //!
 //! Nothing moves here: the leader of the metadata group moves the slots (`migration/planner`).
 
+use nuthatch_cluster::internal::{Property, TopologyChange};
 use nuthatch_cluster::rebalance::{self, Order, Scope, Unit};
-use nuthatch_cluster::topology::{Topology, TopologyChange};
+use nuthatch_cluster::topology::Topology;
 use nuthatch_proto::ids::ShardId;
 use nuthatch_proto::resp::ReplyWriter;
 
@@ -16,7 +17,7 @@ pub(super) async fn rebalance(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> R
     let view = call.handle.view();
     match (call.args.len(), call.args.get(2)) {
         (2, _) => {
-            make(call, Order::change(Some(Order::Once))).await?;
+            make(call, TopologyChange::Set(Property::RebalanceOrder(Some(Order::Once)))).await?;
             reply.ok();
         }
         (3, Some(word)) if is(word, "dryrun") => {
@@ -39,7 +40,7 @@ pub(super) async fn by_hand<E, F: Future<Output = Result<(), E>>>(
     if Scope::agreed(&topology) == Scope::Drained {
         return propose(None).await;
     }
-    propose(Some(Order::change(Some(Order::Halt(topology.applied()))))).await?;
+    propose(Some(Property::RebalanceOrder(Some(Order::Halt(topology.applied()))).into())).await?;
     tracing::info!(
         "Manual slot move: rebalancing is suspended until a shard joins, a weight changes or CLUSTER \
          REBALANCE runs"

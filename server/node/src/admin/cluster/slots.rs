@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::mutation::Mutation;
-use nuthatch_cluster::topology::{AbortReason, Migration, SlotRange, Topology, TopologyChange};
+use nuthatch_cluster::topology::{AbortReason, Migration, SlotRange, Topology};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
@@ -160,7 +161,7 @@ async fn give_empty(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), GiveE
     let _gift = call.handle.replication().pause.hold_gift(slot);
     // Whoever looked before has run when this is over.
     crate::state::outwait_scripts(|| call.node.engine.try_stand_still(|| {})).await;
-    shares::by_hand(call, |halt| call.handle.give_slot(slot, to, halt)).await
+    shares::by_hand(call, |halt| call.handle.give_empty_slot(slot, to, halt)).await
 }
 
 /// SETSLOT STABLE: the slot does not go after all. One that moves with others does.
@@ -187,7 +188,7 @@ async fn give(call: &Call<'_>, slot: Slot, id: &[u8]) -> Result<(), Refusal> {
     let change = TopologyChange::SetSlotNode { slot, node, expected: owned_by.map(|shard| shard.id) };
     match owned_by.map(|shard| shard.primary.node) {
         // redis-cli tells this to every node when one has made the change.
-        _ if view.topology.satisfies(&change) => Ok(()),
+        _ if view.topology.satisfies_change(&change) => Ok(()),
         None => make(call, change).await,
         Some(owner) if owner == view.me && moves(call, slot, node).await? => {
             call.handle.await_move(slot).await.map_err(|error| error.to_string())?;

@@ -3,10 +3,11 @@
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
+use nuthatch_cluster::internal::standby::history;
+use nuthatch_cluster::internal::{Property, Seeds, property};
 use nuthatch_cluster::standby::frame::SEEDS_MAX;
-use nuthatch_cluster::standby::history;
-use nuthatch_cluster::standby::pair::{CONFLICT, Pair, Role, SEEDS, cluster_key};
-use nuthatch_cluster::topology::{ClusterVersion, TopologyChange};
+use nuthatch_cluster::standby::pair::{CONFLICT, Pair, Role, cluster_key};
+use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
@@ -71,10 +72,11 @@ async fn set(
     inherited: Option<u64>,
 ) -> Result<(), Refusal> {
     let pair = Pair::parse(pair).ok_or("ERR Invalid standby role")?;
-    seeds.as_deref().map(parse_seeds).transpose()?;
-    let mut changes = vec![pair.change()];
+    let seeds = seeds.as_deref().map(parse_seeds).transpose()?;
+    let seeds = seeds.map(|(is_tls, addresses)| Seeds::new(is_tls, &addresses));
+    let mut changes = vec![Property::Pair(pair).into()];
     let topology = call.handle.topology();
-    topology.check_version(&changes[0]).map_err(|error| error.to_string())?;
+    topology.check_min_version(&changes[0]).map_err(|error| error.to_string())?;
     // The history depends on the role before, which this node may not have seen yet.
     if pair.role.is_writable() && pair.revision != topology.pair().revision.wrapping_add(1) {
         return Err(CONFLICT.to_owned());
@@ -82,9 +84,9 @@ async fn set(
     let id = inherited.map_or_else(clock::seed, Ok).map_err(|error| format!("ERR {error}"))?;
     changes.extend(history::change(&topology, &pair, id));
     if seeds.is_some() || pair.role == Role::None {
-        changes.push(TopologyChange::Config { key: SEEDS.to_owned(), value: seeds });
+        changes.push(Property::StandbySeeds(seeds).into());
     }
-    call.handle.propose(changes).await.map(drop).map_err(|error| error.to_string())
+    call.handle.commit(changes).await.map(drop).map_err(|error| error.to_string())
 }
 
 async fn status(call: &Call<'_>) -> String {
@@ -96,11 +98,13 @@ async fn status(call: &Call<'_>) -> String {
     let links = node.effects.standby.links.lock().clone();
     let history =
         (view.topology.version() >= ClusterVersion::V5).then(|| history::id(&view.topology).to_string());
+    let seeds = property::standby_seeds(&view.topology)
+        .map(|(is_tls, addresses)| Seeds::new(is_tls, &addresses).to_string());
     let fields: [(&str, &dyn Display); 20] = [
         ("pair", &pair),
         ("cluster_key", &cluster_key(view.topology.origin())),
         ("history", &history.unwrap_or_default()),
-        ("seeds", &view.topology.setting(SEEDS).unwrap_or_default()),
+        ("seeds", &seeds.unwrap_or_default()),
         ("time", &unix_ms()),
         ("writable", &u8::from(is_writable(node, &view))),
         ("senders", &node.effects.standby.senders.load(Ordering::Relaxed)),

@@ -5,7 +5,8 @@
 //!
 //! Source: what redis-cli 7.0.15 sends, and which replies it looks at.
 
-use nuthatch_cluster::topology::{NodeState, SlotRange, TopologyChange};
+use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::topology::{NodeState, SlotRange};
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
@@ -37,7 +38,7 @@ pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, replies: 
     let view = handle.view();
     let mut parts: Vec<Part> =
         queue.requests().map(|(spec, args)| part(node, session, &view, spec, args)).collect();
-    let verdicts = view.topology.rehearse(parts.iter().filter_map(Part::change));
+    let verdicts = view.topology.rehearse_changes(parts.iter().filter_map(Part::change));
     let changing = parts.iter_mut().filter(|part| part.change().is_some());
     for (part, verdict) in changing.zip(verdicts) {
         if let Err(rejected) = verdict {
@@ -45,7 +46,7 @@ pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, replies: 
         }
     }
     let changes: Vec<_> = parts.iter().filter_map(Part::change).cloned().collect();
-    let made = if changes.is_empty() { Ok(()) } else { handle.propose(changes).await.map(|_| ()) };
+    let made = if changes.is_empty() { Ok(()) } else { handle.commit(changes).await.map(|_| ()) };
     let mut reply = ReplyWriter::new(replies, protocol);
     reply.array(parts.len());
     for (part, (spec, args)) in parts.into_iter().zip(queue.requests()) {

@@ -5,13 +5,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use nuthatch_cluster::internal::property;
 use nuthatch_cluster::topology::Topology;
 use nuthatch_proto::REDIS_VERSION;
 
 use super::{Page, Source, system};
 use crate::clients::{Client, ListenerKind};
 use crate::cluster::metadata::migration::progress::Migrations;
-use crate::cluster::metadata::rollback::ROLLED_BACK;
 use crate::ops::cluster_options;
 use crate::ops::readiness::Readiness;
 use crate::state::role::Phase;
@@ -154,7 +154,7 @@ pub(super) fn cluster(page: &mut Page, source: &Source<'_>) {
         // Not Redis's: rises with each election of the metadata group.
         page.field("metadata_term", handle.view().term);
         let view = handle.view();
-        page.field("metadata_rolled_back", u8::from(view.topology.setting(ROLLED_BACK).is_some()));
+        page.field("metadata_rolled_back", u8::from(property::rolled_back(&view.topology).is_some()));
         page.field("rollback_file_present", u8::from(source.node.effects.disk.rollback.has_file()));
         let role = &source.node.role;
         page.field(

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::routing::MetadataContact;
-use nuthatch_cluster::topology::{Grant, NodeState, Shard, Topology, TopologyChange};
+use nuthatch_cluster::topology::{Grant, NodeState, Shard, Topology};
 use nuthatch_cluster::views::{Link, LocalView};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::slot::Slot;
@@ -190,7 +191,7 @@ impl MetadataHandle {
     ///
     /// # Errors
     /// If the slot has keys, or as [`MetadataHandle::propose`].
-    pub async fn give_slot(
+    pub(crate) async fn give_empty_slot(
         &self,
         slot: Slot,
         to: NodeId,
@@ -226,7 +227,7 @@ impl MetadataHandle {
     ///
     /// # Errors
     /// If the topology's rules refuse them, or nothing was heard in time. The text is the client's error.
-    pub async fn propose(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
+    pub(crate) async fn commit(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
         let shared = Arc::clone(&self.shared);
         let task = self.shared.runtime.spawn(async move { shared.propose(changes).await });
         task.await.unwrap_or(Err(ProposeError::Unavailable))

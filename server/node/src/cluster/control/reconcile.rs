@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use nuthatch_cluster::intent::{self, Step};
+use nuthatch_cluster::intent;
+use nuthatch_cluster::internal::Step;
 use nuthatch_cluster::topology::{Grant, Topology};
 use nuthatch_proto::ids::NodeId;
 use tokio::time::sleep;
@@ -43,7 +44,7 @@ impl MetadataHandle {
         if step.needs_successor {
             self.successor(topology, step.node).await?;
         }
-        self.propose(step.changes.clone()).await.map(drop).map_err(|error| error.to_string())
+        self.commit(step.changes.clone()).await.map(drop).map_err(|error| error.to_string())
     }
 
     /// Fails a member over, if it is a primary that is drained or being removed.

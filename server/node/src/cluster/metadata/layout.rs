@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::placement::form_single_shard;
-use nuthatch_cluster::topology::{ClusterVersion, DATABASES, LAYOUT, Layout, Topology, TopologyChange};
+use nuthatch_cluster::internal::{Property, TopologyChange, form_single_shard, property};
+use nuthatch_cluster::topology::{ClusterVersion, DATABASES, LAYOUT, Layout, Topology};
 use nuthatch_engine::Engine;
 use tokio::time::sleep;
 use tonic::Request;
@@ -92,16 +92,16 @@ impl NodeLayout {
             return Vec::new();
         }
         let set = |key: &str, value| TopologyChange::Config { key: key.to_owned(), value: Some(value) };
-        let forget_own = TopologyChange::member_setting(view.me, DATABASES, None);
+        let forget_own = Property::MemberDatabases(view.me, None).into();
         vec![forget_own, set(LAYOUT, layout.name().to_owned()), set(DATABASES, databases.to_string())]
     }
 
     /// The change that tells the cluster how many databases this node has, if that is news.
     pub(super) fn unpublished(&self, view: &View) -> Option<TopologyChange> {
         let own = self.engine.databases();
-        let value = (own > view.topology.databases()).then(|| own.to_string());
-        let is_news = view.topology.member_setting(view.me, DATABASES) != value.as_deref();
-        is_news.then(|| TopologyChange::member_setting(view.me, DATABASES, value))
+        let value = (own > view.topology.databases()).then_some(own);
+        let is_news = property::member_databases(&view.topology, view.me) != value;
+        is_news.then(|| Property::MemberDatabases(view.me, value).into())
     }
 
     /// Adds this node's options to its request to join.

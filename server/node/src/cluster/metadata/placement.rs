@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::intent::{self, Step};
+use nuthatch_cluster::internal::{Property, Step, TopologyChange, assign_replicas, next_steps, property};
 use nuthatch_cluster::placement::{self, Swap};
-use nuthatch_cluster::topology::TopologyChange;
 use tokio::time::sleep;
 
 use super::presence;
@@ -21,15 +20,15 @@ pub(crate) async fn publish_profile(shared: Arc<Shared>) {
     let due = |view: &View| {
         let MemberOptions { profile, ports, machine, .. } = shared.options.lock().clone();
         let node = view.topology.node(view.me).filter(|_| view.is_registered() && !view.joining)?;
-        let mut changes = ports.changes(&view.topology, view.me);
+        let mut changes = TopologyChange::publish_ports(&view.topology, view.me, ports);
         changes.extend(
             (node.profile != profile).then_some(TopologyChange::SetProfile { node: view.me, profile }),
         );
-        if view.topology.member_setting(view.me, placement::MACHINE) != machine.as_deref() {
-            changes.push(TopologyChange::member_setting(view.me, placement::MACHINE, machine));
+        if property::machine(&view.topology, view.me) != machine.as_deref() {
+            changes.push(Property::Machine(view.me, machine).into());
         }
         changes.extend(shared.layout.unpublished(view));
-        changes.retain(|change| view.topology.check_version(change).is_ok());
+        changes.retain(|change| view.topology.check_min_version(change).is_ok());
         (!changes.is_empty()).then_some(changes)
     };
     while let Some(changes) = shared.until(due).await {
@@ -58,14 +57,14 @@ pub(crate) fn wanted_replicas(shared: &Shared, view: &View) -> usize {
 pub(crate) fn removal_steps(shared: &Shared, view: &View) -> Vec<Step> {
     let min_copies = shared.rules().policy.agreed(&view.topology).min_insync;
     let copies = wanted_replicas(shared, view).max(1).saturating_add(1).max(min_copies);
-    intent::next_steps(&view.topology, copies, |node| !shared.presence.is_missing(node))
+    next_steps(&view.topology, copies, |node| !shared.presence.is_missing(node))
 }
 
 /// The changes that give every shard `cluster-replicas` replicas. The planner makes them before it hands out slots.
 pub(super) fn missing_replicas(shared: &Shared, view: &View) -> Vec<TopologyChange> {
     let wanted = wanted_replicas(shared, view);
     let min_copies = shared.rules().policy.agreed(&view.topology).min_insync;
-    placement::assign_replicas(&view.topology, wanted, min_copies, |node| !shared.presence.is_missing(node))
+    assign_replicas(&view.topology, wanted, min_copies, |node| !shared.presence.is_missing(node))
 }
 
 /// Runs on every node and acts on the metadata leader.
@@ -88,7 +87,7 @@ pub(crate) async fn spread_replicas(shared: Arc<Shared>) {
             continue;
         }
         let [first, second] = swap.replicas.map(|(replica, _)| replica.id);
-        match shared.propose(swap.changes()).await {
+        match shared.propose(TopologyChange::swap(&swap)).await {
             Ok(_) => {
                 tracing::info!(%first, %second, "Swapped two replicas to spread their shards over zones or machines")
             }

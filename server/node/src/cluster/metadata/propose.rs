@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::topology::{
-    GroupId, Node, Outcome, Proposal, ProposalId, Rejected, Role, TopologyChange,
-};
+use nuthatch_cluster::internal::{Proposal, TopologyChange};
+use nuthatch_cluster::topology::{GroupId, Node, Outcome, ProposalId, Rejected, Role};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::{ProposeRequest, propose_response};
 use nuthatch_proto::slot::Slot;

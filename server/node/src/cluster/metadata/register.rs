@@ -8,7 +8,8 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{Address, GroupId, RESTART_EMPTY, Rejected, TopologyChange};
+use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::topology::{Address, GroupId, RESTART_EMPTY, Rejected};
 use tokio::time::sleep;
 
 use super::duplicates::exit_if_duplicate;
@@ -91,7 +92,7 @@ async fn is_announced(shared: &Shared) -> bool {
 /// Tells a cluster that has not agreed on a durability which one this node was started with, for as long as the process lives.
 pub(crate) async fn share_policy(shared: Arc<Shared>) {
     let mut views = shared.subscribe();
-    let news = |view: &View| shared.rules().policy.unagreed(&view.topology);
+    let news = |view: &View| TopologyChange::share_policy(&view.topology, shared.rules().policy);
     // One that has only joined does not decide for those that serve.
     let has_data =
         |view: &View| view.topology.shard_of(view.me).is_some_and(|own| view.topology.has_slots(own.id));

@@ -7,15 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{Topology, TopologyChange};
+use nuthatch_cluster::internal::Property;
+use nuthatch_cluster::topology::Topology;
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::internal::rpc::SurveyRequest;
 use tokio::time::sleep;
 
 use super::shared::{Event, Shared, View};
-
-/// The setting. Its value is the index that the lost log had reached.
-pub(crate) const ROLLED_BACK: &str = "metadata-rolled-back";
 
 /// Between attempts. It also keeps the comparison out of the way of a failover.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -31,8 +29,7 @@ pub(super) fn log(index: &str) {
 /// Tells the group that it has lost a log which had reached `lost`.
 pub(super) async fn report(shared: Arc<Shared>, lost: LogIndex) {
     let group = shared.view().topology.group();
-    let mut changes =
-        vec![TopologyChange::Config { key: ROLLED_BACK.to_owned(), value: Some(lost.to_string()) }];
+    let mut changes = vec![Property::RolledBack(Some(lost)).into()];
     // A node never goes back to a lower index, so empty entries take the group's log past the lost one.
     while shared.view().topology.group() == group {
         match shared.decide_changes(std::mem::take(&mut changes)).await.index() {

@@ -17,13 +17,14 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use nuthatch_cluster::internal::Proposal;
 use nuthatch_cluster::metadata::pacing::{self, Backoff};
 use nuthatch_cluster::metadata::{Halt, Trail};
 use nuthatch_cluster::replication::durability::Policy;
 use nuthatch_cluster::routing::{MetadataContact, Served, Standing};
 use nuthatch_cluster::topology::{
     Address, ClusterVersion, GroupId, Joiner, MAX_NODES, MigrationId, Node, Outcome, Ports, ProcessId,
-    Profile, Proposal, RaftId, Role, Shard, SlotRange, StorageId, Topology,
+    Profile, RaftId, Role, Shard, SlotRange, StorageId, Topology,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::{InspectRequest, InspectResponse, RaftMessage, RaftRequest};

@@ -3,11 +3,12 @@
 //! Events are derived by comparing consecutive views, so a change is logged whatever caused it. A node that catches up
 //! from a snapshot logs only the net change.
 
+use nuthatch_cluster::internal::property;
 use nuthatch_cluster::topology::{MigrationState, NodeState, Role, Shard, Topology};
 use nuthatch_proto::ids::NodeId;
 use tracing::{info, warn};
 
-use super::rollback::{self, ROLLED_BACK};
+use super::rollback;
 use super::shared::View;
 
 /// Logs what changed between two views of this node.
@@ -41,8 +42,10 @@ fn log_raft(before: &View, now: &View) {
 }
 
 fn log_topology(before: &Topology, now: &Topology, me: NodeId) {
-    if let Some(index) = now.setting(ROLLED_BACK).filter(|index| before.setting(ROLLED_BACK) != Some(index)) {
-        rollback::log(index);
+    if let Some(index) =
+        property::rolled_back(now).filter(|index| property::rolled_back(before) != Some(*index))
+    {
+        rollback::log(&index.to_string());
     }
     let same_group = before.group() == now.group();
     if same_group {
@@ -126,7 +129,8 @@ fn log_migrations(before: &Topology, now: &Topology, shard: &Shard) {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_cluster::topology::{AbortReason, SlotRange, TopologyChange};
+    use nuthatch_cluster::internal::TopologyChange;
+    use nuthatch_cluster::topology::{AbortReason, SlotRange};
 
     use super::super::gates::tests::{after, two_nodes};
     use super::*;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::internal::TopologyChange;
 use tokio::time::sleep;
 
 use super::shared::{Shared, View};
@@ -21,7 +22,8 @@ pub(crate) async fn raise_version(shared: Arc<Shared>) {
         let Some(own) = due(&view) else { continue };
         let mut supported = shared.presence.versions();
         supported.insert(view.process, own);
-        if let Some(raise) = view.topology.next_version(|process| supported.get(&process).copied())
+        if let Some(raise) =
+            TopologyChange::next_version(&view.topology, |process| supported.get(&process).copied())
             && let Err(error) = shared.propose(vec![raise]).await
         {
             tracing::debug!(%error, "Cluster version not raised yet");

@@ -24,6 +24,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::replication::durability::Policy;
 use nuthatch_cluster::replication::message::{Fenced, Message, Proposed};
 use nuthatch_cluster::replication::position::History;
@@ -476,7 +477,7 @@ fn propose(core: &Shares, proposed: Proposed) {
     let (shared, shard) = (Arc::clone(&core.shared), place.shard);
     core.shared.runtime.spawn(async move {
         let Proposed { number, change } = proposed;
-        let outcome = outcome_of(shared.decide_change(change.of_shard(shard)).await);
+        let outcome = outcome_of(shared.decide_change(TopologyChange::of_shard(shard, change)).await);
         shared.replication.tell(Event::Decided(number, outcome)).await;
     });
 }

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::replication::message::{Fence, Fenced, Proposed, Suspect};
 use nuthatch_cluster::replication::{Failover, FailoverInput, FailoverOutput, Outcome};
 use nuthatch_cluster::topology::{Node, Role as NodeRole};
@@ -100,7 +101,8 @@ pub(super) fn step(core: &Shares, shard: ShardId, input: FailoverInput) {
             FailoverOutput::Propose(Proposed { number, change }) => {
                 tracing::warn!(%shard, "Failover: proposing a new primary");
                 shared.runtime.clone().spawn(async move {
-                    let outcome: Outcome = outcome_of(shared.decide_change(change.of_shard(shard)).await);
+                    let outcome: Outcome =
+                        outcome_of(shared.decide_change(TopologyChange::of_shard(shard, change)).await);
                     shared.replication.tell(Event::PromotionDecided(shard, number, outcome)).await;
                 });
             }

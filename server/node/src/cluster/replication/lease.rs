@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::replication::timing::Timings;
 use nuthatch_proto::internal::rpc::ReplicaFrame;
 use nuthatch_proto::internal::rpc::replica_frame::Frame;
@@ -24,7 +25,8 @@ pub(super) fn promised_lease_ms(frame: &ReplicaFrame) -> u64 {
 /// After the timeout was lowered, tells the cluster when this node's longer promises have ended.
 pub(crate) async fn clear_former_timeouts(shared: Arc<Shared>) {
     let due = |view: &View| {
-        let change = view.topology.clear_former_timeout(view.me).filter(|_| view.is_registered())?;
+        let change =
+            TopologyChange::clear_former_timeout(&view.topology, view.me).filter(|_| view.is_registered())?;
         Some((change, view.topology.applied(), view.topology.longest_timings(view.me)))
     };
     while let Some((change, index, former)) = shared.until(due).await {

@@ -9,6 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use nuthatch_cluster::internal::Property;
+use nuthatch_cluster::internal::standby::refusal_text;
 use nuthatch_cluster::standby::frame::{Body, FRAME_MAX, Frame, Hello, Map, VERSION};
 use nuthatch_cluster::standby::pair::{Pair, Role};
 use nuthatch_cluster::standby::position::shard_key;
@@ -70,7 +72,7 @@ fn check(hello: &Hello, pair: &Pair) -> io::Result<()> {
         "the peer is not paired with this cluster: it was detached, rebuilt or given another standby"
             .to_owned()
     } else if !hello.fences && !pair.sends_to(hello.generation) {
-        pair.refusal(hello.generation)
+        refusal_text(pair, hello.generation)
     } else {
         return Ok(());
     }))
@@ -125,10 +127,13 @@ impl Connection<'_> {
         check(&hello, &pair)?;
         if let Some(fenced) = pair.fence(hello.generation, unix_ms()).filter(|_| hello.fences) {
             tracing::warn!("Refusing writes: the peer cluster was promoted by force");
-            cluster.propose(vec![fenced.change()]).await.map_err(io::Error::other)?;
+            cluster.commit(vec![Property::Pair(fenced).into()]).await.map_err(io::Error::other)?;
         } else if pair.must_fence && !hello.fences {
             // The caller has committed this generation, perhaps at an address that this cluster does not know.
-            cluster.propose(vec![pair.peer_fenced().change()]).await.map_err(io::Error::other)?;
+            cluster
+                .commit(vec![Property::Pair(pair.peer_fenced()).into()])
+                .await
+                .map_err(io::Error::other)?;
         }
         if let Some(shard) =
             own_shard(&view).filter(|(id, _)| hello.shard == Some(shard_key(*id)) && !hello.fences)

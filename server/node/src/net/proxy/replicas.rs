@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use nuthatch_cluster::forwarding::replies::string;
-use nuthatch_cluster::standby::history;
+use nuthatch_cluster::internal::standby::history;
 use nuthatch_proto::position::Token;
 
 use super::{Exchange, Outcome};

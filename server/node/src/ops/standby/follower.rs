@@ -9,11 +9,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::internal::standby::LimitedReceiver;
+use nuthatch_cluster::internal::{Property, Seeds};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::frame::{Batch, Body, Map, Request, SEEDS_MAX};
-use nuthatch_cluster::standby::pair::{Pair, SEEDS};
+use nuthatch_cluster::standby::pair::Pair;
 use nuthatch_cluster::standby::receiver::Receiver;
-use nuthatch_cluster::topology::TopologyChange;
 use nuthatch_engine::libraries::{Conflicts, Edit, Libraries, Policy};
 use nuthatch_proto::ids::{Epoch, LogIndex, ShardId, Timestamp};
 use nuthatch_proto::slot::Slot;
@@ -386,15 +387,11 @@ impl Follower {
             && view.topology.pair() == self.pair
             && known.clone().any(|seed| !stored.contains(&seed));
         if is_due && self.storing_seeds.as_ref().is_none_or(AbortHandle::is_finished) {
-            let words =
-                [if is_tls { "tls" } else { "tcp" }].into_iter().chain(stored.first().copied()).chain(known);
-            let change = TopologyChange::Config {
-                key: SEEDS.to_owned(),
-                value: Some(Vec::from_iter(words).join(" ")),
-            };
+            let addresses = Vec::from_iter(stored.first().copied().into_iter().chain(known));
+            let change = Property::StandbySeeds(Some(Seeds::new(is_tls, &addresses))).into();
             let cluster = self.cluster.clone();
             let task = tokio::spawn(async move {
-                let _ = cluster.propose(vec![change]).await;
+                let _ = cluster.commit(vec![change]).await;
                 sleep(RETRY).await;
             });
             self.storing_seeds = Some(task.abort_handle());

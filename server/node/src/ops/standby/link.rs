@@ -5,8 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use nuthatch_cluster::standby::frame::{Body, Frame, Hello, Map, PIECE_MAX, Request, SEEDS_MAX, VERSION};
-use nuthatch_cluster::standby::pair::SEEDS;
+use nuthatch_cluster::internal::property;
+use nuthatch_cluster::standby::frame::{Body, Frame, Hello, Map, PIECE_MAX, Request, VERSION};
 use nuthatch_cluster::topology::Topology;
 use nuthatch_engine::effect::record::RECORD_MAX;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
@@ -29,8 +29,7 @@ const LINE_MAX: usize = 1024;
 
 /// Whether the peer is reached by TLS, and the stored addresses of its nodes.
 pub(super) fn seeds(topology: &Topology) -> (bool, Vec<&str>) {
-    let mut words = topology.setting(SEEDS).unwrap_or_default().split(' ');
-    (words.next() == Some("tls"), words.take(SEEDS_MAX + 1).collect())
+    property::standby_seeds(topology).unwrap_or_default()
 }
 
 pub(super) fn hello(topology: &Topology, shard: Option<u64>) -> Hello {

@@ -9,7 +9,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nuthatch_cluster::standby::pair::{Pair, Role, generation_in_refusal};
+use nuthatch_cluster::internal::Property;
+use nuthatch_cluster::internal::standby::generation_in_refusal;
+use nuthatch_cluster::standby::pair::{Pair, Role};
 use nuthatch_cluster::topology::Topology;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -53,7 +55,7 @@ pub(super) async fn run(node: &Arc<Node>, cluster: &MetadataHandle, pair: Pair, 
     );
     // The commit needs a majority, which this node's writes may not.
     set(node, PeerCheck::Pending).await;
-    while cluster.propose(vec![fenced.change()]).await.is_err() {
+    while cluster.commit(vec![Property::Pair(fenced).into()]).await.is_err() {
         sleep(RETRY).await;
     }
 }

@@ -9,11 +9,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nuthatch_cluster::internal::{Property, TopologyChange, form_single_shard};
 use nuthatch_cluster::metadata::pacing::batch_ms;
 use nuthatch_cluster::placement::REPLICAS;
-use nuthatch_cluster::placement::form_single_shard;
 use nuthatch_cluster::rebalance::{self, AUTOMATIC, Order, Scope, Unit};
-use nuthatch_cluster::topology::{Layout, Migration, Topology, TopologyChange};
+use nuthatch_cluster::topology::{Layout, Migration, Topology};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::sleep;
@@ -148,7 +148,8 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) -> bool {
             && !topology.migrations().iter().any(Migration::is_syncing)
     };
     if is_once && is_done() {
-        propose(shared, vec![Order::change(None)], "finish rebalancing").await;
+        propose(shared, vec![TopologyChange::Set(Property::RebalanceOrder(None))], "finish rebalancing")
+            .await;
     }
     !(will_retry || is_once || (automatic && unowned))
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 
+use nuthatch_cluster::internal::standby::{Admission, Capacity, Change, LimitedReceiver};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::frame::Batch;
-use nuthatch_cluster::standby::receiver::memory::{Admission, Capacity, Change};
 use nuthatch_cluster::standby::receiver::{Receiver, Update};
 use nuthatch_config::Settings;
 use nuthatch_engine::internal::Effect;
@@ -151,11 +151,11 @@ impl LocalPrimary<'_> {
 
 /// Stages the records that must wait, and puts those of finished replacements before the batch's.
 fn exchange(staged: &mut BTreeMap<Slot, Vec<u8>>, update: &Update, records: Vec<u8>) -> io::Result<Vec<u8>> {
-    staged.retain(|slot, _| update.continued.binary_search(slot).is_ok());
+    staged.retain(|slot, _| update.continued().binary_search(slot).is_ok());
     let mut rest = &records[..];
-    while !rest.is_empty() && !update.staged.is_empty() {
+    while !rest.is_empty() && !update.staged().is_empty() {
         let (slot, len) = next_record(rest)?;
-        if update.staged.binary_search(&slot).is_ok() {
+        if update.staged().binary_search(&slot).is_ok() {
             staged.entry(slot).or_default().extend_from_slice(&rest[..len]);
         }
         rest = &rest[len..];

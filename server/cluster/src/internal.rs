@@ -1,0 +1,18 @@
+//! What only Nuthatch's own crates use. It may change in any release.
+
+pub mod standby;
+mod topology;
+
+pub use crate::intent::reconcile::{Step, next_steps};
+pub use crate::intent::request::Plan;
+pub use crate::placement::replicas::assign_replicas;
+pub use crate::placement::single::form_single_shard;
+pub use crate::topology::change::kinds::TopologyChange;
+pub use crate::topology::ports::PortKind;
+pub use crate::topology::property::{Property, Seeds};
+pub use crate::topology::proposal::apply::Proposal;
+
+/// The present values of properties.
+pub mod property {
+    pub use crate::topology::property::codec::read::*;
+}

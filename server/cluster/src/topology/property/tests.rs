@@ -1,0 +1,105 @@
+//! The stored form of every property, which must never change.
+
+use proptest::prelude::*;
+
+use super::codec::read::*;
+use super::*;
+use crate::internal::Proposal;
+use crate::topology::ProposalId;
+use crate::topology::arbitrary::{after, alone};
+
+const NODE: NodeId = NodeId([0xab; 20]);
+const SHARD: ShardId = ShardId([0xab; 20]);
+
+fn fixtures() -> Vec<(Property, String, Option<String>)> {
+    let pair = Pair::parse("1 active 1 7 8 4 0 9 0 0").expect("a pair");
+    let port = |kind| Property::Port(NODE, kind, NonZeroU16::new(9));
+    let all = [
+        (Property::Pair(pair), "standby=1 active 1 7 8 4 0 9 0 0"),
+        (Property::StandbySeeds(None), "standby-seeds"),
+        (Property::StandbySeeds(Some(Seeds::new(false, &["a:1"]))), "standby-seeds=tcp a:1"),
+        (Property::StandbySeeds(Some(Seeds::new(true, &["a:1", "b:2"]))), "standby-seeds=tls a:1 b:2"),
+        (Property::StandbyHistory(5), "standby-history=5"),
+        (Property::IntentRevision(1), "intent-revision=1"),
+        (Property::Removing(NODE, false), "member ID removing"),
+        (Property::Removing(NODE, true), "member ID removing=yes"),
+        (Property::Dissolving(SHARD, true), "shard ID dissolving=yes"),
+        (Property::FormerWeight(SHARD, Some(70)), "shard ID former-weight=70"),
+        (Property::RecentRemovals(Vec::new()), "recent-removals"),
+        (Property::RecentRemovals(vec!["a".into(), "b".into()]), "recent-removals=a b"),
+        (Property::RebalanceOrder(Some(Order::Once)), "cluster-rebalance=once"),
+        (Property::RebalanceOrder(Some(Order::Halt(LogIndex(3)))), "cluster-rebalance=3"),
+        (Property::ImportSource(SHARD, Some(("h".into(), 6379))), "import ID=h 6379"),
+        (Property::PartialImport(SHARD, LogIndex(4), true), "import-part ID 4=yes"),
+        (Property::ImportedReplid(SHARD, Some("r".into())), "shard ID imported-replid=r"),
+        (port(PortKind::Sentinel), "member ID sentinel-port=9"),
+        (port(PortKind::TlsSentinel), "member ID tls-sentinel-port=9"),
+        (port(PortKind::Proxy), "member ID proxy-port=9"),
+        (port(PortKind::TlsProxy), "member ID tls-proxy-port=9"),
+        (Property::Machine(NODE, Some("m".into())), "member ID cluster-announce-machine=m"),
+        (Property::MemberDatabases(NODE, Some(16)), "member ID cluster-databases=16"),
+        (Property::FormerTimeout(NODE, LogIndex(6), Some(900)), "member ID failover-timeout before 6=900"),
+        (Property::Configured(NODE, "o".into(), Some("v".into())), "member ID configured o=v"),
+        (Property::Unanimous("o".into(), "v".into()), "configured o=v"),
+        (Property::RolledBack(Some(LogIndex(8))), "metadata-rolled-back=8"),
+        (Property::DebugRegister("x".into()), "debug-metadata=x"),
+        (Property::Barrier, "barrier"),
+    ];
+    Vec::from(all.map(|(property, text)| {
+        let (key, value) = text.split_once('=').unzip();
+        (property, key.unwrap_or(text).replace("ID", &"ab".repeat(20)), value.map(str::to_owned))
+    }))
+}
+
+fn proposal(change: TopologyChange) -> Proposal {
+    Proposal { id: ProposalId { node: NODE, seq: 1 }, changes: vec![change] }
+}
+
+#[test]
+fn each_property_is_sent_gated_and_stored_as_its_setting() {
+    let topology = alone().at_version(ClusterVersion::V5);
+    for (property, key, value) in fixtures() {
+        let typed = TopologyChange::Set(property);
+        let setting = TopologyChange::Config { key, value };
+        assert_eq!(typed.min_version(), setting.min_version(), "{typed:?}");
+        assert_eq!(after(&topology, &typed).unwrap().encode(), after(&topology, &setting).unwrap().encode());
+        let bytes = proposal(setting).encode();
+        assert_eq!(proposal(typed.clone()).encode(), bytes);
+        assert_eq!(Proposal::decode(&bytes), Ok(proposal(typed)));
+    }
+}
+
+#[test]
+fn a_proposal_keeps_its_bytes() {
+    let bytes =
+        [b"\x0a\x14", &NODE.0[..], b"\x10\x01\x1a\x16\x62\x14\x0a\x0fstandby-history\x12\x015"].concat();
+    assert_eq!(proposal(Property::StandbyHistory(5).into()).encode(), bytes);
+}
+
+#[test]
+fn stored_settings_are_read_as_properties() {
+    let mut topology = alone();
+    topology.settings.extend(fixtures().into_iter().filter_map(|(_, key, value)| Some((key, value?))));
+    assert_eq!(standby_seeds(&topology), Some((true, vec!["a:1", "b:2"])));
+    assert_eq!(standby_history(&topology), Some(5));
+    assert_eq!(former_weight(&topology, SHARD), Some(70));
+    assert_eq!(recent_removals(&topology), ["a", "b"]);
+    assert_eq!(import_source(&topology, SHARD), Some(("h".to_owned(), 6379)));
+    assert_eq!(Vec::from_iter(partial_imports(&topology, SHARD)), [LogIndex(4)]);
+    assert_eq!(imported_replid(&topology, SHARD), Some("r"));
+    assert_eq!(topology.ports(NODE).tls_proxy, NonZeroU16::new(9));
+    assert_eq!(rolled_back(&topology), Some(LogIndex(8)));
+    assert_eq!(debug_register(&topology), Some("x"));
+}
+
+proptest! {
+    #[test]
+    fn any_setting_is_passed_on_unchanged(
+        (_, key, _) in prop::sample::select(fixtures()),
+        suffix in "( |0| x)?",
+        value in prop::option::of("(yes|tls|h)? ?[+0]?[0-9]{0,6}"),
+    ) {
+        let bytes = proposal(TopologyChange::Config { key: key + &suffix, value }).encode();
+        prop_assert_eq!(Proposal::decode(&bytes).map(|proposal| proposal.encode()), Ok(bytes));
+    }
+}
