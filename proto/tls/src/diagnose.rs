@@ -17,18 +17,17 @@ impl Pem {
         Some(self.describe(&der, UNSUPPORTED))
     }
 
-    /// Names each CA in this file that is outside its validity or may not sign certificates for TLS.
-    #[doc(hidden)]
-    pub fn unusable_authorities(&self) -> Vec<String> {
-        let certificates = self.certificates().unwrap_or_default();
-        certificates.iter().filter_map(|der| Some(self.describe(der, &why_unusable(der)?))).collect()
-    }
-
     fn describe(&self, der: &[u8], problem: &str) -> String {
         let common_name = Certificate::parse(der).and_then(|certificate| certificate.common_name);
         let name = common_name.or_else(|| names::directory_text(Fields::parse(der)?.subject));
         self.invalid(format!("the CA '{}' {problem}", name.unwrap_or_default().escape_default())).to_string()
     }
+}
+
+/// Names each CA in the file that is outside its validity or may not sign certificates for TLS.
+pub fn unusable_authorities(file: &Pem) -> Vec<String> {
+    let certificates = file.certificates().unwrap_or_default();
+    certificates.iter().filter_map(|der| Some(file.describe(der, &why_unusable(der)?))).collect()
 }
 
 fn why_unusable(der: &[u8]) -> Option<String> {

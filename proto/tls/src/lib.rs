@@ -15,6 +15,8 @@ mod connector;
 mod diagnose;
 #[cfg(feature = "flags")]
 mod flags;
+#[doc(hidden)]
+pub mod internal;
 mod names;
 mod pem;
 mod rewrite;

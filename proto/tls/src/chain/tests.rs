@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use self::generate::{Chain, chain, pem, random_description};
 use super::Purpose;
+use crate::internal::unusable_authorities;
 use crate::rewrite::{Rewritten, Role};
 use crate::{Certificate, Pem, Roots};
 
@@ -213,7 +214,7 @@ fn every_unusable_ca_is_named() {
         "ca unknown",
     ];
     let all: Vec<CertificateDer<'_>> = descriptions.into_iter().flat_map(|one| chain(one).trusted).collect();
-    let problems = Pem::new("ca.crt", pem(&all)).unusable_authorities();
+    let problems = unusable_authorities(&Pem::new("ca.crt", pem(&all)));
     let causes = ["has expired", "not valid yet", "CA:TRUE", "keyCertSign", "extendedKeyUsage", "critical"];
     assert_eq!(problems.len(), causes.len(), "{problems:?}");
     for (problem, cause) in problems.iter().zip(causes) {
@@ -224,5 +225,5 @@ fn every_unusable_ca_is_named() {
 #[test]
 fn a_ca_without_one_common_name_is_named_by_its_subject() {
     let file = Pem::new("ca.crt", pem(&chain("ca expired name=O:Shop/CN:old").trusted));
-    assert_eq!(file.unusable_authorities(), ["ca.crt: the CA 'Shop, old, n0' has expired"]);
+    assert_eq!(unusable_authorities(&file), ["ca.crt: the CA 'Shop, old, n0' has expired"]);
 }
