@@ -22,5 +22,6 @@ pub(crate) mod standby;
 pub(crate) mod switch;
 mod ticks;
 mod timed_frame;
+mod walker;
 mod watermark;
 pub(crate) mod wire;

@@ -29,11 +29,12 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-use super::reader::{Job, Origin, Reader, Reading, Stop};
+use super::reader::{Job, Origin, Reader, Reading};
 use super::{BURST, PART, clocks, give_up};
 use crate::cluster::metadata::migration::progress::{Migrations, Progress, Stage};
 use crate::cluster::replication::driver::{Core, Shares, grown, now};
 use crate::cluster::replication::standby::LocalPrimary;
+use crate::cluster::replication::walker::Stop;
 use crate::cluster::replication::wire;
 use crate::cluster::shard::Replication;
 use crate::sys::clock;

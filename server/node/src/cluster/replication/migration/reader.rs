@@ -12,7 +12,8 @@ use nuthatch_engine::effect::record::shift_times;
 use nuthatch_engine::{Audit, Engine, Seat, Sum, TimeShift, Walk};
 use nuthatch_proto::ids::ReplicationOffset;
 
-use crate::effects::log::{EffectLog, Found};
+use crate::cluster::replication::walker::{Observer, Stop, Walker};
+use crate::effects::log::EffectLog;
 use crate::sys::memory::Exempt;
 
 /// So many bytes of the log are copied at a time without having been given room.
@@ -40,14 +41,6 @@ pub(super) struct Origin<'a> {
     pub(super) log: &'a EffectLog,
     /// So far the log reaches at least.
     pub(super) end: ReplicationOffset,
-}
-
-/// Why a job was not done to its end.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Stop {
-    /// It needs room for so many bytes.
-    Lacks(usize),
-    Failed(AbortReason),
 }
 
 /// What a job has brought, in the order in which it is to be sent.
@@ -128,13 +121,13 @@ impl Reader {
 
     fn fill(&mut self, job: Job, origin: Origin<'_>, out: &mut Vec<u8>) -> Result<Option<Sum>, Stop> {
         if self.sum.is_none() && self.walk.lacks().is_none() {
-            match (job, &mut self.cursor) {
-                (Job::Follow, None) => {}
-                (Job::Follow, Some(from)) => {
-                    *from = pass_some(origin.log, &mut self.walk, *from, origin.end, out)?
+            match job {
+                Job::Follow if self.cursor.is_none() => {}
+                Job::Follow => {
+                    walker(origin, &mut self.cursor).feed(Some(&mut self.walk), origin.end, out)?
                 }
-                (Job::Read, _) => _ = self.read_on(origin, out)?,
-                (Job::MakeUp, _) => self.read_on(origin, out).map(|bytes| self.walk.make_up(bytes))?,
+                Job::Read => _ = self.read_on(origin, out)?,
+                Job::MakeUp => self.read_on(origin, out).map(|bytes| self.walk.make_up(bytes))?,
             }
         }
         match self.walk.lacks() {
@@ -143,7 +136,7 @@ impl Reader {
             None => {}
         }
         if let Some((_, at)) = self.sum {
-            pass(origin.log, &mut self.walk, &mut self.cursor, at, out)?;
+            walker(origin, &mut self.cursor).catch_up(Some(&mut self.walk), at, out)?;
         }
         Ok(self.sum.take().map(|(sum, _)| sum))
     }
@@ -151,11 +144,9 @@ impl Reader {
     /// Takes the next piece or sum, unless a script or a slow command is in the way; how many bytes the piece has.
     fn read_on(&mut self, origin: Origin<'_>, out: &mut Vec<u8>) -> Result<u64, Stop> {
         let Origin { engine, seat, log, end } = origin;
-        let (walk, cursor) = (&mut self.walk, &mut self.cursor);
-        let is_audited = walk.is_whole();
+        let is_audited = self.walk.is_whole();
         if !is_audited {
-            // Little is to be left for the turn, and for when the slot is locked.
-            pass(log, walk, cursor, end, out)?;
+            walker(origin, &mut self.cursor).catch_up(Some(&mut self.walk), end, out)?;
         }
         let Some(_turn) = seat.try_turn() else { return Ok(0) };
         // A standby's batch is in the slots a moment before it is in the log.
@@ -167,45 +158,20 @@ impl Reader {
             self.sum = engine.audit_on(&mut self.audit, || log.end());
             return Ok(0);
         }
-        engine.walk_on(walk, out, || log.end(), |walk, at, out| pass(log, walk, cursor, at, out))
+        Ok(walker(origin, &mut self.cursor).piece(engine, &mut self.walk, out)?.unwrap_or(0))
     }
 }
 
-/// Passes on what the log has from the cursor, which goes along, up to a record.
-fn pass(
-    log: &EffectLog,
-    walk: &mut Walk,
-    cursor: &mut Option<ReplicationOffset>,
-    to: ReplicationOffset,
-    out: &mut Vec<u8>,
-) -> Result<(), Stop> {
-    let from = cursor.get_or_insert(to);
-    while *from < to {
-        *from = pass_some(log, walk, *from, to, out)?;
-    }
-    Ok(())
+fn walker<'a>(origin: Origin<'a>, cursor: &'a mut Option<ReplicationOffset>) -> Walker<'a, CapacityCheck> {
+    Walker { log: origin.log, cursor: cursor.get_or_insert(origin.end), observer: CapacityCheck }
 }
 
-/// The same for as much as the log gives at once; where that ends.
-fn pass_some(
-    log: &EffectLog,
-    walk: &mut Walk,
-    from: ReplicationOffset,
-    to: ReplicationOffset,
-    out: &mut Vec<u8>,
-) -> Result<ReplicationOffset, Stop> {
-    let mut records = match log.read(from) {
-        Found::Records(records) => records,
-        Found::End if from >= to => return Ok(from),
-        // It was pushed out, or cut off when this node became a replica.
-        Found::End | Found::Gone => return Err(Stop::Failed(AbortReason::FellBehind)),
-    };
-    records.truncate(usize::try_from(to.0.saturating_sub(from.0)).unwrap_or(usize::MAX));
-    if records.len() > SHORT.max(out.capacity() - out.len()) {
-        return Err(Stop::Lacks(records.len()));
-    }
-    match walk.pass(&records, out) {
-        Ok(taken) if taken == records.len() => Ok(ReplicationOffset(from.0 + taken as u64)),
-        Ok(_) | Err(_) => Err(Stop::Failed(AbortReason::CopyDiffers)),
+/// Stops before a long chunk of the log, unless the output has capacity for it.
+struct CapacityCheck;
+
+impl Observer for CapacityCheck {
+    fn before_chunk(&mut self, records: &Bytes, out: &mut Vec<u8>) -> Result<(), Stop> {
+        let fits = records.len() <= SHORT.max(out.capacity() - out.len());
+        if fits { Ok(()) } else { Err(Stop::Lacks(records.len())) }
     }
 }

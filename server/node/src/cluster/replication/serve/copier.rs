@@ -1,6 +1,6 @@
 //! Reads the slots that a replica lacks, on a thread that may wait for their locks.
 //!
-//! Each slot is read in short pieces by the engine's walk, as in a migration. The log is passed on whole, but the replica applies
+//! Each slot is read in short pieces by a [`Walker`], as in a migration. The log is passed on whole, but the replica applies
 //! its records only to slots that it has. Those for the slot in progress come once more from the walk, cut to what was sent of it.
 //!
 //! Invariant: a slot is declared copied behind all its records, and exactly where the log ended when the last of them was made.
@@ -8,12 +8,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use nuthatch_cluster::topology::AbortReason;
 use nuthatch_engine::{Engine, Seat, Walk};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::internal::rpc::SlotPiece;
 use nuthatch_proto::slot::Slot;
 
-use crate::effects::log::{EffectLog, Found};
+use crate::cluster::replication::walker::{Observer, Stop, Walker};
+use crate::effects::log::EffectLog;
 use crate::sys::allocator;
 use crate::sys::memory::Exempt;
 
@@ -63,9 +65,15 @@ impl Batch {
     }
 }
 
-/// The log no longer has what the replica needs.
-#[derive(Debug)]
-pub(crate) struct FellBehind;
+impl Observer for Batch {
+    fn before_chunk(&mut self, records: &Bytes, out: &mut Vec<u8>) -> Result<(), Stop> {
+        if self.whole.is_some() {
+            self.flush(out);
+        }
+        self.parts.push(Part::Log(records.clone()));
+        Ok(())
+    }
+}
 
 /// See the module.
 #[derive(Debug)]
@@ -81,86 +89,31 @@ pub(crate) struct Copier {
     pub(super) must_reach: Option<ReplicationOffset>,
 }
 
-/// A batch in the making.
-struct Reading<'a> {
-    log: &'a EffectLog,
-    cursor: &'a mut ReplicationOffset,
-    batch: Batch,
-}
-
-impl Reading<'_> {
-    /// Passes the log on up to `to`.
-    fn follow(
-        &mut self,
-        mut walk: Option<&mut Walk>,
-        to: ReplicationOffset,
-        out: &mut Vec<u8>,
-    ) -> Result<(), FellBehind> {
-        while *self.cursor < to {
-            let Found::Records(mut records) = self.log.read(*self.cursor) else { return Err(FellBehind) };
-            records.truncate(usize::try_from(to.0 - self.cursor.0).unwrap_or(usize::MAX));
-            if self.batch.whole.is_some() {
-                self.batch.flush(out);
-            }
-            if walk.as_mut().is_some_and(|walk| walk.pass(&records, out) != Ok(records.len())) {
-                return Err(FellBehind);
-            }
-            self.cursor.0 += records.len() as u64;
-            self.batch.parts.push(Part::Log(records));
-        }
-        Ok(())
+/// Reads a slot whole, under its lock.
+fn export(walker: &mut Walker<'_, Batch>, engine: &Engine, seat: &Seat, slot: Slot) -> Result<(), Stop> {
+    let (mut pieces, none) = (Vec::new(), &mut Vec::new());
+    let take = |db, keys: Vec<u8>| {
+        let database = u32::try_from(db).unwrap_or(u32::MAX);
+        pieces.push(SlotPiece {
+            slot: slot.number().into(),
+            database,
+            keys: Exempt::new(keys.capacity()).attach_to(keys),
+        });
+    };
+    let at = {
+        let (_apart, _turn) = (walker.log.staging.lock(), seat.turn());
+        engine.export_slot(slot, usize::MAX, || walker.log.end(), take)
+    };
+    walker.catch_up(None, at.ok_or(Stop::Failed(AbortReason::FellBehind))?, none)?;
+    let batch = &mut walker.observer;
+    if pieces.is_empty() {
+        batch.note_whole(slot, none);
+        return Ok(());
     }
-
-    /// Reads a slot whole, under its lock.
-    fn export(&mut self, engine: &Engine, seat: &Seat, slot: Slot) -> Result<(), FellBehind> {
-        let (mut pieces, none) = (Vec::new(), &mut Vec::new());
-        let take = |db, keys: Vec<u8>| {
-            let database = u32::try_from(db).unwrap_or(u32::MAX);
-            pieces.push(SlotPiece {
-                slot: slot.number().into(),
-                database,
-                keys: Exempt::new(keys.capacity()).attach_to(keys),
-            });
-        };
-        let at = {
-            let (_apart, _turn) = (self.log.staging.lock(), seat.turn());
-            engine.export_slot(slot, usize::MAX, || self.log.end(), take)
-        };
-        self.follow(None, at.ok_or(FellBehind)?, none)?;
-        if pieces.is_empty() {
-            self.batch.note_whole(slot, none);
-            return Ok(());
-        }
-        self.batch.flush(none);
-        self.batch.paced += pieces.iter().map(|piece| piece.keys.len() as u64).sum::<u64>();
-        self.batch.parts.extend(pieces.into_iter().map(Part::Legacy).chain([Part::Copied(slot, slot)]));
-        Ok(())
-    }
-
-    /// Reads the next piece; how many bytes it has. `None` while a slow command has the slot.
-    fn piece(
-        &mut self,
-        engine: &Engine,
-        seat: &Seat,
-        walk: &mut Walk,
-        out: &mut Vec<u8>,
-    ) -> Result<Option<u64>, FellBehind> {
-        let (log, mut had_lock) = (self.log, false);
-        let bytes = {
-            let (_apart, _turn) = (log.staging.lock(), seat.turn());
-            engine.walk_on(
-                walk,
-                out,
-                || log.end(),
-                |walk, at, out| {
-                    had_lock = true;
-                    self.follow(Some(walk), at, out)
-                },
-            )?
-        };
-        walk.end_piece(out);
-        Ok(had_lock.then_some(bytes))
-    }
+    batch.flush(none);
+    batch.paced += pieces.iter().map(|piece| piece.keys.len() as u64).sum::<u64>();
+    batch.parts.extend(pieces.into_iter().map(Part::Legacy).chain([Part::Copied(slot, slot)]));
+    Ok(())
 }
 
 impl Copier {
@@ -184,41 +137,41 @@ impl Copier {
 
     /// Reads the log to its end, and about `budget` bytes of slots. A value that grows ahead of the walk is read beyond the
     /// budget, or the walk might never reach its end.
-    pub(crate) fn read(
-        &mut self,
-        engine: &Engine,
-        log: &EffectLog,
-        budget: u64,
-    ) -> Result<Batch, FellBehind> {
+    pub(crate) fn read(&mut self, engine: &Engine, log: &EffectLog, budget: u64) -> Result<Batch, Stop> {
         let _growth = allocator::exempt_growth();
-        let mut reading = Reading { log, cursor: &mut self.cursor, batch: Batch::default() };
+        let mut walker = Walker { log, cursor: &mut self.cursor, observer: Batch::default() };
         let (seat, mut records, mut made_up) = (engine.seat(), Vec::new(), 0);
         for _ in 0..PIECES_MAX {
-            // Little is to be left for when the slot is locked.
-            reading.follow(self.walk.as_mut(), log.end(), &mut records)?;
+            walker.catch_up(self.walk.as_mut(), log.end(), &mut records)?;
             if self.walk.take_if(|walk| walk.is_whole()).is_some()
                 && let Some(slot) = self.slots.pop_front()
             {
-                reading.batch.note_whole(slot, &mut records);
+                walker.observer.note_whole(slot, &mut records);
             }
-            let has_budget = reading.batch.paced < budget;
+            let has_budget = walker.observer.paced < budget;
             let owes = made_up < MAKE_UP_MAX && self.walk.as_ref().is_some_and(|walk| walk.owed() > 0);
             let Some(&slot) = self.slots.front().filter(|_| has_budget || owes) else { break };
             if self.is_legacy {
-                reading.export(engine, &seat, slot)?;
+                export(&mut walker, engine, &seat, slot)?;
                 self.slots.pop_front();
                 continue;
             }
             let walk = self.walk.get_or_insert_with(|| engine.walk([slot]));
-            let Some(bytes) = reading.piece(engine, &seat, walk, &mut records)? else { break };
+            let piece = {
+                let _staging = log.staging.lock();
+                let _guard = seat.turn();
+                walker.piece(engine, walk, &mut records)?
+            };
+            walk.end_piece(&mut records);
+            let Some(bytes) = piece else { break };
             if owes {
                 walk.make_up(bytes);
                 made_up += bytes;
             } else {
-                reading.batch.paced += bytes;
+                walker.observer.paced += bytes;
             }
         }
-        reading.batch.flush(&mut records);
-        Ok(reading.batch)
+        walker.observer.flush(&mut records);
+        Ok(walker.observer)
     }
 }
