@@ -15,6 +15,7 @@ pub(crate) mod incoming;
 pub(crate) mod listening;
 pub(crate) mod mux;
 pub(crate) mod outbox;
+pub(crate) mod outgoing;
 pub(crate) mod peers;
 pub(crate) mod pipe;
 pub(crate) mod secret;

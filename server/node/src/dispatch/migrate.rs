@@ -12,8 +12,7 @@ use std::time::Duration;
 use nuthatch_engine::{Conflict, Engine, Parcel, Refused, Turn};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
-use nuthatch_tls::{Connector, Stream};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use nuthatch_tls::Connector;
 use tokio::time::timeout;
 
 use super::thread::Thread;
@@ -23,12 +22,13 @@ use crate::state::session::Session;
 use crate::sys::clock;
 use crate::sys::headroom;
 use crate::sys::memory::Exempt;
+use crate::transport::outgoing::{self, Connection};
 
 /// How often a key that changes meanwhile is sent.
 const ATTEMPTS: usize = 16;
 
 /// The longest line the other server may answer with.
-const LINE_MAX: u64 = 64 * 1024;
+const LINE_MAX: usize = 64 * 1024;
 
 /// Why keys could not be moved; the reply's text.
 #[derive(Debug, thiserror::Error)]
@@ -141,44 +141,32 @@ fn port(text: &[u8]) -> Option<u16> {
 
 /// The other server.
 struct Target {
-    stream: BufReader<Stream>,
+    connection: Connection,
     limit: Duration,
 }
 
 impl Target {
     async fn connect(order: &Order<'_>, tls: Option<Connector>) -> Result<Self, Failure> {
         let port = order.port.ok_or(Failure::Connecting)?;
-        let connecting = timeout(order.limit, Stream::connect(&order.host, port, tls.as_ref()));
+        let connecting = timeout(order.limit, Connection::open(&order.host, port, tls.as_ref()));
         let connected = connecting.await.map_err(|_elapsed| Failure::Connecting)?;
-        let stream = connected.map_err(|error| Failure::of_connecting(error.kind()))?;
-        let mut target = Self { stream: BufReader::new(stream), limit: order.limit };
-        match order.auth {
-            Some((Some(user), password)) => target.ask(&[b"AUTH", user, password]).await?,
-            Some((None, password)) => target.ask(&[b"AUTH", password]).await?,
-            None => {}
+        let connection = connected.map_err(|error| Failure::of_connecting(error.kind()))?;
+        let mut target = Self { connection, limit: order.limit };
+        if let Some((user, password)) = order.auth {
+            target.ask(&outgoing::login(user, password)).await?;
         }
         if order.db != 0 {
-            target.ask(&[b"SELECT", order.db.to_string().as_bytes()]).await?;
+            target.ask(&outgoing::request(&["SELECT", &order.db.to_string()])).await?;
         }
         Ok(target)
     }
 
     /// Sends a command whose answer is one line, and waits for it.
-    async fn ask(&mut self, words: &[&[u8]]) -> Result<(), Failure> {
-        let mut request = format!("*{}\r\n", words.len()).into_bytes();
-        for word in words {
-            request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            request.reserve(word.len() + 32);
-            request.extend_from_slice(word);
-            request.extend_from_slice(b"\r\n");
-        }
-        let writing = timeout(self.limit, self.stream.get_mut().send(&request)).await;
+    async fn ask(&mut self, request: &[u8]) -> Result<(), Failure> {
+        let writing = timeout(self.limit, self.connection.stream.send(request)).await;
         writing.ok().and_then(Result::ok).ok_or(Failure::Writing)?;
-        let mut line = Vec::new();
-        let mut limited = (&mut self.stream).take(LINE_MAX);
-        let reading = timeout(self.limit, limited.read_until(b'\n', &mut line)).await;
-        reading.ok().and_then(Result::ok).ok_or(Failure::Reading)?;
-        match line.split_first() {
+        let reading = timeout(self.limit, self.connection.line(LINE_MAX)).await;
+        match reading.ok().and_then(Result::ok).and_then(<[u8]>::split_first) {
             Some((b'+', _)) => Ok(()),
             Some((b'-', error)) => Err(Failure::Refused(text(error.trim_ascii_end()))),
             _ => Err(Failure::Reading),
@@ -317,7 +305,7 @@ async fn send(
     let mut words = vec![command, key, left.as_bytes(), &parcel.payload];
     words.extend(replace.then_some(&b"REPLACE"[..]));
     words.extend(history.iter().flat_map(|(option, number)| [option.as_bytes(), number.as_bytes()]));
-    target.ask(&words).await
+    target.ask(&outgoing::request(&words)).await
 }
 
 #[cfg(test)]

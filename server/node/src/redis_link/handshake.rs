@@ -13,9 +13,8 @@
 
 use std::collections::VecDeque;
 
-use nuthatch_proto::resp::encode_request;
-
 use crate::effects::feed::time;
+use crate::transport::outgoing;
 
 /// How long a replication id is.
 pub(crate) const REPLID_LEN: usize = 40;
@@ -121,17 +120,11 @@ impl Handshake {
     /// A handshake, and its first request.
     pub(super) fn begin(introduction: &Introduction) -> (Self, Vec<u8>) {
         let mut rest = VecDeque::new();
-        let mut say = |stage: Stage, words: &[&str]| {
-            let mut request = Vec::new();
-            encode_request(&mut request, words);
-            rest.push_back((stage, request));
-        };
         if let Some(password) = &introduction.password {
-            match &introduction.user {
-                Some(user) => say(Stage::Auth, &["AUTH", user, password]),
-                None => say(Stage::Auth, &["AUTH", password]),
-            }
+            let user = introduction.user.as_deref().map(str::as_bytes);
+            rest.push_back((Stage::Auth, outgoing::login(user, password.as_bytes())));
         }
+        let mut say = |stage: Stage, words: &[&str]| rest.push_back((stage, outgoing::request(words)));
         say(Stage::ReplConf, &["REPLCONF", "listening-port", &introduction.port.to_string()]);
         if let Some(address) = &introduction.address {
             say(Stage::ReplConf, &["REPLCONF", "ip-address", address]);
@@ -146,9 +139,7 @@ impl Handshake {
             Some(replid) => say(Stage::Psync, &["PSYNC", replid, &offset, "FAILOVER"]),
             None => say(Stage::Psync, &["PSYNC", position.map_or("?", |at| &at.replid), &offset]),
         }
-        let mut ping = Vec::new();
-        encode_request(&mut ping, &["PING"]);
-        (Self { stage: Stage::Ping, rest }, ping)
+        (Self { stage: Stage::Ping, rest }, outgoing::request(&["PING"]))
     }
 
     /// Takes the primary's next line, without its end.
@@ -226,9 +217,7 @@ mod tests {
     const REPLID: &str = "0123456789abcdef0123456789abcdef01234567";
 
     fn request(words: &str) -> Vec<u8> {
-        let mut request = Vec::new();
-        encode_request(&mut request, &words.split(' ').collect::<Vec<_>>());
-        request
+        outgoing::request(&words.split(' ').collect::<Vec<_>>())
     }
 
     /// What is said, one request after the other, to a primary that answers so; and what it decides.

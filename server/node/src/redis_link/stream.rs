@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use nuthatch_engine::internal::JsonDialect;
 use nuthatch_engine::libraries::{Conflicts, Edit};
-use nuthatch_proto::resp::{Decoder, encode_request};
+use nuthatch_proto::resp::Decoder;
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::Ticket;
 
@@ -31,6 +31,7 @@ use crate::state::Node;
 use crate::state::role::Phase;
 use crate::state::session::Session;
 use crate::sys::{clock, headroom};
+use crate::transport::outgoing;
 
 /// Why the stream is over.
 #[derive(Debug, thiserror::Error)]
@@ -88,7 +89,7 @@ pub(super) fn propose_edits(node: &Node, wire: &mut Wire<'_>, place: &mut Place)
 /// Follows the stream until that ends; `place` says where it is.
 pub(super) fn follow(thread: &Thread, wire: &mut Wire<'_>, place: &mut Place) -> Result<(), Over> {
     let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
-    let stream = wire.stream();
+    let stream = wire.connection.stream.socket();
     let (addr, laddr) = (stream.peer_addr().unwrap_or(nowhere), stream.local_addr().unwrap_or(nowhere));
     let client = thread.node.clients.register(addr, laddr, stream.as_raw_fd(), clock::now());
     client.set_primary();
@@ -196,14 +197,11 @@ impl Reading<'_, '_, '_> {
     }
 
     fn acknowledge(&mut self, pulse: &mut Pulse) -> Result<(), Broken> {
-        let mut request = Vec::new();
         let offset = self.place.position.offset.to_string();
-        match self.synced_offset() {
-            Some(synced) => {
-                encode_request(&mut request, &["REPLCONF", "ACK", &offset, "FACK", &synced.to_string()])
-            }
-            None => encode_request(&mut request, &["REPLCONF", "ACK", &offset]),
-        }
+        let request = match self.synced_offset() {
+            Some(synced) => outgoing::request(&["REPLCONF", "ACK", &offset, "FACK", &synced.to_string()]),
+            None => outgoing::request(&["REPLCONF", "ACK", &offset]),
+        };
         self.wire.send(&request, self.patience())?;
         pulse.spoke(clock::monotonic());
         Ok(())
@@ -224,12 +222,12 @@ impl Reading<'_, '_, '_> {
 
     /// Runs what is there.
     fn apply(&mut self, pulse: &mut Pulse) -> Result<(), Over> {
-        if self.wire.unused().is_empty() {
+        if self.wire.connection.unused().is_empty() {
             return Ok(());
         }
         let Self { thread, wire, place, session, decoder, window, open, .. } = self;
         let known_only = thread.node.config.settings().replication.skip_unsupported;
-        let (buffer, from) = wire.unused_mut();
+        let (buffer, from) = wire.connection.unused_mut();
         let mut start = from;
         let applied = {
             let mut scratch = thread.scratch.borrow_mut();
@@ -243,8 +241,8 @@ impl Reading<'_, '_, '_> {
             // A part of the failed command or transaction may have been applied.
             applied.inspect_err(|_| effects.feed.stop_relaying())?
         };
-        wire.used(start - from);
-        let left = wire.unused().len() as u64;
+        wire.connection.consume(start - from);
+        let left = wire.connection.unused().len() as u64;
         thread.node.role.note(Phase::Connected, |standing| {
             standing.heard = Some(clock::now());
             standing.applied = place.position.offset;

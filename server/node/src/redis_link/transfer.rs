@@ -73,7 +73,7 @@ impl Incoming<'_, '_> {
     /// Has some bytes of the data in the wire's buffer, unless it is at its end.
     fn await_some(&mut self) -> Result<usize, Broken> {
         loop {
-            let within = self.extent.within(self.read, self.wire.unused().len());
+            let within = self.extent.within(self.read, self.wire.connection.unused().len());
             if within > 0 || self.extent.length() == Some(self.read) {
                 return Ok(within);
             }
@@ -117,8 +117,7 @@ impl Read for Incoming<'_, '_> {
         match spoken.and_then(|()| self.await_some()) {
             Ok(within) => {
                 let len = within.min(out.len());
-                out[..len].copy_from_slice(&self.wire.unused()[..len]);
-                self.wire.used(len);
+                out[..len].copy_from_slice(self.wire.connection.consume(len));
                 self.read += len as u64;
                 Ok(len)
             }
@@ -347,12 +346,11 @@ fn download<T>(
     }
     let loaded = loaded?;
     let read = incoming.read;
-    while wire.unused().len() < extent.tail() {
+    while wire.connection.unused().len() < extent.tail() {
         if !wire.fill(patience)? {
             return Err(Broken::Silent(patience).into());
         }
     }
-    extent.check(read, &wire.unused()[..extent.tail()])?;
-    wire.used(extent.tail());
+    extent.check(read, wire.connection.consume(extent.tail()))?;
     Ok(loaded)
 }

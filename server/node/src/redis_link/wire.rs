@@ -10,21 +10,17 @@
 use std::io;
 use std::time::Duration;
 
-use nuthatch_tls::{Connector, Stream};
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
+use nuthatch_tls::Connector;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::state::role::{Order, Primary, Wish};
 use crate::telemetry::totals::Total;
+use crate::transport::outgoing::Connection;
 
 /// How many bytes are read at once.
 const READ_AT_ONCE: usize = 64 * 1024;
-
-/// The memory of what was read is given back beyond this.
-const KEPT_MAX: usize = 1 << 20;
 
 /// The longest line of a handshake.
 const LINE_MAX: usize = 16 * 1024;
@@ -97,10 +93,7 @@ impl Duty {
 pub(super) struct Wire<'r> {
     runtime: &'r Runtime,
     duty: Duty,
-    stream: Stream,
-    /// What was read; used up to `start`.
-    input: Vec<u8>,
-    start: usize,
+    pub(super) connection: Connection,
 }
 
 impl<'r> Wire<'r> {
@@ -113,9 +106,9 @@ impl<'r> Wire<'r> {
         patience: Duration,
     ) -> Result<Self, Broken> {
         let connecting =
-            async { timeout(patience, Stream::connect(&primary.host, primary.port, tls)).await? };
-        let stream = duty.during(runtime, connecting)??;
-        Ok(Self { runtime, duty, stream, input: Vec::new(), start: 0 })
+            async { timeout(patience, Connection::open(&primary.host, primary.port, tls)).await? };
+        let connection = duty.during(runtime, connecting)??;
+        Ok(Self { runtime, duty, connection })
     }
 
     /// Does something else than to listen. Another order waits until that is done, unless the node ends.
@@ -129,25 +122,17 @@ impl<'r> Wire<'r> {
         })
     }
 
-    /// The primary's and our address.
-    pub(super) fn stream(&self) -> &TcpStream {
-        self.stream.socket()
-    }
-
     /// Sends bytes, of which the primary may take some time.
     pub(super) fn send(&mut self, bytes: &[u8], patience: Duration) -> Result<(), Broken> {
-        let Self { runtime, duty, stream, .. } = self;
-        let sent = duty.during(runtime, async { timeout(patience, stream.send(bytes)).await })?;
+        let Self { runtime, duty, connection } = self;
+        let sent = duty.during(runtime, async { timeout(patience, connection.stream.send(bytes)).await })?;
         Ok(sent.map_err(|_| Broken::Silent(patience))??)
     }
 
     /// Waits so long for more bytes; whether any came.
     pub(super) fn fill(&mut self, patience: Duration) -> Result<bool, Broken> {
-        self.settle();
-        let Self { runtime, duty, stream, input, .. } = self;
-        // Room grows with what has arrived, never with what was announced.
-        input.reserve(READ_AT_ONCE);
-        match duty.during(runtime, async { timeout(patience, stream.read_buf(input)).await })? {
+        let Self { runtime, duty, connection } = self;
+        match duty.during(runtime, async { timeout(patience, connection.fill(READ_AT_ONCE)).await })? {
             Err(_elapsed) => Ok(false),
             Ok(Ok(0)) => Err(Broken::Closed),
             Ok(Ok(len)) => {
@@ -158,40 +143,13 @@ impl<'r> Wire<'r> {
         }
     }
 
-    /// What was read and not used.
-    pub(super) fn unused(&self) -> &[u8] {
-        &self.input[self.start..]
-    }
-
-    /// The same to be used in place: the bytes, and where they begin.
-    pub(super) fn unused_mut(&mut self) -> (&mut [u8], usize) {
-        (&mut self.input, self.start)
-    }
-
-    /// So many of them were used.
-    pub(super) fn used(&mut self, count: usize) {
-        self.start = (self.start + count).min(self.input.len());
-    }
-
-    fn settle(&mut self) {
-        if self.start == self.input.len() {
-            self.input.clear();
-            self.input.shrink_to(KEPT_MAX);
-        } else {
-            self.input.drain(..self.start);
-        }
-        self.start = 0;
-    }
-
     /// The next line without its end.
     pub(super) fn line(&mut self, patience: Duration) -> Result<Vec<u8>, Broken> {
         loop {
-            if let Some(len) = self.unused().iter().position(|&byte| byte == b'\n') {
-                let line = self.unused()[..len].trim_ascii_end().to_vec();
-                self.used(len + 1);
-                return Ok(line);
+            if let Some(len) = self.connection.line_len() {
+                return Ok(self.connection.consume(len).trim_ascii_end().to_vec());
             }
-            if self.unused().len() > LINE_MAX {
+            if self.connection.unused().len() > LINE_MAX {
                 return Err(Broken::EndlessLine);
             }
             if !self.fill(patience)? {

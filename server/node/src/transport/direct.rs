@@ -23,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadHalf, WriteHalf};
 
 use super::callers::Caller;
 use super::incoming::{Incoming, Place};
+use super::outgoing::Connection;
 
 /// How such a connection begins.
 pub(super) const PREFACE: &[u8] = b"NUTHATCH COPIES\r\n";
@@ -118,6 +119,13 @@ pub(crate) fn begin(stream: Stream, preface: &[u8]) -> (Reader, Writer) {
     let (source, mut writer) = split(stream);
     writer.waiting.extend_from_slice(preface);
     (Reader { source, come: BytesMut::new(), most: TOLD_MAX }, writer)
+}
+
+/// Continues with messages after a login on a client port.
+pub(crate) fn upgrade(connection: Connection) -> (Reader, Writer) {
+    let come = connection.unused().into();
+    let (source, writer) = split(connection.stream);
+    (Reader { source, come, most: TOLD_MAX }, writer)
 }
 
 fn split(stream: Stream) -> (ReadHalf<Stream>, Writer) {

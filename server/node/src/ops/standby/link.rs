@@ -9,10 +9,7 @@ use nuthatch_cluster::internal::property;
 use nuthatch_cluster::standby::frame::{Body, Frame, Hello, Map, PIECE_MAX, Request, VERSION};
 use nuthatch_cluster::topology::Topology;
 use nuthatch_engine::effect::record::RECORD_MAX;
-use nuthatch_proto::resp::{Protocol, ReplyWriter};
-use nuthatch_tls::Stream;
 use prost::Message;
-use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -21,6 +18,7 @@ use crate::state::Node;
 use crate::sys::memory::Exempt;
 use crate::sys::{clock, headroom};
 use crate::transport::direct::{self, Reader, Writer};
+use crate::transport::outgoing::{self, Connection};
 
 /// Short, so that a node that is gone does not hold up the search for the others.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,11 +37,10 @@ pub(super) fn hello(topology: &Topology, shard: Option<u64>) -> Hello {
     hello
 }
 
-async fn expect_line(stream: &mut Stream, expected: &[u8]) -> io::Result<()> {
-    let mut line = Vec::new();
-    // Byte by byte, because frames follow.
-    while !line.ends_with(b"\n") && line.len() < LINE_MAX {
-        line.push(stream.read_u8().await?);
+async fn expect_line(connection: &mut Connection, expected: &[u8]) -> io::Result<()> {
+    let line = connection.line(LINE_MAX).await?;
+    if !line.ends_with(b"\n") && line.len() < LINE_MAX {
+        return Err(io::ErrorKind::UnexpectedEof.into());
     }
     let line = line.trim_ascii_end();
     if line == expected {
@@ -71,27 +68,20 @@ pub(super) async fn open(
     let connector =
         || node.tls.connector().ok_or_else(|| io::Error::other("a TLS link needs tls-ca-cert-file"));
     let connector = is_tls.then(connector).transpose()?;
-    let (user, password) = {
+    let login = {
         let settings = &node.config.settings().replication;
-        (settings.user.clone(), settings.password.clone())
+        let user = settings.user.as_deref().unwrap_or("default").as_bytes();
+        settings.password.as_ref().map(|password| outgoing::login(Some(user), password.as_bytes()))
     };
-    let (login, mut requests) = (
-        password.as_deref().map(|password| ["AUTH", user.as_deref().unwrap_or("default"), password]),
-        Vec::new(),
-    );
-    for words in login.into_iter().chain([["PSYNC", "STANDBY", "1"]]) {
-        let mut request = ReplyWriter::new(&mut requests, Protocol::Resp2);
-        request.array(words.len());
-        words.iter().for_each(|word| request.bulk(word.as_bytes()));
-    }
+    let psync = outgoing::request(&["PSYNC", "STANDBY", "1"]);
     let handshake = async {
-        let mut stream = Stream::connect(host, port, connector.as_ref()).await?;
-        stream.send(&requests).await?;
+        let mut connection = Connection::open(host, port, connector.as_ref()).await?;
+        connection.stream.send(&[login.as_deref().unwrap_or_default(), &psync].concat()).await?;
         if login.is_some() {
-            expect_line(&mut stream, b"+OK").await?;
+            expect_line(&mut connection, b"+OK").await?;
         }
-        expect_line(&mut stream, b"+STANDBY").await?;
-        let (reader, mut writer) = direct::begin(stream, &[]);
+        expect_line(&mut connection, b"+STANDBY").await?;
+        let (reader, mut writer) = direct::upgrade(connection);
         writer.put(Frame::from(Body::Hello(hello)));
         writer.flush().await?;
         Ok((reader, writer))
