@@ -14,8 +14,9 @@ local function pick(from, names)
 end
 
 local allowed = pick(_G, [[
-  _G _VERSION assert coroutine error gcinfo getmetatable ipairs loadstring math next os pairs rawequal rawget rawset select
+  _G _VERSION assert coroutine error gcinfo getmetatable ipairs loadstring math next pairs rawequal rawget rawset select
   setmetatable string table tonumber tostring type unpack]])
+allowed.os = pick(os, 'clock')
 for name in next, _G do
   _G[name] = allowed[name]
 end

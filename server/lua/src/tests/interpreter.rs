@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use mlua::{Lua, LuaOptions, StdLib};
+
 use super::Bench;
 use crate::{Catalog, RELOAD_TIMEOUT};
 
@@ -214,4 +216,31 @@ fn a_large_library_is_loaded_once() {
 fn decoded_arrays_can_stay_arrays() {
     let code = "cjson.decode_array_with_array_mt(true) return cjson.encode(cjson.decode('[[],{},[1]]'))";
     Bench::new().check(code, "$11 [[],{},[1]]");
+}
+
+#[test]
+fn scripts_cannot_reach_the_system() {
+    let bench = Bench::new();
+    for name in ["io", "debug", "package", "require", "dofile", "loadfile"] {
+        bench.check_contains(&format!("return {name}"), "nonexistent global variable");
+    }
+    bench.check("return next(os) == 'clock' and next(os, 'clock') == nil and os.clock() >= 0", ":1");
+}
+
+#[test]
+fn other_states_have_all_libraries_and_bytecode_only_with_a_vendored_mlua() {
+    let _beside = Bench::new();
+    let lua = Lua::new_with(StdLib::STRING | StdLib::OS, LuaOptions::new()).unwrap();
+    let is_vendored = cfg!(nuthatch_vendored_mlua);
+    // mlua panics if `package` is missing.
+    let opened = lua.load_std_libs(StdLib::IO).and_then(|()| lua.load_std_libs(StdLib::PACKAGE));
+    assert_eq!(opened.is_ok(), is_vendored);
+    for code in [
+        "local file = io.tmpfile() file:write(7) file:seek('set') return file:read('*n')",
+        "package.preload.seven = function() return 7 end return require('seven')",
+        "return os.date('!*t', 7).sec",
+        "return loadstring(string.dump(function() return 7 end))()",
+    ] {
+        assert_eq!(lua.load(code).eval::<i32>().ok(), is_vendored.then_some(7), "{code}");
+    }
 }
