@@ -432,7 +432,7 @@ impl<'e> Racer<'e> {
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let call = (handler, words.as_args(), slot);
-        let waits = execute_or_wait(&self.engine, &mut cx, 0, call, mailbox, &mut reply);
+        let waits = execute_or_wait(self.engine, &mut cx, 0, call, mailbox, &mut reply);
         let Some(wait) = waits.expect("gates are open") else { return Some(printed(&out)) };
         if impatient {
             std::thread::yield_now();
