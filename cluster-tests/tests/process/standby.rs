@@ -169,6 +169,7 @@ fn both_sides_resume_from_their_files_and_an_empty_source_erases_nothing() {
     standby.await_equal(&active);
     assert_eq!((standby.count(RECOPIES), missing(&standby, acknowledged.clone())), (0, vec![]));
 
+    standby.await_every_slot();
     active.nodes[0].kill();
     fs::remove_dir_all(active.nodes[0].dir().join("appendonlydir")).unwrap();
     active.nodes[0].restart();

@@ -1,7 +1,7 @@
 //! A cluster whose announced client ports lead through a slow link. Tests talk to its nodes directly.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nuthatch_cluster::standby::pair::Pair;
 use nuthatch_harness::{Server, SlowLink, eventually, free_port, wait_until};
@@ -181,5 +181,15 @@ impl Region {
             !ours.is_empty() && difference.is_none()
         });
         assert!(is_equal, "the regions differ: {difference:?}");
+    }
+
+    /// Waits until every slot of this standby is newer than the call. Equal keys say nothing of the empty slots.
+    pub(super) fn await_every_slot(&self) {
+        let called = Instant::now();
+        eventually("every slot has caught up", || {
+            let waited = called.elapsed().as_secs_f64();
+            self.primaries()
+                .all(|node| node.info("standby_lag_seconds").parse::<f64>().expect("seconds") < waited)
+        });
     }
 }

@@ -37,6 +37,7 @@ fn a_source_that_returns_from_a_snapshot_waits_for_the_operator_even_if_its_slot
     active.nodes[0].ok("MSET {b}new 2 {b}counter 2");
     assert_eq!(active.nodes[0].command("DEL c"), "1");
     standby.await_equal(&active);
+    standby.await_every_slot();
     let better = standby.digests();
 
     active.link.cut(true);
@@ -69,6 +70,7 @@ fn orderly_restarts_need_no_operator_but_a_restored_disk_image_does() {
     active.nodes[0].ok("SET key newest");
     active.link.cut(false);
     standby.await_equal(&active);
+    standby.await_every_slot();
 
     // The restored node gets the same epoch again, and its log grows beyond the standby's position.
     active.link.cut(true);
