@@ -1,7 +1,8 @@
 //! Generates the messages between nodes, for the build script.
 //!
 //! The released types are exhaustive, so they come from a frozen subset of the schema. The current types are generated
-//! only where the schema differs from that subset; everywhere else, both paths name one Rust type.
+//! only where the schema differs from that subset; everywhere else, both paths name one Rust type. Services are generated twice,
+//! because the semver check takes a trait with a hidden path for sealed.
 
 mod standby;
 mod subset;
@@ -16,12 +17,11 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const PACKAGE: &str = ".nuthatch.cluster.v1.";
 
 pub(crate) fn run() -> Result<()> {
-    let mut current = parse(&["cluster.proto", "inspect.proto", "forwarding.proto"])?;
+    let current = parse(&["cluster.proto", "inspect.proto", "forwarding.proto"])?;
     let released = subset::released(&current);
     let mut builder = configure();
     for name in subset::unchanged(&current, &released) {
         builder = builder.extern_path(format!("{PACKAGE}{name}"), format!("crate::rpc::{name}"));
-        subset::remove_service(&mut current, &name);
     }
     generate("current", builder.bytes("."), current)?;
     generate("released", configure().bytes("."), released)?;

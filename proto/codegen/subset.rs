@@ -88,7 +88,7 @@ fn cut_enum(prefix: &str, values: &mut EnumDescriptorProto, mut scope: Scope<'_>
     members(&name).is_some()
 }
 
-/// The top-level definitions that are equal in both schemas, and refer only to such definitions.
+/// The top-level types that are equal in both schemas, and refer only to such types.
 pub(super) fn unchanged(current: &FileDescriptorSet, released: &FileDescriptorSet) -> BTreeSet<String> {
     let mut equal = BTreeMap::new();
     for (new, old) in current.file.iter().zip(&released.file) {
@@ -97,10 +97,6 @@ pub(super) fn unchanged(current: &FileDescriptorSet, released: &FileDescriptorSe
         }
         for values in new.enum_type.iter().filter(|values| old.enum_type.contains(values)) {
             equal.insert(values.name(), Vec::new());
-        }
-        for service in new.service.iter().filter(|service| old.service.contains(service)) {
-            let types = service.method.iter().flat_map(|call| [call.input_type(), call.output_type()]);
-            equal.insert(service.name(), types.collect());
         }
     }
     loop {
@@ -118,12 +114,4 @@ pub(super) fn unchanged(current: &FileDescriptorSet, released: &FileDescriptorSe
 fn field_types(message: &DescriptorProto) -> Vec<&str> {
     let own = message.field.iter().map(|field| field.type_name());
     own.chain(message.nested_type.iter().flat_map(field_types)).collect()
-}
-
-/// Prost skips a type that has an external path, but not a service.
-pub(super) fn remove_service(schema: &mut FileDescriptorSet, name: &str) {
-    for file in &mut schema.file {
-        let mut scope = Scope::file(&mut file.source_code_info.get_or_insert_default().location);
-        scope.retain(FILE_SERVICES, &mut file.service, |service, _| service.name() != name);
-    }
 }
