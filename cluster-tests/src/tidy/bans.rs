@@ -54,8 +54,9 @@ const EVERYWHERE: [Ban; 5] = [
     ("#[allow(", "use #[expect(..., reason = \"...\")]"),
 ];
 
-/// Not in the server outside `compat`, tests excepted: the schema describes every message, and the server uses all of it.
-const MESSAGES: [Ban; 3] = [
+/// Not in the server outside `compat`, tests excepted: the server uses the whole schema and the whole command table.
+const FROZEN: [Ban; 4] = [
+    ("nuthatch_proto::command_table", "use nuthatch_proto::internal::command_table"),
     ("#[prost(", "declare the message in a .proto file"),
     ("prost::encoding", "declare the message in a .proto file"),
     ("nuthatch_proto::rpc", "use nuthatch_proto::internal::rpc"),
@@ -102,9 +103,10 @@ pub fn check(sources: &[Source]) -> Vec<Finding> {
         if source.path.starts_with("server/node/src/effects/log") {
             search(source, &EFFECT_LOG, true, &mut findings);
         }
-        let is_server = ["server/", "proto/src/"].iter().any(|folder| source.path.starts_with(folder));
-        if is_server && !source.path.contains("/src/compat/") {
-            search(source, &MESSAGES, false, &mut findings);
+        let is_server =
+            ["server/", "proto/src/", "client/src/"].iter().any(|folder| source.path.starts_with(folder));
+        if is_server && source.path.contains("/src/") && !source.path.contains("/src/compat") {
+            search(source, &FROZEN, false, &mut findings);
         }
         search(source, &EVERYWHERE, true, &mut findings);
         search(
@@ -165,7 +167,7 @@ mod tests {
 
     #[test]
     fn only_compat_declares_messages_or_uses_released_ones() {
-        for (word, _) in MESSAGES {
+        for (word, _) in FROZEN {
             check_text("server/node/src/a.rs", word, &[(1, word)]);
             check_text("server/cluster/src/compat/messages.rs", word, &[]);
         }

@@ -146,6 +146,24 @@ mod tests {
     const V2: ClusterVersion = ClusterVersion::V2;
 
     #[test]
+    fn acl_rules_on_commands_after_version_4_need_a_later_version() {
+        for top in nuthatch_proto::internal::command_table::commands() {
+            let released = nuthatch_proto::command_table::lookup(top.name.as_bytes());
+            assert_eq!(needs_v5(&format!("+{}", top.name)), released.is_none(), "{}", top.name);
+            for sub in top.subcommands {
+                let is_new = released.and_then(|top| top.subcommand(sub.name.as_bytes())).is_none();
+                assert_eq!(
+                    needs_v5(&format!("+{}|{}", top.name, sub.name)),
+                    is_new,
+                    "{} {}",
+                    top.name,
+                    sub.name
+                );
+            }
+        }
+    }
+
+    #[test]
     fn one_old_or_silent_member_holds_the_version_back() {
         for third in [None, Some(V1)] {
             let supported = |process| if process == ProcessId([3; 16]) { third } else { Some(V2) };

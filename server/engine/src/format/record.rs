@@ -93,6 +93,7 @@ mod kind {
     pub(super) const MODULE: u8 = 29;
     /// A key's eviction history (optional idle seconds, optional counter), then any effect from its head on.
     pub(super) const HISTORY: u8 = 30;
+    // Only 28 and 31 are free. A new kind must begin with a subkind byte, so that later ones can share it.
 }
 
 #[cfg(test)]
