@@ -7,6 +7,7 @@ use crate::databases::MemoryRules;
 #[doc(hidden)]
 impl MemoryRules {
     /// The eviction policy of a database, or with `None` that of `maxmemory-policy`.
+    #[inline]
     pub fn policy(&self, db: Option<usize>) -> Option<Eviction> {
         db.and_then(|db| self.databases.get(db)).unwrap_or(&self.default).current_eviction
     }

@@ -80,7 +80,7 @@ impl Values {
             sentinel: self.sentinel(),
             proxy: self.proxy(),
             modules: self.modules(),
-            evicts: self.memory_rules().is_ok_and(|rules| rules.evictions().next().is_some()),
+            evicts: self.memory_rules().is_ok_and(|rules| rules.policies().next().is_some()),
             idempotency_window: (self.number("stream-idmp-duration"), self.number("stream-idmp-maxsize")),
         }
     }

@@ -83,9 +83,9 @@ fn may_evict(env: &Env<'_>, session: &Session) -> bool {
 pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<(), Full> {
     let engine = &node.engine;
     let may_grow = match side.memory_rules.databases.get(db) {
-        None => side.settings.eviction.is_some(),
+        None => side.memory_rules.policy(None).is_some(),
         Some(_) if side.sees_expired || engine.is_passive() || engine.is_frozen() => return Ok(()),
-        Some(rules) if rules.eviction.is_none() && side.is_above_limit(engine, db) => {
+        Some(_) if side.memory_rules.policy(Some(db)).is_none() && side.is_above_limit(engine, db) => {
             return Err(Full::Database(db));
         }
         Some(_) => side.is_within_reservation(engine, db) || side.borrowers(engine).next().is_some(),
@@ -158,8 +158,10 @@ impl EngineSide {
     /// The databases that evict and are above their reservation, and by how much.
     fn borrowers(&self, engine: &Engine) -> impl Iterator<Item = (usize, u64)> {
         let all = self.memory_rules.databases.iter().enumerate();
-        all.filter(|(db, rules)| rules.eviction.is_some() && engine.memory_exceeds(*db, rules.reserved))
-            .map(|(db, rules)| (db, engine.estimate_memory(db).saturating_sub(rules.reserved)))
+        all.filter(|(db, rules)| {
+            self.memory_rules.policy(Some(*db)).is_some() && engine.memory_exceeds(*db, rules.reserved)
+        })
+        .map(|(db, rules)| (db, engine.estimate_memory(db).saturating_sub(rules.reserved)))
     }
 
     /// Keeps a database that evicts nothing out of the others' unused reservations.
@@ -169,7 +171,7 @@ impl EngineSide {
         let could_take = rules
             .databases
             .get(db)
-            .is_some_and(|own| own.eviction.is_none() && rules.reserved > own.reserved);
+            .is_some_and(|own| rules.policy(Some(db)).is_none() && rules.reserved > own.reserved);
         if !could_take
             || maxmemory == 0
             || self.sees_expired

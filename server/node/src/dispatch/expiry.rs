@@ -134,8 +134,10 @@ fn expire_some(thread: &Thread) -> usize {
 fn evict_some(thread: &Thread) -> bool {
     let settings = thread.node.config.settings();
     let rules = thread.node.config.memory_rules();
-    let over_limit = rules.databases.iter().enumerate().filter(|(db, rules)| {
-        rules.eviction.is_some() && rules.limit > 0 && thread.node.engine.memory_exceeds(*db, rules.limit)
+    let over_limit = rules.databases.iter().enumerate().filter(|(db, own)| {
+        rules.policy(Some(*db)).is_some()
+            && own.limit > 0
+            && thread.node.engine.memory_exceeds(*db, own.limit)
     });
     let is_due = || memory::is_over_limit(&settings) || over_limit.clone().next().is_some();
     if !settings.service.evicts || !is_due() || thread.node.role.is_replica() {
