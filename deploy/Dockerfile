@@ -7,7 +7,7 @@ FROM rust:1-bookworm AS compiled
 WORKDIR /source
 COPY . .
 ARG NUTHATCH_BUILD
-RUN CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked \
+RUN CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked \
     && cp target/release/nuthatch .
 
 FROM scratch AS prebuilt

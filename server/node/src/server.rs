@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use futures_util::FutureExt;
 use nuthatch_config::{Config, Settings};
 use nuthatch_engine::{Engine, EngineOptions};
 use nuthatch_proto::REDIS_VERSION;
@@ -351,27 +352,27 @@ async fn serve(
     let mut accepting = accept(node, listeners, unix, threads)?;
     let mut tasks = JoinSet::new();
     let watched = Arc::clone(node);
-    tasks.spawn(async move { upkeep::watch(&watched).await });
-    tasks.spawn(append_log::run(Arc::clone(node)));
-    tasks.spawn(Arc::clone(&node.tls).watch());
-    tasks.spawn(save::run(Arc::clone(node)));
+    tasks.spawn(async move { upkeep::watch(&watched).await }.boxed());
+    tasks.spawn(append_log::run(Arc::clone(node)).boxed());
+    tasks.spawn(Arc::clone(&node.tls).watch().boxed());
+    tasks.spawn(save::run(Arc::clone(node)).boxed());
     let inspector = Inspector::new(node);
     http::serve(http, &inspector, &mut tasks)?;
-    tasks.spawn(inspector.record());
-    tasks.spawn(crate::ops::failover::run(Arc::clone(node)));
+    tasks.spawn(inspector.record().boxed());
+    tasks.spawn(crate::ops::failover::run(Arc::clone(node)).boxed());
     if let Some(handle) = &node.cluster {
         let (pubsub, views) = (Arc::clone(&node.pubsub), handle.subscribe());
-        tasks.spawn(async move { upkeep::sweep_shard_channels(&pubsub, views).await });
+        tasks.spawn(async move { upkeep::sweep_shard_channels(&pubsub, views).await }.boxed());
         let (users, cluster) = (Arc::clone(&node.users), handle.clone());
-        tasks.spawn(async move { upkeep::pin_users(&users, &cluster).await });
+        tasks.spawn(async move { upkeep::pin_users(&users, &cluster).await }.boxed());
         for tls in [false, true] {
-            tasks.spawn(crate::ops::sentinel::publish_events(Arc::clone(node), tls));
+            tasks.spawn(crate::ops::sentinel::publish_events(Arc::clone(node), tls).boxed());
         }
-        tasks.spawn(import::obey(Arc::clone(node)));
-        tasks.spawn(crate::ops::standby::run(Arc::clone(node), handle.clone()));
-        tasks.spawn(crate::ops::cluster_options::watch(Arc::clone(node), handle.clone()));
-        tasks.spawn(crate::ops::reconnect::run(Arc::clone(node), handle.clone()));
-        tasks.spawn(crate::ops::libraries::follow(Arc::clone(node), handle.clone()));
+        tasks.spawn(import::obey(Arc::clone(node)).boxed());
+        tasks.spawn(crate::ops::standby::run(Arc::clone(node), handle.clone()).boxed());
+        tasks.spawn(crate::ops::cluster_options::watch(Arc::clone(node), handle.clone()).boxed());
+        tasks.spawn(crate::ops::reconnect::run(Arc::clone(node), handle.clone()).boxed());
+        tasks.spawn(crate::ops::libraries::follow(Arc::clone(node), handle.clone()).boxed());
     }
     let mut obeying: Option<AbortHandle> = None;
     loop {

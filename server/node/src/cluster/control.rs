@@ -26,6 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use futures_util::FutureExt;
 use nuthatch_cluster::metadata::Machine;
 use nuthatch_cluster::routing::{Served, Standing};
 use nuthatch_cluster::topology::{ClusterVersion, ProcessId, Topology};
@@ -257,31 +258,32 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
         shared.founding.begin();
     }
     layout::found_alone(shared, seeds.len());
-    runtime.spawn(duplicates::check_at_startup(Arc::clone(shared)));
-    runtime.spawn(register::announce(Arc::clone(shared)));
-    runtime.spawn(register::be_witness(Arc::clone(shared)));
-    runtime.spawn(register::share_policy(Arc::clone(shared)));
-    runtime.spawn(seeds::share_rebalancing(Arc::clone(shared)));
-    runtime.spawn(follow::follow(Arc::clone(shared)));
-    runtime.spawn(follow::follow_leader(Arc::clone(shared)));
-    runtime.spawn(rollback::compare_with_leaders(Arc::clone(shared)));
-    runtime.spawn(presence::look(Arc::clone(shared)));
-    runtime.spawn(majority::log_losses(Arc::clone(shared)));
-    runtime.spawn(upgrade::raise_version(Arc::clone(shared)));
-    runtime.spawn(placement::publish_profile(Arc::clone(shared)));
-    runtime.spawn(placement::spread_replicas(Arc::clone(shared)));
-    runtime.spawn(health::declare(Arc::clone(shared)));
-    runtime.spawn(broadcast::carry(Arc::clone(shared)));
-    runtime.spawn(progress::watch(Arc::clone(shared)));
-    runtime.spawn(planner::plan(Arc::clone(shared)));
-    runtime.spawn(MetadataHandle { shared: Arc::clone(shared) }.reconcile());
-    runtime.spawn(replication::failover::beat(Arc::clone(shared)));
-    runtime.spawn(replication::lease::clear_former_timeouts(Arc::clone(shared)));
+    // Boxed, so that the runtime's task code is compiled once for all of them.
+    runtime.spawn(duplicates::check_at_startup(Arc::clone(shared)).boxed());
+    runtime.spawn(register::announce(Arc::clone(shared)).boxed());
+    runtime.spawn(register::be_witness(Arc::clone(shared)).boxed());
+    runtime.spawn(register::share_policy(Arc::clone(shared)).boxed());
+    runtime.spawn(seeds::share_rebalancing(Arc::clone(shared)).boxed());
+    runtime.spawn(follow::follow(Arc::clone(shared)).boxed());
+    runtime.spawn(follow::follow_leader(Arc::clone(shared)).boxed());
+    runtime.spawn(rollback::compare_with_leaders(Arc::clone(shared)).boxed());
+    runtime.spawn(presence::look(Arc::clone(shared)).boxed());
+    runtime.spawn(majority::log_losses(Arc::clone(shared)).boxed());
+    runtime.spawn(upgrade::raise_version(Arc::clone(shared)).boxed());
+    runtime.spawn(placement::publish_profile(Arc::clone(shared)).boxed());
+    runtime.spawn(placement::spread_replicas(Arc::clone(shared)).boxed());
+    runtime.spawn(health::declare(Arc::clone(shared)).boxed());
+    runtime.spawn(broadcast::carry(Arc::clone(shared)).boxed());
+    runtime.spawn(progress::watch(Arc::clone(shared)).boxed());
+    runtime.spawn(planner::plan(Arc::clone(shared)).boxed());
+    runtime.spawn(MetadataHandle { shared: Arc::clone(shared) }.reconcile().boxed());
+    runtime.spawn(replication::failover::beat(Arc::clone(shared)).boxed());
+    runtime.spawn(replication::lease::clear_former_timeouts(Arc::clone(shared)).boxed());
     if let Some(target) = pending_join.as_deref().and_then(PeerAddress::parse) {
         shared.resume_join(target);
     }
     if !seeds.is_empty() {
-        runtime.spawn(seeds::use_seeds(Arc::clone(shared), seeds));
+        runtime.spawn(seeds::use_seeds(Arc::clone(shared), seeds).boxed());
     }
 }
 
