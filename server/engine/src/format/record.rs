@@ -13,7 +13,7 @@
 //! ```
 //!
 //! Kinds are only ever added; whoever changes the fields of one raises the version. A record is written without an
-//! allocation of its own, under the lock of its slot ([`append`]), and read where it lies ([`Record::read`]): the
+//! allocation of its own, under the lock of its slot (`append`), and read where it lies ([`Record::read`]): the
 //! reader borrows, believes no length beyond the bytes at hand, and says what is wrong with bytes that are no record.
 //!
 //! Not here: offsets, epochs and checksums, which are the log's; and what a record does to a copy, which is
