@@ -1,16 +1,19 @@
 //! Starts servers and talks RESP to them, for tests and benchmarks.
 //!
 //! [`Server`] is what a test uses: Nuthatch or a [`Peer`] on a free loopback port, in a temporary directory. Tools that
-//! build their own command lines use [`Process`], the layer below it. [`Connection`] is the client of both.
+//! build their own command lines use [`Process`], the layer below it. [`Connection`] is the client of both, and
+//! [`Cluster`] forms a cluster of either.
 //!
 //! The crate knows a server only as a binary, so it can start any release.
 
+mod cluster;
 mod connection;
 pub mod launch;
 mod machine;
 mod peer;
 mod ports;
 mod process;
+mod reply;
 mod server;
 mod slow_link;
 mod wire;
@@ -18,11 +21,13 @@ mod wire;
 use std::thread;
 use std::time::{Duration, Instant};
 
+pub use cluster::{Cluster, Node, Shape};
 pub use connection::{AsyncConnection, Connection};
 pub use machine::Machine;
 pub use peer::Peer;
 pub use ports::{free_port, free_ports};
 pub use process::Process;
+pub use reply::first_error;
 pub use rustix::process::Signal;
 pub use server::{Kind, Server};
 pub use slow_link::SlowLink;
@@ -41,12 +46,16 @@ pub fn eventually(what: &str, holds: impl FnMut() -> bool) {
 
 /// Waits until the condition holds. Returns false after [`TIMEOUT`].
 pub fn wait_until(mut holds: impl FnMut() -> bool) -> bool {
+    wait_for(|| holds().then_some(()).ok_or(())).is_ok()
+}
+
+/// Repeats a check until it succeeds. Returns its last error after [`TIMEOUT`].
+pub fn wait_for<T, E>(mut check: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     let begun = Instant::now();
-    while !holds() {
-        if begun.elapsed() >= TIMEOUT {
-            return false;
+    loop {
+        match check() {
+            Err(_) if begun.elapsed() < TIMEOUT => thread::sleep(Duration::from_millis(10)),
+            outcome => return outcome,
         }
-        thread::sleep(Duration::from_millis(10));
     }
-    true
 }

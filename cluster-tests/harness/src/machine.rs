@@ -44,13 +44,20 @@ impl Machine {
 
     /// Starts a server, which stays on this machine when it restarts.
     pub fn start(&self, kind: Kind, binary: &str, options: &[&str]) -> Server {
-        let (mut server, directory) =
-            (Server::stopped(kind, binary, options), self.directory.path().display());
+        let mut server = self.stopped(kind, binary, options);
+        server.restart();
+        server
+    }
+
+    /// Like [`start`](Self::start), but the server does not run yet.
+    pub fn stopped(&self, kind: Kind, binary: &str, options: &[&str]) -> Server {
+        let mut server = Server::stopped(kind, binary, options);
+        let directory = self.directory.path().display();
         if kind == Kind::Node {
             server.add_listeners();
         }
         server.set_variable("MACHINE", &directory.to_string());
-        server.restart_with("LD_PRELOAD", &format!("{directory}/machine.so"));
+        server.set_variable("LD_PRELOAD", &format!("{directory}/machine.so"));
         server
     }
 

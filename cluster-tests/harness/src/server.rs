@@ -12,7 +12,8 @@ use std::{fs, io, thread};
 use nuthatch_proto::resp::Frame;
 use tempfile::TempDir;
 
-use crate::{Connection, Peer, Process, Signal, TIMEOUT, eventually, free_port};
+use crate::reply::{field, to_text};
+use crate::{Connection, Peer, Process, Signal, TIMEOUT, eventually, free_port, wait_for};
 
 /// What a process is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -288,19 +289,52 @@ impl Server {
         connection.call(words)
     }
 
-    /// Runs a command; what it answered as text, an error with its code first.
+    /// Runs a command, and returns its reply as text.
     ///
     /// # Panics
-    /// If it does not answer.
+    /// On an error reply, or if the server does not answer.
     #[track_caller]
-    pub fn command(&self, line: &str) -> String {
-        let words: Vec<_> = line.split_whitespace().collect();
-        match self.try_command(&words) {
-            Ok(Frame::Integer(number)) => number.to_string(),
-            Ok(Frame::Error(text)) => text,
-            Ok(frame) => frame.as_text().map_or_else(|| format!("{frame:?}"), str::to_owned),
+    pub fn run(&self, line: &str) -> String {
+        match self.try_run(line) {
+            Ok(reply) => reply,
+            Err(error) => panic!("{line} at port {}: {error}", self.port),
+        }
+    }
+
+    /// Like [`run`](Self::run), but returns an error reply.
+    #[track_caller]
+    pub fn try_run(&self, line: &str) -> Result<String, String> {
+        match self.try_command(&Vec::from_iter(line.split_whitespace())) {
+            Ok(reply) => to_text(&reply),
             Err(error) => panic!("port {} does not answer {line:?}: {error}", self.port),
         }
+    }
+
+    /// Like [`run`](Self::run), but repeats the command while its error contains one of the `transient` texts.
+    #[track_caller]
+    pub fn run_after(&self, transient: &[&str], line: &str) -> String {
+        let outcome = wait_for(|| match self.try_run(line) {
+            Err(error) if transient.iter().any(|text| error.contains(text)) => Err(error),
+            outcome => Ok(outcome),
+        });
+        match outcome {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(error)) | Err(error) => panic!("{line} at port {}: {error}", self.port),
+        }
+    }
+
+    /// Runs a command that must fail, and returns the error.
+    #[track_caller]
+    #[must_use = "check which error it is"]
+    pub fn error(&self, line: &str) -> String {
+        self.try_run(line).expect_err(line)
+    }
+
+    /// Like [`run`](Self::run), but returns an error reply as if it were a value.
+    #[deprecated = "use `run`, `try_run` or `error`: an unexpected error must fail a test"]
+    #[track_caller]
+    pub fn command(&self, line: &str) -> String {
+        self.try_run(line).unwrap_or_else(|error| error)
     }
 
     /// A field of INFO.
@@ -323,16 +357,14 @@ impl Server {
         self.field("CLUSTER INFO", field).unwrap_or_else(|| panic!("CLUSTER INFO has no field {field}"))
     }
 
-    fn field(&self, command: &str, field: &str) -> Option<String> {
-        let info = self.command(command);
-        let value = |line: &str| line.strip_prefix(field)?.strip_prefix(':').map(str::to_owned);
-        info.lines().find_map(value)
+    fn field(&self, command: &str, name: &str) -> Option<String> {
+        field(&self.run(command), name).map(str::to_owned)
     }
 
     /// Runs a command that must answer OK.
     #[track_caller]
     pub fn ok(&self, line: &str) {
-        assert_eq!(self.command(line), "OK", "{line} at port {}", self.port);
+        assert_eq!(self.run(line), "OK", "{line} at port {}", self.port);
     }
 
     /// Sends lines on one connection, each after the reply to the one before; the first line of each reply.
@@ -358,7 +390,7 @@ impl Server {
 
     /// The node id.
     pub fn id(&self) -> String {
-        self.command("CLUSTER MYID")
+        self.run("CLUSTER MYID")
     }
 
     /// Joins the cluster of `member`.
@@ -371,7 +403,7 @@ impl Server {
     #[track_caller]
     pub fn replicate(&self, primary: &Self) {
         let replicate = format!("CLUSTER REPLICATE {}", primary.id());
-        eventually("the node becomes a replica", || self.command(&replicate) == "OK");
+        self.run_after(&["Unknown node"], &replicate);
         eventually("the replication link is up", || self.is_linked());
     }
 
@@ -382,7 +414,7 @@ impl Server {
 
     /// The cluster as this node sees it, comparable between nodes: for each member its id, address and slots.
     pub fn signature(&self) -> Vec<String> {
-        let nodes = self.command("CLUSTER NODES");
+        let nodes = self.run("CLUSTER NODES");
         let member = |line: &str| {
             let words: Vec<_> = line.split(' ').collect();
             let slots = words.get(8..).unwrap_or_default().join(" ");
