@@ -1,13 +1,17 @@
 //! Forms a cluster of Nuthatch, Redis or Valkey nodes, and makes an operator's changes to it.
 
 use std::io;
+use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut, RangeInclusive};
 
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::SLOT_COUNT;
 
-use crate::reply::{field, to_text};
-use crate::{Kind, Server, eventually, wait_for};
+use crate::reply::{field, retry_after, to_text};
+use crate::{Connection, Kind, Server, TIMEOUT, eventually, wait_for};
+
+/// The refusal of a migration while the former owner still has its copy of a slot.
+pub(crate) const JUST_MIGRATED: &str = "its old copy has not been deleted yet";
 
 /// A running node. Tools that start processes in their own way implement it to use [`Cluster`].
 pub trait Node {
@@ -25,6 +29,19 @@ impl Node for Server {
 
     fn meet_arguments(&self) -> String {
         format!("127.0.0.1 {}", self.port)
+    }
+}
+
+impl Node for SocketAddr {
+    fn call(&self, words: &[&str]) -> io::Result<Frame> {
+        let mut connection = Connection::connect(*self, TIMEOUT)?;
+        // The single layout needs this. Redis refuses it, and shows its cluster anyway.
+        connection.ask("CLIENT CAPA cluster")?;
+        connection.call(words)
+    }
+
+    fn meet_arguments(&self) -> String {
+        format!("{} {}", self.ip(), self.port())
     }
 }
 
@@ -89,9 +106,16 @@ impl<N: Node> Cluster<N> {
     /// Gives running nodes their roles, and waits until the cluster is healthy. Nodes of the single layout need `join`.
     pub fn form(nodes: Vec<N>, shape: Shape) -> io::Result<Self> {
         let cluster = Self::new(nodes);
-        if let Shape::Sharded { shards, replicas } = shape {
-            cluster.assign_roles(shards, replicas).map_err(io::Error::other)?;
-        }
+        let assigned = match shape {
+            Shape::Sharded { shards, replicas } => cluster.assign_roles(shards, replicas),
+            Shape::Single(count) => {
+                wait_for(|| match (0..count).filter(|&index| cluster.is_primary(index)).count() {
+                    1 => Ok(()),
+                    primaries => Err(format!("there are {primaries} primaries")),
+                })
+            }
+        };
+        assigned.map_err(io::Error::other)?;
         wait_for(|| cluster.check_health()).map_err(io::Error::other)?;
         Ok(cluster)
     }
@@ -106,7 +130,10 @@ impl<N: Node> Cluster<N> {
         }
         wait_for(|| self.check_health())?;
         for index in shards..shards + replicas {
-            self.ask(index, &format!("CLUSTER REPLICATE {}", self.ask(index % shards, "CLUSTER MYID")?))?;
+            self.ask(
+                index,
+                &format!("CLUSTER REPLICATE {}", self.ask((index - shards) % shards, "CLUSTER MYID")?),
+            )?;
         }
         Ok(())
     }
@@ -133,7 +160,7 @@ impl<N: Node> Cluster<N> {
                 "disagrees with node 0"
             } else if field(&info, "cluster_state") != Some("ok") {
                 "does not serve"
-            } else if field(&info, "master_link_status").is_some_and(|link| link != "up") {
+            } else if members.contains("myself,slave") && field(&info, "master_link_status") != Some("up") {
                 "has no link to its primary"
             } else if self.len() >= 3 && voters.is_some_and(|count| count < 3) {
                 "knows too few voters"
@@ -183,10 +210,10 @@ impl<N: Node> Cluster<N> {
     /// Moves slots of one shard to the shard of the primary `to`, and waits until they have left.
     #[track_caller]
     pub fn migrate(&self, slots: RangeInclusive<u16>, to: usize) {
+        let request = migration_request(&slots, &self.ask(to, "CLUSTER MYID").expect("the target answers"));
         let (first, last) = slots.into_inner();
-        let id = self.ask(to, "CLUSTER MYID").expect("the target answers");
-        let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {first} {last} NODE {id}");
-        self.ask(self.owner(first), &request).expect("the migration starts");
+        retry_after(&[JUST_MIGRATED], || self.ask(self.owner(first), &request))
+            .expect("the migration starts");
         eventually("the slots arrive", || self.owner(first) == to && self.owner(last) == to);
     }
 
@@ -202,6 +229,10 @@ impl<N: Node> Cluster<N> {
     pub fn into_array<const COUNT: usize>(self) -> [N; COUNT] {
         self.nodes.try_into().unwrap_or_else(|nodes: Vec<N>| panic!("there are {} nodes", nodes.len()))
     }
+}
+
+pub(crate) fn migration_request(slots: &RangeInclusive<u16>, target: &str) -> String {
+    format!("CLUSTER MIGRATESLOTS SLOTSRANGE {} {} NODE {target}", slots.start(), slots.end())
 }
 
 /// Each member's ID, primary and slots, from `CLUSTER NODES`.

@@ -16,6 +16,7 @@ mod process;
 mod reply;
 mod server;
 mod slow_link;
+mod waiting;
 mod wire;
 
 use std::thread;

@@ -16,6 +16,17 @@ pub(crate) fn to_text(reply: &Frame) -> Result<String, String> {
     }
 }
 
+/// Repeats a request while its error contains one of the `transient` texts.
+pub(crate) fn retry_after(
+    transient: &[&str],
+    ask: impl Fn() -> Result<String, String>,
+) -> Result<String, String> {
+    crate::wait_for(|| match ask() {
+        Err(error) if transient.iter().any(|text| error.contains(text)) => Err(error),
+        outcome => Ok(outcome),
+    })?
+}
+
 /// A field of `INFO` or `CLUSTER INFO`.
 pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))

@@ -12,8 +12,8 @@ use std::{fs, io, thread};
 use nuthatch_proto::resp::Frame;
 use tempfile::TempDir;
 
-use crate::reply::{field, to_text};
-use crate::{Connection, Peer, Process, Signal, TIMEOUT, eventually, free_port, wait_for};
+use crate::reply::{field, retry_after, to_text};
+use crate::{Connection, Peer, Process, Signal, TIMEOUT, eventually, free_port};
 
 /// What a process is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -313,14 +313,26 @@ impl Server {
     /// Like [`run`](Self::run), but repeats the command while its error contains one of the `transient` texts.
     #[track_caller]
     pub fn run_after(&self, transient: &[&str], line: &str) -> String {
-        let outcome = wait_for(|| match self.try_run(line) {
-            Err(error) if transient.iter().any(|text| error.contains(text)) => Err(error),
-            outcome => Ok(outcome),
-        });
-        match outcome {
-            Ok(Ok(reply)) => reply,
-            Ok(Err(error)) | Err(error) => panic!("{line} at port {}: {error}", self.port),
+        match retry_after(transient, || self.try_run(line)) {
+            Ok(reply) => reply,
+            Err(error) => panic!("{line} at port {}: {error}", self.port),
         }
+    }
+
+    /// Runs inline commands on one connection. None may fail.
+    #[track_caller]
+    pub fn run_all(&self, lines: &[&str]) {
+        let mut connection = self.connect();
+        for line in lines {
+            connection.run(line);
+        }
+    }
+
+    /// Runs a command that must fail with an error that contains `part`.
+    #[track_caller]
+    pub fn refuses(&self, line: &str, part: &str) {
+        let error = self.error(line);
+        assert!(error.contains(part), "{line} at port {}: {error}", self.port);
     }
 
     /// Runs a command that must fail, and returns the error.
@@ -346,6 +358,12 @@ impl Server {
         self.find_info(field).unwrap_or_else(|| panic!("INFO has no field {field}"))
     }
 
+    /// A field of INFO that is a count.
+    #[track_caller]
+    pub fn number(&self, field: &str) -> u64 {
+        self.info(field).parse().expect(field)
+    }
+
     /// A field of INFO, if there is one of that name.
     pub fn find_info(&self, field: &str) -> Option<String> {
         self.field("INFO", field)
@@ -368,6 +386,7 @@ impl Server {
     }
 
     /// Sends lines on one connection, each after the reply to the one before; the first line of each reply.
+    #[must_use = "check the replies, or use `run_all`"]
     pub fn converse(&self, lines: &[&str]) -> Vec<String> {
         let mut conversation = self.connect();
         lines.iter().map(|line| conversation.say(line)).collect()

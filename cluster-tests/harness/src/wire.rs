@@ -1,10 +1,33 @@
-//! The methods of [`Connection`] for tests of exact bytes. They panic on I/O errors, unless their name begins with `try`.
+//! The methods of [`Connection`] for tests. They panic on I/O errors, unless their name begins with `try`.
 
 use std::io::{BufRead, ErrorKind, Read, Write};
 
-use crate::Connection;
+use nuthatch_proto::resp::Frame;
+
+use crate::{Connection, first_error};
 
 impl<S: Read + Write> Connection<S> {
+    /// Runs an inline command that must not fail.
+    #[track_caller]
+    pub fn run(&mut self, line: &str) -> Frame {
+        self.send_line(line);
+        checked(self.frame().expect("the server answers"), line)
+    }
+
+    /// Like [`run`](Self::run), for words that are long or binary.
+    #[track_caller]
+    pub fn run_words(&mut self, words: &[impl AsRef<[u8]>]) -> Frame {
+        checked(self.call(words).expect("the server answers"), &String::from_utf8_lossy(words[0].as_ref()))
+    }
+
+    /// Runs commands as one pipeline. None may fail.
+    #[track_caller]
+    pub fn run_pipeline(&mut self, requests: &[Vec<impl AsRef<str>>]) -> Vec<Frame> {
+        let replies = self.ask_all(requests).expect("the server answers");
+        assert_eq!(first_error(&replies), None);
+        replies
+    }
+
     /// Sends raw bytes.
     #[track_caller]
     pub fn send(&mut self, bytes: impl AsRef<[u8]>) {
@@ -50,6 +73,7 @@ impl<S: Read + Write> Connection<S> {
 
     /// Sends an inline command and reads one line.
     #[track_caller]
+    #[must_use = "check the reply, or use `run`"]
     pub fn say(&mut self, line: &str) -> String {
         self.send_line(line);
         self.hear()
@@ -65,6 +89,7 @@ impl<S: Read + Write> Connection<S> {
 
     /// Sends an inline command and reads its [`reply`](Self::reply).
     #[track_caller]
+    #[must_use = "check the reply, or use `run`"]
     pub fn query(&mut self, line: &str) -> String {
         self.send_line(line);
         self.reply()
@@ -106,4 +131,10 @@ impl<S: Read + Write> Connection<S> {
             Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset),
         }
     }
+}
+
+#[track_caller]
+fn checked(reply: Frame, request: &str) -> Frame {
+    assert_eq!(first_error(std::slice::from_ref(&reply)), None, "{request:.200}");
+    reply
 }
