@@ -1,74 +1,51 @@
-//! A network between regions, made of TCP relays on loopback.
+//! A network between regions, made of [`Relay`]s on loopback.
 
 use std::io;
-use std::time::Duration;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use crate::{Relay, Shaper};
 
 /// Delays what passes through its ports, and can be cut.
 #[derive(Debug)]
 pub struct SlowLink {
-    runtime: Runtime,
-    delay: Duration,
-    is_cut: watch::Sender<bool>,
+    delay: Delay,
+    is_cut: AtomicBool,
+    relays: Mutex<Vec<Relay>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Delay(Duration);
+
+impl Shaper for Delay {
+    const WINDOW: usize = 64;
+
+    async fn hold(&self, _len: usize, read_at: Instant) -> bool {
+        tokio::time::sleep_until((read_at + self.0).into()).await;
+        true
+    }
 }
 
 impl SlowLink {
     /// One without ports.
     pub fn new(round_trip: Duration) -> io::Result<Self> {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        Ok(Self { runtime, delay: round_trip / 2, is_cut: watch::Sender::new(false) })
+        Ok(Self { delay: Delay(round_trip / 2), is_cut: AtomicBool::new(false), relays: Mutex::default() })
     }
 
     /// Listens on the port `from`, and relays its connections to the port `to`.
     pub fn forward(&self, from: u16, to: u16) -> io::Result<()> {
-        let listener = self.runtime.block_on(TcpListener::bind(("127.0.0.1", from)))?;
-        self.runtime.spawn(relay(listener, to, self.delay, self.is_cut.subscribe()));
+        let delays = [self.delay; 2];
+        let relay =
+            Relay::shaped(([127, 0, 0, 1], from).into(), ([127, 0, 0, 1], to).into(), move |_| delays)?;
+        relay.cut(self.is_cut.load(Ordering::Relaxed));
+        self.relays.lock().expect("no holder panics").push(relay);
         Ok(())
     }
 
     /// Closes and refuses connections, or accepts them again.
     pub fn cut(&self, is_cut: bool) {
-        self.is_cut.send_replace(is_cut);
-    }
-}
-
-async fn pipe(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
-    let (queue, mut queued) = mpsc::channel(64);
-    let read = async move {
-        let mut buffer = vec![0; 64 * 1024];
-        while let Ok(len @ 1..) = from.read(&mut buffer).await
-            && queue.send((Instant::now() + delay, buffer[..len].to_vec())).await.is_ok()
-        {}
-    };
-    let write = async move {
-        while let Some((due, bytes)) = queued.recv().await {
-            sleep_until(due).await;
-            to.write_all(&bytes).await?;
-        }
-        io::Result::Ok(())
-    };
-    let _ = tokio::join!(read, write);
-}
-
-async fn relay(listener: TcpListener, port: u16, delay: Duration, is_cut: watch::Receiver<bool>) {
-    while let Ok((client, _)) = listener.accept().await {
-        let mut is_cut = is_cut.clone();
-        tokio::spawn(async move {
-            let server = TcpStream::connect(("127.0.0.1", port)).await?;
-            client.set_nodelay(true).and(server.set_nodelay(true))?;
-            let ((up, to_client), (down, to_server)) = (client.into_split(), server.into_split());
-            tokio::select! {
-                biased;
-                _ = is_cut.wait_for(|is_cut| *is_cut) => {}
-                _ = async { tokio::join!(pipe(up, to_server, delay), pipe(down, to_client, delay)) } => {}
-            }
-            io::Result::Ok(())
-        });
+        self.is_cut.store(is_cut, Ordering::Relaxed);
+        self.relays.lock().expect("no holder panics").iter().for_each(|relay| relay.cut(is_cut));
     }
 }

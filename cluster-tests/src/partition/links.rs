@@ -12,26 +12,18 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use nuthatch_harness::{Relay, Shaper};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::namespaces::Namespaces;
 
 /// How long a connection may take to come about.
 const DIAL_LIMIT: Duration = Duration::from_secs(1);
-
-/// How long nobody is let in after that has failed.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
-
-/// How much is under way on a connection.
-const CHUNK: usize = 64 * 1024;
 
 /// How much later something arrives that was lost and is sent again: no less than what Linux waits for at least.
 const SENT_AGAIN: Duration = Duration::from_millis(200);
@@ -209,90 +201,68 @@ impl Links {
         to: usize,
         back: SocketAddr,
     ) -> io::Result<()> {
-        let listener = std::net::TcpListener::bind(front)?;
-        listener.set_nonblocking(true)?;
         let links = Arc::clone(self);
-        let _entered = runtime.enter();
-        let listener = TcpListener::from_std(listener)?;
+        let relay = Relay::shaped(front, back, move |dialler| {
+            let both = match links.addresses.iter().position(|address| *address == dialler) {
+                Some(from) => [links.links[from][to].subscribe(), links.links[to][from].subscribe()],
+                // Only nodes are held up.
+                None => [Link::OPEN; 2].map(|link| watch::channel(link).1),
+            };
+            both.map(|link| Direction { link, opened_at: Instant::now() })
+        })?;
         runtime.spawn(async move {
-            loop {
-                let Ok((stream, dialler)) = listener.accept().await else {
-                    // Mostly it is of one connection. If there are no file descriptors left, the next one fails too, and at once.
-                    sleep(ACCEPT_PAUSE).await;
-                    continue;
-                };
-                tokio::spawn(Arc::clone(&links).connect(stream, dialler.ip(), to, back));
-            }
+            let _relay = relay;
+            std::future::pending::<()>().await;
         });
         Ok(())
     }
-
-    async fn connect(self: Arc<Self>, near: TcpStream, dialler: IpAddr, to: usize, back: SocketAddr) {
-        let from = self.addresses.iter().position(|address| *address == dialler);
-        // Who is no node is not held up.
-        let gate = |from: Option<usize>, to: Option<usize>| {
-            from.zip(to).map(|(from, to)| self.links[from][to].subscribe())
-        };
-        let (mut there, mut back_again) = (gate(from, Some(to)), gate(Some(to), from));
-        let dial = async {
-            pass(&mut there).await;
-            pass(&mut back_again).await;
-            TcpStream::connect(back).await
-        };
-        let Ok(Ok(far)) = timeout(DIAL_LIMIT, dial).await else { return };
-        // Where the option is refused, bytes are only later.
-        let _ = (near.set_nodelay(true), far.set_nodelay(true));
-        let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-        let begun = Instant::now();
-        tokio::join!(pump(near_in, far_out, there, begun), pump(far_in, near_out, back_again, begun));
-    }
 }
 
-/// Waits until the link lets bytes through.
-async fn pass(gate: &mut Option<watch::Receiver<Link>>) {
-    if let Some(gate) = gate {
-        let link = *gate.borrow();
+/// One direction of a connection over a link.
+struct Direction {
+    link: watch::Receiver<Link>,
+    opened_at: Instant,
+}
+
+impl Direction {
+    /// Waits until the link lets bytes through.
+    async fn pass(&self) {
         let chance = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.subsec_nanos());
-        let lateness = link.lateness(chance);
+        let lateness = self.link.borrow().lateness(chance);
         if !lateness.is_zero() {
             sleep(lateness).await;
         }
         // The links outlive their connections, or there is nothing left to be held up.
-        let _ = gate.wait_for(|link| link.is_open).await;
+        let _ = self.link.clone().wait_for(|link| link.is_open).await;
     }
 }
 
-/// Carries bytes one way, on a connection that began then.
-async fn pump(
-    mut from: OwnedReadHalf,
-    mut to: OwnedWriteHalf,
-    mut gate: Option<watch::Receiver<Link>>,
-    begun: Instant,
-) {
-    let mut chunk = vec![0; CHUNK];
-    loop {
-        let link =
-            |gate: &Option<watch::Receiver<Link>>| gate.as_ref().map_or(Link::OPEN, |gate| *gate.borrow());
-        let room = usize::try_from(link(&gate).rate / STEPS).unwrap_or(CHUNK).clamp(1, CHUNK);
-        let read = from.read(&mut chunk[..room]).await.unwrap_or(0);
-        pass(&mut gate).await;
-        let link = link(&gate);
+impl Shaper for Direction {
+    async fn admit(&self) -> bool {
+        timeout(DIAL_LIMIT, self.pass()).await.is_ok()
+    }
+
+    fn chunk_size(&self) -> usize {
+        (self.link.borrow().rate / STEPS) as usize
+    }
+
+    async fn hold(&self, len: usize, _read_at: Instant) -> bool {
+        self.pass().await;
+        let link = *self.link.borrow();
         if link.rate != u32::MAX {
             // What was read before the link was narrow may be much: it must not be late for long when it is wide again.
-            let time = Duration::from_secs(1).mul_f64(read as f64 / f64::from(link.rate));
+            let time = Duration::from_secs(1).mul_f64(len as f64 / f64::from(link.rate));
             sleep(time.min(Duration::from_secs(1))).await;
         }
-        let is_over = read == 0 || begun.elapsed() > link.lifetime;
-        if is_over || to.write_all(&chunk[..read]).await.is_err() {
-            // Who is gone hears nothing more.
-            let _ = to.shutdown().await;
-            return;
-        }
+        self.opened_at.elapsed() <= link.lifetime
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
     use super::*;
 
     #[test]

@@ -47,7 +47,6 @@ mod loading;
 mod logins;
 mod pubsub;
 mod recovery;
-pub(crate) mod relay;
 mod sentinel;
 mod streams;
 mod transactions;

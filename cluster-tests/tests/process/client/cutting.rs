@@ -1,30 +1,18 @@
-//! Counters behind a proxy that cuts each connection at a seeded offset, in either direction.
-
-use std::net::SocketAddr;
+//! Counters behind a relay that cuts each connection at a seeded offset, in either direction.
 
 use futures_util::future::join_all;
 use nuthatch_client::{Client, Effect, Error, Script, cmd};
+use nuthatch_harness::{Relay, Shaper};
 use nuthatch_proto::splitmix;
-use tokio::io::{AsyncReadExt, copy};
-use tokio::net::{TcpListener, TcpStream};
 
 use super::deployment::patient;
 use super::{Deployment, Kind, Outcome};
 
-async fn proxy(listener: TcpListener, server: SocketAddr, mut seed: u64) {
-    while let Ok((mut client, _)) = listener.accept().await {
-        let (requests, replies) = (splitmix::next(&mut seed) % 4000, splitmix::next(&mut seed) % 900);
-        tokio::spawn(async move {
-            let mut server = TcpStream::connect(server).await?;
-            client.set_nodelay(true).and(server.set_nodelay(true))?;
-            let ((from_client, mut to_client), (from_server, mut to_server)) =
-                (client.split(), server.split());
-            let (mut from_client, mut from_server) = (from_client.take(requests), from_server.take(replies));
-            tokio::select! {
-                cut = copy(&mut from_client, &mut to_server) => cut,
-                cut = copy(&mut from_server, &mut to_client) => cut,
-            }
-        });
+struct CutAfter(u64);
+
+impl Shaper for CutAfter {
+    fn byte_limit(&self) -> u64 {
+        self.0
     }
 }
 
@@ -50,9 +38,10 @@ async fn a_counter_lies_between_the_acknowledged_and_the_possible_increments() -
     let deployment = Deployment::start(Kind::Standalone);
     let direct = deployment.client().await;
     for seed in 0..4 {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let builder = patient(Client::builder([listener.local_addr()?.to_string()]));
-        tokio::spawn(proxy(listener, deployment.nodes[0].address(), seed));
+        let mut state = seed;
+        let cuts = move |_| [4000, 900].map(|most| CutAfter(splitmix::next(&mut state) % most));
+        let relay = Relay::shaped(([127, 0, 0, 1], 0).into(), deployment.nodes[0].address(), cuts)?;
+        let builder = patient(Client::builder([relay.address().to_string()]));
         let mut client = builder.clone().connect().await;
         while client.is_err() {
             client = builder.clone().connect().await;

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use nuthatch_client::{Client, Effect, Event, cmd};
-use nuthatch_harness::{Server, TIMEOUT};
+use nuthatch_harness::{Relay, Server, TIMEOUT};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use super::caching::await_hit;
 use super::deployment::patient;
-use super::relay::Relay;
 use super::streams::expect;
 use super::{Deployment, HOUR, KEYS, Outcome, SERVER, eventually};
 use crate::shard;
@@ -75,8 +74,8 @@ async fn commands_for_all_keys_reach_the_present_primaries(mut deployment: Deplo
 
 async fn a_name_leads_to_the_new_primary(deployment: Deployment) -> Outcome {
     let (old, new) = (&deployment.nodes[0], Server::standalone(SERVER, &[]));
-    let relay = Relay::start(old.address()).await;
-    let client = patient(Client::builder([&relay.address])).connect().await?.cached();
+    let relay = Relay::start(old.address());
+    let client = patient(Client::builder([relay.address().to_string()])).connect().await?.cached();
     let mut news = client.subscribe(["news"]).await?;
     await_hit(&client, "cached", None).await;
     new.ok("SET cached 1");

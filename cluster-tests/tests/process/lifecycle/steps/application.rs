@@ -9,13 +9,11 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use nuthatch_client::cmd::StreamEntry;
 use nuthatch_client::{BlockingClient, Client, Consumer, Credentials, Error, Event, NearCache, Subscription};
-use nuthatch_harness::{Kind, Server, TIMEOUT, eventually};
-use tokio::runtime::Runtime;
+use nuthatch_harness::{Kind, Relay, Server, TIMEOUT, eventually};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::{Layout, Run};
-use crate::client::relay::Relay;
 
 /// In the slot of one of the model's tags, so that it migrates.
 fn name(what: &str) -> String {
@@ -30,7 +28,7 @@ pub(in crate::lifecycle) struct Application {
     jobs: BoxStream<'static, Result<StreamEntry, Error>>,
     /// Numbers all that is written.
     serial: u64,
-    relay: (Relay, Runtime),
+    relay: Relay,
 }
 
 /// A standalone server forgets its users when it restarts.
@@ -54,10 +52,10 @@ fn arrived(subscription: &mut Subscription) -> Option<Option<u64>> {
 
 impl Application {
     pub(in crate::lifecycle) fn start(run: &Run<'_>, prefers_sentinel: bool) -> Self {
-        let (first, runtime) = (&run.deployment.primary(0).server, Runtime::new().expect("a runtime starts"));
-        let relay = runtime.block_on(Relay::start(first.address()));
+        let first = &run.deployment.primary(0).server;
+        let relay = Relay::start(first.address());
         let builder = match run.deployment.layout {
-            Layout::Single | Layout::Replicated => Client::builder([&relay.address]),
+            Layout::Single | Layout::Replicated => Client::builder([relay.address().to_string()]),
             Layout::SingleShard if prefers_sentinel => {
                 Client::builder([first.sentinel_address().to_string()]).sentinel("mymaster")
             }
@@ -75,11 +73,11 @@ impl Application {
         let plain = cache.block_on(client.subscribe([name("news")])).expect("it subscribes");
         let sharded = cache.block_on(client.ssubscribe([name("news")])).expect("it subscribes");
         let jobs = client.consume(Consumer::new(name("jobs"), "workers", "only"));
-        Self { cache, password, plain, sharded, jobs, serial: 0, relay: (relay, runtime) }
+        Self { cache, password, plain, sharded, jobs, serial: 0, relay }
     }
 
     pub(in crate::lifecycle) fn check(&mut self, run: &Run<'_>) {
-        self.relay.0.point_at(run.deployment.primary(0).server.address());
+        self.relay.point_at(run.deployment.primary(0).server.address());
         ensure_user(run, &self.password.borrow());
         self.check_subscriptions(run);
         let (cache, serial, key) = (&self.cache, self.serial, name("cached"));
