@@ -1,96 +1,92 @@
-//! Puts real servers through random everyday events, and compares their data with a model after each.
+//! Puts real servers through random everyday events while clients use them.
 //!
-//! A seed chooses the layout and the steps, but not the timing. Each seed leaves out about half of the kinds of step, so that
-//! the others meet often. `docs/internals/TESTING.md` lists the variables that select seeds and another binary.
+//! A seed chooses the features and the steps (`plan`), but not the timing. `run` takes each step under `load`, and then
+//! compares every copy with a `model`. `docs/internals/TESTING.md` lists the variables that select seeds and binaries.
 
+mod application;
 mod deployment;
 mod filters;
+mod load;
+mod memory;
 mod model;
+mod plan;
+mod run;
+mod standby;
 mod steps;
 mod workload;
 
-use std::env;
+use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{env, thread};
 
 use nuthatch_engine::Rng;
+use parking_lot::Mutex;
 
-use self::deployment::{Deployment, Layout};
-use self::steps::application::Application;
-use self::steps::standby::Standby;
-use self::steps::{Run, STEPS, Step};
+use self::plan::{Coverage, Plan};
+use self::run::Run;
 
-const STEPS_PER_SEED: usize = 20;
-const LAYOUTS: [Layout; 4] = [Layout::Single, Layout::Replicated, Layout::Cluster, Layout::SingleShard];
+/// Together they must have every feature and every step.
+const DEFAULT_SEEDS: &str = "0-7";
 
 fn pick<T: Copy>(rng: &mut Rng, from: &[T]) -> T {
     from[rng.below(from.len())]
 }
 
-/// On failure, returns the seed, its steps and the problem.
-fn run_seed(seed: u64, layout: Layout) -> Result<(), String> {
-    let binary = env::var("NUTHATCH_LIFECYCLE_BINARY").unwrap_or_else(|_| crate::SERVER.to_owned());
+fn setting(name: &str) -> Option<String> {
+    env::var(format!("NUTHATCH_LIFECYCLE_{name}")).ok()
+}
+
+/// Writes past the test runner's capture, so that a run that passes shows it too.
+fn report(text: &str) {
+    writeln!(io::stderr(), "{text}").expect("standard error is open");
+}
+
+/// Returns whether it passed. A failure reports the seed, its steps and the problem.
+fn run_seed(seed: u64, coverage: &Mutex<Coverage>) -> bool {
     let mut trace = Vec::new();
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         let mut rng = Rng::new(seed);
-        let mut steps: Vec<Step> = vec![steps::write, steps::restart];
-        steps.extend(STEPS.into_iter().filter(|_| rng.below(2) == 0));
-        let mut run = Run::new(Deployment::start(binary, layout, &mut rng), rng, &mut trace);
-        let round = seed / LAYOUTS.len() as u64;
-        let mut application = Application::start(&run, matches!(round % 4, 1 | 2));
-        let mut standby = (layout.is_cluster() && round % 2 == 1).then(|| Standby::start(&run));
-        // Left to chance, the few default seeds would miss most subcommands.
-        for subcommand in steps::subcommands::STEPS.into_iter().filter(|_| layout.is_cluster()) {
-            for choice in [&steps[..], &[subcommand]] {
-                run.take_one_of(choice);
-                standby.iter_mut().for_each(|standby| standby.check(&run));
-                application.check(&run);
-            }
-        }
-        while run.steps_taken() <= STEPS_PER_SEED {
-            run.take_one_of(&steps);
-            standby.iter_mut().for_each(|standby| standby.check(&run));
-            application.check(&run);
-        }
-        if round.is_multiple_of(2) {
-            application.outlive_the_nodes(&mut run);
+        let plan = Plan::draw(&mut rng);
+        let mut run = Run::start(plan.features, rng, &mut trace);
+        for step in plan.steps {
+            let features = run.deployment.features.clone();
+            run.take(step);
+            coverage.lock().add(&features, step);
         }
     }));
-    outcome.map_err(|panic| {
-        let problem = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-        format!(
-            "NUTHATCH_LIFECYCLE_SEEDS={seed}\n  {}\n  FAILED: {}",
-            trace.join("\n  "),
-            problem.unwrap_or("?")
-        )
-    })
-}
-
-fn run_seeds(layout: Layout) {
-    let seeds = env::var("NUTHATCH_LIFECYCLE_SEEDS").unwrap_or_else(|_| "0-7".to_owned());
-    let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
-    let [first, last]: [u64; 2] = [first, last].map(|seed| seed.parse().expect("seeds are N or FIRST-LAST"));
-    assert!(first <= last, "there are no seeds in {seeds}");
-    let seeds = (first..=last).filter(|&seed| LAYOUTS[seed as usize % LAYOUTS.len()] == layout);
-    let failures: Vec<_> = seeds.filter_map(|seed| run_seed(seed, layout).err()).collect();
-    assert!(failures.is_empty(), "{} seeds failed\n{}", failures.len(), failures.join("\n"));
+    let Err(panic) = outcome else { return true };
+    let problem = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+    report(&format!(
+        "NUTHATCH_LIFECYCLE_SEEDS={seed}\n  {}\n  FAILED: {}",
+        trace.join("\n  "),
+        problem.unwrap_or("?")
+    ));
+    false
 }
 
 #[test]
-fn a_single_server_keeps_its_promises() {
-    run_seeds(Layout::Single);
-}
-
-#[test]
-fn a_primary_and_its_replica_keep_their_promises() {
-    run_seeds(Layout::Replicated);
-}
-
-#[test]
-fn a_cluster_keeps_its_promises() {
-    run_seeds(Layout::Cluster);
-}
-
-#[test]
-fn the_single_layout_keeps_its_promises() {
-    run_seeds(Layout::SingleShard);
+fn servers_keep_their_promises_under_load() {
+    let selection = setting("SEEDS").unwrap_or_else(|| DEFAULT_SEEDS.to_owned());
+    let seeds = Mutex::new(selection.split(',').flat_map(|range| {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let [first, last]: [u64; 2] = [first, last].map(|seed| seed.parse().expect("seeds are like 3,10-19"));
+        assert!(first <= last, "there are no seeds in {range}");
+        first..=last
+    }));
+    let coverage = Mutex::default();
+    let failed = Mutex::new(Vec::new());
+    thread::scope(|scope| {
+        for _ in 0..setting("JOBS").map_or(1, |jobs| jobs.parse().expect("a number of jobs")).max(1) {
+            scope.spawn(|| {
+                let seeds = std::iter::from_fn(|| seeds.lock().next());
+                seeds.filter(|&seed| !run_seed(seed, &coverage)).for_each(|seed| failed.lock().push(seed));
+            });
+        }
+    });
+    let coverage = coverage.into_inner();
+    report(&coverage.to_string());
+    assert_eq!(failed.into_inner(), [0; 0], "these seeds failed");
+    if selection == DEFAULT_SEEDS {
+        assert_eq!(coverage.missing(), [""; 0], "choose default seeds that cover these");
+    }
 }

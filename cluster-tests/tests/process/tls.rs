@@ -56,7 +56,7 @@ fn identity(issued: &Issued) -> Identity {
         .expect("the TLS setup works")
 }
 
-fn connector(trusted: &Issued, presented: Option<&Issued>) -> Connector {
+pub(crate) fn connector(trusted: &Issued, presented: Option<&Issued>) -> Connector {
     let roots = Roots::new(&[Pem::new("ca", &*trusted.ca)]).expect("the TLS setup works");
     Connector::new(&roots, presented.map(identity).as_ref()).expect("the TLS setup works")
 }

@@ -1,52 +1,46 @@
-//! The servers of a run: their options, their roles, and waiting until they are healthy.
+//! The servers of a run, with the options that its features need.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::io;
 use std::process::Command;
+use std::sync::Arc;
 
 use nuthatch_engine::Rng;
-use nuthatch_harness::{Kind, Machine, Server, eventually};
+use nuthatch_harness::{Cluster, Kind, Machine, Server, Shape, eventually, free_ports, wait_for};
+use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
+use nuthatch_tls::authority::{Authority, server_options};
+use tempfile::TempDir;
 
-use super::model::{Observation, TAGS};
-use super::pick;
-use crate::sentinel::{column, primary_port};
+use super::load::{Directory, Endpoint};
+use super::model::TAGS;
+use super::plan::Feature::{self, *};
+use super::plan::Features;
+use super::{pick, setting};
 
 /// By how many seconds a machine's clock may be ahead.
 pub(super) const CLOCK_ERRORS: [i64; 6] = [0, -90, 90, -7200, 7200, 30 * 86_400];
 
-/// Save points that no run reaches by itself.
-pub(super) const RARE_SAVES: &str = "3600 1";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Layout {
-    Single,
-    /// A standalone primary and its replica.
-    Replicated,
-    /// Two shards with one replica each, and `insync` durability.
-    Cluster,
-    /// Three nodes with `cluster-layout single`, and `insync` durability.
-    SingleShard,
-}
-
-impl Layout {
-    pub(super) fn is_cluster(self) -> bool {
-        matches!(self, Self::Cluster | Self::SingleShard)
-    }
-
-    /// Values for `appendonly` and `save`. A cluster without either would need an operator after a restart.
-    pub(super) fn pick_persistence(self, rng: &mut Rng) -> [(&'static str, &'static str); 2] {
-        let modes = [("no", ""), ("yes", ""), ("yes", RARE_SAVES), ("no", RARE_SAVES), ("no", RARE_SAVES)];
-        let (appendonly, save) = pick(rng, &modes[usize::from(self.is_cluster())..]);
-        [("appendonly", appendonly), ("save", save)]
-    }
-}
+const LAST_RELEASE_CLUSTER_VERSION: &str = "4";
 
 pub(super) struct Node {
     pub(super) server: Server,
     pub(super) machine: Machine,
+    pub(super) endpoint: Endpoint,
+    /// Whether it awaits its upgrade.
+    pub(super) is_old: bool,
     /// The oldest version of the data that its snapshot may hold.
     pub(super) saved: usize,
+}
+
+impl nuthatch_harness::Node for Node {
+    fn call(&self, words: &[&str]) -> io::Result<Frame> {
+        self.server.call(words)
+    }
+
+    fn meet_arguments(&self) -> String {
+        self.server.meet_arguments()
+    }
 }
 
 pub(super) struct Shard {
@@ -57,171 +51,235 @@ pub(super) struct Shard {
 
 pub(super) struct Deployment {
     pub(super) binary: String,
-    pub(super) layout: Layout,
-    pub(super) nodes: Vec<Node>,
+    /// Those that are on now.
+    pub(super) features: Features,
+    pub(super) nodes: Cluster<Node>,
     pub(super) shards: Vec<Shard>,
     /// The same on all nodes, at run time and at the next start.
-    pub(super) options: BTreeMap<&'static str, &'static str>,
+    pub(super) options: BTreeMap<&'static str, String>,
+    pub(super) directory: Arc<Directory>,
+    pub(super) authority: Authority,
+    pub(super) certificates: TempDir,
 }
 
-pub(super) fn slot_of(tag: char) -> Slot {
-    Slot::of_key(&[tag as u8])
+pub(super) fn slot_of(tag: char) -> u16 {
+    Slot::of_key(&[tag as u8]).number()
 }
 
 impl Deployment {
-    pub(super) fn start(binary: String, layout: Layout, rng: &mut Rng) -> Self {
-        let mut options = BTreeMap::from([("io-threads", "2"), ("repl-diskless-sync-delay", "0")]);
-        options.extend([("enable-debug-command", "yes"), ("database-maxmemory", "1 512mb")]);
-        options.insert("stream-idmp-duration", "86400");
-        options.extend(layout.pick_persistence(rng));
-        options.extend(layout.is_cluster().then_some(("cluster-durability", "insync")));
-        options.extend((layout == Layout::Cluster).then_some(("cluster-databases", "2")));
-        options.extend((layout == Layout::SingleShard).then_some(("cluster-layout", "single")));
-        let (low, high) = TAGS.into_iter().partition(|&tag| slot_of(tag).number() < 8192);
-        let (kind, shards) = match layout {
-            Layout::Single => (Kind::Standalone, vec![(vec![0], TAGS.to_vec())]),
-            Layout::Replicated => (Kind::Standalone, vec![(vec![0, 1], TAGS.to_vec())]),
-            Layout::Cluster => (Kind::Node, vec![(vec![0, 1], low), (vec![2, 3], high)]),
-            Layout::SingleShard => (Kind::Node, vec![(vec![0, 1, 2], TAGS.to_vec())]),
+    pub(super) fn start(features: Features, rng: &mut Rng) -> Self {
+        let authority = Authority::generate().expect("a key is generated");
+        let issued = authority.issue("node").expect("the authority signs");
+        let certificates = TempDir::new().expect("the temporary directory is writable");
+        issued.write(certificates.path()).expect("the directory is writable");
+        let members = match features.first() {
+            Some(Lone) => vec![vec![0]],
+            Some(Pair) => vec![vec![0, 1]],
+            Some(Sharded) => vec![vec![0, 2], vec![1, 3]],
+            _ => vec![vec![0, 1, 2]],
         };
-        let count = shards.iter().map(|(members, _)| members.len()).sum();
-        let shards = shards.into_iter().map(|(members, tags)| Shard { members, tags }).collect();
-        let mut deployment = Self { binary, layout, nodes: Vec::new(), shards, options };
-        let errors = pick(rng, &[&[0][..], &CLOCK_ERRORS]);
+        let count = members.concat().len();
+        let mut this = Self {
+            binary: setting("BINARY").unwrap_or_else(|| crate::SERVER.to_owned()),
+            features,
+            nodes: Cluster::new(Vec::new()),
+            shards: members.into_iter().map(|members| Shard { members, tags: TAGS.to_vec() }).collect(),
+            options: BTreeMap::new(),
+            directory: Arc::new(Directory::new(crate::tls::connector(&issued, Some(&issued)))),
+            authority,
+            certificates,
+        };
+        this.configure(&this.first_options());
+        let clock_errors = pick(rng, &[&[0][..], &CLOCK_ERRORS]);
+        let mut nodes = Vec::new();
         for index in 0..count {
-            let (machine, flags) = (Machine::new(pick(rng, errors)), deployment.flags(index));
-            let server =
-                machine.start(kind, &deployment.binary, &Vec::from_iter(flags.iter().map(String::as_str)));
-            deployment.nodes.push(Node { server, machine, saved: 0 });
+            // The founder sets the cluster version.
+            let is_old = (rng.below(2) == 0 || index == 0) && this.is_upgrading();
+            let seed = nodes.first().filter(|_| !this.has(Sharded));
+            nodes.push(this.start_node(pick(rng, clock_errors), is_old, seed));
         }
-        if layout == Layout::Cluster {
-            deployment.form_cluster();
-        } else if layout == Layout::SingleShard {
-            eventually("three nodes vote", || {
-                deployment.servers().all(|server| server.cluster_info("cluster_metadata_voters") == "3")
-            });
-        }
-        deployment
+        nodes.iter().for_each(|node| this.directory.add(&node.endpoint));
+        let shape =
+            if this.has(Sharded) { Shape::Sharded { shards: 2, replicas: 2 } } else { Shape::Single(count) };
+        this.nodes = match this.is_cluster() {
+            true => Cluster::form(nodes, shape).expect("the nodes form a cluster"),
+            false => Cluster::new(nodes),
+        };
+        this.settle();
+        this
     }
 
-    fn form_cluster(&self) {
-        let servers: Vec<_> = self.servers().collect();
-        servers[0].ok("CLUSTER ADDSLOTSRANGE 0 8191");
-        servers[1..].iter().for_each(|server| server.meet(servers[0]));
-        eventually("the nodes form a cluster", || {
-            self.servers().all(|server| {
-                server.signature().len() == 4 && server.cluster_info("cluster_metadata_voters") == "3"
-            })
-        });
-        servers[2].ok("CLUSTER ADDSLOTSRANGE 8192 16383");
-        servers[1].replicate(servers[0]);
-        servers[3].replicate(servers[2]);
+    fn first_options(&self) -> Vec<(&'static str, &'static str)> {
+        let mut options =
+            vec![("io-threads", "2"), ("repl-diskless-sync-delay", "0"), ("unixsocket", "socket")];
+        options.extend([("enable-debug-command", "yes"), ("stream-idmp-duration", "86400")]);
+        options.extend(self.persistence());
+        let conditional = [
+            // A busy machine must cause no failover or timeout that the step does not expect.
+            (self.is_cluster(), ("cluster-failover-timeout", "2000")),
+            (self.is_cluster(), ("proxy-timeout", "30000")),
+            (self.has(Insync), ("cluster-durability", "insync")),
+            (self.has(Sharded), ("cluster-databases", "4")),
+            (self.has(Sharded) && self.has(Full), ("cluster-migration-evicts", "yes")),
+            (self.has(Single), ("cluster-layout", "single")),
+            (self.has(Tls), (if self.is_cluster() { "tls-cluster" } else { "tls-replication" }, "yes")),
+        ];
+        options.extend(conditional.into_iter().filter_map(|(applies, option)| applies.then_some(option)));
+        options
     }
 
-    fn flags(&self, index: usize) -> Vec<String> {
+    /// No run reaches these save points by itself.
+    pub(super) fn persistence(&self) -> [(&'static str, &'static str); 2] {
+        [
+            ("appendonly", if self.has(Log) { "yes" } else { "no" }),
+            ("save", if self.has(Saves) { "3600 1" } else { "" }),
+        ]
+    }
+
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    pub(super) fn is_cluster(&self) -> bool {
+        self.has(Sharded) || self.has(Single)
+    }
+
+    pub(super) fn is_upgrading(&self) -> bool {
+        self.has(Mixed) || self.has(Held)
+    }
+
+    /// Starts a server on a new machine. It joins or replicates `seed`.
+    pub(super) fn start_node(&self, clock_error: i64, is_old: bool, seed: Option<&Node>) -> Node {
+        let machine = Machine::new(clock_error);
+        let server = machine.stopped(if self.is_cluster() { Kind::Node } else { Kind::Standalone }, "", &[]);
+        let endpoint = Endpoint::of(&server, self.is_cluster(), self.has(Tls).then(|| free_ports(3)));
+        let mut node = Node { server, machine, endpoint, is_old, saved: 0 };
+        self.command_line(&node, seed).start(&mut node.server);
+        node
+    }
+
+    pub(super) fn start_again(&mut self, index: usize) {
+        let is_replica = self.has(Pair) && index != self.shards[0].members[0];
+        self.command_line(&self.nodes[index], is_replica.then(|| self.primary(0)))
+            .start(&mut self.nodes[index].server);
+    }
+
+    fn command_line(&self, node: &Node, seed: Option<&Node>) -> CommandLine {
+        let mut options = self.options.clone();
+        if let Some(port) = node.endpoint.first_tls_port {
+            let ports = [
+                ("tls-port", port),
+                ("tls-proxy-port", port + 1),
+                ("tls-sentinel-port", port + 2),
+                ("cluster-port", node.server.port + 10_000),
+            ];
+            let count = if self.is_cluster() { ports.len() } else { 1 };
+            options.extend(ports[..count].iter().map(|&(name, port)| (name, port.to_string())));
+        }
+        if node.is_old && self.has(Held) {
+            options.insert("cluster-max-version", LAST_RELEASE_CLUSTER_VERSION.to_owned());
+        }
+        options.extend(seed.map(|seed| match self.is_cluster() {
+            true => ("join", seed.server.address().to_string()),
+            false => ("replicaof", format!("127.0.0.1 {}", seed.endpoint.link_port())),
+        }));
         let mut flags: Vec<_> =
-            self.options.iter().flat_map(|(name, &value)| [format!("--{name}"), value.to_owned()]).collect();
-        if self.layout == Layout::Replicated && index != self.shards[0].members[0] {
-            flags.extend(
-                ["--replicaof", "127.0.0.1", &self.primary(0).server.port.to_string()].map(str::to_owned),
-            );
-        }
-        if self.layout == Layout::SingleShard && index > 0 {
-            flags.extend(["--join".to_owned(), self.nodes[0].server.address().to_string()]);
-        }
-        flags
+            options.into_iter().flat_map(|(name, value)| [format!("--{name}"), value]).collect();
+        flags.extend(server_options(self.certificates.path()).into_iter().filter(|_| self.has(Tls)));
+        let binary = setting("OLD_BINARY").filter(|_| node.is_old).unwrap_or_else(|| self.binary.clone());
+        CommandLine { binary, flags }
     }
 
     pub(super) fn servers(&self) -> impl Iterator<Item = &Server> {
         self.nodes.iter().map(|node| &node.server)
     }
 
+    pub(super) fn primaries(&self) -> Vec<usize> {
+        self.shards.iter().map(|shard| shard.members[0]).collect()
+    }
+
     pub(super) fn primary(&self, shard: usize) -> &Node {
         &self.nodes[self.shards[shard].members[0]]
     }
 
+    pub(super) fn shard_of(&self, tag: char) -> usize {
+        self.shards.iter().position(|shard| shard.tags.contains(&tag)).expect("every tag has a shard")
+    }
+
     pub(super) fn owner(&self, tag: char) -> &Node {
-        self.primary(
-            self.shards.iter().position(|shard| shard.tags.contains(&tag)).expect("every tag has a shard"),
-        )
+        self.primary(self.shard_of(tag))
     }
 
-    pub(super) fn has_log(&self) -> bool {
-        self.options["appendonly"] == "yes"
+    pub(super) fn configure(&mut self, options: &[(&'static str, impl AsRef<str>)]) {
+        self.servers().for_each(|server| configure(server, options));
+        self.options.extend(options.iter().map(|(name, value)| (*name, value.as_ref().to_owned())));
     }
 
-    pub(super) fn has_save_points(&self) -> bool {
-        !self.options["save"].is_empty()
+    /// Runs a subcommand that must succeed.
+    #[track_caller]
+    pub(super) fn tool(&self, line: &str) {
+        let output =
+            Command::new(&self.binary).args(line.split_whitespace()).output().expect("the binary runs");
+        let text = [output.stdout, output.stderr].concat();
+        assert!(output.status.success(), "nuthatch {line}: {}", String::from_utf8_lossy(&text));
     }
 
-    pub(super) fn configure(&mut self, options: &[(&'static str, &'static str)]) {
-        let words =
-            ["CONFIG", "SET"].into_iter().chain(options.iter().flat_map(|&(name, value)| [name, value]));
-        let words: Vec<_> = words.collect();
-        for server in self.servers() {
-            assert_eq!(server.try_command(&words).expect("the server answers").as_error(), None);
-        }
-        self.options.extend(options.iter().copied());
-    }
-
-    pub(super) fn start_again(&mut self, index: usize) {
-        let flags = self.flags(index);
-        let server = &mut self.nodes[index].server;
-        server.set_options(&Vec::from_iter(flags.iter().map(String::as_str)));
-        server.restart();
-    }
-
-    /// Runs a subcommand that takes a node's address.
-    pub(super) fn subcommand(&self, name: &str, arguments: &[&str]) {
-        let address = self.primary(0).server.address().to_string();
-        let output = Command::new(&self.binary)
-            .args([name, &address])
-            .args(arguments)
-            .output()
-            .expect("the binary runs");
-        assert!(output.status.success(), "{name}: {}", String::from_utf8_lossy(&output.stderr));
-    }
-
-    /// Every member's Sentinel port must come to name the primary and its replicas, or a primary's proxy port.
-    pub(super) fn check_sentinels(&self) {
-        let servers = self.servers().filter(|_| self.layout.is_cluster());
-        for mut sentinel in servers.map(Server::connect_sentinel) {
-            eventually("the Sentinel port agrees with the nodes", || {
-                let Some(port) = primary_port(&mut sentinel) else { return false };
-                let is_named = |address: SocketAddr, server: &Server| {
-                    address.port() == port && server.info("role") == "master"
-                };
-                if self.layout == Layout::Cluster {
-                    return self.servers().any(|server| is_named(server.proxy_address(), server));
-                }
-                self.servers().any(|server| is_named(server.address(), server))
-                    && column(&mut sentinel, "REPLICAS", "flags") == vec!["slave"; self.nodes.len() - 1]
-            });
-        }
-    }
-
-    /// Waits until every shard serves with all its members and no file is being written, and notes who is primary.
+    /// Waits until every shard takes writes with all its members and no file is being written, and notes the roles.
     pub(super) fn settle(&mut self) {
-        let (nodes, in_cluster) = (&self.nodes, self.layout.is_cluster());
-        let sees_all_in_sync =
-            |node: &Node| node.server.command("CLUSTER SHARDS").matches("online").count() == nodes.len();
-        for Shard { members, tags } in &mut self.shards {
-            eventually("the shard has a primary, and a replica that is in sync", || {
-                members.sort_by_cached_key(|&index| nodes[index].server.info("role"));
-                let primary = &nodes[members[0]].server;
-                primary.info("role") == "master"
-                    && members[1..].iter().all(|&index| nodes[index].server.is_linked())
-                    && (!in_cluster || nodes.iter().all(sees_all_in_sync))
-                    && Observation::read(primary, tags).is_ok()
-            });
-            let Node { server, machine, .. } = &nodes[members[0]];
+        if self.nodes.iter().all(|node| !node.is_old) {
+            self.features.retain(|feature| !matches!(feature, Mixed | Held));
+        }
+        wait_for(|| self.find_roles()).unwrap_or_else(|problem| panic!("no recovery: {problem}"));
+        for Node { server, machine, .. } in self.primaries().into_iter().map(|index| &self.nodes[index]) {
             eventually("the primary follows its wall clock", || machine.is_followed_by(server));
         }
         let idle = ["rdb_bgsave_in_progress:0", "aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
-        eventually("saves and rewrites end", || {
-            self.servers()
-                .map(|server| server.command("INFO persistence"))
-                .all(|info| idle.iter().all(|field| info.contains(field)))
-        });
+        for server in self.servers() {
+            eventually("saves and rewrites end", || {
+                let info = server.run("INFO persistence");
+                idle.iter().all(|field| info.contains(field))
+            });
+        }
     }
+
+    fn find_roles(&mut self) -> Result<(), String> {
+        if self.is_cluster() {
+            self.nodes.check_health()?;
+        }
+        let server = |index: usize| &self.nodes[index].server;
+        let mut refusals = Vec::new();
+        for Shard { members, tags } in &mut self.shards {
+            members.sort_by_cached_key(|&index| server(index).is_linked());
+            if !members[1..].iter().all(|&index| server(index).is_linked()) {
+                return Err(format!("a replica of {members:?} has no link"));
+            }
+            let write = |tag: &char| server(members[0]).connect().try_say(&format!("DEL {{{tag}}}missing"));
+            let replies = TAGS.iter().map(|tag| (*tag, write(tag)));
+            let (accepted, refused): (Vec<_>, _) =
+                replies.partition(|(_, reply)| reply.as_deref() == Some(":0"));
+            *tags = accepted.into_iter().map(|(tag, _)| tag).collect();
+            refusals.extend(refused);
+        }
+        let served: usize = self.shards.iter().map(|shard| shard.tags.len()).sum();
+        if served == TAGS.len() { Ok(()) } else { Err(format!("{served} tags take writes: {refusals:?}")) }
+    }
+}
+
+struct CommandLine {
+    binary: String,
+    flags: Vec<String>,
+}
+
+impl CommandLine {
+    fn start(self, server: &mut Server) {
+        server.set_binary(&self.binary);
+        server.set_options(&Vec::from_iter(self.flags.iter().map(String::as_str)));
+        server.restart();
+    }
+}
+
+pub(super) fn configure(server: &Server, options: &[(&str, impl AsRef<str>)]) {
+    let mut words = vec!["CONFIG", "SET"];
+    words.extend(options.iter().flat_map(|(name, value)| [*name, value.as_ref()]));
+    assert_eq!(server.try_command(&words).expect("the server answers").as_error(), None, "{words:?}");
 }

@@ -8,10 +8,11 @@ use std::fmt;
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use nuthatch_harness::{Connection, Server};
+use nuthatch_harness::{Connection, Server, first_error};
 use nuthatch_proto::resp::Frame;
 
 use super::filters;
+use super::workload::unpadded;
 
 /// Hash tags. Each stands for one slot.
 pub(super) const TAGS: [char; 4] = ['a', 'b', 'c', 'd'];
@@ -156,6 +157,36 @@ impl Observation {
     }
 }
 
+/// Compares all keys, also those outside the model. Fails with the first difference or error reply.
+pub(super) fn compare_copies(sources: &[&Server], copy: &Server) -> Result<(), String> {
+    let expected = digests(sources)?;
+    let found = digests(&[copy])?;
+    match expected.keys().chain(found.keys()).find(|key| expected.get(key) != found.get(key)) {
+        Some(key) => Err(format!("{key:?} is {:?}, and its copy {:?}", expected.get(key), found.get(key))),
+        None => Ok(()),
+    }
+}
+
+/// By database and key. The cache's values never change, so its keys are enough.
+fn digests(servers: &[&Server]) -> Result<BTreeMap<(&'static str, String), String>, String> {
+    let mut digests = BTreeMap::new();
+    for mut connection in servers.iter().map(|server| server.connect()) {
+        for db in ["0", "1", "2", "3"] {
+            let mut ask = |words: Vec<&str>| {
+                let replies = connection.ask_all(&[vec!["SELECT", db], words]).expect("the server answers");
+                let texts = replies[1].as_elements().into_iter().flatten().filter_map(Frame::as_text);
+                first_error(&replies)
+                    .map_or(Ok(Vec::from_iter(texts.map(str::to_owned))), |error| Err(error.to_owned()))
+            };
+            let keys = ask(vec!["KEYS", "*"])?;
+            let request = ["DEBUG", "DIGEST-VALUE"].into_iter().chain(keys.iter().map(String::as_str));
+            let values = if db == "2" { keys.clone() } else { ask(request.collect())? };
+            digests.extend(keys.iter().map(|key| (db, key.clone())).zip(values));
+        }
+    }
+    Ok(digests)
+}
+
 /// The commands that read a key's elements and its TTL.
 fn read_commands(key: Key) -> [String; 2] {
     let elements = match key.kind {
@@ -173,9 +204,9 @@ fn read_commands(key: Key) -> [String; 2] {
 }
 
 /// Every number in a reply, at any depth.
-fn numbers(reply: &Frame) -> Vec<i64> {
+pub(super) fn numbers(reply: &Frame) -> Vec<i64> {
     match reply.as_elements() {
         Some(items) => items.iter().flat_map(numbers).collect(),
-        None => reply.as_integer().or_else(|| reply.as_text()?.parse().ok()).into_iter().collect(),
+        None => reply.as_integer().or_else(|| unpadded(reply.as_text()?)).into_iter().collect(),
     }
 }

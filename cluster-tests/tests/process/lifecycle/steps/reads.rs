@@ -2,14 +2,14 @@
 
 use nuthatch_harness::eventually;
 
-use super::{Observation, Run, pick};
+use super::Run;
+use crate::lifecycle::model::Observation;
 
 /// The first answer of each replica must have the latest writes.
 pub(super) fn read_after_token(run: &mut Run<'_>) {
-    run.note("write, and read at the replicas with a token");
     run.write_keys(5);
     for (number, shard) in run.deployment.shards.iter().enumerate() {
-        let token = run.deployment.primary(number).server.command("CLIENT POSITION");
+        let token = run.deployment.primary(number).server.run("CLIENT POSITION");
         for &index in &shard.members[1..] {
             eventually("the replica meets the token and the bound", || {
                 let mut connection = run.deployment.nodes[index].server.connect();
@@ -17,7 +17,7 @@ pub(super) fn read_after_token(run: &mut Run<'_>) {
                     (format!("CLIENT AFTER {token}").as_str(), "+OK"),
                     ("CLIENT STALENESS 5000", "+OK"),
                 ]);
-                if !run.deployment.layout.is_cluster() {
+                if !run.deployment.is_cluster() {
                     return connection.say("DBSIZE").starts_with("-MASTERDOWN This replica may be older");
                 }
                 let found = Observation::read_on(connection, &shard.tags);
@@ -29,8 +29,7 @@ pub(super) fn read_after_token(run: &mut Run<'_>) {
 
 /// A second user makes the IO threads schedule, during this step and the next ones.
 pub(super) fn share_cpu(run: &mut Run<'_>) {
-    let weights = pick(&mut run.rng, &["* 1", "neighbour 100"]);
-    run.note(format!("set user-cpu-weight to {weights}, and write"));
+    let weights = run.choose(&["* 1", "neighbour 100"]);
     run.deployment.configure(&[("user-cpu-weight", weights)]);
     for server in run.deployment.servers() {
         server.ok("ACL SETUSER neighbour on nopass +ping");

@@ -4,10 +4,14 @@ use std::fs;
 use std::io::read_to_string;
 use std::process::{Child, Command, Stdio};
 
-use nuthatch_harness::{Server, eventually};
+use nuthatch_harness::eventually;
 use serde_json::json;
 
-use super::{Layout, Observation, Run, Step, pick, slot_of};
+use super::{Run, Sharded};
+use crate::lifecycle::deployment::slot_of;
+use crate::lifecycle::load::Disruption;
+use crate::lifecycle::model::TAGS;
+use crate::lifecycle::pick;
 
 #[derive(Debug, Clone, Copy)]
 enum Manner {
@@ -15,8 +19,6 @@ enum Manner {
     Interrupted,
     TwoAtOnce,
 }
-
-pub(in crate::lifecycle) const STEPS: [Step; 5] = [promote, drain, drain_all, remove, rebalance];
 
 /// Killed when dropped.
 struct Running(Child);
@@ -28,32 +30,21 @@ impl Drop for Running {
 }
 
 impl Running {
-    /// False if a copy was not in sync or a failover was under way, which a busy machine can cause at any time.
-    fn succeeds(mut self) -> bool {
+    fn wait(mut self) -> Result<(), String> {
         let error = read_to_string(self.0.stderr.take().expect("it is piped")).expect("it is text");
-        let succeeded = self.0.wait().expect("it ran").success();
-        let passing = ["in sync", "hand over", "timed out", "being drained", "not serving", "has become"];
-        assert!(succeeded || passing.iter().any(|text| error.contains(text)), "{error}");
-        succeeded
+        if self.0.wait().expect("it ran").success() { Ok(()) } else { Err(error) }
     }
 }
 
 impl Run<'_> {
-    fn server(&self, index: usize) -> &Server {
-        &self.deployment.nodes[index].server
-    }
-
-    /// Notes a step, and picks a shard, two of its members and a manner.
-    fn begin(&mut self, what: &str) -> (usize, usize, usize, Manner) {
+    /// Picks two members of a shard, and a manner.
+    fn begin(&mut self) -> (usize, usize, Manner) {
         let shard = self.rng.below(self.deployment.shards.len());
         let mut members = self.deployment.shards[shard].members.clone();
         let node = members.remove(self.rng.below(members.len()));
-        let manner = pick(&mut self.rng, &[Manner::Repeated, Manner::Interrupted, Manner::TwoAtOnce]);
-        self.note(format!(
-            "nuthatch {what} for {node} of {:?}, {manner:?}",
-            self.deployment.shards[shard].members
-        ));
-        (shard, node, members[0], manner)
+        self.note(format!("node {node} of {:?}", self.deployment.shards[shard].members));
+        self.allow(Disruption::Handover);
+        (node, members[0], self.choose(&[Manner::Repeated, Manner::Interrupted, Manner::TwoAtOnce]))
     }
 
     fn launch(&self, at: usize, words: &[&str]) -> Running {
@@ -71,33 +62,29 @@ impl Run<'_> {
         has_begun: impl Fn() -> bool,
         is_done: impl Fn() -> bool,
     ) {
-        eventually("the command is accepted", || {
-            let mut first = self.launch(at, words);
-            match manner {
-                Manner::Repeated => first.succeeds(),
-                Manner::TwoAtOnce => self.launch(at, words).succeeds() & first.succeeds(),
-                Manner::Interrupted => {
-                    eventually("it begins", || {
-                        has_begun() || first.0.try_wait().is_ok_and(|end| end.is_some())
-                    });
-                    has_begun() || first.succeeds()
-                }
+        let outcome = match (manner, self.launch(at, words)) {
+            (Manner::Repeated, first) => first.wait(),
+            (Manner::TwoAtOnce, first) => self.launch(at, words).wait().and(first.wait()),
+            (Manner::Interrupted, mut first) => {
+                eventually("it begins", || has_begun() || first.0.try_wait().is_ok_and(|end| end.is_some()));
+                if has_begun() { Ok(()) } else { first.wait() }
             }
-        });
+        };
+        assert_eq!(outcome, Ok(()), "{words:?}");
         eventually("the cluster finishes the change", &is_done);
-        eventually("a repeat succeeds", || self.launch(at, words).succeeds());
+        assert_eq!(self.launch(at, words).wait(), Ok(()), "a repeat of {words:?}");
         eventually("the change lasts", &is_done);
     }
 }
 
-fn promote(run: &mut Run<'_>) {
-    let (_, node, other, manner) = run.begin("failover --promote");
+pub(super) fn promote(run: &mut Run<'_>) {
+    let (node, other, manner) = run.begin();
     let is_primary = || run.server(node).info("role") == "master";
     run.perform(manner, other, &["failover", &run.server(node).id(), "--promote"], is_primary, is_primary);
 }
 
-fn drain(run: &mut Run<'_>) {
-    let (_, node, other, manner) = run.begin("drain and --cancel");
+pub(super) fn drain(run: &mut Run<'_>) {
+    let (node, other, manner) = run.begin();
     let (id, weight) = (run.server(node).id(), pick(&mut run.rng, &["50", "200"]));
     let server = run.server(node);
     server.ok(&format!("CLUSTER NODE WEIGHT {id} {weight}"));
@@ -110,22 +97,27 @@ fn drain(run: &mut Run<'_>) {
 }
 
 /// Of the drains of all copies at once, at least one is refused, and changes nothing.
-fn drain_all(run: &mut Run<'_>) {
+pub(super) fn drain_all(run: &mut Run<'_>) {
     let shard = run.rng.below(run.deployment.shards.len());
     let members = run.deployment.shards[shard].members.clone();
-    run.note(format!("nuthatch drain for {members:?} at once, and --cancel"));
+    run.note(format!("{members:?}"));
+    run.allow(Disruption::Handover);
     let drains: Vec<_> =
         members.iter().map(|&node| run.launch(node, &["drain", "--timeout", "60"])).collect();
-    let accepted: Vec<_> = drains.into_iter().map(Running::succeeds).collect();
-    assert!(accepted.contains(&false), "all copies are safe to stop");
-    for (&node, accepted) in members.iter().zip(accepted) {
-        assert_eq!(run.server(node).info("node_draining") == "1", accepted);
-        assert!(run.launch(node, &["drain", "--cancel"]).succeeds());
+    let outcomes: Vec<_> = drains.into_iter().map(Running::wait).collect();
+    assert!(outcomes.iter().any(Result::is_err), "all copies are safe to stop");
+    for (&node, outcome) in members.iter().zip(outcomes) {
+        assert_eq!(run.server(node).info("node_draining") == "1", outcome.is_ok());
+        if let Err(refusal) = outcome {
+            assert!(refusal.contains("being drained") || refusal.contains("in sync"), "{refusal}");
+        }
+        assert_eq!(run.launch(node, &["drain", "--cancel"]).wait(), Ok(()));
     }
 }
 
-fn remove(run: &mut Run<'_>) {
-    let (_, node, other, manner) = run.begin("remove, and add again");
+pub(super) fn remove(run: &mut Run<'_>) {
+    let (node, other, manner) = run.begin();
+    run.allow(Disruption::Shutdown);
     let (server, survivor, count) = (run.server(node), run.server(other), run.deployment.nodes.len());
     let is_gone = || survivor.signature().len() == count - 1;
     let has_begun = || server.info("node_removing") == "1" || is_gone();
@@ -138,36 +130,27 @@ fn remove(run: &mut Run<'_>) {
     );
     eventually("the node is blank", || server.signature().len() == 1);
     server.meet(survivor);
-    if run.deployment.layout == Layout::Cluster {
+    if run.deployment.has(Sharded) {
         server.replicate(survivor);
     }
-    eventually("it is a replica again, and three nodes vote", || {
-        server.is_linked()
-            && run.deployment.servers().all(|one| one.cluster_info("cluster_metadata_voters") == "3")
-    });
+    run.deployment.settle();
     // Its files went with its membership.
-    run.check();
-    eventually("the save succeeds", || run.server(node).command("SAVE") == "OK");
-    run.note_saved([node]);
+    run.check_model();
+    run.save(vec![node], "SAVE");
 }
 
-fn rebalance(run: &mut Run<'_>) {
-    if run.deployment.layout != Layout::Cluster {
-        return;
-    }
-    let (shard, node, _, manner) = run.begin("rebalance --plan");
-    let from = if run.deployment.shards[shard].tags.len() > 1 { shard } else { 1 - shard };
-    let (tag, to) = (run.deployment.shards[from].tags.remove(0), 1 - from);
-    let [source, target] = [from, to].map(|shard| &run.deployment.primary(shard).server);
-    let (slot, path) = (slot_of(tag).number(), source.dir().join("plan.json"));
+pub(super) fn rebalance(run: &mut Run<'_>) {
+    let (node, _, manner) = run.begin();
+    let tag = run.choose(&TAGS);
+    let from = run.deployment.shard_of(tag);
+    let [source, target] = [from, 1 - from].map(|shard| &run.deployment.primary(shard).server);
+    let slot = slot_of(tag);
+    let path = source.dir().join("plan.json");
     let plan = json!({"moves": [{"from": source.id(), "to": target.id(), "slots": [[slot, slot]]}]});
     fs::write(&path, plan.to_string()).expect("the directory is writable");
-    let has_arrived = || Observation::read(target, &[tag]).is_ok();
+    let has_arrived = || run.server(run.deployment.nodes.owner(slot)).port == target.port;
     let has_begun = || source.info("slot_migrations") != "0" || has_arrived();
     let words = ["rebalance", "--plan", &path.to_string_lossy(), "--timeout", "60"];
     run.perform(manner, node, &words, has_begun, has_arrived);
-    run.deployment.shards[to].tags.push(tag);
-    if !run.deployment.has_log() {
-        run.note_saved([run.primaries()[to]]);
-    }
+    run.note_arrival(tag);
 }

@@ -1,0 +1,110 @@
+//! A full cache, databases at their limits and a large hash, beside the keys that must survive them.
+//!
+//! Database 2 is the cache, and database 3 a queue whose limit refuses writes. Without quotas, only the cache has keys
+//! with an expiry time, and a `volatile-` policy evicts those.
+
+use nuthatch_engine::Rng;
+use nuthatch_harness::{Server, eventually, wait_for};
+
+use super::deployment::Deployment;
+use super::model::TAGS;
+use super::pick;
+use super::plan::Feature::{Full, Large, Quotas};
+use super::plan::Features;
+use super::workload::{Form, padded};
+use crate::database_memory::check_counters;
+
+const MB: usize = 1 << 20;
+const HASH_FIELDS: usize = 600;
+
+pub(super) const NO_LIMITS: [(&str, &str); 2] = [("maxmemory", "0"), ("database-maxmemory", "")];
+
+/// What an empty node and the keys that cannot be evicted need, with some to spare.
+fn capacity(deployment: &Deployment) -> usize {
+    MB * if deployment.has(Large) { 24 } else { 18 }
+}
+
+/// The limits of a node that holds the keys of so many shards.
+pub(super) fn limits(deployment: &Deployment, shards: usize) -> [(&'static str, String); 2] {
+    let maxmemory = if deployment.has(Full) { shards * capacity(deployment) } else { 0 };
+    let cache = if deployment.has(Full) { 0 } else { shards * MB / 2 };
+    let quotas = if deployment.has(Quotas) { format!("2 {cache} 3 64kb") } else { String::new() };
+    [("maxmemory", maxmemory.to_string()), ("database-maxmemory", quotas)]
+}
+
+pub(super) fn draw_policy(deployment: &Deployment, rng: &mut Rng) -> [(&'static str, String); 1] {
+    if deployment.has(Quotas) {
+        let policy = pick(rng, &["lru", "lfu", "random", "s3fifo", "adaptive"]);
+        [("database-maxmemory-policy", format!("2 allkeys-{policy}"))]
+    } else {
+        let keys = if deployment.has(Full) { "volatile" } else { "allkeys" };
+        [("maxmemory-policy", format!("{keys}-{}", pick(rng, &["lru", "lfu", "random"])))]
+    }
+}
+
+fn cache_write(tag: &str, rng: &mut Rng) -> String {
+    format!("SET {tag}cached:{} {} EX 100000000", rng.next_u64(), padded(0, 2000 << rng.below(5)))
+}
+
+/// Commands that a writer sends between its items.
+pub(super) fn pressure(features: &Features, tag: char, rng: &mut Rng) -> Vec<String> {
+    let mut lines = Vec::new();
+    if features.contains(&Full) || features.contains(&Quotas) {
+        lines.extend(["SELECT 2".to_owned(), cache_write(&format!("{{{tag}}}"), rng), "SELECT 0".to_owned()]);
+    }
+    if features.contains(&Large) && tag == TAGS[0] {
+        lines.push(hash_write(rng.below(HASH_FIELDS), rng));
+    }
+    lines
+}
+
+fn hash_write(field: usize, rng: &mut Rng) -> String {
+    format!("HSET {{{}}}large {field} {}", TAGS[0], padded(rng.next_u64(), 1000))
+}
+
+/// Makes sure that the limits are reached, and the hash is large.
+pub(super) fn fill(deployment: &Deployment, seed: u64) {
+    let rng = &mut Rng::new(seed);
+    let owner = &deployment.owner(TAGS[0]).server;
+    if deployment.has(Large) && owner.run(&format!("HLEN {{{}}}large", TAGS[0])) != HASH_FIELDS.to_string() {
+        Form::Plain
+            .run(&mut owner.connect(), &Vec::from_iter((0..HASH_FIELDS).map(|field| hash_write(field, rng))));
+    }
+    if deployment.has(Quotas) {
+        let mut client = owner.connect();
+        client.talk(&[("SELECT 3", "+OK")]);
+        let push = format!("RPUSH {{{}}}queue {}", TAGS[0], padded(0, 8000));
+        let refusal = (0..10).map(|_| client.say(&push)).find(|reply| !reply.starts_with(':'));
+        assert!(refusal.as_ref().is_some_and(|reply| reply.starts_with("-OOM")), "at the limit: {refusal:?}");
+    }
+    if deployment.has(Full) || deployment.has(Quotas) {
+        let mut client = if deployment.is_cluster() { owner.connect_proxy() } else { owner.connect() };
+        client.talk(&[("SELECT 2", "+OK")]);
+        for primary in deployment.primaries().into_iter().map(|index| &deployment.nodes[index].server) {
+            let evicted = primary.info("evicted_keys");
+            eventually("the cache evicts", || {
+                Form::Plain.run(&mut client, &[(); 32].map(|()| cache_write("", rng)));
+                primary.info("evicted_keys") != evicted
+            });
+        }
+    }
+}
+
+pub(super) fn counted(server: &Server) -> usize {
+    let [used, exempt] =
+        ["used_memory", "mem_not_counted_for_evict"].map(|field| server.number(field) as usize);
+    used.saturating_sub(exempt)
+}
+
+/// Every copy stays near its limit, and the memory of its databases equals a recount.
+pub(super) fn check(deployment: &Deployment, server: &Server) {
+    if deployment.has(Quotas) {
+        check_counters(server);
+    }
+    let limit = server.number("maxmemory") as usize;
+    let outcome = wait_for(|| match counted(server) {
+        used if limit > 0 && used > limit + limit / 5 => Err(used),
+        _ => Ok(()),
+    });
+    assert_eq!(outcome, Ok(()), "the memory at port {}, with a limit of {limit}", server.port);
+}

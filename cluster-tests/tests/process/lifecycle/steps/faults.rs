@@ -1,0 +1,154 @@
+//! Steps that stop nodes, or disturb their clocks, disks and links.
+
+use nuthatch_harness::{Server, eventually};
+
+use super::{Async, Log, Run, Saves};
+use crate::lifecycle::deployment::{CLOCK_ERRORS, Node};
+use crate::lifecycle::load::Disruption;
+use crate::lifecycle::model::{Key, TAGS, Type, Value};
+use crate::lifecycle::pick;
+
+impl Run<'_> {
+    fn allow_crash(&mut self, nodes: &[usize]) {
+        self.allow(Disruption::Crash);
+        let fails_over = matches!(nodes, [node] if self.deployment.primaries().contains(node));
+        self.allowance.loses_writes |= fails_over && self.deployment.has(Async);
+    }
+
+    /// Stops nodes, runs `meanwhile` on each, and starts them again.
+    fn restart_nodes(&mut self, nodes: &[usize], signal: &str, mut meanwhile: impl FnMut(&mut Node)) {
+        let is_clean = signal == "TERM";
+        if is_clean {
+            self.allow(Disruption::Shutdown)
+        } else {
+            self.allow_crash(nodes)
+        }
+        nodes.iter().for_each(|&index| self.server(index).signal(signal));
+        for &index in nodes {
+            let status = self.deployment.nodes[index].server.process().wait();
+            assert!(status.success() || !is_clean, "node {index} ended with {status}");
+            meanwhile(&mut self.deployment.nodes[index]);
+        }
+        let has_saved = is_clean && self.deployment.has(Saves);
+        if has_saved {
+            self.note_saved(nodes.iter().copied());
+        }
+        nodes.iter().for_each(|&index| self.deployment.start_again(index));
+        let uses_files = match self.deployment.is_cluster() {
+            true => nodes.len() > 1,
+            false => nodes.contains(&self.deployment.primaries()[0]),
+        };
+        if uses_files && !has_saved && !self.deployment.has(Log) {
+            (0..self.deployment.shards.len())
+                .for_each(|shard| self.allow_rollback(shard, self.oldest_on_disk(shard)));
+        }
+    }
+}
+
+pub(super) fn restart(run: &mut Run<'_>) {
+    let nodes = run.one_or_all_nodes();
+    let signal = run.choose(&["TERM", "KILL"]);
+    let stores_clock = signal == "TERM" && (run.deployment.has(Log) || run.deployment.has(Saves));
+    // Not both: across a reboot, a clock correction cannot be told from downtime.
+    let event = if stores_clock { run.choose(&["", "", "", "reboot", "reboot", "clock step"]) } else { "" };
+    let clock_error = pick(&mut run.rng, &CLOCK_ERRORS);
+    run.restart_nodes(&nodes, signal, |node| match event {
+        "reboot" => node.machine.reboot(),
+        "clock step" => node.machine.set_clock_error(clock_error),
+        _ => {}
+    });
+}
+
+/// A rolling restart with this release.
+pub(super) fn upgrade(run: &mut Run<'_>) {
+    let version = |server: &Server| server.cluster_info("cluster_version");
+    let old = (run.deployment.is_cluster() && run.deployment.is_upgrading()).then(|| version(run.server(0)));
+    for index in 0..run.deployment.nodes.len() {
+        run.restart_nodes(&[index], "TERM", |node| node.is_old = false);
+        run.deployment.settle();
+    }
+    if let Some(old) = old {
+        eventually("the cluster version rises", || {
+            run.deployment.servers().all(|server| version(server) != old)
+        });
+    }
+}
+
+/// Another server with its own file names uses the directory of a stopped node.
+pub(super) fn run_neighbour(run: &mut Run<'_>) {
+    let index = run.choose(&Vec::from_iter(0..run.deployment.nodes.len()));
+    let appendonly = run.choose(&["yes", "no"]);
+    let [rdb, aof] = ["rdb", "aof"].map(|extension| format!("neighbour{}.{extension}", run.steps_taken()));
+    let binary = run.deployment.binary.clone();
+    run.restart_nodes(&[index], "TERM", |node| {
+        let dir = node.server.dir().to_string_lossy();
+        let options =
+            ["--dir", &dir, "--dbfilename", &rdb, "--appendfilename", &aof, "--appendonly", appendonly];
+        let neighbour = Server::standalone(&binary, &options);
+        assert_eq!(neighbour.run("DBSIZE"), "0", "the neighbour has loaded keys");
+        neighbour.ok(&format!("SET {} 0", Key { tag: TAGS[0], kind: Type::String }));
+        neighbour.ok("SAVE");
+    });
+}
+
+/// Stops a process until its shard has gone on without it.
+pub(super) fn pause(run: &mut Run<'_>) {
+    let count = run.deployment.nodes.len();
+    let index = run.rng.below(count);
+    run.note(format!("node {index}, primaries {:?}", run.deployment.primaries()));
+    run.allow_crash(&[index]);
+    run.server(index).signal("STOP");
+    let observer = run.server((index + 1) % count);
+    eventually("it leaves the in-sync set", || {
+        observer.run("CLUSTER SHARDS").matches("online").count() < count
+    });
+    run.server(index).signal("CONT");
+}
+
+pub(super) fn step_clock(run: &mut Run<'_>) {
+    let seconds = run.choose(&CLOCK_ERRORS);
+    for index in run.one_or_all_nodes() {
+        run.deployment.nodes[index].machine.set_clock_error(seconds);
+    }
+}
+
+/// A write to a full disk is acknowledged only without an append log, and the failed save leaves the old files whole.
+pub(super) fn fill_disk(run: &mut Run<'_>) {
+    let key = Key { tag: run.choose(&TAGS), kind: Type::String };
+    let crashes = !run.deployment.is_cluster() && run.choose(&["crash", "recover"]) == "crash";
+    let shard = run.deployment.shard_of(key.tag);
+    let index = run.deployment.primaries()[shard];
+    let oldest = run.oldest_on_disk(shard);
+    let n = run.versions.len() as u64;
+    let mut data = run.data();
+    data.insert(key, Value { elements: vec![n], expiry: None });
+    run.versions.push(data);
+    run.allow(Disruption::Crash);
+    run.allowance.errors.push("MISCONF");
+
+    let set = format!("SET {key} {n}");
+    run.deployment.nodes[index].machine.fill_disk();
+    match run.server(index).try_run(&set) {
+        Ok(_) => assert!(!run.deployment.has(Log), "{set} was acknowledged"),
+        Err(error) => {
+            assert!(error.starts_with("UNCERTAIN") || error.starts_with("MISCONF"), "{set}: {error}")
+        }
+    }
+    assert!(run.server(index).error("SAVE").starts_with("ERR"));
+    if crashes {
+        run.deployment.nodes[index].server.kill();
+    }
+    run.deployment.nodes[index].machine.free_disk();
+    if crashes {
+        run.deployment.start_again(index);
+        run.allow_rollback(shard, oldest);
+    } else {
+        run.deployment.settle();
+        run.deployment.primary(shard).server.ok(&set);
+    }
+}
+
+pub(super) fn break_link(run: &mut Run<'_>) {
+    assert_eq!(run.deployment.primary(0).server.run("CLIENT KILL TYPE replica"), "1");
+    run.write_keys(10);
+}
