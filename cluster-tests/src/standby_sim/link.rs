@@ -80,7 +80,14 @@ impl Link {
             records.extend(entry.records.iter().filter(|(slot, _)| sender.pass(*slot, end)));
             cursor = end;
         }
-        self.messages.push_back(Message { batch: sender.finish(cursor, source), records, lasts: self.lasts });
+        let batch = sender.finish(cursor, source);
+        // Some batches arrive together with the one before, and the standby joins them.
+        if cursor.is_multiple_of(2)
+            && self.messages.back().is_some_and(|earlier| batch.supersedes(&earlier.batch))
+        {
+            records.splice(..0, self.messages.pop_back().into_iter().flat_map(|earlier| earlier.records));
+        }
+        self.messages.push_back(Message { batch, records, lasts: self.lasts });
     }
 }
 

@@ -5,6 +5,7 @@ use nuthatch_proto::slot::Slot;
 use crate::standby::Primary;
 pub use crate::standby::ancestry::Ancestry;
 use crate::standby::checkpoint::{Note, Table};
+use crate::standby::frame::Batch;
 use crate::standby::position::Lineage;
 use crate::standby::receiver::Update;
 pub use crate::standby::receiver::memory::{Admission, Capacity, Change, LimitedReceiver};
@@ -23,6 +24,22 @@ impl Note {
         let mut ancestry = Ancestry::default();
         ancestry.insert(primary.lineage(), primary.end());
         Some(Self::new(&[]).with_ancestry(ancestry))
+    }
+}
+
+#[doc(hidden)]
+impl Batch {
+    /// Whether this batch, with the records of the one before it in front of its own, has the effect of both.
+    pub fn supersedes(&self, earlier: &Self) -> bool {
+        let only_advances = |batch: &Self| {
+            batch.reset.iter().chain(batch.leaving.iter()).next().is_none() && batch.released.is_empty()
+        };
+        only_advances(self)
+            && only_advances(earlier)
+            && self.request == earlier.request
+            && self.current == earlier.current
+            && self.wall_offset == earlier.wall_offset
+            && (self.time != 0 || earlier.time == 0)
     }
 }
 

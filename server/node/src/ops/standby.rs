@@ -4,6 +4,7 @@
 //! leader aborts an abandoned switchover, and tells the peer of a forced promotion. The nodes of an active cluster ask
 //! the peer whether they have missed one.
 
+mod coalesce;
 mod follower;
 mod link;
 mod peer_check;

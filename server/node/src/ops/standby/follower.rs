@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::coalesce::Coalescer;
 use super::{RETRY, link};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
@@ -31,7 +32,6 @@ use crate::cluster::replication::standby::{LocalPrimary, own_shard};
 use crate::effects::standby::Links;
 use crate::ops::libraries;
 use crate::state::Node;
-use crate::sys::memory::Exempt;
 use crate::sys::{allocator, clock, memory};
 
 /// How often links and slots are reviewed while a slot waits for a link, and otherwise.
@@ -47,7 +47,7 @@ const LOOKUPS_MAX: usize = 4;
 const FULL: &str = "paused: some slots do not fit in this node's maxmemory";
 
 /// A source, the number of the link to it, and what has arrived there.
-type Event = (u64, u64, io::Result<(Body, Vec<u8>, Exempt)>);
+type Event = (u64, u64, link::Received);
 
 struct Link {
     number: u64,
@@ -326,12 +326,12 @@ impl Follower {
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let task = tokio::spawn(async move {
             let Err(error): io::Result<Infallible> = async {
-                let (mut reader, writer) = link::open(&node, is_tls, &to, hello).await?;
+                let (reader, writer) = link::open(&node, is_tls, &to, hello).await?;
+                let mut messages = Coalescer::new(link::messages(node, reader));
                 let receive_all = async {
                     loop {
-                        let (body, payload) = link::receive(&node, &mut reader).await?;
-                        let exempt = Exempt::new(payload.capacity());
-                        let _ = events.send((source, number, Ok((body, payload, exempt)))).await;
+                        let message = messages.next().await?;
+                        let _ = events.send((source, number, Ok(message))).await;
                     }
                 };
                 tokio::select! {

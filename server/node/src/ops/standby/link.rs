@@ -2,9 +2,11 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
+use futures_util::stream::{BoxStream, unfold};
 use nuthatch_cluster::internal::property;
 use nuthatch_cluster::standby::frame::{Body, Frame, Hello, Map, PIECE_MAX, Request, VERSION};
 use nuthatch_cluster::topology::Topology;
@@ -89,8 +91,18 @@ pub(super) async fn open(
     timeout(CONNECT_TIMEOUT, handshake).await?
 }
 
-/// The next message and its payload.
-pub(super) async fn receive(node: &Node, reader: &mut Reader) -> io::Result<(Body, Vec<u8>)> {
+/// A message and its payload.
+pub(super) type Received = io::Result<(Body, Vec<u8>, Exempt)>;
+
+/// Unlike a call of [`receive`], a wait for this stream can be cancelled in the middle of a message.
+pub(super) fn messages(node: Arc<Node>, reader: Reader) -> BoxStream<'static, Received> {
+    Box::pin(unfold((node, reader), |(node, mut reader)| async move {
+        let message = receive(&node, &mut reader).await;
+        Some((message, (node, reader)))
+    }))
+}
+
+async fn receive(node: &Node, reader: &mut Reader) -> Received {
     let (mut payload, mut limit, mut wire_len) = (Vec::new(), None, 0);
     let mut exempt = Exempt::default();
     loop {
@@ -111,7 +123,7 @@ pub(super) async fn receive(node: &Node, reader: &mut Reader) -> io::Result<(Bod
             }
             Some(body) => {
                 node.effects.standby.count_bytes(payload.len(), wire_len);
-                return Ok((body, payload));
+                return Ok((body, payload, exempt));
             }
             None => {}
         }
@@ -138,7 +150,7 @@ pub(super) async fn send_all(
 /// Asks one node of the peer for its map.
 pub(super) async fn ask(node: &Node, topology: &Topology, address: &str) -> io::Result<Map> {
     let (mut reader, _writer) = open(node, seeds(topology).0, address, hello(topology, None)).await?;
-    let (Body::Map(map), _) = receive(node, &mut reader).await? else {
+    let (Body::Map(map), ..) = receive(node, &mut reader).await? else {
         return Err(io::Error::other("unexpected message"));
     };
     Ok(map)
