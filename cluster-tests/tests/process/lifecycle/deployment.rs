@@ -93,8 +93,8 @@ impl Deployment {
         let clock_errors = pick(rng, &[&[0][..], &CLOCK_ERRORS]);
         let mut nodes = Vec::new();
         for index in 0..count {
-            // The founder sets the cluster version.
-            let is_old = (rng.below(2) == 0 || index == 0) && this.is_upgrading();
+            // The founders set the cluster version.
+            let is_old = (rng.below(2) == 0 || index < this.shards.len()) && this.is_upgrading();
             let seed = nodes.first().filter(|_| !this.has(Sharded));
             nodes.push(this.start_node(pick(rng, clock_errors), is_old, seed));
         }

@@ -233,6 +233,7 @@ impl Group {
     fn consume(&self, mut client: Client, sink: Sink) {
         let key = self.key(sink);
         let mut last_id = "0".to_owned();
+        let mut heard_before = Vec::new();
         client.avoids_standby = sink == Sink::Channel;
         while !matches!(self.phase(), Phase::Done) {
             let is_new = !client.is_connected();
@@ -251,11 +252,13 @@ impl Group {
                 history.unanswered_pops +=
                     usize::from(sink == Sink::Queue && Outcome::of(Some(error)) == Outcome::Unknown);
                 history.errors.insert(error.to_owned());
+            } else if sink == Sink::Channel && is_new {
+                // A message can reach the next node after the subscriber has.
+                heard_before.clone_from(&history.received[sink as usize]);
             } else if let received @ [.., last] = &items(&reply)[..] {
                 last_id = format!("{last}-1");
-                // The reply to SUBSCRIBE has a count.
                 history.received[sink as usize]
-                    .extend(received.iter().filter(|_| !(sink == Sink::Channel && is_new)));
+                    .extend(received.iter().filter(|item| !heard_before.contains(item)));
             } else {
                 history.errors.insert(format!("MALFORMED {reply:?} from the {sink:?}"));
             }

@@ -4,6 +4,7 @@
 //! the last one with an append log, and otherwise one no older than its last promised snapshot.
 
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use nuthatch_engine::Rng;
 use nuthatch_harness::{Server, eventually, wait_for};
@@ -63,6 +64,7 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn take(&mut self, step: &Step) {
+        let begun = Instant::now();
         self.trace.push(step.name.to_owned());
         self.allowance = Allowance::default();
         memory::fill(&self.deployment, self.rng.next_u64());
@@ -77,6 +79,7 @@ impl<'a> Run<'a> {
         load.finish(&self.deployment, &self.allowance);
         self.check();
         load.clean_up(&self.deployment);
+        self.note(format!("{:.1?}", begun.elapsed()));
     }
 
     fn without_standby(&mut self, step: &Step) {

@@ -47,7 +47,7 @@ pub(super) fn promote_standby(run: &mut Run<'_>) {
     run.allowance.errors.push("LOADING");
     run.visit_standby(|run| {
         tool(&run.deployment, "promote --force --yes", &run.sides()[1..]);
-        run.deployment.servers().for_each(|server| server.await_info("standby_role", "fenced"));
+        run.deployment.servers().for_each(|server| server.await_text("INFO standby", "standby_role:fenced"));
         run.await_jobs();
         tool(&run.deployment, "follow --replace", &run.sides());
     });
