@@ -1,13 +1,12 @@
 //! What a client without cluster support gets: its outage in a failover, and the cost of forwarding its requests.
 
-use std::process::Command;
 use std::time::Instant;
 use std::{io, thread};
 
-use nuthatch_harness::{Peer, wait_until};
+use nuthatch_harness::{Peer, Shape, wait_until};
 
 use super::requests::get16;
-use super::{Bench, output, peer};
+use super::{Bench, peer};
 use crate::cluster;
 use crate::load::Target;
 use crate::server::{Server, ServerSpec, connect};
@@ -49,11 +48,8 @@ fn kill_nuthatch(bench: &Bench) -> io::Result<[f64; 2]> {
     let seed = format!("127.0.0.1:{}", first.port);
     let join = || Server::start(&spec.with(&format!("--join {seed}")), &bench.both_cpus);
     let mut nodes = [first, join()?, join()?];
-    let status = || output(Command::new(&spec.command[0]).args(["status", &seed]));
-    let is_ready = wait_until(|| {
-        status().is_ok_and(|text| text.contains("3 voters") && text.matches("replica").count() == 2)
-    });
-    let port = primary_port(nodes[0].port + 2).filter(|_| is_ready);
+    cluster::form(&nodes, Shape::Single(nodes.len()))?;
+    let port = primary_port(nodes[0].port + 2);
     let primary = nodes.iter().position(|node| Some(node.port) == port);
     let primary = primary.ok_or_else(|| nodes[0].error("the nodes did not form a replicated shard"))?;
     let survivor = nodes[(primary + 1) % nodes.len()].port;

@@ -111,7 +111,7 @@ fn lags(active: &Server, standby: &Server) -> io::Result<Vec<f64>> {
     let (mut written, mut lags) = (Vec::new(), Vec::new());
     while began.elapsed().as_secs() < SECONDS as u64 || lags.len() < written.len() {
         if began.elapsed().as_secs() < SECONDS as u64 {
-            writer.ask(&format!("INCR {PROBE}"))?;
+            writer.ask(&format!("INCR {PROBE}"))?.as_integer().ok_or_else(|| active.error("INCR failed"))?;
             written.push(Instant::now());
         } else if began.elapsed() > nuthatch_harness::TIMEOUT {
             return Err(standby.error("the writes do not arrive"));

@@ -9,10 +9,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
 
-use nuthatch_harness::{Connection, Process, TIMEOUT, wait_until};
+use nuthatch_harness::{Process, Shape};
 use tempfile::TempDir;
 
-use super::programs::run;
 use super::{Setup, Side, Trouble};
 
 /// How many nodes a cluster has.
@@ -49,9 +48,7 @@ impl Reference {
     pub fn start(setup: &Setup, side: Side, cluster: bool, port: u16, log: &Path) -> Result<Self, Trouble> {
         let server = Self::launch(setup, side, cluster, port, log, &[])?;
         if cluster {
-            server.answers_to(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"], "OK")?;
-            server.answers_to(&["SET", "conformance", "1"], "OK")?;
-            server.answers_to(&["DEL", "conformance"], "Integer(1)")?;
+            form(std::slice::from_ref(&server), Shape::Sharded { shards: 1, replicas: 0 })?;
         }
         Ok(server)
     }
@@ -97,30 +94,18 @@ impl Reference {
     pub fn has_crashed(&mut self) -> bool {
         self.process.status().is_some()
     }
-
-    /// Asks until the answer has that in it.
-    fn answers_to(&self, words: &[&str], answer: &str) -> Result<(), Trouble> {
-        let mut last = String::new();
-        let answered = wait_until(|| {
-            last = match Connection::connect(loopback(self.port), TIMEOUT)
-                .and_then(|mut server| server.call(words))
-            {
-                Ok(reply) => reply.as_text().map_or_else(|| format!("{reply:?}"), str::to_owned),
-                Err(error) => error.to_string(),
-            };
-            last.contains(answer)
-        });
-        answered
-            .then_some(())
-            .ok_or_else(|| Trouble(format!("the server on port {} answers {words:?} with {last}", self.port)))
-    }
 }
 
 fn loopback(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// A running cluster, made by redis-cli.
+fn form(nodes: &[Reference], shape: Shape) -> Result<nuthatch_harness::Cluster<SocketAddr>, Trouble> {
+    let addresses = nodes.iter().map(|node| loopback(node.port)).collect();
+    nuthatch_harness::Cluster::form(addresses, shape).map_err(Trouble::when("forming the cluster"))
+}
+
+/// A running cluster.
 #[derive(Debug)]
 pub struct Cluster {
     /// Its nodes, on successive ports.
@@ -135,14 +120,7 @@ impl Cluster {
             Reference::launch(setup, side, true, port + number, &log, &[])
         };
         let nodes = (0..NODES).map(launch).collect::<Result<Vec<_>, _>>()?;
-        let addresses = nodes.iter().map(|node| format!("127.0.0.1:{}", node.port));
-        let mut command = Command::new("redis-cli");
-        run(command.args(["--cluster", "create"]).args(addresses).arg("--cluster-yes"))?;
-        for node in &nodes {
-            for line in ["cluster_state:ok".to_owned(), format!("cluster_known_nodes:{NODES}")] {
-                node.answers_to(&["CLUSTER", "INFO"], &line)?;
-            }
-        }
+        form(&nodes, Shape::Sharded { shards: nodes.len(), replicas: 0 })?;
         Ok(Self { nodes })
     }
 
@@ -160,15 +138,8 @@ impl Cluster {
             Reference::launch(setup, Side::Nuthatch, true, port + number, &log, &options)
         };
         let nodes = (0..NODES).map(launch).collect::<Result<Vec<_>, _>>()?;
-        let is_replica = |number: &u16| {
-            let info =
-                Connection::connect(loopback(port + number), TIMEOUT).and_then(|mut node| node.ask("INFO"));
-            info.is_ok_and(|info| info.as_text().is_some_and(|text| text.contains("master_link_status:up")))
-        };
-        let has_formed = wait_until(|| (0..NODES).filter(is_replica).count() == nodes.len() - 1);
-        match (0..NODES).find(is_replica) {
-            Some(replica) if has_formed => Ok((Self { nodes }, proxy_port + replica)),
-            _ => Err(Trouble(format!("the nodes did not form a shard: see {}.server0", log.display()))),
-        }
+        let primary = form(&nodes, Shape::Single(nodes.len()))?.owner(0);
+        let replica = u16::from(primary == 0);
+        Ok((Self { nodes }, proxy_port + replica))
     }
 }
