@@ -43,6 +43,23 @@ fn words_are_in_order() {
     assert_tidy(&text::check(&sources()));
 }
 
+/// These methods return an error reply as a value, so unwrapping their result checks only the connection.
+#[test]
+fn process_tests_drop_no_reply() {
+    let drops_reply = |line: &str| {
+        let is_path = |text: &str| text.chars().all(|c| c.is_alphanumeric() || "_.[]".contains(c));
+        let line = line.trim().replace(".connect()", "");
+        let calls = |method| line.split_once(method).is_some_and(|(receiver, _)| is_path(receiver));
+        line.ends_with(';')
+            && !line.starts_with('.')
+            && [".ask(", ".ask_all(", ".call(", ".try_command("].into_iter().any(calls)
+    };
+    for source in sources().iter().filter(|source| source.path.starts_with("cluster-tests/tests/process")) {
+        let found = source.text.lines().find(|line| drops_reply(line));
+        assert_eq!(found, None, "{}: use `run`, `run_words` or `run_pipeline`", source.path);
+    }
+}
+
 #[test]
 fn generated_documents_are_fresh() {
     let path = source::root().join("docs/reference/COMMANDS.md");

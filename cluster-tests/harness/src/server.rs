@@ -392,6 +392,18 @@ impl Server {
         lines.iter().map(|line| conversation.say(line)).collect()
     }
 
+    /// The first line of the reply to the last command. The commands before it must not fail.
+    #[track_caller]
+    #[must_use]
+    pub fn last_reply(&self, lines: &[&str]) -> String {
+        let (last, earlier) = lines.split_last().expect("a command");
+        let mut connection = self.connect();
+        for line in earlier {
+            connection.run(line);
+        }
+        connection.say(last)
+    }
+
     /// A connection that lasts while other things happen.
     pub fn connect(&self) -> Connection {
         Connection::connect(self.address(), TIMEOUT).expect("it listens")

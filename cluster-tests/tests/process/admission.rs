@@ -2,10 +2,10 @@
 
 use nuthatch_harness::{Server, eventually};
 
-use crate::{SERVER, shard};
+use crate::{SERVER, blank, shard};
 
 fn try_meet(node: &Server, member: &Server) -> String {
-    node.command(&format!("CLUSTER MEET 127.0.0.1 {}", member.port))
+    node.error(&format!("CLUSTER MEET 127.0.0.1 {}", member.port))
 }
 
 #[test]
@@ -27,14 +27,14 @@ fn a_refused_peer_is_audited() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let member =
         Server::start(SERVER, &["--requirepass", "pw", "--audit-logfile", file.path().to_str().unwrap()]);
-    try_meet(&Server::start(SERVER, &[]), &member);
+    assert!(try_meet(&Server::start(SERVER, &[]), &member).contains("joining needs a password"));
     let record = r#""outcome":"auth-failed","command":"cluster-port""#;
     eventually("the record is written", || std::fs::read_to_string(&file).unwrap().contains(record));
 }
 
 #[test]
 fn with_users_joining_needs_one_that_may_run_meet() {
-    let [member, joiner] = [(); 2].map(|()| Server::start(SERVER, &[]));
+    let [member, joiner] = blank(&[]);
     member.ok("ACL SETUSER app on >pw ~* +@all -@admin");
     member.ok("ACL SETUSER node on >pw +cluster|meet");
     member.ok("ACL SETUSER default -@admin");

@@ -39,7 +39,7 @@ mod api;
 mod caching;
 mod commands;
 mod cutting;
-mod deployment;
+pub(crate) mod deployment;
 mod durability;
 mod endpoints;
 mod freshness;

@@ -20,10 +20,7 @@ fn store_times(server: &Server, tag: &str) {
         "XCLAIM {}stream g c 0 1-1 FORCE IDLE 3600000",
     ];
     for line in lines {
-        assert_eq!(
-            server.connect().ask(&line.replace("{}", tag)).expect("the server answers").as_error(),
-            None
-        );
+        server.run(&line.replace("{}", tag));
     }
 }
 
@@ -33,7 +30,8 @@ fn integer(server: &Server, line: &str) -> Option<i64> {
         reply.as_integer().or_else(|| reply.as_elements()?.iter().find_map(first))
     }
     let mut connection = server.connect();
-    connection.ask("READONLY").expect("the server answers");
+    // A standalone peer refuses it, and needs none.
+    let _ = connection.say("READONLY");
     first(&connection.ask(line).expect("the server answers"))
 }
 
@@ -52,11 +50,6 @@ fn correct(machine: &mut Machine, server: &Server) {
     eventually("the server follows the wall clock", || machine.is_followed_by(server));
 }
 
-fn follow(replica: &Server, primary: &Server) {
-    replica.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
-    eventually("the link is up", || replica.is_linked());
-}
-
 #[test]
 fn a_correction_keeps_ttls_and_moves_absolute_times() {
     for error in [-TWO_HOURS, TWO_HOURS] {
@@ -68,33 +61,20 @@ fn a_correction_keeps_ttls_and_moves_absolute_times() {
 
         let (now, at) = (machine.now_ms(), machine.now_ms() + HOUR_MS);
         server.ok(&format!("SET key 1 PXAT {at}"));
-        server.command(&format!("HPEXPIREAT hash {at} FIELDS 1 f"));
-        server.command(&format!("XCLAIM stream g c 0 1-1 TIME {}", now - HOUR_MS));
+        server.run(&format!("HPEXPIREAT hash {at} FIELDS 1 f"));
+        server.run(&format!("XCLAIM stream g c 0 1-1 TIME {}", now - HOUR_MS));
         assert!(has_times(&server, ""));
         assert_eq!(
             ["PEXPIRETIME key", "HPEXPIRETIME hash FIELDS 1 f"].map(|line| integer(&server, line)),
             [Some(at); 2]
         );
-        assert!(is_near(server.command("XADD stream * f 1").trim_end_matches("-0").parse().ok(), now));
+        assert!(is_near(server.run("XADD stream * f 1").trim_end_matches("-0").parse().ok(), now));
         assert!(is_near(integer(&server, "LASTSAVE").map(|seconds| seconds * 1000), now));
 
         let other = Server::standalone(SERVER, &[]);
         for (from, to) in [(&server, &other), (&other, &server)] {
-            let port = to.port.to_string();
-            from.try_command(&[
-                "MIGRATE",
-                "127.0.0.1",
-                &port,
-                "",
-                "0",
-                "60000",
-                "KEYS",
-                "key",
-                "hash",
-                "stream",
-            ])
-            .unwrap();
-            assert!(has_times(to, "") && from.command("DBSIZE") == "0");
+            from.run_all(&[&format!("MIGRATE 127.0.0.1 {} '' 0 60000 KEYS key hash stream", to.port)]);
+            assert!(has_times(to, "") && from.run("DBSIZE") == "0");
         }
     }
 }
@@ -104,7 +84,7 @@ fn a_forward_jump_can_count_as_a_pause_of_the_machine() {
     let mut machine = Machine::new(-TWO_HOURS);
     let primary = machine.start(Kind::Standalone, SERVER, &["--clock-forward-jump", "elapsed"]);
     let replica = Server::standalone(SERVER, &[]);
-    follow(&replica, &primary);
+    replica.follow(&primary);
     let expiry = machine.now_ms() + 3 * HOUR_MS;
     primary.ok("SET short 1 EX 3600");
     primary.ok(&format!("SET long 1 PXAT {expiry}"));
@@ -145,8 +125,7 @@ fn a_correction_reaches_the_disk_and_survives_a_crash_of_the_machine() {
         correct(&mut machine, &server);
         assert!(has_times(&server, ""), "a boot with a slow clock has lengthened the TTLs");
 
-        server.signal("TERM");
-        server.wait();
+        server.stop();
         machine.set_clock_error(TWO_HOURS);
         server.restart();
         assert!(has_times(&server, ""), "a step within one boot is no downtime");
@@ -155,7 +134,7 @@ fn a_correction_reaches_the_disk_and_survives_a_crash_of_the_machine() {
         machine.set_clock_error(2 * TWO_HOURS);
         machine.reboot();
         server.restart();
-        assert_eq!(server.command("EXISTS key hash stream"), "1", "keys expire while the machine is off");
+        assert_eq!(server.run("EXISTS key hash stream"), "1", "keys expire while the machine is off");
     }
 }
 
@@ -165,8 +144,8 @@ fn a_chain_of_replicas_follows_the_primarys_clock_without_a_resync() {
     let [primary, middle, last] =
         machines.each_ref().map(|machine| machine.start(Kind::Standalone, SERVER, &[]));
     store_times(&primary, "old");
-    follow(&middle, &primary);
-    follow(&last, &middle);
+    middle.follow(&primary);
+    last.follow(&middle);
     correct(&mut machines[0], &primary);
     // A whole value is replicated in another form than its changes.
     let restore = "return redis.call('RESTORE', KEYS[1], 0, redis.call('DUMP', KEYS[1]), 'REPLACE')";
@@ -195,13 +174,12 @@ fn a_replica_that_missed_a_correction_does_not_return_to_its_time() {
     let port = primary.port.to_string();
     let mut replica = Server::standalone(SERVER, &["--appendonly", "yes", "--replicaof", "127.0.0.1", &port]);
     eventually("the link is up", || replica.is_linked());
-    replica.signal("TERM");
-    replica.wait();
+    replica.stop();
     correct(&mut machine, &primary);
     primary.ok("SET key 1 EX 3600");
     eventually("the correction is old", || integer(&primary, "PTTL key") < Some(HOUR_MS - 3000));
     replica.restart();
-    eventually("the key arrives", || replica.command("GET key") == "1");
+    replica.await_reply("GET key", "1");
     assert!(integer(&replica, "PTTL key") < Some(HOUR_MS - 1000));
 }
 
@@ -210,9 +188,9 @@ fn a_node_that_took_an_earlier_clock_still_frees_expired_keys() {
     let (machine, primary) = (Machine::new(TWO_HOURS), Server::standalone(SERVER, &[]));
     let server = machine.start(Kind::Standalone, SERVER, &[]);
     server.ok("SET key 1 EX 3600");
-    follow(&server, &primary);
+    server.follow(&primary);
     server.ok("REPLICAOF NO ONE");
-    eventually("it takes writes", || server.command("SET key 1 PX 1") == "OK");
+    server.await_reply("SET key 1 PX 1", "OK");
     eventually("the key is freed", || server.info("expired_keys") == "1");
 }
 
@@ -227,10 +205,10 @@ fn migrations_and_failovers_keep_ttls_between_different_clocks() {
     let fill =
         "for i = 1, 3000 do redis.call('HSETEX', KEYS[1], 'EX', 3600, 'FIELDS', 1, i, ('x'):rep(200)) end";
     assert_eq!(source.try_command(&["EVAL", fill, "1", "{a}large"]).unwrap().as_error(), None);
-    let slot = source.command("CLUSTER KEYSLOT a");
+    let slot = source.run("CLUSTER KEYSLOT a");
     source.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", target.id()));
     eventually("the slot arrives", || has_times(&target, "{a}") && has_times(&replica, "{a}"));
-    eventually("the failover starts", || replica.command("CLUSTER FAILOVER") == "OK");
+    replica.take_over();
     let in_an_hour = machines[2].now_ms() + HOUR_MS;
     eventually("the new primary's clock counts", || {
         is_near(integer(&target, "HPEXPIRETIME {a}large FIELDS 1 7"), in_an_hour)
@@ -245,7 +223,7 @@ fn a_peer_that_replicates_gets_the_corrected_times() {
         let mut machine = Machine::new(-TWO_HOURS);
         let (primary, replica) = (machine.start(Kind::Standalone, SERVER, &[]), Server::peer(peer, &[]));
         store_times(&primary, "old");
-        follow(&replica, &primary);
+        replica.follow(&primary);
         correct(&mut machine, &primary);
         eventually("the replica has the old times", || has_times(&replica, "old"));
         store_times(&primary, "new");

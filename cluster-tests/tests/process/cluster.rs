@@ -8,7 +8,7 @@ use nuthatch_harness::{Server, eventually};
 use nuthatch_node::failpoints;
 use tempfile::TempDir;
 
-use crate::{SERVER, join};
+use crate::{ELECTION, SERVER, await_everywhere, blank, form, join};
 
 mod hidden;
 mod moved;
@@ -26,44 +26,29 @@ fn agreement(nodes: &[Server], members: usize) -> Vec<String> {
     seen
 }
 
-fn is_ok(node: &Server) -> bool {
-    node.command("CLUSTER INFO").contains("cluster_state:ok")
-}
-
 /// Three nodes that met, each with a third of the slots and a vote in the metadata group. They have no replicas: who returns goes on
 /// without its data.
 fn cluster_of_three() -> [Server; 3] {
-    let nodes = [(); 3].map(|()| Server::start(SERVER, &["--cluster-restart-empty", "yes"]));
-    for (node, range) in nodes.iter().zip(["0 5460", "5461 10922", "10923 16383"]) {
-        node.ok(&format!("CLUSTER ADDSLOTSRANGE {range}"));
-    }
-    for node in &nodes[1..] {
-        node.ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port));
-    }
-    agreement(&nodes, 3);
-    let may_lose_one = |node: &Server| node.command("CLUSTER INFO").contains("cluster_metadata_voters:3");
-    eventually("three nodes vote", || nodes.iter().all(may_lose_one));
-    nodes
+    form(blank(&["--cluster-restart-empty", "yes"]), 3, 0)
 }
 
 #[test]
 fn nodes_find_each_other_by_join() {
     let seed = Server::start(SERVER, &[]);
     let seeds = format!("127.0.0.1:{}", seed.port);
-    let others = [(); 2].map(|()| Server::start(SERVER, &["--join", &seeds]));
-    let [second, third] = others;
+    let [second, third] = blank(&["--join", &seeds]);
     let nodes = [seed, second, third];
     agreement(&nodes, 3);
     nodes[2].ok("CLUSTER ADDSLOTSRANGE 0 16383");
     agreement(&nodes, 3);
-    eventually("every node says that the cluster is well", || nodes.iter().all(is_ok));
+    await_everywhere(&nodes, "cluster_state", "ok");
 }
 
 #[test]
 fn all_nodes_may_be_given_the_same_seed() {
     let first = Server::start_at(SERVER, |port| vec!["--join".to_owned(), format!("127.0.0.1:{port}")]);
     let seed = format!("127.0.0.1:{}", first.port);
-    let [second, third] = [(); 2].map(|()| Server::start(SERVER, &["--join", &seed]));
+    let [second, third] = blank(&["--join", &seed]);
     agreement(&[first, second, third], 3);
 }
 
@@ -73,19 +58,19 @@ fn each_node_survives_a_kill_with_its_id_and_the_others_go_on() {
     let before = agreement(&nodes, 3);
     // A key in each third: slots 12182, 5061 and 866.
     for (key, value) in [("foo", "1"), ("bar", "2"), ("hello", "3")] {
-        assert!(nodes.iter().any(|node| node.command(&format!("SET {key} {value}")) == "OK"), "{key}");
+        assert!(nodes.iter().any(|node| node.answers(&format!("SET {key} {value}"), "OK")), "{key}");
     }
     for victim in 0..nodes.len() {
-        let id = nodes[victim].command("CLUSTER MYID");
+        let id = nodes[victim].id();
         nodes[victim].kill();
         // Whichever node led the metadata group, the two that are left agree on a change and back again.
         let (other, slot) = (&nodes[(victim + 1) % 3], [5461, 10923, 0][victim]);
         other.ok(&format!("CLUSTER DELSLOTS {slot}"));
         other.ok(&format!("CLUSTER ADDSLOTS {slot}"));
         nodes[victim].restart();
-        assert_eq!(nodes[victim].command("CLUSTER MYID"), id);
+        assert_eq!(nodes[victim].id(), id);
         assert_eq!(agreement(&nodes, 3), before);
-        eventually("it serves its slots again", || is_ok(&nodes[victim]));
+        nodes[victim].await_text("CLUSTER INFO", "cluster_state:ok");
     }
 }
 
@@ -95,7 +80,7 @@ fn all_nodes_come_back_after_all_were_killed() {
     let before = agreement(&nodes, 3);
     nodes.iter_mut().for_each(Server::kill);
     nodes.iter_mut().for_each(Server::restart);
-    eventually("every node says that the cluster is well", || nodes.iter().all(is_ok));
+    await_everywhere(&nodes, "cluster_state", "ok");
     assert_eq!(agreement(&nodes, 3), before);
 }
 
@@ -103,52 +88,51 @@ fn all_nodes_come_back_after_all_were_killed() {
 fn a_slot_is_given_away_only_when_it_is_empty() {
     let nodes = cluster_of_three();
     // Node 0 has slot 866, that of `hello`.
-    let to = nodes[1].command("CLUSTER MYID");
+    let to = nodes[1].id();
     let give = format!("CLUSTER SETSLOT 866 NODE {to}");
     nodes[0].ok("SET hello 1");
-    let refused = nodes[0].command(&give);
+    let refused = nodes[0].error(&give);
     assert!(refused.starts_with("ERR Can't assign hashslot 866"), "{refused}");
     nodes[0].ok("SET hello 2");
     assert!(
-        nodes[1].command(&give).contains("is served by node"),
+        nodes[1].error(&give).contains("is served by node"),
         "only the owner knows whether there are keys"
     );
-    assert_eq!(nodes[0].command("DEL hello"), "1");
+    assert_eq!(nodes[0].run("DEL hello"), "1");
     nodes[0].ok(&give);
-    assert_eq!(nodes[0].command("SET hello 3"), format!("MOVED 866 127.0.0.1:{}", nodes[1].port));
-    eventually("the new owner serves it", || nodes[1].command("SET hello 4") == "OK");
+    assert_eq!(nodes[0].error("SET hello 3"), format!("MOVED 866 127.0.0.1:{}", nodes[1].port));
+    nodes[1].await_reply("SET hello 4", "OK");
     nodes[1].ok(&give);
 }
 
 #[test]
 fn a_client_that_waits_is_sent_after_its_slot() {
     let nodes = cluster_of_three();
-    let to = nodes[1].command("CLUSTER MYID");
+    let to = nodes[1].id();
     std::thread::scope(|threads| {
-        let waiting = threads.spawn(|| nodes[0].command("BLPOP hello 0"));
-        eventually("it waits", || nodes[0].command("INFO clients").contains("blocked_clients:1"));
+        let waiting = threads.spawn(|| nodes[0].error("BLPOP hello 0"));
+        nodes[0].await_text("INFO clients", "blocked_clients:1");
         nodes[0].ok(&format!("CLUSTER SETSLOT 866 NODE {to}"));
         let sent = waiting.join().expect("no panic");
         assert_eq!(sent, format!("MOVED 866 127.0.0.1:{}", nodes[1].port));
     });
-    assert!(nodes[0].command("INFO clients").contains("blocked_clients:0"));
+    assert!(nodes[0].run("INFO clients").contains("blocked_clients:0"));
 }
 
 #[test]
 fn a_client_that_waits_hears_that_the_cluster_is_down() {
-    let node = Server::start(SERVER, &[]);
-    node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
+    let [node] = join(blank(&[]));
     // Slot 866 is that of `hello`. Without full coverage only its own clients hear of its loss.
     for (lost, coverage, expected) in [
         (1, "yes", "CLUSTERDOWN The cluster is down"),
         (866, "yes", "CLUSTERDOWN The cluster is down"),
         (866, "no", "CLUSTERDOWN Hash slot not served"),
     ] {
-        eventually("it is well", || node.command("EXISTS hello") == "0");
+        node.await_reply("EXISTS hello", "0");
         node.ok(&format!("CONFIG SET cluster-require-full-coverage {coverage}"));
         std::thread::scope(|threads| {
-            let waiting = threads.spawn(|| node.command("BLPOP hello 0"));
-            eventually("it waits", || node.command("INFO clients").contains("blocked_clients:1"));
+            let waiting = threads.spawn(|| node.error("BLPOP hello 0"));
+            node.await_text("INFO clients", "blocked_clients:1");
             node.ok(&format!("CLUSTER DELSLOTS {lost}"));
             assert_eq!(waiting.join().expect("no panic"), expected, "{lost} {coverage}");
         });
@@ -184,11 +168,11 @@ fn a_transaction_hears_at_once_of_a_channel_of_a_shard_that_is_elsewhere() {
     let said = nodes[0].converse(&["MULTI", "GET hello", "GET b", "GET foo", "EXEC"]);
     let scattered = "-CROSSSLOT Keys in request don't hash to the same slot";
     assert_eq!(said, ["+OK", "+QUEUED", "+QUEUED", &moved, scattered]);
-    assert_eq!(nodes[0].command("ZDIFFSTORE foo 0 hello"), moved[1..]);
-    assert_eq!(nodes[0].command("MIGRATE 127.0.0.1 1 foo 0 10"), moved[1..]);
-    let stats = nodes[0].command("INFO commandstats");
+    assert_eq!(nodes[0].error("ZDIFFSTORE foo 0 hello"), moved[1..]);
+    assert_eq!(nodes[0].error("MIGRATE 127.0.0.1 1 foo 0 10"), moved[1..]);
+    let stats = nodes[0].run("INFO commandstats");
     assert!(stats.contains("cmdstat_migrate:calls=0,usec=0,usec_per_call=0.00,rejected_calls=1"), "{stats}");
-    let said = nodes[0].command("EVAL return(redis.call('spublish','foo','x')) 0");
+    let said = nodes[0].error("EVAL return(redis.call('spublish','foo','x')) 0");
     assert!(said.starts_with("ERR Script attempted to access a non local key"), "{said}");
 }
 
@@ -196,13 +180,13 @@ fn a_transaction_hears_at_once_of_a_channel_of_a_shard_that_is_elsewhere() {
 fn channels_of_shards_are_served_while_the_cluster_is_down_if_they_may_be() {
     let node = Server::start(SERVER, &[]);
     node.ok("CLUSTER ADDSLOTSRANGE 0 1000");
-    eventually("slot 866 is served", || node.command("SPUBLISH hello x") == "0");
-    assert_eq!(node.command("GET hello"), "CLUSTERDOWN The cluster is down");
+    node.await_reply("SPUBLISH hello x", "0");
+    assert_eq!(node.error("GET hello"), "CLUSTERDOWN The cluster is down");
     // Of keys in several slots the first says what is wrong.
-    assert_eq!(node.command("MGET foo hello"), "CLUSTERDOWN Hash slot not served");
-    assert!(node.command("MGET hello foo").starts_with("CROSSSLOT "));
+    assert_eq!(node.error("MGET foo hello"), "CLUSTERDOWN Hash slot not served");
+    assert!(node.error("MGET hello foo").starts_with("CROSSSLOT "));
     node.ok("CONFIG SET cluster-allow-pubsubshard-when-down no");
-    assert_eq!(node.command("SPUBLISH hello x"), "CLUSTERDOWN The cluster is down");
+    assert_eq!(node.error("SPUBLISH hello x"), "CLUSTERDOWN The cluster is down");
 }
 
 #[test]
@@ -225,7 +209,7 @@ fn a_cluster_comes_back_under_other_ports() {
         node.set_options(&["--join", &seeds.join(","), "--cluster-restart-empty", "yes"]);
         node.restart();
     }
-    eventually("every node says that the cluster is well", || nodes.iter().all(is_ok));
+    await_everywhere(&nodes, "cluster_state", "ok");
     let after = agreement(&nodes, 3);
     assert_eq!(slots(&nodes[0]), before);
     for node in &nodes {
@@ -236,9 +220,9 @@ fn a_cluster_comes_back_under_other_ports() {
 #[test]
 fn a_node_says_where_it_is_reached_while_it_runs() {
     let nodes = cluster_of_three();
-    let id = nodes[0].command("CLUSTER MYID");
+    let id = nodes[0].id();
     let line = |node: &Server| {
-        let shown = node.command("CLUSTER NODES");
+        let shown = node.run("CLUSTER NODES");
         shown.lines().find(|line| line.starts_with(&id)).expect("a member").to_owned()
     };
     nodes[0].ok("CONFIG SET cluster-announce-ip 127.0.0.9 cluster-announce-hostname a.example");
@@ -248,7 +232,7 @@ fn a_node_says_where_it_is_reached_while_it_runs() {
             line.contains(" 127.0.0.9:") && line.contains(",a.example ")
         });
     }
-    let refused = nodes[0].command("CONFIG SET cluster-announce-hostname a,b");
+    let refused = nodes[0].error("CONFIG SET cluster-announce-hostname a,b");
     assert!(refused.contains("cannot announce '") && refused.contains(" a,b'"), "{refused}");
 }
 
@@ -265,9 +249,8 @@ fn two_processes_do_not_share_a_directory() {
 #[test]
 fn a_node_with_a_damaged_metadata_file_says_so_and_begins_blank() {
     let mut node = Server::start(SERVER, &[]);
-    let id = node.command("CLUSTER MYID");
-    node.signal("TERM");
-    node.wait();
+    let id = node.id();
+    node.stop();
     node.change_file("metadata.redb", |bytes| {
         // What a page is stands in its first byte.
         let kinds = bytes.iter_mut().skip(4096).step_by(4096);
@@ -277,7 +260,7 @@ fn a_node_with_a_damaged_metadata_file_says_so_and_begins_blank() {
     assert_eq!(status.code(), Some(1), "{said}");
     assert!(said.contains("panicked") && said.contains("metadata.redb was damaged"), "{said}");
     node.restart();
-    assert_ne!(node.command("CLUSTER MYID"), id);
+    assert_ne!(node.id(), id);
 }
 
 #[test]
@@ -285,12 +268,11 @@ fn a_node_with_another_secret_stays_outside() {
     let member = Server::start(SERVER, &["--cluster-secret", "swordfish"]);
     let stranger = Server::start(SERVER, &["--cluster-secret", "sword"]);
     for (here, there) in [(&member, &stranger), (&stranger, &member)] {
-        let refused = here.command(&format!("CLUSTER MEET 127.0.0.1 {}", there.port));
-        assert!(refused.contains("has a different cluster-secret"), "{refused}");
+        here.refuses(&format!("CLUSTER MEET 127.0.0.1 {}", there.port), "has a different cluster-secret");
         assert_eq!(here.signature().len(), 1);
     }
     let friend = Server::start(SERVER, &["--cluster-secret", "swordfish"]);
-    friend.ok(&format!("CLUSTER MEET 127.0.0.1 {}", member.port));
+    friend.meet(&member);
     assert_eq!(friend.signature().len(), 2);
 }
 
@@ -298,8 +280,8 @@ fn a_node_with_another_secret_stays_outside() {
 fn a_node_leaves_and_begins_anew() {
     let nodes = cluster_of_three();
     let leaver = Server::start(SERVER, &[]);
-    leaver.ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[1].port));
-    let id = leaver.command("CLUSTER MYID");
+    leaver.meet(&nodes[1]);
+    let id = leaver.id();
     agreement(&nodes, 4);
     for node in &nodes {
         node.ok(&format!("CLUSTER FORGET {id}"));
@@ -307,21 +289,20 @@ fn a_node_leaves_and_begins_anew() {
     agreement(&nodes, 3);
     leaver.ok("CLUSTER RESET HARD");
     assert_eq!(leaver.signature().len(), 1);
-    assert_ne!(leaver.command("CLUSTER MYID"), id);
-    leaver.ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[2].port));
+    assert_ne!(leaver.id(), id);
+    leaver.meet(&nodes[2]);
     assert_eq!(leaver.signature().len(), 4);
 }
 
 #[test]
 fn a_node_saves_when_it_is_asked_to_and_comes_back_with_its_data() {
-    let mut node = Server::start(SERVER, &["--cluster-restart-empty", "yes"]);
-    node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    eventually("it serves its slots", || node.command("SET a 1") == "OK");
+    let [mut node] = join(blank(&["--cluster-restart-empty", "yes"]));
+    node.await_reply("SET a 1", "OK");
     node.ok("SAVE");
-    assert!(node.command("INFO persistence").contains("rdb_saves:1"));
-    node.kill();
+    assert!(node.run("INFO persistence").contains("rdb_saves:1"));
     node.restart();
-    eventually("it serves its key again", || is_ok(&node) && node.command("GET a") == "1");
+    node.await_text("CLUSTER INFO", "cluster_state:ok");
+    node.await_reply("GET a", "1");
 }
 
 /// As when the terminal closes that it was started from.
@@ -330,7 +311,7 @@ fn memory_that_holds_no_data_is_told_apart() {
     // In a process of its own: nothing else is allocated or freed meanwhile.
     let node = Server::standalone(SERVER, &[]);
     node.ok(&format!("SET k {}", "x".repeat(10_000_000)));
-    let info = node.command("INFO memory");
+    let info = node.run("INFO memory");
     let field = |name: &str| {
         let value = info.lines().find_map(|line| line.strip_prefix(&format!("{name}:")));
         value.and_then(|value| value.trim().parse::<u64>().ok()).unwrap_or_else(|| panic!("{name} in {info}"))
@@ -351,38 +332,34 @@ fn a_node_outlives_a_hangup() {
 
 /// Two nodes, of which the first has all slots.
 fn all_and_nothing() -> [Server; 2] {
-    join([(); 2].map(|()| Server::start(SERVER, &["--enable-debug-command", "yes"])))
+    join(blank::<2>(&["--enable-debug-command", "yes"]))
 }
 
 #[test]
 fn a_node_that_is_emptied_gives_up_its_migrations() {
     const KEYS: usize = 40;
     let nodes = all_and_nothing();
-    let (to, slot) = (nodes[1].command("CLUSTER MYID"), nodes[0].command("CLUSTER KEYSLOT a"));
-    eventually("its slots are served", || nodes[0].command("SET a 1") == "OK");
+    let (to, slot) = (nodes[1].id(), nodes[0].run("CLUSTER KEYSLOT a"));
+    nodes[0].await_reply("SET a 1", "OK");
     for key in 1..KEYS {
-        nodes[0].command(&format!("SETRANGE {{a}}{key} 100000 x"));
+        nodes[0].run(&format!("SETRANGE {{a}}{key} 100000 x"));
     }
     // Copying them takes more than a minute.
     nodes[0].ok("CONFIG SET cluster-migration-max-rate 50kb");
     let empties: [(&Server, &[&str]); 3] =
         [(&nodes[1], &["FLUSHALL"]), (&nodes[1], &["MULTI", "FLUSHDB", "EXEC"]), (&nodes[0], &["FLUSHALL"])];
     for (round, (node, lines)) in empties.into_iter().enumerate() {
-        assert_eq!(
-            nodes[0].command("DBSIZE"),
-            KEYS.to_string(),
-            "what the target has is not what it is sent"
-        );
+        assert_eq!(nodes[0].run("DBSIZE"), KEYS.to_string(), "what the target has is not what it is sent");
         nodes[0].ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {to}"));
-        let told = || node.command("CLUSTER GETSLOTMIGRATIONS");
+        let told = || node.run("CLUSTER GETSLOTMIGRATIONS");
         eventually("keys are on their way", || told().contains("copying"));
-        node.converse(lines);
+        node.run_all(lines);
         eventually("the migration is given up", || {
             told().matches("failed").count() == round + 1
                 && told().matches("the data was flushed").count() == round + 1
         });
     }
-    assert_eq!(nodes[0].command("DBSIZE"), "0");
+    assert_eq!(nodes[0].run("DBSIZE"), "0");
     nodes[0].ok("SET a 1");
 }
 
@@ -393,19 +370,20 @@ fn a_script_does_not_leave_out_slots_that_are_about_to_move() {
     let directory = TempDir::with_prefix("nuthatch-order-").expect("the temporary directory is writable");
     let order = directory.path().join("order");
     nodes[1].restart_with(failpoints::VARIABLE, &order.display().to_string());
-    eventually("it serves its slots again", || is_ok(&nodes[1]));
+    nodes[1].await_text("CLUSTER INFO", "cluster_state:ok");
     // Slot 866 is that of `hello`. Its owner has given it up when the two others stand still, without whom nothing is decided.
-    eventually("it is there", || nodes[0].command("SET hello 1") == "OK");
+    nodes[0].await_reply("SET hello 1", "OK");
     fs::write(&order, "target-granted stop 0").expect("writable");
     nodes[2].signal("STOP");
-    let begin = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 866 866 NODE {}", nodes[1].command("CLUSTER MYID"));
+    let begin = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 866 866 NODE {}", nodes[1].id());
+    // The stopped node may have led the metadata group, so the outcome of a request can be unknown.
     eventually("the target stands still", || {
-        let waits = order.exists();
-        if waits {
-            // Refused if it was heard the last time, whatever was answered then.
-            nodes[0].command(&begin);
+        if order.exists()
+            && let Err(error) = nodes[0].try_run(&begin)
+        {
+            assert!(error.contains(ELECTION[0]) || error.contains("already being migrated"), "{error}");
         }
-        !waits
+        !order.exists()
     });
 
     let flush = ["EVAL", "return redis.call('FLUSH' .. 'ALL')", "0"];
@@ -428,18 +406,18 @@ fn a_script_does_not_leave_out_slots_that_are_about_to_move() {
 #[test]
 fn deleted_keys_do_not_come_back_with_their_slot() {
     let nodes = all_and_nothing();
-    let ids = [0, 1].map(|place: usize| nodes[place].command("CLUSTER MYID"));
+    let ids = [0, 1].map(|place: usize| nodes[place].id());
     let keys = ["a", "b"];
     eventually("its slots are served", || {
-        keys.iter().all(|key| nodes[0].command(&format!("SET {key} old")) == "OK")
+        keys.iter().all(|key| nodes[0].answers(&format!("SET {key} old"), "OK"))
     });
-    let slots = keys.map(|key| nodes[0].command(&format!("CLUSTER KEYSLOT {key}")));
+    let slots = keys.map(|key| nodes[0].run(&format!("CLUSTER KEYSLOT {key}")));
     for slot in &slots {
         nodes[0].ok(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", ids[1]));
         nodes[0].ok(&format!("CLUSTER SETSLOT {slot} NODE {}", ids[1]));
     }
     for key in keys {
-        eventually("it is there", || nodes[1].command(&format!("DEL {key}")) == "1");
+        nodes[1].await_reply(&format!("DEL {key}"), "1");
     }
     // With the step that tools make first, and without it.
     nodes[1].ok(&format!("CLUSTER SETSLOT {} MIGRATING {}", slots[0], ids[0]));
@@ -447,8 +425,7 @@ fn deleted_keys_do_not_come_back_with_their_slot() {
         nodes[1].ok(&format!("CLUSTER SETSLOT {slot} NODE {}", ids[0]));
     }
     for key in keys {
-        eventually("the slot is back", || !nodes[0].command(&format!("GET {key}")).starts_with("MOVED "));
-        assert_eq!(nodes[0].command(&format!("EXISTS {key}")), "0");
+        assert_eq!(nodes[0].run_after(&["MOVED "], &format!("EXISTS {key}")), "0");
     }
 }
 
@@ -457,11 +434,10 @@ fn what_came_during_a_save_is_saved_at_the_end() {
     let mut node = Server::standalone(SERVER, &["--save", "3600 1"]);
     // Few keys with much in them are made in no time, and take long to save.
     node.ok("DEBUG POPULATE 2000 key 50000");
-    assert_eq!(node.command("BGSAVE"), "Background saving started");
+    assert_eq!(node.run("BGSAVE"), "Background saving started");
     // It begins a moment later, and the last of them come behind that.
     (0..50).for_each(|number| node.ok(&format!("SET after:{number} 1")));
-    node.signal("TERM");
-    node.wait();
+    node.stop();
     node.restart();
-    assert_eq!(node.command("DBSIZE"), "2050");
+    assert_eq!(node.run("DBSIZE"), "2050");
 }

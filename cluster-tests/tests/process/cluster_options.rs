@@ -3,7 +3,7 @@
 use nuthatch_harness::{Server, eventually};
 
 use crate::subcommands::nuthatch;
-use crate::{SERVER, join, shard};
+use crate::{ELECTION, blank, join, shard};
 
 fn value(node: &Server, option: &str) -> String {
     let reply = node.try_command(&["CONFIG", "GET", option]).expect("a reply");
@@ -19,7 +19,7 @@ fn restart(node: &mut Server, options: &[&str]) {
 #[test]
 fn an_edit_is_named_until_all_nodes_have_it_and_config_set_outlasts_a_restart() {
     let first = ["--cluster-min-insync", "2", "--cluster-failover-timeout", "600"];
-    let mut nodes = join([(); 2].map(|()| Server::start(SERVER, &first)));
+    let mut nodes = join(blank::<2>(&first));
     eventually("the first values are stored", || value(&nodes[0], "cluster-failover-timeout") == "600");
     let edited = ["--cluster-min-insync", "3", "--cluster-databases", "4"];
     let differences = |node: &Server| node.info("cluster_options_overridden");
@@ -54,9 +54,7 @@ fn a_long_failover_timeout_tolerates_pauses_and_can_be_lowered() {
     assert_eq!(nodes[0].converse(&["SET key value", "WAIT 1 1200", "SET key value"]), ["+OK", ":0", "+OK"]);
     nodes[1..].iter().for_each(|node| node.signal("CONT"));
 
-    eventually("the timeout is lowered", || {
-        nodes[0].command("CONFIG SET cluster-failover-timeout 500") == "OK"
-    });
+    nodes[0].run_after(ELECTION, "CONFIG SET cluster-failover-timeout 500");
     nodes[1..].iter_mut().for_each(Server::kill);
-    eventually("the shorter lease ends", || nodes[0].command("GET key").contains("CLUSTERDOWN"));
+    nodes[0].await_error("GET key", "CLUSTERDOWN");
 }

@@ -3,8 +3,6 @@
 mod peers;
 mod producers;
 
-use std::io::Write;
-
 use nuthatch_harness::{Connection, Server, eventually};
 use nuthatch_proto::resp::Frame;
 
@@ -13,7 +11,7 @@ use crate::{SERVER, shard};
 /// Sends commands without waiting for their replies.
 fn send(server: &Server, lines: &str) -> Connection {
     let mut connection = server.connect();
-    connection.write_all(format!("{lines}\n").as_bytes()).expect("the server reads");
+    connection.send_line(lines);
     connection
 }
 
@@ -26,12 +24,12 @@ fn become_positive(server: &Server, fields: &str) {
 #[test]
 fn the_reported_version_follows_the_option() {
     let server = Server::standalone(SERVER, &[]);
-    server.converse(&["HSETEX h EX 1000 FIELDS 2 f 1 g 2", "SET k 1"]);
+    server.run_all(&["HSETEX h EX 1000 FIELDS 2 f 1 g 2", "SET k 1"]);
     for (option, version, more) in
         [("7.4", "7.4.0", ",subexpiry=1"), ("7.2", "7.2.4", ""), ("7.0", "7.2.4", "")]
     {
         server.ok(&format!("CONFIG SET compatibility-version {option}"));
-        assert!(server.command("HELLO").contains(version));
+        assert!(server.run("HELLO").contains(version));
         assert_eq!(server.info("redis_version"), version);
         assert_eq!(server.info("db0"), format!("keys=2,expires=0,avg_ttl=0{more}"));
     }
@@ -65,13 +63,13 @@ fn info_counts_clients_by_what_they_do() {
 fn info_counts_expiry_snapshots_and_replication() {
     let primary = Server::standalone(SERVER, &["--slowlog-log-slower-than", "0", "--appendonly", "yes"]);
     let replica = Server::standalone(SERVER, &["--replica-read-only", "no"]);
-    replica.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()));
-    eventually("the replica follows", || replica.is_linked());
+    replica.follow(&primary);
     replica.ok("SET own 1 EX 1000");
-    primary.converse(&["SET k 1 PX 1", "HSETEX h PX 1 FIELDS 2 f 1 g 2", "MGET a b", "RESTORE r 0 x"]);
+    primary.run_all(&["SET k 1 PX 1", "HSETEX h PX 1 FIELDS 2 f 1 g 2", "MGET a b"]);
+    primary.refuses("RESTORE r 0 x", "payload");
     become_positive(&primary, "expired_keys_active expired_subkeys_active expired_subkeys");
     assert_eq!(primary.info("expired_fields"), "2");
-    primary.converse(&["SAVE", "BGREWRITEAOF", "CONFIG SET maxmemory 1"]);
+    primary.run_all(&["SAVE", "BGREWRITEAOF", "CONFIG SET maxmemory 1"]);
     become_positive(
         &primary,
         "total_net_repl_output_bytes mem_total_replication_buffers rdb_last_cow_size aof_last_cow_size
@@ -90,7 +88,7 @@ fn info_counts_expiry_snapshots_and_replication() {
 #[test]
 fn a_cluster_counts_its_traffic_and_takes_the_options_of_valkey() {
     let [mut primary, replica, other] = shard(&[]);
-    eventually("the shard serves", || primary.command("SET b 1") == "OK");
+    primary.await_reply("SET b 1", "OK");
     primary.ok(&format!("CLUSTER SETSLOT 3300 MIGRATING {} TIMEOUT 5000", other.id()));
     become_positive(
         &primary,
@@ -98,8 +96,8 @@ fn a_cluster_counts_its_traffic_and_takes_the_options_of_valkey() {
     );
     become_positive(&replica, "total_net_repl_input_bytes instantaneous_input_repl_kbps");
     become_positive(&other, "total_net_cluster_slot_import_bytes");
-    eventually("the slot has moved", || other.command("GET b") == "1");
-    assert!(primary.command("SHUTDOWN SAFE").contains("primary with slots"));
+    other.await_reply("GET b", "1");
+    primary.refuses("SHUTDOWN SAFE", "primary with slots");
     let _client = send(&primary, "SHUTDOWN SAFE FORCE FAILOVER");
     primary.wait();
     eventually("the replica takes over", || replica.info("role") == "master");
@@ -109,31 +107,31 @@ fn a_cluster_counts_its_traffic_and_takes_the_options_of_valkey() {
 fn a_cancelled_save_writes_no_file_and_is_no_failure() {
     let server = Server::standalone(SERVER, &[]);
     // The snapshot cannot begin before the transaction ends.
-    server.converse(&["MULTI", "SET k 1", "BGSAVE", "BGSAVE CANCEL", "EXEC"]);
+    server.run_all(&["MULTI", "SET k 1", "BGSAVE", "BGSAVE CANCEL", "EXEC"]);
     eventually("the save ends", || server.info("rdb_bgsave_in_progress") == "0");
     assert!(server.log().contains("cancelled by BGSAVE CANCEL") && !server.dir().join("dump.rdb").exists());
     assert_eq!(server.info("rdb_last_bgsave_status"), "ok");
-    assert!(server.command("BGSAVE CANCEL").contains("not in progress"));
+    server.refuses("BGSAVE CANCEL", "not in progress");
     server.ok("SAVE");
 }
 
 #[test]
 fn blocked_consumers_claim_an_entry_each_time_it_becomes_idle() {
     let server = Server::standalone(SERVER, &[]);
-    server.converse(&["XADD s 1 f v", "XGROUP CREATE s block 0", "XREADGROUP GROUP block a STREAMS s >"]);
+    server.run_all(&["XADD s 1 f v", "XGROUP CREATE s block 0", "XREADGROUP GROUP block a STREAMS s >"]);
     let read = |options| send(&server, &format!("XREADGROUP GROUP block b {options} STREAMS s >"));
     for mut consumer in ["CLAIM 200 BLOCK 0", "BLOCK 1000000 CLAIM 200"].map(read) {
         assert!(format!("{:?}", consumer.frame().unwrap()).contains("1-0"));
     }
-    assert!(server.command("XPENDING s block - + 1 b").ends_with("Integer(3)])])"));
+    assert!(server.run("XPENDING s block - + 1 b").ends_with("Integer(3)])])"));
     assert_eq!(read("CLAIM 1000000 BLOCK 1").frame().unwrap(), Frame::Null);
 }
 
 #[test]
 fn key_sizes_are_counted_at_once_or_in_the_background() {
     let server = Server::standalone(SERVER, &[]);
-    server.converse(&["SET a ''", "SETRANGE b 5000 x", "SELECT 2", "RPUSH l a b c"]);
-    let has = |text| server.command("INFO keysizes").contains(text);
+    server.run_all(&["SET a ''", "SETRANGE b 5000 x", "SELECT 2", "RPUSH l a b c"]);
+    let has = |text| server.run("INFO keysizes").contains(text);
     assert!(has("db0_distrib_strings_sizes:0=1,4K=1\r\ndb2_distrib_lists_items:2=1\r\n"));
     server.ok("DEBUG POPULATE 11000 {key} 20");
     assert!(has("keysizes_age_seconds:-1"));
@@ -143,8 +141,8 @@ fn key_sizes_are_counted_at_once_or_in_the_background() {
 #[test]
 fn overdue_keys_and_large_replies_are_counted() {
     let server = Server::standalone(SERVER, &[]);
-    server.converse(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET a 1 PX 1", "HSETEX h PX 1 FIELDS 1 f 1"]);
-    server.try_command(&["ECHO", &"x".repeat(4_000_000)]).unwrap();
+    server.run_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET a 1 PX 1", "HSETEX h PX 1 FIELDS 1 f 1"]);
+    server.connect().run_words(&["ECHO", &"x".repeat(4_000_000)]);
     become_positive(
         &server,
         "expired_stale_perc expired_keys_with_volatile_items_stale_perc reply_buffer_shrinks",
@@ -155,19 +153,16 @@ fn overdue_keys_and_large_replies_are_counted() {
 fn a_replica_of_no_one_is_an_empty_primary() {
     let [primary, mut replica] = shard(&["--appendonly", "yes"]);
     primary.ok("MSET key 1 {key}old 1");
-    eventually("the replica has the keys", || replica.command("DBSIZE") == "2");
+    replica.await_reply("DBSIZE", "2");
     assert!(replica.connect().say(&format!("CLUSTER REPLICATE {}", replica.id())).contains("myself"));
     [&primary, &replica].into_iter().for_each(|node| node.ok("CLUSTER REPLICATE NO ONE"));
     eventually("it is an empty primary", || {
-        replica.info("role") == "master" && replica.command("DBSIZE") == "0"
+        replica.info("role") == "master" && replica.answers("DBSIZE", "0")
     });
-    replica.kill();
     replica.restart();
-    assert_eq!(primary.command("DEL {key}old"), "1");
-    let order = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 12539 12539 NODE {}", replica.id());
-    eventually("it serves a slot", || {
-        primary.connect().say(&order);
-        replica.connect().query("GET key") == "1"
-    });
-    assert_eq!(replica.command("DBSIZE"), "1");
+    assert_eq!(primary.run("DEL {key}old"), "1");
+    replica.await_text("CLUSTER INFO", "cluster_state:ok");
+    primary.start_migration(12539..=12539, &replica);
+    replica.await_reply("GET key", "1");
+    assert_eq!(replica.run("DBSIZE"), "1");
 }

@@ -21,18 +21,14 @@ fn cache(options: &[&str]) -> Server {
     let server = Server::standalone(SERVER, &[&["--maxmemory-policy", "allkeys-lru"], options].concat());
     (0..10).for_each(|key| server.ok(&format!("SET {key} value")));
     assert_eq!(server.connect().say("SETRANGE large 9999999 x"), ":10000000");
-    server.ok(&format!("CONFIG SET maxmemory {}", number(&server, "used_memory") + 20_000_000));
+    server.ok(&format!("CONFIG SET maxmemory {}", server.number("used_memory") + 20_000_000));
     server
-}
-
-fn number(server: &Server, field: &str) -> u64 {
-    server.info(field).parse().expect("a number")
 }
 
 #[track_caller]
 fn assert_cache_is_whole(server: &Server) {
     server.ok("SET 0 other");
-    assert_eq!((server.command("DBSIZE"), number(server, "evicted_keys")), ("11".to_owned(), 0));
+    assert_eq!((server.run("DBSIZE"), server.number("evicted_keys")), ("11".to_owned(), 0));
 }
 
 /// Sends `request` until the server closes the connection.
@@ -47,7 +43,7 @@ fn a_pipeline_is_read_while_its_replies_wait() {
     client.send(request.repeat(1000));
     client.stream().shutdown(Shutdown::Write).unwrap();
     assert_cache_is_whole(&server);
-    assert!(number(&server, "client_recent_max_output_buffer") < 1 << 20);
+    assert!(server.number("client_recent_max_output_buffer") < 1 << 20);
     (0..1000).for_each(|_| client.expect(&reply));
     client.expect_closed();
 }
@@ -63,7 +59,7 @@ fn a_pipeline_is_read_while_a_command_waits() {
         ("CLIENT PAUSE 600000 WRITE\r\nINCR n", "CLIENT UNPAUSE", "+OK\r\n:1\r\n"),
     ] {
         client.send(format!("{command}\r\n{}", request.repeat(1000)));
-        server.command(release);
+        server.run(release);
         client.expect(answer);
         (0..1000).for_each(|_| client.expect(&reply));
     }
@@ -76,11 +72,11 @@ fn the_query_buffer_limit_disconnects_logs_and_counts() {
         let mut client = server.connect();
         client.send_line(first);
         flood(&client, &echo().0);
-        eventually(first, || number(&server, "client_query_buffer_limit_disconnections") == count);
+        eventually(first, || server.number("client_query_buffer_limit_disconnections") == count);
     }
     eventually("the log names the limit", || server.log().matches("client-query-buffer-limit").count() == 4);
     server.ok("CONFIG RESETSTAT");
-    assert_eq!(number(&server, "client_query_buffer_limit_disconnections"), 0);
+    assert_eq!(server.number("client_query_buffer_limit_disconnections"), 0);
 }
 
 #[test]
@@ -90,16 +86,16 @@ fn client_memory_evicts_no_key() {
     readers.iter_mut().for_each(|reader| reader.check("GET large\r\n", "$10000000\r\n"));
     let [mut transaction, mut subscriber, mut publisher] = [(); 3].map(|()| server.connect());
     transaction.talk(&[("MULTI", "+OK")]);
-    subscriber.ask("SUBSCRIBE channel").unwrap();
+    subscriber.run("SUBSCRIBE channel");
     let (request, bulk) = echo();
     for _ in 0..1000 {
         transaction.check(&request, "+QUEUED\r\n");
         publisher.check(format!("*3\r\n$7\r\nPUBLISH\r\n$7\r\nchannel\r\n{bulk}"), ":1\r\n");
     }
-    assert!(number(&server, "mem_clients_normal") > 100_000_000);
+    assert!(server.number("mem_clients_normal") > 100_000_000);
     assert_cache_is_whole(&server);
     drop((readers, transaction, subscriber));
-    eventually("the memory is released", || number(&server, "mem_not_counted_for_evict") < 1 << 20);
+    eventually("the memory is released", || server.number("mem_not_counted_for_evict") < 1 << 20);
 }
 
 #[test]
@@ -111,10 +107,10 @@ fn registrations_and_arguments_evict_no_key() {
         let mut client = server.connect();
         let bulks: String = names.iter().map(|name| format!("$6\r\n{name}\r\n")).collect();
         client.send(format!("*100001\r\n${}\r\n{command}\r\n{bulks}", command.len()));
-        eventually(command, || number(&server, "mem_clients_normal") > 40_000_000);
+        eventually(command, || server.number("mem_clients_normal") > 40_000_000);
         assert_cache_is_whole(&server);
         drop(client);
-        eventually("the client is gone", || number(&server, "connected_clients") == 1);
+        eventually("the client is gone", || server.number("connected_clients") == 1);
     }
     let reply = |words: &[&str]| server.try_command(words).unwrap();
     assert_eq!(reply(&["EVAL", "return 'done'", "0", &large]).as_text(), Some("done"));
@@ -132,7 +128,7 @@ fn maxmemory_clients_spares_small_and_protected_clients() {
     transaction.send_line("MULTI");
     flood(&transaction, &echo().0);
     flood(&pipeline, &echo().0);
-    eventually("three clients are evicted", || number(&server, "evicted_clients") == 3);
+    eventually("three clients are evicted", || server.number("evicted_clients") == 3);
     protected.expect("\0".repeat(9_999_999) + "x\r\n");
     small.talk(&[("PING", "+PONG")]);
     assert_cache_is_whole(&server);
@@ -153,7 +149,6 @@ fn a_unix_socket_serves_without_a_port_and_after_a_crash() {
         assert!(info.contains("cache.sock:0 ") && info.contains("flags=U "), "{info}");
         assert!(client.bulk().contains("tcp_port:0"));
     }
-    server.signal("TERM");
-    server.wait();
+    server.stop();
     assert!(!path.exists());
 }

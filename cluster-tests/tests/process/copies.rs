@@ -3,7 +3,7 @@
 use nuthatch_harness::{Server, eventually};
 use nuthatch_proto::resp::Frame;
 
-use crate::{SERVER, join};
+use crate::{blank, join, shard};
 
 // A machine that runs many tests at once may pause a process for longer than a lease lasts.
 const OPTIONS: &[&str] = &["--enable-debug-command", "yes", "--cluster-writes-when-cut-off", "yes"];
@@ -24,14 +24,12 @@ fn fill(node: &Server, from: usize) {
         ]
     }));
     let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
-    let errors: Vec<String> =
-        node.converse(&lines).into_iter().filter(|reply| reply.starts_with('-')).collect();
-    assert_eq!(errors, Vec::<String>::new());
+    node.run_all(&lines);
 }
 
 /// A primary with all slots, a node that is to copy it, and a third for the majority of the metadata group.
 fn cluster() -> [Server; 3] {
-    join([(); 3].map(|()| Server::start(SERVER, OPTIONS)))
+    join(blank::<3>(OPTIONS))
 }
 
 fn is_in_sync(primary: &Server, replica: &Server) -> bool {
@@ -44,16 +42,15 @@ fn is_in_sync(primary: &Server, replica: &Server) -> bool {
 fn compare(primary: &Server, replica: &Server) {
     let offset = |node: &Server| node.info("master_repl_offset");
     eventually("the replica has the whole log", || offset(primary) == offset(replica));
-    assert_eq!(primary.command("DEBUG DIGEST"), replica.command("DEBUG DIGEST"));
-    assert_ne!(primary.command("DEBUG DIGEST"), "0".repeat(40));
+    assert_eq!(primary.run("DEBUG DIGEST"), replica.run("DEBUG DIGEST"));
+    assert_ne!(primary.run("DEBUG DIGEST"), "0".repeat(40));
 }
 
 #[test]
 fn a_replica_copies_follows_and_takes_over() {
     let mut nodes = cluster();
     fill(&nodes[0], 0);
-    let id = nodes[0].command("CLUSTER MYID");
-    nodes[1].ok(&format!("CLUSTER REPLICATE {id}"));
+    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
     // More is written while slots are copied.
     fill(&nodes[0], 5_000);
     eventually("the copy is whole", || is_in_sync(&nodes[0], &nodes[1]));
@@ -61,21 +58,19 @@ fn a_replica_copies_follows_and_takes_over() {
     assert_eq!(nodes[0].converse(&["SET k1 acknowledged", "WAIT 1 20000"]), ["+OK", ":1"]);
     compare(&nodes[0], &nodes[1]);
 
-    let moved = nodes[1].command("GET k1");
+    let moved = nodes[1].error("GET k1");
     assert!(moved.starts_with("MOVED "), "{moved}");
     assert_eq!(nodes[1].converse(&["READONLY", "GET k1"]), ["+OK", "$12"]);
     let moved = nodes[1].converse(&["READONLY", "SET k1 2"]);
     assert!(moved[1].starts_with("-MOVED "), "{moved:?}");
-    assert!(nodes[1].command("FLUSHALL").starts_with("READONLY "));
-    assert!(nodes[1].command("WAIT 0 0").starts_with("ERR WAIT cannot be used with replica instances."));
+    assert!(nodes[1].error("FLUSHALL").starts_with("READONLY "));
+    assert!(nodes[1].error("WAIT 0 0").starts_with("ERR WAIT cannot be used with replica instances."));
 
-    eventually("the copy is in the in-sync set", || {
-        nodes[2].command("CLUSTER SLOTS").contains(&nodes[1].port.to_string())
-    });
+    nodes[2].await_in_sync(&nodes[1]);
     nodes[0].kill();
-    eventually("the replica has taken over", || nodes[1].command("GET k1") == "acknowledged");
+    nodes[1].await_reply("GET k1", "acknowledged");
     fill(&nodes[1], 20_000);
-    assert!(nodes[1].command("ROLE").contains("master"));
+    assert!(nodes[1].run("ROLE").contains("master"));
 
     nodes[0].restart();
     eventually("the old primary follows", || is_in_sync(&nodes[1], &nodes[0]));
@@ -89,7 +84,7 @@ fn a_slot_may_take_longer_to_copy_than_a_primary_may_be_silent() {
     let nodes = cluster();
     // The first slot that is copied.
     nodes[0].ok("DEBUG POPULATE 150000 {06S}");
-    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].command("CLUSTER MYID")));
+    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
     eventually("the copy is whole", || is_in_sync(&nodes[0], &nodes[1]));
     assert_eq!(nodes[0].info("sync_full"), "1", "it did not begin anew");
 }
@@ -100,7 +95,7 @@ fn large_values_change_while_a_replica_copies_them() {
     for version in ["0", "2"] {
         let options =
             [OPTIONS, &["--cluster-max-version", version, "--replica-copy-max-rate", "500kb"]].concat();
-        let [primary, replica] = join([(); 2].map(|()| Server::start(SERVER, &options)));
+        let [primary, replica] = join(blank(&options));
         let text = "v".repeat(500);
         let write = |numbers: std::ops::Range<usize>, kinds: usize| {
             let lines = numbers.flat_map(|number| {
@@ -115,8 +110,7 @@ fn large_values_change_while_a_replica_copies_them() {
                 lines.into_iter().take(kinds)
             });
             let lines: Vec<String> = lines.collect();
-            let replies = primary.converse(&lines.iter().map(String::as_str).collect::<Vec<_>>());
-            assert!(!replies.iter().any(|reply| reply.starts_with('-')), "{replies:?}");
+            primary.run_all(&Vec::from_iter(lines.iter().map(String::as_str)));
         };
         write(0..600, 4);
         replica.ok(&format!("CLUSTER REPLICATE {}", primary.id()));
@@ -141,7 +135,7 @@ fn values_longer_than_a_message_are_copied_and_followed() {
     for number in 0..20 {
         assert_eq!(set(&["HSET", "many", &number.to_string(), &text[..1 << 20]]), Frame::Integer(1));
     }
-    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].command("CLUSTER MYID")));
+    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
     eventually("the copy is whole", || is_in_sync(&nodes[0], &nodes[1]));
     compare(&nodes[0], &nodes[1]);
     // Now as a record, and one that is longer than all that is kept for replicas.
@@ -156,57 +150,38 @@ fn values_longer_than_a_message_are_copied_and_followed() {
 fn a_replica_can_be_reset_right_after_it_was_forgotten() {
     let nodes = cluster();
     fill(&nodes[0], 0);
-    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].command("CLUSTER MYID")));
+    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
     eventually("the copy is whole", || is_in_sync(&nodes[0], &nodes[1]));
     for node in [&nodes[2], &nodes[0]] {
-        node.ok(&format!("CLUSTER FORGET {}", nodes[1].command("CLUSTER MYID")));
+        node.ok(&format!("CLUSTER FORGET {}", nodes[1].id()));
     }
-    assert_eq!(nodes[1].command("CLUSTER RESET"), "OK");
-    eventually("it is alone", || nodes[1].command("CLUSTER INFO").contains("cluster_known_nodes:1\r\n"));
-    assert_eq!(nodes[1].command("DBSIZE"), "0");
+    assert_eq!(nodes[1].run("CLUSTER RESET"), "OK");
+    nodes[1].await_text("CLUSTER INFO", "cluster_known_nodes:1\r\n");
+    assert_eq!(nodes[1].run("DBSIZE"), "0");
 }
 
 #[test]
 fn an_operator_changes_the_primary_and_alone_gives_lost_data_up() {
     let mut nodes = cluster();
-    let ids = [0, 1].map(|place: usize| nodes[place].command("CLUSTER MYID"));
-    let copies = format!("CLUSTER REPLICATE {}", ids[0]);
     nodes[2].ok("CONFIG SET witness yes");
-    eventually("the third is a witness", || nodes[2].command("CLUSTER ADDSLOTS 0").contains("is a witness"));
+    nodes[2].await_error("CLUSTER ADDSLOTS 0", "is a witness");
     nodes[0].ok("SET k1 kept");
-    nodes[1].ok(&copies);
-    let tells = |node: &Server| {
-        let slots = node.command("CLUSTER SLOTS");
-        slots.contains(&ids[0]) && slots.contains(&ids[1])
-    };
-    let told = |nodes: &[Server]| nodes.iter().all(tells);
-    eventually("clients are told of the copy", || told(&nodes));
-    assert_eq!(nodes[0].command("CLUSTER FAILOVER"), "ERR You should send CLUSTER FAILOVER to a replica");
+    nodes[1].replicate(&nodes[0]);
+    nodes.iter().for_each(|node| node.await_in_sync(&nodes[1]));
+    assert_eq!(nodes[0].error("CLUSTER FAILOVER"), "ERR You should send CLUSTER FAILOVER to a replica");
     nodes[1].ok("CLUSTER FAILOVER");
-    assert_eq!(nodes[1].command("GET k1"), "kept");
-    eventually("the old one knows", || nodes[0].command("GET k1").starts_with("MOVED "));
+    assert_eq!(nodes[1].run("GET k1"), "kept");
+    nodes[0].await_error("GET k1", "MOVED ");
 
-    eventually("the old one follows", || told(&nodes));
-    let give_up = format!("CLUSTER FORCE-EMPTY {}", ids[0]);
-    assert!(nodes[2].command(&give_up).contains("is not offline"));
+    nodes.iter().for_each(|node| node.await_in_sync(&nodes[0]));
+    let give_up = format!("CLUSTER FORCE-EMPTY {}", nodes[0].id());
+    nodes[2].refuses(&give_up, "is not offline");
     nodes[..2].iter_mut().for_each(Server::kill);
     nodes[..2].iter_mut().for_each(Server::restart);
-    let is_lost = |node: &Server| node.command("CLUSTER INFO").contains("cluster_shards_offline:1");
-    eventually("the shard is offline", || is_lost(&nodes[2]));
-    assert!(nodes[1].command("GET k1").starts_with("CLUSTERDOWN "));
+    nodes[2].await_text("CLUSTER INFO", "cluster_shards_offline:1");
+    assert!(nodes[1].error("GET k1").starts_with("CLUSTERDOWN "));
     nodes[2].ok(&give_up);
-    eventually("it begins from nothing", || nodes[0].command("SET k1 new") == "OK");
-}
-
-/// A primary and a replica that is in sync, and a third for the majority.
-fn pair() -> [Server; 3] {
-    let nodes = cluster();
-    let id = nodes[1].command("CLUSTER MYID");
-    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].command("CLUSTER MYID")));
-    eventually("the copy is in the in-sync set", || {
-        nodes[2].command("CLUSTER SLOTS").contains(&id) && is_in_sync(&nodes[0], &nodes[1])
-    });
-    nodes
+    nodes[0].await_reply("SET k1 new", "OK");
 }
 
 /// Counts twice, and is busy in between for longer than a primary may be silent.
@@ -217,28 +192,29 @@ const SLOW: &str = "redis.call('INCR', KEYS[1]) \
 
 #[test]
 fn a_planned_switch_waits_for_a_command_that_takes_long() {
-    let nodes = pair();
+    let nodes = shard::<3>(OPTIONS);
     nodes[0].ok("CONFIG SET busy-reply-threshold 1");
     let mut count = 0;
     // A machine without time for its processes makes it too long for a switch, which is said then.
     eventually("the replica has taken over", || {
         let (counted, switched) = std::thread::scope(|threads| {
             let slow = threads.spawn(|| nodes[0].try_command(&["EVAL", SLOW, "1", "n"]));
-            eventually("it runs", || nodes[0].command("PING").starts_with("BUSY "));
-            let switched = nodes[1].command("CLUSTER FAILOVER");
+            nodes[0].await_error("PING", "BUSY ");
+            let switched = nodes[1].try_run("CLUSTER FAILOVER");
             (slow.join().expect("no panic").expect("an answer"), switched)
         });
         count += 2;
         assert_eq!(counted, Frame::Integer(count), "it was answered, and is not in doubt");
-        assert!(switched == "OK" || switched.starts_with("ERR The master does not hand over"), "{switched}");
-        switched == "OK"
+        switched
+            .inspect_err(|error| assert!(error.starts_with("ERR The master does not hand over"), "{error}"))
+            .is_ok()
     });
-    assert_eq!(nodes[1].command("GET n"), count.to_string());
+    assert_eq!(nodes[1].run("GET n"), count.to_string());
 }
 
 #[test]
 fn scripts_and_watches_follow_a_planned_switch() {
-    let nodes = pair();
+    let nodes = shard::<3>(OPTIONS);
     let count = || {
         let counted =
             |node: &Server| node.try_command(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", "n"]);
@@ -252,21 +228,21 @@ fn scripts_and_watches_follow_a_planned_switch() {
         }
     };
     for _ in 0..5 {
-        let before: u64 = nodes[0].command("INCR n").parse().expect("a number");
+        let before: u64 = nodes[0].run("INCR n").parse().expect("a number");
         let counts = std::thread::scope(|threads| {
             let clients = [(); 4].map(|()| threads.spawn(count));
-            eventually("they count", || nodes[0].command("GET n") != before.to_string());
+            eventually("they count", || nodes[0].run("GET n") != before.to_string());
             nodes[1].ok("CLUSTER FAILOVER");
-            assert_eq!(nodes[1].command("WATCH n"), "OK");
+            assert_eq!(nodes[1].run("WATCH n"), "OK");
             clients.map(|client| client.join().expect("no panic"))
         });
         for (_, last) in &counts {
             assert!(matches!(last, Frame::Error(text) if text.starts_with("MOVED ")), "{last:?}");
         }
         let times: u64 = counts.iter().map(|(times, _)| times).sum();
-        assert_eq!(nodes[1].command("GET n"), (before + times).to_string());
+        assert_eq!(nodes[1].run("GET n"), (before + times).to_string());
         eventually("the old one follows", || is_in_sync(&nodes[1], &nodes[0]));
-        eventually("it takes over again", || nodes[0].command("CLUSTER FAILOVER") == "OK");
+        nodes[0].take_over();
     }
 }
 
@@ -275,19 +251,16 @@ fn scripts_and_watches_follow_a_planned_switch() {
 fn with_a_witness_one_copy_goes_on_and_one_that_hears_nobody_falls_silent() {
     let mut nodes = cluster();
     nodes[2].ok("CONFIG SET witness yes");
-    eventually("the third is a witness", || nodes[2].command("CLUSTER ADDSLOTS 0").contains("is a witness"));
-    let ids = [0, 1].map(|place: usize| nodes[place].command("CLUSTER MYID"));
+    nodes[2].await_error("CLUSTER ADDSLOTS 0", "is a witness");
     nodes[0].ok("SET k1 kept");
-    nodes[1].ok(&format!("CLUSTER REPLICATE {}", ids[0]));
-    eventually("the copy is in the in-sync set", || {
-        nodes[2].command("CLUSTER SLOTS").contains(&ids[1]) && is_in_sync(&nodes[0], &nodes[1])
-    });
+    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
+    nodes[2].await_in_sync(&nodes[1]);
     nodes[0].kill();
-    eventually("the replica has taken over", || nodes[1].command("GET k1") == "kept");
+    nodes[1].await_reply("GET k1", "kept");
 
     nodes[0].restart();
     eventually("the old primary follows", || is_in_sync(&nodes[1], &nodes[0]));
-    let reads = |node: &Server| node.converse(&["READONLY", "GET k1"]).remove(1);
+    let reads = |node: &Server| node.last_reply(&["READONLY", "GET k1"]);
     assert_eq!(reads(&nodes[0]), "$4");
     // Nobody can replace the primary now, or tell the copy that it is out of date.
     nodes[1..].iter_mut().for_each(Server::kill);
@@ -297,24 +270,17 @@ fn with_a_witness_one_copy_goes_on_and_one_that_hears_nobody_falls_silent() {
 /// Only five nodes vote. The sixth knows of no leader, and may follow the very node that is gone.
 #[test]
 fn a_replica_outside_the_metadata_group_takes_over() {
-    let mut nodes = [(); 6].map(|()| Server::start(SERVER, OPTIONS));
-    nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    for node in &nodes[1..] {
-        node.ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port));
-    }
+    let mut nodes = join(blank::<6>(OPTIONS));
     let mut outside = Vec::new();
     eventually("all but one hear a leader", || {
-        let info = |number: &usize| nodes[*number].command("CLUSTER INFO");
+        let info = |number: &usize| nodes[*number].run("CLUSTER INFO");
         outside = (0..6).filter(|number| info(number).contains("cluster_metadata_leader:\r\n")).collect();
         outside.len() == 1 && (0..6).all(|number| info(&number).contains("cluster_metadata_voters:5"))
     });
     let replica = outside[0];
-    nodes[replica].ok(&format!("CLUSTER REPLICATE {}", nodes[0].command("CLUSTER MYID")));
-    eventually("the copy is in the in-sync set", || {
-        let slots = nodes[1].command("CLUSTER SLOTS");
-        slots.contains(&nodes[replica].port.to_string()) && is_in_sync(&nodes[0], &nodes[replica])
-    });
+    nodes[replica].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
+    nodes[1].await_in_sync(&nodes[replica]);
     assert_eq!(nodes[0].converse(&["SET k acknowledged", "WAIT 1 20000"]), ["+OK", ":1"]);
     nodes[0].kill();
-    eventually("the replica has taken over", || nodes[replica].command("GET k") == "acknowledged");
+    nodes[replica].await_reply("GET k", "acknowledged");
 }

@@ -25,7 +25,7 @@ fn a_weighted_user_finishes_before_many_connections_of_another() {
     web.send(format!("BLPOP start 0\r\n{}", "MGET a b\r\n".repeat(COMMANDS)));
     eventually("all are blocked", || node.info("blocked_clients") == "21");
     node.ok("MSET a 0 b 0");
-    node.command(&format!("RPUSH start{}", " go".repeat(21)));
+    node.run(&format!("RPUSH start{}", " go".repeat(21)));
 
     web.frame().unwrap();
     let seen = Vec::from_iter((0..COMMANDS).map(|_| {
@@ -38,6 +38,6 @@ fn a_weighted_user_finishes_before_many_connections_of_another() {
     for connection in &mut bulk {
         while connection.line() != "+PONG" {}
     }
-    assert_eq!(node.command("GET a"), "20000");
+    assert_eq!(node.run("GET a"), "20000");
     assert_ne!(node.info("cpu_queued_batches"), "0");
 }

@@ -20,7 +20,7 @@ const QUEUE_AND_CACHE: [&str; 6] = [
 
 /// A figure of INFO databasestats; 0 for a database without a line.
 fn stat(server: &Server, db: usize, name: &str) -> u64 {
-    let info = server.command("INFO databasestats");
+    let info = server.run("INFO databasestats");
     info.lines().find_map(|line| line.strip_prefix(&format!("database_{db}:"))).map_or(0, |line| {
         line.split(',')
             .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
@@ -34,7 +34,7 @@ pub(crate) fn check_counters(server: &Server) {
         let (mut counter, mut recount) = (String::new(), String::new());
         wait_until(|| {
             counter = format!(":{}", stat(server, db, "used_memory"));
-            recount = server.converse(&[&format!("SELECT {db}"), "DEBUG RECOUNT-MEMORY"]).remove(1);
+            recount = server.last_reply(&[&format!("SELECT {db}"), "DEBUG RECOUNT-MEMORY"]);
             counter == recount
         });
         assert_eq!(counter, recount, "the memory of database {db} at port {}", server.port);
@@ -62,7 +62,7 @@ fn flood(server: &Server) {
             assert_eq!(fill(server, 0, round * 4..(round + 1) * 4), None);
         });
     }
-    assert_eq!((server.command("DBSIZE").as_str(), stat(server, 0, "evicted_keys")), ("64", 0));
+    assert_eq!((server.run("DBSIZE").as_str(), stat(server, 0, "evicted_keys")), ("64", 0));
     assert!(stat(server, 1, "evicted_keys") > 2900);
     assert!((MB..16 * MB).contains(&stat(server, 1, "used_memory")));
     check_counters(server);
@@ -119,7 +119,7 @@ fn a_reservation_is_lent_only_to_caches_and_protects_a_cache_too() {
 #[test]
 fn a_database_at_its_limit_refuses_writes_or_evicts_its_own_keys() {
     let (server, http) = http::start(Kind::Standalone, &[]);
-    assert_eq!((fill(&server, 1, 0..32), server.command("SET a 1").as_str()), (None, "OK"));
+    assert_eq!((fill(&server, 1, 0..32), server.run("SET a 1").as_str()), (None, "OK"));
     assert_eq!(configure(&server, "database-maxmemory", "1 1mb"), None);
     for lines in [
         &["SELECT 1", "SET b 1"][..],
@@ -136,15 +136,15 @@ fn a_database_at_its_limit_refuses_writes_or_evicts_its_own_keys() {
             "{lines:?}: {reply}"
         );
     }
-    assert_eq!(server.converse(&["SELECT 1", "MULTI", "DEL k0", "SELECT 0", "SET b 1", "EXEC"])[5], "*3");
-    assert_eq!(server.converse(&["SELECT 1", "EXISTS k0 k1 k2"])[1], ":2");
+    server.run_all(&["SELECT 1", "MULTI", "DEL k0", "SELECT 0", "SET b 1", "EXEC"]);
+    assert_eq!(server.last_reply(&["SELECT 1", "EXISTS k0 k1 k2"]), ":2");
     assert_eq!(["hits", "misses"].map(|name| stat(&server, 1, name)), [2, 1]);
 
     assert_eq!(configure(&server, "database-maxmemory-policy", "1 allkeys-s3fifo"), None);
     eventually("it shrinks without a write", || stat(&server, 1, "used_memory") <= MB);
     assert_eq!(fill(&server, 1, 32..64), None);
     assert!(stat(&server, 1, "used_memory") < MB + 2 * VALUE_LEN as u64);
-    assert_eq!(server.command("DBSIZE"), "2");
+    assert_eq!(server.run("DBSIZE"), "2");
     assert!(http.metric("nuthatch_db_evicted_keys_total{db=\"db1\"}") >= Some(46.0));
     server.ok("CONFIG RESETSTAT");
     assert_eq!(stat(&server, 1, "hits"), 0);

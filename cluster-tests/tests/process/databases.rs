@@ -2,7 +2,7 @@
 
 use nuthatch_harness::{Server, eventually};
 
-use crate::subcommands::nuthatch;
+use crate::subcommands::succeed;
 use crate::{SERVER, join};
 
 fn with_databases(count: &str) -> Server {
@@ -22,13 +22,13 @@ fn a_slot_is_counted_and_moved_with_all_its_databases() {
         "CLUSTER COUNTKEYSINSLOT 15495",
     ];
     assert_eq!(source.converse(&lines), ["+OK", ":1", ":1", ":0", "+OK", ":1"]);
-    assert!(source.command("CLUSTER SLOT-STATS SLOTSRANGE 15495 15495").contains("Integer(2)"));
-    assert!(source.command("SWAPDB 0 1").contains("not allowed in cluster mode"));
-    assert!(source.command("CLUSTER FLUSHSLOTS").contains("must be empty"));
+    assert!(source.run("CLUSTER SLOT-STATS SLOTSRANGE 15495 15495").contains("Integer(2)"));
+    source.refuses("SWAPDB 0 1", "not allowed in cluster mode");
+    source.refuses("CLUSTER FLUSHSLOTS", "must be empty");
 
     // As redis-cli does it, which looks only at database 0.
     source.ok(&format!("CLUSTER SETSLOT 15495 MIGRATING {}", target.id()));
-    source.command("CLUSTER GETKEYSINSLOT 15495 10");
+    source.run("CLUSTER GETKEYSINSLOT 15495 10");
     source.ok(&format!("CLUSTER SETSLOT 15495 NODE {}", target.id()));
     for node in [&target, &replica] {
         let lines = ["READONLY", "SELECT 2", "EXISTS a", "SELECT 3", "EXISTS a"];
@@ -44,35 +44,35 @@ fn a_slot_is_counted_and_moved_with_all_its_databases() {
 fn imports_backups_and_restores_keep_the_databases() {
     let nodes = join(["4", "4"].map(with_databases));
     nodes[0].ok(&format!("CLUSTER SETSLOT 15495 NODE {}", nodes[1].id()));
-    eventually("the slot arrives", || nodes[1].command("EXISTS a") == "0");
+    nodes[1].await_reply("EXISTS a", "0");
     let source = Server::standalone(SERVER, &["--repl-diskless-sync-delay", "0"]);
-    source.converse(&["SELECT 1", "MSET a 1 b 2"]);
+    source.run_all(&["SELECT 1", "MSET a 1 b 2"]);
     for (node, key) in nodes.iter().zip(["b", "a"]) {
         node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port));
         eventually("the import runs", || node.info("import_link_status") == "up");
-        source.converse(&["SELECT 1", &format!("MOVE {key} 3")]);
+        source.run_all(&["SELECT 1", &format!("MOVE {key} 3")]);
         eventually("the key moves", || node.find_info("db3").is_some());
         node.ok("CLUSTER IMPORT STOP");
     }
     for subcommand in ["backup", "restore"] {
-        let (status, output) =
-            nuthatch(&format!("{subcommand} {} {}/backup", nodes[0].address(), source.dir().display()));
-        assert_eq!(status, 0, "{output}");
-        nodes.iter().for_each(|node| assert_eq!(node.converse(&["SELECT 3", "DBSIZE", "FLUSHDB"])[1], ":1"));
+        succeed(&format!("{subcommand} {} {}/backup", nodes[0].address(), source.dir().display()));
+        nodes.iter().for_each(|node| {
+            assert_eq!(node.converse(&["SELECT 3", "DBSIZE", "FLUSHDB"]), ["+OK", ":1", "+OK"])
+        });
     }
 }
 
 #[test]
 fn the_number_rises_with_the_last_member_and_never_falls() {
     let [mut first, mut second] = join(["1", "4"].map(with_databases));
-    assert_eq!(second.command("SELECT 1"), "ERR SELECT is not allowed in cluster mode");
+    assert_eq!(second.error("SELECT 1"), "ERR SELECT is not allowed in cluster mode");
     first.set_options(&["--cluster-databases", "4"]);
     first.restart();
-    eventually("the databases are in use", || {
-        [&first, &second].iter().all(|node| node.command("SELECT 3") == "OK")
-    });
+    for node in [&first, &second] {
+        node.run_after(&["SELECT is not allowed"], "SELECT 3");
+    }
 
-    let refusal = with_databases("2").command(&format!("CLUSTER MEET 127.0.0.1 {}", first.port));
+    let refusal = with_databases("2").error(&format!("CLUSTER MEET 127.0.0.1 {}", first.port));
     assert!(refusal.contains("cluster-databases 4"), "{refusal}");
     second.set_options(&[]);
     assert!(!second.spawn().unwrap().wait().success());

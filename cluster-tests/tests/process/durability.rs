@@ -3,19 +3,18 @@
 use nuthatch_harness::{Connection, Server, eventually};
 use nuthatch_node::failpoints::LATE_TURNS;
 
-use crate::{SERVER, join};
+use crate::{ELECTION, SERVER, blank};
 
 mod copies;
 
 /// A primary with all slots, its replica in sync, and a third node for the majority of the metadata group.
 fn shard(options: &[&str]) -> [Server; 3] {
     let options = [&["--enable-debug-command", "yes"], options].concat();
-    form([(); 3].map(|()| Server::start(SERVER, &options)))
+    form(blank::<3>(&options))
 }
 
 fn form(nodes: [Server; 3]) -> [Server; 3] {
-    let nodes = join(nodes);
-    nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].command("CLUSTER MYID")));
+    let nodes = crate::form(nodes, 1, 1);
     in_sync(&nodes);
     nodes
 }
@@ -23,7 +22,7 @@ fn form(nodes: [Server; 3]) -> [Server; 3] {
 /// Waits until a write is taken that needs both copies.
 fn in_sync(nodes: &[Server; 3]) {
     // Who was stopped may have led the metadata group.
-    eventually("it is agreed on", || nodes[2].command("CONFIG SET cluster-min-insync 2") == "OK");
+    nodes[2].run_after(ELECTION, "CONFIG SET cluster-min-insync 2");
     eventually("the replica is in sync", || {
         nodes[0].converse(&["CLIENT DURABILITY insync", "SET probe 1"]) == ["+OK", "+OK"]
     });
@@ -31,12 +30,7 @@ fn in_sync(nodes: &[Server; 3]) {
 
 /// A key's value at a node that has just taken over: it opens one slot after the other.
 fn value(node: &Server, key: &str) -> String {
-    let mut value = String::new();
-    eventually("the slot is open", || {
-        value = node.command(&format!("GET {key}"));
-        !value.starts_with("TRYAGAIN ")
-    });
-    value
+    node.run_after(&["TRYAGAIN "], &format!("GET {key}"))
 }
 
 /// Sends writes of each kind at once: whether all were confirmed.
@@ -55,7 +49,7 @@ fn write_all(client: &mut Connection) -> bool {
         plain.iter().all(|reply| reply == "+OK") && transaction == ["+OK", "+QUEUED", "+QUEUED", "*2"];
     if transaction.last().is_some_and(|reply| reply == "*2") {
         // The replies of the two.
-        let _ = (client.reply(), client.reply());
+        assert_eq!([client.reply(), client.reply()], ["+OK"; 2]);
     }
     let is_doubt = |reply: &String| reply.starts_with("-NOREPLICAS ") || reply.starts_with("-UNCERTAIN ");
     assert!(confirmed || replies.iter().any(is_doubt), "{replies:?}");
@@ -69,9 +63,7 @@ fn an_insync_write_survives_its_primary() {
     for node in &nodes {
         let shown = node.converse(&["CONFIG GET cluster-durability"]);
         assert_eq!(shown, ["*2"]);
-        eventually("all nodes show what one was told", || {
-            format!("{:?}", node.try_command(&["CONFIG", "GET", "cluster-durability"])).contains("insync")
-        });
+        node.await_text("CONFIG GET cluster-durability", "insync");
     }
     // The primary goes by it a moment after it shows it; this connection does not wait for that.
     let mut client = nodes[0].connect();
@@ -79,7 +71,7 @@ fn an_insync_write_survives_its_primary() {
     // A busy machine may have the replica left out for a moment: with two copies wanted, that is said.
     eventually("all writes are on both copies", || write_all(&mut client));
     nodes[0].kill();
-    eventually("the replica has taken over", || nodes[1].command("GET script") == "script");
+    nodes[1].await_reply("GET script", "script");
     for number in 0..2_000 {
         assert_eq!(value(&nodes[1], &format!("k{number}")), number.to_string());
     }
@@ -104,7 +96,7 @@ fn a_write_is_refused_without_enough_replicas_and_in_doubt_if_they_go_meanwhile(
     // A key that moves to another server is gone here, and that is a write.
     let other = Server::standalone(SERVER, &[]);
     eventually("so does a key on its way", || {
-        assert_eq!(other.command("FLUSHALL"), "OK");
+        assert_eq!(other.run("FLUSHALL"), "OK");
         assert_eq!(client.query("SET m 1"), "+OK");
         nodes[1].signal("STOP");
         let reply = client.query(&format!("MIGRATE 127.0.0.1 {} m 0 1000", other.port));
@@ -190,7 +182,7 @@ fn a_primary_that_was_stopped_tells_nothing_that_is_over() {
 /// It had looked who serves the key before it waited for its turn, and wrote to what was a replica's copy by then.
 #[test]
 fn neither_does_one_that_is_slow_to_go_on() {
-    let mut nodes = [(); 3].map(|()| Server::start(SERVER, &[]));
+    let mut nodes = blank::<3>(&[]);
     nodes[0].restart_with(LATE_TURNS, "60");
     tells_nothing_that_is_over(&form(nodes));
 }
@@ -221,7 +213,7 @@ fn tells_nothing_that_is_over(nodes: &[Server; 3]) {
     for (client, _, lines) in &mut clients {
         client.send_line(&lines.join("\r\n"));
     }
-    eventually("the replica has taken over", || nodes[1].command("SET a newer") == "OK");
+    nodes[1].await_reply("SET a newer", "OK");
     nodes[0].signal("CONT");
     for (client, _, lines) in &mut clients {
         for line in *lines {
@@ -239,12 +231,11 @@ fn a_primary_that_ends_waits_for_a_replica_that_still_copies() {
     nodes[2].ok("CONFIG SET cluster-min-insync 1");
     let value = "x".repeat(100_000);
     (0..100).for_each(|number| nodes[0].ok(&format!("SET {number} {value}")));
-    nodes[1].kill();
     nodes[1].restart();
     eventually("the replica is back", || nodes[0].find_info("slave0").is_some());
     nodes[0].signal("TERM");
-    eventually("it has taken over, with everything", || nodes[1].command("DBSIZE") == "101");
-    eventually("it serves", || nodes[1].command("SET 1 1") == "OK");
+    nodes[1].await_reply("DBSIZE", "101");
+    nodes[1].await_reply("SET 1 1", "OK");
 }
 
 /// It was not there yet when the primary looked whether anybody follows, and the primary ended with the only copy.
@@ -257,7 +248,7 @@ fn so_it_does_for_one_that_has_just_been_started() {
     eventually("the replica is missed", || nodes[0].find_info("slave0").is_none());
     nodes[1].restart();
     nodes[0].signal("TERM");
-    eventually("it has taken over, with everything", || nodes[1].command("GET a") == "1");
+    nodes[1].await_reply("GET a", "1");
 }
 
 /// What was written before another node was the primary may have been lost then: nothing is known of it.
@@ -271,11 +262,8 @@ fn wait_says_nothing_of_what_was_written_before_another_node_led() {
     assert_eq!(client.query("SET a 1"), "+OK");
     eventually("it is on the replica", || client.query("WAIT 1 100") == ":1");
     for next in [1, 0].repeat(5) {
-        eventually("another one takes over", || nodes[next].command("CLUSTER FAILOVER") == "OK");
-        assert!(
-            nodes[next].command("WAIT 0 0").parse::<u8>().is_ok(),
-            "it is the primary as soon as it says so"
-        );
+        nodes[next].take_over();
+        assert!(nodes[next].run("WAIT 0 0").parse::<u8>().is_ok(), "it is the primary as soon as it says so");
     }
     // Without a time limit too: to wait would change nothing.
     assert_eq!(["WAIT 1 100", "WAIT 1 0"].map(|line| client.query(line)), [":0", ":0"]);
@@ -300,17 +288,19 @@ fn check_that_it_lasts(greeting: &str, write: fn(&mut Connection, usize) -> Opti
             let told = (0..).map_while(|number| Some((number, write(&mut client, number)?)));
             told.filter_map(|(number, lasts)| lasts.then_some(number)).collect()
         });
-        eventually("much was written", || nodes[0].command("EXISTS k300") == "1");
+        nodes[0].await_reply("EXISTS k300", "1");
         // From here on nobody else has what the primary answers, and nobody can agree to go on without the replica.
         nodes[1..].iter().for_each(|node| node.signal("STOP"));
-        let before = nodes[0].command("GET load");
-        eventually("it answers others all the same", || nodes[0].command("GET load") != before);
+        let before = nodes[0].run("GET load");
+        eventually("it answers others all the same", || {
+            nodes[0].poll("GET load").is_ok_and(|now| now != before)
+        });
         nodes[0].kill();
         nodes[1..].iter().for_each(|node| node.signal("CONT"));
         writes.join().expect("no panic")
     });
     assert!(!lasting.is_empty());
-    eventually("the replica has taken over", || nodes[1].command("GET probe") == "1");
+    nodes[1].await_reply("GET probe", "1");
     for number in lasting {
         assert_eq!(value(&nodes[1], &format!("k{number}")), number.to_string());
     }
@@ -337,12 +327,12 @@ fn a_very_large_value_is_answered_when_no_replica_lacks_it() {
     let nodes = shard(&[]);
     nodes[2].ok("CONFIG SET cluster-min-insync 1");
     let mut client = nodes[0].connect();
-    let replica = nodes[1].command("CLUSTER MYID");
+    let replica = nodes[1].id();
     let value = "x".repeat(20 << 20);
     nodes[1].signal("STOP");
     let reply = client.query(&format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n${}\r\n{value}", value.len()));
     // Either the primary goes on alone, or it does not know what becomes of the value.
-    let is_alone = !nodes[0].command("CLUSTER SLOTS").contains(&replica);
+    let is_alone = !nodes[0].run("CLUSTER SLOTS").contains(&replica);
     assert!(is_alone || reply.starts_with('-'), "{reply}");
     nodes[1].signal("CONT");
 }
@@ -351,15 +341,15 @@ fn a_very_large_value_is_answered_when_no_replica_lacks_it() {
 fn a_copy_that_hears_nothing_of_its_primary_sends_readers_there() {
     let nodes = shard(&["--replica-max-lag", "200"]);
     nodes[0].ok("SET a 1");
-    let read = || nodes[1].converse(&["READONLY", "GET a"]).remove(1);
+    let read = || nodes[1].last_reply(&["READONLY", "GET a"]);
     eventually("the copy answers", || read() == "$1");
     // Nobody can replace the primary meanwhile.
     [&nodes[0], &nodes[2]].iter().for_each(|node| node.signal("STOP"));
     eventually("it does no more", || read().starts_with("-MOVED "));
     [&nodes[0], &nodes[2]].iter().for_each(|node| node.signal("CONT"));
     // It may have taken over by now.
-    eventually("one of them serves", || nodes[..2].iter().any(|node| node.command("SET a 22") == "OK"));
-    let has_new = |node: &Server| node.converse(&["READONLY", "GET a"])[1] == "$2";
+    eventually("one of them serves", || nodes[..2].iter().any(|node| node.answers("SET a 22", "OK")));
+    let has_new = |node: &Server| node.last_reply(&["READONLY", "GET a"]) == "$2";
     eventually("both have what is new", || nodes[..2].iter().all(has_new));
 }
 
@@ -380,11 +370,7 @@ fn what_is_agreed_on_for_writes_holds_once_that_is_answered() {
 #[test]
 fn a_setting_is_agreed_on_although_it_seems_to_be_so() {
     let nodes = shard(&[]);
-    let agreed = |node: &Server| -> u64 {
-        let info = node.command("CLUSTER INFO");
-        let applied = info.lines().find_map(|line| line.strip_prefix("cluster_metadata_applied:"));
-        applied.and_then(|index| index.trim().parse().ok()).expect("a number")
-    };
+    let agreed = |node: &Server| node.cluster_info("cluster_metadata_applied").parse::<u64>().unwrap();
     let before = agreed(&nodes[0]);
     (0..100).for_each(|_| nodes[0].ok("CONFIG SET cluster-min-insync 2"));
     assert!(agreed(&nodes[0]) >= before + 100);
@@ -397,8 +383,8 @@ fn a_replica_publishes_keyspace_events_by_its_own_setting() {
     let mut listener = nodes[1].connect();
     assert_eq!(listener.say("READONLY"), "+OK");
     eventually("the replica serves reads", || listener.query("GET probe") == "1");
-    listener.ask("SUBSCRIBE __keyspace@0__:cart").expect("a confirmation");
-    nodes[0].converse(&["HSET cart a 1 b 2", "DEL cart"]);
+    listener.run("SUBSCRIBE __keyspace@0__:cart");
+    nodes[0].run_all(&["HSET cart a 1 b 2", "DEL cart"]);
     for event in ["hset", "del"] {
         assert_eq!([(); 4].map(|()| listener.reply()), ["*3", "message", "__keyspace@0__:cart", event]);
     }

@@ -15,8 +15,7 @@ fn follow(replica: &Server, primary: &Server) {
 
 fn await_link(replica: &Server, primary: &Server) {
     eventually("the replica is online", || {
-        replica.find_info("master_link_status").is_some_and(|status| status == "up")
-            && primary.find_info("slave0").is_some_and(|line| line.contains("state=online"))
+        replica.is_linked() && primary.find_info("slave0").is_some_and(|line| line.contains("state=online"))
     });
 }
 
@@ -32,13 +31,13 @@ fn swap(primary: &Server, replica: &Server) {
     let acknowledged = thread::scope(|scope| {
         let mut writer = primary.connect();
         let writer = scope.spawn(move || (0..).take_while(|_| writer.say("INCR n").starts_with(':')).count());
-        eventually("the writer runs", || primary.command("GET n") != "0");
+        eventually("the writer runs", || primary.run("GET n") != "0");
         primary.ok("FAILOVER");
         writer.join().expect("the writer ends").to_string()
     });
     await_link(primary, replica);
     assert_eq!([replica.info("role"), primary.info("master_failover_state")], ["master", "no-failover"]);
-    assert_eq!([replica.command("GET n"), primary.command("GET n")], [acknowledged.as_str(); 2]);
+    assert_eq!([replica.run("GET n"), primary.run("GET n")], [acknowledged.as_str(); 2]);
 }
 
 #[test]
@@ -75,9 +74,9 @@ fn a_stalled_replica_is_waited_for_until_the_timeout_or_an_abort() {
     assert_eq!([state(), primary.info("role")], ["no-failover", "master"]);
 
     primary.ok("FAILOVER");
-    assert_eq!([state(), primary.command("GET a")], ["waiting-for-sync", "2"]);
-    assert!(primary.command("FAILOVER").contains("already in progress"));
-    assert!(primary.command("REPLICAOF NO ONE").contains("while failing over"));
+    assert_eq!([state(), primary.run("GET a")], ["waiting-for-sync", "2"]);
+    primary.refuses("FAILOVER", "already in progress");
+    primary.refuses("REPLICAOF NO ONE", "while failing over");
     primary.ok("FAILOVER ABORT");
 
     let force = format!("FAILOVER TO 127.0.0.1 {} FORCE TIMEOUT 1", replica.port);
@@ -102,8 +101,7 @@ fn bad_requests_change_nothing() {
         (&primary, "FAILOVER TIMEOUT 0", "greater than 0"),
         (&primary, "FAILOVER TO x", "syntax error"),
     ] {
-        let reply = server.command(request);
-        assert!(reply.contains(expected), "{request}: {reply}");
+        server.refuses(request, expected);
     }
     assert_eq!([primary.info("role"), replica.info("role")], ["master", "slave"]);
 }

@@ -9,7 +9,7 @@ use std::thread;
 use nuthatch_harness::{Peer, Server, eventually};
 use nuthatch_proto::resp::Frame;
 
-use crate::SERVER;
+use crate::{SERVER, blank, form, join};
 
 /// Keys of every type, in small and large forms, some with a deadline. A database is a word of its own.
 const FILL: &str = "
@@ -45,8 +45,7 @@ fn ours(options: &[&str]) -> Server {
 
 fn fill(redis: &Server) {
     for db in ["0", "3"] {
-        let reply = redis.try_command(&["EVAL", FILL, "0", db]).expect("it answers");
-        assert_eq!(reply.as_text(), Some("OK"));
+        redis.connect().run_words(&["EVAL", FILL, "0", db]);
     }
 }
 
@@ -56,7 +55,7 @@ fn follow(follower: &Server, primary: &Server) {
 
 #[track_caller]
 fn await_link(follower: &Server) {
-    eventually("the link is up", || follower.info("master_link_status") == "up");
+    eventually("the link is up", || follower.is_linked());
 }
 
 /// Waits until everything that was written there is here.
@@ -71,10 +70,9 @@ fn await_all(follower: &Server, primary: &Server) {
 #[track_caller]
 fn check_same(ours: &Server, primary: &Server) {
     let witness = redis(&[]);
-    follow(&witness, ours);
-    await_link(&witness);
-    let digest = witness.command("DEBUG DIGEST");
-    assert_eq!(digest, primary.command("DEBUG DIGEST"));
+    witness.follow(ours);
+    let digest = witness.run("DEBUG DIGEST");
+    assert_eq!(digest, primary.run("DEBUG DIGEST"));
     assert_ne!(digest, "0".repeat(40));
 }
 
@@ -83,8 +81,8 @@ fn write_until(stop: &AtomicBool, redis: &Server) -> u64 {
     let mut round = 0;
     while !stop.load(Ordering::Relaxed) {
         round += 1;
-        let n = round % 40;
-        redis.converse(&[
+        let n = round % 40 + 1;
+        redis.run_all(&[
             &format!("INCR counter:{n}"),
             &format!("RPUSH list:{n} new{round}"),
             &format!("LPOP list:{n}"),
@@ -112,32 +110,31 @@ fn moves_in_under_load(options: &[&str]) {
     let stop = AtomicBool::new(false);
     thread::scope(|threads| {
         let writer = threads.spawn(|| write_until(&stop, &redis));
-        eventually("some is written before", || redis.command("EXISTS counter:3") == "1");
-        follow(&ours, &redis);
-        await_link(&ours);
-        let seen = redis.command("GET counter:3").parse::<u64>().expect("a number");
-        let is_later = || ours.command("GET counter:3").parse().is_ok_and(|now: u64| now > seen);
+        redis.await_reply("EXISTS counter:3", "1");
+        ours.follow(&redis);
+        let seen = redis.run("GET counter:3").parse::<u64>().expect("a number");
+        let is_later = || ours.run("GET counter:3").parse().is_ok_and(|now: u64| now > seen);
         eventually("what is written after comes too", is_later);
         stop.store(true, Ordering::Relaxed);
         assert!(writer.join().expect("no panic") > 40);
     });
-    assert_eq!(ours.command("EXISTS old"), "0");
-    assert_eq!(ours.command("SET a 1"), "READONLY You can't write against a read only replica.");
-    assert!(ours.command("WAIT 0 0").starts_with("ERR WAIT cannot be used with replica instances."));
+    assert_eq!(ours.run("EXISTS old"), "0");
+    assert_eq!(ours.error("SET a 1"), "READONLY You can't write against a read only replica.");
+    assert!(ours.error("WAIT 0 0").starts_with("ERR WAIT cannot be used with replica instances."));
     // Keys whose time has come go when the primary says so. Until then they count there, though nobody sees them.
     let hidden = "EVAL return(redis.call('DBSIZE')-#redis.call('KEYS','*')+#redis.call('KEYS','short:*')) 0";
-    eventually("short keys go", || redis.command(hidden) == "0");
+    redis.await_reply(hidden, "0");
     eventually("they go here as well", || {
         await_all(&ours, &redis);
-        ours.command("DBSIZE") == redis.command("DBSIZE")
+        ours.run("DBSIZE") == redis.run("DBSIZE")
     });
     ours.ok("REPLICAOF NO ONE");
-    assert_eq!((ours.info("role"), ours.command("WAIT 0 0")), ("master".to_owned(), "0".to_owned()));
+    assert_eq!((ours.info("role"), ours.run("WAIT 0 0")), ("master".to_owned(), "0".to_owned()));
     check_same(&ours, &redis);
     assert_eq!(ours.info("master_replid2"), redis.info("master_replid"));
     assert_ne!(ours.info("master_replid"), redis.info("master_replid"));
     ours.ok("SET a 1");
-    assert_eq!(redis.command("EXISTS a"), "0");
+    assert_eq!(redis.run("EXISTS a"), "0");
 }
 
 #[test]
@@ -163,7 +160,7 @@ fn a_link_that_breaks_goes_on_where_it_was() {
     eventually("the link is made again", || redis.info("sync_partial_ok") == "1");
     await_all(&ours, &redis);
     // What the stream had selected stays so.
-    assert_eq!(ours.converse(&["SELECT 5", "MGET a b"])[1], "*2");
+    assert_eq!(ours.last_reply(&["SELECT 5", "MGET a b"]), "*2");
     assert_eq!((ours.info("db5"), redis.info("sync_full")), (redis.info("db5"), "1".to_owned()));
     let option = ours.try_command(&["CONFIG", "GET", "replicaof"]).expect("it answers");
     let expected = format!("127.0.0.1 {}", redis.port);
@@ -177,22 +174,21 @@ fn a_link_that_breaks_goes_on_where_it_was() {
 fn a_primary_that_ends_is_followed_again_when_it_is_back() {
     let mut redis = redis(&["--requirepass", "secret"]);
     let ours = ours(&["--masterauth", "wrong", "--replica-serve-stale-data", "no"]);
-    let say = |redis: &Server, line: &str| redis.converse(&["AUTH secret", line]).swap_remove(1);
-    say(&redis, "SET a 1");
+    redis.run_all(&["AUTH secret", "SET a 1"]);
     follow(&ours, &redis);
     let trouble = || ours.find_info("master_link_error").unwrap_or_default();
     eventually("it says why it is not let in", || trouble().contains("Unable to AUTH"));
-    assert!(ours.command("GET a").starts_with("MASTERDOWN Link with MASTER is down"));
+    assert!(ours.error("GET a").starts_with("MASTERDOWN Link with MASTER is down"));
     ours.ok("CONFIG SET masterauth secret");
     await_link(&ours);
-    assert_eq!(ours.command("GET a"), "1");
+    assert_eq!(ours.run("GET a"), "1");
     redis.kill();
     eventually("the link is down", || ours.info("master_link_status") == "down");
     redis.restart();
-    say(&redis, "SET b 2");
+    redis.run_all(&["AUTH secret", "SET b 2"]);
     await_link(&ours);
-    eventually("the new data is here", || ours.command("GET b") == "2");
-    assert_eq!(ours.command("EXISTS a"), "0");
+    ours.await_reply("GET b", "2");
+    assert_eq!(ours.run("EXISTS a"), "0");
 }
 
 #[test]
@@ -200,31 +196,27 @@ fn a_primary_that_ends_is_followed_again_when_it_is_back() {
 fn what_does_not_exist_here_ends_the_link_unless_it_may_be_missing() {
     let redis = Server::peer(Peer::Redis8, &["--save", "", "--repl-diskless-sync-delay", "0"]);
     let ours = ours(&[]);
-    let write_array = || assert!(!redis.command("ARSET array 0 v").starts_with("ERR"));
+    let write_array = || redis.run("ARSET array 0 v");
     redis.ok("MSET a 1 b 2");
     write_array();
     follow(&ours, &redis);
     let trouble = || ours.find_info("master_link_error").unwrap_or_default();
     eventually("it says what it cannot take over", || trouble().contains("an array"));
     // A part of the data is not left behind.
-    assert_eq!(
-        (ours.command("DBSIZE"), ours.info("master_link_status")),
-        ("0".to_owned(), "down".to_owned())
-    );
+    assert_eq!((ours.run("DBSIZE"), ours.info("master_link_status")), ("0".to_owned(), "down".to_owned()));
     ours.ok("CONFIG SET replica-skip-unsupported yes");
-    follow(&ours, &redis);
-    await_link(&ours);
-    assert_eq!((ours.command("DBSIZE"), ours.info("replica_passed_over")), ("2".to_owned(), "1".to_owned()));
+    ours.follow(&redis);
+    assert_eq!((ours.run("DBSIZE"), ours.info("replica_passed_over")), ("2".to_owned(), "1".to_owned()));
     write_array();
     redis.ok("SET c 3");
     await_all(&ours, &redis);
-    assert_eq!((ours.command("GET c"), ours.info("replica_passed_over")), ("3".to_owned(), "2".to_owned()));
+    assert_eq!((ours.run("GET c"), ours.info("replica_passed_over")), ("3".to_owned(), "2".to_owned()));
     ours.ok("CONFIG SET replica-skip-unsupported no");
     redis.ok("SET e 5");
     write_array();
     redis.ok("SET d 4");
     eventually("a command ends it too", || trouble().contains("ARSET"));
-    assert_eq!(ours.command("EXISTS e d"), "1");
+    assert_eq!(ours.run("EXISTS e d"), "1");
 }
 
 #[test]
@@ -232,68 +224,56 @@ fn what_does_not_exist_here_ends_the_link_unless_it_may_be_missing() {
 fn keys_whose_time_has_come_are_hidden_until_the_primary_deletes_them() {
     let redis = redis(&[]);
     let ours = ours(&[]);
-    follow(&ours, &redis);
-    await_link(&ours);
-    redis.converse(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET a 1 PX 1", "SET b 1 PX 1"]);
+    ours.follow(&redis);
+    redis.run_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET a 1 PX 1", "SET b 1 PX 1"]);
     await_all(&ours, &redis);
-    eventually("they are hidden", || ours.command("EXISTS a b") == "0");
-    assert_eq!(ours.command("DBSIZE"), "2");
-    redis.converse(&["GET a"]);
+    ours.await_reply("EXISTS a b", "0");
+    assert_eq!(ours.run("DBSIZE"), "2");
+    redis.run_all(&["GET a"]);
     await_all(&ours, &redis);
-    assert_eq!(ours.command("DBSIZE"), "1");
+    assert_eq!(ours.run("DBSIZE"), "1");
     // From here on they are our own.
     ours.ok("REPLICAOF NO ONE");
-    eventually("the other goes", || ours.command("DBSIZE") == "0");
+    ours.await_reply("DBSIZE", "0");
 }
 
 #[test]
 #[ignore = "needs Redis 7.0"]
 fn each_node_of_a_cluster_takes_the_keys_of_its_slots() {
     let redis = redis(&[]);
-    let reply = redis.try_command(&["EVAL", FILL, "0", "0"]).expect("it answers");
-    assert_eq!(reply.as_text(), Some("OK"));
-    let nodes = [(); 2].map(|()| Server::start(SERVER, &["--io-threads", "2"]));
-    nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 8191");
-    nodes[1].ok("CLUSTER ADDSLOTSRANGE 8192 16383");
-    nodes[1].ok(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port));
-    let is_ok = |node: &Server| node.command("CLUSTER INFO").contains("cluster_state:ok");
-    eventually("the cluster is well", || nodes.iter().all(is_ok));
-    assert!(
-        nodes[0].command(&format!("REPLICAOF localhost {}", nodes[1].port)).contains("CLUSTER REPLICATE")
-    );
+    redis.connect().run_words(&["EVAL", FILL, "0", "0"]);
+    let nodes = form(blank::<2>(&["--io-threads", "2"]), 2, 0);
+    nodes[0].refuses(&format!("REPLICAOF localhost {}", nodes[1].port), "CLUSTER REPLICATE");
     for node in &nodes {
         node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
     }
     eventually("both are linked", || nodes.iter().all(|node| node.info("import_link_status") == "up"));
     // Slots 12182, 5061 and 866.
-    redis.converse(&[
+    redis.run_all(&[
         "MSET foo 1 bar 2 hello 3",
         "INCR foo",
         "INCR bar",
         "DEL plain:1 plain:2 plain:3",
         "DEL hello",
     ]);
-    redis.converse(&["MULTI", "INCR foo", "INCR bar", "EXEC", "PUBLISH c m", "EXPIRE foo 500"]);
+    redis.run_all(&["MULTI", "INCR foo", "INCR bar", "EXEC", "PUBLISH c m", "EXPIRE foo 500"]);
     let is_there = |node: &Server| node.info("import_offset") == redis.info("master_repl_offset");
     eventually("both have everything", || nodes.iter().all(is_there));
-    let refused = nodes[1].command("SET foo 1");
+    let refused = nodes[1].error("SET foo 1");
     assert!(refused.starts_with("READONLY This node is importing keys"), "{refused}");
-    assert!(nodes[0].command("SET foo 1").starts_with("MOVED 12182 "), "its keys are elsewhere");
-    assert_eq!((nodes[1].command("GET foo"), nodes[0].command("GET bar")), ("3".to_owned(), "4".to_owned()));
+    assert!(nodes[0].error("SET foo 1").starts_with("MOVED 12182 "), "its keys are elsewhere");
+    assert_eq!((nodes[1].run("GET foo"), nodes[0].run("GET bar")), ("3".to_owned(), "4".to_owned()));
     nodes.iter().for_each(|node| node.ok("CLUSTER IMPORT STOP"));
-    let count = |server: &Server| server.command("DBSIZE").parse::<u64>().expect("a number");
+    let count = |server: &Server| server.run("DBSIZE").parse::<u64>().expect("a number");
     assert_eq!(nodes.iter().map(count).sum::<u64>(), count(&redis));
     nodes[1].ok("SET foo 7");
-    assert_eq!(
-        (nodes[0].info("role"), nodes[0].command("EXISTS hello")),
-        ("master".to_owned(), "0".to_owned())
-    );
+    assert_eq!((nodes[0].info("role"), nodes[0].run("EXISTS hello")), ("master".to_owned(), "0".to_owned()));
     // What combines keys of several nodes ends it.
     for node in &nodes {
         node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
     }
     eventually("both are linked", || nodes.iter().all(|node| node.info("import_link_status") == "up"));
-    redis.converse(&["RENAME foo bar"]);
+    redis.run_all(&["RENAME foo bar"]);
     let trouble = |node: &Server| node.find_info("import_link_error").unwrap_or_default();
     let says = |node: &Server| trouble(node).contains("RENAME on key 'foo': its keys belong to several");
     eventually("it says which command", || nodes.iter().all(says));
@@ -310,18 +290,17 @@ fn shard() -> [Server; 2] {
 fn a_redis_follows_the_primary_of_a_shard_and_knows_when_it_is_none() {
     let redis = redis(&[]);
     let [first, second] = shard();
-    follow(&redis, &first);
-    await_link(&redis);
+    redis.follow(&first);
     second.signal("STOP");
     first.ok("SET k 1");
-    eventually("the follower has it", || redis.command("GET k") == "1");
+    redis.await_reply("GET k", "1");
     assert_eq!(first.converse(&["SET k 2", "WAIT 1 300"]), ["+OK", ":0"], "who counts has not");
     second.signal("CONT");
-    eventually("the replica is in sync", || second.command("CLUSTER FAILOVER") == "OK");
+    second.take_over();
     eventually("the follower is turned away", || !redis.is_linked());
     second.ok("SET k 3");
     follow(&redis, &second);
-    eventually("it follows the other", || redis.is_linked() && redis.command("GET k") == "3");
+    eventually("it follows the other", || redis.is_linked() && redis.answers("GET k", "3"));
 }
 
 #[test]
@@ -329,17 +308,15 @@ fn a_redis_follows_the_primary_of_a_shard_and_knows_when_it_is_none() {
 fn what_a_node_of_a_cluster_takes_in_its_replicas_have_too() {
     let redis = redis(&[]);
     // A cluster has one database.
-    let filled = redis.try_command(&["EVAL", FILL, "0", "0"]).expect("it answers");
-    assert_eq!(filled.as_text(), Some("OK"));
+    redis.connect().run_words(&["EVAL", FILL, "0", "0"]);
     let [primary, replica] = shard();
     primary.ok("SET gone 1");
     follow(&primary, &redis);
     eventually("all is there", || primary.info("import_link_status") == "up");
     primary.ok("REPLICAOF NO ONE");
-    primary.command("APPEND plain:5 more");
-    let digest = |node: &Server| node.command("DEBUG DIGEST");
-    eventually("the replica has the same", || digest(&replica) == digest(&primary));
-    assert_eq!(replica.command("DBSIZE"), redis.command("DBSIZE"));
+    primary.run("APPEND plain:5 more");
+    replica.await_reply("DEBUG DIGEST", &primary.run("DEBUG DIGEST"));
+    assert_eq!(replica.run("DBSIZE"), redis.run("DBSIZE"));
 }
 
 #[test]
@@ -350,18 +327,18 @@ fn what_a_shard_takes_in_its_next_primary_takes_in_too() {
     let [first, second] = shard();
     first.ok("SET own 1");
     let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port);
-    let refused = second.command(&import);
+    let refused = second.error(&import);
     assert!(refused.starts_with("ERR Only a primary can import keys"), "{refused}");
-    assert_eq!(first.command("GET own"), "1", "nothing has happened");
+    assert_eq!(first.run("GET own"), "1", "nothing has happened");
     first.ok(&import);
     let takes_in = |node: &Server| node.find_info("import_link_status").is_some_and(|link| link == "up");
     eventually("it takes keys in", || takes_in(&first));
-    eventually("the replica is in sync", || second.command("CLUSTER FAILOVER") == "OK");
-    eventually("the successor goes on", || takes_in(&second) && second.command("GET there") == "1");
-    assert!(second.command("SET there 2").starts_with("READONLY This node is importing keys"));
+    second.take_over();
+    eventually("the successor goes on", || takes_in(&second) && second.answers("GET there", "1"));
+    assert!(second.error("SET there 2").starts_with("READONLY This node is importing keys"));
     eventually("a copy takes nothing in", || first.find_info("import_link_status").is_none());
     redis.ok("SET there 3");
-    eventually("it comes from there", || second.command("GET there") == "3");
+    second.await_reply("GET there", "3");
     second.ok("CLUSTER IMPORT STOP");
     second.ok("SET there 4");
 }
@@ -370,8 +347,7 @@ fn what_a_shard_takes_in_its_next_primary_takes_in_too() {
 fn slow_redis() -> Server {
     let redis = redis(&["--rdb-key-save-delay", "3000"]);
     let fill = "for i = 1, 50000 do redis.call('set', 'key:' .. i, string.rep('x', 500)) end return 'OK'";
-    let filled = redis.try_command(&["EVAL", fill, "0"]).expect("it answers");
-    assert_eq!(filled.as_text(), Some("OK"));
+    redis.connect().run_words(&["EVAL", fill, "0"]);
     redis
 }
 
@@ -384,20 +360,20 @@ fn a_part_of_an_import_is_never_served_as_if_it_were_all() {
     let mut redis = slow_redis();
     let [mut first, second, _witness] = crate::shard(&[]);
     first.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
-    eventually("the replica has a part", || second.command("DBSIZE") != "0");
-    assert_eq!(first.command("GET key:1"), LOADING);
+    eventually("the replica has a part", || second.poll("DBSIZE").is_ok_and(|keys| keys != "0"));
+    assert_eq!(first.error("GET key:1"), LOADING);
     redis.kill();
     first.kill();
     eventually("it is the primary now", || second.info("role") == "master");
-    eventually("it says that it has no more than a part", || second.command("GET key:1") == LOADING);
+    second.await_error("GET key:1", LOADING);
     let answers =
-        ["DBSIZE", "EXISTS key:1 key:1", "EVAL return(1) 0", "SET key:1 1"].map(|line| second.command(line));
+        ["DBSIZE", "EXISTS key:1 key:1", "EVAL return(1) 0", "SET key:1 1"].map(|line| second.error(line));
     assert_eq!(answers, [LOADING, LOADING, LOADING, IMPORTS]);
     redis.set_options(&["--save", "", "--repl-diskless-sync-delay", "0"]);
     redis.restart();
     redis.ok("SET there 1");
-    eventually("all of it is there", || second.command("GET there") == "1");
-    assert_eq!(second.command("DBSIZE"), "1");
+    second.await_reply("GET there", "1");
+    assert_eq!(second.run("DBSIZE"), "1");
     second.ok("CLUSTER IMPORT STOP");
     second.ok("SET there 2");
 }
@@ -406,25 +382,24 @@ fn a_part_of_an_import_is_never_served_as_if_it_were_all() {
 #[ignore = "needs Redis 7.0"]
 fn an_import_that_is_stopped_before_it_was_whole_leaves_nothing() {
     let mut redis = slow_redis();
-    let node = Server::start(SERVER, &[]);
-    node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
+    let [node] = join(blank(&[]));
     node.ok("SET own 1");
     let nowhere = "CLUSTER IMPORT FROM 127.0.0.1 1";
     node.ok(nowhere);
     eventually("nobody is there", || node.find_info("import_link_error").is_some());
-    assert_eq!(node.command("GET own"), "1");
+    assert_eq!(node.run("GET own"), "1");
     node.ok("CLUSTER IMPORT STOP");
-    assert_eq!(node.command("GET own"), "1", "nothing has come");
+    assert_eq!(node.run("GET own"), "1", "nothing has come");
     node.ok("CONFIG SET repl-diskless-load flushdb");
     node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
-    eventually("data comes", || node.command("GET own") == LOADING);
+    node.await_error("GET own", LOADING);
     redis.kill();
     eventually("the link is down", || node.find_info("import_link_error").is_some());
-    assert_eq!(node.command("GET own"), LOADING);
+    assert_eq!(node.error("GET own"), LOADING);
     node.ok(nowhere);
-    assert_eq!(node.command("GET own"), LOADING, "another source changes nothing");
+    assert_eq!(node.error("GET own"), LOADING, "another source changes nothing");
     node.ok("CLUSTER IMPORT STOP");
-    assert_eq!(node.command("DBSIZE"), "0");
+    assert_eq!(node.run("DBSIZE"), "0");
     node.ok("SET own 2");
 }
 
@@ -433,17 +408,17 @@ fn an_import_that_is_stopped_before_it_was_whole_leaves_nothing() {
 fn a_cut_over_is_answered_when_whoever_could_take_over_has_all() {
     let redis = redis(&[]);
     let [primary, replica] = shard();
-    let heir = replica.command("CLUSTER MYID");
-    let could_take_over = || primary.command("CLUSTER SLOTS").contains(&heir);
+    let heir = replica.id();
+    let could_take_over = || primary.run("CLUSTER SLOTS").contains(&heir);
     primary.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", redis.port));
     eventually("all is there", || primary.info("import_link_status") == "up" && could_take_over());
     // Redis may begin its stream a second late, and a replica that stood still so long could take over no more.
     redis.ok("SET first 1");
-    eventually("changes come", || primary.command("GET first") == "1");
+    primary.await_reply("GET first", "1");
     replica.signal("STOP");
     redis.ok("SET last 1");
-    eventually("the primary has it", || primary.command("GET last") == "1");
-    assert!(primary.command("CLUSTER IMPORT STOP") != "OK" || !could_take_over());
+    primary.await_reply("GET last", "1");
+    assert!(primary.try_run("CLUSTER IMPORT STOP").is_err() || !could_take_over());
 }
 
 #[test]
@@ -453,7 +428,7 @@ fn groups_of_streams_come_from_redis_and_go_to_it() {
     let ours = ours(&[]);
     let work = |server: &Server, group: &str, base: usize| {
         (base + 1..base + 250)
-            .for_each(|id| _ = server.command(&format!("XADD s MAXLEN ~ 99 LIMIT 100 {id} f {id}")));
+            .for_each(|id| _ = server.run(&format!("XADD s MAXLEN ~ 99 LIMIT 100 {id} f {id}")));
         for command in [
             format!("XGROUP CREATE s {group} {}", base + 200),
             format!("XREADGROUP GROUP {group} a COUNT 5 STREAMS s >"),
@@ -462,23 +437,27 @@ fn groups_of_streams_come_from_redis_and_go_to_it() {
             format!("XDEL s {}", base + 202),
             format!("XAUTOCLAIM s {group} c 0 0 COUNT 2"),
         ] {
-            server.command(&command);
+            server.run(&command);
         }
     };
-    let state = |server: &Server| {
-        ["XRANGE s - +", "XPENDING s copied", "XPENDING s told", "XPENDING s ours"]
-            .map(|asked| server.command(asked))
+    let await_same = |replica: &Server, primary: &Server, groups: &[&str]| {
+        await_all(replica, primary);
+        for line in
+            groups.iter().map(|group| format!("XPENDING s {group}")).chain(["XRANGE s - +".to_owned()])
+        {
+            replica.await_reply(&line, &primary.run(&line));
+        }
     };
     work(&first, "copied", 0);
     for (follower, primary) in [(&ours, &first), (&last, &ours)] {
-        follow(follower, primary);
-        await_link(follower);
+        follower.follow(primary);
     }
     work(&first, "told", 1_000);
-    assert!(state(&first)[2].contains("1205-0"));
-    eventually("all three have the same", || [state(&ours), state(&last)] == [state(&first), state(&first)]);
+    assert!(first.run("XPENDING s told").contains("1205-0"));
+    await_same(&ours, &first, &["copied", "told"]);
+    await_same(&last, &ours, &["copied", "told"]);
     ours.ok("REPLICAOF NO ONE");
     work(&ours, "ours", 2_000);
-    eventually("Redis has what we have", || state(&last) == state(&ours));
-    assert_eq!(last.command("XINFO GROUPS s"), ours.command("XINFO GROUPS s"));
+    await_same(&last, &ours, &["copied", "told", "ours"]);
+    assert_eq!(last.run("XINFO GROUPS s"), ours.run("XINFO GROUPS s"));
 }

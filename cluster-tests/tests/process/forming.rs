@@ -1,9 +1,9 @@
 //! A replicated cluster from identical command lines (`cluster-replicas`).
 
-use nuthatch_harness::{Kind, Server, eventually};
+use nuthatch_harness::{Kind, Server, eventually, wait_for};
 
-use crate::SERVER;
 use crate::subcommands::report;
+use crate::{SERVER, await_everywhere};
 
 /// For each shard, how many of its nodes are online. Empty while some slots are not served.
 fn shape(node: &Server) -> Vec<usize> {
@@ -30,18 +30,12 @@ fn nodes_form_pairs_and_a_later_node_replaces_a_lost_one() {
     eventually("slots are assigned", || first.iter().all(|node| node.cluster_info("cluster_state") == "ok"));
     eventually("two pairs serve", || shape(&first[0]) == [2, 2]);
 
-    let may_lose_one = |node: &Server| node.cluster_info("cluster_metadata_voters") == "3";
-    eventually("three nodes vote", || first.iter().all(may_lose_one));
-    let mut owner = None;
-    eventually("a replica has a key", || {
-        owner =
-            first.iter().position(|node| node.converse(&["SET key value", "WAIT 1 100"]) == ["+OK", ":1"]);
-        owner.is_some()
-    });
-    let primary = &mut first[owner.expect("it was found")];
-    primary.kill();
+    await_everywhere(first, "cluster_metadata_voters", "3");
+    let has_copied = |node: &Server| node.converse(&["SET key value", "WAIT 1 100"]) == ["+OK", ":1"];
+    let owner = wait_for(|| first.iter().position(has_copied).ok_or("no replica has a key")).unwrap();
+    first[owner].kill();
     later.restart();
-    eventually("the later node has the shard's data", || later.is_linked() && later.command("DBSIZE") == "1");
+    eventually("the later node has the shard's data", || later.is_linked() && later.answers("DBSIZE", "1"));
     eventually("two pairs serve again", || shape(later) == [2, 2]);
 }
 
@@ -60,10 +54,7 @@ fn a_large_cluster_admits_nodes_together_and_reports_a_lost_one() {
 
     let [rest @ .., last] = &mut nodes;
     eventually("the last node is a member", || last.cluster_info("cluster_known_nodes") == "20");
-    eventually("it owns a slot", || {
-        last.command("CLUSTER ADDSLOTS 0");
-        last.cluster_info("cluster_slots_assigned") == "1"
-    });
+    last.run_after(&["has not registered"], "CLUSTER ADDSLOTS 0");
     last.kill();
     for node in rest {
         eventually("the slot has failed", || node.cluster_info("cluster_slots_fail") == "1");

@@ -6,7 +6,7 @@ use std::{fs, thread};
 use nuthatch_harness::{Kind, Peer, Server, eventually};
 use nuthatch_proto::resp::Frame;
 
-use crate::{SERVER, join, shard};
+use crate::{SERVER, blank, copy_directory, join, shard};
 
 /// Files with the libraries `kept` (1) and `replaced` (3). Every later release must load them.
 const V2: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/tests/fixtures/v2");
@@ -31,9 +31,13 @@ pub(crate) fn load(server: &Server, name: &str, body: &str) {
     assert_eq!(send(server, &["FUNCTION", "LOAD", "REPLACE", &library(name, body)]), name);
 }
 
-/// The results of these functions, with `-` for one that does not exist.
+/// The results of these functions, with `-` for one that does not exist and `?` while the server loads.
 pub(crate) fn results(server: &Server, names: &str) -> String {
-    let call = |name| server.command(&format!("FCALL_RO {name} 0")).replace("ERR Function not found", "-");
+    let call = |name| match server.try_run(&format!("FCALL_RO {name} 0")) {
+        Err(error) if error == "ERR Function not found" => "-".to_owned(),
+        Err(error) if error.starts_with("LOADING") => "?".to_owned(),
+        result => result.expect(name),
+    };
     names.split(' ').map(call).collect::<Vec<_>>().join(" ")
 }
 
@@ -66,10 +70,10 @@ fn a_long_function_is_shown_and_killed() {
     load(&server, "spin", "(function() while true do end end)()");
     let mut caller = server.connect();
     caller.send_line("FCALL spin 0 argument");
-    eventually("it runs", || server.command("PING").contains("You can only call FUNCTION KILL"));
-    let stats = server.command("FUNCTION STATS");
+    server.await_error("PING", "You can only call FUNCTION KILL");
+    let stats = server.run("FUNCTION STATS");
     assert!(stats.contains("spin") && stats.contains("argument"), "{stats}");
-    assert!(server.command("SCRIPT KILL").starts_with("BUSY"));
+    assert!(server.error("SCRIPT KILL").starts_with("BUSY"));
     server.ok("FUNCTION KILL");
     assert!(caller.hear().contains("killed by user"));
 }
@@ -79,10 +83,9 @@ fn libraries_survive_a_crash_and_a_rewrite() {
     let mut server = Server::standalone(SERVER, &["--appendonly", "yes", "--appendfsync", "always"]);
     edit(&server);
     for _ in 0..2 {
-        server.kill();
         server.restart();
         assert_eq!(results(&server, EDITED.0), EDITED.1);
-        server.command("BGREWRITEAOF");
+        server.run("BGREWRITEAOF");
         eventually("the log is rewritten", || {
             ["aof_rewrite_in_progress", "aof_rewrite_scheduled"].iter().all(|field| server.info(field) == "0")
         });
@@ -100,7 +103,7 @@ fn stored_libraries_of_version_2_are_loaded() {
             fs::copy(file.path(), server.dir().join(folder).join(file.file_name())).expect("a copy");
         }
         server.restart();
-        assert_eq!([results(&server, EDITED.0), server.command("GET key")], [EDITED.1, "value"]);
+        assert_eq!([results(&server, EDITED.0), server.run("GET key")], [EDITED.1, "value"]);
     }
 }
 
@@ -119,7 +122,7 @@ fn libraries_are_replicated_from_redis_and_back() {
     load(&source, "last", "5");
     eventually("the stream arrives", || results(&sink, "last") == "5");
     assert_eq!([results(&ours, EDITED.0), results(&sink, EDITED.0)], [EDITED.1; 2]);
-    assert!(ours.command("FUNCTION FLUSH").starts_with("READONLY"));
+    assert!(ours.error("FUNCTION FLUSH").starts_with("READONLY"));
 }
 
 #[test]
@@ -129,10 +132,7 @@ fn files_and_payloads_are_exchanged_with_peers() {
         let mut peer = Server::peer(kind, &["--appendonly", "yes", "--appendfsync", "always"]);
         edit(&peer);
         let mut ours = Server::stopped(Kind::Standalone, SERVER, &["--appendonly", "yes"]);
-        fs::create_dir(ours.dir().join("appendonlydir")).expect("a directory");
-        for file in fs::read_dir(peer.dir().join("appendonlydir")).expect("its log").flatten() {
-            fs::copy(file.path(), ours.dir().join("appendonlydir").join(file.file_name())).expect("a copy");
-        }
+        copy_directory(peer.dir().join("appendonlydir"), &ours.dir().join("appendonlydir"));
         ours.restart();
         assert_eq!(results(&ours, EDITED.0), EDITED.1);
 
@@ -141,7 +141,7 @@ fn files_and_payloads_are_exchanged_with_peers() {
                 panic!("no payload")
             };
             to.ok("FUNCTION FLUSH");
-            to.connect().call(&[b"FUNCTION", &b"RESTORE"[..], &payload]).expect("a reply");
+            to.connect().run_words(&[b"FUNCTION", &b"RESTORE"[..], &payload]);
             assert_eq!(results(to, EDITED.0), EDITED.1);
         }
 
@@ -160,11 +160,9 @@ fn one_load_serves_every_node_after_a_failover_a_join_and_a_restart() {
     edit(&nodes[2]);
     let has_all = |node: &Server| results(node, EDITED.0) == EDITED.1;
     eventually("all nodes have them", || nodes.iter().all(has_all));
-    let id = nodes[1].id();
-    eventually("the replica is in sync", || nodes[2].command("CLUSTER SLOTS").contains(&id));
     nodes[0].kill();
     load(&nodes[1], "exists", "redis.call('exists', keys[1])");
-    eventually("the replica takes over", || nodes[1].command("FCALL exists 1 k") == "0");
+    nodes[1].await_reply("FCALL exists 1 k", "0");
     let late = Server::start(SERVER, &[]);
     late.meet(&nodes[1]);
     eventually("the new node has them", || has_all(&late));
@@ -175,7 +173,7 @@ fn one_load_serves_every_node_after_a_failover_a_join_and_a_restart() {
 
 #[test]
 fn clients_may_send_the_same_edit_to_every_node() {
-    let nodes = join([(); 3].map(|()| Server::start(SERVER, &[])));
+    let nodes = join(blank::<3>(&[]));
     let everywhere = |words: &[&str]| {
         thread::scope(|scope| {
             let replies = nodes.each_ref().map(|node| scope.spawn(move || send(node, words)));
@@ -194,7 +192,7 @@ fn clients_may_send_the_same_edit_to_every_node() {
 
 #[test]
 fn a_cluster_states_its_limits() {
-    let [node] = join([Server::start(SERVER, &["--cluster-max-version", "2"])]);
+    let [node] = join(blank(&["--cluster-max-version", "2"]));
     assert!(send(&node, &["FUNCTION", "LOAD", &library("f", "1")]).contains("needs cluster version 3"));
     node.ok("FUNCTION FLUSH");
     node.ok("CONFIG SET cluster-max-version 0");
@@ -208,11 +206,9 @@ fn a_cluster_states_its_limits() {
 #[ignore = "needs Redis 7.0"]
 fn a_cluster_imports_libraries_and_passes_them_on() {
     let [source, sink] = [(); 2].map(|()| Server::peer(Peer::Redis7, &REDIS_OPTIONS));
-    let nodes = join([(); 2].map(|()| Server::start(SERVER, &[])));
+    let nodes = join(blank::<2>(&[]));
     load(&source, "first", "0");
-    eventually("the import starts", || {
-        nodes[0].command(&format!("REPLICAOF 127.0.0.1 {}", source.port)) == "OK"
-    });
+    nodes[0].ok(&format!("REPLICAOF 127.0.0.1 {}", source.port));
     eventually("the snapshot arrives", || results(&nodes[1], "first") == "0");
     sink.ok(&format!("REPLICAOF 127.0.0.1 {}", nodes[0].port));
     eventually("the snapshot is passed on", || results(&sink, "first") == "0");

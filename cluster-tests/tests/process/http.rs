@@ -74,7 +74,8 @@ impl Http {
 #[test]
 fn metrics_and_the_api_follow_a_standalone_node() {
     let (server, http) = start(Kind::Standalone, &[]);
-    server.converse(&["SET a 1 EX 1000", "GET a", "GET b", "LPUSH a x", "SETRANGE big 100000 x"]);
+    server.run_all(&["SET a 1 EX 1000", "GET a", "GET b", "SETRANGE big 100000 x"]);
+    server.refuses("LPUSH a x", "WRONGTYPE");
     eventually("the keys are counted", || http.metric("redis_db_keys{db=\"db0\"}") == Some(2.0));
     for (name, value) in [
         ("redis_db_keys_expiring{db=\"db0\"}", 1.0),
@@ -124,7 +125,7 @@ fn probes_and_scrapes_are_answered_while_a_script_runs() {
     server.ok("SET a 1");
     let mut script = TcpStream::connect(server.address()).unwrap();
     script.write_all(b"EVAL \"redis.call('get', KEYS[1]) while true do end\" 1 a\r\n").unwrap();
-    eventually("the script runs", || server.command("GET a").starts_with("BUSY"));
+    server.await_error("GET a", "BUSY");
     for path in ["/healthz/live", "/healthz/ready", "/metrics", "/api/v1/cluster", "/api/v1/bigkeys"] {
         assert_eq!(http.get(path).0, 200, "{path}");
     }
@@ -135,7 +136,7 @@ fn probes_and_scrapes_are_answered_while_a_script_runs() {
 #[test]
 fn a_user_sees_only_what_its_permissions_allow() {
     let (server, http) = start(Kind::Standalone, &["--slowlog-log-slower-than", "0"]);
-    server.converse(&[
+    server.run_all(&[
         "CLIENT SETNAME billing",
         "SET app:1 visible",
         "SET private:1 hidden",
@@ -165,12 +166,12 @@ fn a_user_sees_only_what_its_permissions_allow() {
     }
     assert_eq!(http.get_as("scraper:pw", "/api/v1/hotkeys").0, 403);
     eventually("only its own key is hot for the restricted user", || {
-        server.converse(&[&["AUTH sesame"][..], &["MGET app:1 private:1"; 20]].concat());
+        server.run_all(&[&["AUTH sesame"][..], &["MGET app:1 private:1"; 20]].concat());
         let [all, own] = [":sesame", "app:pw"].map(|login| http.get_as(login, "/api/v1/hotkeys").1);
         assert!(!own.contains("private"), "{own}");
         all.contains("private:1") && own.contains("app:1")
     });
-    server.converse(&["AUTH sesame", "CLIENT SETNAME billing", "ACL SETUSER app >pw"]);
+    server.run_all(&["AUTH sesame", "CLIENT SETNAME billing", "ACL SETUSER app >pw"]);
     let (_, body) = http.get_as(":sesame", "/api/v1/slowlog");
     assert!(body.contains("billing") && !body.contains("sesame") && !body.contains(">pw"), "{body}");
 }
@@ -211,9 +212,9 @@ fn a_node_is_not_ready_until_it_has_joined_or_reached_its_primary() {
 fn any_node_shows_failovers_and_a_replica_is_ready_only_in_sync() {
     let [(a, first), (b, second), (c, third)] = [(); 3].map(|()| start(Kind::Node, &[]));
     let [mut a, b, _c] = join([a, b, c]);
-    (0..8).for_each(|n| _ = a.command(&format!("SETRANGE big:{n} 1000000 x")));
+    (0..8).for_each(|n| _ = a.run(&format!("SETRANGE big:{n} 1000000 x")));
     a.ok("CONFIG SET replica-copy-max-rate 100000");
-    eventually("it becomes a replica", || b.command(&format!("CLUSTER REPLICATE {}", a.id())) == "OK");
+    b.ok(&format!("CLUSTER REPLICATE {}", a.id()));
     second.becomes("catching up");
     a.ok("CONFIG SET replica-copy-max-rate 0");
     second.becomes("ready");
@@ -234,7 +235,7 @@ fn any_node_shows_failovers_and_a_replica_is_ready_only_in_sync() {
     };
     b.ok("CLUSTER FAILOVER");
     shows_failover(&address_a, &address_b, true);
-    eventually("it takes over again", || a.command("CLUSTER FAILOVER") == "OK");
+    a.take_over();
     shows_failover(&address_b, &address_a, true);
     eventually("the replica is in sync", || members()[1]["in_sync"] == true && b.is_linked());
     a.kill();
@@ -243,9 +244,9 @@ fn any_node_shows_failovers_and_a_replica_is_ready_only_in_sync() {
 
     a.restart();
     first.becomes("ready");
-    eventually("it is drained", || b.command(&format!("CLUSTER NODE DRAIN {}", a.id())) == "OK");
+    b.await_reply(&format!("CLUSTER NODE DRAIN {}", a.id()), "OK");
     first.becomes("draining");
-    eventually("it is removed", || b.command(&format!("CLUSTER FORGET {}", a.id())) == "OK");
+    b.ok(&format!("CLUSTER FORGET {}", a.id()));
     eventually("it has left", || a.signature().len() == 1);
     first.becomes("joining");
 }

@@ -1,32 +1,24 @@
 //! Commands for looking around: CLUSTERSCAN, ZSCAN NOSCORES, COMMANDLOG and the filters of CLIENT LIST and KILL.
 
-use nuthatch_harness::{Server, eventually};
+use nuthatch_harness::Server;
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
 
-use crate::{SERVER, join};
-
-fn ask(server: &Server, line: &str) -> Frame {
-    server.connect().ask(line).expect("a reply")
-}
-
-fn texts(frame: &Frame) -> Vec<String> {
-    let elements = frame.as_elements().expect("an array");
-    elements.iter().map(|text| text.as_text().expect("a text").to_owned()).collect()
-}
+use crate::proxy::flatten;
+use crate::{SERVER, blank, join};
 
 /// Scans as a cluster client does. `between` runs after each page.
 fn scan(nodes: &[Server], options: &str, mut between: impl FnMut(usize)) -> Vec<String> {
     let (mut cursor, mut node, mut keys) = ("0".to_owned(), 0, Vec::new());
     loop {
-        let reply = ask(&nodes[node], &format!("CLUSTERSCAN {cursor} {options}"));
+        let reply = nodes[node].connect().ask(&format!("CLUSTERSCAN {cursor} {options}")).expect("a reply");
         if matches!(&reply, Frame::Error(error) if error.starts_with("MOVED") || error.starts_with("TRYAGAIN"))
         {
             node = (node + 1) % nodes.len();
             continue;
         }
         let page = reply.as_elements().unwrap_or_else(|| panic!("{reply:?}"));
-        keys.extend(texts(&page[1]));
+        keys.extend(flatten(&page[1]));
         cursor = page[0].as_text().expect("a cursor").to_owned();
         between(keys.len());
         if cursor == "0" {
@@ -39,8 +31,8 @@ fn scan(nodes: &[Server], options: &str, mut between: impl FnMut(usize)) -> Vec<
 
 #[test]
 fn a_cluster_scan_finds_every_key_although_its_slot_moves() {
-    let nodes = join([(); 2].map(|()| Server::start(SERVER, &["--enable-debug-command", "yes"])));
-    eventually("it serves", || nodes[0].command("SET a 1") == "OK");
+    let nodes = join(blank::<2>(&["--enable-debug-command", "yes"]));
+    nodes[0].await_reply("SET a 1", "OK");
     nodes[0].ok("DEBUG POPULATE 300");
     nodes[0].ok("DEBUG POPULATE 300 {tag}");
     assert_eq!(scan(&nodes, "COUNT 7", |_| {}).len(), 601);
@@ -48,21 +40,24 @@ fn a_cluster_scan_finds_every_key_although_its_slot_moves() {
     let tagged = scan(&nodes, "MATCH {tag}*", |found| {
         if found >= 100 && !std::mem::replace(&mut has_moved, true) {
             nodes[0].ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", nodes[1].id()));
-            eventually("the slot has moved", || nodes[1].command("EXISTS {tag}:0") == "1");
+            nodes[1].await_reply("EXISTS {tag}:0", "1");
         }
     });
     assert_eq!((tagged.len(), has_moved), (300, true));
     assert_eq!(scan(&nodes, "TYPE string", |_| {}).len(), 601);
     assert_eq!(scan(&nodes, &format!("SLOT {}", Slot::of_key(b"a")), |_| {}), ["a"]);
-    assert_eq!(nodes[0].command("CLUSTERSCAN 5"), "ERR Invalid cursor");
+    assert_eq!(nodes[0].error("CLUSTERSCAN 5"), "ERR Invalid cursor");
 }
 
 #[test]
 fn zscan_can_leave_out_the_scores() {
     let server = Server::standalone(SERVER, &[]);
-    server.converse(&["ZADD z 1 a 2 b", "SADD s a"]);
-    assert_eq!(texts(&ask(&server, "ZSCAN z 0 NOSCORES").as_elements().expect("a page")[1]), ["a", "b"]);
-    assert_eq!(server.command("SSCAN s 0 NOSCORES"), "ERR NOSCORES option can only be used in ZSCAN");
+    server.run_all(&["ZADD z 1 a 2 b", "SADD s a"]);
+    assert_eq!(
+        flatten(&server.connect().run("ZSCAN z 0 NOSCORES").as_elements().expect("a page")[1]),
+        ["a", "b"]
+    );
+    assert_eq!(server.error("SSCAN s 0 NOSCORES"), "ERR NOSCORES option can only be used in ZSCAN");
 }
 
 #[test]
@@ -71,18 +66,18 @@ fn large_requests_and_replies_are_logged() {
     server.ok("CONFIG SET commandlog-request-larger-than 129 commandlog-reply-larger-than 109");
     server.ok("COMMANDLOG RESET large-request");
     for len in [100, 101] {
-        server.converse(&[&format!("SET k {}", "x".repeat(len)), "GET k"]);
+        server.run_all(&[&format!("SET k {}", "x".repeat(len)), "GET k"]);
     }
     for (log, bytes, name) in [("large-reply", 109, "GET"), ("large-request", 129, "SET")] {
-        assert_eq!(server.command(&format!("COMMANDLOG LEN {log}")), "1");
-        let entries = ask(&server, &format!("COMMANDLOG GET -1 {log}"));
+        assert_eq!(server.run(&format!("COMMANDLOG LEN {log}")), "1");
+        let entries = server.connect().run(&format!("COMMANDLOG GET -1 {log}"));
         let entry = entries.as_elements().and_then(|entries| entries[0].as_elements()).expect("an entry");
-        assert_eq!((&entry[2], texts(&entry[3])[0].as_str()), (&Frame::Integer(bytes), name));
+        assert_eq!((&entry[2], flatten(&entry[3])[0].as_str()), (&Frame::Integer(bytes), name));
         server.ok(&format!("COMMANDLOG RESET {log}"));
-        assert_eq!(server.command(&format!("COMMANDLOG LEN {log}")), "0");
+        assert_eq!(server.run(&format!("COMMANDLOG LEN {log}")), "0");
     }
     server.ok("CONFIG SET commandlog-execution-slower-than 0");
-    assert_ne!(server.converse(&["PING", "PING", "COMMANDLOG LEN slow"])[2], ":0");
+    assert!(server.last_reply(&["PING", "PING", "COMMANDLOG LEN slow"])[1..].parse::<u64>().unwrap() > 0);
 }
 
 #[test]
@@ -106,7 +101,7 @@ fn clients_are_selected_by_filters() {
         (&format!("ID {ids} NOT-DB 2"), "b"),
         (&format!("NOT-ID {ids}"), ""),
     ] {
-        let list = server.command(&format!("CLIENT LIST {filters}"));
+        let list = server.run(&format!("CLIENT LIST {filters}"));
         let mut names: Vec<_> = list.split(' ').filter_map(|field| field.strip_prefix("name=")).collect();
         // Two IO threads may register their clients in either order.
         names.sort_unstable();
@@ -121,10 +116,10 @@ fn clients_are_selected_by_filters() {
         ("MAXAGE 0", "ERR maxage should be greater than 0"),
         ("NOT-IDLE 1", "ERR syntax error"),
         ("DB 16", "ERR DB number should be between 0 and 15"),
-        ("LIB-NAME x", "1"),
     ] {
-        assert_eq!(server.command(&format!("CLIENT KILL {filters}")), expected);
+        assert_eq!(server.error(&format!("CLIENT KILL {filters}")), expected);
     }
+    assert_eq!(server.run("CLIENT KILL LIB-NAME x"), "1");
     a.expect_closed();
     assert_eq!(b.say("PING"), "+PONG");
 }

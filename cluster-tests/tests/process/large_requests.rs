@@ -7,13 +7,18 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use crate::SERVER;
 
+fn limit_memory(server: &mut Server, kilobytes: u64) {
+    let pid = Pid::from_raw(server.process().id().cast_signed());
+    let bytes = Some(kilobytes * 1024);
+    prlimit(pid, Resource::As, Rlimit { current: bytes, maximum: bytes }).expect("limits can be lowered");
+}
+
 /// A server with a key `big` of 4 MB.
 fn limited() -> Server {
     let options = ["--maxmemory", "30mb", "--maxmemory-policy", "allkeys-lru", "--io-threads", "2"];
     let mut server = Server::standalone(SERVER, &options);
-    let (pid, bytes) = (Pid::from_raw(server.process().id().cast_signed()), Some(2_000_000 * 1024));
-    prlimit(pid, Resource::As, Rlimit { current: bytes, maximum: bytes }).expect("limits can be lowered");
-    assert_eq!(server.command("SETRANGE big 3999999 x"), "4000000");
+    limit_memory(&mut server, 2_000_000);
+    assert_eq!(server.run("SETRANGE big 3999999 x"), "4000000");
     server
 }
 
@@ -58,24 +63,20 @@ fn a_script_cannot_write_until_the_process_aborts() {
 fn lua_garbage_evicts_nothing() {
     let server = limited();
     let mut client = server.connect();
-    server.ok(&format!(
-        "CONFIG SET maxmemory {}",
-        server.info("used_memory").parse::<u64>().unwrap() + 3_000_000
-    ));
+    server.ok(&format!("CONFIG SET maxmemory {}", server.number("used_memory") + 3_000_000));
     client.talk(&[
         (&eval("local t = s .. 'x' collectgarbage() return #t"), ":4000001"),
         ("SET after 1", "+OK"),
         ("DBSIZE", ":2"),
     ]);
-    assert!(server.info("used_memory_lua").parse::<u64>().unwrap() > 3_000_000);
+    assert!(server.number("used_memory_lua") > 3_000_000);
 }
 
 #[test]
 fn large_writes_that_complete_together_are_stored_or_refused() {
     let mut server =
         Server::standalone(SERVER, &["--io-threads", "4", "--appendonly", "yes", "--appendfsync", "no"]);
-    let (pid, bytes) = (Pid::from_raw(server.process().id().cast_signed()), Some(1_200_000 * 1024));
-    prlimit(pid, Resource::As, Rlimit { current: bytes, maximum: bytes }).expect("limits can be lowered");
+    limit_memory(&mut server, 1_200_000);
     // It fits twice, but not with its copy for the append log.
     assert!(server.connect().say("SETRANGE padded 250000000 x").starts_with("-OOM"));
     let (value, mut clients) = (vec![b'x'; 80 << 20], [(); 4].map(|()| server.connect()));
@@ -89,7 +90,7 @@ fn large_writes_that_complete_together_are_stored_or_refused() {
     let replies = clients.each_mut().map(|client| client.line());
     let count = |prefix| replies.iter().filter(|reply| reply.starts_with(prefix)).count();
     assert!((1..4).contains(&count(":1")) && count(":1") + count("-OOM") == 4, "{replies:?}");
-    assert_eq!(server.command("DBSIZE"), count(":1").to_string());
+    assert_eq!(server.run("DBSIZE"), count(":1").to_string());
 }
 
 #[test]
@@ -97,11 +98,10 @@ fn a_save_that_lacks_memory_fails_and_keeps_the_last_snapshot() {
     let mut server = Server::standalone(SERVER, &["--io-threads", "1"]);
     server.ok("SET small 1");
     server.ok("SAVE");
-    assert_eq!(server.command("SETRANGE large 399999999 x"), "400000000");
-    let (pid, bytes) = (Pid::from_raw(server.process().id().cast_signed()), Some(1_200_000 * 1024));
-    prlimit(pid, Resource::As, Rlimit { current: bytes, maximum: bytes }).expect("limits can be lowered");
-    assert!(server.command("SAVE").starts_with("ERR") && server.log().contains("free memory"));
-    assert_eq!(server.command("DBSIZE"), "2");
+    assert_eq!(server.run("SETRANGE large 399999999 x"), "400000000");
+    limit_memory(&mut server, 1_200_000);
+    assert!(server.error("SAVE").starts_with("ERR") && server.log().contains("free memory"));
+    assert_eq!(server.run("DBSIZE"), "2");
     server.restart();
-    assert_eq!(server.command("GET small"), "1");
+    assert_eq!(server.run("GET small"), "1");
 }

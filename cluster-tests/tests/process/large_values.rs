@@ -1,8 +1,6 @@
 //! Large strings, which requests and replies share with the store: every byte arrives, whatever happens meanwhile.
 
-use std::io::Read;
-
-use nuthatch_harness::{Connection, Server, eventually};
+use nuthatch_harness::{Server, eventually};
 use nuthatch_proto::resp::encode_request;
 
 use crate::{SERVER, shard};
@@ -21,18 +19,6 @@ fn request(words: &[&str]) -> Vec<u8> {
 
 fn bulk(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
-}
-
-#[track_caller]
-fn expect(client: &mut Connection, expected: &str) {
-    let mut got = vec![0; expected.len()];
-    client.read_exact(&mut got).expect("the whole reply");
-    let wrong = got.iter().zip(expected.as_bytes()).position(|(got, expected)| got != expected);
-    assert_eq!(wrong, None, "of {} bytes", expected.len());
-}
-
-fn number(server: &Server, field: &str) -> usize {
-    server.info(field).parse().expect("a number")
 }
 
 #[test]
@@ -60,11 +46,11 @@ fn values_of_every_size_survive_pipelines_and_edits() {
         ];
         for (request, reply) in &steps {
             client.send(request);
-            expect(&mut client, reply);
+            client.expect(reply);
         }
         let (requests, replies): (Vec<_>, String) = steps.into_iter().unzip();
         client.send(requests.concat());
-        expect(&mut client, &replies);
+        client.expect(&replies);
     }
 }
 
@@ -74,38 +60,38 @@ fn one_reply_carries_more_values_than_one_write() {
     let (mut client, text) = (server.connect(), value(1, 50_001));
     client.check(request(&["SET", "k", &text]), "+OK\r\n");
     client.send(format!("MGET{}\r\nPING\r\n", " k".repeat(300)));
-    expect(&mut client, &format!("*300\r\n{}+PONG\r\n", bulk(&text).repeat(300)));
+    client.expect(format!("*300\r\n{}+PONG\r\n", bulk(&text).repeat(300)));
 }
 
 #[test]
 fn slow_readers_share_one_value_and_get_it_as_it_was() {
-    const LEN: usize = 20_000_000;
+    const LEN: u64 = 20_000_000;
     let server = Server::standalone(SERVER, &["--maxmemory", "35mb", "--maxmemory-policy", "allkeys-lru"]);
-    let (mut writer, old) = (server.connect(), value(1, LEN));
+    let (mut writer, old) = (server.connect(), value(1, LEN as usize));
     writer.check(request(&["SET", "k", &old]), "+OK\r\n");
     let mut readers = [(); 4].map(|()| server.connect());
     readers.iter_mut().for_each(|reader| reader.check("GET k\r\n", format!("${LEN}\r\n")));
-    assert!(number(&server, "used_memory") < 2 * LEN, "replies are copies");
-    assert!(number(&server, "mem_not_counted_for_evict") < LEN / 10, "a stored value is exempt");
-    eventually("the readers are charged", || number(&server, "mem_clients_normal") > 2 * LEN);
+    assert!(server.number("used_memory") < 2 * LEN, "replies are copies");
+    assert!(server.number("mem_not_counted_for_evict") < LEN / 10, "a stored value is exempt");
+    eventually("the readers are charged", || server.number("mem_clients_normal") > 2 * LEN);
 
     // The old bytes now belong to the readers, and evict nothing.
     writer.talk(&[("SETRANGE k 19999999 !", ":20000000"), ("SET other 1", "+OK"), ("DBSIZE", ":2")]);
-    assert!(number(&server, "mem_not_counted_for_evict") >= LEN);
-    readers.iter_mut().for_each(|reader| expect(reader, &format!("{old}\r\n")));
-    eventually("the old bytes are freed", || number(&server, "used_memory") < LEN * 3 / 2);
-    assert!(number(&server, "mem_not_counted_for_evict") < LEN / 10);
+    assert!(server.number("mem_not_counted_for_evict") >= LEN);
+    readers.iter_mut().for_each(|reader| reader.expect(format!("{old}\r\n")));
+    eventually("the old bytes are freed", || server.number("used_memory") < LEN * 3 / 2);
+    assert!(server.number("mem_not_counted_for_evict") < LEN / 10);
 }
 
 #[test]
 fn a_reply_that_waits_for_the_replica_keeps_its_values() {
     let [primary, replica, _voter] = shard(&["--cluster-durability", "insync"]);
     let (mut client, old, new) = (primary.connect(), value(1, 100_000), value(2, 100_000));
-    eventually("the shard takes writes", || primary.command("SET k 0") == "OK");
+    primary.await_reply("SET k 0", "OK");
     client.send(
         [request(&["SET", "k", &old]), request(&["GETSET", "k", &new]), request(&["GET", "k"])].concat(),
     );
-    expect(&mut client, &format!("+OK\r\n{}{}", bulk(&old), bulk(&new)));
+    client.expect(format!("+OK\r\n{}{}", bulk(&old), bulk(&new)));
     let mut reader = replica.connect();
     reader.talk(&[("READONLY", "+OK")]);
     eventually("the replica has the value", || reader.query("GET k") == new);

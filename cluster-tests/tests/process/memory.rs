@@ -2,14 +2,10 @@
 
 use nuthatch_harness::{Server, eventually};
 
-use crate::{SERVER, join};
+use crate::{SERVER, blank, join};
 
 const KEYS: usize = 16_000;
 const MB: u64 = 1 << 20;
-
-fn number(server: &Server, field: &str) -> u64 {
-    server.info(field).parse().expect("a number")
-}
 
 fn value(key: usize) -> String {
     format!("{key:01000}")
@@ -18,7 +14,7 @@ fn value(key: usize) -> String {
 /// Stores 60 MB in strings, small hashes and the chunks of one list, and deletes nine tenths of the keys.
 fn fragment(options: &[&str]) -> (Server, u64) {
     let server = Server::standalone(SERVER, &[&["--hash-max-listpack-value", "1000"], options].concat());
-    let (mut client, empty) = (server.connect(), number(&server, "used_memory_rss"));
+    let (mut client, empty) = (server.connect(), server.number("used_memory_rss"));
     let mut run = |keys: &mut dyn Iterator<Item = usize>, commands: &[&str]| {
         for batch in keys.collect::<Vec<_>>().chunks(100) {
             let request = |key: usize, command: &str| {
@@ -27,7 +23,7 @@ fn fragment(options: &[&str]) -> (Server, u64) {
             };
             let requests =
                 batch.iter().flat_map(|&key| commands.iter().map(move |command| request(key, command)));
-            client.ask_all(&requests.collect::<Vec<_>>()).expect("replies");
+            client.run_pipeline(&requests.collect::<Vec<_>>());
         }
     };
     for first in (0..KEYS).step_by(100) {
@@ -39,7 +35,7 @@ fn fragment(options: &[&str]) -> (Server, u64) {
 }
 
 fn is_compact(server: &Server, empty: u64) -> bool {
-    number(server, "used_memory_rss") < empty + 30 * MB
+    server.number("used_memory_rss") < empty + 30 * MB
 }
 
 fn check_data(server: &Server) {
@@ -56,12 +52,12 @@ fn active_defragmentation_returns_memory_and_then_rests() {
     let (server, empty) =
         fragment(&["--active-defrag-ignore-bytes", "1mb", "--active-defrag-cycle-min", "25"]);
     assert!(!is_compact(&server, empty));
-    assert_eq!(number(&server, "active_defrag_hits"), 0);
+    assert_eq!(server.number("active_defrag_hits"), 0);
 
     server.ok("CONFIG SET activedefrag yes");
     eventually("the memory returns", || is_compact(&server, empty));
-    eventually("it rests", || number(&server, "active_defrag_running") == 0);
-    assert!(number(&server, "active_defrag_key_hits") > 1000);
+    eventually("it rests", || server.number("active_defrag_running") == 0);
+    assert!(server.number("active_defrag_key_hits") > 1000);
     check_data(&server);
 }
 
@@ -79,22 +75,22 @@ fn memory_purge_defragments_without_the_option() {
 #[test]
 fn maxmemory_takes_a_percentage() {
     let server = Server::standalone(SERVER, &["--maxmemory", "100%"]);
-    let all = number(&server, "maxmemory");
-    assert!(all > 0 && all <= number(&server, "total_system_memory"));
+    let all = server.number("maxmemory");
+    assert!(all > 0 && all <= server.number("total_system_memory"));
 
     server.ok("CONFIG SET maxmemory 25%");
-    assert_eq!(number(&server, "maxmemory"), all / 4);
+    assert_eq!(server.number("maxmemory"), all / 4);
     // Monitoring reads this as a number.
-    assert!(server.command("CONFIG GET maxmemory").contains(&(all / 4).to_string()));
-    assert!(server.command("CONFIG SET maxmemory 101%").contains("less or equal to 100"));
-    assert!(server.command("CONFIG SET maxmemory x%").contains("must be a memory"));
+    assert!(server.run("CONFIG GET maxmemory").contains(&(all / 4).to_string()));
+    server.refuses("CONFIG SET maxmemory 101%", "less or equal to 100");
+    server.refuses("CONFIG SET maxmemory x%", "must be a memory");
 }
 
 /// Leaves the server 2 MB for more data, and keeps writing from another connection during `work`.
 fn assert_evicts_nothing(server: &Server, work: impl FnOnce() + Send) {
     let mut client = server.connect();
     client.talk(&[("SET cached 1", "+OK")]);
-    let limit = number(server, "used_memory") - number(server, "mem_not_counted_for_evict") + 2 * MB;
+    let limit = server.number("used_memory") - server.number("mem_not_counted_for_evict") + 2 * MB;
     server.ok(&format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-random"));
     std::thread::scope(|scope| {
         let work = scope.spawn(work);
@@ -103,7 +99,7 @@ fn assert_evicts_nothing(server: &Server, work: impl FnOnce() + Send) {
         }
     });
     client.talk(&[("SET cached 1", "+OK")]);
-    assert_eq!(number(server, "evicted_keys"), 0);
+    assert_eq!(server.number("evicted_keys"), 0);
 }
 
 #[test]
@@ -112,7 +108,7 @@ fn the_slow_log_and_the_acl_log_evict_nothing() {
         Server::standalone(SERVER, &["--slowlog-log-slower-than", "0", "--slowlog-max-len", "100000"]);
     assert_evicts_nothing(&server, || {
         let mut client = server.connect();
-        client.ask(&format!("CLIENT SETNAME {}", "n".repeat(60_000))).unwrap();
+        client.run(&format!("CLIENT SETNAME {}", "n".repeat(60_000)));
         for user in 0..128 {
             assert!(client.say(&format!("AUTH user{user} wrong")).starts_with("-WRONGPASS"));
             client.talk(&[("PING", "+PONG")]);
@@ -123,20 +119,19 @@ fn the_slow_log_and_the_acl_log_evict_nothing() {
 #[test]
 fn a_snapshot_of_large_values_evicts_nothing() {
     let server = Server::standalone(SERVER, &[]);
-    assert_eq!(server.command("SETRANGE string 7999999 x"), "8000000");
-    server.connect().ask_all(&vec![vec!["RPUSH", "list", &value(1).repeat(100)]; 80]).unwrap();
+    assert_eq!(server.run("SETRANGE string 7999999 x"), "8000000");
+    server.connect().run_pipeline(&vec![vec!["RPUSH", "list", &value(1).repeat(100)]; 80]);
     assert_evicts_nothing(&server, || {
-        server.command("BGSAVE");
+        server.run("BGSAVE");
         eventually("it is saved", || server.dir().join("dump.rdb").exists());
     });
 }
 
 #[test]
 fn messages_for_a_stalled_node_evict_nothing() {
-    let [node, stalled] = join([(); 2].map(|()| Server::start(SERVER, &[])));
-    eventually("the cluster serves", || node.command("EXISTS cached") == "0");
+    let [node, stalled] = join(blank(&[]));
     stalled.signal("STOP");
     assert_evicts_nothing(&node, || {
-        node.connect().ask_all(&vec![vec!["PUBLISH", "news", &value(1).repeat(20)]; 600]).unwrap();
+        node.connect().run_pipeline(&vec![vec!["PUBLISH", "news", &value(1).repeat(20)]; 600]);
     });
 }

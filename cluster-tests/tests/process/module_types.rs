@@ -3,15 +3,15 @@
 use std::fs;
 use std::io::Write;
 use std::net::TcpListener;
-use std::process::Command;
 
 use nuthatch_client::cmd::{BloomInsertOptions, BloomScaling};
 use nuthatch_client::{Client, Error};
 use nuthatch_harness::{Kind, Server, eventually};
 use nuthatch_proto::resp::{Frame, encode_request};
 
-use crate::proxy::run;
-use crate::{SERVER, join, shard};
+use crate::proxy::{run, run_all};
+use crate::subcommands::succeed;
+use crate::{SERVER, blank, join, shard};
 
 /// The slot of `{key}`.
 const SLOT: u16 = 12539;
@@ -23,16 +23,7 @@ fn write(server: &Server, round: u32) {
          BF.INSERT {{key}}small CAPACITY 1 ITEMS {round} a{round}; PEXPIRE {{key}}small 999999; \
          BF.INSERT {{key}}large CAPACITY 300000 ITEMS {round}; COPY {{key}}document {{key}}copy REPLACE"
     );
-    let mut connection = server.connect();
-    for line in lines.split("; ") {
-        assert_eq!(connection.ask(line).expect("a reply").as_error(), None, "{line}");
-    }
-}
-
-fn digest(server: &Server) -> String {
-    let digest = server.connect().query("DEBUG DIGEST");
-    assert!(digest.starts_with('+'), "{digest}");
-    digest
+    server.run_all(&Vec::from_iter(lines.split("; ")));
 }
 
 /// Waits until the server has the first two rounds.
@@ -40,7 +31,7 @@ fn digest(server: &Server) -> String {
 fn assert_serves(server: &Server, expected_digest: &str) {
     let reads = "JSON.GET {key}copy; BF.MEXISTS {key}small 1 2; BF.MEXISTS {key}large 1 2 3";
     eventually("the keys are served", || run(&mut server.connect(), reads) == "[1,2]; 1 1; 1 1 0");
-    assert_eq!(digest(server), expected_digest);
+    assert_eq!(server.run("DEBUG DIGEST"), expected_digest);
 }
 
 #[test]
@@ -48,21 +39,14 @@ fn through_files_and_a_backup() {
     for (appendonly, command) in [("yes", "PING"), ("no", "SAVE")] {
         let mut server = Server::standalone(SERVER, &["--appendonly", appendonly]);
         (1..=2).for_each(|round| write(&server, round));
-        let expected = digest(&server);
-        server.command(command);
-        server.kill();
+        let expected = server.run("DEBUG DIGEST");
+        server.run(command);
         server.restart();
         assert_serves(&server, &expected);
         let directory = tempfile::tempdir().unwrap();
         for (subcommand, then) in [("backup", "FLUSHALL"), ("restore", "PING")] {
-            let mut tool = Command::new(SERVER);
-            let output = tool
-                .args([subcommand, &server.address().to_string()])
-                .arg(directory.path())
-                .output()
-                .unwrap();
-            assert!(output.status.success(), "{output:?}");
-            server.command(then);
+            succeed(&format!("{subcommand} {} {}", server.address(), directory.path().display()));
+            server.run(then);
         }
         assert_serves(&server, &expected);
     }
@@ -73,11 +57,10 @@ fn a_standalone_replica_with_other_options_has_the_same_data() {
     let primary = Server::standalone(SERVER, &[]);
     let replica = Server::standalone(SERVER, &["--bf-error-rate", "0.2", "--bf-max-filter-size", "1kb"]);
     write(&primary, 1);
-    replica.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
-    eventually("the replica follows", || replica.is_linked());
+    replica.follow(&primary);
     assert_eq!(run(&mut primary.connect(), "BF.ADD default x; BF.RESERVE big 0.01 9999"), "1; OK");
     write(&primary, 2);
-    assert_serves(&replica, &digest(&primary));
+    assert_serves(&replica, &primary.run("DEBUG DIGEST"));
     assert_eq!(primary.info("sync_full"), "1");
 }
 
@@ -85,15 +68,14 @@ fn a_standalone_replica_with_other_options_has_the_same_data() {
 fn through_a_failover_and_a_migration() {
     let [mut primary, replica, other] =
         shard(&["--cluster-durability", "insync", "--enable-debug-command", "yes"]);
-    eventually("the replica is in sync", || primary.command("CLUSTER SHARDS").matches("online").count() == 3);
     replica.ok("CONFIG SET notify-keyspace-events Kd");
     let mut subscriber = replica.connect();
-    run(&mut subscriber, "PSUBSCRIBE __keyspace*");
+    run_all(&mut subscriber, "PSUBSCRIBE __keyspace*");
     (1..=2).for_each(|round| write(&primary, round));
     for event in ["json.set", "json.arrappend", "bloom.reserve", "bloom.add"] {
         assert_eq!(subscriber.frame().unwrap().as_elements().unwrap()[3].as_text(), Some(event));
     }
-    let expected = digest(&primary);
+    let expected = primary.run("DEBUG DIGEST");
     primary.kill();
     assert_serves(&replica, &expected);
     replica.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", other.id()));
@@ -104,9 +86,7 @@ fn through_a_failover_and_a_migration() {
 fn writes_rules_and_imports_wait_for_the_cluster_version() {
     let source = Server::standalone(SERVER, &[]);
     write(&source, 1);
-    let [node] =
-        join([Server::start(SERVER, &["--cluster-max-version", "3", "--enable-debug-command", "yes"])]);
-    eventually("the node takes writes", || node.connect().say("DEL k") == ":0");
+    let [node] = join(blank(&["--cluster-max-version", "3", "--enable-debug-command", "yes"]));
     let payload = source.connect().ask("DUMP {key}small").unwrap();
     let restored = node.connect().call(&[&b"RESTORE"[..], b"k", b"0", payload.as_bytes().unwrap()]).unwrap();
     assert!(restored.as_error().unwrap().contains("version 4"));
@@ -117,15 +97,14 @@ fn writes_rules_and_imports_wait_for_the_cluster_version() {
     assert!(node.connect().say("ACL SETUSER u (+json.numpowby)").contains("version 5"));
     let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
     node.ok(&import);
-    eventually("the import halts", || node.command("INFO replication").contains("needs cluster version 4"));
+    node.await_text("INFO replication", "needs cluster version 4");
 
     node.ok("CONFIG SET cluster-max-version 0");
     eventually("the version rises", || node.cluster_info("cluster_version") == "5");
-    eventually("the import runs", || {
-        node.command(&import).starts_with("OK") && node.info("import_link_status") == "up"
-    });
+    node.run(&import);
+    eventually("the import runs", || node.info("import_link_status") == "up");
     write(&source, 2);
-    assert_serves(&node, &digest(&source));
+    assert_serves(&node, &source.run("DEBUG DIGEST"));
 }
 
 #[test]
@@ -183,7 +162,6 @@ fn a_stream_of_redis_8_keeps_its_meaning_through_a_chain_and_a_restart() {
 
     last.ok("REPLICAOF NO ONE");
     replica.ok("SAVE");
-    replica.kill();
     replica.restart();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     follow(&replica, listener.local_addr().unwrap().port());
@@ -199,7 +177,7 @@ fn a_stream_of_redis_8_keeps_its_meaning_through_a_chain_and_a_restart() {
 #[test]
 fn a_cluster_imports_a_stream_of_redis_8_with_its_meaning() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let [node] = join([Server::start(SERVER, &[])]);
+    let [node] = join(blank(&[]));
     eventually("the node takes documents", || node.connect().say("JSON.DEL k") == ":0");
     node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", listener.local_addr().unwrap().port()));
     stream_of_redis(&listener, true, || (), &[&node]);
@@ -208,7 +186,6 @@ fn a_cluster_imports_a_stream_of_redis_8_with_its_meaning() {
 #[test]
 fn the_proxy_splits_documents_by_slot() {
     let [node] = join([Server::start_with_listeners(SERVER, &[])]);
-    eventually("the node takes writes", || node.connect_proxy().say("DEL k") == ":0");
     assert_eq!(run(&mut node.connect_proxy(), "JSON.MSET a . 1 b . 2; JSON.MGET b c a $"), "OK; [2] nil [1]");
     assert!(node.connect().say("JSON.MGET a b $").starts_with("-CROSSSLOT"));
 }
@@ -230,7 +207,7 @@ fn permissions_scripts_tracking_expiry_and_eviction_apply() {
         );
 
         let mut cache = server.connect();
-        run(&mut cache, &format!("HELLO 3; CLIENT TRACKING ON; {read}"));
+        run_all(&mut cache, &format!("HELLO 3; CLIENT TRACKING ON; {read}"));
         let mut watcher = server.connect();
         watcher.talk(&[("WATCH k", "+OK"), ("MULTI", "+OK")]);
         assert!(!server.connect().say(&format!("{script} 2")).starts_with('-'));
@@ -238,7 +215,7 @@ fn permissions_scripts_tracking_expiry_and_eviction_apply() {
         assert_eq!(run(&mut watcher, &format!("EXEC; {read}; PEXPIRE k 1")), "nil; 2; 1");
         eventually("the key expires", || server.info("expired_keys") == round.to_string());
 
-        server.command(&format!("{write} 1"));
+        server.run(&format!("{write} 1"));
         server.ok("CONFIG SET maxmemory 1");
         assert!(server.connect().say(&format!("{write} 2")).starts_with("-OOM"));
         eventually("the key is evicted", || server.info("evicted_keys") == round.to_string());

@@ -36,13 +36,12 @@ fn an_append_only_log_is_imported_once_and_left_unchanged() {
     for files in [&[MANIFEST, BASE, (INCREMENT, &torn)][..], &[("appendonly.aof", &single)]] {
         let mut node = node_with(files, &["--appendfsync", "always"]);
         node.restart();
-        eventually("the log is imported", || node.command("GET counter") == "43");
+        node.await_reply("GET counter", "43");
         assert!(node.log().contains("Ignoring the torn end"), "{}", node.log());
-        assert_eq!(node.command("INCR counter"), "44");
-        node.kill();
+        assert_eq!(node.run("INCR counter"), "44");
         node.restart();
-        eventually("the node's own log is loaded", || node.command("GET counter") == "44");
-        assert_eq!(node.command("GET string"), "hello");
+        node.await_reply("GET counter", "44");
+        assert_eq!(node.run("GET string"), "hello");
         for (name, bytes) in files {
             assert_eq!(fs::read(node.dir().join(name)).expect("the file stays"), *bytes);
         }
@@ -89,8 +88,7 @@ fn reply(server: &Server, line: &str) -> Frame {
 fn follower_of(source: &Server) -> Server {
     let node = Server::standalone(SERVER, &[]);
     node.ok("SET c replaced");
-    node.ok(&format!("REPLICAOF 127.0.0.1 {}", source.port));
-    eventually("the link is up", || node.is_linked());
+    node.follow(source);
     node
 }
 
@@ -102,12 +100,12 @@ fn every_route_gives_the_same_data(peer: Peer, own_writes: &[&str]) {
     for line in [COMMON_WRITES, own_writes, &["SET done yes"]].concat() {
         assert_eq!(reply(&direct, line), reply(&source, line), "{line}");
     }
-    eventually("the stream is applied", || streamed.command("EXISTS done") == "1");
+    streamed.await_reply("EXISTS done", "1");
     for key in ["a", "b", "c", "hash", "stream"] {
-        source.command(&format!("MIGRATE 127.0.0.1 {} {key} 0 20000 COPY", migrated.port));
+        source.run(&format!("MIGRATE 127.0.0.1 {} {key} 0 20000 COPY", migrated.port));
     }
     // MIGRATE sends a relative expiry time.
-    migrated.command("EXPIREAT a 4102444800 XX");
+    migrated.run("EXPIREAT a 4102444800 XX");
     for node in [direct, streamed, follower_of(&source), migrated] {
         for line in READS {
             assert_eq!(reply(&node, line), reply(&source, line), "{line}");
@@ -149,19 +147,19 @@ fn a_shard_keeps_its_keys_when_refusing_and_takes_its_share_of_msetex() {
     // `b` and `c` are in these slots, `a` is not.
     node.ok("CLUSTER ADDSLOTSRANGE 0 8191");
     node.ok("SET b mine");
-    assert_eq!(source.command("ARSET samples 0 x"), "1");
+    assert_eq!(source.run("ARSET samples 0 x"), "1");
     let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
     node.ok(&import);
     let error = || node.find_info("import_link_error").unwrap_or_default();
     eventually("the array is named", || error().contains("an array (the key 'samples')"));
-    assert_eq!(node.command("GET b"), "mine");
+    assert_eq!(node.run("GET b"), "mine");
 
-    source.command("DEL samples");
+    source.run("DEL samples");
     node.ok(&import);
     eventually("the link is up", || node.info("import_link_status") == "up");
-    source.command("MSETEX 3 a 1 b 2 c 3 NX EXAT 4102444800");
-    eventually("the keys arrive", || node.command("DBSIZE") == "2");
-    assert_eq!([node.command("GET b"), node.command("EXPIRETIME c")], ["2", "4102444800"]);
+    source.run("MSETEX 3 a 1 b 2 c 3 NX EXAT 4102444800");
+    node.await_reply("DBSIZE", "2");
+    assert_eq!([node.run("GET b"), node.run("EXPIRETIME c")], ["2", "4102444800"]);
 }
 
 #[test]

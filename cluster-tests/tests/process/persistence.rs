@@ -18,16 +18,6 @@ fn logging(options: &[&str]) -> Server {
     Server::standalone(SERVER, &[&["--appendonly", "yes", "--enable-debug-command", "yes"], options].concat())
 }
 
-fn crash_and_restart(server: &mut Server) {
-    server.kill();
-    server.restart();
-}
-
-fn stop(server: &mut Server) {
-    server.signal("TERM");
-    assert!(server.process().wait().success(), "{}", server.log());
-}
-
 fn await_rewrite(server: &Server) {
     eventually("the rewrite ends", || server.info("aof_rewrite_in_progress") == "0");
     assert_eq!(server.info("aof_last_bgrewrite_status"), "ok");
@@ -40,22 +30,28 @@ fn a_crash_amid_rewrites_keeps_acknowledged_writes_and_whole_scripts() {
         let writers =
             ["INCR plain", "EVAL redis.call('incr','a')return(redis.call('incr','b')) 0"].map(|line| {
                 let mut connection = server.connect();
-                thread::spawn(move || (0..).take_while(|_| connection.ask(line).is_ok()).count())
+                thread::spawn(move || {
+                    (0..)
+                        .take_while(|_| {
+                            connection.ask(line).inspect(|reply| assert_eq!(reply.as_error(), None)).is_ok()
+                        })
+                        .count()
+                })
             });
-        eventually("both write", || server.command("EXISTS plain b") == "2");
-        server.command("BGREWRITEAOF");
+        server.await_reply("EXISTS plain b", "2");
+        server.run("BGREWRITEAOF");
         await_rewrite(&server);
-        server.command("BGREWRITEAOF");
-        crash_and_restart(&mut server);
+        server.run("BGREWRITEAOF");
+        server.restart();
         for (key, writer) in ["plain", "a"].into_iter().zip(writers) {
             let acknowledged = writer.join().unwrap();
-            let stored: usize = server.command(&format!("GET {key}")).parse().unwrap();
+            let stored: usize = server.run(&format!("GET {key}")).parse().unwrap();
             assert!(
                 (acknowledged..=acknowledged + 1).contains(&stored),
                 "{policy}: {stored} of {acknowledged}"
             );
         }
-        assert_eq!(server.command("GET a"), server.command("GET b"));
+        assert_eq!(server.run("GET a"), server.run("GET b"));
     }
 }
 
@@ -65,12 +61,12 @@ fn a_torn_transaction_is_dropped_whole_and_other_damage_stops_the_start() {
     server.ok("SET a 1");
     // Larger than what is kept together for replicas alone.
     let large = "EVAL \"redis.call('set', 'large', string.rep(string.rep('x', 4096), 5000))\" 0";
-    server.converse(&["MULTI", "INCR a", large, "DEBUG SLEEP 0.05", "INCR b", "EXEC"]);
-    assert_eq!(server.command("DBSIZE"), "3");
+    server.run_all(&["MULTI", "INCR a", large, "DEBUG SLEEP 0.05", "INCR b", "EXEC"]);
+    assert_eq!(server.run("DBSIZE"), "3");
     server.kill();
     server.change_file(SEGMENT, |bytes| _ = bytes.pop());
-    crash_and_restart(&mut server);
-    assert_eq!([server.command("GET a"), server.command("DBSIZE")], ["1", "1"]);
+    server.restart();
+    assert_eq!([server.run("GET a"), server.run("DBSIZE")], ["1", "1"]);
     assert!(server.log().contains("torn write"));
     server.kill();
     server.change_file(SEGMENT, |bytes| bytes[20] ^= 1);
@@ -89,15 +85,15 @@ fn a_full_disk_refuses_writes_and_loses_nothing() {
         let limit_files = |current| prlimit(pid, Resource::Fsize, Rlimit { current, maximum: None }).unwrap();
         server.ok(&format!("SET kept {}", "x".repeat(20_000)));
         limit_files(Some(fs::metadata(server.dir().join(SEGMENT)).unwrap().len() + 10));
-        assert!(server.command("SET uncertain 1").contains("UNCERTAIN"));
+        server.refuses("SET uncertain 1", "UNCERTAIN");
         for write in ["SET refused 1", "EVAL return(redis.call('set','refused',1)) 0"] {
-            assert!(server.command(write).contains("MISCONF"));
+            server.refuses(write, "MISCONF");
         }
-        assert_eq!([server.command("STRLEN kept"), server.info("aof_last_write_status")], ["20000", "err"]);
+        assert_eq!([server.run("STRLEN kept"), server.info("aof_last_write_status")], ["20000", "err"]);
         limit_files(None);
-        eventually("writes resume", || server.command("SET later 1") == "OK");
-        crash_and_restart(&mut server);
-        assert_eq!([server.command("EXISTS kept uncertain later"), server.command("DBSIZE")], ["3", "3"]);
+        server.run_after(&["MISCONF"], "SET later 1");
+        server.restart();
+        assert_eq!([server.run("EXISTS kept uncertain later"), server.run("DBSIZE")], ["3", "3"]);
     }
 }
 
@@ -116,13 +112,13 @@ fn a_failed_fsync_is_not_acknowledged_and_is_repaired_by_a_new_base() {
     server.restart_with("DISK_FAULT", fault.to_str().unwrap());
     server.ok("SET kept 1");
     fs::write(&fault, "sync").unwrap();
-    assert!(server.command("SET uncertain 1").contains("UNCERTAIN"));
-    assert!(server.command("SET refused 1").contains("MISCONF"));
+    server.refuses("SET uncertain 1", "UNCERTAIN");
+    server.refuses("SET refused 1", "MISCONF");
     fs::remove_file(&fault).unwrap();
-    eventually("writes resume", || server.command("SET later 1") == "OK");
-    crash_and_restart(&mut server);
+    server.run_after(&["MISCONF"], "SET later 1");
+    server.restart();
     assert!(!server.dir().join(SEGMENT).exists());
-    assert_eq!(server.command("EXISTS kept uncertain later"), "3");
+    assert_eq!(server.run("EXISTS kept uncertain later"), "3");
 }
 
 #[test]
@@ -135,14 +131,12 @@ fn the_log_is_switched_at_runtime_and_rewrites_itself() {
     server.ok(&format!("SET after {}", "x".repeat(2000)));
     eventually("the log is rewritten", || server.info("aof_rewrites") == "2");
     server.set_options(&["--appendonly", "yes"]);
-    crash_and_restart(&mut server);
-    assert_eq!(server.command("DBSIZE"), "2");
+    server.restart();
+    assert_eq!(server.run("DBSIZE"), "2");
 
-    for command in ["CONFIG SET appendonly no", "SET unlogged 1", "SAVE"] {
-        server.ok(command);
-    }
-    crash_and_restart(&mut server);
-    assert_eq!(server.command("DBSIZE"), "3", "an outdated log does not outrank the snapshot");
+    server.run_all(&["CONFIG SET appendonly no", "SET unlogged 1", "SAVE"]);
+    server.restart();
+    assert_eq!(server.run("DBSIZE"), "3", "an outdated log does not outrank the snapshot");
     assert!(server.dir().join("appendonlydir.unused-1").exists());
 }
 
@@ -152,11 +146,11 @@ fn a_loaded_snapshot_is_kept_current_unless_the_options_say_otherwise() {
     let runs: [(&[&str], _); 4] =
         [(&[], "1"), (&["--save", ""], "2"), (&["--shutdown-on-sigterm", "nosave"], "2"), (&[], "2")];
     for (next_options, loaded) in runs {
-        server.command("INCR a");
-        stop(&mut server);
+        server.run("INCR a");
+        server.stop();
         server.set_options(next_options);
         server.restart();
-        assert_eq!(server.command("GET a"), loaded);
+        assert_eq!(server.run("GET a"), loaded);
     }
 }
 
@@ -164,10 +158,10 @@ fn a_loaded_snapshot_is_kept_current_unless_the_options_say_otherwise() {
 fn writes_stop_while_saves_fail() {
     let server = Server::standalone(SERVER, &["--save", "3600 1"]);
     fs::create_dir(server.dir().join("dump.rdb")).unwrap();
-    server.command("BGSAVE");
-    eventually("writes stop", || server.command("SET a 1").contains("MISCONF"));
+    server.run("BGSAVE");
+    server.await_error("SET a 1", "MISCONF");
     fs::remove_dir(server.dir().join("dump.rdb")).unwrap();
-    eventually("a save succeeds", || server.command("SAVE") == "OK");
+    server.save();
     server.ok("SET a 1");
 }
 
@@ -175,16 +169,19 @@ fn writes_stop_while_saves_fail() {
 fn clients_never_see_a_part_of_what_is_loading() {
     let mut server = logging(&[]);
     server.ok("DEBUG POPULATE 40000 key 120");
-    stop(&mut server);
+    server.stop();
     server.spawn().unwrap();
     eventually("it listens", || server.try_command(&["PING"]).is_ok());
     eventually("the load ends", || {
-        let (info, size) = (server.command("INFO persistence"), server.command("DBSIZE"));
-        assert!(
-            size == "40000" || (size.contains("LOADING") && info.contains("loading_loaded_perc")),
-            "{size}"
-        );
-        size == "40000"
+        let info = server.run("INFO persistence");
+        let size = server.try_run("DBSIZE");
+        match &size {
+            Ok(size) => assert_eq!(size, "40000"),
+            Err(error) => {
+                assert!(error.contains("LOADING") && info.contains("loading_loaded_perc"), "{error}")
+            }
+        }
+        size.is_ok()
     });
 }
 
@@ -193,22 +190,21 @@ fn a_replica_stores_its_full_resync_and_counts_for_waitaof() {
     let (primary, mut replica) = (Server::standalone(SERVER, &[]), logging(&[]));
     replica.ok("SET replaced 1");
     primary.ok("SET copied 1");
-    replica.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()));
-    eventually("the replica is linked", || replica.is_linked());
+    replica.follow(&primary);
     primary.connect().check("SET streamed 1\r\nWAITAOF 0 1 0\r\n", "+OK\r\n*2\r\n:0\r\n:1\r\n");
-    crash_and_restart(&mut replica);
-    assert_eq!([replica.command("EXISTS copied streamed"), replica.command("DBSIZE")], ["2", "2"]);
+    replica.restart();
+    assert_eq!([replica.run("EXISTS copied streamed"), replica.run("DBSIZE")], ["2", "2"]);
 }
 
 #[test]
 fn a_cluster_node_keeps_a_snapshot_that_it_does_not_load() {
     let (standalone, mut node) = (Server::standalone(SERVER, &[]), Server::start(SERVER, &[]));
-    standalone.converse(&["SET a 1", "SAVE"]);
+    standalone.run_all(&["SET a 1", "SAVE"]);
     let dump = fs::read(standalone.dir().join("dump.rdb")).unwrap();
     fs::write(node.dir().join("dump.rdb"), &dump).unwrap();
-    crash_and_restart(&mut node);
+    node.restart();
     assert!(node.log().contains("belongs to no shard"));
-    eventually("the node saves", || node.command("SAVE") == "OK");
+    node.save();
     assert_eq!(fs::read(node.dir().join("dump.rdb.unused-1")).unwrap(), dump);
 }
 
@@ -216,8 +212,8 @@ fn a_cluster_node_keeps_a_snapshot_that_it_does_not_load() {
 #[ignore = "needs Valkey"]
 fn valkey_loads_a_snapshot() {
     let (server, mut valkey) = (logging(&[]), Server::peer(Peer::Valkey, &[]));
-    server.converse(&["DEBUG POPULATE 3000 key 1000", "SAVE"]);
+    server.run_all(&["DEBUG POPULATE 3000 key 1000", "SAVE"]);
     fs::copy(server.dir().join("dump.rdb"), valkey.dir().join("dump.rdb")).unwrap();
-    crash_and_restart(&mut valkey);
-    assert_eq!(valkey.command("DBSIZE"), "3000");
+    valkey.restart();
+    assert_eq!(valkey.run("DBSIZE"), "3000");
 }

@@ -1,23 +1,15 @@
 //! `CLUSTER FAILOVER` waits out transient obstacles and names lasting ones.
 
-use nuthatch_harness::{Server, eventually};
+use nuthatch_harness::Server;
 
-use crate::{SERVER, join, shard};
-
-fn await_in_sync(primary: &Server, replica: &Server) {
-    let id = replica.id();
-    eventually("the replica is in sync", || {
-        replica.is_linked()
-            && [primary, replica].iter().all(|node| node.command("CLUSTER SLOTS").contains(&id))
-    });
-}
+use crate::{await_everywhere, blank, join, shard};
 
 #[test]
 fn a_healthy_shard_hands_over_at_once_and_back_again() {
-    let nodes = join([(); 3].map(|()| Server::start(SERVER, &[])));
+    let nodes = join(blank::<3>(&[]));
     nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
     for next in [1, 0, 1, 0] {
-        await_in_sync(&nodes[1 - next], &nodes[next]);
+        nodes[..2].iter().for_each(|node| node.await_in_sync(&nodes[next]));
         nodes[next].ok("CLUSTER FAILOVER");
         assert_eq!(nodes[next].info("role"), "master");
     }
@@ -26,26 +18,18 @@ fn a_healthy_shard_hands_over_at_once_and_back_again() {
 #[test]
 fn a_refusal_names_the_missing_majority() {
     let mut nodes = shard::<5>(&[]);
-    eventually("all nodes vote", || {
-        nodes.iter().all(|node| node.cluster_info("cluster_metadata_voters") == "5")
-    });
-    await_in_sync(&nodes[0], &nodes[1]);
+    await_everywhere(&nodes, "cluster_metadata_voters", "5");
     nodes[2..].iter_mut().for_each(Server::kill);
-    eventually("both have noticed", || {
-        nodes[..2].iter().all(|node| node.cluster_info("cluster_state") == "fail")
-    });
-    let refusal = nodes[1].command("CLUSTER FAILOVER");
-    assert!(refusal.contains(": it cannot reach a majority of the cluster's voters"), "{refusal}");
-    eventually("the shard still serves", || nodes[0].command("SET k v") == "OK");
+    await_everywhere(&nodes[..2], "cluster_state", "fail");
+    nodes[1].refuses("CLUSTER FAILOVER", ": it cannot reach a majority of the cluster's voters");
+    nodes[0].await_reply("SET k v", "OK");
 }
 
 #[test]
 fn a_refusal_names_the_running_script() {
     let nodes = shard::<3>(&["--busy-reply-threshold", "1"]);
-    await_in_sync(&nodes[0], &nodes[1]);
     let mut script = nodes[0].connect();
     script.send_line("EVAL \"while true do end\" 0");
-    eventually("the script runs", || nodes[0].command("PING").starts_with("BUSY "));
-    let refusal = nodes[1].command("CLUSTER FAILOVER");
-    assert!(refusal.contains(": it is running a long command or script"), "{refusal}");
+    nodes[0].await_error("PING", "BUSY ");
+    nodes[1].refuses("CLUSTER FAILOVER", ": it is running a long command or script");
 }

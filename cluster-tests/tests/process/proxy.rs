@@ -6,10 +6,10 @@ mod faults;
 
 use std::collections::BTreeSet;
 
-use nuthatch_harness::{Connection, Server, eventually};
+use nuthatch_harness::{Connection, Server};
 use nuthatch_proto::resp::Frame;
 
-use crate::SERVER;
+use crate::{SERVER, form};
 
 fn start(options: &[&str]) -> Server {
     Server::start_with_listeners(
@@ -19,36 +19,35 @@ fn start(options: &[&str]) -> Server {
 }
 
 fn two_shards(options: &[&str]) -> [Server; 2] {
-    let nodes = [start(options), start(options)];
-    nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 8191");
-    nodes[1].meet(&nodes[0]);
-    eventually("the nodes have met", || nodes.iter().all(|node| node.signature().len() == 2));
-    nodes[1].ok("CLUSTER ADDSLOTSRANGE 8192 16383");
-    eventually("all slots are served", || {
-        nodes.iter().all(|node| node.cluster_info("cluster_state") == "ok")
-    });
-    nodes
+    form([start(options), start(options)], 2, 0)
 }
 
-/// The values of a reply, separated by spaces.
-fn flat(frame: &Frame) -> String {
+/// The values of a reply, in order.
+pub(crate) fn flatten(frame: &Frame) -> Vec<String> {
     if let Some(elements) = frame.as_elements() {
-        return elements.iter().map(flat).collect::<Vec<_>>().join(" ");
+        return elements.iter().flat_map(flatten).collect();
     }
     let text = frame.as_error().or(frame.as_text()).unwrap_or("nil");
-    frame.as_integer().map_or_else(|| text.to_owned(), |number| number.to_string())
+    vec![frame.as_integer().map_or_else(|| text.to_owned(), |number| number.to_string())]
 }
 
 #[track_caller]
 fn next(client: &mut Connection) -> String {
-    flat(&client.frame().expect("the server answers"))
+    flatten(&client.frame().expect("the server answers")).join(" ")
 }
 
 /// Sends commands, separated by `; `, as one pipeline. Returns their replies in the same form.
 #[track_caller]
+#[must_use = "check the replies, or use `run_all`"]
 pub(crate) fn run(client: &mut Connection, commands: &str) -> String {
     client.send_line(&commands.replace("; ", "\r\n"));
     commands.split("; ").map(|_| next(client)).collect::<Vec<_>>().join("; ")
+}
+
+/// Like [`run`], for commands of which none may fail.
+#[track_caller]
+pub(crate) fn run_all(client: &mut Connection, commands: &str) {
+    client.run_pipeline(&Vec::from_iter(commands.split("; ").map(|line| line.split(' ').collect())));
 }
 
 /// All keys of a SCAN. `between` runs after each page.
@@ -75,7 +74,7 @@ fn commands_reach_every_shard_and_replies_keep_their_order() {
             run(client, &format!("CONFIG SET proxy-order {order}; FLUSHALL; RANDOMKEY")),
             "OK; OK; nil"
         );
-        assert!(nodes[1].command("CONFIG GET proxy-order").contains(order));
+        assert!(nodes[1].run("CONFIG GET proxy-order").contains(order));
         assert_eq!(
             run(client, "SET a 1; SET b 22; PING; INCR a; CLIENT SETNAME x; size b; size a"),
             "OK; OK; PONG; 2; OK; 2; 1"
@@ -101,7 +100,7 @@ fn commands_reach_every_shard_and_replies_keep_their_order() {
     // Several windows in each direction.
     let large = "x".repeat(3 << 20);
     for key in ["a", "b"] {
-        assert_eq!(flat(&client.call(&["SET", key, &large]).unwrap()), "OK");
+        client.run_words(&["SET", key, &large]);
     }
     assert!(run(client, "MGET a b; GET a") == format!("{large} {large}; {large}"));
     client.check("DEL a\r\nQUIT\r\n", ":1\r\n+OK\r\n");
@@ -152,7 +151,7 @@ fn subscribers_and_caches_hear_from_every_shard_once() {
     let [mut writer, mut cache] = [0, 0].map(|index| nodes[index].connect_proxy());
     let mut subscribers = nodes.each_ref().map(Server::connect_proxy);
     for subscriber in &mut subscribers {
-        run(subscriber, "SUBSCRIBE news; SSUBSCRIBE a; PSUBSCRIBE __key*");
+        run_all(subscriber, "SUBSCRIBE news; SSUBSCRIBE a; PSUBSCRIBE __key*");
     }
     for (command, reply, message) in [
         ("PUBLISH news 1; PUBSUB NUMSUB news", "2; news 2", "message news 1"),
@@ -166,13 +165,13 @@ fn subscribers_and_caches_hear_from_every_shard_once() {
     subscribers.iter_mut().for_each(|subscriber| subscriber.talk(&[("RESET", "+RESET"), ("GET d", "$-1")]));
     assert_eq!(run(&mut writer, "PUBLISH news 1"), "0");
 
-    run(&mut cache, "HELLO 3; CLIENT TRACKING ON OPTIN; GET b; CLIENT CACHING YES; GET a");
-    run(&mut writer, "SET b 2; PING; SET a 2");
+    run_all(&mut cache, "HELLO 3; CLIENT TRACKING ON OPTIN; GET b; CLIENT CACHING YES; GET a");
+    run_all(&mut writer, "SET b 2; PING; SET a 2");
     assert_eq!(next(&mut cache), "invalidate a");
     assert_eq!(run(&mut cache, "CLIENT TRACKING OFF; CLIENT TRACKING ON BCAST"), "OK; OK");
     assert_eq!(run(&mut subscribers[0], "MONITOR"), "OK");
     for key in ["c", "d"] {
-        run(&mut writer, &format!("SET {key} 1"));
+        run_all(&mut writer, &format!("SET {key} 1"));
         assert_eq!(next(&mut cache), format!("invalidate {key}"));
         assert!(next(&mut subscribers[0]).ends_with(&format!("\"SET\" \"{key}\" \"1\"")));
     }
@@ -188,6 +187,6 @@ fn a_user_keeps_its_rules_and_is_counted_once() {
     assert!(run(client, "EVAL \"return redis.call('GET', '{a}x')\" 1 a").contains("ACL failure in script"));
     assert!(run(&mut nodes[0].connect_proxy(), "AUTH app pw").contains("user-max-connections"));
     assert_eq!(run(&mut nodes[1].connect_proxy(), "AUTH app pw; MGET a b"), "OK; 1 2");
-    assert_eq!(nodes[1].command("ACL DELUSER app"), "1");
+    assert_eq!(nodes[1].run("ACL DELUSER app"), "1");
     client.expect_closed();
 }

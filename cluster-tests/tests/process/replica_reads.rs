@@ -4,8 +4,8 @@
 
 use nuthatch_harness::{Connection, Server, eventually};
 
-use crate::proxy::run;
-use crate::{SERVER, join, single_layout};
+use crate::proxy::{run, run_all};
+use crate::{SERVER, form, single_layout};
 
 /// Runs a write and returns its token.
 fn write(client: &mut Connection, command: &str) -> String {
@@ -19,18 +19,14 @@ fn later(token: &str) -> String {
 }
 
 fn fail_over(to: &Server, from: &Server) {
-    eventually("the failover starts", || {
-        to.command("CLUSTER FAILOVER") == "OK" || to.info("role") == "master"
-    });
-    eventually("the roles change", || from.is_linked() && to.command("DEL {b}none") == "0");
+    to.take_over();
+    eventually("the roles change", || from.is_linked() && to.answers("DEL {b}none", "0"));
 }
 
 /// A primary with all slots, its replica, and a primary without slots.
 fn sharded() -> [Server; 3] {
     let options = ["--io-threads", "1", "--proxy-timeout", "30000", "--cluster-failover-timeout", "5000"];
-    let nodes = join([(); 3].map(|()| Server::start_with_listeners(SERVER, &options)));
-    nodes[1].replicate(&nodes[0]);
-    nodes
+    form([(); 3].map(|()| Server::start_with_listeners(SERVER, &options)), 1, 1)
 }
 
 #[test]
@@ -38,7 +34,7 @@ fn a_replica_serves_only_what_meets_the_bound_and_the_token() {
     let [primary, replica, _other] = sharded();
     let (mut writer, mut reader, moved) =
         (primary.connect(), replica.connect(), format!("MOVED 3300 {}", primary.address()));
-    run(&mut reader, "READONLY; CLIENT STALENESS 60000");
+    run_all(&mut reader, "READONLY; CLIENT STALENESS 60000");
     let (mut value, mut served, mut token) = (0, 0, String::new());
     eventually("the replica serves new writes", || {
         value += 1;
@@ -71,7 +67,7 @@ fn a_replica_serves_only_what_meets_the_bound_and_the_token() {
         assert_eq!(run(client, "CLIENT AFTER OFF; GET b"), "OK; new");
     }
 
-    run(&mut writer, "READONLY; CLIENT STALENESS 500");
+    run_all(&mut writer, "READONLY; CLIENT STALENESS 500");
     eventually("the former primary is fresh", || run(&mut writer, "GET b") == "new");
     replica.signal("STOP");
     eventually("its data ages", || run(&mut writer, "GET b").starts_with("MOVED "));
@@ -81,9 +77,8 @@ fn a_replica_serves_only_what_meets_the_bound_and_the_token() {
 fn the_proxy_port_reads_from_replicas_and_tracks_the_writes() {
     let [primary, replica, entry] = sharded();
     let move_slot = |slot: u16, key: &str| {
-        let order = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", entry.id());
-        eventually("the migration starts", || primary.command(&order) == "OK");
-        eventually("the slot has moved", || entry.command(&format!("EXISTS {{{key}}}none")) == "0");
+        primary.start_migration(slot..=slot, &entry);
+        entry.await_reply(&format!("EXISTS {{{key}}}none"), "0");
     };
     move_slot(15495, "a");
     let (mut client, mut other, mut value) = (entry.connect_proxy(), replica.connect_proxy(), 0);
@@ -96,7 +91,7 @@ fn the_proxy_port_reads_from_replicas_and_tracks_the_writes() {
             at.info("keyspace_hits").parse::<u32>().unwrap() >= 10
         });
     };
-    run(&mut client, "CLIENT STALENESS 60000");
+    run_all(&mut client, "CLIENT STALENESS 60000");
     read_own_writes(&mut client, &replica);
 
     let token = write(&mut client, "MSET a x b y c z");
@@ -113,7 +108,7 @@ fn the_proxy_port_reads_from_replicas_and_tracks_the_writes() {
         replica.info("stale_reads_redirected") != "0"
     });
 
-    run(&mut client, "SET b 0");
+    run_all(&mut client, "SET b 0");
     fail_over(&replica, &primary);
     read_own_writes(&mut client, &primary);
     let last = run(&mut client, "GET b");
@@ -127,7 +122,7 @@ fn a_plain_client_of_the_single_layout_is_sent_to_the_primary() {
     let [primary, replica] = single_layout::start(&[]);
     let (token, mut reader) = (write(&mut primary.connect_proxy(), "MSET a 1 b 2"), replica.connect());
     for client in [&mut reader, &mut replica.connect_proxy()] {
-        run(client, &format!("CLIENT STALENESS 60000; CLIENT AFTER {token}"));
+        run_all(client, &format!("CLIENT STALENESS 60000; CLIENT AFTER {token}"));
         replica.ok("CONFIG RESETSTAT");
         eventually("the replica answers", || {
             let reply = run(client, "MGET a b");

@@ -53,25 +53,58 @@ mod tracking;
 mod users;
 mod versions;
 
-use nuthatch_harness::{Server, eventually};
+use std::fs;
+use std::path::Path;
+
+use nuthatch_harness::{Cluster, Server, Shape};
 
 const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch");
 
-/// Forms a cluster whose first node has all slots. With three nodes or more, waits until it can lose one.
-fn join<const N: usize>(nodes: [Server; N]) -> [Server; N] {
-    nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    nodes[1..].iter().for_each(|node| node.meet(&nodes[0]));
-    eventually("all nodes know each other", || nodes.iter().all(|node| node.signature().len() == N));
-    let may_lose_one = |node: &Server| {
-        node.cluster_info("cluster_metadata_voters").parse().is_ok_and(|voters: u8| voters >= 3)
-    };
-    eventually("three nodes vote", || N < 3 || nodes.iter().all(may_lose_one));
-    nodes
+/// The error of a change while the metadata group elects a leader. The change may have been applied.
+const ELECTION: &[&str] = &["change may still be"];
+
+/// Forms a healthy cluster: the primaries, then the replicas, then nodes without slots.
+#[track_caller]
+fn form<const N: usize>(nodes: [Server; N], shards: usize, replicas: usize) -> [Server; N] {
+    Cluster::form(nodes.into(), Shape::Sharded { shards, replicas })
+        .expect("the nodes form a cluster")
+        .into_array()
 }
 
-/// Starts a primary with all slots, its replica, and `N - 2` nodes without slots.
+/// Forms a cluster whose first node has all slots.
+#[track_caller]
+fn join<const N: usize>(nodes: [Server; N]) -> [Server; N] {
+    form(nodes, 1, 0)
+}
+
+/// Starts nodes that have not met.
+fn blank<const N: usize>(options: &[&str]) -> [Server; N] {
+    std::array::from_fn(|_| Server::start(SERVER, options))
+}
+
+/// Starts a primary with all slots, its replica in sync, and `N - 2` nodes without slots.
+#[track_caller]
 fn shard<const N: usize>(options: &[&str]) -> [Server; N] {
-    let nodes = join([(); N].map(|()| Server::start(SERVER, options)));
-    nodes[1].replicate(&nodes[0]);
-    nodes
+    form(blank(options), 1, 1)
+}
+
+/// Waits until a field of `CLUSTER INFO` has that value at every node.
+#[track_caller]
+fn await_everywhere(nodes: &[Server], field: &str, value: &str) {
+    for node in nodes {
+        node.await_text("CLUSTER INFO", &format!("{field}:{value}\r\n"));
+    }
+}
+
+fn copy_directory(from: impl AsRef<Path>, to: &Path) {
+    fs::create_dir_all(to).expect("a writable directory");
+    for entry in fs::read_dir(from).expect("a directory") {
+        let entry = entry.expect("a readable entry");
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_directory(entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).expect("a readable file");
+        }
+    }
 }

@@ -20,7 +20,7 @@ fn server(io_threads: &str, busy_after: &str) -> Server {
 
 fn calls(server: &Server, command: &str) -> Option<String> {
     server
-        .command("INFO commandstats")
+        .run("INFO commandstats")
         .lines()
         .find(|line| line.starts_with(&format!("cmdstat_{command}:")))
         .map(str::to_owned)
@@ -41,7 +41,7 @@ fn let_end(server: &Server) -> Connection {
 }
 
 fn await_command(server: &Server, command: &str) {
-    eventually("the command waits", || server.command("CLIENT LIST").contains(&format!("cmd={command} ")));
+    server.await_text("CLIENT LIST", &format!("cmd={command} "));
 }
 
 #[test]
@@ -94,9 +94,9 @@ fn a_script_runs_to_its_end_without_its_client() {
         &server,
         &[&format!("EVAL \"redis.call('incr', KEYS[1]) {WAIT} redis.call('incr', KEYS[1])\" 1 a")],
     );
-    assert_eq!(server.command("CLIENT KILL TYPE normal"), "1");
+    assert_eq!(server.run("CLIENT KILL TYPE normal"), "1");
     let _subscriber = let_end(&server);
-    assert_eq!(server.command("GET a"), "2");
+    assert_eq!(server.run("GET a"), "2");
 }
 
 #[test]
@@ -123,16 +123,16 @@ fn one_thread_answers_busy_and_takes_kill_and_shutdown() {
     ] {
         let mut client = server.connect();
         requests.iter().for_each(|request| client.send_line(request));
-        eventually("it is busy", || server.command("PING").starts_with("BUSY "));
+        server.await_error("PING", "BUSY ");
         server.ok("SCRIPT KILL");
         eventually("the script fails", || client.hear().starts_with("-ERR Script killed by user"));
-        assert_eq!(server.command("PING"), "PONG");
+        assert_eq!(server.run("PING"), "PONG");
     }
     let mut client = server.connect();
     client.send_line("EVAL \"redis.call('set', 'a', 1) while true do end\" 0");
-    eventually("it cannot be killed", || server.command("PING").starts_with("BUSY "));
-    assert!(server.command("SCRIPT KILL").starts_with("UNKILLABLE "));
-    let _ = server.try_command(&["SHUTDOWN", "NOSAVE"]);
+    server.await_error("PING", "BUSY ");
+    assert!(server.error("SCRIPT KILL").starts_with("UNKILLABLE "));
+    assert_eq!(server.connect().try_say("SHUTDOWN NOSAVE"), None);
     server.wait();
 }
 
@@ -140,9 +140,7 @@ fn one_thread_answers_busy_and_takes_kill_and_shutdown() {
 fn a_long_script_causes_no_failover_and_reaches_the_replica_whole() {
     let [primary, replica, _voter] = shard::<3>(&["--io-threads", "1", "--busy-reply-threshold", "1000000"]);
     let mut client = primary.connect();
-    eventually("the replica is in sync", || {
-        client.say("SET n 0") == "+OK" && client.say("WAIT 1 100") == ":1"
-    });
+    client.talk(&[("SET n 0", "+OK"), ("WAIT 1 0", ":1")]);
     let mut script = begin(
         &primary,
         &[&format!("EVAL \"redis.call('incr', KEYS[1]) {WAIT} return redis.call('incr', KEYS[1])\" 1 n")],
@@ -150,16 +148,16 @@ fn a_long_script_causes_no_failover_and_reaches_the_replica_whole() {
     let mut reader = replica.connect();
     assert_eq!(reader.say("READONLY"), "+OK");
     // Several times as long as a primary may be silent.
-    let uptime = || primary.info("uptime_in_seconds").parse::<u64>().expect("a number");
+    let uptime = || primary.number("uptime_in_seconds");
     let begun = uptime();
     eventually("three seconds pass", || {
-        assert_ne!(reader.ask("GET n").expect("a reply"), Frame::bulk("1"));
+        assert_ne!(reader.run("GET n"), Frame::bulk("1"));
         uptime() >= begun + 3
     });
     let _subscriber = let_end(&primary);
     assert_eq!(script.hear(), ":2");
     assert_eq!(primary.info("role"), "master");
-    eventually("the replica has it", || reader.ask("GET n").expect("a reply") == Frame::bulk("2"));
+    eventually("the replica has it", || reader.run("GET n") == Frame::bulk("2"));
 }
 
 fn sum(reply: &Frame) -> i64 {
@@ -178,7 +176,7 @@ fn transfer(server: &Server, mut seed: u64) {
     const SCAN: &str = "local sum = 0 for _, key in ipairs(redis.call('keys', '*')) do sum = sum + redis.call('get', key) end return sum";
     let (mut client, all) =
         (server.connect(), Vec::from_iter((0..ACCOUNTS).map(|number| format!("account{number}"))));
-    let mut call = |words: &[&str]| client.call(words).expect("no deadlock");
+    let mut call = |words: &[&str]| client.run_words(words);
     let mut random = |bound: u64| splitmix::next(&mut seed) % bound;
     for _ in 0..300 {
         let [from, to] = [(); 2].map(|()| all[random(ACCOUNTS) as usize].as_str());
@@ -247,7 +245,7 @@ fn time_stands_still_within_a_script_or_transaction() {
     let eval = format!("EVAL \"{spin} return redis.call('time')\" 0");
     for pair in [["TIME", "TIME"], ["TIME", &eval], [&eval, "TIME"], [&eval, &eval]] {
         for request in ["MULTI", pair[0], pair[1]] {
-            client.say(request);
+            client.run(request);
         }
         assert_eq!(client.say("EXEC"), "*2");
         assert_eq!(client.frame().expect("a time"), client.frame().expect("a time"), "{pair:?}");

@@ -7,7 +7,8 @@ use std::io::{Read, Write};
 use nuthatch_harness::{Connection, Server, eventually};
 use nuthatch_proto::resp::Frame;
 
-use crate::{SERVER, single_layout};
+pub(crate) use self::valkey::start_sentinel;
+use crate::{SERVER, await_everywhere, single_layout};
 
 const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
@@ -39,6 +40,15 @@ pub(crate) fn column(
 ) -> Vec<String> {
     let words = ask(sentinel, &format!("SENTINEL {subcommand} mymaster"));
     words.chunks_exact(2).filter(|pair| pair[0] == field).map(|pair| pair[1].clone()).collect()
+}
+
+/// Orders a failover, once the Sentinel knows a suitable replica.
+pub(crate) fn fail_over(sentinel: &mut Connection, name: &str) {
+    eventually("a replica is suitable", || {
+        let reply = sentinel.say(&format!("SENTINEL FAILOVER {name}"));
+        assert!(reply == "+OK" || reply.starts_with("-NOGOODSLAVE"), "{reply}");
+        reply == "+OK"
+    });
 }
 
 /// Lettuce opens with HELLO and Redisson with PING. Neither asks another Sentinel once that has worked.
@@ -83,9 +93,7 @@ fn single() -> [Server; 3] {
     let options =
         ["--cluster-layout", "single", "--witness", "yes", "--join", &primary.address().to_string()];
     let mut nodes = [primary, replica, Server::start_with_listeners(SERVER, &options)];
-    eventually("three nodes vote", || {
-        nodes.iter().all(|node| node.cluster_info("cluster_metadata_voters") == "3")
-    });
+    await_everywhere(&nodes, "cluster_metadata_voters", "3");
     for mut sentinel in nodes.iter().map(Server::connect_sentinel) {
         eventually("the replica is up", || column(&mut sentinel, "REPLICAS", "flags") == ["slave"]);
         eventually("the others are known", || column(&mut sentinel, "SENTINELS", "flags") == ["sentinel"; 2]);
@@ -115,7 +123,7 @@ fn every_member_follows_a_kill_and_a_planned_failover() {
     nodes[0].restart();
     expect_events(&mut subscribers[1], &[replica_event("-sdown", old, new)]);
     nodes[1].ok("SET key kept");
-    eventually("the primary hands over", || witness.say("SENTINEL FAILOVER mymaster") == "+OK");
+    fail_over(&mut witness, "mymaster");
     expect_events(&mut subscribers[0], &failover_events(new, old)[..3]);
     eventually("all name the first node", || all_name(&nodes, old));
     eventually("it has the write", || nodes[0].connect().try_say("STRLEN key").as_deref() == Some(":4"));
@@ -168,8 +176,8 @@ fn the_port_shares_neither_data_nor_channels_nor_pauses() {
     for line in ["SENTINEL MONITOR a 127.0.0.1 1 1", "SENTINEL SET jobs quorum 1", "SENTINEL REMOVE jobs"] {
         assert!(sentinel.say(line).contains("elects the primary itself"), "{line}");
     }
-    assert_eq!(node.command("PUBLISH +switch-master forged"), "0");
-    assert!(node.command("SENTINEL MASTERS").starts_with("ERR unknown command"));
+    assert_eq!(node.run("PUBLISH +switch-master forged"), "0");
+    assert!(node.error("SENTINEL MASTERS").starts_with("ERR unknown command"));
     node.ok("CLIENT PAUSE 600000");
     assert_eq!(ask(&mut sentinel, "ROLE"), ["sentinel", "jobs"]);
     assert_eq!(sentinel.say("SENTINEL MASTER mymaster"), "-ERR No such master with that name");

@@ -96,7 +96,7 @@ fn ignored_options_are_explained_in_a_json_log_that_survives_rotation() {
 fn the_password_can_come_from_the_environment() {
     let mut server = Server::stopped(Kind::Standalone, SERVER, &[]);
     server.restart_with("NUTHATCH_REQUIREPASS", "secret");
-    assert!(server.command("GET key").starts_with("NOAUTH"));
+    assert!(server.error("GET key").starts_with("NOAUTH"));
     assert_eq!(server.converse(&["AUTH secret", "PING"]), ["+OK", "+PONG"]);
 }
 

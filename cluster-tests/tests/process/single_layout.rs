@@ -4,25 +4,14 @@ mod moving_in;
 mod transfers;
 
 use nuthatch_client::{Client, cmd};
-use nuthatch_harness::{Kind, Server, eventually};
+use nuthatch_harness::{Cluster, Server, Shape, eventually};
 
 use crate::SERVER;
-use crate::subcommands::{nuthatch, report};
+use crate::subcommands::{report, succeed};
 
-/// Starts nodes with identical command lines, and waits until all are in sync. The primary comes first.
+/// Starts nodes, and waits until all are in sync. The primary comes first.
 pub(crate) fn start<const N: usize>(options: &[&str]) -> [Server; N] {
-    let mut nodes = [(); N].map(|()| Server::stopped(Kind::Node, SERVER, &[]));
-    let seeds = nodes.each_ref().map(|node| node.address().to_string()).join(",");
-    for node in &mut nodes {
-        node.set_options(&[&["--cluster-layout", "single", "--join", &seeds], options].concat());
-        node.add_listeners();
-        node.restart();
-    }
-    settle(&mut nodes);
-    eventually("three nodes vote", || {
-        N < 3 || nodes.iter().all(|node| node.cluster_info("cluster_metadata_voters") == "3")
-    });
-    nodes
+    Cluster::start(SERVER, Shape::Single(N), options).into_array()
 }
 
 /// Waits until one of the nodes serves and the others are in sync with it, and puts it first.
@@ -30,7 +19,7 @@ fn settle(nodes: &mut [Server]) {
     eventually("the shard serves", || {
         nodes.sort_by_cached_key(|node| node.info("role"));
         let is_ready = |node: &Server| {
-            node.command("CLUSTER SHARDS").matches("online").count() >= nodes.len()
+            node.run("CLUSTER SHARDS").matches("online").count() >= nodes.len()
                 && node.connect().try_say("EXISTS absent").is_some_and(|reply| reply == ":0")
         };
         nodes[0].info("role") == "master"
@@ -62,20 +51,20 @@ fn plain_clients_see_a_standalone_primary_and_its_replica() {
         ["MSET a 1 b 2", "SADD s a", "SORT s BY * GET * STORE l", "SELECT 15", "SWAPDB 0 15", "MOVE a 0"];
     assert_eq!(primary.converse(&lines), ["+OK", ":1", ":1", "+OK", "+OK", ":1"]);
     assert_eq!(primary.info("cross_slot_requests"), "2");
-    eventually("the replica serves reads", || replica.converse(&["SELECT 15", "EXISTS a b s l"])[1] == ":3");
+    eventually("the replica serves reads", || replica.last_reply(&["SELECT 15", "EXISTS a b s l"]) == ":3");
 
     assert_eq!(replica.converse(&["MSET a 1 b 2", "FLUSHALL", "BLPOP l 0"]), [READONLY; 3]);
-    assert_eq!(replica.converse(&["MULTI", "SET a 1"])[1], READONLY);
-    assert_eq!(replica.command("EVAL return(redis.call('EXISTS','a','b')) 1 a"), "1");
+    assert_eq!(replica.last_reply(&["MULTI", "SET a 1"]), READONLY);
+    assert_eq!(replica.run("EVAL return(redis.call('EXISTS','a','b')) 1 a"), "1");
     for keys in ["0", "1 a"] {
-        let reply = replica.command(&format!("EVAL redis.call('SET','a',2) {keys}"));
+        let reply = replica.error(&format!("EVAL redis.call('SET','a',2) {keys}"));
         assert!(reply.starts_with("READONLY"), "{reply}");
     }
     let redirect = &format!("-REDIRECT {}", primary.address());
     let lines = ["CLIENT CAPA redirect", "EXISTS a", "READONLY", "EXISTS a", "SET a 1"];
     assert_eq!(replica.converse(&lines), ["+OK", redirect, "+OK", ":1", redirect]);
     assert_eq!(
-        replica.converse(&["CLIENT CAPA cluster", "MGET a b"])[1],
+        replica.last_reply(&["CLIENT CAPA cluster", "MGET a b"]),
         format!("-MOVED 15495 {}", primary.address())
     );
 }
@@ -85,7 +74,7 @@ fn a_role_change_or_a_lost_lease_closes_plain_connections() {
     let mut nodes = start::<3>(&[]);
     let listen = |node: &Server| {
         let mut subscriber = node.connect();
-        subscriber.ask("SUBSCRIBE news").unwrap();
+        subscriber.run("SUBSCRIBE news");
         subscriber
     };
     let ([mut demoted, mut promoted, mut bystander], mut tool) =
@@ -118,10 +107,8 @@ fn the_tools_work_through_a_replica() {
     assert_eq!(report("status", &replica, "").1["shards"][0]["nodes"].as_array().map(Vec::len), Some(2));
     assert_eq!(primary.converse(&["SELECT 7", "MSET a 1 b 2"]), ["+OK"; 2]);
     for subcommand in ["backup", "restore"] {
-        let (status, output) =
-            nuthatch(&format!("{subcommand} {} {}/backup", replica.address(), primary.dir().display()));
-        assert_eq!(status, 0, "{output}");
-        assert_eq!(primary.converse(&["SELECT 7", "DEL a b"])[1], ":2");
+        succeed(&format!("{subcommand} {} {}/backup", replica.address(), primary.dir().display()));
+        assert_eq!(primary.last_reply(&["SELECT 7", "DEL a b"]), ":2");
     }
 }
 
@@ -136,16 +123,15 @@ async fn the_rust_client_finds_the_primary_and_crosses_slots() {
 fn slots_move_only_after_the_layout_is_left() {
     let [primary] = start(&[]);
     let other = Server::start(SERVER, &["--cluster-databases", "16"]);
-    assert!(
-        other.command(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port)).contains("cluster-layout single")
-    );
-    assert!(primary.command("CLUSTER DELSLOTS 5").contains("cluster-layout single"));
+    other.refuses(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port), "cluster-layout single");
+    primary.refuses("CLUSTER DELSLOTS 5", "cluster-layout single");
     assert_eq!(primary.converse(&["SELECT 3", "MSET a 1 b 2"]), ["+OK"; 2]);
 
     primary.ok("CONFIG SET cluster-layout sharded");
-    assert!(primary.command("MGET a b").starts_with("CROSSSLOT"));
+    assert!(primary.error("MGET a b").starts_with("CROSSSLOT"));
     other.meet(&primary);
     primary.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 15495 15495 NODE {}", other.id()));
-    eventually("the key arrives", || other.converse(&["SELECT 3", "EXISTS a"])[1] == ":1");
-    assert!(primary.command("CONFIG SET cluster-layout single").contains("one shard owns all slots"));
+    other.run_after(&["SELECT is not allowed"], "SELECT 3");
+    eventually("the key arrives", || other.last_reply(&["SELECT 3", "EXISTS a"]) == ":1");
+    primary.refuses("CONFIG SET cluster-layout single", "one shard owns all slots");
 }

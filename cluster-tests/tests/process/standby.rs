@@ -9,7 +9,7 @@ use std::fs;
 use std::ops::Range;
 
 use nuthatch_cluster::standby::pair::{Pair, Role, Step};
-use nuthatch_harness::{Server, eventually, wait_until};
+use nuthatch_harness::{Server, Shape, eventually};
 
 use self::load::{Load, missing, unix_ms};
 use self::region::Region;
@@ -22,7 +22,7 @@ fn one_node(options: &[&str]) -> Region {
 }
 
 fn single(options: &[&str]) -> Region {
-    one_node(&[&["--cluster-layout", "single"], options].concat())
+    Region::with_shape(Shape::Single(1), 0, options)
 }
 
 /// Sends the command once for each number, which replaces `#`. A `$` stands for a value of `size` bytes.
@@ -38,17 +38,6 @@ fn repeat(node: &Server, command: &str, numbers: Range<usize>, size: usize) {
     }
 }
 
-/// Repeats the command, as an operator would while a shard fails over.
-#[track_caller]
-fn switch_to(standby: &Region) {
-    let mut outcome = Default::default();
-    wait_until(|| {
-        outcome = nuthatch(&format!("standby switchover {}", standby.address()));
-        outcome.0 == 0
-    });
-    assert_eq!(outcome.0, 0, "{}", outcome.1);
-}
-
 #[test]
 fn three_shards_replicate_to_five_while_both_sides_reshard_and_fail_over() {
     let [mut active, mut standby] = [3, 5].map(|shards| Region::start(shards, 1, 80, &[]));
@@ -57,7 +46,7 @@ fn three_shards_replicate_to_five_while_both_sides_reshard_and_fail_over() {
     for (is_cut, first) in [(false, 500), (true, 1500)] {
         active.link.cut(is_cut);
         for region in [&mut active, &mut standby] {
-            region.migrate(first, first + 999, 16383);
+            region.migrate(first..=first + 999, region.owner(16383));
             region.settle();
             let primary = region.owner(0);
             region.nodes[primary].restart();
@@ -97,7 +86,7 @@ fn a_primary_killed_at_each_step_of_a_switchover_loses_nothing() {
         regions[side].nodes[primary].kill();
         assert_ne!(regions[side].owner(0), primary);
         assert!(!regions[0].is_writable() && (steps == 3 || !regions[1].is_writable()), "after step {steps}");
-        switch_to(&regions[1]);
+        regions[1].run("switchover", "");
         regions[side].nodes[primary].restart();
         regions[side].settle();
         assert!(!regions[0].is_writable());
@@ -110,7 +99,7 @@ fn a_primary_killed_at_each_step_of_a_switchover_loses_nothing() {
 
 fn await_demotion(standby: &Region, demotion: u64) {
     eventually("the in-sync set has the last writes", || {
-        let status = standby.nodes[standby.owner(0)].command("CLUSTER STANDBY STATUS");
+        let status = standby.nodes[standby.owner(0)].run("CLUSTER STANDBY STATUS");
         status.contains(&format!("demotion:{demotion}\r\ncaught_up:0-16383"))
     });
 }
@@ -140,7 +129,7 @@ fn a_forced_promotion_loses_no_more_than_it_says_and_the_old_side_fails_back() {
     assert!((1..=48).contains(&recopies), "only the slots with lost writes are copied, not {recopies}");
 
     for (new, old) in [(&first, &second), (&second, &first), (&first, &second)] {
-        switch_to(new);
+        new.run("switchover", "");
         Load::start(&[new]).stop();
         old.await_equal(new);
         assert_eq!(old.count(RECOPIES), if old.nodes.len() == 1 { recopies } else { 0 });
@@ -162,10 +151,9 @@ fn both_sides_resume_from_their_files_and_an_empty_source_erases_nothing() {
     }
     let acknowledged = load.stop();
     standby.await_equal(&active);
-    active.nodes[0].signal("TERM");
-    active.nodes[0].wait();
+    active.nodes[0].stop();
     active.nodes[0].restart();
-    eventually("the source serves", || active.nodes[0].command("SET after restart") == "OK");
+    active.nodes[0].await_reply("SET after restart", "OK");
     standby.await_equal(&active);
     assert_eq!((standby.count(RECOPIES), missing(&standby, acknowledged.clone())), (0, vec![]));
 
@@ -191,22 +179,22 @@ fn a_standby_that_stalls_or_fills_up_holds_up_no_write() {
     }
     let refusal = nuthatch(&format!("standby follow {} {}", standby.address(), active.address())).1;
     assert!(refusal.contains("has function libraries"), "{refusal}");
-    assert_eq!(source.command("SETRANGE {large}first 3000000 x"), "3000001");
+    assert_eq!(source.run("SETRANGE {large}first 3000000 x"), "3000001");
     source.ok("SET small value");
     standby.run("follow", &format!("{} --replace", active.address()));
-    assert!(copy.command("FUNCTION LIST").contains("one"));
-    assert!(copy.command("FCALL one 0").starts_with("READONLY"));
+    assert!(copy.run("FUNCTION LIST").contains("one"));
+    assert!(copy.error("FCALL one 0").starts_with("READONLY"));
 
     copy.signal("STOP");
     active.link.cut(true);
     for _ in 0..4 {
-        assert_eq!(source.command("COPY {large}first {large}second REPLACE"), "1");
+        assert_eq!(source.run("COPY {large}first {large}second REPLACE"), "1");
     }
     copy.signal("CONT");
     copy.ok("CONFIG SET maxmemory 1mb");
     active.link.cut(false);
-    eventually("the link pauses", || copy.command("INFO standby").contains("maxmemory"));
-    assert_eq!([copy.command("GET small"), copy.info("evicted_keys")], ["value", "0"]);
+    copy.await_text("INFO standby", "maxmemory");
+    assert_eq!([copy.run("GET small"), copy.info("evicted_keys")], ["value", "0"]);
     copy.ok("CONFIG SET maxmemory 0");
     standby.await_equal(&active);
     assert_eq!(standby.count(RECOPIES), 1, "only the slot that was written has to be copied");
@@ -224,12 +212,12 @@ fn a_standby_without_files_copies_again_after_a_restart() {
 #[test]
 fn a_half_copied_slot_is_never_read_and_a_promotion_empties_it() {
     let (active, standby) = (single(&["--replica-copy-max-rate", "64kb"]), single(&[]));
-    assert_eq!(active.nodes[0].command("RPUSH b large"), "1");
-    assert_eq!(active.nodes[0].command("SETRANGE large 20000000 x"), "20000001");
+    assert_eq!(active.nodes[0].run("RPUSH b large"), "1");
+    assert_eq!(active.nodes[0].run("SETRANGE large 20000000 x"), "20000001");
     standby.run("follow", &format!("{} --no-wait", active.address()));
     let copy = &standby.nodes[0];
     eventually("a part arrives", || copy.find_info("db0").is_some_and(|keys| keys.starts_with("keys=2,")));
-    eventually("an earlier slot is complete", || copy.command("LLEN b") == "1");
+    copy.await_reply("LLEN b", "1");
     let script = "EVAL_RO return(redis.call('strlen','large')) 0";
     let reads = [
         "STRLEN large",
@@ -243,10 +231,10 @@ fn a_half_copied_slot_is_never_read_and_a_promotion_empties_it() {
         script,
     ];
     for read in reads {
-        assert!(copy.command(read).starts_with("LOADING"), "{read}");
+        assert!(copy.error(read).starts_with("LOADING"), "{read}");
     }
-    assert!(copy.converse(&["REPLCONF rdb-only 1", "SYNC"])[1].starts_with("-LOADING"), "no backup is taken");
+    assert!(copy.last_reply(&["REPLCONF rdb-only 1", "SYNC"]).starts_with("-LOADING"), "no backup is taken");
     standby.run("promote", "--force --yes");
     eventually("the standby takes writes", || standby.is_writable());
-    assert_eq!([copy.command("DBSIZE"), copy.command("EXISTS large")], ["1", "0"]);
+    assert_eq!([copy.run("DBSIZE"), copy.run("EXISTS large")], ["1", "0"]);
 }

@@ -3,19 +3,12 @@
 use nuthatch_harness::{Kind, Server, eventually, free_port};
 use nuthatch_tls::authority::{Authority, server_options};
 
-use crate::subcommands::{nuthatch, report};
-use crate::{SERVER, http, single_layout};
+use crate::subcommands::{expect, nuthatch, report};
+use crate::{SERVER, blank, http, single_layout};
 
-pub(crate) fn serve(node: &Server) {
+fn serve(node: &Server) {
     node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    eventually("it takes writes", || node.command("DEL missing") == "0");
-}
-
-/// Runs a subcommand, and checks its exit status and a part of its output.
-#[track_caller]
-pub(crate) fn expect(line: &str, status: i32, part: &str) {
-    let (actual, text) = nuthatch(line);
-    assert!(actual == status && text.contains(part), "{line}: status {actual}: {text}");
+    node.await_reply("DEL missing", "0");
 }
 
 /// The exit status of `doctor` also depends on its other findings.
@@ -53,20 +46,20 @@ fn mistakes_are_refused_and_change_nothing() {
     for (words, error) in
         [("SET x", "Invalid standby role"), ("CHECK tcp", "Invalid seeds"), ("STATUS x", "syntax")]
     {
-        assert!(active.command(&format!("CLUSTER STANDBY {words}")).contains(error), "{words}");
+        active.refuses(&format!("CLUSTER STANDBY {words}"), error);
     }
-    assert_eq!([standby.command("GET own"), standby.info("standby_role")], ["1", "none"]);
+    assert_eq!([standby.run("GET own"), standby.info("standby_role")], ["1", "none"]);
 
     active.ok("SET key 1");
     expect(&format!("{follow} --force --yes"), 0, "now follows");
-    assert_eq!(standby.command("EXISTS own"), "0");
+    assert_eq!(standby.run("EXISTS own"), "0");
     expect(&follow, 0, "already follows");
     expect(&format!("standby follow {t} {a}"), 1, "already has a standby");
     expect(&format!("standby follow {a} {s} --replace"), 1, "takes no writes");
     expect(&format!("standby promote {s} --yes"), 1, "needs --force");
     expect(&format!("standby promote {s} --force"), 1, "not confirmed");
     expect(&format!("standby detach {s}"), 1, "not confirmed");
-    assert!(standby.command("SET own 2").contains("READONLY"));
+    standby.refuses("SET own 2", "READONLY");
 
     expect(&format!("standby detach {s} --yes"), 0, "is detached");
     standby.ok("SET own 2");
@@ -103,8 +96,8 @@ fn links_use_tls_and_their_own_user_in_both_directions() {
     assert_eq!(standby.info("standby_role"), "none");
     standby.ok("CONFIG SET masterauth secret");
     expect(&follow, 0, "now follows");
-    assert_eq!(standby.command("GET key"), "1");
-    let clients = active.command("CLIENT LIST");
+    assert_eq!(standby.run("GET key"), "1");
+    let clients = active.run("CLIENT LIST");
     assert!(
         clients.lines().any(|line| line.contains("user=link") && line.contains(&format!("laddr={a}"))),
         "{clients}"
@@ -115,8 +108,8 @@ fn links_use_tls_and_their_own_user_in_both_directions() {
     active.ok("SET key 2");
     active.ok("CONFIG SET masterauth secret");
     expect(&switchover, 0, "Writes paused for");
-    assert_eq!(standby.command("INCR key"), "3");
-    eventually("the old side follows", || active.command("GET key") == "3");
+    assert_eq!(standby.run("INCR key"), "3");
+    active.await_reply("GET key", "3");
     expect(&switchover, 0, "is already the active cluster");
 }
 
@@ -127,7 +120,7 @@ fn every_view_shows_the_lag_and_a_broken_link() {
     let (a, s) = (active.address(), standby.address());
     [&active, &standby].into_iter().for_each(serve);
     active.ok("ACL SETUSER app on >secret +get");
-    assert_eq!(active.command("SETRANGE key 999999 x"), "1000000");
+    assert_eq!(active.run("SETRANGE key 999999 x"), "1000000");
     assert_eq!(http.metric("nuthatch_standby_lag_seconds"), None);
     expect(&format!("standby follow {s} {a}"), 0, "slots are copied");
     for address in [a, s] {
@@ -155,14 +148,14 @@ fn every_view_shows_the_lag_and_a_broken_link() {
     await_output(&format!("doctor {s}"), "standby-link-down");
     expect(&format!("standby switchover {s}"), 1, "needs both clusters");
     expect(&format!("standby promote {s} --force --yes"), 0, " s ago)");
-    assert_eq!(standby.command("APPEND key y"), "1000001");
+    assert_eq!(standby.run("APPEND key y"), "1000001");
     active.restart();
     await_output(&format!("doctor {a}"), "CRITICAL standby-fenced");
 }
 
 #[test]
 fn yes_keeps_the_copy_of_a_source_that_restarted_empty() {
-    let [mut active, standby] = [(); 2].map(|()| Server::start(SERVER, &["--cluster-restart-empty", "yes"]));
+    let [mut active, standby] = blank(&["--cluster-restart-empty", "yes"]);
     [&active, &standby].into_iter().for_each(serve);
     let follow = format!("standby follow {} {}", standby.address(), active.address());
     active.ok("SET key 1");
@@ -170,14 +163,14 @@ fn yes_keeps_the_copy_of_a_source_that_restarted_empty() {
     active.restart();
     eventually("the loss is noticed", || standby.info("standby_lost_slots") != "0");
     expect(&format!("{follow} --yes"), 1, "only --replace");
-    assert_eq!(standby.command("GET key"), "1");
+    assert_eq!(standby.run("GET key"), "1");
     expect(&format!("{follow} --yes --replace"), 0, "now follows");
-    assert_eq!(standby.command("EXISTS key"), "0");
+    assert_eq!(standby.run("EXISTS key"), "0");
 }
 
 #[test]
 fn a_standby_is_displaced_only_once_it_has_left() {
-    let [active, mut first, second] = [(); 3].map(|()| Server::start(SERVER, &["--appendonly", "yes"]));
+    let [active, mut first, second] = blank(&["--appendonly", "yes"]);
     [&active, &first, &second].into_iter().for_each(serve);
     let [a, f, s] = [&active, &first, &second].map(Server::address);
     expect(&format!("standby follow {f} {a}"), 0, "now follows");

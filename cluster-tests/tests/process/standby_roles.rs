@@ -7,13 +7,13 @@ use nuthatch_harness::{Server, eventually};
 
 use crate::proxy::run;
 use crate::sentinel::{assert_fails_handshakes, column, primary_port, subscribe};
-use crate::standby_cli::{await_output, expect, serve};
-use crate::{SERVER, single_layout};
+use crate::standby_cli::await_output;
+use crate::subcommands::expect;
+use crate::{SERVER, join, single_layout};
 
 fn cluster(options: &[&str]) -> Server {
     let common = ["--appendonly", "yes", "--io-threads", "1", "--proxy-timeout", "30000"];
-    let node = Server::start_with_listeners(SERVER, &[&common, options].concat());
-    serve(&node);
+    let [node] = join([Server::start_with_listeners(SERVER, &[&common, options].concat())]);
     node
 }
 
@@ -71,12 +71,12 @@ fn an_old_side_outwaits_a_silent_peer_and_keeps_asking() {
     west.signal("STOP");
     east.move_to_another_port();
     east.restart();
-    eventually("it serves reads", || east.command("EXISTS key") == "0");
+    east.await_reply("EXISTS key", "0");
     assert_eq!(east.connect_proxy().say("SET key 1"), "+OK");
     assert!(east.log().contains("Taking writes without knowing"), "the write has waited for the timeout");
     west.signal("CONT");
     standby("promote --force --yes", &west);
-    eventually("it is fenced", || east.command("SET key 2").starts_with("READONLY"));
+    east.await_error("SET key 2", "READONLY");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -98,7 +98,7 @@ async fn sentinel_clients_find_the_active_side() {
             subscriber.read_to_end(&mut Vec::new()).expect("the node closes the connection");
         }
         let count = client.incr("count").await.unwrap();
-        assert_eq!(other.command("GET count"), count.to_string());
+        assert_eq!(other.run("GET count"), count.to_string());
     }
 }
 

@@ -30,14 +30,14 @@ fn check_that_it_keeps_what_it_answered(end: impl FnOnce(&Server)) {
         thread::spawn(move || count(client, request))
     });
     eventually("both write", || {
-        requests.iter().all(|(key, _)| server.command(&format!("EXISTS {key}")) == "1")
+        requests.iter().all(|(key, _)| server.answers(&format!("EXISTS {key}"), "1"))
     });
     end(&server);
     server.wait();
     let answered = counting.map(|thread| thread.join().expect("it counts"));
     server.restart();
     for ((key, request), answered) in requests.into_iter().zip(answered) {
-        let kept: u64 = server.command(&format!("GET {key}")).parse().expect("a number");
+        let kept: u64 = server.run(&format!("GET {key}")).parse().expect("a number");
         // The last one may have run without an answer.
         assert!(
             (answered..=answered + 1).contains(&kept),
@@ -51,7 +51,7 @@ fn nothing_is_answered_that_the_last_save_does_not_have() {
     check_that_it_keeps_what_it_answered(|server| server.signal("TERM"));
     check_that_it_keeps_what_it_answered(|server| {
         // Its connection ends without an answer.
-        let _ = server.try_command(&["SHUTDOWN", "SAVE"]);
+        assert_eq!(server.connect().try_say("SHUTDOWN SAVE"), None);
     });
 }
 
@@ -67,7 +67,7 @@ fn a_server_ends_though_nobody_waits_for_it() {
     let _ = server.try_command(&["CLIENT", "KILL", "TYPE", "normal"]);
     server.wait();
     server.restart();
-    assert_eq!(server.command("DBSIZE"), "300");
+    assert_eq!(server.run("DBSIZE"), "300");
 }
 
 #[test]
@@ -83,15 +83,15 @@ fn a_server_that_cannot_save_goes_on_until_it_can() {
         eventually("it has tried", || said() == times);
         server.ok(&format!("SET {signal} 1"));
     }
-    assert_eq!(server.command("SHUTDOWN"), "ERR Errors trying to SHUTDOWN. Check logs.");
+    assert_eq!(server.error("SHUTDOWN"), "ERR Errors trying to SHUTDOWN. Check logs.");
     server.ok("SET b 1");
     server.ok("CONFIG SET dbfilename dump.rdb");
     server.signal("TERM");
     server.wait();
     server.restart();
-    assert_eq!(server.command("DBSIZE"), "4");
+    assert_eq!(server.run("DBSIZE"), "4");
     server.ok(&format!("CONFIG SET dbfilename {}", "x".repeat(300)));
-    let _ = server.try_command(&["SHUTDOWN", "SAVE", "FORCE"]);
+    assert_eq!(server.connect().try_say("SHUTDOWN SAVE FORCE"), None);
     server.wait();
 }
 
@@ -106,14 +106,13 @@ fn a_save_that_is_on_is_given_up_when_the_server_ends_without_one() {
     server.wait();
     assert_eq!(server.files(), ["dump.rdb", "log"]);
     server.restart();
-    assert_eq!(server.command("DBSIZE"), "1");
+    assert_eq!(server.run("DBSIZE"), "1");
 }
 
 /// Two servers, the second with all that the first is sent.
 fn followed(options: &[&str]) -> [Server; 2] {
     let [primary, follower] = [options, &[]].map(|options| Server::standalone(SERVER, options));
-    follower.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
-    eventually("it follows", || follower.info("master_link_status") == "up");
+    follower.follow(&primary);
     [primary, follower]
 }
 
@@ -124,7 +123,9 @@ fn shard(options: &[&str]) -> [Server; 2] {
 
 /// What a server has in a key, whether it is the primary or a replica.
 fn read(server: &Server, key: &str) -> String {
-    server.converse(&["READONLY", &format!("STRLEN {key}")]).pop().unwrap_or_default()
+    let length = server.last_reply(&["READONLY", &format!("STRLEN {key}")]);
+    assert!(length.starts_with(':'), "{length}");
+    length
 }
 
 /// Has a script run again and again that takes a while between two writes, until the server ends; what it was told at last, if it
@@ -143,14 +144,12 @@ fn check_that_scripts_end([mut primary, follower]: [Server; 2]) {
     let writing =
         [(); 4].map(|()| primary.connect()).map(|client| thread::spawn(move || write_in_pairs(client)));
     eventually("scripts run", || read(&follower, "{k}b") != ":0");
-    let _ = primary.try_command(&["SHUTDOWN", "NOSAVE"]);
+    assert_eq!(primary.connect().try_say("SHUTDOWN NOSAVE"), None);
     for last in writing.map(|thread| thread.join().expect("it writes")) {
         assert!(last.as_ref().is_none_or(|reply| reply.starts_with("-MOVED")), "{last:?}");
     }
     primary.wait();
-    eventually("the link is down", || {
-        follower.find_info("master_link_status").is_none_or(|link| link == "down")
-    });
+    eventually("the link is down", || !follower.is_linked());
     assert_eq!(read(&follower, "{k}a"), read(&follower, "{k}b"));
 }
 
@@ -165,7 +164,7 @@ fn begin_endless(server: &Server) -> Connection {
     let mut client = server.connect();
     let script = "redis.call('set',KEYS[1],'torn') while true do end";
     client.send(format!("EVAL \"{script}\" 1 k\r\n"));
-    eventually("it runs", || server.command("PING").starts_with("BUSY"));
+    server.await_error("PING", "BUSY");
     client
 }
 
@@ -174,7 +173,7 @@ fn what_a_script_wrote_that_the_end_cut_short_nobody_hears_of() {
     let busy = ["--busy-reply-threshold", "1"];
     let [mut primary, follower] = followed(&busy);
     let _client = begin_endless(&primary);
-    let _ = primary.try_command(&["SHUTDOWN", "NOSAVE"]);
+    assert_eq!(primary.connect().try_say("SHUTDOWN NOSAVE"), None);
     primary.wait();
     eventually("the link is down", || follower.info("master_link_status") == "down");
     assert_eq!(read(&follower, "k"), ":0");
@@ -187,9 +186,7 @@ fn what_a_script_wrote_that_the_end_cut_short_nobody_hears_of() {
         primary.has_ended()
     });
     // Without a link, or in its place.
-    eventually("the link is gone", || {
-        replica.find_info("master_link_status").is_none_or(|link| link == "down")
-    });
+    eventually("the link is gone", || !replica.is_linked());
     assert_eq!(read(&replica, "k"), ":0");
 }
 
@@ -201,22 +198,22 @@ fn replicas_have_everything_before_a_server_ends() {
     follower.signal("STOP");
     primary.ok("SET a 1");
     thread::scope(|threads| {
-        let told = threads.spawn(|| primary.command("SHUTDOWN"));
+        let told = threads.spawn(|| primary.error("SHUTDOWN"));
         eventually("it waits", || waits(1));
-        assert_eq!(primary.command("GET a"), "1", "only writes wait");
-        let writes = threads.spawn(|| primary.command("SET b 1"));
-        eventually("the write waits", || primary.command("CLIENT LIST").contains("cmd=set"));
+        assert_eq!(primary.run("GET a"), "1", "only writes wait");
+        let writes = threads.spawn(|| primary.run("SET b 1"));
+        primary.await_text("CLIENT LIST", "cmd=set");
         primary.ok("SHUTDOWN ABORT");
         assert_eq!(told.join().expect("no panic"), "ERR Errors trying to SHUTDOWN. Check logs.");
         assert_eq!(writes.join().expect("no panic"), "OK");
     });
-    assert_eq!(primary.command("SHUTDOWN ABORT"), "ERR No shutdown in progress.");
+    assert_eq!(primary.error("SHUTDOWN ABORT"), "ERR No shutdown in progress.");
     primary.signal("TERM");
     eventually("it waits again", || waits(2));
     follower.signal("CONT");
     primary.wait();
     eventually("the link is down", || follower.info("master_link_status") == "down");
-    assert_eq!(follower.command("DBSIZE"), "2");
+    assert_eq!(follower.run("DBSIZE"), "2");
 }
 
 #[test]
@@ -224,6 +221,6 @@ fn who_wants_a_server_to_end_now_waits_for_no_replica() {
     let [mut primary, follower] = followed(&["--shutdown-timeout", "1000000"]);
     follower.signal("STOP");
     primary.ok("SET a 1");
-    let _ = primary.try_command(&["SHUTDOWN", "NOW"]);
+    assert_eq!(primary.connect().try_say("SHUTDOWN NOW"), None);
     primary.wait();
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use nuthatch_harness::{Server, eventually, free_port};
 use serde_json::{Value, json};
 
-use crate::{SERVER, join, shard};
+use crate::{SERVER, blank, join, shard};
 
 /// The exit status, and standard output followed by standard error.
 pub(crate) fn nuthatch(line: &str) -> (i32, String) {
@@ -21,6 +21,21 @@ pub(crate) fn nuthatch(line: &str) -> (i32, String) {
         output.status.code().expect("it exits"),
         String::from_utf8([output.stdout, output.stderr].concat()).expect("text"),
     )
+}
+
+/// The output of a command line that must succeed.
+#[track_caller]
+pub(crate) fn succeed(line: &str) -> String {
+    let (status, text) = nuthatch(line);
+    assert_eq!(status, 0, "{line}: {text}");
+    text
+}
+
+/// Runs a subcommand, and checks its exit status and a part of its output.
+#[track_caller]
+pub(crate) fn expect(line: &str, status: i32, part: &str) {
+    let (actual, text) = nuthatch(line);
+    assert!(actual == status && text.contains(part), "{line}: status {actual}: {text}");
 }
 
 /// Runs a subcommand at the node with `--json`.
@@ -68,21 +83,24 @@ fn a_shard_is_failed_over_drained_and_shrunk() {
     );
     eventually("doctor names the zone", || checks(&other, "").1.contains("one-zone"));
 
-    // On a busy machine a replica can drop out of the in-sync set for a moment, and the commands then refuse.
-    let succeeds = |line: String, expected: &str| nuthatch(&line).1.contains(expected);
     let (old, new) = (first.address(), second.address());
-    eventually("a dry run names the replica", || {
-        succeeds(format!("failover {old} --dry-run"), &format!("{new} would replace"))
-    });
+    // On a busy machine a replica can drop out of the in-sync set for a moment, and the command then refuses.
+    let fail_over = |flag: &str, expected: String| {
+        eventually("the replica is in sync", || {
+            let (status, text) = nuthatch(&format!("failover {old} {flag}"));
+            let is_lagging = text.contains("not in sync") || text.contains("no in-sync replica");
+            assert!(if status == 0 { text.contains(&expected) } else { is_lagging }, "{text}");
+            status == 0
+        });
+    };
+    fail_over("--dry-run", format!("{new} would replace"));
     assert_eq!(first.info("role"), "master");
-    eventually("the failover is done", || {
-        succeeds(format!("failover {old}"), &format!("{new} has replaced {old}"))
-    });
-    eventually("the second node serves", || second.command("GET key") == "value");
+    fail_over("", format!("{new} has replaced {old}"));
+    second.await_reply("GET key", "value");
 
     eventually("the old primary is in sync", || report("status", &second, "").0 == 0);
-    eventually("the drain is done", || succeeds(format!("drain {new}"), "safe to stop"));
-    eventually("the first node serves again", || first.command("GET key") == "value");
+    expect(&format!("drain {new}"), 0, "safe to stop");
+    first.await_reply("GET key", "value");
     let id = second.id();
     second.kill();
     eventually("the loss shows", || report("status", &first, "").1["state"] == "degraded");
@@ -90,13 +108,12 @@ fn a_shard_is_failed_over_drained_and_shrunk() {
     done("remove", &first, &id[..8]);
     eventually("the node is gone", || first.signature().len() == 2);
     assert!(checks(&first, "").1.contains("no-replica"));
-    let (status, text) = nuthatch(&format!("failover {}", first.address()));
-    assert!(status == 1 && text.contains("has no replica"), "{text}");
+    expect(&format!("failover {}", first.address()), 1, "has no replica");
 }
 
 #[test]
 fn slots_follow_the_ring_a_plan_and_a_removal() {
-    let [first, second] = join([(); 2].map(|()| Server::start(SERVER, &[])));
+    let [first, second] = join(blank(&[]));
     // Slots 12182 and 5061.
     ["SET foo 1", "SET bar 2"].iter().for_each(|line| first.ok(line));
     // A small share keeps the test short.
@@ -113,16 +130,14 @@ fn slots_follow_the_ring_a_plan_and_a_removal() {
         json!({"moves": [{"from": first.id(), "to": second.id(), "slots": [[5061, 5061], [12182, 12182]]}]});
     fs::write(&path, plan.to_string()).unwrap();
     done("rebalance", &first, &format!("--plan {}", path.display()));
-    eventually("the keys have moved", || second.command("DBSIZE") == "2");
+    second.await_reply("DBSIZE", "2");
     assert_eq!(done("rebalance", &first, &format!("--plan {}", path.display()))["moves"], json!([]));
 
-    let (status, text) = nuthatch(&format!("drain {} --timeout 0", second.address()));
-    assert!(status == 4 && text.contains("slots are left"), "{text}");
+    expect(&format!("drain {} --timeout 0", second.address()), 4, "slots are left");
     done("remove", &second, "");
-    assert_eq!([first.command("GET foo"), first.command("GET bar")], ["1", "2"]);
+    assert_eq!([first.run("GET foo"), first.run("GET bar")], ["1", "2"]);
     assert_eq!(first.signature().len(), 1);
-    let (status, text) = nuthatch(&format!("remove {}", first.address()));
-    assert!(status == 1 && text.contains("no other shard"), "{text}");
+    expect(&format!("remove {}", first.address()), 1, "no other shard");
 }
 
 #[test]
@@ -130,8 +145,7 @@ fn a_standalone_server_is_examined_with_its_password() {
     let server = Server::standalone(SERVER, &["--maxmemory", "1gb", "--appendonly", "yes"]);
     assert_eq!(checks(&server, ""), (2, "no-password debug-enabled".to_owned()));
     server.ok("CONFIG SET requirepass secret");
-    let (status, text) = nuthatch(&format!("status {}", server.address()));
-    assert!(status == 1 && text.contains("REDISCLI_AUTH"), "{text}");
+    expect(&format!("status {}", server.address()), 1, "REDISCLI_AUTH");
     assert_eq!(checks(&server, "-a secret").1, "debug-enabled");
     assert_eq!(done("status", &server, "-a secret")["mode"], "standalone");
 }
@@ -163,10 +177,9 @@ fn a_new_node_is_down_and_an_absent_one_is_an_error() {
     assert_eq!((status, &report["unserved_slots"]), (3, &json!(16384)));
     assert_eq!(checks(&node, "").0, 3);
     done("rebalance", &node, "");
-    eventually("it serves", || node.command("SET key value") == "OK");
+    node.await_reply("SET key value", "OK");
 
-    let (status, text) = nuthatch(&format!("status 127.0.0.1:{}", free_port()));
-    assert!(status == 1 && text.contains("cannot connect"), "{text}");
+    expect(&format!("status 127.0.0.1:{}", free_port()), 1, "cannot connect");
     assert!(nuthatch("status localhost").1.contains("expected a host and a port"));
 }
 
@@ -181,7 +194,6 @@ fn completions_name_the_subcommands() {
 #[test]
 fn a_removal_ends_with_three_voters() {
     let nodes: [Server; 4] = crate::shard(&[]);
-    eventually("the replica is in sync", || report("status", &nodes[1], "").0 == 0);
     done("remove", &nodes[1], &nodes[0].id());
     assert!(!checks(&nodes[1], "").1.contains("few-voters"));
 }

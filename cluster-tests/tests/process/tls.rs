@@ -12,9 +12,10 @@ use nuthatch_harness::{Connection, Kind, Server, TIMEOUT, eventually, free_port}
 use nuthatch_tls::authority::{Authority, Issued, server_options};
 use nuthatch_tls::{Connector, Identity, Pem, Roots};
 
+use crate::client::deployment::patient;
 use crate::sentinel::primary_port;
 use crate::subcommands::nuthatch;
-use crate::{SERVER, join};
+use crate::{SERVER, form, join};
 
 const CLUSTER: &str = "--tls-cluster yes";
 
@@ -100,8 +101,7 @@ fn both_ports_refuse_expired_foreign_and_missing_certificates() {
 
     // This one would accept the node, but the node does not trust it.
     let stranger = start(Kind::Node, &Issued { ca: good.ca.clone(), ..foreign }, CLUSTER);
-    let refusal = node.command(&format!("CLUSTER MEET 127.0.0.1 {}", stranger.port));
-    assert!(refusal.contains("invalid peer certificate"), "{refusal}");
+    node.refuses(&format!("CLUSTER MEET 127.0.0.1 {}", stranger.port), "invalid peer certificate");
 }
 
 #[test]
@@ -124,8 +124,7 @@ fn the_log_and_config_check_name_each_unusable_ca() {
 fn a_new_ca_and_certificate_drop_no_connection() {
     let (old, new) = (certificates(), certificates());
     let new = Issued { ca: format!("{}{}", old.ca, new.ca), ..new };
-    let nodes = join([(); 2].map(|()| start(Kind::Node, &old, CLUSTER)));
-    nodes[1].replicate(&nodes[0]);
+    let nodes = form([(); 2].map(|()| start(Kind::Node, &old, CLUSTER)), 1, 1);
     let syncs = || (nodes[0].info("sync_full"), nodes[0].info("sync_partial_ok"));
     let (before, mut client, mut count) = (syncs(), connect(tls_port(&nodes[0]), &old), 0);
     let mut write = || {
@@ -156,13 +155,13 @@ fn a_bad_pair_keeps_the_last_good_one() {
     let authority = Authority::generate().unwrap();
     let good = authority.issue("node").unwrap();
     let mut server = start(Kind::Standalone, &good, "");
-    let days = server.info("tls_server_cert_expires_in_seconds").parse::<u64>().unwrap().div_ceil(86_400);
+    let days = server.number("tls_server_cert_expires_in_seconds").div_ceil(86_400);
     assert_eq!(days, 365);
 
     fs::write(server.dir().join("tls.key"), certificates().key).unwrap();
     eventually("the log names the file", || server.log().contains("tls.key: the key does not match"));
     assert_eq!(server.info("tls_last_reload_status"), "err");
-    assert!(server.command("CONFIG SET tls-key-file absent").contains("cannot read"));
+    server.refuses("CONFIG SET tls-key-file absent", "cannot read");
     assert_eq!(connect(tls_port(&server), &good).say("PING"), "+PONG");
 
     expired(&authority).write(server.dir()).unwrap();
@@ -180,12 +179,11 @@ async fn clients_are_sent_to_ports_of_their_own_kind() {
         assert_eq!((secure.say(line), other.connect().say(line)), (moved(port), moved(owner.port)), "{line}");
     }
     assert!(secure.ask("CLUSTER NODES").unwrap().as_text().unwrap().contains(&format!(":{port}@")));
-    assert!(other.command("CLUSTER NODES").contains(&format!(":{}@", owner.port)));
-    assert!(other.command("CLUSTER SHARDS").contains(&format!("Integer({port})")));
+    assert!(other.run("CLUSTER NODES").contains(&format!(":{}@", owner.port)));
+    assert!(other.run("CLUSTER SHARDS").contains(&format!("Integer({port})")));
 
     let tls = connector(&issued, Some(&issued));
-    let seed = Client::builder([format!("127.0.0.1:{}", tls_port(&other))]);
-    let builder = seed.deadline(TIMEOUT).connect_timeout(TIMEOUT).stall_timeout(TIMEOUT);
+    let builder = patient(Client::builder([format!("127.0.0.1:{}", tls_port(&other))]));
     let client = builder.clone().tls(tls.clone()).connect().await.unwrap();
     let value = "v".repeat(6 << 20);
     client.set("a", &value).await.unwrap();
@@ -202,7 +200,7 @@ fn replies_that_exceed_the_socket_buffers_arrive_whole() -> io::Result<()> {
     let replies = client.ask_all(&vec![vec!["ECHO", value.as_str()]; 600])?;
     assert!(replies.iter().all(|reply| reply.as_text() == Some(value.as_str())));
     // Stored strings of this size are attached to their replies.
-    client.call(&["SET", "k", value.as_str()])?;
+    client.run_words(&["SET", "k", value.as_str()]);
     let replies = client.ask_all(&vec![vec!["GET", "k"]; 600])?;
     assert!(replies.iter().all(|reply| reply.as_text() == Some(value.as_str())));
     assert_eq!(client.say("QUIT"), "+OK");
@@ -220,7 +218,7 @@ fn replicaof_and_migrate_use_tls() {
     eventually("the link is up", || replica.is_linked());
     source.ok("SET late 2");
     source.ok(&format!("MIGRATE 127.0.0.1 {} late 0 60000", tls_port(&primary)));
-    eventually("both keys arrive", || replica.command("EXISTS early late") == "2");
+    replica.await_reply("EXISTS early late", "2");
 }
 
 #[test]

@@ -6,17 +6,18 @@ use std::thread;
 use nuthatch_harness::{Connection, Server, eventually};
 use nuthatch_proto::resp::Frame;
 
-use crate::{SERVER, join, shard};
+use crate::{SERVER, blank, join, shard};
 
 fn tracking(server: &Server, options: &str) -> Connection {
     let mut client = server.connect();
-    client.ask("HELLO 3").expect("a greeting");
+    client.run("HELLO 3");
     assert_eq!(client.say(&format!("CLIENT TRACKING ON {options}")), "+OK");
     client
 }
 
 /// The keys of an invalidation, or `*` for all; none if the frame is a reply.
 fn invalidated(frame: &Frame) -> Option<String> {
+    assert_eq!(frame.as_error(), None);
     let Frame::Push(words) = frame else { return None };
     let keys =
         words[1].as_elements().map(|keys| Vec::from_iter(keys.iter().filter_map(Frame::as_text)).join(" "));
@@ -50,7 +51,7 @@ fn writes_expiry_eviction_and_flushes_invalidate() {
         (&["FLUSHALL"], "*"),
     ] {
         told_before(&mut client, "GET a");
-        causes.iter().for_each(|cause| _ = server.connect().say(cause));
+        server.run_all(causes);
         assert_eq!(told_before(&mut client, "PING"), told, "{causes:?}");
     }
     server.ok("SET a 1 PX 200");
@@ -90,10 +91,10 @@ fn a_resp2_client_is_told_through_a_subscriber() {
     let server = Server::standalone(SERVER, &[]);
     let (mut client, mut subscriber) = (server.connect(), server.connect());
     let id = subscriber.say("CLIENT ID")[1..].to_owned();
-    subscriber.ask("SUBSCRIBE __redis__:invalidate").expect("a confirmation");
+    subscriber.run("SUBSCRIBE __redis__:invalidate");
     assert_eq!(client.say(&format!("CLIENT TRACKING ON REDIRECT {id}")), "+OK");
     assert_eq!(client.say("GET a"), "$-1");
-    assert!(server.command("CLIENT LIST").contains(&format!(" redir={id} ")));
+    assert!(server.run("CLIENT LIST").contains(&format!(" redir={id} ")));
     server.ok("SET a 1");
     let message = subscriber.frame().expect("a message");
     assert_eq!(message.as_elements().and_then(|words| words[2].as_elements()), Some(&[Frame::bulk("a")][..]));
@@ -107,7 +108,7 @@ fn no_invalidation_overtakes_the_reply_that_it_is_about() {
     thread::scope(|threads| {
         threads.spawn(|| {
             while !done.load(Ordering::Relaxed) {
-                writer.ask_all(&vec![vec!["INCR", "a"]; 8]).expect("replies");
+                writer.run_pipeline(&vec![vec!["INCR", "a"]; 8]);
             }
         });
         // A value is read again only after its invalidation, so one that came early leaves the reader waiting.
@@ -122,9 +123,9 @@ fn no_invalidation_overtakes_the_reply_that_it_is_about() {
 
 #[test]
 fn a_slot_that_leaves_invalidates_even_its_absent_keys() {
-    let [source, target] = join([(); 2].map(|()| Server::start(SERVER, &[])));
+    let [source, target] = join(blank(&[]));
     let (mut client, mut listener) = (tracking(&source, ""), tracking(&source, "BCAST"));
-    eventually("the slot is served", || source.command("EXISTS a") == "0");
+    source.await_reply("EXISTS a", "0");
     told_before(&mut client, "GET a");
     source.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 15495 15495 NODE {}", target.id()));
     await_told(&mut client, "a");
@@ -139,9 +140,9 @@ fn a_replica_tells_of_writes_and_a_former_primary_of_its_failover() {
     eventually("the replica serves reads", || {
         on_replica.ask("EXISTS a").is_ok_and(|reply| reply == Frame::Integer(0))
     });
-    eventually("the write is taken", || primary.command("SET a 1") == "OK");
+    primary.await_reply("SET a 1", "OK");
     await_told(&mut on_replica, "a");
     told_before(&mut on_primary, "GET a");
-    eventually("the replica takes over", || replica.command("CLUSTER FAILOVER") == "OK");
+    replica.take_over();
     await_told(&mut on_primary, "a");
 }

@@ -6,13 +6,12 @@ use std::fs::{self, Permissions};
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
-use std::{iter, thread};
+use std::thread;
 
 use nuthatch_harness::{Connection, Kind, Server, eventually};
-use nuthatch_proto::internal::command_table::{Handler, commands};
 
-use crate::{SERVER, join};
+use crate::subcommands::succeed;
+use crate::{SERVER, blank, join};
 
 /// Waits until the node accepts the user with the password `sesame`.
 fn log_in(node: &Server, user: &str) -> Connection {
@@ -41,18 +40,8 @@ fn mode(path: &Path) -> u32 {
 #[test]
 fn a_user_without_rights_runs_only_what_needs_no_auth() {
     let (node, _) = with_user("", &[]);
-    let mut allowed = Vec::new();
-    for top in commands() {
-        let subcommands = top.subcommands.iter().map(|sub| (sub, vec![top.name, sub.name]));
-        for (spec, mut words) in iter::once((top, vec![top.name])).chain(subcommands) {
-            words.resize(spec.arity.unsigned_abs().into(), "1");
-            if spec.handler != Handler::Container
-                && !log_in(&node, "app").say(&words.join(" ")).contains("NOPERM User app")
-            {
-                allowed.push(spec.name);
-            }
-        }
-    }
+    let is_allowed = |(_, line): &(_, String)| !log_in(&node, "app").say(line).contains("NOPERM User app");
+    let allowed = Vec::from_iter(databases::requests().filter(is_allowed).map(|(spec, _)| spec.name));
     assert_eq!(allowed, ["auth", "hello", "quit", "reset"]);
 }
 
@@ -73,7 +62,7 @@ fn pipelines_transactions_and_scripts_are_checked() {
     node.ok("ACL SETUSER app resetkeys ~a");
     app.talk(&[("EXEC", "*2\r\n+OK")]);
     assert_begins(&app.hear(), "-NOPERM ACLs rules changed");
-    assert_eq!(node.command("EXISTS b c"), "0");
+    assert_eq!(node.run("EXISTS b c"), "0");
     assert_eq!(node.info("acl_access_denied_key"), "3");
 }
 
@@ -89,23 +78,24 @@ fn a_blocked_command_is_checked_again_when_it_wakes() {
         write!(app, "{wait}\r\n").unwrap();
         eventually("it blocks", || node.info("blocked_clients") == "1");
         node.ok(&format!("ACL SETUSER app {rules}"));
-        node.command(wake);
+        node.run(wake);
         assert_begins(&app.hear(), expected);
     }
-    assert_eq!(node.command("LLEN list"), "1");
+    assert_eq!(node.run("LLEN list"), "1");
 }
 
 #[test]
 fn limits_hold_per_user() {
     let (node, mut app) = with_user("+@all ~*", &["--user-max-connections", "*", "1"]);
-    assert_begins(&node.command("AUTH app sesame"), "ERR max number of clients reached for this user");
+    assert_begins(&node.error("AUTH app sesame"), "ERR max number of clients reached for this user");
     app.talk(&[("AUTH app sesame", "+OK")]);
     node.connect().talk(&[("CONFIG SET user-max-commands-per-second 'app 1'", "+OK")]);
-    app.ask_all(&vec![vec!["INCR", "n"]; 200]).unwrap();
-    let rejected = 200 - node.command("GET n").parse::<u32>().unwrap();
+    let replies = app.ask_all(&vec![vec!["INCR", "n"]; 200]).unwrap();
+    replies.iter().filter_map(|reply| reply.as_error()).for_each(|error| assert_begins(error, "RATELIMIT"));
+    let rejected = 200 - node.run("GET n").parse::<u32>().unwrap();
     assert!(rejected > 100, "{rejected}");
     let line = format!("userstat_app:connections=1,rejected_connections=1,rejected_commands={rejected}");
-    assert!(node.command("INFO userstats").contains(&line));
+    assert!(node.run("INFO userstats").contains(&line));
     eventually("the error names the limit", || app.say("PING").starts_with("-RATELIMIT User app"));
     app.talk(&[("SELECT 1", "+OK"), ("MULTI", "+OK"), ("DISCARD", "+OK"), ("RESET", "+RESET")]);
     log_in(&node, "app");
@@ -115,9 +105,9 @@ fn limits_hold_per_user() {
 fn renamed_commands_answer_only_to_their_new_name() {
     let (node, mut app) =
         with_user("+@all -incr ~*", &["--rename-command INCR bump", "--rename-command", "KEYS", ""]);
-    assert_begins(&node.command("INCR n"), "ERR unknown command");
-    assert_begins(&node.command("KEYS *"), "ERR unknown command");
-    assert_begins(&node.command("EVAL redis.call('incr','n') 0"), "ERR Unknown Redis command");
+    assert_begins(&node.error("INCR n"), "ERR unknown command");
+    assert_begins(&node.error("KEYS *"), "ERR unknown command");
+    assert_begins(&node.error("EVAL redis.call('incr','n') 0"), "ERR Unknown Redis command");
     node.connect().talk(&[
         ("BUMP n", ":1"),
         (r#"EVAL "return redis.call('bump', 'n')" 0"#, ":2"),
@@ -131,18 +121,12 @@ fn renamed_commands_answer_only_to_their_new_name() {
 #[test]
 fn the_audit_log_names_who_did_what_and_no_secret() {
     let (mut node, mut app) = with_user("+get", &["--audit-logfile", "audit.log"]);
-    app.say("GET other");
-    app.say(r#"AUTH "a\"\n" sesame"#);
-    for line in [
-        "ACL SETUSER app sesame",
-        "CONFIG SET requirpass sesame",
-        "CONFIG SET masterauth sesame",
-        "SET k sesame",
-        "SAVE",
-    ] {
-        node.command(line);
-    }
-    node.converse(&["MULTI", "FLUSHDB", "EXEC"]);
+    assert_begins(&app.say("GET other"), "-NOPERM");
+    assert_begins(&app.say(r#"AUTH "a\"\n" sesame"#), "-WRONGPASS");
+    node.refuses("ACL SETUSER app sesame", "Syntax error");
+    node.refuses("CONFIG SET requirpass sesame", "requirpass");
+    node.run_all(&["CONFIG SET masterauth sesame", "SET k sesame", "SAVE"]);
+    node.run_all(&["MULTI", "FLUSHDB", "EXEC"]);
     assert_eq!(node.connect().try_say("SHUTDOWN NOSAVE"), None);
     node.wait();
     let path = node.dir().join("audit.log");
@@ -180,17 +164,17 @@ fn the_acl_file_is_saved_privately_and_loaded_whole_or_not_at_all() {
     let mut app = log_in(&node, "app");
     node.ok("ACL LOAD");
     fs::write(&path, "user app off\nuser other +nonsense\n").unwrap();
-    assert!(node.command("ACL LOAD").contains("users.acl:2:"));
+    node.refuses("ACL LOAD", "users.acl:2:");
     app.talk(&[("PING", "+PONG")]);
     fs::write(&path, "").unwrap();
     node.connect().talk(&[("CONFIG SET requirepass sesame", "+OK"), ("ACL LOAD", "+OK")]);
     app.expect_closed();
-    assert_begins(&node.command("PING"), "NOAUTH");
+    assert_begins(&node.error("PING"), "NOAUTH");
 }
 
 #[test]
 fn one_command_reaches_every_node_and_may_be_repeated() {
-    let [first, second] = join([(); 2].map(|()| Server::start(SERVER, &[])));
+    let [first, second] = join(blank(&[]));
     first.ok("ACL SETUSER app on >old +acl");
     thread::scope(|scope| {
         for (node, rule) in [(&first, "~a"), (&second, "~b"), (&first, "~c"), (&second, "~d")] {
@@ -200,55 +184,50 @@ fn one_command_reaches_every_node_and_may_be_repeated() {
     let mut late = Server::start(SERVER, &["--user app on nopass +@all"]);
     late.meet(&first);
     late.ok("ACL DRYRUN app MGET a b c d");
-    assert_eq!(late.command("ACL LIST").matches("~s").count(), 1);
-    assert_begins(&late.command("AUTH app old"), "WRONGPASS");
+    assert_eq!(late.run("ACL LIST").matches("~s").count(), 1);
+    assert_begins(&late.error("AUTH app old"), "WRONGPASS");
     let path = first.dir().join("metadata.redb");
     assert!(!String::from_utf8_lossy(&fs::read(&path).unwrap()).contains("sesame"));
     assert_eq!(mode(&path), 0o600);
 
     let mut connections = [&first, &second, &late].map(|node| log_in(node, "app"));
     first.connect().talk(&[("CONFIG SET user-max-connections 'app 1'", "+OK")]);
-    eventually("the limit arrives", || late.command("AUTH app sesame").contains("max number"));
+    late.await_error("AUTH app sesame", "max number");
     connections[1].talk(&[("ACL DELUSER app", ":1")]);
     connections.iter_mut().for_each(|connection| connection.expect_closed());
-    assert_eq!(first.command("ACL DELUSER app"), "0");
+    assert_eq!(first.run("ACL DELUSER app"), "0");
     late.restart();
-    assert_begins(&late.command("AUTH app sesame"), "WRONGPASS");
+    assert_begins(&late.error("AUTH app sesame"), "WRONGPASS");
 }
 
 #[test]
 fn requirepass_is_per_node_until_the_default_user_is_shared() {
-    let [first, second] = join([(); 2].map(|()| Server::start(SERVER, &[])));
+    let [first, second] = join(blank(&[]));
     let mut admin = first.connect();
     admin.talk(&[("CONFIG SET requirepass local", "+OK"), ("ACL SETUSER app on >sesame", "+OK")]);
     log_in(&second, "app");
-    assert_eq!(second.command("PING"), "PONG");
+    assert_eq!(second.run("PING"), "PONG");
     admin.talk(&[("ACL SETUSER default -keys", "+OK"), ("CONFIG SET requirepass sesame", "+OK")]);
-    eventually("the password arrives", || second.command("AUTH sesame") == "OK");
+    second.run_after(&["without any password", "WRONGPASS"], "AUTH sesame");
     log_in(&second, "default").talk(&[("CLUSTER RESET", "+OK")]);
-    assert_begins(&second.command("PING"), "NOAUTH");
+    assert_begins(&second.error("PING"), "NOAUTH");
 }
 
 #[test]
 fn shared_users_need_version_2() {
     let node = Server::start(SERVER, &["--cluster-max-version", "1", "--user app on >sesame"]);
-    assert!(node.command("ACL SETUSER app off").contains("version 2"));
+    node.refuses("ACL SETUSER app off", "version 2");
     log_in(&node, "app");
 }
 
 #[test]
 fn users_survive_a_forced_recovery() {
-    let [mut survivor, second, third] = join([(); 3].map(|()| Server::start(SERVER, &[])));
+    let [mut survivor, second, third] = join(blank(&[]));
     survivor.ok("ACL SETUSER admin on >sesame +@all");
     survivor.ok("ACL SETUSER default -cluster|recover");
     drop((second, third));
     eventually("the majority is lost", || survivor.log().contains("nuthatch recover"));
-    let address = survivor.address().to_string();
-    let output = Command::new(SERVER)
-        .args(["recover", &address, "--yes", "--user", "admin", "-a", "sesame"])
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
+    succeed(&format!("recover {} --yes --user admin -a sesame", survivor.address()));
     survivor.restart();
     log_in(&survivor, "admin").talk(&[("ACL SETUSER app", "+OK")]);
 }

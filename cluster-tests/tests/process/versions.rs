@@ -4,14 +4,13 @@ mod released;
 
 use nuthatch_harness::{Kind, Server, eventually};
 
-use crate::{SERVER, join};
+use crate::{SERVER, blank, join};
 
 #[test]
 fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
     let options = ["--cluster-max-version", "1", "--availability-zone", "north"];
-    let mut nodes = join([(); 4].map(|()| Server::start(SERVER, &options)));
-    let shows_zones =
-        |node: &Server| format!("{:?}", node.try_command(&["CLUSTER", "SHARDS"])).contains("north");
+    let mut nodes = join(blank::<4>(&options));
+    let shows_zones = |node: &Server| node.run("CLUSTER SHARDS").contains("north");
     nodes[..3].iter().for_each(|node| node.ok("CONFIG SET cluster-max-version 0"));
     nodes[3].restart();
     eventually("the last node is back", || nodes[3].cluster_info("cluster_state") == "ok");
@@ -39,7 +38,7 @@ fn metadata_files_of_formats_4_and_5_open_whole() {
         );
         std::fs::write(node.dir().join("metadata.redb"), file).unwrap();
         node.restart();
-        eventually("the library is back", || node.command("FCALL f 0") == "4");
+        assert_eq!(node.run_after(&["Function not found", "LOADING", "CLUSTERDOWN"], "FCALL f 0"), "4");
         assert_eq!(node.id(), "69450ca63da6140dff43a35d1dd83a4b846af2cc");
         assert_eq!(node.cluster_info("cluster_version"), version);
         assert_eq!(node.cluster_info("cluster_slots_assigned"), "16384");

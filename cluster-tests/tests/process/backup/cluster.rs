@@ -3,37 +3,27 @@
 use std::thread;
 
 use nuthatch_client::{Client, Frame};
-use nuthatch_harness::{Server, TIMEOUT, eventually};
+use nuthatch_harness::{Server, eventually};
 use tempfile::tempdir;
 
 use super::{YEAR_2100, fails, rdb_files, succeeds, tool};
-use crate::{SERVER, shard};
+use crate::client::deployment::patient;
+use crate::{SERVER, blank, form, shard};
 
 const KEYS_PER_TYPE: u64 = 200;
 
 /// Primaries with equal shares of the slots, in the order in which a backup visits them.
 fn cluster<const N: usize>() -> [Server; N] {
-    let mut nodes = [(); N].map(|()| Server::start(SERVER, &[]));
+    let mut nodes = blank::<N>(&[]);
     nodes.sort_by_key(|node| node.address().to_string());
-    for (index, node) in nodes.iter().enumerate() {
-        node.ok(&format!("CLUSTER ADDSLOTSRANGE {} {}", 16384 * index / N, 16384 * (index + 1) / N - 1));
-    }
-    let meet = format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port);
-    nodes[1..].iter().for_each(|node| eventually("it has joined", || node.command(&meet) == "OK"));
-    eventually("every node serves and votes", || {
-        nodes.iter().all(|node| {
-            node.cluster_info("cluster_state") == "ok"
-                && node.cluster_info("cluster_metadata_voters") == N.to_string()
-        })
-    });
-    nodes
+    form(nodes, N, 0)
 }
 
 /// Runs commands wherever their keys are.
 #[tokio::main(flavor = "current_thread")]
 async fn routed(node: &Server, lines: impl Iterator<Item = String>) -> Vec<Frame> {
-    let builder = Client::builder([node.address().to_string()]).deadline(TIMEOUT).stall_timeout(TIMEOUT);
-    let mut pipeline = builder.connect_timeout(TIMEOUT).connect().await.expect("connected").pipeline();
+    let builder = patient(Client::builder([node.address().to_string()]));
+    let mut pipeline = builder.connect().await.expect("connected").pipeline();
     for line in lines {
         pipeline.command(&Vec::from_iter(line.split(' ')));
     }
@@ -110,7 +100,7 @@ fn three_shards_under_write_load_restore_into_five() {
     target[1].ok("SET bar extra");
     fails(tool("restore", &target[0], &directory), "already has 1203 keys");
     succeeds(tool("restore --flush", &target[0], &directory));
-    assert_eq!(target.iter().map(|node| node.command("DBSIZE").parse::<u64>().unwrap()).sum::<u64>(), 1202);
+    assert_eq!(target.iter().map(|node| node.run("DBSIZE").parse::<u64>().unwrap()).sum::<u64>(), 1202);
 }
 
 #[test]
@@ -123,14 +113,10 @@ fn slots_that_move_between_two_snapshots_are_saved_exactly_once() {
     let backup = thread::spawn(|| succeeds(command));
     eventually("the first shard is saved", || !rdb_files(directory.path()).is_empty());
     for (from, to, start) in [(&first, &third, 1000), (&third, &first, 12000)] {
-        let (end, before) = (start + 99, from.command("DBSIZE"));
-        let migrate = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {start} {end} NODE {}", to.id());
-        eventually("the slots have moved", || {
-            // Refused during an election, and once the migration has begun.
-            from.command(&migrate);
-            [from, to].iter().all(|node| node.command("CLUSTER NODES").contains(&format!(" {start}-{end}")))
-        });
-        assert_ne!(from.command("DBSIZE"), before, "the slots had keys");
+        let (end, before) = (start + 99, from.run("DBSIZE"));
+        from.start_migration(start..=end, to);
+        [from, to].iter().for_each(|node| node.await_text("CLUSTER NODES", &format!(" {start}-{end}")));
+        assert_ne!(from.run("DBSIZE"), before, "the slots had keys");
     }
     second.signal("CONT");
     assert!(backup.join().unwrap().starts_with("Backed up 1200 keys"));
@@ -144,10 +130,7 @@ fn slots_that_move_between_two_snapshots_are_saved_exactly_once() {
 #[test]
 fn a_backup_waits_for_a_failover() {
     let ([mut primary, replica, _voter], directory) = (shard(&[]), tempdir().unwrap());
-    eventually("the key is on the in-sync replica", || {
-        primary.converse(&["SET k v", "WAIT 1 1000"]) == ["+OK", ":1"]
-            && primary.command("CLUSTER SLOTS").contains(&replica.id())
-    });
+    assert_eq!(primary.converse(&["SET k v", "WAIT 1 0"]), ["+OK", ":1"]);
     primary.kill();
     assert!(succeeds(tool("backup", &replica, &directory)).starts_with("Backed up 1 key"));
 }
@@ -155,7 +138,6 @@ fn a_backup_waits_for_a_failover() {
 #[test]
 fn a_shard_that_lost_its_data_fails_the_backup_and_leaves_no_files() {
     let (mut nodes, directory) = (cluster::<3>(), tempdir().unwrap());
-    nodes[2].kill();
     nodes[2].restart();
     fails(tool("backup --timeout 2", &nodes[0], &directory), "cannot back up slots 10922-16383: ");
     assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 0);
@@ -169,5 +151,5 @@ fn a_cluster_needs_all_slots_and_takes_only_database_0() {
     fails(tool("restore", &node, source.dir()), "slots 0-16383 are not assigned");
     node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
     fails(tool("restore", &node, source.dir()), "keys in database 3");
-    assert_eq!(node.command("DBSIZE"), "0");
+    assert_eq!(node.run("DBSIZE"), "0");
 }

@@ -1,16 +1,15 @@
 //! Function libraries in backups.
 
-use nuthatch_harness::{Server, eventually};
+use nuthatch_harness::Server;
 
 use super::{succeeds, tool};
 use crate::functions::{load, results};
-use crate::{SERVER, join};
+use crate::{SERVER, blank, join};
 
 #[test]
 fn libraries_go_from_a_server_to_a_cluster_and_back() {
     let server = Server::standalone(SERVER, &[]);
-    let [node] = join([Server::start(SERVER, &[])]);
-    eventually("the cluster serves", || node.command("EXISTS k") == "0");
+    let [node] = join(blank(&[]));
     load(&server, "a", "1");
     load(&node, "b", "2");
     succeeds(tool("backup", &server, server.dir().join("backup")));

@@ -79,7 +79,7 @@ fn a_backup_of_several_parts_goes_to_s3_and_back() {
     let report = succeeds(s3.tool("backup", &source, URL));
     assert!(report.starts_with("Backed up 14 keys (8.3"), "more than one part of 8 MiB: {report}");
     assert_eq!(succeeds(s3.tool("restore", &target, URL)), "Restored 14 keys");
-    assert_eq!(target.command("DEBUG DIGEST"), source.command("DEBUG DIGEST"));
+    assert_eq!(target.run("DEBUG DIGEST"), source.run("DEBUG DIGEST"));
 
     fails(s3.tool("backup", &source, URL), "already contains files");
     fails(s3.tool("restore", &target, "s3://backups/nightly/2"), "contains neither");

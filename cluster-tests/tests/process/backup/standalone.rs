@@ -7,7 +7,7 @@ use nuthatch_harness::{Peer, Server};
 use tempfile::tempdir;
 
 use super::{V1, YEAR_2100, fails, rdb_files, set_large_values, succeeds, tool};
-use crate::SERVER;
+use crate::{SERVER, copy_directory};
 
 #[test]
 fn all_databases_are_restored_behind_a_password() {
@@ -35,7 +35,7 @@ fn a_user_who_may_not_restore_does_not_flush() {
     for rules in ["~* -restore", "~live", "~* -flushall"] {
         server.ok(&format!("ACL SETUSER limited reset on >pw +@all {rules}"));
         fails(tool("restore --flush --user limited -a pw", &server, V1), "NOPERM");
-        assert_eq!(server.command("GET live"), "1");
+        assert_eq!(server.run("GET live"), "1");
     }
 }
 
@@ -44,7 +44,7 @@ fn an_append_log_is_no_source() {
     let server = Server::standalone(SERVER, &["--appendonly", "yes"]);
     server.ok("SET live 1");
     fails(tool("restore --flush", &server, server.dir().join("appendonlydir")), "is an append log");
-    assert_eq!(server.command("GET live"), "1");
+    assert_eq!(server.run("GET live"), "1");
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_directory_with_an_append_log_is_no_source() {
     let server = Server::standalone(SERVER, &options);
     assert_eq!(server.converse(&["SET k old", "SAVE", "SET k new"]), ["+OK"; 3]);
     fails(tool("restore --flush", &server, server.dir()), "journal is an append log");
-    assert_eq!(server.command("GET k"), "new");
+    assert_eq!(server.run("GET k"), "new");
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_server_is_restored_from_its_own_snapshot() {
     let server = Server::standalone(SERVER, &["--save", "3600 1"]);
     assert_eq!(server.converse(&["SET k old", "SAVE", "SET k new"]), ["+OK"; 3]);
     succeeds(tool("restore --flush", &server, server.dir().join("dump.rdb")));
-    assert_eq!(server.command("GET k"), "old");
+    assert_eq!(server.run("GET k"), "old");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_restore_that_cannot_finish_deletes_nothing() {
     server.ok("CONFIG SET min-replicas-to-write 0");
     server.ok("ACL SETUSER default resetkeys ~live ~s* ~l* ~h*");
     fails(tool("restore --flush", &server, V1), "NOPERM");
-    assert_eq!([server.command("DBSIZE"), server.command("GET live")], ["1", "1"]);
+    assert_eq!([server.run("DBSIZE"), server.run("GET live")], ["1", "1"]);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_target_that_cannot_read_the_format_is_not_flushed() {
     valkey.ok("SET live 1");
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../engine/fixtures/peers/redis-8.8.rdb");
     fails(tool("restore --flush", &valkey, file), "payload version");
-    assert_eq!(valkey.command("GET live"), "1");
+    assert_eq!(valkey.run("GET live"), "1");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn an_interrupted_backup_can_be_repeated() {
 fn a_backup_of_version_1_restores() {
     let server = Server::standalone(SERVER, &[]);
     succeeds(tool("restore --dry-run", &server, V1));
-    assert_eq!(server.command("DBSIZE"), "0");
+    assert_eq!(server.run("DBSIZE"), "0");
     assert_eq!(succeeds(tool("restore", &server, V1)), "Restored 6 keys (1 more had expired)");
     for (read, expected) in [
         ("GET string", "hello"),
@@ -118,7 +118,7 @@ fn a_backup_of_version_1_restores() {
         ("ZSCORE zset m", "1.5"),
         ("XLEN stream", "1"),
     ] {
-        assert_eq!(server.command(read), expected, "{read}");
+        assert_eq!(server.run(read), expected, "{read}");
     }
 }
 
@@ -128,12 +128,10 @@ fn a_damaged_backup_is_refused_before_the_target_is_flushed() {
     server.ok("SET precious 1");
     let check = |damage: &dyn Fn(&Path), message| {
         let copy = tempdir().unwrap();
-        for file in fs::read_dir(V1).unwrap().flatten() {
-            fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
-        }
+        copy_directory(V1, copy.path());
         damage(&rdb_files(copy.path())[0]);
         fails(tool("restore --flush", &server, &copy), message);
-        assert_eq!([server.command("DBSIZE"), server.command("GET precious")], ["1", "1"]);
+        assert_eq!([server.run("DBSIZE"), server.run("GET precious")], ["1", "1"]);
     };
     let set_crc = |file: &Path, crc: &[u8]| {
         let bytes = fs::read(file).unwrap();
@@ -158,8 +156,8 @@ fn plain_rdb_files_give_the_same_data_as_loading_them() {
         fs::copy(&file, loaded.dir().join("dump.rdb")).unwrap();
         loaded.restart();
         succeeds(tool("restore --flush", &restored, &file));
-        assert_ne!(restored.command("DBSIZE"), "0");
-        assert_eq!(restored.command("DEBUG DIGEST"), loaded.command("DEBUG DIGEST"), "{peer}");
+        assert_ne!(restored.run("DBSIZE"), "0");
+        assert_eq!(restored.run("DEBUG DIGEST"), loaded.run("DEBUG DIGEST"), "{peer}");
     }
 }
 
@@ -173,15 +171,15 @@ fn a_target_that_is_too_small_fails_the_restore() {
     target.ok("CONFIG SET proto-max-bulk-len 512mb maxmemory-clients 1mb");
     fails(tool("restore", &target, source.dir()), "maxmemory-clients");
     target.ok("CONFIG SET maxmemory-clients 0");
-    assert_eq!(target.command("SETRANGE live 3999999 x"), "4000000");
-    let limit = target.info("used_memory").parse::<u64>().unwrap() + 3_000_000;
+    assert_eq!(target.run("SETRANGE live 3999999 x"), "4000000");
+    let limit = target.number("used_memory") + 3_000_000;
     target.ok("CONFIG SET maxmemory 6000000");
     fails(tool("restore --flush", &target, source.dir()), "its maxmemory is 6000000");
-    assert_eq!(target.command("EXISTS live"), "1");
+    assert_eq!(target.run("EXISTS live"), "1");
     target.ok(&format!("CONFIG SET maxmemory {limit}"));
     fails(tool("restore --merge", &target, source.dir()), "OOM");
     target.ok("FLUSHALL");
-    assert_eq!(target.command("SETRANGE live 3999999 x"), "4000000");
+    assert_eq!(target.run("SETRANGE live 3999999 x"), "4000000");
     target.ok("CONFIG SET maxmemory-policy allkeys-lru");
     fails(tool("restore --merge", &target, source.dir()), "the target evicted");
 }
@@ -196,6 +194,6 @@ fn redis_loads_the_files_of_a_backup() {
     redis.kill();
     fs::copy(&rdb_files(directory.path())[0], redis.dir().join("dump.rdb")).unwrap();
     redis.restart();
-    assert_eq!(redis.command("DBSIZE"), "6");
-    assert_eq!(redis.command("PEXPIRETIME string"), YEAR_2100.to_string());
+    assert_eq!(redis.run("DBSIZE"), "6");
+    assert_eq!(redis.run("PEXPIRETIME string"), YEAR_2100.to_string());
 }

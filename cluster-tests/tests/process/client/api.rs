@@ -5,10 +5,11 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use nuthatch_client::cmd::{self, ScanOptions};
 use nuthatch_client::{Args, Builder, Event, Json, LoadOptions, Script, ToArg, hash_fields};
-use nuthatch_harness::Server;
+use nuthatch_harness::Cluster;
 
 use super::deployment::patient;
-use super::{Deployment, HOUR, KEYS, Kind, Outcome, SERVER};
+use super::{Deployment, HOUR, KEYS, Kind, Outcome};
+use crate::{blank, join};
 
 against!(standalone: own_types_go_both_ways);
 
@@ -74,13 +75,13 @@ fn the_blocking_client_needs_no_runtime() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_spans_the_shards() -> Outcome {
-    let nodes = crate::join([(); 2].map(|()| Server::start(SERVER, &["--cluster-databases", "4"])));
+    let nodes = join(blank::<2>(&["--cluster-databases", "4"]));
     let url =
         |database| Builder::from_url(&format!("redis://{}/{database}", nodes[0].address())).map(patient);
     let (client, other) = (url(3)?.connect_lazy()?, url(0)?.connect().await?);
     assert!(url(4)?.connect().await.is_err_and(|error| error.to_string().contains("out of range")));
     client.mset(&KEYS.map(|key| (key, "1"))).await?;
-    let deployment = Deployment { kind: Kind::Cluster, nodes: nodes.into() };
+    let deployment = Deployment { kind: Kind::Cluster, cluster: Cluster::new(nodes.into()) };
     deployment.move_slot(KEYS[1], 0, 1);
     assert_eq!((client.incr(KEYS[1]).await?, other.incr(KEYS[1]).await?), (2, 1));
     assert_eq!(client.scan(ScanOptions::new()).try_collect::<Vec<_>>().await?.len(), 3);

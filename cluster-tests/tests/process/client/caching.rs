@@ -53,7 +53,7 @@ async fn the_near_cache_is_coherent(deployment: Deployment) -> Outcome {
 
     deployment.disconnect_clients();
     eventually("the cache is dropped", async || client.statistics().cache_bytes == 0).await;
-    deployment.primary(2).command("INCR {a}");
+    deployment.primary(2).run("INCR {a}");
     await_hit(&client, KEYS[2], Some(1)).await;
 
     let writer = deployment.client().await;
@@ -71,12 +71,11 @@ async fn the_near_cache_follows_the_slots(mut deployment: Deployment) -> Outcome
     let client = deployment.builder().near_cache(NearCache::new(CAPACITY)).connect().await?.cached();
     await_hit(&client, KEYS[1], None).await;
     deployment.move_slot(KEYS[1], 1, 2);
-    assert_eq!(deployment.nodes[2].command("INCR {c}"), "1");
+    assert_eq!(deployment.nodes[2].run("INCR {c}"), "1");
     await_hit(&client, KEYS[1], Some(1)).await;
     await_hit(&client, KEYS[0], None).await;
-    deployment.fail_over();
-    eventually("the new primary takes writes", async || deployment.nodes[3].command("SET {b} 1") == "OK")
-        .await;
+    deployment.lose_primary();
+    deployment.nodes[3].await_reply("SET {b} 1", "OK");
     await_hit(&client, KEYS[0], Some(1)).await;
     Ok(())
 }

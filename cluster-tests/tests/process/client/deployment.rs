@@ -1,9 +1,12 @@
 //! The servers of a test, and the faults that it can cause.
 
+use std::ops::{Deref, DerefMut};
+
 use nuthatch_client::{Builder, Client, Slot};
-use nuthatch_harness::{Peer, Server, TIMEOUT, eventually};
+use nuthatch_harness::{Cluster, Peer, Server, TIMEOUT, eventually};
 
 use super::SERVER;
+use crate::form;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -15,7 +18,21 @@ pub(crate) enum Kind {
 /// One server, or three primaries. A fourth node is the replica of the first.
 pub(crate) struct Deployment {
     pub(crate) kind: Kind,
-    pub(crate) nodes: Vec<Server>,
+    pub(crate) cluster: Cluster,
+}
+
+impl Deref for Deployment {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Deployment {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
 }
 
 /// A client that a busy machine does not make time out.
@@ -37,15 +54,10 @@ fn start_node(kind: Kind) -> Server {
 impl Deployment {
     pub(crate) fn start(kind: Kind) -> Self {
         if kind == Kind::Standalone {
-            return Self { kind, nodes: vec![start_node(kind)] };
+            return Self { kind, cluster: Cluster::new(vec![start_node(kind)]) };
         }
-        let deployment = Self { kind, nodes: (0..3).map(|_| start_node(kind)).collect() };
-        for (node, range) in deployment.nodes.iter().zip(["0 5460", "5461 10922", "10923 16383"]) {
-            node.ok(&format!("CLUSTER ADDSLOTSRANGE {range}"));
-        }
-        deployment.nodes[1..].iter().for_each(|node| node.meet(&deployment.nodes[0]));
-        deployment.settle();
-        deployment
+        let nodes = form([kind; 3].map(start_node), 3, 0);
+        Self { kind, cluster: Cluster::new(nodes.into()) }
     }
 
     /// Adds a node without slots, and returns its index.
@@ -57,33 +69,18 @@ impl Deployment {
         self.nodes.len() - 1
     }
 
-    fn settle(&self) {
-        eventually("the cluster is up", || {
-            self.nodes.iter().all(|node| {
-                node.cluster_info("cluster_state") == "ok"
-                    && node.signature().len() == self.nodes.len()
-                    && !node.command("CLUSTER NODES").contains("handshake")
-            })
-        });
-    }
-
     pub(crate) fn add_replica(&mut self) {
         self.add_node();
         self.nodes[3].replicate(&self.nodes[0]);
         // Valkey lists a replica only once its offset has moved.
-        eventually("the primary takes writes", || self.nodes[0].command("SET {b}replicated 1") == "OK");
-        self.nodes[0].command("DEL {b}replicated");
-        let id = self.nodes[3].id();
-        eventually("all list the replica", || {
-            self.nodes.iter().all(|node| node.command("CLUSTER SLOTS").contains(&id))
-        });
-        let votes =
-            |node: &Server| node.cluster_info("cluster_metadata_voters").parse().is_ok_and(|n: u8| n >= 3);
-        eventually("three nodes vote", || self.kind == Kind::Valkey || self.nodes.iter().all(votes));
+        self.nodes[0].await_reply("SET {b}replicated 1", "OK");
+        self.nodes[0].run("DEL {b}replicated");
+        self.iter().for_each(|node| node.await_in_sync(&self[3]));
+        self.settle();
     }
 
     /// Pauses the first primary, which closes no connection, and waits until its replica has taken over.
-    pub(crate) fn fail_over(&self) {
+    pub(crate) fn lose_primary(&self) {
         self.nodes[0].signal("STOP");
         if self.kind == Kind::Valkey {
             self.nodes[3].ok("CLUSTER FAILOVER TAKEOVER");
@@ -115,30 +112,22 @@ impl Deployment {
                 .iter()
                 .for_each(|&node| self.nodes[node].ok(&format!("CLUSTER SETSLOT {slot} NODE {id}")));
         } else {
-            source.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {id}"));
+            self.migrate(slot.number()..=slot.number(), to);
         }
-        let port = format!(":{}", self.nodes[to].port);
-        eventually("the slot has moved", || {
-            self.nodes.iter().enumerate().all(|(index, node)| {
-                let reply = node.command(&format!("EXISTS {key}"));
-                if index == to {
-                    reply.len() == 1
-                } else {
-                    reply.starts_with("MOVED") && reply.ends_with(&port)
-                }
-            })
-        });
+        let read = format!("EXISTS {key}");
+        eventually("the target serves the slot", || self[to].poll(&read).is_ok());
+        for node in self.iter().filter(|node| node.port != self[to].port) {
+            node.await_error(&read, &format!("MOVED {slot} {}", self[to].address()));
+        }
     }
 
     /// Closes the present connections of all clients, and none that they open in response.
     pub(crate) fn disconnect_clients(&self) {
-        let list = |node: &Server| {
-            node.command("CLIENT LIST TYPE normal") + &node.command("CLIENT LIST TYPE pubsub")
-        };
+        let list = |node: &Server| node.run("CLIENT LIST TYPE normal") + &node.run("CLIENT LIST TYPE pubsub");
         let lists: Vec<_> = self.nodes.iter().map(list).collect();
         for (node, list) in self.nodes.iter().zip(lists) {
             for id in list.lines().filter_map(|line| line.strip_prefix("id=")?.split(' ').next()) {
-                node.command(&format!("CLIENT KILL ID {id}"));
+                node.run(&format!("CLIENT KILL ID {id}"));
             }
         }
     }
@@ -151,7 +140,7 @@ impl Deployment {
     /// How often a node has run a command.
     pub(crate) fn calls(&self, node: usize, command: &str) -> u64 {
         let (stats, prefix) =
-            (self.nodes[node].command("INFO commandstats"), format!("cmdstat_{command}:calls="));
+            (self.nodes[node].run("INFO commandstats"), format!("cmdstat_{command}:calls="));
         stats
             .lines()
             .find_map(|line| line.strip_prefix(&prefix)?.split(',').next()?.parse().ok())

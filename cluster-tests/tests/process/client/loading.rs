@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use nuthatch_client::cmd::ExpireIf;
 use nuthatch_client::{Effect, LoadError, LoadOptions, NearCache, cmd};
-use nuthatch_harness::{Peer, Server};
+use nuthatch_harness::{Cluster, Peer, Server};
 use tokio::time::{sleep, timeout};
 
 use super::caching::{await_hit, begin_load, load, trusting};
@@ -124,7 +124,8 @@ async fn the_near_cache_saves_reads(deployment: Deployment) -> Outcome {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Valkey 9.1"]
 async fn max_age_ends_an_expired_field_that_valkey_has_not_announced() -> Outcome {
-    let deployment = Deployment { kind: Kind::Standalone, nodes: vec![Server::peer(Peer::Valkey, &[])] };
+    let deployment =
+        Deployment { kind: Kind::Standalone, cluster: Cluster::new(vec![Server::peer(Peer::Valkey, &[])]) };
     deployment.nodes[0].ok("DEBUG SET-ACTIVE-EXPIRE 0");
     let cache = NearCache::new(1 << 20).max_age(Duration::from_millis(500));
     let client = deployment.builder().near_cache(cache).connect().await?.cached();

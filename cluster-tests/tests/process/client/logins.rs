@@ -53,7 +53,7 @@ async fn a_full_server_is_retried(deployment: Deployment) -> Outcome {
     let (client, mut admin) = (deployment.client().await, deployment.nodes[0].connect());
     let mut events = client.connection_events();
     assert_eq!(admin.say("CONFIG SET maxclients 1"), "+OK");
-    admin.say("CLIENT KILL TYPE normal");
+    admin.run("CLIENT KILL TYPE normal");
     let admit = async {
         while !matches!(events.next().await, Some(ConnectionEvent::ConnectFailed(_, ErrorKind::Handshake(_))))
         {

@@ -46,7 +46,7 @@ async fn subscriptions_change_and_share_a_connection(deployment: Deployment) -> 
     let client = deployment.builder().username("app").connect().await?;
     let (mut first, mut second) = (client.subscribe(["a"]).await?, client.subscribe(["a"]).await?);
     let mut sharded = client.ssubscribe(["a"]).await?;
-    assert_eq!(server.command("CLIENT LIST TYPE pubsub").lines().count(), 1);
+    assert_eq!(server.run("CLIENT LIST TYPE pubsub").lines().count(), 1);
     first.remove(["a"])?;
     assert_eq!(first.add(["c", "secret"]).await.expect_err("forbidden").code(), Some("NOPERM"));
     first.add(["b"]).await?;

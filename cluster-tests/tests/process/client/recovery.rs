@@ -12,7 +12,7 @@ use super::deployment::patient;
 use super::streams::expect;
 use super::{Deployment, HOUR, KEYS, Outcome, SERVER, eventually};
 use crate::shard;
-use crate::subcommands::nuthatch;
+use crate::subcommands::succeed;
 
 against!(clusters: commands_for_all_keys_reach_the_present_primaries);
 against!(standalone: a_name_leads_to_the_new_primary, a_batch_keeps_its_order, a_deadline_outlasts_the_stall_timeout);
@@ -22,12 +22,11 @@ against!(standalone: a_blocked_connection_is_kept_alive);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_seed_strands_neither_calls_nor_subscriptions() -> Outcome {
     let [seed, heir] = shard(&[]);
-    eventually("the replica is listed", async || seed.command("CLUSTER SLOTS").contains(&heir.id())).await;
     let builder = patient(Client::builder([seed.address().to_string()])).refresh_interval(HOUR);
     let (client, publisher) = (builder.clone().connect().await?, builder.clone().connect().await?);
     let mut news = builder.connect().await?.subscribe(["news"]).await?;
     let remove = format!("remove {} -h 127.0.0.1 -p {}", seed.address(), heir.port);
-    eventually("the seed is removed", async || nuthatch(&remove).0 == 0).await;
+    succeed(&remove);
     eventually("it is blank", async || seed.cluster_info("cluster_slots_assigned") == "0").await;
 
     timeout(TIMEOUT, expect(&mut news, &["news gap"])).await?;
@@ -55,20 +54,17 @@ async fn commands_for_all_keys_reach_the_present_primaries(mut deployment: Deplo
     assert_eq!(counter.dbsize().await?, 1);
     assert_eq!(lister.keys("*").await?, [KEYS[1]]);
     flusher.flushall().await?;
-    assert_eq!(deployment.nodes[empty].command("DBSIZE"), "0");
+    assert_eq!(deployment.nodes[empty].run("DBSIZE"), "0");
 
     flusher.set(KEYS[0], "v").await?;
     let replica = &deployment.nodes[3];
     let failover =
         if deployment.kind == super::Kind::Valkey { "CLUSTER FAILOVER TAKEOVER" } else { "CLUSTER FAILOVER" };
-    eventually("the key is copied", async || replica.command("DBSIZE") == "1").await;
-    eventually("the failover starts", async || {
-        replica.command(failover) == "OK" || replica.info("role") == "master"
-    })
-    .await;
+    replica.await_reply("DBSIZE", "1");
+    replica.ok(failover);
     eventually("the roles change", async || deployment.nodes[0].info("role") == "slave").await;
     flusher.flushall().await?;
-    assert_eq!(replica.command("DBSIZE"), "0");
+    assert_eq!(replica.run("DBSIZE"), "0");
     Ok(())
 }
 
@@ -81,7 +77,7 @@ async fn a_name_leads_to_the_new_primary(deployment: Deployment) -> Outcome {
     new.ok("SET cached 1");
     relay.point_at(new.address());
     old.ok(&format!("REPLICAOF 127.0.0.1 {}", new.port));
-    assert_eq!((client.incr("n").await?, new.command("GET n")), (1, "1".into()));
+    assert_eq!((client.incr("n").await?, new.run("GET n")), (1, "1".into()));
     assert_eq!(client.get_as("cached").await?, Some(1));
     expect(&mut news, &["news gap"]).await;
 
@@ -97,10 +93,6 @@ async fn a_name_leads_to_the_new_primary(deployment: Deployment) -> Outcome {
 #[test]
 fn a_client_outlives_its_runtime() -> Outcome {
     let [mut primary, replica, _voter] = shard(&[]);
-    nuthatch_harness::eventually("the replica is in sync", || {
-        primary.command("CLUSTER SLOTS").contains(&replica.id())
-            && primary.command("CLUSTER SHARDS").matches("online").count() == 3
-    });
     let client =
         Runtime::new()?.block_on(patient(Client::builder([primary.address().to_string()])).connect())?;
     primary.kill();
@@ -152,7 +144,7 @@ async fn a_blocked_connection_is_kept_alive(deployment: Deployment) -> Outcome {
     let (server, client) = (&deployment.nodes[0], deployment.client().await);
     tokio::spawn(async move { client.blpop(["jobs"], Duration::ZERO).await });
     let has_timer = || {
-        let list = server.command("CLIENT LIST");
+        let list = server.run("CLIENT LIST");
         let blocked = list.lines().find(|line| line.contains("cmd=blpop"))?;
         let port: u16 =
             blocked.split(' ').find_map(|word| word.strip_prefix("addr=127.0.0.1:"))?.parse().ok()?;

@@ -1,9 +1,7 @@
 //! Sentinel URLs and the single layout.
 
-use std::process::Command;
-
 use nuthatch_client::{Builder, Client, ReadFrom, cmd};
-use nuthatch_harness::{Connection, Peer, Process, Server, TIMEOUT, free_port};
+use nuthatch_harness::{Connection, Peer, Server, TIMEOUT};
 use tokio::time::timeout;
 
 use super::deployment::patient;
@@ -15,7 +13,7 @@ async fn await_replica_read(client: &Client, replicas: &[&Server]) {
         client.with_read_from(ReadFrom::Replica).strlen("a").await.is_ok()
             && replicas
                 .iter()
-                .any(|replica| replica.command("INFO commandstats").contains("cmdstat_strlen:calls=1"))
+                .any(|replica| replica.run("INFO commandstats").contains("cmdstat_strlen:calls=1"))
     })
     .await;
 }
@@ -24,10 +22,7 @@ async fn await_replica_read(client: &Client, replicas: &[&Server]) {
 async fn every_way_into_the_single_layout_survives_a_failover() -> Outcome {
     let [mut primary, second, third] = crate::single_layout::start(&[]);
     primary.ok("ACL SETUSER app on nopass ~* +@read +@write +@connection +@transaction");
-    eventually("all have the user", async || {
-        [&second, &third].iter().all(|node| node.command("ACL USERS").contains("app"))
-    })
-    .await;
+    [&second, &third].iter().for_each(|node| node.await_text("ACL USERS", "app"));
     let connect = async |url: String| patient(Builder::from_url(&url)?).connect().await;
     let unknown = connect(format!("redis+sentinel://{}/other", primary.sentinel_address())).await;
     assert!(unknown.is_err_and(|error| error.to_string().contains("No such master")));
@@ -47,10 +42,7 @@ async fn every_way_into_the_single_layout_survives_a_failover() -> Outcome {
         for client in &clients {
             // A read finds out whether the connection still works.
             assert_eq!(client.mget(&keys).await?, [None, None]);
-            eventually("it writes across slots", async || {
-                client.atomic(keys.map(|key| cmd::set(key, 1))).await.is_ok()
-            })
-            .await;
+            client.atomic(keys.map(|key| cmd::set(key, 1))).await?;
         }
         primary.kill();
     }
@@ -63,22 +55,17 @@ async fn every_way_into_the_single_layout_survives_a_failover() -> Outcome {
 async fn a_sentinel_process_is_followed() -> Outcome {
     let [primary, replica] =
         [(); 2].map(|()| Server::peer(Peer::Valkey, &["--repl-diskless-sync-delay", "0"]));
-    replica.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
-    eventually("the link is up", async || replica.is_linked()).await;
-    let (port, file) = (free_port(), primary.dir().join("sentinel.conf"));
-    let monitor = format!("sentinel monitor main 127.0.0.1 {} 1", primary.port);
-    std::fs::write(&file, format!("bind 127.0.0.1\nport {port}\nrequirepass secret\n{monitor}\n"))?;
-    let mut command = Command::new(Peer::Valkey.binary());
-    command.arg(file).arg("--sentinel");
-    let _sentinel = Process::spawn(command, &primary.dir().join("sentinel.log"))?;
-    let url = format!("redis+sentinel://127.0.0.1:{port}/main/1?sentinel_password=secret");
+    replica.follow(&primary);
+    let monitor = format!("requirepass secret\nsentinel monitor main 127.0.0.1 {} 1", primary.port);
+    let (_sentinel, address) = crate::sentinel::start_sentinel(&primary, &monitor);
+    let url = format!("redis+sentinel://{address}/main/1?sentinel_password=secret");
     let client = patient(Builder::from_url(&url)?).connect_lazy()?;
     assert_eq!(client.atomic(["a", "b"].map(cmd::incr)).await?, [1, 1]);
     await_replica_read(&client, &[&replica]).await;
 
-    let mut admin = Connection::connect(([127, 0, 0, 1], port).into(), TIMEOUT)?;
-    admin.say("AUTH secret");
-    eventually("the failover starts", async || admin.say("SENTINEL FAILOVER main") == "+OK").await;
+    let mut admin = Connection::connect(address, TIMEOUT)?;
+    admin.run("AUTH secret");
+    crate::sentinel::fail_over(&mut admin, "main");
     eventually("the idle client follows", async || client.nodes() == [replica.address().to_string()]).await;
     assert_eq!(client.incr("a").await?, 2);
     Ok(())

@@ -112,14 +112,11 @@ async fn subscriptions_survive_a_disconnection(deployment: Deployment) -> Outcom
     }
     drop((plain, pattern, sharded));
     eventually("dropping unsubscribes", async || {
-        deployment.nodes.iter().all(|node| node.command("CLIENT LIST TYPE pubsub").is_empty())
+        deployment.nodes.iter().all(|node| node.run("CLIENT LIST TYPE pubsub").is_empty())
     })
     .await;
 
-    let add_guest = |node: &nuthatch_harness::Server| {
-        node.command("ACL SETUSER guest on nopass +@all resetchannels") == "OK"
-    };
-    eventually("all nodes have the user", async || deployment.nodes.iter().all(add_guest)).await;
+    deployment.iter().for_each(|node| node.ok("ACL SETUSER guest on nopass +@all resetchannels"));
     let guest = deployment.builder().username("guest").password("").connect().await?;
     assert_eq!(guest.subscribe(["news"]).await.expect_err("no permission").code(), Some("NOPERM"));
     Ok(())
@@ -145,11 +142,11 @@ async fn streams_survive_a_failover(mut deployment: Deployment) -> Outcome {
     deployment.add_replica();
     let client = deployment.client().await;
     let keys = fill(&client).await?;
-    eventually("the replica has the keys", async || deployment.nodes[3].command("DBSIZE") == "100").await;
+    deployment.nodes[3].await_reply("DBSIZE", "100");
     let mut sharded = client.ssubscribe([KEYS[0]]).await?;
     let mut scan = client.scan(options());
     let mut found: HashSet<_> = scan.by_ref().take(1).try_collect().await?;
-    deployment.fail_over();
+    deployment.lose_primary();
     expect(&mut sharded, &["{b} gap"]).await;
     client.spublish(KEYS[0], "hi").await?;
     expect(&mut sharded, &["{b} hi"]).await;

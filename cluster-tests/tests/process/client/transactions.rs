@@ -103,8 +103,7 @@ async fn scripts_and_functions(deployment: Deployment) -> Outcome {
         redis.register_function('bump', function(keys, args) return redis.call('INCRBY', keys[1], args[1]) end)
         redis.register_function{function_name='peek', flags={'no-writes'},
             callback=function(keys) return redis.call('GET', keys[1]) end}";
-    let is_loaded = async || client.function_load(library).await.is_ok_and(|name| name == "counters");
-    eventually("the library is loaded", is_loaded).await;
+    assert_eq!(client.function_load(library).await?, "counters");
     assert_eq!(client.batch(KEYS.map(|key| cmd::fcall::<i64>("bump", [key], [10]))).await?, [16, 17, 16]);
     assert_eq!(client.run(cmd::fcall_ro::<i64>("peek", [KEYS[2]], NONE)).await?, 16);
     assert!(client.function_delete("counters").await?);
@@ -136,7 +135,7 @@ async fn calls_follow_a_failover(mut deployment: Deployment) -> Outcome {
     let blocked = client.clone();
     let popped = tokio::spawn(async move { blocked.blpop(["{b}jobs"], Duration::ZERO).await });
     await_blocked(&deployment, 0, "1").await;
-    deployment.fail_over();
+    deployment.lose_primary();
     // Only the silence of the old primary can end these calls.
     assert_eq!(client.get(KEYS[0]).await?, None);
     assert_eq!(popped.await?.map_err(|error| error.effect()), Err(Effect::Unknown));

@@ -3,7 +3,7 @@
 use nuthatch_harness::{Connection, Server, eventually};
 
 use super::all_and_nothing;
-use super::moving::{SLOT, id, replica_of, send};
+use super::moving::{SLOT, replica_of, send};
 
 /// The next push of three parts, without the lengths.
 fn pushed(subscriber: &mut Connection) -> String {
@@ -27,22 +27,22 @@ fn all_nodes_of_a_shard_have_its_channels_until_they_move() {
     let [source, target] = all_and_nothing();
     let replica = replica_of(&source);
     let mut subscribers = [&source, &replica].map(subscriber_of);
-    source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", id(&target)));
+    source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", target.id()));
     let elsewhere = format!(":{}", target.port);
-    eventually("another slot has gone", || replica.command("SPUBLISH b word").ends_with(&elsewhere));
+    replica.await_error("SPUBLISH b word", &elsewhere);
     for (publisher, word) in [(&source, "down"), (&replica, "up")] {
-        assert_eq!(publisher.command(&format!("SPUBLISH a {word}")), "1");
+        assert_eq!(publisher.run(&format!("SPUBLISH a {word}")), "1");
         subscribers.iter_mut().for_each(|one| assert_eq!(pushed(one), format!("smessage a {word}")));
     }
     send(&source, &target);
     subscribers.iter_mut().for_each(|one| assert_eq!(pushed(one), "sunsubscribe a :0"));
-    assert!(replica.command("SPUBLISH a word").ends_with(&elsewhere));
+    assert!(replica.error("SPUBLISH a word").ends_with(&elsewhere));
 }
 
 #[test]
 fn transactions_and_scripts_are_sent_after_their_slot() {
     let [source, target] = all_and_nothing();
-    eventually("it is written", || source.command("SET a 1") == "OK");
+    source.await_reply("SET a 1", "OK");
     let script = "EVAL return(redis.call([[incr]],KEYS[1])) 1 a";
     let begin = |lines: &[&str]| {
         let mut client = source.connect();
@@ -53,13 +53,13 @@ fn transactions_and_scripts_are_sent_after_their_slot() {
     let mut queues = [begin(&["MULTI", "INCR a"]), begin(&["MULTI", script])];
     send(&source, &target);
     let moved = format!("MOVED {SLOT} 127.0.0.1:{}", target.port);
-    eventually("the slot has gone", || source.command("GET a") == moved);
+    source.await_error("GET a", &moved);
 
     assert_eq!(watches.say("EXEC"), "*-1");
     queues.iter_mut().for_each(|client| assert_eq!(client.say("EXEC"), format!("-{moved}")));
-    assert_eq!(source.command(script), moved);
-    eventually("the slot has come", || target.command("GET a") == "1");
-    assert_eq!(target.command(script), "2");
+    assert_eq!(source.error(script), moved);
+    target.await_reply("GET a", "1");
+    assert_eq!(target.run(script), "2");
 }
 
 /// DBSIZE got TRYAGAIN in the midst of a transaction if the slot of other keys was about to be shut.
@@ -68,14 +68,14 @@ fn a_transaction_about_all_keys_runs_before_a_handover_or_after_it() {
     let [source, target] = all_and_nothing();
     let mut client = source.connect();
     for slot in 0..32 {
-        source.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", id(&target)));
+        source.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", target.id()));
         eventually("the slot has gone", || {
             // For most of the time one is running, and the gaps let the slot be read.
             for _ in 0..10 {
                 let said = ["MULTI", "DEBUG SLEEP 0.005", "DBSIZE", "EXEC"].map(|line| client.say(line));
                 assert_eq!([&said[3], &client.hear(), &client.hear()], ["*2", "+OK", ":0"]);
             }
-            source.command("CLUSTER GETSLOTMIGRATIONS").matches("success").count() > slot
+            source.run("CLUSTER GETSLOTMIGRATIONS").matches("success").count() > slot
         });
     }
 }
@@ -86,10 +86,10 @@ fn channels_of_shards_are_served_while_a_slot_has_no_owner() {
     let replica = replica_of(&primary);
     primary.ok("CLUSTER DELSLOTS 0");
     for node in [&replica, &other] {
-        eventually("keys are not served", || node.command("GET a").starts_with("CLUSTERDOWN"));
+        node.await_error("GET a", "CLUSTERDOWN");
     }
     let mut subscriber = subscriber_of(&replica);
-    assert_eq!(replica.command("SPUBLISH a word"), "1");
+    assert_eq!(replica.run("SPUBLISH a word"), "1");
     assert_eq!(pushed(&mut subscriber), "smessage a word");
-    assert_eq!(other.command("SPUBLISH a word"), format!("MOVED {SLOT} 127.0.0.1:{}", primary.port));
+    assert_eq!(other.error("SPUBLISH a word"), format!("MOVED {SLOT} 127.0.0.1:{}", primary.port));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use nuthatch_harness::{Peer, Server, eventually};
+use nuthatch_harness::{Peer, Server};
 use nuthatch_proto::glob::{Case, matches};
 use nuthatch_proto::resp::Frame;
 
@@ -55,10 +55,9 @@ fn add_docs(facts: &mut Facts, commands: &Frame) {
 
 fn facts(start: impl Fn(&[&str]) -> Server) -> Facts {
     let (primary, replica) = (start(&["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]), start(&[]));
-    replica.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()));
-    eventually("the replica follows", || replica.is_linked());
+    replica.follow(&primary);
     primary.ok("SET key value");
-    let info = primary.command("INFO everything") + &replica.command("INFO everything");
+    let info = primary.run("INFO everything") + &replica.run("INFO everything");
     let fields = info.lines().filter_map(|line| Some(line.split_once(':')?.0.to_owned()));
     let is_about_traffic = |field: &str| {
         ["cmdstat_", "errorstat_", "latency_percentiles_"].iter().any(|start| field.starts_with(start))

@@ -1,6 +1,6 @@
 //! An idempotent message stays known wherever its stream goes.
 
-use nuthatch_harness::{Peer, Server, eventually};
+use nuthatch_harness::{Peer, Server, eventually, wait_for};
 
 use crate::{SERVER, shard};
 
@@ -8,33 +8,26 @@ const ADD: &str = "XADD key IDMPAUTO producer * f v";
 
 #[track_caller]
 fn assert_known(server: &Server, id: &str) {
-    let mut reply = String::new();
-    eventually("the node takes writes", || {
-        reply = server.connect().query(ADD);
-        !reply.starts_with('-')
-    });
-    assert_eq!(reply, id);
+    assert_eq!(wait_for(|| server.poll(ADD)).as_deref(), Ok(id));
 }
 
 fn take_over(from: &Server, to: &Server) {
     from.ok("CONFIG SET repl-diskless-sync-delay 0");
-    to.ok(&format!("REPLICAOF 127.0.0.1 {}", from.port));
-    eventually("the replica follows", || to.is_linked());
+    to.follow(from);
     let add = format!("XADD key IDMP producer {} * f v", to.port);
-    let id = from.command(&add);
+    let id = from.run(&add);
     from.ok(&format!("SET last {id}"));
     eventually("the replica has caught up", || to.connect().query("GET last") == id);
     to.ok("REPLICAOF NO ONE");
-    assert_eq!(to.command(&add), id);
+    assert_eq!(to.run(&add), id);
 }
 
 #[test]
 fn through_files_and_a_standalone_replica() {
     for (appendonly, command) in [("yes", "PING"), ("no", "SAVE")] {
         let mut first = Server::standalone(SERVER, &["--appendonly", appendonly]);
-        let id = first.command(ADD);
-        first.command(command);
-        first.kill();
+        let id = first.run(ADD);
+        first.run(command);
         first.restart();
         assert_known(&first, &id);
         let second = Server::standalone(SERVER, &[]);
@@ -47,8 +40,7 @@ fn through_files_and_a_standalone_replica() {
 fn through_a_failover_and_a_migration() {
     let [mut primary, replica, other] =
         shard(&["--cluster-durability", "insync", "--stream-idmp-duration", "9999"]);
-    eventually("the replica is in sync", || primary.command("CLUSTER SHARDS").matches("online").count() == 3);
-    let id = primary.command(ADD);
+    let id = primary.run(ADD);
     primary.kill();
     assert_known(&replica, &id);
     replica.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 12539 12539 NODE {}", other.id()));
@@ -60,7 +52,7 @@ fn through_a_failover_and_a_migration() {
 fn from_redis() {
     let (redis, ours) = (Server::peer(Peer::Redis8, &[]), Server::standalone(SERVER, &[]));
     let add = "XADD key IDMP producer message * f v";
-    let id = redis.command(add);
+    let id = redis.run(add);
     take_over(&redis, &ours);
-    assert_eq!(ours.command(add), id);
+    assert_eq!(ours.run(add), id);
 }

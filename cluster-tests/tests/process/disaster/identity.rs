@@ -4,9 +4,8 @@ use std::fs;
 
 use nuthatch_harness::{Kind, Server, eventually};
 
-use super::await_ok;
-use crate::subcommands::nuthatch;
-use crate::{SERVER, join, shard};
+use crate::subcommands::{nuthatch, succeed};
+use crate::{ELECTION, SERVER, await_everywhere, blank, join, shard};
 
 const FILE: &str = "metadata.redb";
 
@@ -42,31 +41,31 @@ fn a_copy_of_any_running_member_exits() {
     let (port, bus) = (nodes[0].port.to_string(), (nodes[0].port + 10_000).to_string());
     let same_address = ["--cluster-announce-port", &port, "--cluster-announce-bus-port", &bus];
     assert_refused(start_from(&image_of(&nodes[0]), &same_address));
-    eventually("the key is served", || nodes.iter().any(|node| node.command("GET key") == "value"));
+    eventually("the key is served", || nodes.iter().any(|node| node.answers("GET key", "value")));
 }
 
 #[test]
 fn a_copy_from_before_a_join_or_a_move_exits() {
-    let nodes = [(); 2].map(|()| Server::start(SERVER, &[]));
-    let blank = nodes.each_ref().map(image_of);
+    let nodes = blank::<2>(&[]);
+    let images = nodes.each_ref().map(image_of);
     let mut nodes = join(nodes);
     nodes[0].ok("SET key value");
-    for image in blank {
+    for image in images {
         assert_refused(start_from(&image, &["--join", &nodes[0].address().to_string()]));
     }
     let unmoved = image_of(&nodes[1]);
     nodes[1].move_to_another_port();
     nodes[1].restart();
-    await_ok(&nodes);
+    await_everywhere(&nodes, "cluster_state", "ok");
     assert_refused(start_from(&unmoved, &[]));
     // The only voter's copy elects itself.
     assert_refused(start_from(&image_of(&nodes[0]), &[]));
-    assert_eq!(nodes[0].command("GET key"), "value");
+    assert_eq!(nodes[0].run("GET key"), "value");
 }
 
 #[test]
 fn a_paused_node_with_the_last_copy_keeps_its_place_until_the_node_timeout() {
-    let nodes = join([(); 3].map(|()| Server::start(SERVER, &["--cluster-node-timeout", "120000"])));
+    let nodes = join(blank::<3>(&["--cluster-node-timeout", "120000"]));
     nodes[0].ok("SET key value");
     let image = image_of(&nodes[0]);
     nodes[0].signal("STOP");
@@ -74,8 +73,8 @@ fn a_paused_node_with_the_last_copy_keeps_its_place_until_the_node_timeout() {
     eventually("the copy is kept waiting", || copy.log().contains("Cannot register"));
     nodes[0].signal("CONT");
     assert_refused(copy);
-    await_ok(&nodes);
-    assert_eq!(nodes[0].command("GET key"), "value");
+    await_everywhere(&nodes, "cluster_state", "ok");
+    assert_eq!(nodes[0].run("GET key"), "value");
 
     nodes.iter().for_each(|node| node.ok("CONFIG SET cluster-node-timeout 1000"));
     let image = image_of(&nodes[0]);
@@ -98,7 +97,7 @@ fn blank_seeds_wait_for_the_old_cluster_and_rejoin_it_after_a_recovery() {
     }
     let shows = |node: &Server, field: &str| {
         let mut connection = node.connect();
-        connection.say("AUTH secret");
+        connection.run("AUTH secret");
         connection.call(&["CLUSTER", "INFO"]).unwrap().as_text().unwrap().contains(field)
     };
     eventually("three nodes vote", || nodes.iter().all(|node| shows(node, "cluster_metadata_voters:3")));
@@ -114,25 +113,24 @@ fn blank_seeds_wait_for_the_old_cluster_and_rejoin_it_after_a_recovery() {
     eventually("the survivor has no majority", || survivor.log().contains("has no majority"));
     assert!(seeds.iter().all(|seed| shows(seed, "cluster_known_nodes:1")));
 
-    let (status, output) = nuthatch(&format!("recover {} --yes -a secret", survivor.address()));
-    assert_eq!(status, 0, "{output}");
+    succeed(&format!("recover {} --yes -a secret", survivor.address()));
     eventually("they are one cluster", || nodes.iter().all(|node| shows(node, "cluster_known_nodes:3")));
 }
 
 /// Makes the first three nodes lose the deletion of a user and `more` later entries. The first is left stopped.
 fn lose_changes(nodes: &mut [Server], more: usize) {
-    let has_user = |node: &Server| node.command("ACL DRYRUN leaver PING") == "OK";
+    let has_user = |node: &Server| node.run("ACL USERS").contains("leaver");
     nodes[0].ok("ACL SETUSER leaver on +@all");
     eventually("all nodes have the user", || nodes.iter().all(has_user));
     let image = image_of(&nodes[1]);
     nodes[2].kill();
-    assert_eq!(nodes[0].command("ACL DELUSER leaver"), "1");
+    assert_eq!(nodes[0].run("ACL DELUSER leaver"), "1");
     (0..more).for_each(|_| nodes[0].ok("CONFIG SET cluster-min-insync 1"));
     eventually("non-voters have the deletion", || !nodes[3..].iter().any(has_user));
     nodes[..2].iter_mut().for_each(Server::kill);
     fs::write(nodes[1].dir().join(FILE), image).expect("the directory is writable");
     nodes[1..3].iter_mut().for_each(Server::restart);
-    eventually("the others go on", || nodes[1].command("CONFIG SET cluster-min-insync 1") == "OK");
+    nodes[1].run_after(&[ELECTION[0], "has not registered"], "CONFIG SET cluster-min-insync 1");
 }
 
 fn assert_rollback_is_reported(nodes: &[Server]) {
@@ -145,21 +143,21 @@ fn assert_rollback_is_reported(nodes: &[Server]) {
     assert!(doctor_reports());
     nodes[0].ok("CLUSTER RECOVER DISMISS");
     eventually("the report is gone", || !doctor_reports());
-    assert!(nodes.iter().all(|node| node.command("ACL DRYRUN leaver PING") == "OK"), "all nodes agree again");
+    assert!(nodes.iter().all(|node| node.run("ACL DRYRUN leaver PING") == "OK"), "all nodes agree again");
 }
 
 #[test]
 fn a_voter_reports_changes_that_the_group_has_lost_and_catches_up() {
-    let mut nodes = join([(); 3].map(|()| Server::start(SERVER, &["--cluster-restart-empty", "yes"])));
+    let mut nodes = join(blank::<3>(&["--cluster-restart-empty", "yes"]));
     lose_changes(&mut nodes, 20);
     nodes[0].restart();
     assert_rollback_is_reported(&nodes);
-    await_ok(&nodes);
+    await_everywhere(&nodes, "cluster_state", "ok");
 }
 
 #[test]
 fn a_node_without_a_vote_reports_them_too() {
-    let mut nodes = Vec::from(join([(); 3].map(|()| Server::start(SERVER, &[]))));
+    let mut nodes = Vec::from(join(blank::<3>(&[])));
     nodes.push(Server::start(SERVER, &[]));
     nodes[3].meet(&nodes[0]);
     lose_changes(&mut nodes, 20);
@@ -168,7 +166,7 @@ fn a_node_without_a_vote_reports_them_too() {
 
 #[test]
 fn replaced_libraries_do_not_count_towards_maxmemory() {
-    let nodes = join([(); 4].map(|()| Server::start(SERVER, &[])));
+    let nodes = join(blank::<4>(&[]));
     let load = |build: u32| {
         let padding = "x".repeat(100_000);
         let code = format!(

@@ -2,13 +2,13 @@
 
 use std::net::TcpListener;
 
-use nuthatch_harness::{Connection, Server, eventually};
+use nuthatch_harness::{Connection, Server, eventually, wait_for};
 
 use super::{SERVER, form, shard};
 
 /// Has the replica take over, and waits until the former primary follows it.
 fn switch(nodes: &[Server; 3]) {
-    eventually("the replica takes over", || nodes[1].command("CLUSTER FAILOVER") == "OK");
+    nodes[1].take_over();
     eventually("it is followed", || nodes[0].is_linked());
 }
 
@@ -22,7 +22,7 @@ fn neither_a_transaction_nor_a_script_empties_a_copy() {
         let reply = client.query(line);
         assert!(reply.contains("READONLY"), "{line}: {reply}");
     }
-    eventually("it has its copy", || nodes[0].command("DBSIZE") == "1");
+    nodes[0].await_reply("DBSIZE", "1");
 }
 
 #[test]
@@ -38,17 +38,16 @@ fn a_key_that_migrates_during_a_switch_stays_in_the_copy() {
     switch(&nodes);
     other.send_line("+OK");
     assert!(client.reply().starts_with('-'));
-    eventually("it has its copy", || nodes[0].command("DBSIZE") == "1");
+    nodes[0].await_reply("DBSIZE", "1");
 }
 
 #[test]
 fn a_primary_that_came_back_empty_neither_counts_nor_flushes_what_others_have() {
     let mut nodes = shard(&[]);
     nodes[1..].iter().for_each(|node| node.signal("STOP"));
-    nodes[0].kill();
     nodes[0].restart();
     for line in ["FLUSHALL", "DBSIZE", "KEYS *"] {
-        assert_eq!(nodes[0].command(line), "CLUSTERDOWN The cluster is down", "{line}");
+        assert_eq!(nodes[0].error(line), "CLUSTERDOWN The cluster is down", "{line}");
     }
 }
 
@@ -56,7 +55,7 @@ fn a_primary_that_came_back_empty_neither_counts_nor_flushes_what_others_have() 
 fn debug_changes_nothing_behind_the_back_of_replicas() {
     for node in &shard(&[])[..2] {
         for line in ["DEBUG POPULATE 10", "DEBUG RELOAD"] {
-            assert!(node.command(line).contains("is not replicated"), "{line}");
+            node.refuses(line, "is not replicated");
         }
     }
 }
@@ -70,7 +69,7 @@ fn a_transaction_reads_no_copy_that_has_become_too_old() {
     assert_eq!(["MULTI", "GET probe"].map(|line| client.query(line)), ["+OK", "+QUEUED"]);
     [2, 0].into_iter().for_each(|node| nodes[node].signal("STOP"));
     nodes[1].ok("CONFIG SET replica-max-lag 300");
-    eventually("it is too old", || nodes[1].converse(&["READONLY", "GET probe"])[1].starts_with("-MOVED"));
+    eventually("it is too old", || nodes[1].last_reply(&["READONLY", "GET probe"]).starts_with("-MOVED"));
     assert!(client.query("EXEC").contains("MOVED"));
 }
 
@@ -91,9 +90,7 @@ fn wait_is_not_for_what_others_write() {
 fn the_durability_that_one_node_is_started_with_is_that_of_all() {
     let options: [&[&str]; 3] = [&["--cluster-durability", "insync"], &[], &[]];
     let nodes = form(options.map(|options| Server::start(SERVER, options)));
-    eventually("who may take over has it", || {
-        nodes[1].command("CONFIG GET cluster-durability").contains("insync")
-    });
+    nodes[1].await_text("CONFIG GET cluster-durability", "insync");
 }
 
 #[test]
@@ -101,17 +98,14 @@ fn a_copy_at_a_limited_rate_has_what_is_written_meanwhile() {
     let mut nodes = shard(&["--replica-copy-max-rate", "20kb"]);
     let append = |node: &Server, value: &str| {
         for key in 0..200 {
-            eventually("it is written", || {
-                node.command(&format!("APPEND {key} {value}")).parse::<u32>().is_ok()
-            });
+            wait_for(|| node.poll(&format!("APPEND {key} {value}"))).unwrap();
         }
     };
     append(&nodes[0], &(0..4_000).map(|number: u32| number.pow(2).to_string()).collect::<String>());
-    nodes[1].kill();
     nodes[1].restart();
-    eventually("some keys have come", || nodes[1].command("DBSIZE").parse().is_ok_and(|keys: u32| keys > 0));
+    eventually("some keys have come", || nodes[1].poll("DBSIZE").is_ok_and(|keys| keys != "0"));
     append(&nodes[0], "more");
     assert_eq!(nodes[1].info("master_link_status"), "down", "all of them take minutes");
     nodes[0].ok("CONFIG SET replica-copy-max-rate 0");
-    eventually("it has the same", || nodes[0].command("DEBUG DIGEST") == nodes[1].command("DEBUG DIGEST"));
+    nodes[1].await_reply("DEBUG DIGEST", &nodes[0].run("DEBUG DIGEST"));
 }

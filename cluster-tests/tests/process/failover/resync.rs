@@ -21,24 +21,21 @@ fn replica_of(primary: &Server, options: &[&str]) -> Server {
 /// Increments a counter outside database 0, and waits until the replicas have it.
 #[track_caller]
 fn write(primary: &Server, replicas: &[&Server]) {
-    primary.converse(&["SELECT 3", "MULTI", "INCR n", "INCR n", "EXEC"]);
+    primary.run_all(&["SELECT 3", "MULTI", "INCR n", "INCR n", "EXEC"]);
     let read = |server: &Server| {
         let mut client = server.connect();
         client.ask("SELECT 3").and_then(|_| client.ask("GET n")).expect("it answers")
     };
+    let expected = read(primary);
+    assert!(expected.as_text().is_some(), "{expected:?}");
     for replica in replicas {
-        eventually("the replica has the write", || read(replica) == read(primary));
+        eventually("the replica has the write", || read(replica) == expected);
     }
 }
 
 /// How many full and partial resyncs a server has granted.
 fn syncs(primary: &Server) -> [String; 2] {
     ["sync_full", "sync_partial_ok"].map(|field| primary.info(field))
-}
-
-fn stop(server: &mut Server) {
-    server.signal("TERM");
-    server.wait();
 }
 
 #[test]
@@ -48,12 +45,12 @@ fn a_break_is_bridged_as_far_as_the_backlog_reaches() {
     for (bytes, expected) in [(50_000, ["1", "1"]), (70_000, ["2", "1"])] {
         write(&primary, &[&replica]);
         replica.signal("STOP");
-        primary.command("CLIENT KILL TYPE replica");
-        primary.try_command(&["SET", "large", &"x".repeat(bytes)]).expect("it answers");
+        primary.run("CLIENT KILL TYPE replica");
+        primary.connect().run_words(&["SET", "large", &"x".repeat(bytes)]);
         replica.signal("CONT");
         write(&primary, &[&replica]);
         assert_eq!(syncs(&primary), expected);
-        assert_eq!(replica.command("DEBUG DIGEST"), primary.command("DEBUG DIGEST"));
+        assert_eq!(replica.run("DEBUG DIGEST"), primary.run("DEBUG DIGEST"));
     }
     assert_eq!(primary.info("sync_partial_err"), "1");
     drop(replica);
@@ -67,7 +64,7 @@ fn either_side_resumes_after_a_restart() {
         let mut primary = ours(&options);
         let mut replica = replica_of(&primary, &options);
         write(&primary, &[&replica]);
-        stop(&mut replica);
+        replica.stop();
         write(&primary, &[]);
         replica.restart();
         write(&primary, &[&replica]);
@@ -75,11 +72,11 @@ fn either_side_resumes_after_a_restart() {
 
         primary.ok("DEBUG SET-ACTIVE-EXPIRE 0");
         primary.ok("SET expired 1 PX 1");
-        stop(&mut primary);
+        primary.stop();
         primary.restart();
         write(&primary, &[&replica]);
         assert_eq!(syncs(&primary), ["0", "1"], "{options:?}");
-        eventually("the primary deletes the expired key", || replica.command("DBSIZE") == "0");
+        replica.await_reply("DBSIZE", "0");
     }
 }
 
@@ -89,14 +86,13 @@ fn a_primary_that_has_lost_writes_resyncs_its_replica_fully() {
     let replica = replica_of(&primary, &[]);
     primary.ok("SAVE");
     primary.ok("SET lost 1");
-    eventually("the replica has it", || replica.command("GET lost") == "1");
+    replica.await_reply("GET lost", "1");
     replica.signal("STOP");
-    primary.kill();
     primary.restart();
     primary.ok("SET kept 1");
     replica.signal("CONT");
     write(&primary, &[&replica]);
-    assert_eq!([replica.command("EXISTS lost"), replica.command("EXISTS kept")], ["0", "1"]);
+    assert_eq!([replica.run("EXISTS lost"), replica.run("EXISTS kept")], ["0", "1"]);
 }
 
 #[test]
@@ -107,12 +103,12 @@ fn a_promoted_replica_continues_the_stream_for_siblings_and_its_own_replicas() {
     let chained = replica_of(&heir, &[]);
     // The sibling falls behind.
     sibling.ok("CONFIG SET masterauth wrong");
-    sibling.command("CLIENT KILL TYPE master");
+    sibling.run("CLIENT KILL TYPE master");
     eventually("its link is down", || sibling.info("master_link_status") == "down");
     write(&primary, &[&heir, &chained]);
     primary.kill();
     heir.ok("REPLICAOF NO ONE");
-    sibling.try_command(&["CONFIG", "SET", "masterauth", ""]).expect("it answers");
+    sibling.connect().run_words(&["CONFIG", "SET", "masterauth", ""]);
     follow(&sibling, &heir);
     write(&heir, &[&sibling, &chained]);
     assert_eq!(syncs(&heir), ["1", "2"]);
@@ -125,29 +121,27 @@ fn local_writes_on_a_replica_rule_out_a_partial_resync_from_it() {
         let replica = replica_of(&primary, &["--replica-read-only", "no"]);
         let mut client = replica.connect();
         client.send_line(local);
-        eventually("it has run", || {
-            replica.command("DBSIZE") == "1" || replica.info("blocked_clients") == "1"
-        });
-        primary.command("RPUSH list a b");
+        eventually("it has run", || replica.answers("DBSIZE", "1") || replica.info("blocked_clients") == "1");
+        primary.run("RPUSH list a b");
         primary.ok("FAILOVER");
         eventually("the roles are swapped", || replica.info("connected_slaves") == "1");
         write(&replica, &[&primary]);
         assert_eq!(syncs(&replica), ["1", "0"], "{local}");
-        assert_eq!(replica.command("DEBUG DIGEST"), primary.command("DEBUG DIGEST"));
+        assert_eq!(replica.run("DEBUG DIGEST"), primary.run("DEBUG DIGEST"));
     }
 }
 
 #[test]
 fn reads_on_a_replica_change_nothing() {
     let (primary, replica) = pair();
-    primary.converse(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET expired 1 PX 1", "PFADD sketch a"]);
+    primary.run_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET expired 1 PX 1", "PFADD sketch a"]);
     write(&primary, &[&replica]);
-    eventually("the key has expired", || replica.command("EXISTS expired") == "0");
+    replica.await_reply("EXISTS expired", "0");
     assert_eq!(
         replica.converse(&["PFCOUNT sketch", "WATCH expired", "MULTI", "EXEC"]),
         [":1", "+OK", "+OK", "*0"]
     );
-    assert_eq!([replica.command("DBSIZE"), replica.info("repl_backlog_active")], ["2", "1"]);
+    assert_eq!([replica.run("DBSIZE"), replica.info("repl_backlog_active")], ["2", "1"]);
 }
 
 #[test]
@@ -155,22 +149,22 @@ fn a_command_that_stopped_replication_has_no_earlier_one_applied_twice() {
     let primary = ours(&[]);
     let replica = replica_of(&primary, &["--replica-read-only", "no"]);
     replica.ok("SET list text");
-    primary.converse(&["MULTI", "INCR once", "RPUSH list a", "EXEC"]);
+    primary.run_all(&["MULTI", "INCR once", "RPUSH list a", "EXEC"]);
     eventually("replication stops", || replica.find_info("master_link_error").is_some());
-    replica.command("DEL list");
+    replica.run("DEL list");
     follow(&replica, &primary);
     write(&primary, &[&replica]);
-    assert_eq!(replica.command("GET once"), "1");
+    assert_eq!(replica.run("GET once"), "1");
 }
 
 #[test]
 fn a_writable_replica_expires_its_own_keys_only() {
     let primary = ours(&[]);
     let replica = replica_of(&primary, &["--replica-read-only", "no"]);
-    replica.converse(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET taken-over 1 PX 1"]);
-    primary.converse(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET theirs 1 PX 1", "SET taken-over 2 PX 1"]);
+    replica.run_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET taken-over 1 PX 1"]);
+    primary.run_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET theirs 1 PX 1", "SET taken-over 2 PX 1"]);
     write(&primary, &[&replica]);
-    replica.converse(&[
+    replica.run_all(&[
         "MULTI",
         "SET {a}1 1 PX 50",
         "RENAME {a}1 {a}2",
@@ -185,10 +179,8 @@ fn a_writable_replica_expires_its_own_keys_only() {
         "EXEC",
     ]);
     replica.ok("DEBUG SET-ACTIVE-EXPIRE 1");
-    eventually("its keys are freed", || {
-        replica.command("DBSIZE") == "3" && replica.find_info("db2").is_none()
-    });
-    assert_eq!([replica.info("expired_keys"), replica.command("GET kept")], ["2", "1"]);
+    eventually("its keys are freed", || replica.answers("DBSIZE", "3") && replica.find_info("db2").is_none());
+    assert_eq!([replica.info("expired_keys"), replica.run("GET kept")], ["2", "1"]);
 }
 
 #[test]
@@ -255,8 +247,8 @@ fn a_replica_is_known_by_the_host_that_it_announces() {
         let replica = ours(&["--replica-announce-ip", "localhost"]);
         follow(&replica, &primary);
         assert!(primary.info("slave0").starts_with("ip=localhost,"));
-        assert!(primary.command("ROLE").contains("localhost"));
-        assert!(primary.command("REPLCONF ip-address localhost,port=1").contains("must be an IP address"));
+        assert!(primary.run("ROLE").contains("localhost"));
+        primary.refuses("REPLCONF ip-address localhost,port=1", "must be an IP address");
         primary
             .ok(&target.map_or("FAILOVER".to_owned(), |host| format!("FAILOVER TO {host} {}", replica.port)));
         eventually("the replica takes over", || replica.info("role") == "master");
@@ -275,21 +267,21 @@ fn swapdb_serves_the_old_keys_until_the_new_ones_are_whole() {
     write!(link, "+PONG\r\n+OK\r\n+OK\r\n+OK\r\n+FULLRESYNC {id} 0\r\n$99\r\nREDIS0009\0\x01k\x04part")
         .expect("it reads");
     eventually("it loads", || replica.info("async_loading") == "1");
-    assert_eq!(replica.command("GET k"), "old");
+    assert_eq!(replica.run("GET k"), "old");
     drop(link);
     eventually("the load fails", || replica.info("async_loading") == "0");
-    assert_eq!(replica.command("GET k"), "old");
+    assert_eq!(replica.run("GET k"), "old");
 
     let (primary, mut watcher) = (ours(&[]), replica.connect());
-    primary.converse(&["DEBUG SET-ACTIVE-EXPIRE 0", "MSET k new added 1", "SET expired 1 PX 1"]);
+    primary.run_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "MSET k new added 1", "SET expired 1 PX 1"]);
     write(&primary, &[]);
-    watcher.say("WATCH added");
+    watcher.run("WATCH added");
     follow(&replica, &primary);
     write(&primary, &[&replica]);
     assert_eq!([watcher.say("MULTI"), watcher.say("EXEC")], ["+OK", "*-1"]);
-    assert_eq!([replica.command("GET k"), replica.command("DBSIZE")], ["new", "3"]);
+    assert_eq!([replica.run("GET k"), replica.run("DBSIZE")], ["new", "3"]);
     replica.ok("REPLICAOF NO ONE");
-    eventually("the new keys expire", || replica.command("DBSIZE") == "2");
+    replica.await_reply("DBSIZE", "2");
 }
 
 #[test]
@@ -298,14 +290,14 @@ fn peers_get_expiring_fields_and_resume() {
     for (peer, diskless) in [(Peer::Valkey, "yes"), (Peer::Valkey, "no"), (Peer::Redis8, "yes")] {
         let (primary, replica) =
             (ours(&["--repl-diskless-sync", diskless]), Server::peer(peer, &["--save", ""]));
-        primary.converse(&["XADD stream * a 1", "HSET h f 1 g 2", "HEXPIRE h 1000 FIELDS 1 f"]);
+        primary.run_all(&["XADD stream * a 1", "HSET h f 1 g 2", "HEXPIRE h 1000 FIELDS 1 f"]);
         follow(&replica, &primary);
         write(&primary, &[&replica]);
-        primary.command("CLIENT KILL TYPE replica");
+        primary.run("CLIENT KILL TYPE replica");
         let restore = "return redis.call('RESTORE', 'restored', 5000000, redis.call('DUMP', 'h'))";
-        primary.try_command(&["EVAL", restore, "0"]).expect("it answers");
+        primary.connect().run_words(&["EVAL", restore, "0"]);
         write(&primary, &[&replica]);
-        assert_eq!(replica.command("HGET restored f"), "1");
+        assert_eq!(replica.run("HGET restored f"), "1");
         for read in
             ["HPEXPIRETIME h FIELDS 2 f g", "HPEXPIRETIME restored FIELDS 2 f g", "PEXPIRETIME restored"]
         {

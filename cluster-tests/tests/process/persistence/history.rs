@@ -1,13 +1,12 @@
 //! Eviction history follows keys through restarts, resyncs and migrations.
 
 use std::fs;
-use std::process::Command;
 
-use nuthatch_harness::{Peer, Server, eventually};
-use nuthatch_proto::resp::Frame;
+use nuthatch_harness::{Peer, Server, wait_for};
 
-use super::{await_rewrite, crash_and_restart, logging, stop};
-use crate::{SERVER, join};
+use super::{await_rewrite, logging};
+use crate::subcommands::succeed;
+use crate::{SERVER, blank, copy_directory, join};
 
 const POLICIES: [&str; 4] = ["volatile-lru", "allkeys-lfu", "allkeys-s3fifo", "allkeys-adaptive"];
 /// Both are in slot 12539. The second is copied in pieces.
@@ -21,12 +20,12 @@ fn options(policy: &str) -> [&str; 6] {
 fn fill(server: &Server, policy: &str) {
     let mut client = server.connect();
     for (key, len) in KEYS {
-        eventually("it takes writes", || server.command(&format!("SET {key} {}", "x".repeat(len))) == "OK");
+        server.await_reply(&format!("SET {key} {}", "x".repeat(len)), "OK");
         let dumps = [(); 3].map(|()| client.call(&["DUMP", key]).expect("the server answers"));
         if policy.ends_with("lru") {
             let payload = dumps[0].as_bytes().expect("the key exists");
             let words = [b"RESTORE", key.as_bytes(), b"9000000", payload, b"REPLACE", b"IDLETIME", b"86400"];
-            client.call(&words).expect("the server answers");
+            client.run_words(&words);
         }
     }
     check(server, policy);
@@ -40,14 +39,15 @@ fn check(server: &Server, policy: &str) {
         _ => ("IDLETIME", 86_000..90_000),
     };
     let mut client = server.connect();
-    client.say("READONLY");
+    // A standalone peer refuses it, and needs none.
+    let _ = client.say("READONLY");
     for (key, _) in KEYS {
-        let mut found = None;
-        eventually("the key is served", || {
-            found = client.call(&["OBJECT", measure, key]).ok().as_ref().and_then(Frame::as_integer);
-            found.is_some()
-        });
-        assert!(expected.contains(&found.expect("it is there")), "{policy}: {key} has {found:?}");
+        let read = || {
+            let reply = client.call(&["OBJECT", measure, key]).expect("the server answers");
+            reply.as_integer().ok_or(reply)
+        };
+        let found = wait_for(read).expect("the key is served");
+        assert!(expected.contains(&found), "{policy}: {key} has {found}");
     }
 }
 
@@ -56,29 +56,27 @@ fn it_survives_the_log_a_snapshot_a_resync_migrate_and_restore() {
     for policy in POLICIES {
         let mut server = logging(&options(policy));
         fill(&server, policy);
-        stop(&mut server);
+        server.stop();
         server.restart();
         check(&server, policy);
-        server.command("BGREWRITEAOF");
+        server.run("BGREWRITEAOF");
         await_rewrite(&server);
         fs::write(server.dir().join("appendonlydir/nuthatch.history"), "damaged").unwrap();
-        crash_and_restart(&mut server);
+        server.restart();
         check(&server, policy);
         server.ok("SAVE");
         server.set_options(&options(policy));
-        crash_and_restart(&mut server);
+        server.restart();
         check(&server, policy);
 
         let other = Server::standalone(SERVER, &options(policy));
         other.ok(&format!("REPLICAOF 127.0.0.1 {}", server.port));
         check(&other, policy);
-        other.converse(&["REPLICAOF NO ONE", "FLUSHALL"]);
+        other.run_all(&["REPLICAOF NO ONE", "FLUSHALL"]);
         KEYS.iter()
             .for_each(|(key, _)| server.ok(&format!("MIGRATE 127.0.0.1 {} {key} 0 30000", other.port)));
         check(&other, policy);
-        let mut restore = Command::new(SERVER);
-        restore.args(["restore", "--flush", &other.address().to_string()]).arg(server.dir().join("dump.rdb"));
-        assert!(restore.output().unwrap().status.success());
+        succeed(&format!("restore --flush {} {}/dump.rdb", other.address(), server.dir().display()));
         check(&other, policy);
     }
 }
@@ -89,19 +87,17 @@ fn the_first_files_with_history_load() {
     let mut server = logging(&options("allkeys-lfu"));
     server.kill();
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/tests/fixtures/history-v1");
-    for file in fs::read_dir(fixture).unwrap().flatten() {
-        fs::copy(file.path(), server.dir().join("appendonlydir").join(file.file_name())).unwrap();
-    }
+    copy_directory(fixture, &server.dir().join("appendonlydir"));
     server.restart();
     check(&server, "allkeys-lfu");
     fs::remove_file(server.dir().join("appendonlydir/nuthatch.history")).unwrap();
-    crash_and_restart(&mut server);
-    assert_eq!(KEYS.map(|(key, _)| server.command(&format!("OBJECT FREQ {key}"))), ["8", "5"]);
+    server.restart();
+    assert_eq!(KEYS.map(|(key, _)| server.run(&format!("OBJECT FREQ {key}"))), ["8", "5"]);
 }
 
 #[test]
 fn it_survives_a_resync_and_slot_migrations_in_a_cluster() {
-    let [source, target, replica] = join([(); 3].map(|()| Server::start(SERVER, &options("allkeys-lfu"))));
+    let [source, target, replica] = join(blank(&options("allkeys-lfu")));
     fill(&source, "allkeys-lfu");
     replica.replicate(&source);
     check(&replica, "allkeys-lfu");
@@ -112,8 +108,7 @@ fn it_survives_a_resync_and_slot_migrations_in_a_cluster() {
         source.ok("FLUSHALL");
         fill(&source, policy);
         for (from, to) in [(&source, &target), (&target, &source)] {
-            let order = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 12539 12539 NODE {}", to.id());
-            eventually("the migration starts", || from.command(&order) == "OK");
+            from.start_migration(12539..=12539, to);
             check(to, policy);
         }
         check(&replica, policy);
@@ -128,7 +123,7 @@ fn valkey_reads_it_from_a_snapshot() {
         fill(&server, ours);
         server.ok("SAVE");
         fs::copy(server.dir().join("dump.rdb"), valkey.dir().join("dump.rdb")).unwrap();
-        crash_and_restart(&mut valkey);
+        valkey.restart();
         check(&valkey, theirs);
     }
 }

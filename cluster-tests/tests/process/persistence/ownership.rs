@@ -7,8 +7,8 @@ use std::path::Path;
 use nuthatch_harness::{Kind, Server, eventually};
 use tempfile::TempDir;
 
-use super::{crash_and_restart, logging, stop};
-use crate::SERVER;
+use super::logging;
+use crate::{SERVER, copy_directory};
 
 /// A log of the last release that ignored `appendfilename`.
 const UNMARKED_LOG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/tests/fixtures/v2/appendonlydir");
@@ -45,45 +45,40 @@ fn each_appendfilename_has_its_own_log() {
     for (server, name) in servers.iter().zip(names) {
         server.ok(&format!("SET owner {name}"));
     }
-    for command in ["SET owner outdated", "CONFIG SET appendonly no", "SET owner appendonly", "SAVE"] {
-        servers[0].ok(command);
-    }
+    servers[0].run_all(&["SET owner outdated", "CONFIG SET appendonly no", "SET owner appendonly", "SAVE"]);
     for (server, name) in servers.iter_mut().zip(names) {
-        crash_and_restart(server);
-        assert_eq!(server.command("GET owner"), name);
+        server.restart();
+        assert_eq!(server.run("GET owner"), name);
     }
     assert!(redis.exists());
     let kept = start_in(redis.parent().unwrap(), "--appendonly yes --appenddirname nuthatch.unused-1");
-    assert_eq!(kept.command("GET owner"), "outdated");
+    assert_eq!(kept.run("GET owner"), "outdated");
 }
 
 #[test]
 fn a_neighbour_neither_retires_nor_replaces_the_log_of_a_stopped_server() {
     let mut queue = logging(&["--dbfilename", "queue.rdb"]);
     queue.ok("SET job 1");
-    stop(&mut queue);
+    queue.stop();
     fs::write(queue.dir().join("appendonlydir/nuthatch.temporary"), "").unwrap();
     let cache = start_in(queue.dir(), "--save 900 1");
-    assert_eq!(cache.command("DBSIZE"), "0");
+    assert_eq!(cache.run("DBSIZE"), "0");
     cache.ok("SAVE");
-    assert!(cache.command("CONFIG SET appendonly yes").contains("queue.rdb"));
-    cache.command("BGREWRITEAOF");
+    cache.refuses("CONFIG SET appendonly yes", "queue.rdb");
+    cache.run("BGREWRITEAOF");
     eventually("the rewrite is refused", || cache.info("aof_last_bgrewrite_status") == "err");
     queue.restart();
-    assert_eq!(queue.command("GET job"), "1");
+    assert_eq!(queue.run("GET job"), "1");
 }
 
 #[test]
 fn an_unmarked_log_belongs_to_the_first_server_that_loads_it() {
     let dir = TempDir::new().unwrap();
-    fs::create_dir(dir.path().join("appendonlydir")).unwrap();
-    for file in fs::read_dir(UNMARKED_LOG).unwrap().flatten() {
-        fs::copy(file.path(), dir.path().join("appendonlydir").join(file.file_name())).unwrap();
-    }
+    copy_directory(UNMARKED_LOG, &dir.path().join("appendonlydir"));
     start_in(dir.path(), "--dbfilename cache.rdb").ok("SAVE");
     for name in ["shop", "appendonly", "forum", "shop"] {
         let server = start_in(dir.path(), &format!("--appendonly yes --appendfilename {name}.aof"));
-        assert_eq!(server.command("DBSIZE") != "0", name == "shop", "{name}");
+        assert_eq!(server.run("DBSIZE") != "0", name == "shop", "{name}");
     }
 }
 
@@ -96,9 +91,9 @@ fn two_running_servers_never_write_one_file() {
         assert_refused(dir, options, "its own `dbfilename`");
     }
     let mut second = start_in(dir, &format!("--pidfile {}", pidfile.display()));
-    assert_eq!(second.command("SAVE"), "ERR");
+    assert_eq!(second.error("SAVE"), "ERR");
     assert!(second.connect().query("CONFIG SET save \"900 1\"").contains("its own `dbfilename`"));
-    stop(&mut second);
+    second.stop();
     assert!(second.log().contains("its own `pidfile`"));
     assert_eq!(fs::read_to_string(pidfile).unwrap().trim(), first.process().id().to_string());
     first.kill();
@@ -115,17 +110,12 @@ fn links_stay_and_their_targets_get_the_data() {
     assert_refused(dir, "", "links into a directory that does not exist");
     fs::create_dir_all(volume.join("appendonlydir")).unwrap();
     let mut server = start_in(dir, "--appendonly yes");
-    for command in ["CONFIG SET appendonly no", "SET saved 1", "SAVE"] {
-        server.ok(command);
-    }
-    crash_and_restart(&mut server);
+    server.run_all(&["CONFIG SET appendonly no", "SET saved 1", "SAVE"]);
+    server.restart();
     server.ok("SET logged 1");
     server.kill();
     assert!(links.iter().all(|name| dir.join(name).is_symlink()));
-    assert_eq!(
-        ["", "--appendonly yes"].map(|options| start_in(&volume, options).command("DBSIZE")),
-        ["1", "2"]
-    );
+    assert_eq!(["", "--appendonly yes"].map(|options| start_in(&volume, options).run("DBSIZE")), ["1", "2"]);
 }
 
 #[test]
@@ -147,5 +137,5 @@ fn an_append_only_file_of_redis_may_use_renamed_commands() {
     fs::write(dir.path().join("appendonly.aof"), file).unwrap();
     let renames = "--rename-command FLUSHALL wipe --rename-command MULTI begin --rename-command DEL drop";
     let server = start_in(dir.path(), &format!("--appendonly yes {renames}"));
-    assert_eq!([server.command("DBSIZE"), server.command("GET b")], ["1", "1"]);
+    assert_eq!([server.run("DBSIZE"), server.run("GET b")], ["1", "1"]);
 }

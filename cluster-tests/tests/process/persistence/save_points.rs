@@ -4,7 +4,6 @@ use std::fs;
 
 use nuthatch_harness::{Server, eventually};
 
-use super::crash_and_restart;
 use crate::{SERVER, shard};
 
 const RARE_SAVES: &[&str] = &["--save", "3600 1"];
@@ -19,9 +18,9 @@ fn has_stale_key(server: &Server) -> bool {
 #[test]
 fn resetting_statistics_keeps_the_unsaved_changes() {
     let server = Server::standalone(SERVER, RARE_SAVES);
-    server.converse(&["SET a 1", "SAVE", "SET stale 1", "CONFIG RESETSTAT"]);
+    server.run_all(&["SET a 1", "SAVE", "SET stale 1", "CONFIG RESETSTAT"]);
     assert_eq!(server.info("rdb_changes_since_last_save"), "1");
-    server.converse(&["CONFIG SET save \"1 1\""]);
+    server.run_all(&["CONFIG SET save \"1 1\""]);
     eventually("the write is saved", || has_stale_key(&server));
 }
 
@@ -36,22 +35,24 @@ fn flushall_is_saved_before_its_reply() {
     ] {
         assert_eq!(server.converse(&["SET stale 1", "SAVE"]), ["+OK", "+OK"]);
         server.connect().check(format!("{requests}\r\n"), format!("{replies}\r\n"));
-        crash_and_restart(&mut server);
-        assert_eq!(server.command("DBSIZE"), "0", "{requests}");
+        server.restart();
+        assert_eq!(server.run("DBSIZE"), "0", "{requests}");
     }
     server.connect().check("FLUSHALL ASYNC\r\nSAVE\r\n", "+OK\r\n+OK\r\n");
-    server.converse(&["SET stale 1", "SAVE", "CONFIG SET save \"\"", "FLUSHALL"]);
+    server.run_all(&["SET stale 1", "SAVE", "CONFIG SET save \"\"", "FLUSHALL"]);
     assert!(has_stale_key(&server), "without save points the file stays");
 }
 
 #[test]
 fn replicas_save_a_flushall() {
     let standalone = [(); 2].map(|()| Server::standalone(SERVER, RARE_SAVES));
-    standalone[1].ok(&format!("REPLICAOF 127.0.0.1 {}", standalone[0].port));
+    standalone[1].follow(&standalone[0]);
     for [primary, replica] in [standalone, shard(RARE_SAVES)] {
-        eventually("the primary takes writes", || primary.command("SET stale 1") == "OK");
+        primary.await_reply("SET stale 1", "OK");
         for node in [&primary, &replica] {
-            eventually("the key is saved", || node.command("SAVE") == "OK" && has_stale_key(node));
+            node.await_reply("DBSIZE", "1");
+            node.save();
+            assert!(has_stale_key(node));
         }
         primary.connect().check("FLUSHALL ASYNC\r\nSET fresh 1\r\n", "+OK\r\n+OK\r\n");
         assert!(!has_stale_key(&primary));

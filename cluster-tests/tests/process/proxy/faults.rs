@@ -8,14 +8,13 @@ use nuthatch_cluster::forwarding::frame::Hello;
 use nuthatch_harness::{Connection, Server, eventually};
 use nuthatch_proto::ids::NodeId;
 
-use super::{next, run, scan, start, two_shards};
-use crate::join;
+use super::{next, run, run_all, scan, start, two_shards};
+use crate::form;
 
 /// Moves the slot of the key `b`.
 fn move_slot(from: &Server, to: &Server) {
-    let order = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", to.id());
-    eventually("the migration starts", || from.command(&order) == "OK");
-    eventually("the slot has moved", || to.command("EXISTS {b}none") == "0");
+    from.start_migration(3300..=3300, to);
+    to.await_reply("EXISTS {b}none", "0");
 }
 
 /// Runs pipelines while `events` does, and asserts that each write has run once and in order.
@@ -42,8 +41,8 @@ fn a_migration_shows_in_no_reply() {
     let nodes = two_shards(&[]);
     let [mut client, mut worker, mut subscriber] = [(); 3].map(|()| nodes[0].connect_proxy());
     let keys: BTreeSet<_> = (0..300).flat_map(|n| [format!("{{b}}{n}"), format!("key{n}")]).collect();
-    run(&mut client, &keys.iter().fold("MSET".to_owned(), |line, key| format!("{line} {key} 1")));
-    run(&mut subscriber, "SSUBSCRIBE b");
+    run_all(&mut client, &keys.iter().fold("MSET".to_owned(), |line, key| format!("{line} {key} 1")));
+    run_all(&mut subscriber, "SSUBSCRIBE b");
     worker.send_line("BLPOP {b}jobs 0");
     await_blocked(&nodes[0], "1");
 
@@ -65,40 +64,32 @@ fn a_migration_shows_in_no_reply() {
 
 #[test]
 fn a_connection_outlives_planned_and_unplanned_failovers() {
-    let mut nodes = join([(); 3].map(|()| start(&["--cluster-durability", "insync"])));
-    nodes[1].replicate(&nodes[0]);
-    let promote =
-        |node: &Server| eventually("the replica takes over", || node.command("CLUSTER FAILOVER") == "OK");
+    let mut nodes = form([(); 3].map(|()| start(&["--cluster-durability", "insync"])), 1, 1);
     let [mut client, mut worker, mut subscriber, mut cache] = [(); 4].map(|()| nodes[2].connect_proxy());
-    run(&mut subscriber, "SUBSCRIBE news");
+    run_all(&mut subscriber, "SUBSCRIBE news");
     worker.send_line("BLPOP jobs 0");
     write_during(&mut client, || {
-        promote(&nodes[1]);
-        eventually("the former primary is in sync", || {
-            nodes[0].is_linked() && nodes[1].command("CLUSTER SLOTS").contains(&nodes[0].id())
-        });
-        nodes[1].signal("TERM");
-        nodes[1].wait();
+        nodes[1].take_over();
+        nodes[1].await_in_sync(&nodes[0]);
+        nodes[1].stop();
     });
     nodes[1].restart();
     await_blocked(&nodes[0], "1");
-    eventually("the replica is in sync", || {
-        nodes[1].is_linked() && nodes[2].command("CLUSTER SLOTS").contains(&nodes[1].id())
-    });
+    nodes[2].await_in_sync(&nodes[1]);
 
     assert_eq!(run(&mut client, "SET b 1; WATCH b"), "OK; OK");
-    run(&mut cache, "HELLO 3; CLIENT TRACKING ON; GET b");
+    run_all(&mut cache, "HELLO 3; CLIENT TRACKING ON; GET b");
     let mut unlucky = nodes[2].connect_proxy();
     nodes[0].ok("CLIENT PAUSE 100000 WRITE");
     unlucky.send("INCR c\r\nGET b\r\n");
-    eventually("the write is at the primary", || nodes[0].command("CLIENT LIST").contains("cmd=incr "));
+    nodes[0].await_text("CLIENT LIST", "cmd=incr ");
     nodes[0].kill();
     assert!(next(&mut unlucky).starts_with("UNCERTAIN"));
     assert_eq!(next(&mut unlucky), "1");
     assert_eq!(next(&mut cache), "invalidate nil");
     worker.expect_closed();
     assert_eq!(run(&mut client, "MULTI; INCR b; EXEC; MGET b c"), "OK; QUEUED; nil; 1 nil");
-    run(&mut client, "PUBLISH news after");
+    run_all(&mut client, "PUBLISH news after");
     assert_eq!(next(&mut subscriber), "message news after");
     eventually("the new primary counts the subscriber", || {
         run(&mut client, "PUBSUB NUMSUB news") == "news 1"
@@ -116,8 +107,8 @@ fn a_connection_outlives_planned_and_unplanned_failovers() {
 fn a_client_that_blocks_or_stops_reading_delays_nobody() {
     let nodes = two_shards(&[]);
     let [mut client, mut stalled, mut worker] = [(); 3].map(|()| nodes[0].connect_proxy());
-    client.call(&["SET", "a", &"x".repeat(1 << 20)]).unwrap();
-    let memory = || nodes.iter().map(|node| node.info("used_memory").parse::<u64>().unwrap()).sum::<u64>();
+    client.run_words(&["SET", "a", &"x".repeat(1 << 20)]);
+    let memory = || nodes.iter().map(|node| node.number("used_memory")).sum::<u64>();
     let before = memory();
     stalled.send("GET a\r\n".repeat(1000));
     assert_eq!(stalled.line(), "$1048576");

@@ -25,14 +25,12 @@ const EQUAL: [&str; 8] = [
     "slave-priority",
 ];
 
-fn start_sentinel(primary: &Server) -> (Process, SocketAddr) {
+/// Starts Valkey's Sentinel, with its files in the primary's directory.
+pub(crate) fn start_sentinel(primary: &Server, settings: &str) -> (Process, SocketAddr) {
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let (port, monitored) = (address.port(), primary.port);
+    let port = address.port();
     let file = primary.dir().join(format!("{port}.conf"));
-    let config = format!(
-        "port {port}\nbind 127.0.0.1\nsentinel monitor mymaster 127.0.0.1 {monitored} 2\n\
-         sentinel down-after-milliseconds mymaster 2000\n"
-    );
+    let config = format!("port {port}\nbind 127.0.0.1\n{settings}\n");
     fs::write(&file, config).expect("the directory is writable");
     let mut command = Command::new(Peer::Valkey.binary());
     command.arg(&file).arg("--sentinel");
@@ -64,7 +62,9 @@ fn replies_and_events_are_those_of_valkey() {
     let mut primary = Server::peer(Peer::Valkey, &["--repl-diskless-sync-delay", "0"]);
     let replica = Server::peer(Peer::Valkey, &["--replicaof", "127.0.0.1", &primary.port.to_string()]);
     eventually("the replica is linked", || replica.is_linked());
-    let sentinels = [(); 3].map(|()| start_sentinel(&primary));
+    let monitor = format!("sentinel monitor mymaster 127.0.0.1 {} 2\n", primary.port);
+    let settings = monitor + "sentinel down-after-milliseconds mymaster 2000";
+    let sentinels = [(); 3].map(|()| start_sentinel(&primary, &settings));
     let nodes = single();
     let (mut theirs, mut ours) = (connect(sentinels[0].1), nodes[2].connect_sentinel());
     eventually("the Sentinels meet", || column(&mut theirs, "SENTINELS", "flags") == ["sentinel"; 2]);

@@ -12,10 +12,10 @@ fn move_in_from(source: &Server) {
     nodes[0].ok(&format!("REPLICAOF 127.0.0.1 {}", source.port));
     eventually("the import runs", || nodes[0].info("import_link_status") == "up");
     assert!(source.info("slave0").contains("port=0,"), "the source's Sentinels could reconfigure the node");
-    assert!(nodes[0].command("SET a 0").starts_with("READONLY"));
+    assert!(nodes[0].error("SET a 0").starts_with("READONLY"));
 
     let lines = ["SELECT 5", "MULTI", "RENAME a c", "MOVE b 6", "COPY c d DB 6", "SWAPDB 6 0", "EXEC"];
-    assert_eq!(source.converse(&lines)[6], "*4");
+    source.run_all(&lines);
     eventually("the import catches up", || {
         nodes[0].info("import_offset") == source.info("master_repl_offset")
     });

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
 
 use nuthatch_engine::Rng;
-use nuthatch_harness::{Connection, Server, eventually};
+use nuthatch_harness::{Connection, Server, eventually, first_error};
 use nuthatch_proto::resp::Frame;
 
 use super::{settle, start};
@@ -16,7 +16,21 @@ const SUM: i64 = 1001;
 /// Runs commands that are separated by semicolons. Returns the last reply.
 fn run(client: &mut Connection, lines: &str) -> Option<Frame> {
     let requests: Vec<Vec<_>> = lines.split(';').map(|line| line.split_whitespace().collect()).collect();
-    client.ask_all(&requests).ok()?.pop()
+    let mut replies = client.ask_all(&requests).ok()?;
+    // A random RENAME or MOVE can be invalid. The other errors are those of a node that does not serve.
+    let expected = [
+        "ERR no such key",
+        "ERR source and destination",
+        "MASTERDOWN",
+        "READONLY",
+        "UNCERTAIN",
+        "LOADING",
+        "EXECABORT",
+    ];
+    for error in replies.chunks(1).filter_map(first_error) {
+        assert!(expected.iter().any(|start| error.starts_with(start)), "{error}");
+    }
+    replies.pop()
 }
 
 fn random_transfer(rng: &mut Rng) -> String {

@@ -8,6 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, UNIX_EPOCH};
 
 use nuthatch_harness::{Connection, Server, TIMEOUT, eventually};
+use nuthatch_proto::resp::Frame;
 
 use super::region::Region;
 
@@ -33,6 +34,9 @@ const ROUND: [&str; 17] = [
     "BF.ADD @bloom #",
 ];
 
+const INTERRUPTIONS: [&str; 3] =
+    ["READONLY This cluster is not the active one", "UNCERTAIN ", "CLUSTERDOWN The command was not run"];
+
 /// The number of a round, and the Unix time in milliseconds at which it was seen acknowledged.
 pub(super) type Acknowledged = Vec<(u64, u64)>;
 
@@ -51,6 +55,26 @@ pub(super) fn unix_ms() -> u64 {
     UNIX_EPOCH.elapsed().expect("the clock is set").as_millis() as u64
 }
 
+/// Whether every command of a round has run. Panics on an error that no failover or change of role explains.
+fn is_complete(replies: &[Frame]) -> bool {
+    let mut is_interrupted = false;
+    for (command, error) in
+        ROUND.iter().zip(replies).filter_map(|(command, reply)| Some((command, reply.as_error()?)))
+    {
+        let needs_earlier_write =
+            ["XGROUP", "XREADGROUP", "JSON.ARRAPPEND"].iter().any(|name| command.starts_with(name));
+        if INTERRUPTIONS.iter().any(|start| error.starts_with(start)) {
+            is_interrupted = true;
+        } else {
+            assert!(
+                error.starts_with("BUSYGROUP") || (is_interrupted && needs_earlier_write),
+                "{command}: {error}"
+            );
+        }
+    }
+    !is_interrupted
+}
+
 fn write(addresses: &[SocketAddr], shared: &Shared) -> Acknowledged {
     let (mut acknowledged, mut connection) = (Vec::new(), None);
     for round in (0_u64..).take_while(|_| !shared.stop.load(Relaxed)) {
@@ -60,12 +84,14 @@ fn write(addresses: &[SocketAddr], shared: &Shared) -> Acknowledged {
         let fill =
             |word: &str| word.replace('@', &format!("{{{}}}", round % TAGS)).replace('#', &round.to_string());
         let requests = ROUND.map(|line| Vec::from_iter(line.split(' ').map(fill)));
-        match connection.as_mut().and_then(|connection| connection.ask_all(&requests).ok()) {
-            Some(replies) if replies[0].as_integer().is_some() => {
-                acknowledged.push((round, unix_ms()));
-                shared.rounds.fetch_add(1, Relaxed);
-            }
-            Some(_) | None => connection = None,
+        let replies = connection.as_mut().and_then(|connection| connection.ask_all(&requests).ok());
+        if replies.as_ref().is_some_and(|replies| replies[0].as_integer().is_some()) {
+            acknowledged.push((round, unix_ms()));
+        }
+        if replies.is_some_and(|replies| is_complete(&replies)) {
+            shared.rounds.fetch_add(1, Relaxed);
+        } else {
+            connection = None;
         }
     }
     acknowledged
@@ -84,7 +110,7 @@ impl Load {
         load
     }
 
-    /// Waits for about one more round per tag.
+    /// Waits for about one more complete round per tag.
     pub(super) fn advance(&self) {
         let wanted = self.shared.rounds.load(Relaxed) + TAGS as usize;
         eventually("writes are acknowledged", || self.shared.rounds.load(Relaxed) >= wanted);

@@ -41,8 +41,8 @@ fn a_full_standby_takes_deletions_and_resumes_when_its_source_has_shrunk() {
         repeat(source, grow, 0..1000, 30_000);
         eventually("slots are paused", || copy.info("standby_link_error").contains("maxmemory"));
         assert_eq!(nuthatch(&format!("standby status {}", standby.address())).0, 2);
-        assert_eq!(source.command("DEL other"), "1");
-        eventually("the deletion arrives", || copy.command("EXISTS other") == "0");
+        assert_eq!(source.run("DEL other"), "1");
+        copy.await_reply("EXISTS other", "0");
         repeat(source, shrink, 0..1000, 0);
     }
     standby.await_equal(&active);
@@ -59,7 +59,7 @@ fn a_full_standby_takes_a_replacement_that_has_longer_records_but_needs_less_mem
     standby.nodes[0].ok("CONFIG SET maxmemory 1");
     source.ok("SET {t}more value");
     eventually("the slot is paused", || standby.nodes[0].info("standby_link_error").contains("maxmemory"));
-    let memory: usize = standby.nodes[0].command("MEMORY USAGE {t}0 SAMPLES 0").parse().unwrap();
+    let memory: usize = standby.nodes[0].run("MEMORY USAGE {t}0 SAMPLES 0").parse().unwrap();
     let size = memory * 3 / 4;
     assert!(50 * size as u64 > copied, "the strings have longer records than the sets");
     active.link.cut(true);

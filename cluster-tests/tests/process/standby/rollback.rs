@@ -12,18 +12,9 @@ use crate::subcommands::nuthatch;
 const LOST: &str = "standby_lost_slots";
 const SAVES: &[&str] = &["--save", "3600 1"];
 
-fn stop(node: &mut Server) {
-    node.signal("TERM");
-    node.wait();
-}
-
 fn restart(region: &mut Region) {
     region.nodes[0].restart();
-    eventually("the node serves", || region.nodes[0].command("DEL {b}missing") == "0");
-}
-
-fn save(node: &Server) {
-    eventually("no other save runs", || node.command("SAVE") == "OK");
+    region.nodes[0].await_reply("DEL {b}missing", "0");
 }
 
 #[test]
@@ -33,19 +24,19 @@ fn a_source_that_returns_from_a_snapshot_waits_for_the_operator_even_if_its_slot
     standby.run("follow", &active.address());
     active.nodes[0].ok("MSET {b}old 1 {b}counter 1");
     active.nodes[0].ok("SET c deleted");
-    save(&active.nodes[0]);
+    active.nodes[0].save();
     active.nodes[0].ok("MSET {b}new 2 {b}counter 2");
-    assert_eq!(active.nodes[0].command("DEL c"), "1");
+    assert_eq!(active.nodes[0].run("DEL c"), "1");
     standby.await_equal(&active);
     standby.await_every_slot();
-    let better = standby.digests();
+    let better = standby.digests().unwrap();
 
     active.link.cut(true);
     restart(&mut active);
-    active.migrate(3300, 3300, 16383);
+    active.migrate(3300..=3300, 1);
     active.link.cut(false);
     eventually("the shard's slots stop following", || standby.count(LOST) == 8192);
-    assert_eq!(standby.digests(), better);
+    assert_eq!(standby.digests().unwrap(), better);
     assert_eq!(nuthatch(&format!("standby status {}", standby.address())).0, 3);
     standby.run("follow", &format!("{} --replace", active.address()));
     standby.await_equal(&active);
@@ -62,7 +53,7 @@ fn orderly_restarts_need_no_operator_but_a_restored_disk_image_does() {
     let mut image = Vec::new();
     for round in 0..3 {
         active.nodes[0].ok(&format!("SET key {round}"));
-        stop(&mut active.nodes[0]);
+        active.nodes[0].stop();
         let paths = ["dump.rdb", "metadata.redb"].map(|name| active.nodes[0].dir().join(name));
         image = Vec::from(paths.map(|path| (fs::read(&path).unwrap(), path)));
         restart(&mut active);
@@ -81,14 +72,14 @@ fn orderly_restarts_need_no_operator_but_a_restored_disk_image_does() {
     active.link.cut(false);
     eventually("the link stops", || standby.count(LOST) == 16384);
     standby.run("promote", "--force --yes");
-    assert_eq!(standby.nodes[0].command("GET key"), "newest");
+    assert_eq!(standby.nodes[0].run("GET key"), "newest");
 }
 
 #[test]
 fn a_slot_keeps_its_old_keys_until_its_replacement_is_complete() {
     let mut active = one_node(&["--repl-backlog-size", "1mb"]);
     let standby = Region::start(1, 1, 0, &[]);
-    let lengths = || [0, 1].map(|node| standby.nodes[node].converse(&["READONLY", "LLEN queue"]).remove(1));
+    let lengths = || [0, 1].map(|node| standby.nodes[node].last_reply(&["READONLY", "LLEN queue"]));
     let overrun = |active: &Region| {
         active.link.cut(true);
         repeat(&active.nodes[0], "RPUSH queue $#", 0..1000, 5000);
@@ -107,19 +98,19 @@ fn a_slot_keeps_its_old_keys_until_its_replacement_is_complete() {
     active.nodes[0].kill();
     standby.run("promote", "--force --yes");
     eventually("the standby takes writes", || standby.is_writable());
-    assert_eq!(standby.nodes[0].command("LLEN queue"), "1000");
+    assert_eq!(standby.nodes[0].run("LLEN queue"), "1000");
 }
 
 #[test]
 fn a_replica_saves_the_writes_that_its_primary_has_lost() {
     let mut cluster = Region::start(2, 1, 0, SAVES);
-    save(&cluster.nodes[0]);
+    cluster.nodes[0].save();
     assert_eq!(cluster.nodes[0].converse(&["SET b acknowledged", "WAIT 1 0"]), ["+OK", ":1"]);
-    stop(&mut cluster.nodes[2]);
+    cluster.nodes[2].stop();
     // An insync write is answered once the replica has left the in-sync set.
     cluster.nodes[0].ok("SET c later");
     restart(&mut cluster);
-    assert_eq!(cluster.nodes[0].command("EXISTS b"), "0");
+    assert_eq!(cluster.nodes[0].run("EXISTS b"), "0");
     cluster.nodes[2].restart();
     cluster.settle();
 
@@ -128,7 +119,7 @@ fn a_replica_saves_the_writes_that_its_primary_has_lost() {
     let name = replica.files().into_iter().find(|name| name.starts_with("dump.rdb.rollback-"));
     let file = replica.dir().join(name.expect("a rollback file"));
     let (status, text) = nuthatch(&format!("restore {} {} --merge", cluster.address(), file.display()));
-    assert_eq!((status, &*cluster.nodes[0].command("GET b")), (0, "acknowledged"), "{text}");
+    assert_eq!((status, &*cluster.nodes[0].run("GET b")), (0, "acknowledged"), "{text}");
     fs::remove_file(file).unwrap();
     assert_eq!(replica.info("rollback_file_present"), "0");
 }
@@ -147,22 +138,22 @@ fn an_import_keeps_its_keys_when_the_source_restarts_empty() {
     eventually("the version and the source's history are committed", || {
         node.cluster_info("cluster_version") == "5" && index() >= before + 2
     });
-    assert!(node.command(&import).starts_with("OK Already"));
+    assert!(node.run(&import).starts_with("OK Already"));
     source.restart();
     let is_halted = |node: &Server| {
-        node.find_info("import_halted").as_deref() == Some("1") && node.command("GET key") == "value"
+        node.find_info("import_halted").as_deref() == Some("1") && node.answers("GET key", "value")
     };
     eventually("the import halts", || is_halted(&node));
-    stop(&mut node);
+    node.stop();
     node.restart();
     eventually("it halts again after a restart", || is_halted(&node));
     node.ok(&import);
-    eventually("the command replaces the keys", || node.command("EXISTS key") == "0");
+    node.await_reply("EXISTS key", "0");
 
     source.restart();
     source.ok("SET key value");
     eventually("an empty shard resyncs by itself", || {
-        node.command("EXISTS key") == "1" && node.info("import_link_status") == "up"
+        node.answers("EXISTS key", "1") && node.info("import_link_status") == "up"
     });
     source.restart();
     eventually("the new keys are protected", || is_halted(&node));

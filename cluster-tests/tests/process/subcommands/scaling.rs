@@ -2,8 +2,8 @@
 
 use nuthatch_harness::{Server, eventually, free_port};
 
-use super::{checks, done, nuthatch};
-use crate::{SERVER, shard};
+use super::{checks, done, expect, nuthatch};
+use crate::{SERVER, blank, shard};
 
 #[test]
 fn an_abandoned_removal_finishes_and_leaves_a_complete_shard() {
@@ -12,7 +12,7 @@ fn an_abandoned_removal_finishes_and_leaves_a_complete_shard() {
     first.ok(&format!("CLUSTER SETSLOT 12182 NODE {}", second.id()));
     other_replica.replicate(&second);
     eventually("both shards have a key", || {
-        first.command("SET bar 2") == "OK" && second.command("SET foo 1") == "OK"
+        first.answers("SET bar 2", "OK") && second.answers("SET foo 1", "OK")
     });
     first.ok("CONFIG SET cluster-announce-hostname cache-3.example");
     let leaving = format!("cache-3 {} --shards", other_replica.address());
@@ -24,14 +24,12 @@ fn an_abandoned_removal_finishes_and_leaves_a_complete_shard() {
     }
     assert_eq!([first.info("node_removing"), second.info("shard_weight")], ["0", "100"]);
 
-    eventually("the command gives up waiting", || {
-        remove("1 --timeout 0").1.contains("slots") && first.info("node_removing") == "1"
-    });
+    let (_, text) = remove("1 --timeout 0");
+    assert!(text.contains("slots"), "{text}");
+    eventually("the removal is pending", || first.info("node_removing") == "1");
     assert!(checks(&second, "").1.contains("removal-pending"));
     eventually("two nodes are left", || second.signature().len() == 2);
-    eventually("both have all keys", || {
-        [&its_replica, &second].map(|node| node.command("DBSIZE")) == ["2", "2"]
-    });
+    [&its_replica, &second].iter().for_each(|node| node.await_reply("DBSIZE", "2"));
     assert_eq!(remove("1").0, 0);
     eventually("a removed node is blank", || {
         first.signature().len() == 1 && first.info("node_readiness") == "joining"
@@ -44,11 +42,11 @@ fn an_abandoned_removal_finishes_and_leaves_a_complete_shard() {
 fn nodes_that_ask_for_more_replicas_found_no_shard_and_are_ready_with_the_data() {
     let [primary, _replica] = shard(&[]);
     primary.ok("CONFIG SET cluster-replicas 1");
-    eventually("it is written", || primary.command("SET key value") == "OK");
+    primary.await_reply("SET key value", "OK");
     let options = ["--join", &primary.address().to_string(), "--cluster-replicas", "3"];
-    for node in &[(); 2].map(|()| Server::start(SERVER, &options)) {
+    for node in &blank::<2>(&options) {
         eventually("it is ready", || node.info("node_readiness") == "ready");
-        assert_eq!(node.command("DBSIZE"), "1");
+        assert_eq!(node.run("DBSIZE"), "1");
     }
     primary.ok("CONFIG SET cluster-replicas 4");
     eventually("doctor names the shortfall", || checks(&primary, "").1.contains("few-replicas"));
@@ -59,8 +57,7 @@ fn a_failing_join_is_named() {
     let node = Server::start(SERVER, &["--join", &format!("127.0.0.1:{}", free_port())]);
     eventually("doctor names it", || checks(&node, "").1.contains("join-failing"));
     assert!(!checks(&node, "").1.contains("unassigned-slots"));
-    let (status, text) = nuthatch(&format!("status -p {} -h 127.0.0.1", node.port));
-    assert!(status == 3 && text.contains("has not joined: no answer"), "{text}");
+    expect(&format!("status -p {} -h 127.0.0.1", node.port), 3, "has not joined: no answer");
     assert_eq!(nuthatch(&format!("status -h -p {}", node.port)).0, 1);
     assert!(matches!(nuthatch("status -h"), (0, text) if text.contains("Usage")));
 }

@@ -201,6 +201,5 @@ fn a_pinned_certificate_is_no_ca_in_either_direction() {
         assert_eq!([&pinned, &signed].map(is_admitted), [true, false]);
     }
     let stranger = start(Kind::Node, &signed, CLUSTER);
-    let refusal = node.command(&format!("CLUSTER MEET 127.0.0.1 {}", stranger.port));
-    assert!(refusal.contains("an issuer lacks CA:TRUE"), "{refusal}");
+    node.refuses(&format!("CLUSTER MEET 127.0.0.1 {}", stranger.port), "an issuer lacks CA:TRUE");
 }

@@ -21,7 +21,7 @@ fn transcript(node: &Server, lines: &str) -> String {
 }
 
 /// Every command with `0` for each argument, which names both the other database and one of its keys.
-fn requests() -> impl Iterator<Item = (&'static CommandSpec, String)> {
+pub(super) fn requests() -> impl Iterator<Item = (&'static CommandSpec, String)> {
     let rows = commands().iter().flat_map(|top| {
         iter::once((top, vec![top.name]))
             .chain(top.subcommands.iter().map(|sub| (sub, vec![top.name, sub.name])))
@@ -43,7 +43,7 @@ fn no_command_reaches_another_database() {
     let (node, _) = with_user(RULES, &["--slowlog-log-slower-than", "0", "--slowlog-max-len", "99999"]);
     let mut admin = node.connect();
     admin.talk(&[("MSET 0 hush hush hush", "+OK"), ("ACL SETUSER default off", "+OK")]);
-    let before = admin.say("DEBUG DIGEST");
+    let before = admin.run("DEBUG DIGEST");
     let mut administrative = Vec::new();
     for (spec, request) in requests() {
         let has_keys = matches!(spec.handler, Handler::Data(_) | Handler::Keyspace(_))
@@ -80,7 +80,7 @@ fn no_command_reaches_another_database() {
         assert!(transcript(&node, request).contains(DENIED), "{request}");
     }
     assert_eq!(transcript(&node, "MULTI\nSELECT 1\nFLUSHDB\nEXEC").matches("+OK").count(), 5);
-    assert_eq!(admin.say("DEBUG DIGEST"), before);
+    assert_eq!(admin.run("DEBUG DIGEST"), before);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn events_and_invalidations_stay_in_their_database() {
     for line in ["HELLO 3", "CLIENT TRACKING ON BCAST", "PSUBSCRIBE *"] {
         assert_eq!(app.ask(line).unwrap().as_error(), None);
     }
-    node.converse(&["SET hush 1", "SELECT 1", "SET own 1"]);
+    node.run_all(&["SET hush 1", "SELECT 1", "SET own 1"]);
     for _ in 0..2 {
         let push = format!("{:?}", app.frame().unwrap());
         assert!(push.contains("own") && !push.contains("hush"), "{push}");
@@ -104,11 +104,11 @@ fn a_new_rule_reaches_monitors_transactions_and_blocked_clients() {
     queued.talk(&[("MULTI", "+OK"), ("LPOP list", "+QUEUED")]);
     eventually("the client blocks", || node.info("blocked_clients") == "1");
     monitor.talk(&[("MONITOR", "+OK")]);
-    node.converse(&["ACL SETUSER app db=1", "RPUSH list hush"]);
+    node.run_all(&["ACL SETUSER app db=1", "RPUSH list hush"]);
     monitor.expect_closed();
     queued.talk(&[("EXEC", "*1")]);
     [blocked.hear(), queued.hear()].iter().for_each(|reply| assert_begins(reply, "-NOPERM"));
-    assert!(node.command("ACL LOG 1").contains("database") && node.info("acl_access_denied_db") != "0");
+    assert!(node.run("ACL LOG 1").contains("database") && node.info("acl_access_denied_db") != "0");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_login_selects_the_database_of_its_user() {
         ("AUTH other x", 0),
         ("HELLO 2 AUTH app sesame", 1),
     ] {
-        app.ask(line).unwrap();
+        assert_eq!(app.ask(line).unwrap().as_error().is_some(), line.ends_with("wrong"), "{line}");
         assert!(app.ask("CLIENT INFO").unwrap().as_text().unwrap().contains(&format!(" db={db} ")), "{line}");
     }
     assert!(app.say("CONFIG SET user-database 'app 16'").contains("the last is 15"));
@@ -140,9 +140,8 @@ fn a_cluster_shares_both_from_version_4() {
         assert!(nodes[0].connect().say(line).contains("version 4"), "{line}");
     }
     nodes.iter().for_each(|node| node.ok("CONFIG SET cluster-max-version 0"));
-    eventually("there are two databases", || {
-        nodes[0].connect().say("CONFIG SET user-database 'app 1'") == "+OK"
-    });
+    nodes[0].run_after(&["SELECT is not allowed"], "SELECT 1");
+    nodes[0].run_all(&["CONFIG SET user-database 'app 1'"]);
     nodes[0].ok(&create);
     let mut app = nodes[1].connect_proxy();
     eventually("the user is shared", || app.say("AUTH app sesame") == "+OK");

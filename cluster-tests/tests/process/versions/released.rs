@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use nuthatch_harness::{Kind, Server, eventually};
+use nuthatch_harness::{Kind, Server, eventually, wait_for};
 use nuthatch_proto::resp::Frame;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::SERVER;
+use crate::subcommands::succeed;
+use crate::{SERVER, blank, copy_directory};
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/released");
 const LOGGED: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
@@ -37,18 +37,6 @@ fn fixtures(name: &str) -> Vec<(PathBuf, Value)> {
     found
 }
 
-fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a writable directory");
-    for entry in entries(from) {
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
-        if from.is_dir() {
-            copy_directory(&from, &to);
-        } else {
-            fs::copy(from, to).expect("a readable file");
-        }
-    }
-}
-
 fn start_from(fixture: &Path, mut server: Server) -> Server {
     copy_directory(fixture, server.dir());
     server.restart();
@@ -63,12 +51,10 @@ fn start_cluster<const N: usize>(fixture: &Path, ports: [u16; N], options: &[&st
     })
 }
 
-/// Asks the first node and follows its redirection.
+/// The reply of the node that serves the command's key.
 fn routed(nodes: &[Server], line: &str) -> String {
-    let reply = nodes[0].command(line);
-    let is_owner =
-        |node: &&Server| reply.starts_with("MOVED") && reply.ends_with(&node.address().to_string());
-    nodes.iter().find(is_owner).map_or(reply, |owner| owner.command(line))
+    wait_for(|| nodes.iter().find_map(|node| node.poll(line).ok()).ok_or(line))
+        .expect("a node serves the key")
 }
 
 fn to_json(frame: &Frame) -> Value {
@@ -78,13 +64,13 @@ fn to_json(frame: &Frame) -> Value {
 }
 
 fn array(server: &Server, line: &str) -> Vec<Value> {
-    let reply = server.connect().ask(line).expect("a reply");
+    let reply = server.connect().run(line);
     reply.as_elements().unwrap_or_default().iter().map(to_json).collect()
 }
 
 fn replies(server: &Server) -> Value {
     let mut client = server.connect();
-    READS.split(',').map(|line| to_json(&client.ask(line).expect("a reply"))).collect()
+    READS.split(',').map(|line| to_json(&client.run(line))).collect()
 }
 
 #[test]
@@ -99,7 +85,7 @@ fn a_saved_file_opens_whole() {
 fn an_append_log_opens_whole() {
     for (fixture, expected) in fixtures("log") {
         let server = start_from(&fixture, Server::stopped(Kind::Standalone, SERVER, LOGGED));
-        assert_eq!(server.command("FCALL stock 1 number"), "42", "{fixture:?}");
+        assert_eq!(server.run("FCALL stock 1 number"), "42", "{fixture:?}");
         assert_eq!(replies(&server), expected["replies"], "{fixture:?}");
     }
 }
@@ -107,11 +93,9 @@ fn an_append_log_opens_whole() {
 #[test]
 fn a_backup_is_restored_whole() {
     for (fixture, expected) in fixtures("backup") {
-        let (server, mut restore) = (Server::standalone(SERVER, &[]), Command::new(SERVER));
-        restore.env_clear().args(["restore", &server.address().to_string()]).arg(&fixture);
-        let output = restore.output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        assert_eq!(server.command("FCALL stock 1 number"), "42", "{fixture:?}");
+        let server = Server::standalone(SERVER, &[]);
+        succeed(&format!("restore {} {}", server.address(), fixture.display()));
+        assert_eq!(server.run("FCALL stock 1 number"), "42", "{fixture:?}");
         assert_eq!(replies(&server), expected["replies"], "{fixture:?}");
     }
 }
@@ -121,9 +105,7 @@ fn a_cluster_keeps_its_ids_slots_and_settings() {
     let ports = PORTS.lock();
     for (fixture, expected) in fixtures("cluster") {
         let nodes = start_cluster(&fixture, *ports, &[]);
-        eventually("the cluster takes writes", || {
-            ["SET a 1", "SET b 1", "SET c 1"].iter().all(|line| routed(&nodes, line) == "OK")
-        });
+        assert_eq!(["SET a 1", "SET b 1", "SET c 1"].map(|line| routed(&nodes, line)), ["OK"; 3]);
         assert_eq!(Value::from_iter(nodes.iter().map(Server::id)), expected["ids"], "{fixture:?}");
         eventually("the slots have their former owners", || {
             let mut rows = array(&nodes[0], "CLUSTER SLOTS");
@@ -139,9 +121,8 @@ fn a_killed_cluster_keeps_its_keys_users_and_functions() {
     let ports = PORTS.lock();
     for (fixture, _) in fixtures("logged-cluster") {
         let nodes = start_cluster(&fixture, *ports, LOGGED);
-        eventually("every key is back", || {
-            (0..100).all(|number| routed(&nodes, &format!("GET key{number}")) == number.to_string())
-        });
+        (0..100)
+            .for_each(|number| assert_eq!(routed(&nodes, &format!("GET key{number}")), number.to_string()));
         assert_eq!(routed(&nodes, "FCALL stock 1 key7"), "7", "{fixture:?}");
         nodes.iter().for_each(|node| node.ok("AUTH shop example"));
     }
@@ -153,14 +134,9 @@ fn a_killed_single_layout_keeps_its_databases_documents_and_filters() {
     let options = [LOGGED, &["--cluster-layout", "single", "--cluster-durability", "insync"]].concat();
     for (fixture, expected) in fixtures("single") {
         let nodes = start_cluster(&fixture, *ports, &options);
-        let mut primary = None;
-        eventually("a node takes writes", || {
-            primary = nodes
-                .iter()
-                .find(|node| matches!(node.try_command(&["DEL", "absent"]), Ok(Frame::Integer(0))));
-            primary.is_some()
-        });
-        let primary = primary.unwrap();
+        let is_primary =
+            |node: &&Server| matches!(node.try_command(&["DEL", "absent"]), Ok(Frame::Integer(0)));
+        let primary = wait_for(|| nodes.iter().find(is_primary).ok_or("no node takes writes")).unwrap();
         assert_eq!(replies(primary), expected["replies"], "{fixture:?}");
         let mut client = primary.connect();
         let mut ask = |line: &str| to_json(&client.ask(line).unwrap());
@@ -177,9 +153,9 @@ fn a_named_log_keeps_its_eviction_history_and_json_and_bloom_records() {
     let options = Vec::from_iter(options.split(' '));
     for (fixture, _) in fixtures("stopped") {
         let server = start_from(&fixture, Server::stopped(Kind::Standalone, SERVER, &options));
-        assert_eq!(server.command("OBJECT FREQ hot"), "25", "{fixture:?}");
+        assert_eq!(server.run("OBJECT FREQ hot"), "25", "{fixture:?}");
         let document = r#"{"list":[18,4,6],"text":"ab","on":false,"full":[],"new":1.5}"#;
-        assert_eq!(server.command("JSON.GET doc"), document, "{fixture:?}");
+        assert_eq!(server.run("JSON.GET doc"), document, "{fixture:?}");
         assert_eq!(array(&server, "BF.MEXISTS seen a b c d e absent"), [1, 1, 1, 1, 1, 0], "{fixture:?}");
     }
 }
@@ -189,10 +165,10 @@ fn a_standby_resumes_from_its_checkpoints() {
     let ports = PORTS.lock();
     for (fixture, _) in fixtures("standby") {
         let [standby] = start_cluster(&fixture, [ports[1]], LOGGED);
-        eventually("the standby serves its own copy", || standby.command("LLEN queue") == "2");
+        standby.await_reply("LLEN queue", "2");
         let [active] = start_cluster(&fixture, [ports[0]], LOGGED);
-        eventually("the active side takes writes", || active.command("SET ready 1") == "OK");
-        assert_eq!(active.command("RPUSH queue resumed"), "3", "{fixture:?}");
+        active.await_reply("SET ready 1", "OK");
+        assert_eq!(active.run("RPUSH queue resumed"), "3", "{fixture:?}");
         eventually("the write arrives", || {
             array(&standby, "LRANGE queue 0 -1") == ["copied", "streamed", "resumed"]
         });
@@ -205,7 +181,7 @@ fn a_standby_resumes_from_its_checkpoints() {
 #[test]
 fn commands_options_and_info_fields_remain() {
     let server = Server::standalone(SERVER, &[]);
-    let info = server.command("INFO");
+    let info = server.run("INFO");
     let surface = [
         ("commands", array(&server, "COMMAND LIST")),
         ("options", array(&server, "CONFIG GET *").into_iter().step_by(2).collect()),
@@ -231,7 +207,7 @@ const IMMUTABLE: &str = "aclfile always-show-logo aof_rewrite_cpulist appenddirn
 #[test]
 fn config_set_takes_the_current_value_of_every_option() {
     let options = ["--enable-protected-configs", "yes"];
-    let [node] = crate::join([Server::start(SERVER, &options)]);
+    let [node] = crate::join(blank(&options));
     for server in [Server::standalone(SERVER, &options), node] {
         let all = array(&server, "CONFIG GET *");
         let refused = Vec::from_iter(all.chunks(2).filter_map(|pair| {
