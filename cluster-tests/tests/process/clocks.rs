@@ -30,7 +30,7 @@ fn integer(server: &Server, line: &str) -> Option<i64> {
         reply.as_integer().or_else(|| reply.as_elements()?.iter().find_map(first))
     }
     let mut connection = server.connect();
-    // A standalone peer refuses it, and needs none.
+    // A standalone server refuses it, and needs none.
     let _ = connection.say("READONLY");
     first(&connection.ask(line).expect("the server answers"))
 }

@@ -123,7 +123,8 @@ fn shard(options: &[&str]) -> [Server; 2] {
 
 /// What a server has in a key, whether it is the primary or a replica.
 fn read(server: &Server, key: &str) -> String {
-    let length = server.last_reply(&["READONLY", &format!("STRLEN {key}")]);
+    // A standalone server refuses READONLY, and needs none.
+    let length = server.converse(&["READONLY", &format!("STRLEN {key}")]).remove(1);
     assert!(length.starts_with(':'), "{length}");
     length
 }

@@ -39,7 +39,7 @@ fn check(server: &Server, policy: &str) {
         _ => ("IDLETIME", 86_000..90_000),
     };
     let mut client = server.connect();
-    // A standalone peer refuses it, and needs none.
+    // A standalone server refuses it, and needs none.
     let _ = client.say("READONLY");
     for (key, _) in KEYS {
         let read = || {
