@@ -46,6 +46,8 @@ pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
             Err(ProposeError::Rejected(text)) if text == Rejected::UnknownNode(node).to_string() => {
                 begin_anew(&shared, group).await;
             }
+            // An earlier attempt was committed while the leader probed the former process for this one.
+            Err(_) if shared.view().is_registered() => {}
             Err(error) => {
                 exit_if_duplicate(&error.to_string());
                 tracing::warn!(%error, "Cannot register with the cluster yet; retrying");
