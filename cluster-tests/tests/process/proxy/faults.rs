@@ -5,11 +5,11 @@ use std::thread;
 use std::time::Duration;
 
 use nuthatch_cluster::forwarding::frame::Hello;
-use nuthatch_harness::{Connection, Server, eventually};
+use nuthatch_harness::{Cluster, Connection, Server, Shape, eventually};
 use nuthatch_proto::ids::NodeId;
 
 use super::{next, run, run_all, scan, start, two_shards};
-use crate::form;
+use crate::{SERVER, form};
 
 /// Moves the slot of the key `b`.
 fn move_slot(from: &Server, to: &Server) {
@@ -149,5 +149,16 @@ fn a_node_without_a_cluster_sends_its_clients_away() {
     let node = start(&["--proxy-timeout", "100"]);
     let mut client = node.connect_proxy();
     assert!(run(&mut client, "GET a").starts_with("CLUSTERDOWN"));
+    client.expect_closed();
+}
+
+#[test]
+fn a_removed_node_of_the_single_layout_sends_clients_of_several_slots_away() {
+    let nodes = Cluster::start(SERVER, Shape::Single(2), &[]);
+    let mut client = nodes[1].connect_proxy();
+    crate::subcommands::succeed(&format!("remove {} {}", nodes[0].address(), nodes[1].address()));
+    eventually("the node is blank", || nodes[1].signature().len() == 1);
+    let reply = client.say("RENAME a b");
+    assert!(reply.starts_with("-CLUSTERDOWN"), "{reply}");
     client.expect_closed();
 }

@@ -1,6 +1,5 @@
 //! Where the proxy port sends a request, given the [`Routing`] of its command and the client's state.
 
-use nuthatch_cluster::topology::Layout;
 use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{
     CommandSpec, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Routing, ScriptCommand, Targets,
@@ -133,7 +132,8 @@ fn with_watch(session: &Session, slot: Option<Slot>) -> Result<Option<Slot>, Red
 /// The one slot of a command's keys or shard channel, if it has any.
 pub(in crate::dispatch) fn slot_of(env: &Env<'_>, command: Command<'_>) -> Result<Option<Slot>, Redirect> {
     let Command { spec, args, slot } = command;
-    if env.view.as_ref().is_some_and(|view| view.topology.layout() == Layout::Single) {
+    // Not the topology's layout: a node outside a cluster has only its options.
+    if !env.thread.node.is_sharded() {
         return Ok(Some(FIRST_SLOT));
     }
     if matches!(spec.handler, Handler::Data(_)) && spec.has_one_key() {
