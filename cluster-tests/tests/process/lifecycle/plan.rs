@@ -80,6 +80,11 @@ impl Plan {
         steps.truncate(KINDS_PER_SEED);
         steps.extend([write, restart, restart, restart, restart, pick(rng, &steps)]);
         steps.sort_by_cached_key(|_| rng.next_u64());
+        // A standby is upgraded first, so an old cluster must not become one.
+        let swap = steps.iter().position(|step| matches!(step.name, "switch_over" | "promote_standby"));
+        if let Some(swap) = swap.filter(|_| features.contains(&Mixed)) {
+            steps.splice(swap..swap, others.iter().filter(|step| step.needs == [Mixed]));
+        }
 
         if setting("OLD_BINARY").is_none() && features.remove(&Mixed) && is_cluster {
             features.insert(Held);

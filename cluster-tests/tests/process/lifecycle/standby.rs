@@ -50,7 +50,7 @@ impl Standby {
         let outcome = wait_for(|| {
             if has_lost_slots() {
                 self.may_lose = self.may_lose.checked_sub(1).expect("slots are lost only with a cause");
-                tool(deployment, "follow --replace", &[&self.node, deployment.primary(0)]);
+                tool(deployment, "follow --replace --timeout 60", &[&self.node, deployment.primary(0)]);
             }
             // Equal keys say nothing of the empty slots.
             let waited = called.elapsed().as_secs_f64();

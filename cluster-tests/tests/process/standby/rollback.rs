@@ -43,6 +43,32 @@ fn a_source_that_returns_from_a_snapshot_waits_for_the_operator_even_if_its_slot
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_replacement_does_not_depend_on_the_clock_of_the_standby() {
+    use nuthatch_harness::{Kind, Machine};
+
+    let mut active = one_node(&["--cluster-restart-empty", "yes"]);
+    let mut machine = Machine::new(0);
+    let standby = machine.start(Kind::Node, SERVER, &[]);
+    standby.ok("CLUSTER ADDSLOTSRANGE 0 16383");
+    standby.await_reply("EXISTS key", "0");
+    let follow = format!("standby follow {} {} --replace --timeout 60", standby.address(), active.address());
+    crate::subcommands::succeed(&follow);
+    // The second loss comes at a time before the first replacement.
+    for clock_error in [-3600, -7200] {
+        active.nodes[0].ok("SET key lost");
+        standby.await_reply("GET key", "lost");
+        restart(&mut active);
+        eventually("the standby keeps its key", || standby.number(LOST) == 16384);
+        machine.set_clock_error(clock_error);
+        eventually("the clock is set back", || machine.is_followed_by(&standby));
+        crate::subcommands::succeed(&follow);
+        assert_eq!(standby.run("EXISTS key"), "0");
+        machine.set_clock_error(clock_error - 1800);
+    }
+}
+
+#[test]
 fn orderly_restarts_need_no_operator_but_a_restored_disk_image_does() {
     let mut active = one_node(SAVES);
     let standby = one_node(&[]);

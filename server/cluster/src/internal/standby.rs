@@ -4,8 +4,9 @@ use nuthatch_proto::slot::Slot;
 
 use crate::standby::Primary;
 pub use crate::standby::ancestry::Ancestry;
-use crate::standby::checkpoint::{Note, Table};
+use crate::standby::checkpoint::{Checkpoint, Note, Table};
 use crate::standby::frame::Batch;
+use crate::standby::pair::Pair;
 use crate::standby::position::Lineage;
 use crate::standby::receiver::Update;
 pub use crate::standby::receiver::memory::{Admission, Capacity, Change, LimitedReceiver};
@@ -40,6 +41,18 @@ impl Batch {
             && self.current == earlier.current
             && self.wall_offset == earlier.wall_offset
             && (self.time != 0 || earlier.time == 0)
+    }
+}
+
+#[doc(hidden)]
+impl Checkpoint {
+    /// Whether an operator has run `follow --replace` since the slot last caught up.
+    pub fn may_be_replaced(&self, pair: &Pair) -> bool {
+        match self.replace_before {
+            // The two times may come from different clocks, so their order means nothing.
+            Some(seen) => pair.replace_before != 0 && pair.replace_before != seen,
+            None => self.time < pair.replace_before,
+        }
     }
 }
 

@@ -209,6 +209,8 @@ impl Receiver {
         let mut sets = [&batch.reset, &batch.current, &batch.leaving].map(|set| set.iter().peekable());
         let (mut reset, mut slots, mut changes, mut recopies, mut is_idle) =
             (Vec::new(), Vec::new(), Vec::new(), 0, true);
+        // Like the ancestry, it is stored from cluster version 5 on.
+        let replace_before = primary.ancestry().map(|_| self.pair.replace_before);
         let mut staged = Vec::new();
         let mut continued = Vec::new();
         subscribed.retain(|&slot, subscription| {
@@ -250,14 +252,15 @@ impl Receiver {
                 Admission::Discard => {
                     cancelled.push(slot);
                     self.waiting.insert(slot, Default::default());
-                    changes.push((slot, advance(&self.pair, old, batch, [true, false, false])));
+                    changes
+                        .push((slot, advance(&self.pair, replace_before, old, batch, [true, false, false])));
                     recopies += 1;
                     is_idle = false;
                     return false;
                 }
             }
             if is_reset || is_current || is_leaving {
-                let new = advance(&self.pair, old, batch, [is_reset, is_current, is_leaving]);
+                let new = advance(&self.pair, replace_before, old, batch, [is_reset, is_current, is_leaving]);
                 is_idle &= !is_reset
                     && old == Checkpoint { time: old.time, ..new }
                     && old.time / IDLE_LOG_MS == new.time / IDLE_LOG_MS;
@@ -309,7 +312,7 @@ fn held(pair: &Pair, own: Checkpoint, slot: Slot, reason: Reason, primary: &dyn 
     }
     let (written, is_received) = (primary.written(slot), own.generation == pair.generation);
     let may_resume = matches!(reason, Reason::Retry | Reason::Moved);
-    let must_stay = own.time >= pair.replace_before;
+    let must_stay = !own.may_be_replaced(pair);
     let origin = match is_received {
         true => Origin { position: own.source, ..Origin::default() },
         false => {
@@ -328,18 +331,27 @@ fn held(pair: &Pair, own: Checkpoint, slot: Slot, reason: Reason, primary: &dyn 
 /// A slot's checkpoint after a batch, still with the old offset.
 fn advance(
     pair: &Pair,
+    replace_before: Option<u64>,
     old: Checkpoint,
     batch: &Batch,
     [is_reset, is_current, is_leaving]: [bool; 3],
 ) -> Checkpoint {
     let source = (is_current || is_leaving).then_some(batch.position);
     let blank = Checkpoint::new(pair, if source.is_some() { State::Complete } else { State::Incomplete });
-    let (time, demotion) = if is_current && batch.time != 0 {
-        (batch.time, batch.demotion)
+    let (time, replace_before, demotion) = if is_current && batch.time != 0 {
+        (batch.time, replace_before, batch.demotion)
     } else if (old.pair, old.generation) == (pair.id, pair.generation) {
-        (old.time, if is_reset { 0 } else { old.demotion })
+        (old.time, old.replace_before, if is_reset { 0 } else { old.demotion })
     } else {
-        (0, 0)
+        (0, None, 0)
     };
-    Checkpoint { source, offset: old.offset, generation: pair.generation, time, demotion, ..blank }
+    Checkpoint {
+        source,
+        offset: old.offset,
+        generation: pair.generation,
+        time,
+        replace_before,
+        demotion,
+        ..blank
+    }
 }

@@ -33,6 +33,7 @@ const CHECKPOINT: Checkpoint = Checkpoint {
     generation: 4,
     time: 60,
     demotion: 5,
+    replace_before: None,
 };
 const PAIR: Pair = Pair {
     role: Role::Demoting,
@@ -155,6 +156,15 @@ fn a_stored_note_of_version_2() {
     let mut table = Table::default();
     table.apply(&Note::parse(stored).unwrap(), 0);
     assert_eq!(table.to_note(), note);
+}
+
+#[test]
+fn a_stored_checkpoint_knows_its_last_replacement_whatever_its_time() {
+    let stored = Checkpoint::decode(&b"\x30\x3c\x40\x64"[..]).unwrap();
+    assert_eq!((stored.time, stored.replace_before), (60, Some(100)));
+    let pairs = [0, 10, 100, 200].map(|replace_before| Pair { replace_before, ..PAIR });
+    assert_eq!(pairs.map(|pair| stored.may_be_replaced(&pair)), [false, true, false, true]);
+    assert_eq!(pairs.map(|pair| CHECKPOINT.may_be_replaced(&pair)), [false, false, true, true]);
 }
 
 #[test]

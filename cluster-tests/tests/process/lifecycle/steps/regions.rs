@@ -49,7 +49,7 @@ pub(super) fn promote_standby(run: &mut Run<'_>) {
         tool(&run.deployment, "promote --force --yes", &run.sides()[1..]);
         run.deployment.servers().for_each(|server| server.await_text("INFO standby", "standby_role:fenced"));
         run.await_jobs();
-        tool(&run.deployment, "follow --replace", &run.sides());
+        tool(&run.deployment, "follow --replace --timeout 60", &run.sides());
     });
 }
 

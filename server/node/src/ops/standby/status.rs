@@ -46,7 +46,7 @@ impl Progress {
                 progress.incomplete.push(slot);
                 continue;
             }
-            progress.copied += usize::from(time > pair.replace_before);
+            progress.copied += usize::from(time != 0 && !held.may_be_replaced(&pair));
             if demotion > progress.demotion {
                 progress.demotion = demotion;
                 progress.caught_up.clear();
