@@ -113,9 +113,15 @@ impl Engine {
             Demand::Move { destination, .. } => Some(place(destination)),
             Demand::List { .. } | Demand::SortedSet(_) | Demand::Stream(_) => None,
         };
+        let priorities = if keys.len() > 1 && request.demand.kind() != Kind::Stream {
+            request.keys.iter().map(|key| (place(key), Box::from(key))).collect()
+        } else {
+            Vec::new()
+        };
         let waiter = Arc::new(Waiter {
             id: self.next_number(),
             demand: request.demand,
+            priorities,
             destination: destination.filter(|place| keys.iter().any(|(own, _)| own != place)),
             protocol,
             claimed: AtomicBool::new(false),
@@ -231,7 +237,12 @@ pub(crate) fn serve(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Pl
             return;
         };
         let Some(waiter) = slots.slot_mut(place).and_then(|slot| slot.next_waiter(key, kind)) else { return };
-        give(&waiter, cx, slots, key);
+        // A transaction or script may also have filled a key that the client named earlier. Its slot is then locked.
+        let mut earlier = waiter.priorities.iter().take_while(|(_, other)| **other != *key);
+        let preferred = earlier.find(|(place, other)| {
+            slots.slot_mut(*place).is_some() && slots.entry(cx, other).and_then(|entry| entry.kind()) == Some(kind)
+        });
+        give(&waiter, cx, slots, preferred.map_or(key, |(_, other)| other));
     }
 }
 

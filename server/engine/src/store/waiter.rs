@@ -48,6 +48,8 @@ pub struct Waiter {
     /// Ascends in order of arrival.
     pub(crate) id: u64,
     pub(crate) demand: Demand,
+    /// The keys of a pop that names several, in the command's order.
+    pub(crate) priorities: Vec<(Place, Box<[u8]>)>,
     /// Where it wants to move an element to, if that is another slot.
     pub(crate) destination: Option<Place>,
     pub(crate) protocol: Protocol,

@@ -296,10 +296,10 @@ fn exchanged_databases_serve_who_waits_in_either() {
 }
 
 /// Runs commands as one, in both ways.
-fn transactions(commands: &[&str]) -> [Client; 2] {
+fn transactions(blocked: &str, commands: &[&str]) -> [Client; 2] {
     [true, false].map(|locked| {
         let mut bench = Bench::new();
-        let client = wait(&mut bench, "BLPOP k 0");
+        let client = wait(&mut bench, blocked);
         let (engine, mut cx) = bench.parts();
         let all: Vec<OwnedArgs> = commands.iter().map(|command| command.split(' ').collect()).collect();
         let rows: Vec<_> = all.iter().map(|args| (row(args.as_args()), args.as_args())).collect();
@@ -339,7 +339,27 @@ fn a_transaction_serves_when_all_of_it_is_done() {
         (&["LPUSH k 1", "DEL k", "LPUSH k 2"][..], "[k 2]"),
         (&["LPUSH j 1", "BRPOPLPUSH j k 0", "BLPOP j 0"][..], "[k 1]"),
     ] {
-        assert_eq!(transactions(commands).each_ref().map(Client::heard), [heard, heard], "{commands:?}");
+        assert_eq!(
+            transactions("BLPOP k 0", commands).each_ref().map(Client::heard),
+            [heard, heard],
+            "{commands:?}"
+        );
+    }
+}
+
+#[test]
+fn a_pop_prefers_its_first_key_when_a_transaction_fills_several() {
+    for (blocked, commands, heard) in [
+        ("BRPOP top high low 0", ["LPUSH low 1", "LPUSH high 2"], "[high 2]"),
+        ("BRPOP high low 0", ["LPUSH high 2", "LPUSH low 1"], "[high 2]"),
+        ("BRPOP high low 0", ["LPUSH low 1", "SET high 2"], "[low 1]"),
+        ("BZPOPMIN high low 0", ["ZADD low 1 a", "ZADD high 2 b"], "[high b 2]"),
+    ] {
+        assert_eq!(
+            transactions(blocked, &commands).each_ref().map(Client::heard),
+            [heard, heard],
+            "{commands:?}"
+        );
     }
 }
 
