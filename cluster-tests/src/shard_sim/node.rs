@@ -232,6 +232,8 @@ pub struct Process {
     copying: Option<(Session, SyncKind, u64)>,
     written: [u64; KEYS],
     held: Vec<Reply>,
+    /// The last epoch that ended in a planned failover.
+    handed_over: Option<u64>,
     patience: Patience,
     proposals: BTreeMap<u64, (Proposed, u64)>,
     /// The machine has asked for a pause, and is to hear at the next tick that there is one.
@@ -275,6 +277,7 @@ impl Process {
             copying: None,
             written: [0; KEYS],
             held: Vec::new(),
+            handed_over: None,
             patience: Patience::default(),
             proposals: BTreeMap::new(),
             pausing: false,
@@ -295,6 +298,9 @@ impl Process {
             if self.clearing.is_none() {
                 let change = view.topology.clear_former_timeout(node_id(place));
                 self.clearing = change.map(|change| (change, now.after(longest.promise_ms())));
+            }
+            if member.hands_over_in(&view.shard) {
+                self.handed_over = Some(member.shard().epoch.0);
             }
             return self.step(world_ms, now, Input::View(view.shard.clone()), &[], done);
         }
@@ -631,7 +637,9 @@ impl Process {
         });
         let looked = if self.manner.broken == Some(Mutation::NoLook) { Time(0) } else { now };
         self.held.retain(|reply| {
-            let verdict = seen.map_or(Verdict::Doubt, |seen| reply.stake.judge(&seen, || looked));
+            let as_replica =
+                if self.handed_over == Some(reply.stake.reign) { Verdict::Send } else { Verdict::Doubt };
+            let verdict = seen.map_or(as_replica, |seen| reply.stake.judge(&seen, || looked));
             let answer = match (verdict, reply.says) {
                 (Verdict::Wait, _) => return true,
                 (Verdict::Doubt, Says::Value(..)) => Answer::Refused,

@@ -1,8 +1,8 @@
 //! `CLUSTER FAILOVER` waits out transient obstacles and names lasting ones.
 
-use nuthatch_harness::Server;
+use nuthatch_harness::{Cluster, Server, Shape};
 
-use crate::{await_everywhere, blank, join, shard};
+use crate::{SERVER, await_everywhere, blank, join, shard};
 
 #[test]
 fn a_healthy_shard_hands_over_at_once_and_back_again() {
@@ -13,6 +13,20 @@ fn a_healthy_shard_hands_over_at_once_and_back_again() {
         nodes[next].ok("CLUSTER FAILOVER");
         assert_eq!(nodes[next].info("role"), "master");
     }
+}
+
+#[test]
+fn replies_that_wait_for_another_replica_are_sent_after_the_handover() {
+    let options = ["--cluster-durability", "insync", "--cluster-failover-timeout", "30000"];
+    let nodes = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 2 }, &options);
+    let [mut worker, mut producer] = [(); 2].map(|()| nodes[0].connect());
+    worker.send_line("BLMOVE {q}jobs {q}taken LEFT LEFT 0");
+    nodes[0].await_text("INFO clients", "blocked_clients:1");
+    nodes[2].signal("STOP");
+    producer.send_line("RPUSH {q}jobs job");
+    nodes[1].await_reply("DBSIZE", "1");
+    nodes.fail_over(1);
+    assert_eq!([producer.reply(), worker.reply()], [":1", "job"]);
 }
 
 #[test]

@@ -564,6 +564,13 @@ impl Member {
         }
     }
 
+    /// Whether that view completes this primary's planned failover, so that the new in-sync set has its whole log.
+    /// Every reply of the ending epoch may then be sent.
+    #[doc(hidden)]
+    pub fn hands_over_in(&self, next: &Shard) -> bool {
+        matches!(&self.part, Part::Primary(part) if part.hands_over_in(&self.own, next))
+    }
+
     /// What a primary may serve; none for a replica.
     pub fn standing(&self) -> Option<Standing> {
         match &self.part {

@@ -240,7 +240,8 @@ pub(crate) fn serve(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Pl
         // A transaction or script may also have filled a key that the client named earlier. Its slot is then locked.
         let mut earlier = waiter.priorities.iter().take_while(|(_, other)| **other != *key);
         let preferred = earlier.find(|(place, other)| {
-            slots.slot_mut(*place).is_some() && slots.entry(cx, other).and_then(|entry| entry.kind()) == Some(kind)
+            slots.slot_mut(*place).is_some()
+                && slots.entry(cx, other).and_then(|entry| entry.kind()) == Some(kind)
         });
         give(&waiter, cx, slots, preferred.map_or(key, |(_, other)| other));
     }

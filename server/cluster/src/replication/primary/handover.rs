@@ -20,7 +20,7 @@ use super::super::message::Change;
 use super::super::timing::Time;
 use super::Primary;
 use super::peers::{Peer, Stage};
-use crate::topology::Grant;
+use crate::topology::{Grant, Shard};
 
 /// How far a switch is.
 #[derive(Debug, Clone, Copy)]
@@ -89,6 +89,19 @@ impl Primary {
             None if self.successor(own, Some(node)).is_none() => HandoverBlocker::NotConnected,
             None => return None,
         })
+    }
+
+    pub(in super::super) fn hands_over_in(&self, own: &Own, next: &Shard) -> bool {
+        let holds_all = |grant: &Grant| {
+            let has_end = self.peers.get(*grant).is_some_and(|peer| peer.acked == Some(own.log.end()));
+            *grant == own.me || (has_end && own.shard.is_in_sync(*grant))
+        };
+        // The leader may have promoted the same member by itself, with another in-sync set.
+        matches!(self.handover, Some(Handover::Proposed { to }) if to == next.primary)
+            && next.epoch.0 == own.shard.epoch.0 + 1
+            && next.history == own.shard.history
+            && next.isr.iter().all(holds_all)
+            && own.shard.isr.iter().filter(|grant| holds_all(grant)).count() >= own.settings.min_insync
     }
 
     pub(super) fn has_resigned(&self) -> bool {

@@ -428,6 +428,9 @@ fn see(core: &Shares) {
             engine.stand_still(|| engine.set_passive(true));
             grown(core);
         }
+        if core.borrow().member.as_ref().is_some_and(|(_, member)| member.hands_over_in(&shard)) {
+            core.borrow().shared.replication.reign.note_handover();
+        }
         step(core, Input::View(shard.clone()));
     }
     {

@@ -40,6 +40,8 @@ struct Confirmed {
 #[repr(align(64))]
 pub(crate) struct Reign {
     number: AtomicU64,
+    /// The last number that ended in a planned failover.
+    handed_over: AtomicU64,
     /// Until when reads are good, by the lease clock.
     lease_until: AtomicU64,
     /// The same for connections that are `async`: always, if they are to be served all the same.
@@ -116,6 +118,7 @@ impl Default for Reign {
         let never = || AtomicU64::new(u64::MAX);
         Self {
             number: AtomicU64::new(0),
+            handed_over: AtomicU64::new(0),
             lease_until: never(),
             async_until: never(),
             insync: AtomicBool::new(false),
@@ -205,7 +208,15 @@ impl Reign {
             // Last: then what was read before is of this reign.
             reign: self.number.load(Ordering::SeqCst),
         };
+        if seen.reign == stake.reign + 1 && self.handed_over.load(Ordering::SeqCst) == stake.reign {
+            return Verdict::Send;
+        }
         stake.judge(&seen, || if is_broken(Mutation::NoLook) { Time(0) } else { Time(clock::lease()) })
+    }
+
+    /// The successor has every write of this epoch, so its pending replies hold. Call it before the epoch's end is published.
+    pub(in crate::cluster) fn note_handover(&self) {
+        self.handed_over.store(self.number.load(Ordering::SeqCst), Ordering::SeqCst);
     }
 
     /// Somebody waits for replicas: they are to have the log at once.
