@@ -67,12 +67,19 @@ impl<'a> Run<'a> {
         let begun = Instant::now();
         self.trace.push(step.name.to_owned());
         self.allowance = Allowance::default();
+        let is_mixed = self.deployment.has(Feature::Mixed);
         memory::fill(&self.deployment, self.rng.next_u64());
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
         if self.standby.is_some() && step.needs != [Feature::Standby] && self.rng.below(6) == 0 {
             self.without_standby(step);
         } else {
             (step.run)(self);
+        }
+        if is_mixed && self.allowance.disruption > Disruption::None {
+            // The last release answers UNCERTAIN to the requests that are pending at a handover.
+            self.allow(Disruption::Crash);
+            // Once removed from the single layout, its proxy port counts as sharded.
+            self.allowance.errors.push("CROSSSLOT");
         }
         self.deployment.settle();
         let load = self.load.take().expect("it was started");

@@ -26,7 +26,7 @@ macro_rules! steps {
 }
 
 /// Every seed takes the first two.
-pub(super) static STEPS: [Step; 33] = steps![
+pub(super) static STEPS: [Step; 34] = steps![
     data::write [],
     faults::restart [],
     data::flush [],
@@ -48,6 +48,7 @@ pub(super) static STEPS: [Step; 33] = steps![
     faults::step_clock [],
     faults::fill_disk [],
     faults::break_link [Pair],
+    faults::shrink_backlog [Pair, Sharded, Single],
     topology::fail_over [Pair, Sharded, Single],
     topology::migrate [Sharded],
     topology::add_shard [Sharded],

@@ -8,12 +8,11 @@ use crate::lifecycle::model::Type;
 use crate::lifecycle::workload::Form;
 
 /// Options that must not affect the data.
-const OPTIONS: [(&str, &[&str]); 7] = [
+const OPTIONS: [(&str, &[&str]); 6] = [
     ("activedefrag", &["yes", "no"]),
     ("appendfsync", &["always", "everysec", "no"]),
     ("auto-aof-rewrite-min-size", &["1kb", "64mb"]),
     ("hash-max-listpack-entries", &["0", "128"]),
-    ("repl-backlog-size", &["16kb", "16mb"]),
     ("repl-diskless-load", &["disabled", "swapdb"]),
     ("repl-diskless-sync", &["yes", "no"]),
 ];

@@ -2,7 +2,7 @@
 
 use nuthatch_harness::{Server, eventually};
 
-use super::{Async, Log, Run, Saves};
+use super::{Async, Log, Pair, Run, Saves};
 use crate::lifecycle::deployment::{CLOCK_ERRORS, Node};
 use crate::lifecycle::load::Disruption;
 use crate::lifecycle::model::{Key, TAGS, Type, Value};
@@ -13,6 +13,19 @@ impl Run<'_> {
         self.allow(Disruption::Crash);
         let fails_over = matches!(nodes, [node] if self.deployment.primaries().contains(node));
         self.allowance.loses_writes |= fails_over && self.deployment.has(Async);
+    }
+
+    /// Stops a process until its shard has gone on without it.
+    fn pause_node(&mut self, index: usize) {
+        let count = self.deployment.nodes.len();
+        self.note(format!("node {index}, primaries {:?}", self.deployment.primaries()));
+        self.allow_crash(&[index]);
+        self.server(index).signal("STOP");
+        let observer = self.server((index + 1) % count);
+        eventually("it leaves the in-sync set", || {
+            observer.run("CLUSTER SHARDS").matches("online").count() < count
+        });
+        self.server(index).signal("CONT");
     }
 
     /// Stops nodes, runs `meanwhile` on each, and starts them again.
@@ -91,18 +104,9 @@ pub(super) fn run_neighbour(run: &mut Run<'_>) {
     });
 }
 
-/// Stops a process until its shard has gone on without it.
 pub(super) fn pause(run: &mut Run<'_>) {
-    let count = run.deployment.nodes.len();
-    let index = run.rng.below(count);
-    run.note(format!("node {index}, primaries {:?}", run.deployment.primaries()));
-    run.allow_crash(&[index]);
-    run.server(index).signal("STOP");
-    let observer = run.server((index + 1) % count);
-    eventually("it leaves the in-sync set", || {
-        observer.run("CLUSTER SHARDS").matches("online").count() < count
-    });
-    run.server(index).signal("CONT");
+    let index = run.rng.below(run.deployment.nodes.len());
+    run.pause_node(index);
 }
 
 pub(super) fn step_clock(run: &mut Run<'_>) {
@@ -151,4 +155,17 @@ pub(super) fn fill_disk(run: &mut Run<'_>) {
 pub(super) fn break_link(run: &mut Run<'_>) {
     assert_eq!(run.deployment.primary(0).server.run("CLIENT KILL TYPE replica"), "1");
     run.write_keys(10);
+}
+
+/// With so small a backlog, a short interruption needs a full resync.
+pub(super) fn shrink_backlog(run: &mut Run<'_>) {
+    run.deployment.configure(&[("repl-backlog-size", "16kb")]);
+    if run.deployment.has(Pair) {
+        break_link(run);
+    } else {
+        let shard = run.rng.below(run.deployment.shards.len());
+        run.pause_node(run.deployment.shards[shard].members[1]);
+        run.write_keys(10);
+    }
+    run.deployment.configure(&[("repl-backlog-size", "64mb")]);
 }
