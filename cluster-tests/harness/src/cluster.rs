@@ -20,6 +20,11 @@ pub trait Node {
 
     /// The arguments with which `CLUSTER MEET` reaches it.
     fn meet_arguments(&self) -> String;
+
+    /// Where a shard's slots begin, for a tool that depends on the rounding.
+    fn first_slot(shard: usize, shards: usize) -> usize {
+        usize::from(SLOT_COUNT) * shard / shards
+    }
 }
 
 impl Node for Server {
@@ -122,7 +127,7 @@ impl<N: Node> Cluster<N> {
 
     fn assign_roles(&self, shards: usize, replicas: usize) -> Result<(), String> {
         for shard in 0..shards {
-            let [first, end] = [shard, shard + 1].map(|part| usize::from(SLOT_COUNT) * part / shards);
+            let [first, end] = [shard, shard + 1].map(|part| N::first_slot(part, shards));
             self.ask(shard, &format!("CLUSTER ADDSLOTSRANGE {first} {}", end - 1))?;
         }
         for index in 1..self.len() {

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 pub use nuthatch_harness::launch;
-use nuthatch_harness::{Process, Signal, free_ports};
+use nuthatch_harness::{Process, Shape, Signal, free_ports};
 use nuthatch_node::failpoints;
 use nuthatch_proto::resp::Frame;
 use parking_lot::Mutex;
@@ -117,6 +117,20 @@ impl Place {
     /// Where clients connect.
     pub fn address(&self) -> SocketAddr {
         (self.ip, self.port).into()
+    }
+}
+
+impl nuthatch_harness::Node for Place {
+    fn call(&self, words: &[&str]) -> std::io::Result<Frame> {
+        Blocking::connect(self.address(), FORMING_LIMIT)?.call(words)
+    }
+
+    fn meet_arguments(&self) -> String {
+        format!("{} {} {}", self.ip, self.port, self.cluster_front)
+    }
+
+    fn first_slot(shard: usize, shards: usize) -> usize {
+        slots_of(shard, shards).0
     }
 }
 
@@ -467,23 +481,9 @@ impl Cluster {
             let said = log.lines().last().unwrap_or("nothing");
             return Err(Trouble(format!("node {node} ended as soon as it was started, and said: {said}")));
         }
-        for node in 0..self.len() {
-            if self.layout.target != Target::Nuthatch {
-                self.command(node, &format!("CLUSTER SET-CONFIG-EPOCH {}", node + 1))?;
-            }
-            if node < shards {
-                let (first, last) = slots_of(node, shards);
-                self.command(node, &format!("CLUSTER ADDSLOTSRANGE {first} {last}"))?;
-            }
-        }
-        let first = &self.nodes[0].place;
-        for node in 1..self.len() {
-            self.command(node, &format!("CLUSTER MEET {} {} {}", first.ip, first.port, first.cluster_front))?;
-        }
-        self.know_all(patience)?;
-        for node in shards..self.len() {
-            self.follow(node, node % shards, patience)?;
-        }
+        let places = self.nodes[..self.len()].iter().map(|node| node.place.clone()).collect();
+        let shape = Shape::Sharded { shards, replicas: self.len() - shards };
+        nuthatch_harness::Cluster::form(places, shape).map_err(Trouble::when("forming the cluster"))?;
         patience.wait("the cluster is whole", || health::is_whole(self).is_ok())
     }
 

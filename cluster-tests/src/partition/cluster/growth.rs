@@ -3,6 +3,8 @@
 use std::fs;
 use std::sync::atomic::Ordering;
 
+use nuthatch_harness::Node;
+
 use super::{Cluster, FORMING_LIMIT};
 use crate::conformance::Trouble;
 use crate::partition::health::{Patience, text};
@@ -47,7 +49,7 @@ impl Cluster {
     /// If it is no member in time.
     pub fn take_back(&self, number: usize, primary: usize) -> Result<(), Trouble> {
         let (patience, first) = (Patience::new(FORMING_LIMIT), &self.nodes[primary].place);
-        let meet = format!("CLUSTER MEET {} {} {}", first.ip, first.port, first.cluster_front);
+        let meet = format!("CLUSTER MEET {}", first.meet_arguments());
         patience.wait(&format!("node {number} comes back"), || {
             self.command(number, "CLUSTER RESET").is_ok() && self.command(number, &meet).is_ok()
         })?;
@@ -56,7 +58,7 @@ impl Cluster {
     }
 
     /// Has a node copy another one.
-    pub(super) fn follow(&self, node: usize, primary: usize, patience: Patience) -> Result<(), Trouble> {
+    fn follow(&self, node: usize, primary: usize, patience: Patience) -> Result<(), Trouble> {
         let name = text(self.ask(primary, "CLUSTER MYID"));
         patience.wait("a replica is taken on", || {
             self.command(node, &format!("CLUSTER REPLICATE {name}")).is_ok()
