@@ -103,7 +103,7 @@ fn say(text: &str) {
 }
 
 fn list() {
-    scenario::ALL.iter().for_each(|scenario| say(&line(scenario)));
+    scenario::all().for_each(|scenario| say(&line(scenario)));
     for (number, about, place) in &scenario::ELSEWHERE {
         say(&format!("{number:3}  {:13} {about}: tried by {place}", "-"));
     }

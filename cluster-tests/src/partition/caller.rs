@@ -11,8 +11,10 @@ use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Frame;
 use tokio::time::timeout;
 
+use super::cluster::SEE_CLUSTER;
 use super::connection::Connection;
 use super::history::Answer;
+use super::journal::Journal;
 use crate::sim::random::Random;
 
 /// How long a client waits for a connection, and for a reply.
@@ -34,6 +36,7 @@ pub struct Caller {
     pub node: usize,
     is_fixed: bool,
     is_proxied: bool,
+    needs_capability: bool,
     patience: Duration,
     /// The nodes of its shard.
     members: Vec<usize>,
@@ -57,6 +60,7 @@ impl Caller {
             node,
             is_fixed,
             is_proxied: false,
+            needs_capability: false,
             patience,
             members,
             addresses,
@@ -81,6 +85,11 @@ impl Caller {
     /// The same, and waits for that node through every stop.
     pub fn patient(addresses: &[SocketAddr], node: usize) -> Self {
         Self { patience: LONG_PATIENCE, ..Self::fixed(addresses, node, Random::new(0)) }
+    }
+
+    /// In the single layout, asks for redirections: otherwise a replica would answer reads from its own copy.
+    pub(super) fn for_layout(self, journal: &Journal) -> Self {
+        Self { needs_capability: journal.keys.is_single, ..self }
     }
 
     /// Sends requests at once, and learns from what it hears; the replies, if none of them is an error.
@@ -149,7 +158,13 @@ impl Caller {
         if let Some(open) = self.connection.take() {
             return Some(open);
         }
-        timeout(PATIENCE, Connection::open(self.addresses[self.node])).await.ok()?.ok()
+        let mut connection =
+            timeout(PATIENCE, Connection::open(self.addresses[self.node])).await.ok()?.ok()?;
+        if self.needs_capability {
+            let request = SEE_CLUSTER.map(str::to_owned).to_vec();
+            timeout(self.patience, connection.ask_all(&[request])).await.ok()?.ok()?;
+        }
+        Some(connection)
     }
 
     /// Another member of the shard is asked next.

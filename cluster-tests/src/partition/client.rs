@@ -10,12 +10,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use nuthatch_proto::resp::Frame;
-use tokio::time::{MissedTickBehavior, interval_at};
+use tokio::time::{MissedTickBehavior, interval, interval_at};
 
 use super::caller::Caller;
 use super::history::{Action, Answer, Operation};
 use super::journal::Journal;
 use super::keys::{Key, Share, unique};
+use super::transaction::Kind;
 use super::workload::turn;
 use crate::sim::random::Random;
 
@@ -59,6 +60,30 @@ impl Client {
         }
     }
 
+    /// Writes records, and now and then increments a counter, which differs in a copy that applies a write twice.
+    pub(super) async fn write(mut self, period: Duration, stop: Arc<AtomicBool>) {
+        let mut ticks = interval(period);
+        while let Some(due) = turn(&mut ticks, &stop).await {
+            self.journal.woke_late(due.into());
+            self.attempts += 1;
+            let key = self.next_record();
+            self.ask(Action::Write, key, Some(key.0)).await;
+            if self.random.chance(250) {
+                let counter = self.journal.keys.draw(Some(Kind::Counter), &self.share, &mut self.random);
+                // The copies must agree whatever the reply is.
+                let _ = self.caller.ask(&[vec!["INCR".to_owned(), counter.text()]]).await;
+            }
+            ticks.reset();
+        }
+    }
+
+    fn next_record(&mut self) -> Key {
+        while !self.share.has(Key::record(self.id, self.attempts)) {
+            self.attempts += 1;
+        }
+        Key::record(self.id, self.attempts)
+    }
+
     /// One operation, from the choice to the record.
     async fn attempt(&mut self) {
         self.attempts += 1;
@@ -67,10 +92,7 @@ impl Client {
             return self.ask(Action::Read, key, None).await;
         }
         if self.random.chance(500) {
-            while !self.share.has(Key::record(self.id, self.attempts)) {
-                self.attempts += 1;
-            }
-            key = Key::record(self.id, self.attempts);
+            key = self.next_record();
         }
         self.ask(Action::Write, key, Some(unique(self.id, self.attempts))).await;
     }

@@ -30,8 +30,9 @@ use super::keys::slots_of;
 use super::links::{Links, Network};
 use super::namespaces::Namespaces;
 use super::preload::{Preload, REFUSED_FILE};
-use super::scenario::{Act, Scenario};
+use super::scenario::{Act, SINGLE_LAYOUT, Scenario};
 use super::target::{Mode, Target};
+use super::workload::proxy_options;
 use crate::conformance::Trouble;
 
 mod growth;
@@ -47,6 +48,9 @@ const PANIC: &str = "panicked at";
 
 /// The file in a node's directory that has orders for its named places.
 const ORDERS: &str = "failpoints";
+
+/// Shows a connection the cluster behind the single layout. Elsewhere it has no effect.
+pub(super) const SEE_CLUSTER: [&str; 3] = ["CLIENT", "CAPA", "cluster"];
 
 /// What a cluster is made of.
 #[derive(Debug, Clone)]
@@ -74,20 +78,24 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// What a scenario needs: three shards of this server, from `target/release`, behind proxies.
+    /// What a scenario needs: nodes of this server, from `target/release`, behind proxies.
     pub fn of(scenario: &Scenario) -> Self {
         Self {
             target: Target::Nuthatch,
             binary: Target::Nuthatch.binary(),
             mode: scenario.mode,
-            shards: 3,
+            shards: scenario.deployment().shards(),
             replicas: scenario.replicas,
             later: if scenario.act == Act::Grow { 3 } else { 0 },
             options: scenario.options,
-            wanted: Vec::new(),
+            wanted: if scenario.deployment().is_proxied() { proxy_options() } else { Vec::new() },
             preload: scenario.preload(),
             network: Network::Proxies,
         }
+    }
+
+    pub(super) fn is_single(&self) -> bool {
+        self.options.contains(&SINGLE_LAYOUT)
     }
 
     /// How many nodes there are at first.
@@ -118,11 +126,15 @@ impl Place {
     pub fn address(&self) -> SocketAddr {
         (self.ip, self.port).into()
     }
+
+    fn ask(&self, limit: Duration, words: Vec<&str>) -> std::io::Result<Frame> {
+        Ok(Blocking::connect(self.address(), limit)?.ask_all(&[SEE_CLUSTER.to_vec(), words])?.remove(1))
+    }
 }
 
 impl nuthatch_harness::Node for Place {
     fn call(&self, words: &[&str]) -> std::io::Result<Frame> {
-        Blocking::connect(self.address(), FORMING_LIMIT)?.call(words)
+        self.ask(FORMING_LIMIT, words.to_vec())
     }
 
     fn meet_arguments(&self) -> String {
@@ -166,6 +178,7 @@ pub struct Cluster {
     peak: AtomicU64,
     /// Who starts them.
     launcher: Launcher,
+    has_peer: bool,
 }
 
 impl Cluster {
@@ -174,6 +187,16 @@ impl Cluster {
     /// # Errors
     /// If a process cannot be started, or they do not become a cluster.
     pub fn start(layout: Layout, directory: &Path, runtime: &Handle) -> Result<Self, Trouble> {
+        Self::start_side(false, layout, directory, runtime)
+    }
+
+    /// With `has_peer`, another cluster reaches the nodes through the links, as one more node after the last.
+    pub(super) fn start_side(
+        has_peer: bool,
+        layout: Layout,
+        directory: &Path,
+        runtime: &Handle,
+    ) -> Result<Self, Trouble> {
         let count = layout.founders();
         let room = count + layout.later * (1 + layout.replicas);
         let places = places(room, directory, layout.network)?;
@@ -182,7 +205,9 @@ impl Cluster {
             Network::Proxies => None,
             Network::Namespaces => Some(Namespaces::new(room)?),
         };
-        let links = Links::new(places.iter().map(|place| place.ip).collect(), spaces);
+        // A standby's links do not use `bind-source-addr`.
+        let peer = has_peer.then_some(IpAddr::from([127, 0, 0, 1]));
+        let links = Links::new(places.iter().map(|place| place.ip).chain(peer).collect(), spaces);
         let proxied = places.iter().enumerate().filter(|_| layout.network == Network::Proxies);
         for (number, place) in proxied {
             let fronts = [(place.front, place.port), (place.cluster_front, place.cluster_port)];
@@ -197,7 +222,7 @@ impl Cluster {
         let nodes = places.into_iter().zip(homes).map(node).collect();
         let (directory, count, launcher) = (directory.to_owned(), AtomicUsize::new(count), Launcher::start());
         let (crashes, peak) = Default::default();
-        let cluster = Self { layout, links, directory, nodes, count, crashes, peak, launcher };
+        let cluster = Self { layout, links, directory, nodes, count, crashes, peak, launcher, has_peer };
         if cluster.layout.preload == Preload::Clock {
             (0..cluster.len()).try_for_each(|node| cluster.set_clock(node, 0))?;
         }
@@ -253,7 +278,10 @@ impl Cluster {
             for (name, value) in *options {
                 command.arg(format!("--{name}")).arg(value);
             }
-            if number >= self.layout.founders() {
+            if self.has_peer {
+                command.arg("--cluster-announce-port").arg(node.place.front.to_string());
+            }
+            if number >= self.layout.founders() || (number > 0 && self.layout.is_single()) {
                 command.arg("--join").arg(member);
             }
             command.env(failpoints::VARIABLE, node.place.directory.join(ORDERS));
@@ -369,7 +397,7 @@ impl Cluster {
     /// # Errors
     /// If it is not there or does not answer.
     pub fn ask_within(&self, limit: Duration, number: usize, line: &str) -> std::io::Result<Frame> {
-        Blocking::connect(self.nodes[number].place.address(), limit)?.ask(line)
+        self.nodes[number].place.ask(limit, line.split_whitespace().collect())
     }
 
     /// The same where an error is none.
@@ -482,7 +510,11 @@ impl Cluster {
             return Err(Trouble(format!("node {node} ended as soon as it was started, and said: {said}")));
         }
         let places = self.nodes[..self.len()].iter().map(|node| node.place.clone()).collect();
-        let shape = Shape::Sharded { shards, replicas: self.len() - shards };
+        let shape = if self.layout.is_single() {
+            Shape::Single(self.len())
+        } else {
+            Shape::Sharded { shards, replicas: self.len() - shards }
+        };
         nuthatch_harness::Cluster::form(places, shape).map_err(Trouble::when("forming the cluster"))?;
         patience.wait("the cluster is whole", || health::is_whole(self).is_ok())
     }

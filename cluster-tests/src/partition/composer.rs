@@ -144,7 +144,7 @@ impl Composer {
     async fn swap(&mut self, key: Key, new: u64) {
         let words = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect::<Vec<_>>();
         let (node, from, name) = (self.caller.node, self.journal.now(), key.text());
-        let seen = self.caller.ask(&[words(&["WATCH", &name]), words(&["GET", &name])]).await;
+        let seen = self.caller.ask(&[words(&["WATCH", &name]), request(&Step::Get(key, None))]).await;
         let mut steps = vec![Step::Get(key, None)];
         let answer = seen.map_or_else(|answer| answer, |frames| hear(&mut steps, &frames[1..]));
         let Step::Get(_, old) = steps[0] else { return };
@@ -153,7 +153,7 @@ impl Composer {
             return;
         }
         // That it holds what was seen is decided at the end.
-        let (set, from) = (words(&["SET", &name, &new.to_string()]), self.journal.now());
+        let (set, from) = (request(&Step::Swap(key, old, new)), self.journal.now());
         let answer = match self.caller.ask(&[words(&["MULTI"]), set, words(&["EXEC"])]).await {
             // Somebody else was faster.
             Ok(frames) if frames.last().is_some_and(|last| last.as_elements().is_none()) => return,
@@ -195,6 +195,8 @@ fn request(step: &Step) -> Vec<String> {
         Step::Push(_, value) => ("LPUSH", vec![value.to_string()]),
         Step::Pop(..) => ("RPOP", Vec::new()),
         Step::Rest(..) => ("LRANGE", vec!["0".to_owned(), "-1".to_owned()]),
+        Step::Swap(key, _, value) if key.is_single() => ("JSON.SET", vec!["$".to_owned(), value.to_string()]),
+        Step::Get(key, _) if key.is_single() => ("JSON.GET", Vec::new()),
         Step::Swap(_, _, value) => ("SET", vec![value.to_string()]),
         Step::Count(..) | Step::Get(..) | Step::Peek(..) => ("GET", Vec::new()),
         Step::Lease(_, value, millis) => {

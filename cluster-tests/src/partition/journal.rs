@@ -45,8 +45,12 @@ pub struct Journal {
 impl Journal {
     /// An empty one, whose time begins now.
     pub fn new(shards: usize) -> Arc<Self> {
+        Self::with_keys(shards, Pools::default())
+    }
+
+    pub(super) fn with_keys(shards: usize, keys: Pools) -> Arc<Self> {
         let written = (0..shards).map(|_| AtomicU64::new(0)).collect();
-        let (keys, operations, transactions, sights, stall) = Default::default();
+        let (operations, transactions, sights, stall) = Default::default();
         let (publications, hearings, agreements, tally, holdings, measures) = Default::default();
         let begun = Instant::now();
         Arc::new(Self {

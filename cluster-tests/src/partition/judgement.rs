@@ -16,7 +16,7 @@ use self::remembered::remembered;
 use self::verdicts::Verdicts;
 use super::checkers::{append, loss, outage, register};
 use super::history::{Action, History, Micros, Operation};
-use super::scenario;
+use super::scenario::{self, Deployment};
 use super::transaction::Transaction;
 use crate::conformance::Trouble;
 
@@ -32,6 +32,7 @@ mod numbers;
 mod proxied;
 mod refusals;
 mod remembered;
+mod standby;
 mod successors;
 mod verdicts;
 
@@ -80,9 +81,15 @@ impl Judgement {
             outage::check(&history.operations, Action::Write, faults, setting.shards, setting.moves);
         verdicts.of_records(&loss);
         let reads = verdicts.of_registers(operations);
-        verdicts.of_clients(operations, transactions);
-        verdicts.of_successors();
-        verdicts.of_owners();
+        // Its clients only write, and half of them are refused.
+        let has_standby = verdicts.deployment() == Deployment::Standby;
+        if has_standby {
+            verdicts.of_sides();
+        } else {
+            verdicts.of_clients(operations, transactions);
+            verdicts.of_successors();
+            verdicts.of_owners();
+        }
         let (transactions, lists, suspects) = verdicts.of_transactions(transactions);
         verdicts.of_proxy(&transactions);
         verdicts.of_messages();
@@ -90,11 +97,15 @@ impl Judgement {
         verdicts.of_caches();
         verdicts.of_freshness();
         verdicts.of_forgotten();
-        verdicts.of_faults();
         verdicts.of_refusals();
         verdicts.of_outages(&outages);
-        verdicts.of_calm();
-        verdicts.of_numbers(&outages);
+        if has_standby {
+            verdicts.of_healing();
+        } else {
+            verdicts.of_faults();
+            verdicts.of_calm();
+            verdicts.of_numbers(&outages);
+        }
         verdicts.of_machine();
         verdicts.of_nodes();
         let Verdicts { promises, counts, examples, .. } = verdicts;

@@ -20,6 +20,9 @@ use crate::sim::random::Random;
 /// Above how many bits a key's kind stands; registers and records have none.
 const KIND_SHIFT: u32 = 56;
 
+/// The two highest bits of the single layout's keys. They have no hash tag, and those that are swapped hold JSON.
+const SINGLE: u64 = 1 << 62;
+
 /// After how many operations a key is given up: what is known of it stays small enough to be judged.
 pub const LIFE: usize = 128;
 
@@ -40,11 +43,15 @@ pub struct Key(pub u64);
 impl Key {
     /// What it is called.
     pub fn text(self) -> String {
-        if self.0 < 1 << KIND_SHIFT {
+        if self.0 < 1 << KIND_SHIFT || self.is_single() {
             format!("k{}", self.0)
         } else {
             format!("{{k{}}}.{}", self.0 >> 2, self.0 & 3)
         }
+    }
+
+    pub(super) fn is_single(self) -> bool {
+        (SINGLE..2 * SINGLE).contains(&self.0)
     }
 
     /// A member of a group of keys of that kind.
@@ -145,7 +152,11 @@ pub fn slots_of_groups(shards: usize, moves: bool) -> Vec<usize> {
 /// The first of them is used by every other operation, the next one by half of the others, and so on. So some are fought for
 /// and gone within a second, and others are there before a fault and long after it.
 #[derive(Debug, Default)]
-pub struct Pools(Mutex<BTreeMap<(Option<Kind>, Share), Pool>>);
+pub struct Pools {
+    pools: Mutex<BTreeMap<(Option<Kind>, Share), Pool>>,
+    /// Whether they are for the single layout.
+    pub(super) is_single: bool,
+}
 
 #[derive(Debug, Default)]
 struct Pool {
@@ -156,14 +167,19 @@ struct Pool {
 }
 
 impl Pools {
+    pub(super) fn new(is_single: bool) -> Self {
+        Self { is_single, ..Self::default() }
+    }
+
     /// One of that share, or the first of a group.
     pub fn draw(&self, kind: Option<Kind>, share: &Share, random: &mut Random) -> Key {
         let size = if kind.is_none() { REGISTERS } else { GROUPS };
         let place = (random.bits().trailing_zeros() as usize).min(size - 1);
-        let mut pools = self.0.lock();
+        let mut pools = self.pools.lock();
+        let mark = if self.is_single { SINGLE } else { 0 };
         let Pool { next, keys } = pools.entry((kind, *share)).or_default();
         let mut fresh = || loop {
-            let key = kind.map_or(Key(*next), |kind| Key::grouped(kind, *next, 0));
+            let key = kind.map_or(Key(*next), |kind| Key(Key::grouped(kind, *next, 0).0 | mark));
             *next += 1;
             // Neighbouring numbers are in unrelated slots: one of a few is the shard's, one of some hundred in a slot that moves.
             if share.has(key) {

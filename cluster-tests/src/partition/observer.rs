@@ -8,6 +8,7 @@ use std::time::Duration;
 use nuthatch_client::nodes::Member;
 use tokio::time::{sleep, timeout};
 
+use super::cluster::SEE_CLUSTER;
 use super::connection::Connection;
 use super::history::Holding;
 use super::journal::Journal;
@@ -56,8 +57,8 @@ async fn look(
         None => Connection::open(node).await.ok()?,
     };
     let request = vec!["CLUSTER".to_owned(), "NODES".to_owned()];
-    let frames = connection.ask_all(&[request]).await.ok()?;
-    for line in owners(frames.first()?.as_text()?) {
+    let frames = connection.ask_all(&[SEE_CLUSTER.map(str::to_owned).to_vec(), request]).await.ok()?;
+    for line in owners(frames.last()?.as_text()?) {
         let Some(owner) = number_of(&watch.nodes, &line.address()) else { continue };
         match &watch.slots {
             Some(slots) => {

@@ -4,11 +4,12 @@
 //! another shard. If the cluster does not become whole in time, the run ends there and says so: what came after would show nothing.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, fs, process, thread};
 
 use nuthatch_proto::resp::Frame;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::agreed::read_everywhere;
 use super::checkers::delivery;
@@ -17,14 +18,17 @@ use super::health::{self, Holders, Patience};
 use super::history::{Fault, History, Setting};
 use super::interruption;
 use super::journal::Journal;
+use super::keys::Pools;
 use super::nemesis::{Nemesis, Struck};
-use super::scenario::{self, Act, Scenario};
+use super::scenario::{self, Act, Deployment, Scenario};
 use super::sweep::{sweep, sweep_transactions};
 use super::tally::{Tally, term};
 use super::target::{Target, check_binary};
 use super::tool;
 use super::workload::{Pace, Workload, proxy_port};
 use crate::conformance::Trouble;
+
+mod standby;
 
 /// How long the cluster may take to become whole after a fault.
 const HEALTH_LIMIT: Duration = Duration::from_secs(30);
@@ -62,13 +66,22 @@ pub enum Length {
     Time(Duration),
 }
 
+impl Length {
+    fn is_over(self, begun: Instant, faults: usize) -> bool {
+        match self {
+            Self::Faults(count) => faults >= count,
+            Self::Time(time) => begun.elapsed() >= time,
+        }
+    }
+}
+
 /// A fault: breaks something, mends it, and says what was done. It is told who holds the shard that it is to hit.
 pub type Own = fn(&mut Nemesis<'_>, &Holders) -> Result<String, Trouble>;
 
 /// What is to be run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// What is broken, and with it what is promised: one of [`scenario::ALL`], for judges know a history's by its name.
+    /// What is broken, and with it what is promised: one that [`scenario::find`] knows, for judges know a history's by its name.
     pub scenario: &'static Scenario,
     /// What is done in place of its faults, if whoever makes the plan has a way of their own.
     pub own: Option<Own>,
@@ -158,29 +171,15 @@ pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<History, Trouble> {
     let directory = std::path::absolute(&plan.directory).map_err(Trouble::when("finding the directory"))?;
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(Trouble::when("starting the clients' threads"))?;
-    let cluster = Cluster::start(plan.layout.clone(), &directory, runtime.handle())?;
+    let has_peer = plan.scenario.deployment() == Deployment::Standby;
+    let cluster = Cluster::start_side(has_peer, plan.layout.clone(), &directory, runtime.handle())?;
     say(&format!("{} nodes form a cluster", cluster.len()));
     let version = plan.layout.target.version(&health::text(cluster.ask(0, "INFO server")));
-    let (journal, term_before) = (Journal::new(plan.layout.shards), term(&cluster));
-    let (proxy, addresses) = (proxy_port(&plan.layout.wanted), cluster.addresses());
-    let workload =
-        Workload::start_through(proxy, &journal, &addresses, &plan.pace, plan.seed ^ 1, runtime.handle());
-    interruption::sleep(CALM);
+    let journal = Journal::with_keys(plan.layout.shards, Pools::new(plan.layout.is_single()));
+    let term_before = term(&cluster);
     let mut faults = Vec::new();
-    let end = strikes(plan, &cluster, &journal, &mut faults, say);
-    workload.stop(runtime.handle());
-    let mut troubles = if interruption::has_come() {
-        // What `strikes` says then is only that nobody waited any more.
-        vec![INTERRUPTED.to_owned()]
-    } else {
-        let serves = || {
-            Patience::new(SLOTS_LIMIT)
-                .wait_for("each slot takes a write", || health::takes_all_writes(&cluster))
-        };
-        let agrees = || if plan.pace.agrees { read_everywhere(&cluster, &journal) } else { Ok(()) };
-        let done = [end, look_back(&cluster, &journal), serves(), agrees()];
-        done.into_iter().filter_map(|done| Some(done.err()?.0)).collect()
-    };
+    let exercise = if has_peer { standby::exercise } else { exercise };
+    let mut troubles = exercise(plan, &cluster, &journal, runtime.handle(), &mut faults, say);
     troubles.extend(cluster.links.troubles());
     troubles.extend(cluster.complaints());
     let setting = Setting {
@@ -206,6 +205,34 @@ pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<History, Trouble> {
     Ok(history)
 }
 
+/// Runs the clients and the faults, and reads everything back. Returns the troubles.
+fn exercise(
+    plan: &Plan,
+    cluster: &Cluster,
+    journal: &Arc<Journal>,
+    runtime: &Handle,
+    faults: &mut Vec<Fault>,
+    say: &dyn Fn(&str),
+) -> Vec<String> {
+    let (proxy, addresses) = (proxy_port(&plan.layout.wanted), cluster.addresses());
+    let workload = Workload::start_through(proxy, journal, &addresses, &plan.pace, plan.seed ^ 1, runtime);
+    interruption::sleep(CALM);
+    let end = strikes(plan, cluster, journal, faults, say);
+    workload.stop(runtime);
+    if interruption::has_come() {
+        // What `strikes` says then is only that nobody waited any more.
+        vec![INTERRUPTED.to_owned()]
+    } else {
+        let serves = || {
+            Patience::new(SLOTS_LIMIT)
+                .wait_for("each slot takes a write", || health::takes_all_writes(cluster))
+        };
+        let agrees = || if plan.pace.agrees { read_everywhere(cluster, journal) } else { Ok(()) };
+        let done = [end, look_back(cluster, journal), serves(), agrees()];
+        done.into_iter().filter_map(|done| Some(done.err()?.0)).collect()
+    }
+}
+
 /// The command that does the same again. Servers see the environment that this process has.
 fn again(plan: &Plan) -> String {
     let rule = env::var(Setting::WITHOUT.trim_end_matches('=')).ok();
@@ -222,10 +249,6 @@ fn strikes(
     say: &dyn Fn(&str),
 ) -> Result<(), Trouble> {
     let begun = Instant::now();
-    let is_over = |done: usize| match plan.length {
-        Length::Faults(count) => done >= count,
-        Length::Time(time) => begun.elapsed() >= time,
-    };
     let mut holders = whole(cluster)?;
     let (mut seen, mut strikes) = (0, 0);
     let mut nemesis = Nemesis::new(cluster, journal, plan.seed);
@@ -233,7 +256,7 @@ fn strikes(
     let mut other = Nemesis::new(cluster, journal, !plan.seed);
     let scenarios =
         if plan.overlaps { vec![plan.scenario] } else { [&[plan.scenario], &plan.also[..]].concat() };
-    while !is_over(faults.len()) {
+    while !plan.length.is_over(begun, faults.len()) {
         // Now and then, for what is promised while nothing is broken.
         let is_calm = plan.pace.publishes && strikes % 8 == 7;
         strikes += 1;
@@ -318,16 +341,19 @@ fn whole(cluster: &Cluster) -> Result<Vec<Holders>, Trouble> {
     Patience::new(HEALTH_LIMIT).wait_for("the cluster is whole again", || health::is_whole(cluster))
 }
 
+fn digest(cluster: &Cluster, node: usize) -> String {
+    health::text(cluster.ask_within(DIGEST_LIMIT, node, "DEBUG DIGEST"))
+}
+
 /// When nobody writes any more: reads everything, compares the copies, and looks for what migrations left behind.
 fn look_back(cluster: &Cluster, journal: &Journal) -> Result<(), Trouble> {
     let holders = whole(cluster)?;
     sweep(cluster, journal, &journal.since(0));
     sweep_transactions(cluster, journal)?;
-    let digest = |node: usize| health::text(cluster.ask_within(DIGEST_LIMIT, node, "DEBUG DIGEST"));
     for (shard, Holders { primary, replicas }) in holders.iter().enumerate() {
         Patience::new(EQUAL_LIMIT).wait(&format!("the copies of shard {shard} are equal"), || {
-            let wanted = digest(*primary);
-            !wanted.is_empty() && replicas.iter().all(|&replica| digest(replica) == wanted)
+            let wanted = digest(cluster, *primary);
+            !wanted.is_empty() && replicas.iter().all(|&replica| digest(cluster, replica) == wanted)
         })?;
     }
     if cluster.layout.target == Target::Nuthatch {

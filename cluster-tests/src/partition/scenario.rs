@@ -3,9 +3,12 @@
 
 use std::time::Duration;
 
+pub(super) use self::deployments::{Deployment, SINGLE_LAYOUT};
 use super::preload::Preload;
 use super::target::Mode;
 use crate::conformance::Trouble;
+
+mod deployments;
 
 /// What is done to the cluster. The shard is chosen by the seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -299,7 +302,7 @@ impl Scenario {
             | Act::StopReplica
             | Act::Cut(_)
             | Act::Move(Mishap::StopSource)
-            | Act::Grow => true,
+            | Act::Grow => self.deployment() == Deployment::Sharded,
             Act::LoseAll
             | Act::Blackout(_)
             | Act::KillLeader
@@ -437,7 +440,7 @@ impl Scenario {
     }
 }
 
-/// All there are. docs/internals/TESTING.md says where the others of the list are tried; above 40 are more. A number that asks for both modes has a row for
+/// Those of a sharded cluster; see `all`. docs/internals/TESTING.md says where the others of the list are tried; above 40 are more. A number that asks for both modes has a row for
 /// each, the first of which is meant by the number alone.
 pub const ALL: [Scenario; 59] = [
     row(1, "kill", Act::Kill, 0, "kill -9 of a primary: a replica takes over"),
@@ -682,9 +685,15 @@ pub const ELSEWHERE: [(u32, &str, &str); 1] = [(
     "cargo test -p nuthatch-cluster-tests --test protocols",
 )];
 
+/// Every scenario: [`ALL`], then those for proxy ports, the single layout and a standby.
+#[doc(hidden)]
+pub fn all() -> impl Iterator<Item = &'static Scenario> {
+    ALL.iter().chain(deployments::ROWS.iter().map(|(_, scenario)| scenario))
+}
+
 /// The scenario of that name or number.
 pub fn find(name: &str) -> Option<&'static Scenario> {
-    ALL.iter().find(|scenario| scenario.name == name || scenario.number.to_string() == name)
+    all().find(|scenario| scenario.name == name || scenario.number.to_string() == name)
 }
 
 /// The same for somebody who wants to run it.
@@ -703,7 +712,7 @@ pub fn wanted(name: &str) -> Result<&'static Scenario, Trouble> {
 
 /// Whether a scenario has that name: histories name theirs, and are judged by what it promises.
 pub fn is_known(name: &str) -> bool {
-    ALL.iter().any(|scenario| scenario.name == name)
+    all().any(|scenario| scenario.name == name)
 }
 
 #[cfg(test)]
@@ -712,9 +721,9 @@ mod tests {
 
     #[test]
     fn scenarios_have_names_of_their_own_and_numbers_by_mode() {
-        for scenario in &ALL {
+        for scenario in all() {
             assert_eq!(find(scenario.name).map(|found| found.number), Some(scenario.number));
-            let of_it = || ALL.iter().filter(|other| other.number == scenario.number);
+            let of_it = || all().filter(|other| other.number == scenario.number);
             assert_eq!(of_it().filter(|other| other.mode == scenario.mode).count(), 1, "{}", scenario.name);
             let first = of_it().next().map(|first| first.name);
             assert_eq!(find(&scenario.number.to_string()).map(|found| found.name), first);

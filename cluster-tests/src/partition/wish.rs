@@ -7,15 +7,14 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use nuthatch_tls::authority::{Authority, server_options};
 
-use super::caller::PROXY_TIMEOUT;
 use super::cluster::Layout;
 use super::least;
 use super::links::Network;
 use super::run::{Length, Plan, directory};
-use super::scenario::{self, Act, Scenario};
+use super::scenario::{self, Act, Deployment, Scenario};
 use super::target::{Mode, Target};
 use super::transaction::Kind;
-use super::workload::{CACHE, FRESHNESS, MESSAGES, METADATA, Pace};
+use super::workload::{CACHE, FRESHNESS, MESSAGES, METADATA, Pace, proxy_options};
 use crate::conformance::Trouble;
 
 /// The longest time that a fault may last.
@@ -69,9 +68,9 @@ pub struct Wish {
     /// And freshness, replica reads with bounds and tokens, which the reads scenarios have.
     #[arg(long)]
     workload: Option<String>,
-    /// How many shards there are.
-    #[arg(long, default_value_t = 3, value_parser = RangedU64ValueParser::<usize>::new().range(1..=NODES_MAX))]
-    shards: usize,
+    /// How many shards there are, if not as the scenario says: mostly 3.
+    #[arg(long, value_parser = RangedU64ValueParser::<usize>::new().range(1..=NODES_MAX))]
+    shards: Option<usize>,
     /// Names of other scenarios, with commas between, whose faults take turns with its own.
     #[arg(long)]
     also: Option<String>,
@@ -160,6 +159,7 @@ impl Wish {
             // Where slots go anywhere, a shard's are not to be found.
             let is_one_cluster = (other.act == Act::Grow) == (scenario.act == Act::Grow);
             let fits = is_one_cluster
+                && [Deployment::Sharded, scenario.deployment()].contains(&other.deployment())
                 && other.preload() == scenario.preload()
                 && (other.replicas, other.options) == (scenario.replicas, scenario.options);
             if fits { Ok(other) } else { Err(unknown(&format!("{name} together with {}", scenario.name))) }
@@ -199,7 +199,7 @@ impl Wish {
                 let name = wide.name;
                 return Err(unknown(&format!("--overlap with {name}, which does not keep to one shard")));
             }
-            if self.shards < 2 {
+            if self.shards(scenario) < 2 {
                 return Err(Trouble("--overlap takes two shards: give it --shards 2 or more".to_owned()));
             }
         }
@@ -210,6 +210,7 @@ impl Wish {
             return Err(unknown(&format!("{} without proxies", other.name)));
         }
         let mut layout = self.layout(scenario, target, mode, network);
+        self.check_deployment(scenario, &layout)?;
         all.iter().try_for_each(|one| least::check(one, layout.shards, layout.replicas))?;
         let name = format!("{}-{}-{}-{}", target.name(), scenario.name, mode.name(), self.seed);
         let directory = directory(&name);
@@ -219,12 +220,11 @@ impl Wish {
             }
             layout.wanted.extend(tls_options(&directory.join("tls"))?);
         }
-        if self.proxy {
+        if self.proxy || scenario.deployment().is_proxied() {
             if target != Target::Nuthatch {
                 return Err(unknown("--proxy with another server than this one"));
             }
-            layout.wanted.insert(0, ("proxy-timeout".to_owned(), PROXY_TIMEOUT.as_millis().to_string()));
-            layout.wanted.insert(0, ("proxy-port".to_owned(), nuthatch_harness::free_port().to_string()));
+            layout.wanted.splice(..0, proxy_options());
         }
         let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
         Ok(Plan {
@@ -244,15 +244,36 @@ impl Wish {
         })
     }
 
+    fn shards(&self, scenario: &Scenario) -> usize {
+        self.shards.unwrap_or(scenario.deployment().shards())
+    }
+
+    /// Refuses the options that a scenario would have to ignore.
+    fn check_deployment(&self, scenario: &Scenario, layout: &Layout) -> Result<(), Trouble> {
+        let conflicts: &[_] = match scenario.deployment() {
+            Deployment::Sharded | Deployment::Proxied => &[],
+            Deployment::Single => &[(layout.shards > 1, "--shards")],
+            Deployment::Standby => &[
+                (self.also.is_some(), "--also"),
+                (self.proxy, "--proxy"),
+                (self.workload.is_some(), "--workload"),
+                (layout.mode == Mode::Async, "--mode async"),
+                (layout.network == Network::Namespaces, "--network namespaces"),
+            ],
+        };
+        let conflict = conflicts.iter().find(|(is_given, _)| *is_given);
+        conflict.map_or(Ok(()), |(_, option)| Err(unknown(&format!("{} with {option}", scenario.name))))
+    }
+
     fn layout(&self, scenario: &Scenario, target: Target, mode: Mode, network: Network) -> Layout {
         Layout {
             target,
             binary: self.binary.clone().unwrap_or_else(|| target.binary()),
             mode,
-            shards: self.shards,
+            shards: self.shards(scenario),
             replicas: self.replicas.unwrap_or(scenario.replicas),
             wanted: self.options.clone(),
-            later: if scenario.act == Act::Grow { self.shards } else { 0 },
+            later: if scenario.act == Act::Grow { self.shards(scenario) } else { 0 },
             network,
             ..Layout::of(scenario)
         }
@@ -337,7 +358,9 @@ mod tests {
         check_refused("run --scenario cut-replicas --replicas 0", "give it --replicas 1 or more");
         check_refused("run --scenario kill --also quorum --shards 1", "the faults of quorum");
         check_refused("run --scenario regroup --shards 2", "give it --replicas 2 or more");
-        for scenario in &scenario::ALL {
+        check_refused("run --scenario single-kill --shards 2", "single-kill with --shards");
+        check_refused("run --scenario standby-cut --also kill", "standby-cut with --also");
+        for scenario in scenario::all() {
             assert!(plan(&format!("run --scenario {}", scenario.name)).is_ok(), "{}", scenario.name);
         }
         assert!(plan("run --scenario stop --replicas 0").is_ok(), "a primary can stop alone");

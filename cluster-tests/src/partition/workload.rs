@@ -22,7 +22,7 @@ use tokio::time::{Instant, Interval, timeout};
 
 use super::agreed::agree;
 use super::cached;
-use super::caller::Caller;
+use super::caller::{Caller, PROXY_TIMEOUT};
 use super::client::Client;
 use super::composer::{Beat, Composer};
 use super::journal::Journal;
@@ -31,7 +31,7 @@ use super::messages;
 use super::observer::{Watch, observe};
 use super::pipeliner::{self, Pipeliner};
 use super::replica_reads;
-use super::scenario::{Act, Scenario};
+use super::scenario::{Act, Deployment, Scenario};
 use super::tally::count;
 use super::transaction::Kind;
 use crate::sim::random::Random;
@@ -92,13 +92,14 @@ impl Pace {
     /// What clients do in a scenario: all that can be judged there.
     pub fn of(scenario: &Scenario) -> Self {
         let is_judged = |kind: &Kind| *kind != Kind::Expiry || scenario.expires_in_time();
+        let has_one_cluster = scenario.deployment() != Deployment::Standby;
         let grows = scenario.act == Act::Grow;
         Self {
             writes: scenario.writes(),
             transactions: scenario.transactions(),
-            kinds: Kind::ALL.into_iter().filter(is_judged).collect(),
+            kinds: Kind::ALL.into_iter().filter(|kind| has_one_cluster && is_judged(kind)).collect(),
             // Messages are judged while nothing is broken, which there is never.
-            publishes: !grows,
+            publishes: has_one_cluster && !grows,
             agrees: scenario.asks_metadata(),
             caches: scenario.caches,
             reads_replicas: scenario.reads_replicas,
@@ -168,7 +169,7 @@ impl Workload {
             let fixed = number.checked_sub(clients);
             let share = share(fixed.unwrap_or(number));
             let caller = match fixed {
-                Some(node) => Caller::fixed(addresses, node, Random::new(0)),
+                Some(node) => Caller::fixed(addresses, node, Random::new(0)).for_layout(journal),
                 None => mobile(share, &mut random),
             };
             let (id, choice, journal) = (identity(number), Random::new(random.bits()), Arc::clone(journal));
@@ -234,6 +235,28 @@ impl Workload {
         Self { stop, tasks }
     }
 
+    /// Starts one client at each node that only writes, whether or not the node accepts it.
+    pub(super) fn start_writers(
+        journal: &Arc<Journal>,
+        addresses: &[SocketAddr],
+        pace: &Pace,
+        runtime: &Handle,
+    ) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        let start = |node| {
+            let client = Client {
+                id: identity(node),
+                share: share(node, journal.shards, false),
+                caller: Caller::fixed(addresses, node, Random::new(0)),
+                attempts: 0,
+                random: Random::new(node as u64),
+                journal: Arc::clone(journal),
+            };
+            runtime.spawn(client.write(period(journal.shards, pace.writes), Arc::clone(&stop)))
+        };
+        Self { tasks: (0..addresses.len()).map(start).collect(), stop }
+    }
+
     /// Has them end what they are at.
     pub fn stop(self, runtime: &Handle) {
         self.stop.store(true, Ordering::Relaxed);
@@ -242,6 +265,14 @@ impl Workload {
             let _ = runtime.block_on(task);
         }
     }
+}
+
+/// The options that give every node a proxy port.
+pub(super) fn proxy_options() -> Vec<(String, String)> {
+    vec![
+        ("proxy-port".to_owned(), nuthatch_harness::free_port().to_string()),
+        ("proxy-timeout".to_owned(), PROXY_TIMEOUT.as_millis().to_string()),
+    ]
 }
 
 /// The proxy port among the nodes' options.
@@ -279,7 +310,7 @@ fn readers(
             // Two of each node have lower numbers.
             id: identity(others + addresses.len() * (2 + turn) + node),
             share: share(node % shards + shards * turn, shards, moves),
-            caller: Caller::patient(addresses, node),
+            caller: Caller::patient(addresses, node).for_layout(journal),
             attempts: 0,
             random: Random::new(random.bits()),
             journal: Arc::clone(journal),

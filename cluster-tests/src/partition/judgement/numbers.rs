@@ -72,7 +72,7 @@ impl Verdicts<'_> {
         }
     }
 
-    fn of_healing(&mut self) {
+    pub(super) fn of_healing(&mut self) {
         if let Some((longest, fault)) = healing::check(&self.history.faults) {
             // While the clients stood still, so did whoever looked.
             let allowed = healing::LIMIT + self.history.setting.stall;

@@ -12,7 +12,7 @@ use super::{Verdict, seconds};
 use crate::partition::checkers::{agreed, append, delivery, flush, loss, outage, owners, register};
 use crate::partition::history::{Action, Effect, History, Micros, Operation};
 use crate::partition::keys::Key;
-use crate::partition::scenario::{self, Act, Blackout, Mishap, Scenario, Shape};
+use crate::partition::scenario::{self, Act, Blackout, Deployment, Mishap, Scenario, Shape};
 use crate::partition::target::{Mode, Target};
 use crate::partition::transaction::Transaction;
 use crate::partition::workload::{MESSAGES, METADATA, proxy_port};
@@ -63,6 +63,10 @@ impl<'history> Verdicts<'history> {
         let scenarios = names.filter_map(|name| scenario::find(name)).collect();
         let (promises, counts, examples) = Default::default();
         Self { history, scenarios, is_durable: setting.mode == Mode::InSync, promises, counts, examples }
+    }
+
+    pub(super) fn deployment(&self) -> Deployment {
+        self.scenarios.first().map_or(Deployment::Sharded, |scenario| scenario.deployment())
     }
 
     pub(super) fn promise(&mut self, promise: &'static str, is_kept: bool, evidence: String) {
@@ -424,7 +428,8 @@ impl<'history> Verdicts<'history> {
                 ("no slots are without writes for longer than the fault explains", writes),
                 ("no slots are without reads for longer than the fault explains", &reads),
             ];
-            for (promise, outages) in promises {
+            let has_readers = self.deployment() != Deployment::Standby;
+            for (promise, outages) in promises.into_iter().take(1 + usize::from(has_readers)) {
                 let judged = |one: &outage::Outage| {
                     if waits { one.others } else { one.hit.max(one.others) }
                 };

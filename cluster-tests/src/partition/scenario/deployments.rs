@@ -1,0 +1,63 @@
+//! The scenarios for proxy ports, the single layout and a standby.
+
+use super::{Act, Mishap, Scenario, Shape, row};
+
+pub(in crate::partition) const SINGLE_LAYOUT: (&str, &str) = ("cluster-layout", "single");
+
+/// What a scenario starts, and how clients reach it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::partition) enum Deployment {
+    /// A sharded cluster whose clients follow redirections.
+    Sharded,
+    /// A sharded cluster behind proxy ports.
+    Proxied,
+    /// The single layout behind proxy ports.
+    Single,
+    /// An active cluster and its standby.
+    Standby,
+}
+
+const fn single(row: Scenario) -> (Deployment, Scenario) {
+    (Deployment::Single, Scenario { replicas: 2, options: &[SINGLE_LAYOUT], ..row })
+}
+
+const fn proxied(row: Scenario) -> (Deployment, Scenario) {
+    (Deployment::Proxied, row)
+}
+
+const fn standby(row: Scenario) -> (Deployment, Scenario) {
+    (Deployment::Standby, row)
+}
+
+pub(super) const ROWS: &[(Deployment, Scenario)] = &[
+    proxied(row(80, "proxy-cut", Act::Cut(Shape::Others), 3000, "entry nodes lose a primary").goes_on()),
+    proxied(row(81, "proxy-isolate", Act::Cut(Shape::Isolate), 3000, "isolate, through proxy ports")),
+    proxied(row(82, "proxy-deaf", Act::Cut(Shape::Deaf), 3000, "deaf, through proxy ports")),
+    proxied(row(83, "proxy-move", Act::Move(Mishap::KillSource), 0, "move-source, through proxy ports")),
+    single(row(84, "single-kill", Act::Kill, 0, "kill, in the single layout")),
+    single(row(85, "single-isolate", Act::Cut(Shape::Isolate), 3000, "isolate, in the single layout")),
+    standby(row(86, "standby-cut", Act::Kill, 3000, "a standby's link is cut, and both sides fail over")),
+    standby(row(87, "standby-switch", Act::Switch, 0, "switchovers between failovers of both sides")),
+];
+
+impl Scenario {
+    pub(in crate::partition) fn deployment(&self) -> Deployment {
+        let row = ROWS.iter().find(|(_, scenario)| scenario.name == self.name);
+        row.map_or(Deployment::Sharded, |(deployment, _)| *deployment)
+    }
+}
+
+impl Deployment {
+    /// The default number of shards in a cluster.
+    pub(in crate::partition) fn shards(self) -> usize {
+        match self {
+            Self::Sharded | Self::Proxied => 3,
+            Self::Single => 1,
+            Self::Standby => 2,
+        }
+    }
+
+    pub(in crate::partition) fn is_proxied(self) -> bool {
+        matches!(self, Self::Proxied | Self::Single)
+    }
+}
