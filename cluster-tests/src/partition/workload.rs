@@ -254,7 +254,8 @@ impl Workload {
             };
             runtime.spawn(client.write(period(journal.shards, pace.writes), Arc::clone(&stop)))
         };
-        Self { tasks: (0..addresses.len()).map(start).collect(), stop }
+        let tally = |&address| runtime.spawn(count(address, Arc::clone(journal), Arc::clone(&stop)));
+        Self { tasks: (0..addresses.len()).map(start).chain(addresses.iter().map(tally)).collect(), stop }
     }
 
     /// Has them end what they are at.

@@ -13,7 +13,8 @@ impl Verdicts<'_> {
         let writes =
             Vec::from_iter(writes.map(|one| Operation { node: one.node - one.node % side_len, ..*one }));
         let duals = owners::check(&writes, faults, epochs, 1, false);
-        let evidence = format!("{} times, in {} switchovers", duals.len(), epochs.len().saturating_sub(1));
+        let evidence =
+            format!("{} times, in {} switchovers", duals.len(), epochs.last().map_or(0, |last| last.epoch));
         self.promise("the two sides never take writes at a time", duals.is_empty(), evidence);
         self.show("acknowledged by the wrong side", duals.into_iter().map(|dual| dual.write));
 

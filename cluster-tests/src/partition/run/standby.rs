@@ -111,7 +111,7 @@ struct Pair<'run> {
 impl Pair<'_> {
     fn follow(&self) -> Result<(), Trouble> {
         self.set_link(DISTANT);
-        self.journal.see(0, self.active.first_node, 0);
+        self.record_epoch();
         self.command(&["follow", &self.standby.address(), &self.active.address(), "--replace", "--no-wait"])?;
         self.catch_up()
     }
@@ -174,8 +174,13 @@ impl Pair<'_> {
         self.command(&["switchover", &self.standby.address()])?;
         std::mem::swap(&mut self.active, &mut self.standby);
         self.switchovers += 1;
-        self.journal.see(0, self.active.first_node, self.switchovers);
+        self.record_epoch();
         Ok(format!("a switchover to the side of node {}", self.active.first_node))
+    }
+
+    fn record_epoch(&self) {
+        (0..self.journal.shards)
+            .for_each(|shard| self.journal.see(shard, self.active.first_node, self.switchovers));
     }
 
     /// Runs `nuthatch standby`.

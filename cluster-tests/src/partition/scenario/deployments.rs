@@ -30,7 +30,8 @@ const fn standby(row: Scenario) -> (Deployment, Scenario) {
 }
 
 pub(super) const ROWS: &[(Deployment, Scenario)] = &[
-    proxied(row(80, "proxy-cut", Act::Cut(Shape::Others), 3000, "entry nodes lose a primary").goes_on()),
+    // Longer than the 5 s for which an entry node waits for a silent primary.
+    proxied(row(80, "proxy-cut", Act::Cut(Shape::Others), 7000, "entry nodes lose a primary").goes_on()),
     proxied(row(81, "proxy-isolate", Act::Cut(Shape::Isolate), 3000, "isolate, through proxy ports")),
     proxied(row(82, "proxy-deaf", Act::Cut(Shape::Deaf), 3000, "deaf, through proxy ports")),
     proxied(row(83, "proxy-move", Act::Move(Mishap::KillSource), 0, "move-source, through proxy ports")),
