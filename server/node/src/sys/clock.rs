@@ -147,10 +147,14 @@ fn uptime() -> u64 {
     let time = seconds.unwrap_or(0).saturating_mul(1_000_000_000).saturating_add(nanoseconds.unwrap_or(0));
     match RATE.load(Ordering::Relaxed) {
         0 => time,
-        rate => {
-            time.saturating_add_signed(i64::try_from(time / 1000).unwrap_or(i64::MAX).saturating_mul(rate))
-        }
+        rate => at_rate(time, rate),
     }
+}
+
+/// Divides last, because rounding first would make a slow clock step back every microsecond.
+#[cold]
+fn at_rate(time: u64, rate: i64) -> u64 {
+    u64::try_from(i128::from(time) + i128::from(time) * i128::from(rate) / 1000).unwrap_or(u64::MAX)
 }
 
 /// Fills the buffer from the system's source of randomness.
@@ -180,6 +184,12 @@ pub(crate) fn random_id() -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_clock_never_goes_back() {
+        assert!((0..3000).map(|time| at_rate(time, -100)).is_sorted());
+        assert_eq!([at_rate(3000, -100), at_rate(3000, 10)], [2700, 3030]);
+    }
 
     #[test]
     fn a_time_namespace_with_another_uptime_counts_as_another_boot() {
