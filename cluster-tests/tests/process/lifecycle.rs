@@ -26,7 +26,7 @@ use self::plan::{Coverage, Plan};
 use self::run::Run;
 
 /// Together they must have every feature and every step.
-const DEFAULT_SEEDS: &str = "0-7";
+const DEFAULT_SEEDS: &str = "28,33,53,63,68,76";
 
 fn pick<T: Copy>(rng: &mut Rng, from: &[T]) -> T {
     from[rng.below(from.len())]

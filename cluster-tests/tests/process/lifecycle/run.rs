@@ -70,7 +70,9 @@ impl<'a> Run<'a> {
         let is_mixed = self.deployment.has(Feature::Mixed);
         memory::fill(&self.deployment, self.rng.next_u64());
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
-        if self.standby.is_some() && step.needs != [Feature::Standby] && self.rng.below(6) == 0 {
+        // A standby that has missed the replacement of all nodes needs `follow` with a new address.
+        let needs_standby = step.needs == [Feature::Standby] || step.name == "replace_nodes";
+        if self.standby.is_some() && !needs_standby && self.rng.below(6) == 0 {
             self.without_standby(step);
         } else {
             (step.run)(self);
