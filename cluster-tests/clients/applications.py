@@ -21,11 +21,10 @@ import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
-from harness import Connection, Server, call, info, wait
+from harness import PROXY_OFFSET, SENTINEL_OFFSET, Connection, Node, call, info, settle, start_single, wait
 
 SOURCES = Path(__file__).resolve().parent / "applications"
 TOOLS = SOURCES.parents[2] / "target/tools/applications"
-SENTINEL_OFFSET, PROXY_OFFSET = 10, 20
 TIMEOUT = 120
 JOBS_PER_PHASE = 20
 
@@ -52,46 +51,11 @@ def install(name):
         subprocess.run([*PYTHON, "pip", "install", "-q", "--target", TOOLS / "python", *packages], check=True)
 
 
-class Cluster:
-    def __init__(self, binary, root, base):
-        ports = range(base, base + 3)
-        seeds = ",".join(f"127.0.0.1:{port}" for port in ports)
-        common = f"--cluster-enabled yes --cluster-layout single --cluster-durability insync --join {seeds}"
-        own = "--sentinel-port {} --proxy-port {}"
-        self.nodes = [
-            Server(binary, root, port, f"{common} {own.format(port + SENTINEL_OFFSET, port + PROXY_OFFSET)}".split())
-            for port in ports
-        ]
-
-    def primary(self):
-        """Waits until the cluster can lose its primary, and returns that node."""
-        primaries = []
-
-        def is_settled():
-            is_healthy = all(map(self.is_healthy, self.nodes))
-            primaries[:] = (node for node in self.nodes if call(node.port, "ROLE")[0] == "master")
-            return is_healthy and len(primaries) == 1
-
-        wait("three voters are in sync", is_settled, TIMEOUT, 0.1)
-        return primaries[0]
-
-    def run(self, *commands):
-        """Runs commands that are safe to repeat, at the primary."""
-        replies = []
-
-        def succeeds():
-            with closing(Connection(self.primary().port)) as connection:
-                replies[:] = connection.pipeline(commands)
-            return True
-
-        wait("the primary answers", succeeds, TIMEOUT)
-        return replies
-
-    @staticmethod
-    def is_healthy(node):
-        replicas = call(node.port + SENTINEL_OFFSET, "SENTINEL", "REPLICAS", "mymaster")
-        quorum = call(node.port + SENTINEL_OFFSET, "SENTINEL", "CKQUORUM", "mymaster")
-        return [fields[fields.index("flags") + 1] for fields in replicas] == ["slave"] * 2 and quorum.startswith("OK 3")
+def settled_primary(nodes: list[Node]) -> Node:
+    """Waits until the cluster can lose its primary, and returns that node."""
+    settle(nodes)
+    (primary,) = (node for node in nodes if call(node.port, "ROLE")[0] == "master")
+    return primary
 
 
 class Application:
@@ -155,16 +119,17 @@ class Application:
             finished = self.work / "finished"
             self.wait("every acknowledged job finishes", lambda: self.acknowledged <= set(finished.read_text().split()))
             return
-        _, *sets = cluster.run(["SELECT", 1], ["SMEMBERS", "a"], ["SMEMBERS", "b"])
+        with closing(Connection(settled_primary(cluster).port)) as connection:
+            _, *sets = connection.pipeline([["SELECT", 1], ["SMEMBERS", "a"], ["SMEMBERS", "b"]])
         first, second = map(set, sets)
         assert first == second, f"partial transactions: {first ^ second}"
         assert self.acknowledged <= first, f"lost writes: {self.acknowledged - first}"
 
 
 def run(cluster, name, route, work, anytime):
-    cluster.run(["FLUSHALL"])
-    primary = cluster.primary()
-    entry, other = (node for node in cluster.nodes if node is not primary)
+    primary = settled_primary(cluster)
+    call(primary.port, "FLUSHALL")
+    entry, other = (node for node in cluster if node is not primary)
     if route == "sentinel":
         # The first Sentinel dies with the primary.
         variables = {"SENTINEL_PORTS": " ".join(str(node.port + SENTINEL_OFFSET) for node in (primary, other, entry))}
@@ -178,7 +143,7 @@ def run(cluster, name, route, work, anytime):
             application.await_acknowledgements()
         application.check(cluster)
 
-        primary = cluster.primary()
+        primary = settled_primary(cluster)
         with application.producing():
             if application.worker and not anytime:
                 (work / "hold").touch()
@@ -194,7 +159,7 @@ def run(cluster, name, route, work, anytime):
         primary.start()
         application.check(cluster)
 
-        primary = cluster.primary()
+        primary = settled_primary(cluster)
         call(entry.port, "CONFIG", "SET", "replica-priority", 1)
         if application.worker:
             application.wait("the worker waits for a job", lambda: info(primary.port)["blocked_clients"] != "0")
@@ -203,7 +168,7 @@ def run(cluster, name, route, work, anytime):
             application.await_acknowledgements()
         primary.start()
         application.check(cluster)
-    cluster.primary()
+    settle(cluster)
     call(entry.port, "CONFIG", "SET", "replica-priority", 100)
     print(
         f"{name} through {route}: all {len(application.acknowledged)} acknowledged jobs finished; "
@@ -228,13 +193,13 @@ def main():
         install(name)
     root = tempfile.mkdtemp(prefix="nuthatch-applications-")
     print(f"A failure leaves its logs in {root}", flush=True)
-    cluster = Cluster(arguments.binary, root, arguments.port)
+    cluster = start_single(arguments.binary, root, arguments.port, ["--cluster-durability", "insync"])
     for name in arguments.applications:
         for route in arguments.through:
             work = Path(root, f"{name}-{route}")
             work.mkdir()
             run(cluster, name, route, work, arguments.anytime)
-    for node in cluster.nodes:
+    for node in cluster:
         node.kill()
     shutil.rmtree(root)
 

@@ -1,4 +1,7 @@
-"""Starts servers and talks RESP to them, for the Python scripts."""
+"""Starts servers and talks RESP to them, for the Python scripts.
+
+The Rust harness forms the clusters. Cargo builds its `form-cluster`, unless NUTHATCH_FORM_CLUSTER names that program.
+"""
 
 import atexit
 import binascii
@@ -10,10 +13,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 SLOTS = 16384
+SENTINEL_OFFSET = 10
+PROXY_OFFSET = 20
 Command = Sequence[object]
 # A reply as it came: its type character, and bytes, None or a list of frames (of pairs of frames, for a map).
 Frame = tuple[str, Any]
@@ -189,37 +195,41 @@ class Node(Server):
 
     mode = ("--cluster-enabled", "yes")
 
-    def start(self) -> None:
-        super().start()
-        self.id: str = call(self.port, "CLUSTER", "MYID")
-
-    def replicate(self, primary: "Node") -> None:
-        wait("a replica knows its primary", lambda: primary.id in call(self.port, "CLUSTER", "NODES"))
-        call(self.port, "CLUSTER", "REPLICATE", primary.id)
+    @cached_property
+    def id(self) -> str:
+        return str(call(self.port, "CLUSTER", "MYID"))
 
 
 def start(binary: str, base: int, primaries: int = 3, replicas: int = 1, options: Sequence[str] = ()) -> list[Node]:
-    """Starts a cluster on consecutive ports, primaries first, and waits until every replica is in sync."""
+    """Starts a cluster on consecutive ports, primaries first, and waits until it is healthy."""
     root = tempfile.mkdtemp(prefix="nuthatch-cluster-")
     nodes = [Node(binary, root, base + number, options) for number in range(primaries * (1 + replicas))]
-    for number, node in enumerate(nodes[:primaries]):
-        first, last = (SLOTS * part // primaries for part in (number, number + 1))
-        call(node.port, "CLUSTER", "ADDSLOTSRANGE", first, last - 1)
-    for node in nodes[1:]:
-        call(node.port, "CLUSTER", "MEET", "127.0.0.1", base)
-    for number, node in enumerate(nodes[primaries:]):
-        node.replicate(nodes[number % primaries])
-    wait("every replica is in sync", lambda: in_sync(nodes))
+    form(nodes, primaries)
     return nodes
 
 
-def in_sync(nodes: Sequence[Node]) -> bool:
-    """Whether every node reports a healthy cluster and lists all nodes in CLUSTER SLOTS."""
-    for node in nodes:
-        listed = {member[2] for slots in call(node.port, "CLUSTER", "SLOTS") for member in slots[2:]}
-        if listed != {node.id for node in nodes} or "cluster_state:ok" not in call(node.port, "CLUSTER", "INFO"):
-            return False
-    return True
+def start_single(binary: str, root: str, base: int, options: Sequence[str] = ()) -> list[Node]:
+    """Starts three nodes in the single layout, with Sentinel and proxy ports at their offsets."""
+    nodes = []
+    for port in range(base, base + 3):
+        own = f"--cluster-layout single --sentinel-port {port + SENTINEL_OFFSET} --proxy-port {port + PROXY_OFFSET}"
+        join = ["--join", f"127.0.0.1:{base}"] if port != base else []
+        nodes.append(Node(binary, root, port, [*own.split(), *join, *options]))
+    form(nodes, "single")
+    return nodes
+
+
+def form(nodes: Sequence[Node], shape: int | Literal["single", "formed"]) -> None:
+    """Waits until the cluster is healthy. A number first makes so many nodes primaries, and the others replicas."""
+    manifest = Path(__file__).resolve().parents[1] / "harness/Cargo.toml"
+    built = os.environ.get("NUTHATCH_FORM_CLUSTER")
+    program = [built] if built else ["cargo", "run", "-q", "--locked", f"--manifest-path={manifest}", "--"]
+    subprocess.run([*program, str(shape), *(str(node.port) for node in nodes)], check=True)
+
+
+def settle(nodes: Sequence[Node]) -> None:
+    """Waits until all nodes agree, every replica is in sync and a voter may be lost."""
+    form(nodes, "formed")
 
 
 def slot_of(key: str) -> int:

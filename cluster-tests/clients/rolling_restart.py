@@ -16,7 +16,6 @@ import time
 from redis.cluster import RedisCluster
 
 import harness
-from harness import wait
 
 binary = sys.argv[1]
 rounds = int(sys.argv[2]) if len(sys.argv) > 2 else 1
@@ -81,7 +80,7 @@ for _ in range(rounds):
     for node in nodes:
         ends.append(node.stop())
         node.start()
-        wait("every copy is in sync", lambda: harness.in_sync(nodes))
+        harness.settle(nodes)
 time.sleep(1)
 done.set()
 for writer in writers:

@@ -63,7 +63,7 @@ def restart(nodes: list[Node], node: Node, binary: str) -> None:
     node.stop()
     node.binary = binary
     node.start()
-    wait("every copy is in sync", lambda: harness.in_sync(nodes), every=0.1)
+    harness.settle(nodes)
 
 
 def roll(nodes: list[Node], old: str, new: str, old_version: int) -> None:

@@ -9,7 +9,7 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness import call, free_port, wait
+from harness import Node, form, free_port, wait
 
 NODES = 6
 HTTP_OFFSET = 1000
@@ -51,13 +51,12 @@ def standby(binary: str) -> Iterator[str]:
     with contextlib.ExitStack() as stack:
         addresses = []
         for _ in range(2):
-            work = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="nuthatch-standby-")))
-            port, http = free_port(), free_port()
-            options = f"--cluster-enabled yes --bind 127.0.0.1 --port {port} --http-port {http} --io-threads 1"
-            options += f" --cluster-port {free_port()}"
-            stack.enter_context(running([binary, "server", "--dir", work, *options.split()], work / "log"))
-            wait("it has the slots", lambda port=port: call(port, "CLUSTER", "ADDSLOTSRANGE", 0, 16383))
-            wait("it takes writes", lambda port=port: call(port, "DEL", "missing") == 0)
-            addresses.append(f"127.0.0.1:{port}")
+            work = stack.enter_context(tempfile.TemporaryDirectory(prefix="nuthatch-standby-"))
+            http = free_port()
+            options = f"--http-port {http} --cluster-port {free_port()} --io-threads 1"
+            node = Node(binary, work, free_port(), options.split())
+            stack.callback(node.kill)
+            form([node], 1)
+            addresses.append(f"127.0.0.1:{node.port}")
         subprocess.run([binary, "standby", "follow", *reversed(addresses)], check=True)
         yield f"http://127.0.0.1:{http}/"
