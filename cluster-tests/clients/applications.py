@@ -47,7 +47,7 @@ def install(name):
         subprocess.run([*apt, "update"], check=True)
         subprocess.run([*apt, "install", "-y", "--no-install-recommends", "ruby-sidekiq"], check=True)
     elif name in ("celery", "rq") and not (TOOLS / "python" / name).exists():
-        packages = ["celery==5.7.0", "kombu==5.7.0", "rq==3.1.0", "redis==8.2.1"]
+        packages = ["celery==5.7.0", "kombu[redis]==5.7.0", "rq==3.1.0", "redis==8.2.1"]
         subprocess.run([*PYTHON, "pip", "install", "-q", "--target", TOOLS / "python", *packages], check=True)
 
 
