@@ -224,7 +224,7 @@ def form(nodes: Sequence[Node], shape: int | Literal["single", "formed"]) -> Non
     manifest = Path(__file__).resolve().parents[1] / "harness/Cargo.toml"
     built = os.environ.get("NUTHATCH_FORM_CLUSTER")
     program = [built] if built else ["cargo", "run", "-q", "--locked", f"--manifest-path={manifest}", "--"]
-    subprocess.run([*program, str(shape), *(str(node.port) for node in nodes)], check=True)
+    subprocess.run([*program, str(shape), *(f"127.0.0.1:{node.port}" for node in nodes)], check=True)
 
 
 def settle(nodes: Sequence[Node]) -> None:
