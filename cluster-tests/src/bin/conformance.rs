@@ -6,6 +6,7 @@
 //! ... -- tcl [unit ...]            Redis' Tcl suite, standalone
 //! ... -- tcl-cluster [unit ...]    the same against one node that owns all slots
 //! ... -- tcl-proxy [unit ...]      the same through the proxy port of a replica in the single layout
+//! ... -- tcl-share K|all [unit ...]   share K of tcl and tcl-proxy, without timed cases, redis-server or a report
 //! ... -- redis-py [file ...]      redis-py's tests, standalone
 //! ... -- redis-py-cluster [file ...]   the same against three nodes
 //! ... -- redis-py-modules         its tests of JSON and Bloom filters, without redis-server or a report
@@ -26,6 +27,9 @@ use nuthatch_cluster_tests::conformance::{
 
 /// The share of what redis-server passes that must pass here, in percent, by the beginning of the suite's name.
 const TARGETS: [(&str, f64); 2] = [("tcl", 98.0), ("redis-", 95.0)];
+
+/// Into how many shares CI divides the Tcl units.
+const TCL_SHARES: usize = 8;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -69,13 +73,14 @@ fn run(words: &[String]) -> Result<bool, Trouble> {
         "tcl" => run_tcl(&setup, false, rest)?,
         "tcl-cluster" => run_tcl(&setup, true, rest)?,
         "tcl-proxy" => run_tcl_proxied(&setup, rest)?,
+        "tcl-share" => return run_tcl_share(&setup, &root, rest),
         "redis-py" => run_redis_py(&setup, false, rest)?,
         "redis-py-cluster" => run_redis_py(&setup, true, rest)?,
         "redis-py-modules" => return run_modules(&setup, &root),
         "redis-rs" => run_redis_rs(&setup, &root, rest)?,
         "report" => {}
         other => {
-            let known = "all, tcl, tcl-cluster, tcl-proxy, redis-py, redis-py-cluster, redis-py-modules, redis-rs, report";
+            let known = "all, tcl, tcl-cluster, tcl-proxy, tcl-share, redis-py, redis-py-cluster, redis-py-modules, redis-rs, report";
             return Err(Trouble(format!("what is '{other}'? One of: {known}")));
         }
     }
@@ -100,6 +105,44 @@ fn run_tcl_proxied(setup: &Setup, chosen: &[String]) -> Result<(), Trouble> {
     })
 }
 
+/// Whether every case that fails has a reason.
+fn run_tcl_share(setup: &Setup, root: &Path, words: &[String]) -> Result<bool, Trouble> {
+    let usage = "tcl-share takes a number or 'all'";
+    let (share, chosen) = words.split_first().ok_or_else(|| Trouble(usage.to_owned()))?;
+    let (first, step) = match share.as_str() {
+        "all" => (0, 1),
+        number => (number.parse::<usize>().map_err(Trouble::when(usage))? % TCL_SHARES, TCL_SHARES),
+    };
+    let direct = tcl::UNITS.into_iter().map(|unit| (tcl::suite(false), unit));
+    let proxied = tcl::proxy_units().into_iter().map(|unit| (tcl::PROXY_SUITE, unit));
+    let mut units: Vec<_> = direct.chain(proxied).skip(first).step_by(step).collect();
+    units.retain(|(_, unit)| chosen.is_empty() || chosen.iter().any(|name| name == unit));
+    if units.is_empty() {
+        return Err(Trouble(format!("share {share} has none of {chosen:?}")));
+    }
+    let source = debian::redis_source(setup)?;
+    let setup = &Setup { options: &tcl::OPTIONS, ..setup.clone() };
+    let reasons = reasons(root)?;
+    let mut good = true;
+    for (suite, unit) in units {
+        let mut cases = tcl::run_untimed(setup, &source, suite, unit)?;
+        cases.retain(|case| case.outcome != Outcome::Skipped);
+        good &= check_cases(&format!("{suite} {unit}"), &cases, &reasons);
+    }
+    Ok(good)
+}
+
+/// Whether every case passes or has a reason. Prints the others.
+fn check_cases(title: &str, cases: &[Case], reasons: &[Reason]) -> bool {
+    let mut others: Vec<_> = cases.iter().filter(|case| case.outcome != Outcome::Passed).collect();
+    say(&format!("{title}: {} of {} pass", cases.len() - others.len(), cases.len()));
+    others.retain(|case| !reasons.iter().any(|reason| reason.covers(case)));
+    for case in &others {
+        say(&format!("unexplained: {} {}: {}", case.unit, case.name, case.detail));
+    }
+    others.is_empty()
+}
+
 fn run_redis_py(setup: &Setup, cluster: bool, chosen: &[String]) -> Result<(), Trouble> {
     let source = redis_py::source(setup)?;
     run_units(setup, redis_py::suite(cluster), &redis_py::FILES, chosen, |file, side| {
@@ -112,13 +155,7 @@ fn run_modules(setup: &Setup, root: &Path) -> Result<bool, Trouble> {
     let (reasons, mut good) = (reasons(root)?, true);
     for protocol in [2, 3] {
         let cases = redis_py::run_modules(setup, protocol, servers::free_ports()?)?;
-        let (passed, others): (Vec<_>, Vec<_>) =
-            cases.iter().partition(|case| case.outcome == Outcome::Passed);
-        say(&format!("redis-py-modules, RESP{protocol}: {} of {} pass", passed.len(), cases.len()));
-        for case in others.iter().filter(|case| !reasons.iter().any(|reason| reason.covers(case))) {
-            say(&format!("unexplained: {} {}: {}", case.unit, case.name, case.detail));
-            good = false;
-        }
+        good &= check_cases(&format!("redis-py-modules, RESP{protocol}"), &cases, &reasons);
     }
     Ok(good)
 }

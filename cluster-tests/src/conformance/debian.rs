@@ -97,11 +97,12 @@ fn source_entries() -> Result<String, Trouble> {
     if text.is_empty() { Err(Trouble("no package list of Debian was found".to_owned())) } else { Ok(text) }
 }
 
-/// A file of stanzas: those of Debian's own packages, as sources.
+/// A file of stanzas: those of Debian's or Ubuntu's own packages, as sources.
 fn stanzas(content: &str) -> String {
     let of_debian = content
         .split("\n\n")
-        .filter(|stanza| stanza.contains("/debian\n") && stanza.contains("Types: deb\n"));
+        .filter(|stanza| stanza.contains("/debian\n") || stanza.contains("ubuntu-archive-keyring"))
+        .filter(|stanza| stanza.contains("Types: deb\n"));
     of_debian.map(|stanza| stanza.replace("Types: deb\n", "Types: deb-src\n") + "\n\n").collect()
 }
 
@@ -123,6 +124,7 @@ mod tests {
     fn entries_for_binary_packages_become_entries_for_sources() {
         let file = "Types: deb\nURIs: http://mirror/debian\nSuites: s\n\nTypes: deb\nURIs: http://other/x\nSuites: s\n";
         assert_eq!(stanzas(file), "Types: deb-src\nURIs: http://mirror/debian\nSuites: s\n\n");
+        assert!(stanzas("Types: deb\nSigned-By: ubuntu-archive-keyring.gpg\n").starts_with("Types: deb-src"));
         let line = one_line("deb http://mirror/debian/ stable main contrib").expect("an entry of Debian");
         assert_eq!(
             line,

@@ -105,6 +105,8 @@ enum Ending {
 /// How many ports below its own first one the suite tries.
 const OWN_PORTS: u16 = 32;
 
+const CLUSTER_MODE: &str = "--cluster-mode";
+
 /// Runs one unit against one side.
 pub fn run(
     setup: &Setup,
@@ -114,8 +116,29 @@ pub fn run(
     cluster: bool,
     port: u16,
 ) -> Result<Vec<Case>, Trouble> {
+    run_direct(setup, source, unit, side, port, if cluster { &[CLUSTER_MODE] } else { &[] })
+}
+
+/// Runs one unit against Nuthatch, without the cases that depend on timing.
+#[doc(hidden)]
+pub fn run_untimed(setup: &Setup, source: &Path, suite: &str, unit: &str) -> Result<Vec<Case>, Trouble> {
+    let flags = ["--skipfile", concat!(env!("CARGO_MANIFEST_DIR"), "/conformance/timing.txt")];
+    match suite {
+        PROXY_SUITE => run_through_proxy(setup, source, unit, Side::Nuthatch, &flags),
+        _ => run_direct(setup, source, unit, Side::Nuthatch, servers::free_ports()?, &flags),
+    }
+}
+
+fn run_direct(
+    setup: &Setup,
+    source: &Path,
+    unit: &str,
+    side: Side,
+    port: u16,
+    flags: &[&str],
+) -> Result<Vec<Case>, Trouble> {
+    let cluster = flags.contains(&CLUSTER_MODE);
     let log = log_path(setup, suite(cluster), unit, side)?;
-    let flags: &[&str] = if cluster { &["--cluster-mode"] } else { &[] };
     let (printed, crashed) = if SELF_LAUNCHING.contains(&unit) {
         (run_suite(launching_copy(setup, source, side)?.path(), unit, flags, None)?, false)
     } else {
@@ -127,6 +150,16 @@ pub fn run(
 
 /// Runs one unit through the proxy port of a replica in the single layout. The reference is a standalone redis-server.
 pub fn run_proxied(setup: &Setup, source: &Path, unit: &str, side: Side) -> Result<Vec<Case>, Trouble> {
+    run_through_proxy(setup, source, unit, side, &[])
+}
+
+fn run_through_proxy(
+    setup: &Setup,
+    source: &Path,
+    unit: &str,
+    side: Side,
+    flags: &[&str],
+) -> Result<Vec<Case>, Trouble> {
     let (log, port) = (log_path(setup, PROXY_SUITE, unit, side)?, servers::free_ports()?);
     let (mut servers, port) = match side {
         Side::Redis => {
@@ -137,7 +170,7 @@ pub fn run_proxied(setup: &Setup, source: &Path, unit: &str, side: Side) -> Resu
     // The proxy port refuses SYNC. The first skipped case replaces a library 10,000 times, each time through Raft.
     // The second expects OOM while queueing, and would leave `maxmemory` at 1 for the rest of its unit.
     let [slow, oom] = ["EVAL does not leak in the Lua stack", "DISCARD should not fail during OOM"];
-    let flags = ["--tags", "-needs:repl", "--skiptest", slow, "--skiptest", oom];
+    let flags = [flags, &["--tags", "-needs:repl", "--skiptest", slow, "--skiptest", oom]].concat();
     let printed = run_suite(source, unit, &flags, Some(port))?;
     cases(printed, servers.iter_mut().any(Reference::has_crashed), &log, PROXY_SUITE, unit, side)
 }
