@@ -16,7 +16,7 @@ test-peers:
 check:
     .ci/run fast
 
-# All that CI runs.
+# All that CI rotates through. Takes hours.
 ci:
     .ci/run full
 

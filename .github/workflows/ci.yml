@@ -18,11 +18,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Together they are `.ci/run full`.
-        mode: [main, artifacts, faults]
+        # `artifacts` adds rustdoc and the benches.
+        mode: [main, artifacts]
     # Its redis-server package is 7.0, and the image has conda for the newer peers.
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 65
     steps:
       - uses: actions/checkout@v4
         with:

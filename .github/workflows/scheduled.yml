@@ -17,18 +17,28 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [upgrade, mutations, properties, miri]
+        job: [full, upgrade, mutations, properties, differential, miri]
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: ${{ matrix.job == 'full' && 360 || 120 }}
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade builds past releases.
+          # Some jobs build past releases.
           fetch-depth: 0
-      - run: rustup toolchain install stable --profile minimal && rustup default stable
+      - if: matrix.job != 'full'
+        run: rustup toolchain install stable --profile minimal && rustup default stable
       - if: matrix.job == 'miri'
         run: rustup toolchain install nightly --profile minimal --component miri,rust-src
-      - run: .ci/scheduled ${{ matrix.job }}
+      - if: matrix.job == 'differential'
+        run: sudo apt-get update && sudo apt-get install -y redis-server
+      # With the compiler of ci.yml, which .ci/semver depends on.
+      - if: matrix.job == 'full'
+        run: |
+          rustup toolchain install 1.95 --profile minimal --component rustfmt,clippy
+          rustup default 1.95
+          .ci/run full
+      - if: matrix.job != 'full'
+        run: .ci/scheduled ${{ matrix.job }}
         env:
           SEED: ${{ inputs.seed }}
       - if: failure()
@@ -38,4 +48,5 @@ jobs:
           if-no-files-found: ignore
           path: |
             target/partition
+            target/conformance/logs
             **/proptest-regressions
