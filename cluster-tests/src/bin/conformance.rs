@@ -107,6 +107,8 @@ fn run_tcl_proxied(setup: &Setup, chosen: &[String]) -> Result<(), Trouble> {
 
 /// Whether every case that fails has a reason.
 fn run_tcl_share(setup: &Setup, root: &Path, words: &[String]) -> Result<bool, Trouble> {
+    // A pause of the machine must not cause a failover.
+    const OPTIONS: [&str; 4] = [tcl::OPTIONS[0], tcl::OPTIONS[1], "--cluster-failover-timeout", "5000"];
     let usage = "tcl-share takes a number or 'all'";
     let (share, chosen) = words.split_first().ok_or_else(|| Trouble(usage.to_owned()))?;
     let (first, step) = match share.as_str() {
@@ -121,7 +123,7 @@ fn run_tcl_share(setup: &Setup, root: &Path, words: &[String]) -> Result<bool, T
         return Err(Trouble(format!("share {share} has none of {chosen:?}")));
     }
     let source = debian::redis_source(setup)?;
-    let setup = &Setup { options: &tcl::OPTIONS, ..setup.clone() };
+    let setup = &Setup { options: &OPTIONS, ..setup.clone() };
     let reasons = reasons(root)?;
     let mut good = true;
     for (suite, unit) in units {
