@@ -1,0 +1,1 @@
+"""Runs seeded programs against Nuthatch and a peer, and compares replies, pushed messages and the final data."""
