@@ -105,14 +105,9 @@ OWN = [
         Rule("CLIENT TRACKING ON(?!.*BCAST).* NOLOOP"),
     ),
     Difference(
-        "queued-settings",
-        "A change of `notify-keyspace-events` in a transaction does not apply to the rest of that transaction.",
-        Rule("CONFIG SET NOTIFY-KEYSPACE-EVENTS", when="transaction"),
-    ),
-    Difference(
-        "reset-library",
-        "`RESET` also clears what `CLIENT SETINFO` set.",
-        Rule("CLIENT (LIST|INFO)", view=r"lib-(name|ver)=\w*", when="resets"),
+        "group-reads",
+        "`XREADGROUP` changes its group, so its keys count as written, also for ACL rules.",
+        Rule("COMMAND GETKEYSANDFLAGS XREADGROUP", view=r"\+R[OW]| \+update"),
     ),
     # The programs do not reach the following.
     Difference("bitfield-overflow", "`BITFIELD` refuses an offset that overflows 64 bits, where Redis wraps around."),
@@ -147,7 +142,7 @@ VALKEY = [
         "options of both Redis 8.8 and Valkey, with the errors of Redis.",
         Rule(f"{FIELD_COMMANDS}|MSETEX", "-ERR|-WRONGTYPE", "-ERR|-WRONGTYPE"),
         Rule(rf"({FIELD_COMMANDS}) (?!.*FIELDS).*"),
-        Rule("COMMAND GETKEYSANDFLAGS HSETEX", view=r" \+update"),
+        Rule("COMMAND GETKEYSANDFLAGS H.ETEX", view=r" \+update"),
         Rule("HSETEX", ":0", "-ERR (invalid expire time|value is not)"),
         Rule(r"HPEXPIREAT \S+ \d{19}|H.ETEX .*PXAT \d{19}"),
     ),
@@ -211,14 +206,19 @@ VALKEY = [
         Rule("PUBLISH .* <BYTES.*", when="subscribed"),
     ),
     Difference(
+        "repeated-ids",
+        "As in Redis, `CLIENT LIST ID` lists a client as often as it is named.",
+        Rule(r"CLIENT LIST .*(?P<id><ID_\d>) (.* )?(?P=id)"),
+    ),
+    Difference(
         "refcount",
         "As in Redis 7, `OBJECT REFCOUNT` reports small integers as shared.",
         Rule("OBJECT REFCOUNT", ":1$", f":{2**31 - 1}"),
     ),
     Difference(
         "blocked-types",
-        "As in Redis 7.0, a blocked client is served even if another of its keys has got the wrong type.",
-        Rule("B.*|XREAD.*", "-WRONGTYPE", "[*%]", when="woken", diverges=True),
+        "As in Redis 7.0, a blocked client ignores that another of its keys has got the wrong type.",
+        Rule("B.*|XREAD.*", "-WRONGTYPE", r"[*%]|-\(no reply", when="woken", diverges=True),
     ),
     Difference(
         "merge-key",

@@ -31,7 +31,6 @@ PROGRAM_TAGS = {
     "restarts": "^stop",
     "authenticated": "^(HELLO .*)?AUTH LIMITED",
     "field-expiry": "^HP?EXPIRE|^H.ETEX",
-    "resets": "^RESET$",
     "watched": "^WATCH",
     "tracked": "^CLIENT TRACKING ON",
     "redirects": "^CLIENT TRACKING .*REDIRECT",

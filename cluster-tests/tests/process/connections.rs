@@ -152,3 +152,25 @@ fn a_unix_socket_serves_without_a_port_and_after_a_crash() {
     server.stop();
     assert!(!path.exists());
 }
+
+#[test]
+fn reset_clears_the_name_but_not_the_library() {
+    let server = Server::standalone(SERVER, &[]);
+    let mut client = server.connect();
+    client.talk(&[
+        ("CLIENT SETNAME job", "+OK"),
+        ("CLIENT SETINFO LIB-NAME pool", "+OK"),
+        ("RESET", "+RESET"),
+    ]);
+    let info = client.query("CLIENT INFO");
+    assert!(info.contains(" name= ") && info.contains(" lib-name=pool "), "{info}");
+}
+
+#[test]
+fn a_setting_applies_to_the_rest_of_its_transaction() {
+    let server = Server::standalone(SERVER, &[]);
+    let mut subscriber = server.connect();
+    subscriber.run("SUBSCRIBE __keyevent@0__:set");
+    server.run_all(&["MULTI", "CONFIG SET notify-keyspace-events EA", "SET a 1", "EXEC", "SET b 1"]);
+    subscriber.expect("*3\r\n$7\r\nmessage\r\n$18\r\n__keyevent@0__:set\r\n$1\r\na\r\n");
+}

@@ -648,9 +648,12 @@ impl Client {
         change(self.labels.lock().get_or_insert_default());
     }
 
-    /// Forgets what it called itself (`RESET`).
+    /// Forgets what it called itself (`RESET`). The library stays: a pool does not send it again.
     pub(crate) fn unlabel(&self) {
-        *self.labels.lock() = None;
+        if let Some(labels) = self.labels.lock().as_mut() {
+            labels.name = String::new();
+            labels.redirects = false;
+        }
     }
 
     /// Ends it: its task closes the connection when it next runs, which is at once.

@@ -183,6 +183,7 @@ pub(super) fn nested(
             admin::server::time(batch.engine.frozen_time, batch.engine.clock.total(), reply)
         }
         Handler::Node(command) => match on_node(&batch.env, batch.session, command, args, reply) {
+            Flow::Done if command == NodeCommand::ConfigSet => batch.engine.refresh_settings(node),
             flow @ Flow::Defer(_) => {
                 answer_at_once(&batch.env.thread.node, batch.session, flow, args, begin, reply)
             }

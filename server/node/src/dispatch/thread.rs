@@ -138,12 +138,17 @@ impl EngineSide {
     /// Takes over the settings and the shard's time as they are now.
     #[inline]
     pub(crate) fn refresh(&mut self, node: &Node) {
+        self.refresh_settings(node);
+        self.clock = node.effects.clock.offsets();
+    }
+
+    #[inline]
+    pub(super) fn refresh_settings(&mut self, node: &Node) {
         let settings = node.config.settings();
         if !Arc::ptr_eq(&self.settings, &settings) {
             self.settings = Arc::clone(&settings);
             self.memory_rules = node.config.memory_rules();
         }
-        self.clock = node.effects.clock.offsets();
     }
 
     /// The surroundings of commands that run now, by the steady clock.
