@@ -61,9 +61,12 @@ impl LastWrite {
             return;
         }
         let label = cluster.replication().freshness.label().clone();
-        // Otherwise the label may be a successor's, and the writes are not acknowledged.
+        // Otherwise the label may be a successor's.
         if cluster.replication().reign.commit(condition.reign).is_some() {
             *self = Self { epoch: condition.reign, label, offset };
+        } else if cluster.replication().reign.was_handed_over(condition.reign) {
+            // The writes are acknowledged all the same. Without a record, a token covers all that this node has.
+            *self = Self::default();
         }
     }
 

@@ -208,10 +208,14 @@ impl Reign {
             // Last: then what was read before is of this reign.
             reign: self.number.load(Ordering::SeqCst),
         };
-        if seen.reign == stake.reign + 1 && self.handed_over.load(Ordering::SeqCst) == stake.reign {
+        if seen.reign == stake.reign + 1 && self.was_handed_over(stake.reign) {
             return Verdict::Send;
         }
         stake.judge(&seen, || if is_broken(Mutation::NoLook) { Time(0) } else { Time(clock::lease()) })
+    }
+
+    pub(crate) fn was_handed_over(&self, number: u64) -> bool {
+        self.handed_over.load(Ordering::SeqCst) == number
     }
 
     /// The successor has every write of this epoch, so its pending replies hold. Call it before the epoch's end is published.
