@@ -14,8 +14,9 @@ use nuthatch_cluster::topology::{
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::slot::Slot;
 
+use super::internal::Mistake;
 use super::shard::Shard;
-use super::{Mistake, slots};
+use super::slots;
 use crate::shard_sim::metadata::{joiner, node_id, registration};
 
 /// A topology, and what is slow to derive from it.

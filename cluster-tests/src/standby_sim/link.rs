@@ -14,8 +14,9 @@ use nuthatch_cluster::standby::sender::Sender;
 use nuthatch_proto::slot::Slot;
 
 use super::checks::Checker;
+use super::internal::{Mistake, Report};
 use super::shard::{Entry, Record, Shard};
-use super::{Mistake, Report, SLOTS, slots};
+use super::{SLOTS, slots};
 use crate::sim::random::Random;
 
 #[derive(Debug)]

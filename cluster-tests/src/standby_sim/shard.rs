@@ -12,7 +12,8 @@ use nuthatch_proto::ids::{Epoch, ReplicationOffset, ShardId};
 use nuthatch_proto::slot::Slot;
 
 use super::cluster::View;
-use super::{Mistake, SLOTS, slots};
+use super::internal::Mistake;
+use super::{SLOTS, slots};
 
 /// Appends a number to a slot, or empties it.
 pub(super) type Record = (Slot, Option<u64>);

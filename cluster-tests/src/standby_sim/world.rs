@@ -13,9 +13,10 @@ use nuthatch_proto::slot::Slot;
 
 use super::checks::Checker;
 use super::cluster::Cluster;
+use super::internal::{Mistake, Options, Report, Scenario};
 use super::link::{Follower, Limits};
 use super::shard::{Entry, Shard};
-use super::{Mistake, Options, RUNS, Report, SLOTS, Scenario, slots};
+use super::{RUNS, SLOTS, slots};
 use crate::sim::Violation;
 use crate::sim::random::Random;
 
