@@ -101,7 +101,11 @@ fn source_entries() -> Result<String, Trouble> {
 fn stanzas(content: &str) -> String {
     let of_debian = content
         .split("\n\n")
-        .filter(|stanza| stanza.contains("/debian\n") || stanza.contains("ubuntu-archive-keyring"))
+        .filter(|stanza| {
+            ["/debian\n", "/debian/\n", "/debian.list\n", "ubuntu-archive-keyring"]
+                .iter()
+                .any(|mark| stanza.contains(mark))
+        })
         .filter(|stanza| stanza.contains("Types: deb\n"));
     of_debian.map(|stanza| stanza.replace("Types: deb\n", "Types: deb-src\n") + "\n\n").collect()
 }

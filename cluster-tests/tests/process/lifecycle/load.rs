@@ -27,7 +27,7 @@ use super::{memory, pick};
 
 const CONSUMED: [Sink; 3] = [Sink::Queue, Sink::Stream, Sink::Channel];
 
-/// Writers do not pause for this long after a step begins, so that its fault meets requests in flight.
+/// Writers do not pause for this long around a fault, so that it meets requests in flight.
 const BURST: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy)]
@@ -83,8 +83,16 @@ impl Load {
             load.groups.push(group);
         }
         load.await_progress(&CONSUMED);
-        load.enter(Phase::Writing { burst_end: Instant::now() + BURST });
+        for mut history in load.groups.iter().map(|group| group.history.lock()) {
+            history.began_at = history.items.len();
+        }
+        load.burst();
         load
+    }
+
+    pub(super) fn burst(&self) {
+        self.enter(Phase::Writing { burst_end: Instant::now() + BURST });
+        self.writers.iter().for_each(|writer| writer.thread().unpark());
     }
 
     fn enter(&self, phase: Phase) {
@@ -113,10 +121,11 @@ impl Load {
     }
 
     /// Checks that every client works again, stops the writers, and checks what the clients have seen.
-    pub(super) fn finish(&self, deployment: &Deployment, allowance: &Allowance) {
+    pub(super) fn finish(&mut self, deployment: &Deployment, allowance: &Allowance) {
         self.await_progress(&CONSUMED);
         self.enter(Phase::Draining);
         eventually("the writers get their last replies", || self.writers.iter().all(JoinHandle::is_finished));
+        self.writers.drain(..).for_each(|writer| writer.join().expect("the writer ends normally"));
         for group in &self.groups {
             let reads = [
                 format!("LRANGE {} 0 -1", group.key(Sink::List)),
@@ -125,12 +134,12 @@ impl Load {
             let stored = Form::Plain.run(&mut deployment.owner(group.tag).server.connect(), &reads);
             let is_proxied = group.port == Port::Proxy
                 || (group.port == Port::Sentinel && deployment.has(Feature::Sharded));
-            for error in &group.history.lock().errors {
-                assert!(allowance.permits(error, is_proxied), "{} {error}", group.prefix);
-            }
             group.wait_for(|history| {
                 history.check(&items(&stored[0]), &items(&stored[1]), allowance, is_proxied)
             });
+            for error in &group.history.lock().errors {
+                assert!(allowance.permits(error, is_proxied), "{} {error}", group.prefix);
+            }
         }
     }
 
@@ -187,9 +196,15 @@ impl Group {
         *self.phase.lock()
     }
 
+    fn connect(&self, client: &mut Client) -> bool {
+        let unexpected = client.connect();
+        self.history.lock().errors.extend(unexpected);
+        client.is_connected()
+    }
+
     fn write(&self, mut client: Client) {
         while let Phase::Writing { burst_end } = self.phase() {
-            if !client.is_connected() && !client.connect() {
+            if !client.is_connected() && !self.connect(&mut client) {
                 continue;
             }
             let begun = Instant::now();
@@ -201,7 +216,7 @@ impl Group {
             }
             if begun > burst_end {
                 // A slow build gets less load.
-                thread::sleep(
+                thread::park_timeout(
                     (begun.elapsed() * 8).clamp(Duration::from_millis(10), Duration::from_millis(50)),
                 );
             }
@@ -237,7 +252,7 @@ impl Group {
         client.avoids_standby = sink == Sink::Channel;
         while !matches!(self.phase(), Phase::Done) {
             let is_new = !client.is_connected();
-            if is_new && !client.connect() {
+            if is_new && !self.connect(&mut client) {
                 continue;
             }
             let request = match sink {

@@ -67,7 +67,7 @@ impl<'a> Run<'a> {
         let begun = Instant::now();
         self.trace.push(step.name.to_owned());
         self.allowance = Allowance::default();
-        let is_mixed = self.deployment.has(Feature::Mixed);
+        let is_mixed = self.deployment.has(Feature::Mixed) && self.deployment.is_cluster();
         memory::fill(&self.deployment, self.rng.next_u64());
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
         // A standby that has missed the replacement of all nodes needs `follow` with a new address.
@@ -81,10 +81,10 @@ impl<'a> Run<'a> {
             // The last release answers UNCERTAIN to the requests that are pending at a handover.
             self.allow(Disruption::Crash);
             // Once removed from the single layout, its proxy port counts as sharded.
-            self.allowance.errors.push("CROSSSLOT");
+            self.allowance.errors.extend(self.deployment.has(Feature::Single).then_some("CROSSSLOT"));
         }
         self.deployment.settle();
-        let load = self.load.take().expect("it was started");
+        let mut load = self.load.take().expect("it was started");
         load.finish(&self.deployment, &self.allowance);
         self.check();
         load.clean_up(&self.deployment);
@@ -119,7 +119,9 @@ impl<'a> Run<'a> {
         self.trace.last_mut().expect("a step has begun").extend(["; ", detail.as_ref()]);
     }
 
+    /// Call it just before the disruption.
     pub(super) fn allow(&mut self, disruption: Disruption) {
+        self.load.iter().for_each(Load::burst);
         self.allowance.disruption = self.allowance.disruption.max(disruption);
     }
 

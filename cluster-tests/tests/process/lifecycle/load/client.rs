@@ -106,16 +106,20 @@ impl Client {
         self.connection.is_some()
     }
 
-    /// Tries the next node, and backs off if that fails.
-    pub(super) fn connect(&mut self) -> bool {
-        self.connection = self.open().ok();
+    /// Tries the next node, and backs off if that fails. Returns an error reply that no node should give.
+    pub(super) fn connect(&mut self) -> Option<String> {
+        let refusal = self.open().ok().flatten();
         self.failures = if self.is_connected() { 0 } else { self.failures + 1 };
         thread::sleep(Duration::from_millis(self.failures.min(12).pow(2)));
-        self.is_connected()
+        let is_expected = |error: &String| match error.split(' ').next() {
+            Some("MOVED" | "MASTERDOWN") => self.port != Port::Proxy,
+            code => matches!(code, Some("READONLY" | "LOADING" | "CLUSTERDOWN")),
+        };
+        refusal.filter(|error| !is_expected(error))
     }
 
-    /// Connections have no timeout: the run notices a client that makes no progress.
-    fn open(&mut self) -> io::Result<Connection<Box<dyn Stream>>> {
+    /// Returns the error if the node takes no writes. Connections have no timeout: the run notices a client that makes no progress.
+    fn open(&mut self) -> io::Result<Option<String>> {
         let mut endpoints = self.directory.endpoints.lock().clone();
         endpoints.retain(|endpoint| !(endpoint.is_standby && self.avoids_standby));
         self.node += 1;
@@ -138,10 +142,9 @@ impl Client {
             let port = address.as_elements().and_then(|address| address.get(1)?.as_text()?.parse().ok());
             connection = Connection::new(dial(port.ok_or(io::ErrorKind::NotFound)?)?);
         }
-        if let Some(refusal) = connection.ask(&format!("DEL {{{}}}missing", self.tag))?.as_error() {
-            return Err(io::Error::other(refusal));
-        }
-        Ok(connection)
+        let refusal = connection.ask(&format!("DEL {{{}}}missing", self.tag))?.as_error().map(str::to_owned);
+        self.connection = Some(connection).filter(|_| refusal.is_none());
+        Ok(refusal)
     }
 
     /// Sends a pipeline, and returns its replies. An empty request only waits for a message.

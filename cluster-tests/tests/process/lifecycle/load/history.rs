@@ -83,6 +83,8 @@ pub(super) struct History {
     pub(super) received: [Vec<usize>; 4],
     pub(super) unanswered_pops: usize,
     pub(super) errors: BTreeSet<String>,
+    /// The first item of the step.
+    pub(super) began_at: usize,
     /// The first item that was sent after the servers had recovered.
     pub(super) recovered_at: usize,
 }
@@ -115,6 +117,10 @@ impl History {
         let mut lost_jobs = self.missing(Sink::Queue, jobs)?;
         if allowance.loses_writes {
             lost_jobs.retain(|&item| item >= self.recovered_at);
+            self.check_order(
+                Sink::Queue,
+                &Vec::from_iter(jobs.iter().copied().filter(|&item| item >= self.recovered_at)),
+            )?;
         } else {
             expect_none("entries were read and then lost", &Vec::from_iter(entries.difference(&stream)))?;
             self.check_order(Sink::Queue, jobs)?;
@@ -134,7 +140,7 @@ impl History {
         }
         self.check_order(Sink::Channel, &messages)?;
         let mut lost_messages = self.missing(Sink::Channel, &messages)?;
-        lost_messages.retain(|item| is_calm && Some(item) > messages.first());
+        lost_messages.retain(|item| is_calm && *item >= self.began_at);
         expect_none("the subscriber missed", &lost_messages)
     }
 
