@@ -207,3 +207,18 @@ fn a_restarted_node_serves_as_soon_as_it_reports_ok() {
         assert_eq!(replies[1].as_text(), Some("value"), "{replies:?}");
     }
 }
+
+#[test]
+fn commands_wait_out_a_long_failover_timeout_after_a_restart_from_disk() {
+    let mut nodes = shard::<2>(&["--appendonly", "yes", "--cluster-failover-timeout", "4000"]);
+    nodes[0].run_all(&["SET key value", "WAITAOF 1 1 0"]);
+    nodes.iter_mut().for_each(Server::kill);
+    nodes.iter_mut().for_each(Server::restart);
+    eventually("a node serves", || {
+        nodes.iter().any(|node| {
+            let reply = node.poll("GET key");
+            assert!(!reply.as_ref().is_err_and(|error| error.starts_with("TRYAGAIN")), "{reply:?}");
+            reply.as_deref() == Ok("value")
+        })
+    });
+}

@@ -430,7 +430,10 @@ impl Driver {
             // Whoever came between the shutting and the news would be told to try again.
             let mut gates = self.gates.lock();
             if gates.are_concerned(&topology) || gates.is_awaited(&topology, &standing) {
-                self.shared.replication.pause.hold(Switch::Arriving, clock::now());
+                // After a restart from disk, a longer lease takes longer to expire.
+                let mut start = clock::now();
+                start.0 += topology.longest_timings(standing.me()).extra_wait_ms();
+                self.shared.replication.pause.hold(Switch::Arriving, start);
             }
             gates.shut_lost(&topology, &standing);
         }
