@@ -30,7 +30,8 @@ OWN = [
     ),
     Difference(
         "stream-nodes",
-        "The `radix-tree-*` fields of `XINFO` count Nuthatch's own nodes.",
+        "The `radix-tree-*` fields of `XINFO` count Nuthatch's own nodes, and trimming with `~` removes such nodes.",
+        Rule("X(ADD|TRIM) .* ~ .*LIMIT [1-9]"),
         Rule("XINFO STREAM", view=lambda frame: without(frame, b"radix-tree-keys radix-tree-nodes")),
     ),
     Difference(
@@ -218,7 +219,7 @@ VALKEY = [
     Difference(
         "blocked-types",
         "As in Redis 7.0, a blocked client ignores that another of its keys has got the wrong type.",
-        Rule("B.*|XREAD.*", "-WRONGTYPE", r"[*%]|-\(no reply", when="woken", diverges=True),
+        Rule("B.*|XREAD.*", "-WRONGTYPE", r"[*%]|-\(blocks", when="woken", diverges=True),
     ),
     Difference(
         "merge-key",

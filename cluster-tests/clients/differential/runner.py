@@ -9,6 +9,7 @@ import socket
 from collections import Counter
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import chain
+from select import select
 
 from harness import Frame, ReplyError
 
@@ -207,9 +208,20 @@ class Run:
             if theirs != ours and not self.accepted.explains(call.text(), tags, theirs, ours):
                 raise Mismatch(call.name, show(theirs), show(ours))
 
+    def check_refused_waits(self) -> None:
+        """A wait that the peer ends for a key's type affects the replies of others, so it is looked at first."""
+        if self.blocked:
+            # The round trip lets the peer finish writing to all clients.
+            self.peer.flags()
+        for number, step in self.blocked.items():
+            theirs = self.clients[number][0]
+            if select([theirs.socket], [], [], 0)[0] and theirs.socket.recv(10, socket.MSG_PEEK) == b"-WRONGTYPE":
+                self.accepted.explains(step.calls[0].text(), {"woken"}, ("-", b"WRONGTYPE"), ("-", b"(blocks)"))
+
     def compare_replies(self, step: Step) -> None:
         queue: list[Call] = []
         replies = [client.replies(step.calls) for client in self.clients[step.client]]
+        self.check_refused_waits()
         for call, theirs, ours in zip(step.calls, *replies, strict=True):
             if theirs == ours == ("+", b"QUEUED"):
                 queue.append(call)
