@@ -63,10 +63,8 @@ pub(super) fn write(deployment: &Deployment, data: &mut Data, rng: &mut Rng, n: 
             let moves = [format!("RENAME {key} elsewhere"), format!("RENAME elsewhere {key}")];
             lines.splice(2..2, moves.into_iter().filter(|_| n.is_multiple_of(2)));
         }
-        let form = match Form::draw(&deployment.features, rng) {
-            Form::Plain if lines.len() > 2 => Form::Transaction,
-            form => form,
-        };
+        let form = Form::draw(&deployment.features, rng);
+        let form = if form == Form::Plain && lines.len() > 2 { Form::Transaction } else { form };
         let entry = &deployment.nodes[(n / 3) as usize % deployment.nodes.len()].server;
         let is_proxied = deployment.is_cluster() && n.is_multiple_of(3);
         let mut connection = if is_proxied { entry.connect_proxy() } else { node.server.connect() };

@@ -135,7 +135,9 @@ impl Client {
         };
         let mut connection = Connection::new(match self.port {
             Port::Unix => Box::new(UnixStream::connect(&endpoint.socket)?),
-            port => dial(tls_port.map_or(endpoint.ports[port as usize], |first| first + port as u16))?,
+            port @ (Port::Data | Port::Proxy | Port::Sentinel) => {
+                dial(tls_port.map_or(endpoint.ports[port as usize], |first| first + port as u16))?
+            }
         });
         if self.port == Port::Sentinel {
             let address = connection.ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
@@ -154,9 +156,9 @@ impl Client {
         let connection = self.connection.as_mut().expect("it has connected");
         // If this fails, the replies that have arrived still count.
         let _ = connection.write_all(&bytes);
-        let as_reply = |error: io::Error| match error.kind() {
-            io::ErrorKind::Other | io::ErrorKind::InvalidData => Frame::Error(format!("MALFORMED {error}")),
-            _ => Frame::Error(CLOSED.to_owned()),
+        let as_reply = |error: io::Error| {
+            let is_malformed = matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::InvalidData);
+            Frame::Error(if is_malformed { format!("MALFORMED {error}") } else { CLOSED.to_owned() })
         };
         let replies: Vec<_> = requests.iter().map(|_| connection.frame().unwrap_or_else(as_reply)).collect();
         self.connection.take_if(|_| first_error(&replies).is_some());

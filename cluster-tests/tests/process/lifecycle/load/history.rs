@@ -24,6 +24,8 @@ pub(crate) struct Allowance {
     pub(crate) disruption: Disruption,
     /// Whether each key may lose one run of acknowledged writes.
     pub(crate) loses_writes: bool,
+    /// Whether a write may be lost that was read, but not yet stored and acknowledged.
+    pub(crate) loses_unstored: bool,
     /// The beginnings of further errors.
     pub(crate) errors: Vec<&'static str>,
 }
@@ -35,6 +37,7 @@ impl Allowance {
             Some("MOVED" | "READONLY" | "MASTERDOWN" | "UNBLOCKED" | CLOSED) if !is_proxied => {
                 Disruption::Handover
             }
+            Some("TRYAGAIN") if !is_proxied => Disruption::Shutdown,
             Some("CLUSTERDOWN" | "LOADING" | "UNCERTAIN" | CLOSED) => Disruption::Shutdown,
             _ => return false,
         };
@@ -122,7 +125,8 @@ impl History {
                 &Vec::from_iter(jobs.iter().copied().filter(|&item| item >= self.recovered_at)),
             )?;
         } else {
-            expect_none("entries were read and then lost", &Vec::from_iter(entries.difference(&stream)))?;
+            let undone = entries.difference(&stream).filter(|_| !allowance.loses_unstored);
+            expect_none("entries were read and then lost", &Vec::from_iter(undone))?;
             self.check_order(Sink::Queue, jobs)?;
         }
         // An entry node that shuts down drops the replies that it awaits.

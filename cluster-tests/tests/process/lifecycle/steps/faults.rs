@@ -51,6 +51,7 @@ impl Run<'_> {
             true => nodes.len() > 1,
             false => nodes.contains(&self.deployment.primaries()[0]),
         };
+        self.allowance.loses_unstored |= uses_files && !is_clean;
         if uses_files && !has_saved && !self.deployment.has(Log) {
             (0..self.deployment.shards.len())
                 .for_each(|shard| self.allow_rollback(shard, self.oldest_on_disk(shard)));
@@ -129,6 +130,7 @@ pub(super) fn fill_disk(run: &mut Run<'_>) {
     run.versions.push(data);
     run.allow(Disruption::Crash);
     run.allowance.errors.push("MISCONF");
+    run.allowance.loses_unstored = crashes;
 
     let set = format!("SET {key} {n}");
     run.deployment.nodes[index].machine.fill_disk();

@@ -46,12 +46,12 @@ pub(super) fn save(run: &mut Run<'_>) {
 pub(super) fn reach_save_point(run: &mut Run<'_>) {
     run.write_keys(10);
     run.deployment.servers().for_each(|server| server.ok("CONFIG RESETSTAT"));
+    let counts = Vec::from_iter(run.deployment.servers().map(|server| server.number("rdb_saves")));
     run.deployment.configure(&[("save", "1 1")]);
-    for server in run.deployment.servers() {
+    for (server, before) in run.deployment.servers().zip(counts) {
         // The first save may have begun before the writes.
         eventually("the writes are saved", || {
-            server.info("rdb_changes_since_last_save") == "0"
-                || !["0", "1"].contains(&&*server.info("rdb_saves"))
+            server.info("rdb_changes_since_last_save") == "0" || server.number("rdb_saves") >= before + 2
         });
     }
     run.deployment.configure(&run.deployment.persistence());
