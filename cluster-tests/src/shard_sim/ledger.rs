@@ -145,7 +145,9 @@ impl Ledger {
     ) -> Result<(), String> {
         let process = nodes[place].process.as_ref().ok_or("a dead process commits")?;
         let member = process.member.as_ref().ok_or("an unregistered process commits")?;
-        let epoch = member.shard().epoch.0;
+        // A handover commits the log of the epoch that it ends.
+        let ended = process.handed_over.filter(|_| member.standing().is_none());
+        let epoch = ended.unwrap_or(member.shard().epoch.0);
         let committer = *self.committers.entry(epoch).or_insert(member.me());
         if committer != member.me() {
             return Err(format!("I-a: {committer:?} and {:?} commit at epoch {epoch}", member.me()));

@@ -233,7 +233,7 @@ pub struct Process {
     written: [u64; KEYS],
     held: Vec<Reply>,
     /// The last epoch that ended in a planned failover.
-    handed_over: Option<u64>,
+    pub(super) handed_over: Option<u64>,
     patience: Patience,
     proposals: BTreeMap<u64, (Proposed, u64)>,
     /// The machine has asked for a pause, and is to hear at the next tick that there is one.
@@ -301,6 +301,7 @@ impl Process {
             }
             if member.hands_over_in(&view.shard) {
                 self.handed_over = Some(member.shard().epoch.0);
+                done.push(Effected::Committed(member.log().end().0));
             }
             return self.step(world_ms, now, Input::View(view.shard.clone()), &[], done);
         }

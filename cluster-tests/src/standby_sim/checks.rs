@@ -18,6 +18,8 @@ pub(super) struct Checker {
     pub(super) parents: BTreeMap<u64, u64>,
     /// The writes of copies that an operator has replaced. An old snapshot may bring them back.
     pub(super) released: BTreeSet<u64>,
+    /// By `replace_before`, when a primary that knew no later one last applied a batch.
+    pub(super) applied_under: BTreeMap<u64, u64>,
     /// The times and numbers of the acknowledged writes that must survive.
     acknowledged: [Vec<(u64, u64)>; SLOTS],
     /// When a loss was last allowed. A write's number is the time when it ran.

@@ -167,6 +167,10 @@ impl Follower {
             is_idle = update.is_idle && applied.is_empty();
             Ok::<_, Infallible>((!is_idle).then_some(shard.end() + 1 + u64::from(is_separate)))
         });
+        // A replacement takes effect at each primary when that learns of it.
+        checker.applied_under.insert(self.pair.replace_before, now);
+        let unaware = checker.applied_under.range(..self.pair.replace_before).map(|(_, time)| time + 1);
+        let replace_before = unaware.fold(self.pair.replace_before, u64::max);
         for (slot, new) in note.iter().filter(|(slot, _)| shard.checkpoint(*slot).is_complete(&self.pair)) {
             let is_discarded = !new.is_complete(&self.pair);
             if is_discarded && capacity.can_stage {
@@ -176,7 +180,7 @@ impl Follower {
             if (is_discarded || reset.contains(&slot))
                 && let Some(last) = shard.last(slot).filter(is_ahead)
             {
-                if shard.checkpoint(slot).time < self.pair.replace_before {
+                if shard.checkpoint(slot).time < replace_before {
                     checker.released.extend(shard.keys(slot));
                 } else if !checker.released.contains(&last) {
                     return Err(format!("a source that lost writes to slot {slot} erases its copy"));

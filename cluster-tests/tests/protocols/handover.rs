@@ -113,7 +113,7 @@ mod standby {
             (Mistake::SameRunId, Scenario::Rollbacks),
         ] {
             let options = Options { scenario, mistake: Some(mistake), trace: false };
-            RUNS.check_noticed(SEEDS, &format!("{mistake:?}"), options);
+            RUNS.check_noticed(10 * SEEDS, &format!("{mistake:?}"), options);
         }
     }
 }
