@@ -49,7 +49,9 @@ OWN = [
         "A client blocked on several streams gets only the first that has entries.",
         Rule(r"XREAD\w* .*BLOCK .*STREAMS (\S+ )*(?P<key>[A-Z]\S+) (\S+ )*(?P=key)"),
         Rule(
-            "XREAD .*BLOCK", view=lambda frame: (frame[0], frame[1] and frame[1][: 1 + (frame[0] == "%")]), when="woken"
+            "XREAD .*BLOCK",
+            view=lambda frame: (frame[0], frame[1][: 1 + (frame[0] == "%")]) if isinstance(frame[1], list) else frame,
+            when="woken",
         ),
     ),
     Difference(

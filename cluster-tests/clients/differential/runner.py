@@ -9,7 +9,6 @@ import socket
 from collections import Counter
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import chain
-from select import select
 
 from harness import Frame, ReplyError
 
@@ -215,7 +214,7 @@ class Run:
             self.peer.flags()
         for number, step in self.blocked.items():
             theirs = self.clients[number][0]
-            if select([theirs.socket], [], [], 0)[0] and theirs.socket.recv(10, socket.MSG_PEEK) == b"-WRONGTYPE":
+            if theirs.has_input() and theirs.socket.recv(10, socket.MSG_PEEK) == b"-WRONGTYPE":
                 self.accepted.explains(step.calls[0].text(), {"woken"}, ("-", b"WRONGTYPE"), ("-", b"(blocks)"))
 
     def compare_replies(self, step: Step) -> None:

@@ -1,4 +1,4 @@
-//! [`Cluster`] for scripts, which start their nodes themselves.
+//! Runs [`Cluster`] for scripts, which start their nodes themselves.
 //!
 //! Waits until running nodes are a healthy cluster. Given a number of shards, it assigns roles first.
 
