@@ -99,6 +99,13 @@ impl Subscriber for Disk {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("a load or full resync is in progress")]
+struct Incomplete;
+
+const RESET_POLLS: usize = 200;
+const RESET_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 impl Disk {
     /// Notes where snapshots go, and whether save points are the only persistence.
     pub(crate) fn set_dump(&self, path: PathBuf, only_saves: bool) {
@@ -204,9 +211,24 @@ impl Disk {
     pub(crate) fn while_whole<R>(&self, work: impl FnOnce() -> io::Result<R>) -> io::Result<R> {
         let resyncing = self.resyncing.lock();
         if *resyncing || !self.is_loaded() {
-            return Err(io::Error::new(io::ErrorKind::Interrupted, "a load or full resync is in progress"));
+            return Err(io::Error::new(io::ErrorKind::Interrupted, Incomplete));
         }
         work()
+    }
+
+    /// Repeats a save that has found the data incomplete, if it is complete a moment later. That is so when a shard starts empty,
+    /// which a cluster node does just after it has begun to answer clients.
+    pub(crate) fn outlast_reset<R>(&self, mut save: impl FnMut() -> io::Result<R>) -> io::Result<R> {
+        let saved = save();
+        if saved.as_ref().err().and_then(io::Error::get_ref).is_some_and(|cause| cause.is::<Incomplete>()) {
+            for _ in 0..RESET_POLLS {
+                if self.is_whole() {
+                    return save();
+                }
+                std::thread::sleep(RESET_POLL_INTERVAL);
+            }
+        }
+        saved
     }
 
     /// Waits for the loading at startup. Never returns if that fails: the node stops instead.
@@ -232,5 +254,19 @@ impl Disk {
         if let Err(error) = log.and(snapshot) {
             tracing::error!(%error, "Cannot move the unused data files aside");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_save_outlasts_a_shard_that_starts_empty() {
+        let disk = Disk::default();
+        disk.set_loaded(None);
+        disk.begin_resync();
+        disk.outlast_reset(|| disk.while_whole(|| Ok(())).inspect_err(|_| disk.end_resync()))
+            .expect("it is whole again");
     }
 }

@@ -42,7 +42,7 @@ pub(crate) fn save(node: &Node, purpose: Purpose) -> io::Result<()> {
     let settings = Arc::clone(&node.config.settings());
     let files = &node.effects.disk.files;
     let saved = files.lock_snapshot(&settings.dump_path()).and_then(|is_new| {
-        write(node, &settings, purpose).inspect_err(|_| {
+        node.effects.disk.outlast_reset(|| write(node, &settings, purpose)).inspect_err(|_| {
             if is_new && settings.save_points.is_empty() {
                 files.unlock_snapshot(None);
             }
