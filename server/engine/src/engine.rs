@@ -231,6 +231,11 @@ impl Engine {
         self.attending.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Makes all later numbers higher than one that another engine gave.
+    pub(crate) fn skip_past_number(&self, number: u64) {
+        self.attending.fetch_max(number.min(u64::MAX / 2) + 1, Ordering::Relaxed);
+    }
+
     /// The slot at a place, if its database was ever used.
     pub(crate) fn existing_slot(&self, place: Place) -> Option<&SlotCell> {
         self.databases.existing(place.db).map(|database| &database.slots[place.slot.index()])

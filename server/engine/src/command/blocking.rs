@@ -125,18 +125,25 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Tries a command; what it waits for, if it has not replied.
+/// Tries a command; what it waits for, if it has not replied. One that `was_blocked` ignores keys of other types, as it did then.
 pub(crate) fn attempt<'a>(
     command: DataCommand,
+    was_blocked: bool,
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'a>,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<Option<Request<'a>>, CommandError> {
     if matches!(command, DataCommand::XRead | DataCommand::XReadGroup) {
-        return read::attempt(command == DataCommand::XReadGroup, cx, slots, args, reply);
+        return read::attempt(command == DataCommand::XReadGroup, was_blocked, cx, slots, args, reply);
     }
     match Request::parse(command, args, cx.now)? {
+        Some(request) if was_blocked => {
+            let kind = Some(request.demand.kind());
+            let key =
+                request.keys.iter().find(|key| slots.entry(cx, key).and_then(|entry| entry.kind()) == kind);
+            Ok((!request.demand.take(cx, slots, key.into_iter(), reply)?).then_some(request))
+        }
         Some(request) if request.demand.take(cx, slots, request.keys.iter(), reply)? => Ok(None),
         Some(request) => Ok(Some(request)),
         None => super::run(command, cx, slots, args, reply).map(|()| None),
@@ -170,7 +177,7 @@ pub(super) fn at_once(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    if let Some(request) = attempt(command, cx, slots, args, reply)? {
+    if let Some(request) = attempt(command, false, cx, slots, args, reply)? {
         request.demand.reply_in_vain(reply);
     }
     Ok(())

@@ -35,6 +35,8 @@ use crate::value::Kind;
 pub struct Wait {
     waiter: Arc<Waiter>,
     keys: BTreeSet<(Place, Box<[u8]>)>,
+    /// With repetitions.
+    key_count: usize,
     deadline: Option<Timestamp>,
 }
 
@@ -47,6 +49,15 @@ impl Wait {
     /// Whether time alone can bring it entries (XREADGROUP CLAIM), which the caller learns from [`Engine::has_claimable`].
     pub fn claims(&self) -> bool {
         matches!(&self.waiter.demand, Demand::Stream(reader) if reader.claim.is_some())
+    }
+
+    /// For an XREAD with these arguments, its IDs with `$` and `+` resolved. Empty for other commands.
+    #[doc(hidden)]
+    pub fn stream_ids(&self, args: Args<'_>) -> Vec<String> {
+        let Demand::Stream(reader) = &self.waiter.demand else { return Vec::new() };
+        let keys = args.skip(args.len() - 2 * self.key_count).take(self.key_count);
+        let ids = keys.iter().filter_map(|key| reader.after.get(key).filter(|_| reader.member.is_none()));
+        ids.map(|id| format!("{}-{}", id.ms, id.seq)).collect()
     }
 
     /// Until when; none is for ever.
@@ -118,8 +129,10 @@ impl Engine {
         } else {
             Vec::new()
         };
+        let id = self.next_number();
         let waiter = Arc::new(Waiter {
-            id: self.next_number(),
+            id,
+            rank: mailbox.resumed_rank().inspect(|&rank| self.skip_past_number(rank)).unwrap_or(id),
             demand: request.demand,
             priorities,
             destination: destination.filter(|place| keys.iter().any(|(own, _)| own != place)),
@@ -132,7 +145,7 @@ impl Engine {
                 slot.attention_mut().wait(key, &waiter);
             }
         }
-        Wait { waiter, keys, deadline: request.deadline }
+        Wait { waiter, keys, key_count: request.keys.len(), deadline: request.deadline }
     }
 
     /// Takes a client whose wait has ended out of the queues it is still in. If it has not, it ends.
@@ -176,7 +189,6 @@ impl Engine {
         for db in 0..self.databases() {
             if let Some(cell) = self.existing_slot(Place { db, slot }) {
                 cell.lock().attend_less(|attention| {
-                    attention.touch_where(|_| true);
                     for waiter in attention.dismiss() {
                         waiter.end(Outcome::Moved);
                     }
@@ -207,7 +219,7 @@ pub fn execute_or_wait(
         cx.sink().begin(db, Running::Data(command, args));
     }
     cx.sink().join();
-    let tried = command::attempt(command, cx, &mut slots, args, reply);
+    let tried = command::attempt(command, mailbox.resumed_rank().is_some(), cx, &mut slots, args, reply);
     cx.sink().part();
     slots.note_reads(cx);
     if slots.is_followed() {

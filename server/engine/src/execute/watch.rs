@@ -57,7 +57,19 @@ impl Watching {
         self.watcher.is_touched()
     }
 
-    /// The same for others to ask.
+    /// The keys with their databases, unless one has changed here. The next primary can then go on watching them.
+    #[doc(hidden)]
+    pub fn unchanged_keys(&self) -> Option<impl Iterator<Item = (usize, &[u8])>> {
+        (!self.watcher.has_seen_change()).then(|| self.keys().map(|(place, key)| (place.db, key)))
+    }
+
+    /// Fails the transaction, as a change of a key does.
+    #[doc(hidden)]
+    pub fn touch(&self) {
+        self.watcher.touch();
+    }
+
+    /// [`Self::is_touched`] for others to ask.
     pub fn flag(&self) -> TouchFlag {
         TouchFlag(Arc::clone(&self.watcher))
     }
@@ -88,7 +100,7 @@ impl Engine {
         key: &[u8],
     ) -> Result<(), Refused> {
         let place = Place { db, slot };
-        if watching.is_touched() || !watching.keys.insert((place, key.into())) {
+        if watching.watcher.has_seen_change() || !watching.keys.insert((place, key.into())) {
             return Ok(());
         }
         let locked = self.lock_slot_unless_reserved(cx.holder, place).map_err(|conflict| cx.refuse(conflict));

@@ -24,11 +24,13 @@ use crate::value::Kind;
 pub(crate) struct Watcher {
     id: u64,
     touched: AtomicBool,
+    /// One of its slots is served elsewhere now, where the keys may change.
+    moved: AtomicBool,
 }
 
 impl Watcher {
     pub(crate) fn new(id: u64) -> Self {
-        Self { id, touched: AtomicBool::new(false) }
+        Self { id, touched: AtomicBool::new(false), moved: AtomicBool::new(false) }
     }
 
     /// Raises the flag.
@@ -37,6 +39,10 @@ impl Watcher {
     }
 
     pub(crate) fn is_touched(&self) -> bool {
+        self.has_seen_change() || self.moved.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn has_seen_change(&self) -> bool {
         self.touched.load(Ordering::Acquire)
     }
 }
@@ -50,17 +56,20 @@ pub(crate) struct Attention {
     destinations: BTreeMap<Place, usize>,
 }
 
+/// By rank and ID.
+type Queue = BTreeMap<(u64, u64), Arc<Waiter>>;
+
 /// Those who wait for one key.
 #[derive(Debug, Default)]
 struct Queues {
-    list: BTreeMap<u64, Arc<Waiter>>,
-    sorted_set: BTreeMap<u64, Arc<Waiter>>,
-    stream: BTreeMap<u64, Arc<Waiter>>,
+    list: Queue,
+    sorted_set: Queue,
+    stream: Queue,
 }
 
 impl Queues {
     /// The queue of those who wait for a value of that type.
-    fn of(&mut self, kind: Kind) -> Option<&mut BTreeMap<u64, Arc<Waiter>>> {
+    fn of(&mut self, kind: Kind) -> Option<&mut Queue> {
         match kind {
             Kind::List => Some(&mut self.list),
             Kind::SortedSet => Some(&mut self.sorted_set),
@@ -117,7 +126,7 @@ impl Attention {
     pub(crate) fn wait(&mut self, key: &[u8], waiter: &Arc<Waiter>) {
         let queues = self.queues.entry(key.into()).or_default();
         let Some(queue) = queues.of(waiter.demand.kind()) else { return };
-        if queue.insert(waiter.id, Arc::clone(waiter)).is_none()
+        if queue.insert((waiter.rank, waiter.id), Arc::clone(waiter)).is_none()
             && let Some(place) = waiter.destination
         {
             *self.destinations.entry(place).or_default() += 1;
@@ -127,7 +136,7 @@ impl Attention {
     /// The client waits for the key no longer.
     pub(crate) fn leave(&mut self, key: &[u8], waiter: &Waiter) {
         let Some(queues) = self.queues.get_mut(key) else { return };
-        let left = queues.of(waiter.demand.kind()).and_then(|queue| queue.remove(&waiter.id));
+        let left = queues.of(waiter.demand.kind()).and_then(|queue| queue.remove(&(waiter.rank, waiter.id)));
         self.after(key, left.as_deref());
     }
 
@@ -167,9 +176,12 @@ impl Attention {
         }
     }
 
-    /// Takes everybody out of all queues.
+    /// Takes everybody out of all queues, and fails the watchers' transactions.
     pub(crate) fn dismiss(&mut self) -> impl Iterator<Item = Arc<Waiter>> {
         self.destinations.clear();
+        for watcher in self.watchers.values().flat_map(BTreeMap::values) {
+            watcher.moved.store(true, Ordering::Release);
+        }
         let queues = std::mem::take(&mut self.queues);
         queues
             .into_values()

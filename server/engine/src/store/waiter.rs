@@ -41,12 +41,20 @@ pub trait Mailbox: Send + Sync {
     fn is_revoked(&self) -> bool {
         false
     }
+
+    /// The [`Waiter::rank`] of the wait that this one continues, possibly from another engine.
+    #[doc(hidden)]
+    fn resumed_rank(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// A client that waits.
 pub struct Waiter {
     /// Ascends in order of arrival.
     pub(crate) id: u64,
+    /// The ID of its first wait, if this one continues that.
+    pub(crate) rank: u64,
     pub(crate) demand: Demand,
     /// The keys of a pop that names several, in the command's order.
     pub(crate) priorities: Vec<(Place, Box<[u8]>)>,
@@ -64,6 +72,12 @@ impl std::fmt::Debug for Waiter {
 }
 
 impl Waiter {
+    /// Of the clients that wait for a key, the one with the lowest rank is served first.
+    #[doc(hidden)]
+    pub fn rank(&self) -> u64 {
+        self.rank
+    }
+
     /// Whether serving it changes data.
     pub fn writes(&self) -> bool {
         match &self.demand {

@@ -297,6 +297,7 @@ impl Reader {
 /// XREAD, or XREADGROUP if `in_group`; what it waits for, if it has not replied.
 pub(in crate::command) fn attempt<'a>(
     in_group: bool,
+    was_blocked: bool,
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'a>,
@@ -304,8 +305,12 @@ pub(in crate::command) fn attempt<'a>(
 ) -> Result<Option<Request<'a>>, CommandError> {
     let Options { manner, waits, deadline, keys, ids } = Options::parse(in_group, args, cx.now)?;
     let mut streams: SmallVec<[_; 8]> = SmallVec::new();
+    let mut mistyped = Vec::new();
     for (key, text) in keys.iter().zip(ids.iter()) {
-        streams.push((key, manner.begin(manner.find(cx, slots, key)?, text)?));
+        match manner.find(cx, slots, key) {
+            Err(_) if was_blocked && !in_group => mistyped.push((key, manner.begin(None, text)?)),
+            stream => streams.push((key, manner.begin(stream?, text)?)),
+        }
     }
     if manner.read(cx, slots, &streams, reply)? {
         return Ok(None);
@@ -314,6 +319,7 @@ pub(in crate::command) fn attempt<'a>(
         reply.null_array();
         return Ok(None);
     }
+    streams.extend(mistyped);
     // Of a key that is named twice the lower ID counts.
     streams.sort_unstable_by_key(|&(_, after)| std::cmp::Reverse(after));
     let after = streams.into_iter().map(|(key, after)| (key.into(), after)).collect();
