@@ -9,7 +9,7 @@ mod tests;
 use std::fmt;
 use std::num::NonZeroU16;
 
-use nuthatch_proto::ids::{LogIndex, NodeId, ShardId};
+use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ShardId};
 
 use super::ClusterVersion;
 use super::ports::PortKind;
@@ -44,6 +44,8 @@ pub enum Property {
     PartialImport(ShardId, LogIndex, bool),
     /// The replication ID of the history that a shard has imported.
     ImportedReplid(ShardId, Option<String>),
+    /// The shard got from the first of these epochs to the second by planned failovers alone, which lose no write.
+    Handovers(ShardId, Epoch, Epoch),
     /// One of a member's Sentinel and proxy ports.
     Port(NodeId, PortKind, Option<NonZeroU16>),
     /// The machine that a member runs on.
@@ -88,7 +90,7 @@ impl Property {
             | Self::MemberDatabases(..)
             | Self::FormerTimeout(..)
             | Self::Configured(..) => ClusterVersion::V4,
-            Self::StandbyHistory(_) => ClusterVersion::V5,
+            Self::StandbyHistory(_) | Self::Handovers(..) => ClusterVersion::V5,
         }
     }
 }

@@ -5,7 +5,7 @@
 
 pub(crate) mod read;
 
-use nuthatch_proto::ids::{LogIndex, NodeId, ShardId};
+use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ShardId};
 
 use super::{Property, Seeds};
 use crate::intent::RECENT_REMOVALS;
@@ -35,6 +35,7 @@ const FORMER_TIMEOUT: &str = "failover-timeout before";
 const SHARD: &str = "shard";
 const DISSOLVING: &str = "dissolving";
 const FORMER_WEIGHT: &str = "former-weight";
+const HANDOVERS: &str = "handovers";
 const IMPORTED: &str = "imported-replid";
 
 pub(crate) fn member_key(node: NodeId, name: &str) -> String {
@@ -92,6 +93,9 @@ pub(crate) fn encode(property: &Property) -> (String, Option<String>) {
             (format!("{PARTIAL_IMPORT} {shard} {index}"), flag(is_set))
         }
         Property::ImportedReplid(shard, replid) => (shard_key(*shard, IMPORTED), replid.clone()),
+        Property::Handovers(shard, from, to) => {
+            (shard_key(*shard, HANDOVERS), Some(format!("{} {}", from.0, to.0)))
+        }
         Property::Port(node, kind, port) => (member_key(*node, port_name(*kind)), text(port)),
         Property::Machine(node, machine) => (member_key(*node, MACHINE), machine.clone()),
         Property::MemberDatabases(node, count) => (member_key(*node, DATABASES), text(count)),
@@ -136,6 +140,10 @@ fn parse(key: &str, value: Option<&str>) -> Option<Property> {
         (SHARD, DISSOLVING) => Property::Dissolving(id.parse().ok()?, value.is_some()),
         (SHARD, FORMER_WEIGHT) => Property::FormerWeight(id.parse().ok()?, number(value)),
         (SHARD, IMPORTED) => Property::ImportedReplid(id.parse().ok()?, value.map(str::to_owned)),
+        (SHARD, HANDOVERS) => {
+            let (from, to) = epochs(value?)?;
+            Property::Handovers(id.parse().ok()?, from, to)
+        }
         (MEMBER, _) => parse_of_member(id.parse().ok()?, name, value)?,
         _ => return None,
     })
@@ -161,6 +169,11 @@ fn parse_of_member(node: NodeId, name: &str, value: Option<&str>) -> Option<Prop
 
 fn number<T: std::str::FromStr>(value: Option<&str>) -> Option<T> {
     value?.parse().ok()
+}
+
+fn epochs(text: &str) -> Option<(Epoch, Epoch)> {
+    let (from, to) = text.split_once(' ')?;
+    Some((Epoch(from.parse().ok()?), Epoch(to.parse().ok()?)))
 }
 
 fn log_index(text: &str) -> Option<LogIndex> {
@@ -197,6 +210,7 @@ fn order_text(order: Order) -> String {
 pub(crate) fn min_version(key: &str) -> ClusterVersion {
     match key {
         HISTORY => ClusterVersion::V5,
+        _ if after(SHARD, key).is_some_and(|rest| rest.ends_with(HANDOVERS)) => ClusterVersion::V5,
         PAIR | SEEDS => ClusterVersion::V4,
         _ if is_scoped(key) => ClusterVersion::V4,
         _ => ClusterVersion::V1,

@@ -76,6 +76,12 @@ pub fn imported_replid(topology: &Topology, shard: ShardId) -> Option<&str> {
     topology.setting(&shard_key(shard, IMPORTED))
 }
 
+/// The earliest epoch from which only planned failovers have led the shard to `epoch`.
+pub fn lossless_since(topology: &Topology, shard: ShardId, epoch: Epoch) -> Epoch {
+    let handovers = topology.setting(&shard_key(shard, HANDOVERS)).and_then(epochs);
+    handovers.filter(|&(_, to)| to == epoch).map_or(epoch, |(from, _)| from)
+}
+
 pub(crate) fn port(topology: &Topology, node: NodeId, kind: PortKind) -> Option<NonZeroU16> {
     number(topology.setting(&member_key(node, port_name(kind))))
 }
