@@ -24,9 +24,8 @@ class Rule:
     Where only the replies can tell that, `diverges` ends the program.
 
     The runner also asks about (MESSAGES), (INTERLEAVING) and (INVALIDATIONS), each followed by the step's commands,
-    and about (EVENT), followed by a client's blocked command. A client that must avoid an event reconnects before it.
-    Three names add a barrier: (IN-TRANSIT) before a subscription, (RESUBSCRIBE) after an event, and (SPREAD) after a
-    change that all members share. The tags are those of `Run`.
+    and about (EVENT). A client that must avoid an event reconnects before it. (SPREAD) adds a barrier after a change
+    that all members share. The tags are those of `Run`.
     """
 
     command: str

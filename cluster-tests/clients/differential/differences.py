@@ -243,31 +243,6 @@ PROXY = [
         Rule("AUTH|ACL|CLIENT|READONLY|READWRITE|ASKING", when="transaction"),
     ),
     Difference(
-        "proxy-script-errors",
-        "A script's own error is retried or replaced if it has the code of a refusal, such as `TRYAGAIN`.",
-        Rule(r"EVAL.*'(TRYAGAIN|CLUSTERDOWN|LOADING|MOVED|ASK)_.*"),
-    ),
-    Difference(
-        "proxy-message-order",
-        "Keyspace notifications, and messages from transactions and scripts, can overtake an earlier `PUBLISH`.",
-        Rule(r"\(MESSAGES\).*; PUBLISH", view=ordered, when="pipeline"),
-    ),
-    Difference(
-        "proxy-large-messages",
-        "A message above 8 MiB is counted, but does not reach the subscribers of other members.",
-        Rule(r"PUBLISH .* <BYTES_\d{8}>"),
-    ),
-    Difference(
-        "proxy-half-close",
-        "A blocking command of a client that closes its sending side gets no reply, and may or may not run.",
-        *(Rule("B[LRZ].*|XREAD.*", when=ending) for ending in ("half-close", "leave")),
-    ),
-    Difference(
-        "proxy-leaving",
-        "While the primary changes, the requests of a client that closes its connection can be dropped.",
-        *(Rule(".*", when=f"overlap {ending}") for ending in ("half-close", "leave")),
-    ),
-    Difference(
         "proxy-settings",
         "A member that restarts does not have what `CONFIG SET` acknowledged. "
         "In a transaction, it reaches only the primary.",
@@ -281,17 +256,6 @@ PROXY = [
         Rule("EVALSHA(_RO)?|SCRIPT (EXISTS|SHOW)", when="moved"),
     ),
     Difference(
-        "proxy-wait",
-        "`WAIT` returns 0 if the connection has unconfirmed writes on a former primary.",
-        Rule("WAIT", ":1", ":0", when="moved"),
-    ),
-    Difference(
-        "proxy-watch",
-        "A change of primary aborts a transaction that watches keys.",
-        Rule(r"\(EVENT\)", when="watching"),
-        Rule("WATCH", when="overlap"),
-    ),
-    Difference(
         "proxy-tracking",
         "A change of primary invalidates all tracked keys.",
         Rule(r"\(EVENT\)", when="tracking"),
@@ -299,37 +263,11 @@ PROXY = [
         Rule(r"\(INVALIDATIONS\)", view=r"\$\(all\) ?", when="moved"),
     ),
     Difference(
-        "proxy-subscribers",
-        "While the primary changes, messages from it can be missed, and subscribers are not counted.",
-        Rule(r"\(EVENT\)", when="subscribed overlap"),
-        Rule(".?SUBSCRIBE", when="overlap"),
-        Rule(r"\(RESUBSCRIBE\)"),
-    ),
-    Difference(
-        "proxy-blocking",
-        "A blocked command starts again at a new primary. It loses its place in line, its elapsed time and its `$`, "
-        "and checks the types of its keys again.",
-        Rule(r"\(EVENT\)", when="competing"),
-        Rule(r"\(EVENT\)", when="blocked overlap"),
-        Rule(r"\(EVENT\) XREAD .* [$+]"),
-        Rule("B.*|XREAD.*", r"-\(blocks\)", "-WRONGTYPE", when="moved", diverges=True),
-    ),
-    Difference(
-        "proxy-interleaving",
-        "A connection's replies can overtake the messages that its earlier commands sent to it, and the reverse.",
-        Rule(r"\(INTERLEAVING\)", ours=r"\*"),
-    ),
-    Difference(
         "proxy-functions",
         "[Functions](FUNCTIONS.md#in-a-cluster) are shared by all members. A repeated change succeeds, and a "
         "transaction cannot make one.",
         Rule("FUNCTION (LOAD|DELETE|FLUSH|RESTORE)", when="transaction"),
         Rule("FUNCTION (LOAD|DELETE|RESTORE)", "-ERR Library .*(already exists|not found)", r"\$lib|\+OK"),
-    ),
-    Difference(
-        "proxy-early-messages",
-        "A subscriber can get a message that was published just before it subscribed.",
-        Rule(r"\(IN-TRANSIT\)"),
     ),
     Difference(
         "proxy-encodings",

@@ -36,7 +36,7 @@ PROGRAM_TAGS = {
     "redirects": "^CLIENT TRACKING .*REDIRECT",
     "notifications": "^PSUBSCRIBE|^SUBSCRIBE .*KEYEVENT",
 }
-STATES = {"WATCH": "watching", "CLIENT TRACKING": "tracking", "SUBSCRIBE": "subscribed"}
+STATES = {"CLIENT TRACKING": "tracking", "SUBSCRIBE": "subscribed"}
 STATES |= {"PSUBSCRIBE": "subscribed", "SSUBSCRIBE": "subscribed"}
 
 
@@ -112,12 +112,7 @@ class Run:
         port = self.ours.withdraw(event)
         self.tags |= {"moved", "overlap"} if event.overlap else {"moved"}
         for number in CLIENTS:
-            tags = self.tags | self.states[number]
-            if step := self.blocked.get(number):
-                others = {key for other in self.blocked.values() if other is not step for key in other.calls[0].keys}
-                tags |= {"blocked", "competing"} if others & set(step.calls[0].keys) else {"blocked"}
-            text = f"(EVENT) {step.calls[0].text() if step else ''}"
-            if self.clients[number][1].port == port or self.accepted.avoids(text, tags):
+            if self.clients[number][1].port == port or self.accepted.avoids("(EVENT)", self.tags | self.states[number]):
                 self.connect(number)
 
     def await_event(self) -> None:
@@ -125,9 +120,6 @@ class Run:
             self.event.result()
             self.event = None
             self.tags.discard("overlap")
-            if self.accepted.avoids("(RESUBSCRIBE)", self.tags):
-                expected = self.peer.count_subscriptions()
-                self.ours.until("subscribers are counted again", lambda: self.ours.count_subscriptions() == expected)
             self.await_blocked()
 
     def await_blocked(self) -> None:
@@ -174,8 +166,6 @@ class Run:
             self.connect(number)
         requests = [[[self.resolve(word, side) for word in call.words()] for call in calls] for side in (0, 1)]
         theirs, ours = self.clients[number]
-        if STATES.get(calls[0].name) == "subscribed" and self.accepted.avoids("(IN-TRANSIT)", self.tags):
-            self.ours.await_messages(ours.port)
         theirs.send(*requests[0])
         if step.may_block and self.peer.blocks(theirs):
             # No member can tell whether a client is blocked while the primary changes.

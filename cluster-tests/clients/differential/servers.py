@@ -49,8 +49,6 @@ class Client(Connection):
                 self.invalidated |= {key for _, key in keys} if keys else {b"(all)"}
             case [(_, b"tracking-redir-broken"), _]:
                 self.invalidated.add(b"(broken)")
-            case [(_, b"pmessage"), _, channel, _] if channel == MARKER:
-                pass
             case [(_, b"message" | b"pmessage" | b"smessage"), *_]:
                 self.messages.append(frame)
             case _:
@@ -164,23 +162,6 @@ class Service:
 
     def count_blocked(self) -> int:
         return sum(map(int, re.findall(r"\nblocked_clients:(\d+)", self.ask("INFO", "clients"))))
-
-    def count_subscriptions(self) -> list[int]:
-        with closing(Connection(self.ports[0], self.timeout)) as connection:
-            counts = [connection.call("PUBLISH", MARKER[1], "")]
-            for kind in ("", "SHARD"):
-                channels = connection.call("PUBSUB", f"{kind}CHANNELS")
-                counts.append(sum(connection.call("PUBSUB", f"{kind}NUMSUB", *channels)[1::2]))
-        return counts
-
-    def await_messages(self, port: int) -> None:
-        """Waits until a member has all earlier messages, by sending it one more on every route."""
-        with closing(Connection(port, self.timeout)) as subscriber:
-            subscriber.call("SUBSCRIBE", MARKER[1])
-            for source in list(self.ports):
-                harness.call(source, "PUBLISH", MARKER[1], "", timeout=self.timeout)
-                subscriber.read()
-            subscriber.call("UNSUBSCRIBE")
 
     def dump(self, key: str) -> bytes:
         connection = Connection(self.ports[0], self.timeout)

@@ -3,10 +3,13 @@
 //! The keys `b` and `c` belong to the first shard, `a` and `d` to the second.
 
 mod faults;
+mod leaving;
+mod messages;
+mod moving;
 
 use std::collections::BTreeSet;
 
-use nuthatch_harness::{Connection, Server};
+use nuthatch_harness::{Cluster, Connection, Server, Shape, eventually};
 use nuthatch_proto::resp::Frame;
 
 use crate::{SERVER, form};
@@ -20,6 +23,21 @@ fn start(options: &[&str]) -> Server {
 
 fn two_shards(options: &[&str]) -> [Server; 2] {
     form([start(options), start(options)], 2, 0)
+}
+
+/// The single layout, with the first node as its primary. A busy machine causes no failover, and ends no wait for a member.
+fn trio(options: &[&str]) -> Cluster {
+    let common =
+        ["--cluster-durability", "insync", "--cluster-failover-timeout", "10000", "--proxy-timeout", "30000"];
+    let nodes = Cluster::start(SERVER, Shape::Single(3), &[&common, options].concat());
+    if nodes.owner(0) != 0 {
+        nodes.fail_over(0);
+    }
+    nodes
+}
+
+fn await_blocked(node: &Server, count: usize) {
+    eventually("the number of blocked clients", || node.number("blocked_clients") == count as u64);
 }
 
 /// The values of a reply, in order.

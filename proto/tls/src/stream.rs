@@ -74,6 +74,12 @@ impl Encrypted {
         Ok(taken)
     }
 
+    /// Tells the other side that nothing more follows. Reading is still possible.
+    #[doc(hidden)]
+    pub async fn shutdown(&mut self) -> io::Result<()> {
+        std::future::poll_fn(|cx| Pin::new(&mut *self.0).poll_shutdown(cx)).await
+    }
+
     fn try_flush(&mut self) -> io::Result<()> {
         while self.has_unsent() {
             let written = match &mut *self.0 {

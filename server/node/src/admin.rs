@@ -337,8 +337,8 @@ pub(crate) async fn wait(
             flush::wait(&node.engine, &node.freeing).await;
             reply.ok();
         }
-        Deferral::Wait => return wait::wait(node, waiting, &session.client, args, &mut reply).await,
-        Deferral::WaitAof => return wait::wait_aof(node, &session.client, args, &mut reply).await,
+        Deferral::Wait => return wait::wait(node, waiting, session, args, &mut reply).await,
+        Deferral::WaitAof => return wait::wait_aof(node, session, args, &mut reply).await,
         Deferral::Cluster(change) => match &node.cluster {
             Some(handle) => {
                 let call = cluster::Call { handle, node, args, db: session.db };

@@ -5,6 +5,7 @@
 //! end: the flag is set and the task is woken. What others have to say to a client they [`Client::push`]; its task is
 //! woken for that too. Both are told by one byte of signals, which costs the task one test.
 
+pub(crate) mod annotations;
 mod budget;
 mod listener;
 pub(crate) mod monitors;
@@ -60,6 +61,8 @@ pub(crate) struct Client {
     pub(crate) laddr: Address,
     pub(crate) listener: ListenerKind,
     pub(crate) forwarded: Option<Box<Forwarded>>,
+    annotations: OnceLock<Box<Mutex<annotations::Pending>>>,
+    inbox: OnceLock<Box<Mutex<pubsub::inbox::Inbox>>>,
     /// When it connected.
     pub(crate) created: Timestamp,
     /// Its descriptor's number, for the eye.
@@ -175,6 +178,8 @@ impl Client {
             addr,
             listener: clients.listener_at(&laddr),
             forwarded: None,
+            annotations: OnceLock::new(),
+            inbox: OnceLock::new(),
             laddr,
             created: now,
             fd,
@@ -667,6 +672,11 @@ impl Client {
         self.signals.fetch_or(KILLED, Ordering::Release);
         self.pushes.discard();
         self.charge(Buffer::Pushes, 0);
+    }
+
+    /// Ends its task's wait for requests, as a push does.
+    pub(crate) fn interrupt(&self) {
+        self.push_with(|_, _| {});
     }
 
     /// Has its task look around.

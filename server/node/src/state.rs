@@ -15,8 +15,9 @@ pub(crate) mod session;
 pub(crate) mod shutdown;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Config;
@@ -103,6 +104,8 @@ pub struct Node {
     pub(crate) tls: Arc<Tls>,
     /// Whether it was told to end.
     pub(crate) ending: Ending,
+    /// Since when the proxy port closes its connections.
+    pub(crate) draining_since: OnceLock<Instant>,
     stopping: watch::Sender<bool>,
 }
 
@@ -169,6 +172,7 @@ impl Node {
             listening: Listening::default(),
             tls,
             ending: Ending::default(),
+            draining_since: OnceLock::new(),
             stopping,
         })
     }
@@ -210,6 +214,12 @@ impl Node {
     /// Whether keys are served at all: a cluster may be down for want of a slot.
     pub(crate) fn serves_keys(&self) -> bool {
         self.cluster.as_ref().is_none_or(|cluster| cluster.view().standing.serves())
+    }
+
+    /// Whether the client is forwarded by an entry node that understands [annotations](crate::clients::annotations).
+    pub(crate) fn annotates(&self, client: &Client) -> bool {
+        client.forwarded.is_some()
+            && self.cluster.as_ref().is_some_and(|cluster| cluster.topology().version() >= ClusterVersion::V5)
     }
 
     /// The channels that a client can subscribe to.

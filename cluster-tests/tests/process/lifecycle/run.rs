@@ -66,7 +66,7 @@ impl<'a> Run<'a> {
     pub(super) fn take(&mut self, step: &Step) {
         let begun = Instant::now();
         self.trace.push(step.name.to_owned());
-        self.allowance = Allowance::default();
+        self.allowance = Allowance { is_upgrading: self.deployment.is_upgrading(), ..Allowance::default() };
         let is_mixed = self.deployment.has(Feature::Mixed) && self.deployment.is_cluster();
         memory::fill(&self.deployment, self.rng.next_u64());
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));

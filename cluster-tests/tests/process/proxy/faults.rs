@@ -8,7 +8,7 @@ use nuthatch_cluster::forwarding::frame::Hello;
 use nuthatch_harness::{Cluster, Connection, Server, Shape, eventually};
 use nuthatch_proto::ids::NodeId;
 
-use super::{next, run, run_all, scan, start, two_shards};
+use super::{await_blocked, next, run, run_all, scan, start, two_shards};
 use crate::{SERVER, form};
 
 /// Moves the slot of the key `b`.
@@ -32,10 +32,6 @@ fn write_during(client: &mut Connection, events: impl FnOnce() + Send) {
     });
 }
 
-fn await_blocked(node: &Server, count: &str) {
-    eventually("the number of blocked clients", || node.info("blocked_clients") == count);
-}
-
 #[test]
 fn a_migration_shows_in_no_reply() {
     let nodes = two_shards(&[]);
@@ -44,7 +40,7 @@ fn a_migration_shows_in_no_reply() {
     run_all(&mut client, &keys.iter().fold("MSET".to_owned(), |line, key| format!("{line} {key} 1")));
     run_all(&mut subscriber, "SSUBSCRIBE b");
     worker.send_line("BLPOP {b}jobs 0");
-    await_blocked(&nodes[0], "1");
+    await_blocked(&nodes[0], 1);
 
     let mut pages = 0;
     let scanned = scan(&mut client, || {
@@ -74,7 +70,7 @@ fn a_connection_outlives_planned_and_unplanned_failovers() {
         nodes[1].stop();
     });
     nodes[1].restart();
-    await_blocked(&nodes[0], "1");
+    await_blocked(&nodes[0], 1);
     nodes[2].await_in_sync(&nodes[1]);
 
     assert_eq!(run(&mut client, "SET b 1; WATCH b"), "OK; OK");
@@ -118,12 +114,12 @@ fn a_client_that_blocks_or_stops_reading_delays_nobody() {
 
     let id = run(&mut worker, "CLIENT ID");
     worker.send("BLPOP {a}jobs 0\r\nBLPOP {a}jobs 0\r\n");
-    await_blocked(&nodes[1], "1");
+    await_blocked(&nodes[1], 1);
     assert_eq!(run(&mut client, &format!("CLIENT UNBLOCK {id}")), "1");
     assert_eq!(next(&mut worker), "nil");
-    await_blocked(&nodes[1], "1");
+    await_blocked(&nodes[1], 1);
     drop(worker);
-    await_blocked(&nodes[1], "0");
+    await_blocked(&nodes[1], 0);
 }
 
 #[test]

@@ -14,6 +14,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     works("proxy-port", PORT, "0", "Port on which a cluster node acts as a standalone primary and forwards requests. 0: none.").only_restart(),
     works("tls-proxy-port", PORT, "0", "Proxy port for TLS. Needs `tls-port`. 0: none.").only_restart(),
     works("proxy-timeout", Kind::Integer(1, 3_600_000), "5000", "Milliseconds that the proxy port holds a request while no node can serve it."),
+    works("proxy-drain-delay", Kind::Integer(0, 3_600_000), "0", "Milliseconds that a stopping node keeps its proxy port open after its readiness probe has begun to fail. Set it to the time that the load balancer needs to notice."),
     works("proxy-order", Kind::Word(&["slot", "strict"]), "slot", "Which pipelined requests of a proxy client run in order. `slot`: those of each slot. `strict`: all."),
     works("proxy-split-transactions", Kind::Bool, "no", "On the proxy port, run a cross-slot transaction without WATCH slot by slot. It is then not atomic."),
 ];

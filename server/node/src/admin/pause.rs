@@ -8,7 +8,7 @@ use nuthatch_lua::internal::{declared_flags, names_keyspace_command};
 use nuthatch_lua::{ScriptFlags, Scripts};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{
-    CommandSpec, Flags, Handler, TransactionCommand, keys, lookup,
+    CommandSpec, Flags, Group, Handler, NodeCommand, TransactionCommand, keys, lookup,
 };
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -64,7 +64,9 @@ pub(crate) fn is_held(
     scripts: &Scripts,
 ) -> bool {
     let concern = concerned(spec, args, session, scripts);
-    if pause.holds(now, concern) {
+    if pause.holds(now, concern)
+        || (pause.awaits_reattachment(now) && needs_all_clients(spec, concern, session))
+    {
         return true;
     }
     if concern == Concern::Other || !pause.has_paused_slots() {
@@ -79,6 +81,14 @@ pub(crate) fn is_held(
             || (names_keyspace_command(scripts, spec.handler, args) && pause.holds_slot(None))
     };
     waits((spec, args)) || queued.any(waits)
+}
+
+/// Whether the result depends on who is subscribed or blocked.
+fn needs_all_clients(spec: &CommandSpec, concern: Concern, session: &Session) -> bool {
+    let is_about_clients =
+        spec.group == Group::PubSub || spec.handler == Handler::Node(NodeCommand::ClientUnblock);
+    session.resumption.as_ref().is_none_or(|resumption| resumption.rank.is_none())
+        && (concern == Concern::Writes || (is_about_clients && session.client.forwarded.is_some()))
 }
 
 /// Whether a command is about slots that are about to change hands.

@@ -8,18 +8,23 @@
 //! `cluster-allow-pubsubshard-when-down` forbids it.
 
 use nuthatch_cluster::routing::{Access, route};
+use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::Call;
-use crate::clients::admit_registrations;
-use crate::clients::pubsub::{Kind, confirm};
+use crate::clients::pubsub::{Kind, Stamp, confirm};
+use crate::clients::pushes::BYTES_MAX;
+use crate::clients::{admit_registrations, annotations};
 use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::broadcast::{Sender, fits_one_call};
+use crate::cluster::metadata::reattach::sole_shard;
 use crate::state::Node;
 use crate::state::redirect::Redirector;
 use crate::state::session::{Replies, Session};
+use crate::sys::headroom;
 
 /// Whether a RESP2 client that is subscribed to something may say this.
 pub(crate) fn allowed_when_subscribed(command: NodeCommand) -> bool {
@@ -153,14 +158,32 @@ pub(super) fn in_subscribe_mode(call: &Call<'_>) -> bool {
 
 pub(super) fn publish(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (channel, message) = (call.args.at(1), call.args.at(2));
-    if call.session.client.forwarded.is_some() && !call.session.executing {
-        // Its entry node sends the message.
-        return reply.count(call.node.pubsub.receivers(channel));
+    let Some(cluster) = &call.node.cluster else {
+        return reply.count(call.node.pubsub.publish(channel, message));
+    };
+    let client = &call.session.client;
+    let is_current = || cluster.topology().version() >= ClusterVersion::V5;
+    if client.forwarded.is_some() && !fits_one_call(channel, message) && !is_current() {
+        return reply.error("ERR A message above 8 MiB needs cluster version 5; upgrade all nodes");
     }
-    reply.count(call.node.pubsub.publish(channel, message));
-    if let Some(handle) = &call.node.cluster {
-        handle.publish(channel, message);
+    if client.forwarded.is_none() || (call.session.executing && !is_current()) {
+        reply.count(call.node.pubsub.publish(channel, message));
+        return cluster.broadcast().publish(Sender::Local, channel, message);
     }
+    // The entry node broadcasts all messages of its client, which keeps their order across shards and failovers.
+    let mut stamp = Stamp::default();
+    if call.session.executing {
+        let bytes = client.annotated_bytes() + channel.len() + message.len();
+        if bytes as u64 > BYTES_MAX || 4 * bytes > headroom::available().max(headroom::LARGE) {
+            return reply.error("OOM The messages of this transaction or script need too much memory");
+        }
+        stamp.epoch = sole_shard(&cluster.topology()).map_or(0, |shard| shard.epoch.0);
+        client.annotate(&[annotations::PUBLISHED, &stamp.epoch.to_be_bytes(), channel, message]);
+    } else if let Some(next) = call.session.next_stamp.as_deref_mut() {
+        stamp = *next;
+        next.number = next.number.wrapping_add(1);
+    }
+    reply.count(call.node.pubsub.publish_forwarded(stamp, channel, message));
 }
 
 pub(super) fn publish_in_shard(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
@@ -169,8 +192,11 @@ pub(super) fn publish_in_shard(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         return reply.error(&redirect.to_string());
     }
     reply.count(call.node.pubsub.publish_in_shard(channel, message));
-    if let Some(handle) = &call.node.cluster {
-        handle.publish_in_shard(channel, message);
+    if let Some(cluster) = &call.node.cluster {
+        let view = cluster.view();
+        let is_primary = !call.node.engine.is_passive() && view.topology.version() >= ClusterVersion::V5;
+        let epoch = view.topology.shard_of(view.me).filter(|_| is_primary).map_or(0, |shard| shard.epoch.0);
+        cluster.broadcast().publish(Sender::Shard { epoch }, channel, message);
     }
 }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_proto::ids::{ReplicationOffset, Timestamp};
+use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_storage::Ticket;
@@ -24,6 +25,7 @@ use crate::cluster::control::MetadataHandle;
 use crate::cluster::shard::waiting::Waiting;
 use crate::state::Node;
 use crate::state::blocked::{DEMOTED, UNBLOCKED};
+use crate::state::session::Session;
 use crate::sys::clock;
 
 /// How often it is looked who has said so.
@@ -167,10 +169,14 @@ enum Ended {
 }
 
 impl Ended {
-    fn tell(self, reply: &mut ReplyWriter<'_>) -> Flow {
+    fn tell(self, client: &Client, reply: &mut ReplyWriter<'_>) -> Flow {
         match self {
             Self::Unblocked => {
                 reply.error(UNBLOCKED);
+                Flow::Done
+            }
+            Self::Demoted if client.forwarded.is_some() => {
+                reply.error(&Redirect::TryAgain.to_string());
                 Flow::Done
             }
             Self::Demoted => {
@@ -185,13 +191,15 @@ impl Ended {
 /// again, and at once when there is news.
 async fn wait_until(
     node: &Node,
-    client: &Client,
+    session: &Session,
     timeout: Option<Duration>,
     news: impl Future<Output = ()>,
     is_so: impl Fn() -> bool,
 ) -> Result<(), Ended> {
     let (mut news, mut is_heard) = (pin!(news), false);
-    let until = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let client = &*session.client;
+    let until =
+        timeout.and_then(|timeout| Instant::now().checked_add(timeout.saturating_sub(session.waited())));
     client.begin_replica_wait(until.is_some());
     let goes_on = || client.waits_for_replicas() && !is_replica(node);
     while !is_so() && goes_on() && until.is_none_or(|until| Instant::now() < until) {
@@ -210,10 +218,11 @@ async fn wait_until(
 pub(super) async fn wait(
     node: &Node,
     waiting: &Waiting,
-    client: &Client,
+    session: &Session,
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
+    let client = &*session.client;
     let (replicas, timeout) = match parse(args, clock::now()) {
         Ok(asked) => asked,
         Err(error) => {
@@ -228,8 +237,8 @@ pub(super) async fn wait(
     }
     let news = point.confirmed(node.cluster.as_ref(), waiting, client);
     let is_so = || point.reached(node) >= wanted || Point::is_past(node.cluster.as_ref(), client);
-    if let Err(ended) = wait_until(node, client, timeout, news, is_so).await {
-        return ended.tell(reply);
+    if let Err(ended) = wait_until(node, session, timeout, news, is_so).await {
+        return ended.tell(client, reply);
     }
     reply.count(point.reached(node));
     Flow::Done
@@ -253,10 +262,11 @@ pub(crate) fn synced_now(node: &Node, client: &Client, reply: &mut ReplyWriter<'
 
 pub(super) async fn wait_aof(
     node: &Node,
-    client: &Client,
+    session: &Session,
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
+    let client = &*session.client;
     match parse_aof(args, clock::now()) {
         Err(error) => reply.error(error),
         Ok((local, replicas, timeout)) => {
@@ -272,9 +282,9 @@ pub(super) async fn wait_aof(
                 is_off() || ((here || !local) && has_replicas)
             };
             if let Err(ended) =
-                wait_until(node, client, timeout, async { _ = disk.sync().await }, is_so).await
+                wait_until(node, session, timeout, async { _ = disk.sync().await }, is_so).await
             {
-                return ended.tell(reply);
+                return ended.tell(client, reply);
             }
             if is_off() { reply.error(AOF_IS_OFF) } else { point.reply_synced(node, reply) }
         }

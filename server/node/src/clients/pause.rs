@@ -93,6 +93,7 @@ struct Pauses {
     arriving: u64,
     catching_up: u64,
     failover: u64,
+    reattachment: u64,
     /// Slots are about to change hands.
     leaving: bool,
 }
@@ -131,7 +132,10 @@ impl Pause {
         let reasons = [
             ("client_pause", pauses.clients),
             ("shutdown_in_progress", pauses.catching_up),
-            ("failover_in_progress", pauses.making_way.max(pauses.arriving).max(pauses.failover)),
+            (
+                "failover_in_progress",
+                pauses.making_way.max(pauses.arriving).max(pauses.failover).max(pauses.reattachment),
+            ),
             ("slot_migration_in_progress", if pauses.leaving { u64::MAX } else { 0 }),
         ];
         let Some((reason, until)) = reasons.into_iter().find(|&(_, until)| until > now.0) else {
@@ -151,10 +155,24 @@ impl Pause {
         change(&mut pauses);
         let leaving = if pauses.leaving { u64::MAX } else { 0 };
         let switches = pauses.making_way.max(pauses.arriving).max(pauses.catching_up).max(pauses.failover);
-        let until = pauses.clients.max(switches).max(leaving);
+        let until = pauses.clients.max(switches).max(pauses.reattachment).max(leaving);
         self.until.store(until, Ordering::Relaxed);
         drop(pauses);
         self.ended.notify_waiters();
+    }
+
+    /// Holds writes until then, while the clients of proxy ports move to this new primary.
+    pub(crate) fn await_reattachment(&self, until: Timestamp) {
+        self.change(|pauses| pauses.reattachment = until.0);
+    }
+
+    pub(crate) fn awaits_reattachment(&self, now: Timestamp) -> bool {
+        self.pauses.lock().reattachment > now.0
+    }
+
+    /// Whether CLIENT PAUSE is in effect.
+    pub(crate) fn is_requested(&self, now: Timestamp) -> bool {
+        self.pauses.lock().clients > now.0
     }
 
     /// Has what is about these slots wait.

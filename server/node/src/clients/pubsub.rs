@@ -7,26 +7,31 @@
 //! unsubscription.
 //!
 //! Invariants: a client's own list ([`subscriptions`]) and the tables agree whenever the client's list is not locked; an
-//! entry without subscribers is removed. Locks are taken in this order: a client's list, a table, a client's queue.
+//! entry without subscribers is removed. Locks are taken in this order: a client's list, a table, a client's [`inbox`], its queue.
 //!
 //! Neighbours: `admin/pubsub` has the commands, `metadata/broadcast` carries messages between nodes; [`notices`] tells of
 //! keys, [`shards`] takes channels away whose slot has left.
 
+pub(crate) mod inbox;
 mod notices;
 mod shards;
 mod subscriptions;
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
 use dashmap::DashMap;
 use dashmap::mapref::entry::Entry;
 use nuthatch_proto::glob::{Case, matches};
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
+pub(crate) use self::inbox::Stamp;
 pub(crate) use self::subscriptions::{Kind, Subscriptions, confirm};
-use super::Client;
+use super::{Client, annotations};
+use crate::sys::clock;
+use crate::sys::memory::Exempt;
 
 /// The subscribers of one channel or pattern, in the order in which they connected.
 type Subscribers = BTreeMap<u64, Arc<Client>>;
@@ -42,13 +47,20 @@ pub(crate) struct Pubsub {
     names: [AtomicUsize; 3],
     /// The classes of keyspace notices that are wanted.
     classes: AtomicU32,
+    /// Forwarded clients have had a replica's events from its primary.
+    pub(crate) is_replica: AtomicBool,
 }
 
 impl Default for Pubsub {
     fn default() -> Self {
         // Patterns are always gone through from first to last: the fewer locks the better.
         let tables = [Table::default(), Table::with_shard_amount(2), Table::default()];
-        Self { tables, names: Default::default(), classes: AtomicU32::new(0) }
+        Self {
+            tables,
+            names: Default::default(),
+            classes: AtomicU32::new(0),
+            is_replica: AtomicBool::new(false),
+        }
     }
 }
 
@@ -120,6 +132,9 @@ impl Pubsub {
         if emptied.is_some() {
             self.names[kind as usize].fetch_sub(1, Ordering::Release);
         }
+        if client.is_proxied() {
+            client.inbox().unsubscribe(inbox::subscription(kind, name));
+        }
     }
 
     /// Ends all subscriptions of a client that leaves or resets its connection.
@@ -135,12 +150,17 @@ impl Pubsub {
 
     /// Sends a message to the subscribers of a channel and of the patterns that match it; how many those are.
     pub(crate) fn publish(&self, channel: &[u8], message: &[u8]) -> usize {
-        self.publish_to(Reach::Cluster, channel, message)
+        self.publish_broadcast(Stamp::default(), channel, message)
     }
 
-    /// What [`Self::publish`] would return.
-    pub(crate) fn receivers(&self, channel: &[u8]) -> usize {
-        self.publish_to(Reach::None, channel, &[])
+    /// The same for a message that the primary may have sent to forwarded clients.
+    pub(crate) fn publish_broadcast(&self, stamp: Stamp, channel: &[u8], message: &[u8]) -> usize {
+        self.publish_to(Reach::Cluster(stamp), channel, message)
+    }
+
+    /// Counts the receivers of a message that its entry node will broadcast. With an epoch, sends it to forwarded clients now.
+    pub(crate) fn publish_forwarded(&self, stamp: Stamp, channel: &[u8], message: &[u8]) -> usize {
+        self.publish_to(Reach::Forwarded(stamp), channel, message)
     }
 
     fn publish_to(&self, reach: Reach, channel: &[u8], message: &[u8]) -> usize {
@@ -150,7 +170,8 @@ impl Pubsub {
         }
         for entry in self.table(Kind::Pattern).iter_mut() {
             if matches(entry.key(), channel, Case::Sensitive) {
-                receivers += deliver(&entry, reach, &[b"pmessage", entry.key(), channel, message]);
+                receivers +=
+                    deliver(&entry, Kind::Pattern, reach, &[b"pmessage", entry.key(), channel, message]);
             }
         }
         receivers
@@ -158,7 +179,12 @@ impl Pubsub {
 
     /// Sends a message to the subscribers of a channel of a shard; how many those are.
     pub(crate) fn publish_in_shard(&self, channel: &[u8], message: &[u8]) -> usize {
-        self.send(Kind::ShardChannel, Reach::Shard, channel, message)
+        self.send(Kind::ShardChannel, Reach::Shard { forwards: true }, channel, message)
+    }
+
+    /// The same for a message from another member of the shard.
+    pub(crate) fn publish_shard_broadcast(&self, stamp: Stamp, channel: &[u8], message: &[u8]) -> usize {
+        self.send(Kind::ShardChannel, Reach::Shard { forwards: stamp.epoch == 0 }, channel, message)
     }
 
     fn send(&self, kind: Kind, reach: Reach, channel: &[u8], message: &[u8]) -> usize {
@@ -166,35 +192,51 @@ impl Pubsub {
             return 0;
         }
         let Some(subscribers) = self.table(kind).get_mut(channel) else { return 0 };
-        deliver(&subscribers, reach, &[kind.words().message.as_bytes(), channel, message])
+        deliver(&subscribers, kind, reach, &[kind.words().message.as_bytes(), channel, message])
     }
 }
 
 /// Which nodes see a message.
 #[derive(Clone, Copy)]
 enum Reach {
-    None,
-    Cluster,
-    Shard,
+    Forwarded(Stamp),
+    Cluster(Stamp),
+    Shard {
+        forwards: bool,
+    },
     /// A keyspace event: the shard, and only users of that database.
-    Database(usize),
+    Database {
+        db: usize,
+        forwards: bool,
+    },
 }
 
 /// A client of a proxy port is subscribed at its entry node and through channels. It is counted by channel, and gets each message one way.
-fn deliver(subscribers: &Subscribers, reach: Reach, words: &[&[u8]]) -> usize {
-    let mut message = Vec::new();
-    let mut writer = ReplyWriter::new(&mut message, Protocol::Resp2);
-    writer.array(words.len());
-    words.iter().for_each(|word| writer.bulk(word));
+fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach, words: &[&[u8]]) -> usize {
+    let message = LazyCell::new(|| encode(reach, words));
+    let copy = LazyCell::new(|| {
+        let bytes = Exempt::new(message.len()).attach_to(message.clone());
+        (inbox::subscription(kind, words[1]), bytes, clock::now())
+    });
     let mut count = 0;
     for client in subscribers.values() {
+        let is_forwarded = client.forwarded.is_some();
         let is_its_way = match reach {
-            Reach::None => false,
-            Reach::Cluster => client.forwarded.is_none(),
-            Reach::Shard => !client.is_proxied(),
-            Reach::Database(db) => {
-                let is_pattern = words[0] == b"pmessage";
+            Reach::Forwarded(stamp) => is_forwarded && stamp.epoch != 0,
+            Reach::Cluster(stamp) if stamp.epoch != 0 && client.is_proxied() => {
+                // Under the lock, so that the next original cannot overtake it.
+                let mut inbox = client.inbox();
+                if stamp.publisher != 0 && inbox.accept_copy(copy.0, stamp, &copy.1, copy.2) {
+                    client.push_array(&message);
+                }
+                false
+            }
+            Reach::Cluster(_) => !is_forwarded,
+            Reach::Shard { forwards } => !client.is_proxied() && (forwards || !is_forwarded),
+            Reach::Database { db, forwards } => {
+                let is_pattern = kind == Kind::Pattern;
                 !client.is_proxied()
+                    && (forwards || !is_forwarded)
                     && client
                         .user()
                         .is_none_or(|state| state.user().may_hear_events(db, words[1], is_pattern))
@@ -206,6 +248,20 @@ fn deliver(subscribers: &Subscribers, reach: Reach, words: &[&[u8]]) -> usize {
         count += usize::from(!client.is_proxied());
     }
     count
+}
+
+fn encode(reach: Reach, words: &[&[u8]]) -> Vec<u8> {
+    let mut message = Vec::with_capacity(128 + words.iter().map(|word| word.len()).sum::<usize>());
+    if let Reach::Forwarded(Stamp { publisher: publisher @ 1.., number, .. }) = reach {
+        annotations::encode(
+            &mut message,
+            &[annotations::STAMP, &publisher.to_be_bytes(), &number.to_be_bytes()],
+        );
+    }
+    let mut writer = ReplyWriter::new(&mut message, Protocol::Resp3);
+    writer.push(words.len());
+    words.iter().for_each(|word| writer.bulk(word));
+    message
 }
 
 #[cfg(test)]

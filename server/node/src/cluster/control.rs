@@ -43,7 +43,7 @@ use super::metadata::raft_log::{NodeIdentity, RaftLog, RaftLogError, Stored};
 use super::metadata::shared::{EVENTS_MAX, Event, MemberOptions, Rules, Shared, Surroundings, View};
 use super::metadata::{
     broadcast, duplicates, follow, gates, health, identity, import_marks, layout, majority, placement,
-    presence, register, rollback, seeds, upgrade,
+    presence, reattach, register, rollback, seeds, upgrade,
 };
 use super::replication;
 use super::shard::Replication;
@@ -274,6 +274,7 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(placement::spread_replicas(Arc::clone(shared)).boxed());
     runtime.spawn(health::declare(Arc::clone(shared)).boxed());
     runtime.spawn(broadcast::carry(Arc::clone(shared)).boxed());
+    runtime.spawn(reattach::run(Arc::clone(shared)).boxed());
     runtime.spawn(progress::watch(Arc::clone(shared)).boxed());
     runtime.spawn(planner::plan(Arc::clone(shared)).boxed());
     runtime.spawn(MetadataHandle { shared: Arc::clone(shared) }.reconcile().boxed());
@@ -509,7 +510,11 @@ mod tests {
         // The first ones may come before the queue for the other node is there.
         let mut heard = Vec::new();
         for number in 0u64.. {
-            one.handle().publish(b"news", number.to_string().as_bytes());
+            one.handle().broadcast().publish(
+                broadcast::Sender::Local,
+                b"news",
+                number.to_string().as_bytes(),
+            );
             tokio::task::yield_now().await;
             client.take_pushes(&mut heard);
             if heard.len() > 10_000 {

@@ -24,6 +24,7 @@ pub(crate) mod placement;
 pub(crate) mod presence;
 pub(crate) mod propose;
 pub(crate) mod raft_log;
+pub(crate) mod reattach;
 mod reclaim;
 pub(crate) mod register;
 pub(crate) mod rollback;

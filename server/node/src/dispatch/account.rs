@@ -10,7 +10,9 @@ mod sampling;
 use std::time::Duration;
 
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, TransactionCommand, lookup};
+use nuthatch_proto::internal::command_table::{
+    CommandSpec, Flags, Handler, NodeCommand, TransactionCommand, lookup,
+};
 use nuthatch_proto::resp::Args;
 
 use super::command::{Command, SUSPENDED, first_slot};
@@ -19,8 +21,8 @@ use super::thread::Thread;
 use super::window::{Request, Window};
 use crate::admin::Flow;
 use crate::admin::resolve::resolve;
-use crate::clients::Client;
 use crate::clients::monitors::{Occasion, Sender};
+use crate::clients::{Client, annotations};
 use crate::state::session::Session;
 use crate::sys::clock;
 use crate::telemetry::counters;
@@ -49,6 +51,8 @@ pub(super) struct Tally {
     pub(super) counted: bool,
     /// Whether the reply of the command that runs is an error which was counted where it came from.
     pub(super) error_counted: bool,
+    /// Whether that reply is a script's own error with the code of a redirection.
+    pub(super) is_script_error: bool,
 }
 
 /// The parts of a batch that the phase uses.
@@ -134,8 +138,14 @@ impl Account<'_> {
     #[inline]
     fn count_call(&mut self, spec: &CommandSpec, reply: &[u8]) {
         if self.env.view.is_some() && is_redirection(reply) {
-            self.session.fence();
-            return refused(self.env.thread, Some(spec), reply);
+            let is_result = std::mem::take(&mut self.tally.is_script_error)
+                || spec.handler == Handler::Node(NodeCommand::Debug);
+            if is_result && self.env.thread.node.annotates(&self.session.client) {
+                self.session.client.annotate(&[annotations::RESULT]);
+            } else if !is_result || self.session.client.forwarded.is_some() {
+                self.session.fence();
+                return refused(self.env.thread, Some(spec), reply);
+            }
         }
         let counted = self.env.thread.counters.command(spec);
         counted.calls.add(1);
@@ -203,7 +213,7 @@ fn count_error(thread: &Thread, error: &[u8]) {
 
 /// Whether a reply sends the client to another node, or says that none serves the keys.
 #[inline]
-fn is_redirection(reply: &[u8]) -> bool {
+pub(super) fn is_redirection(reply: &[u8]) -> bool {
     let words: [&[u8]; 5] = [b"-MOVED ", b"-ASK ", b"-CROSSSLOT ", b"-CLUSTERDOWN ", b"-TRYAGAIN "];
     reply.first() == Some(&b'-') && words.iter().any(|word| reply.starts_with(word))
 }

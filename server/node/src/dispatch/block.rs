@@ -10,13 +10,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use nuthatch_engine::internal::execute_or_wait;
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::ReplyWriter;
+use nuthatch_proto::resp::args::OwnedArgs;
 
 use super::batch::Batch;
 use super::command::Command;
 use super::execute;
 use super::route::{self, Unserved};
 use crate::admin::{Deferral, Flow};
-use crate::clients::admit_registrations;
+use crate::clients::{admit_registrations, annotations};
 use crate::state::blocked::{Blocked, Letterbox};
 use crate::sys::clock;
 
@@ -31,12 +32,15 @@ pub(super) fn run(
     let Command { spec, args, slot } = command;
     let Ok(cost) = admit_registrations(args).map_err(|error| reply.error(error)) else { return Flow::Done };
     let began = clock::monotonic();
+    let resolved = batch.session.resumption.as_ref().and_then(|resumption| resumption.resolve(args));
+    let args = resolved.as_ref().map_or(args, OwnedArgs::as_args);
+    let rank = batch.session.resumption.as_ref().and_then(|resumption| resumption.rank);
     execute::serve(batch, reply, |batch, reply| {
         route::keys_here(&batch.env, batch.session, command)?;
         let (session, engine) = (&mut *batch.session, &batch.env.thread.node.engine);
         let replication = batch.env.view.as_ref().map(|view| Arc::clone(&view.replication));
         let letterbox =
-            Arc::new(Letterbox::new(Arc::clone(&session.client), replication, batch.env.status.insync));
+            Arc::new(Letterbox::new(Arc::clone(&session.client), replication, batch.env.status.insync, rank));
         let stake = batch.engine.ledger.basis();
         let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
         let wait =
@@ -51,7 +55,12 @@ pub(super) fn run(
         session.client.has_timeout.store(wait.deadline().is_some(), Relaxed);
         session.client.set_blocked(Some(Arc::clone(wait.waiter())));
         let took = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        session.blocked = Some(Box::new(Blocked { wait, letterbox, took, stake }));
+        session.blocked =
+            Some(Box::new(Blocked { wait, letterbox, took, stake, since: began, waited: session.waited() }));
+        session.resumption = None;
+        if rank.is_some() && batch.env.thread.node.annotates(&session.client) {
+            session.client.push_with(|out, _| annotations::encode(out, &[annotations::RESUMED]));
+        }
         Ok(Flow::Defer(Deferral::Element))
     })
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod owner;
 mod target;
+mod watch;
 
 use std::collections::BTreeMap;
 
@@ -35,10 +36,25 @@ const PARTS_MAX: usize = 1024;
 /// How many of a connection's scripts follow it to other primaries.
 const SCRIPTS_MAX: usize = 256;
 
+/// Whether requests are waiting to be forwarded.
+pub(super) fn has_round(session: &Session) -> bool {
+    session.proxy.as_ref().is_some_and(|proxy| !proxy.round.requests.is_empty())
+}
+
 /// Whether the command has to wait for the replies to the client's earlier ones.
 pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, command: Command<'_>) -> bool {
-    let Some(Proxy { round, .. }) = session.proxy.as_deref() else { return false };
-    let Some(last) = round.requests.last() else { return false };
+    let Some(Proxy { round, has_read_messages, .. }) = session.proxy.as_deref() else { return false };
+    let Some(last) = round.requests.last() else {
+        // Otherwise UNSUBSCRIBE would drop a message that was counted, and PING would overtake it.
+        return session.client.is_subscribed()
+            && !has_read_messages
+            && !matches!(
+                command.spec.handler,
+                Handler::Node(NodeCommand::Subscribe | NodeCommand::PSubscribe | NodeCommand::SSubscribe)
+            )
+            && env.thread.routes().sole_primary.is_some()
+            && matches!(target(env, session, settings, command), Ok(Target::Local));
+    };
     if !matches!(last.kind, Kind::Plain | Kind::Split(..) | Kind::Publish(_))
         || round.parts.len() >= PARTS_MAX
     {
@@ -79,7 +95,7 @@ pub(super) fn add(
         Target::Slot(slot) | Target::Ordered(slot)
             if command.spec.handler == Handler::Node(NodeCommand::Publish) =>
         {
-            (Some(slot), Kind::Publish(command.args.into()))
+            (Some(slot), Kind::Publish([1, 2].map(|index| command.args.at(index).len())))
         }
         Target::Slot(slot) | Target::Ordered(slot) => (Some(slot), Kind::Plain),
         Target::Alone(slot, kind) => (Some(slot), kind),
@@ -124,6 +140,11 @@ pub(super) fn add(
         (Some(queue), Some(slot)) => parts.add_transaction(slot, queue.commands.iter()),
         (Some(queue), None) => kind = parts.split_transaction(&queue.commands),
     }
+    if let Kind::Publish(_) = kind {
+        proxy.published += 1;
+        proxy.round.parts[first].message = Some(proxy.published);
+    }
+    proxy.has_read_messages = false;
     let (round, is_silent) = (&mut proxy.round, session.replies != Replies::On);
     round.is_ordered |= is_ordered;
     round.needs_primary |= proxy.watch.is_some()

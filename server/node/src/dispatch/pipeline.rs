@@ -165,7 +165,7 @@ impl Batch<'_> {
                 span = Span { first: run + 1, counted: 0 };
             }
             // What was pushed while a command ran stands behind its reply, the client's own messages among it.
-            if self.session.client.is_pushed() && flow != SUSPENDED {
+            if self.session.client.is_pushed() && flow != SUSPENDED && !forward::has_round(self.session) {
                 match flow {
                     Flow::Close => self.session.client.take_all_pushes(replies),
                     Flow::Done | Flow::Defer(_) => self.session.client.take_pushes(replies),
@@ -234,10 +234,17 @@ impl Batch<'_> {
             return Flow::Defer(Deferral::Forwarding);
         }
         let attaches = self.may_attach() && matches!(command.spec.handler, Handler::Data(_));
+        let begin = replies.len();
         let mut reply =
             reply::bounded(replies, self.session.protocol(), self.env.replies_max).attaching(attaches);
-        self.run_command(command, Origin::Client, &mut reply)
-            .unwrap_or_else(|refusal| self.refuse(refusal, Some(command.spec), replies))
+        let flow = self
+            .run_command(command, Origin::Client, &mut reply)
+            .unwrap_or_else(|refusal| self.refuse(refusal, Some(command.spec), replies));
+        if !matches!(flow, Flow::Defer(_)) {
+            self.session.resumption = None;
+            self.session.client.insert_annotations(replies, begin);
+        }
+        flow
     }
 
     /// Runs a command that takes its own locks, and may wait.

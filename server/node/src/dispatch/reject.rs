@@ -56,7 +56,11 @@ pub(super) fn answer(
         let cause = text.strip_prefix(b"ERR ").unwrap_or(&text);
         text = [b"EXECABORT Transaction discarded because of: ", cause].concat();
     }
-    if is_exec {
+    if is_exec && is_resent {
+        // Its watched keys may move to the next primary.
+        session.queue = None;
+        session.show_transaction();
+    } else if is_exec {
         session.end_transaction(&thread.node.engine);
     } else if let Some(queue) = &mut session.queue {
         queue.spoil();

@@ -50,6 +50,8 @@ pub(super) struct Rules {
     pub(super) db: usize,
     /// It has written or published, so a client must not repeat it.
     pub(super) has_effects: bool,
+    /// The node has refused one of its commands because it does not serve now.
+    pub(super) was_redirected: bool,
     /// It has run a read-only command.
     pub(super) has_read: bool,
     /// What it is suspended for; none if its slice was over.

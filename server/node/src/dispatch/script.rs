@@ -202,6 +202,7 @@ impl Batch<'_> {
         if rules.has_effects {
             forbid_retry(reply, begin);
         }
+        self.tally.is_script_error = !rules.was_redirected && account::is_redirection(reply.since(begin));
         if node.scripts.running.is_stopped() {
             // It may have been cut short.
             node.effects.close();

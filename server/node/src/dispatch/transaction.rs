@@ -33,7 +33,7 @@ use super::route::queue::may_buffer;
 use super::route::{self, Unserved};
 use super::runner::Isolation;
 use super::thread::EngineSide;
-use super::{execute, reject, request};
+use super::{account, execute, reject, request};
 use crate::admin::{Deferral, Flow};
 use crate::clients::admit_registrations;
 use crate::state::queue::{NO_SLOT, Queue, Queued};
@@ -144,6 +144,7 @@ impl<'a> Batch<'a> {
             return Flow::Defer(Deferral::ClusterExec);
         } else {
             let watching = self.session.watching.take();
+            let begin = reply.mark();
             self.session.executing = true;
             let flow = execute::serve(self, reply, |batch, reply| {
                 route::queue_here(&batch.env, batch.session, &queue)?;
@@ -157,6 +158,10 @@ impl<'a> Batch<'a> {
             self.session.decides_in_parts &= self.session.replies != Replies::On;
             if flow.is_retry() {
                 self.session.queue = Some(queue);
+                return flow;
+            }
+            if self.session.client.forwarded.is_some() && account::is_redirection(reply.since(begin)) {
+                // Its watched keys may move to the next primary.
                 return flow;
             }
             flow

@@ -321,7 +321,7 @@ impl<'a> Connection<'a> {
         let stake = deferred.stake.or_else(|| self.stake()).filter(|_| writes);
         let Self { thread, socket, session, .. } = self;
         let client = Arc::clone(&session.client);
-        let on_eof = if deferred.only_waits() { OnEof::Close } else { OnEof::Continue };
+        let on_eof = if deferred.only_waits(thread, &client) { OnEof::Close } else { OnEof::Continue };
         // What a script publishes comes behind its reply, also to its own client, who is told of nothing else meanwhile.
         let may_push = deferred.command != Deferral::Script;
         let (mut replies, mut held) = (Vec::new(), None);
@@ -348,11 +348,13 @@ impl<'a> Connection<'a> {
         }
         deferred::count_answer(thread, &client, &deferred, &replies);
         session.silence(&mut replies, 0);
+        session.resumption = None;
         let held = held.or_else(|| {
             writes.then(|| Held::alone(&self.thread.node.effects, stake, Deed::Wrote, &replies))?
         });
         self.hold_apart(held, &mut replies).await?;
         self.save_flush().await?;
+        client.insert_annotations(&mut replies, 0);
         self.send_apart(&mut replies).await?;
         match flow {
             Flow::Done | Flow::Defer(_) => Ok(Turn::Done { drained: true }),

@@ -47,6 +47,10 @@ impl Input {
         self.bytes.len() - self.start
     }
 
+    pub(super) fn starts_with(&self, request: &[u8]) -> bool {
+        self.bytes[self.start..].starts_with(request)
+    }
+
     /// Allocated bytes that hold no request.
     pub(super) fn spare(&self) -> usize {
         self.bytes.capacity() - self.len()

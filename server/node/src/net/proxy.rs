@@ -3,29 +3,33 @@
 //! Every command on data goes through a channel, even to this node, so order and retries follow one set of rules
 //! ([`nuthatch_cluster::forwarding::retry`]). [`keyed`] sends requests by slot, and [`fan_out`] to several nodes.
 
+mod blocking;
 mod channel;
 mod channels;
 mod fan_out;
 mod keyed;
 mod links;
 mod merge;
+mod messages;
+mod reattach;
 mod replicas;
 mod scan;
+mod writes;
 
-use std::future::poll_fn;
 use std::ops::Range;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::Context;
 use std::time::{Duration, Instant};
 
 use nuthatch_proto::internal::command_table::Targets;
 use nuthatch_proto::resp::ReplyWriter;
 
+use self::blocking::Blocking;
 pub(super) use self::channels::Channels;
 pub(super) use self::links::Links;
 use super::socket::{Closed, OnEof, Socket};
 use crate::dispatch::forward::owner;
-use crate::dispatch::thread::{REPLIES_MAX, Thread};
+use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Thread};
 use crate::state::proxy::{Kind, Request, Round};
 use crate::state::routes::Routes;
 use crate::state::session::Session;
@@ -69,19 +73,24 @@ struct Exchange<'a, 's> {
     session: &'a mut Session,
     channels: &'a mut Channels,
     replies: &'a mut Replies,
-    /// The request may wait for ever, so pushes are sent meanwhile and a client that leaves cancels it.
-    blocks: bool,
+    blocking: Option<Blocking>,
+    /// A node could not be reached, so the delay is no planned one.
+    has_met_failure: bool,
+    /// The client has published a message that only the broadcast delivers.
+    must_pace: bool,
     /// Since when requests have been refused.
     refused_since: Option<Instant>,
 }
 
 /// Forwards what the last batch has left in the session, and sends all replies of that batch.
+/// `is_postponed`: the batch has ended at a command that must follow them.
 pub(super) async fn forward(
     thread: &Thread,
     socket: &mut Socket<'_>,
     session: &mut Session,
     channels: &mut Channels,
     replies: &mut Replies,
+    is_postponed: bool,
 ) -> Result<(), Closed> {
     {
         let own = &mut thread.scratch.borrow_mut().replies;
@@ -91,9 +100,19 @@ pub(super) async fn forward(
     }
     let mut round = session.proxy.as_mut().map(|proxy| std::mem::take(&mut proxy.round)).unwrap_or_default();
     session.client.begin_wait(round.bytes.len());
-    Exchange { thread, socket, session, channels, replies, blocks: false, refused_since: None }
-        .run(&mut round)
-        .await?;
+    Exchange {
+        thread,
+        socket,
+        session,
+        channels,
+        replies,
+        blocking: None,
+        has_met_failure: false,
+        must_pace: false,
+        refused_since: None,
+    }
+    .run(&mut round, is_postponed)
+    .await?;
     session.client.end_wait(clock::now());
     round.clear();
     if let Some(proxy) = &mut session.proxy {
@@ -103,15 +122,20 @@ pub(super) async fn forward(
 }
 
 impl Exchange<'_, '_> {
-    async fn run(&mut self, round: &mut Round) -> Result<(), Closed> {
-        if self.channels.sync(self.session) {
+    async fn run(&mut self, round: &mut Round, is_postponed: bool) -> Result<(), Closed> {
+        let mut reads_messages = is_postponed && round.requests.is_empty();
+        if self.channels.sync(self.session) || reads_messages {
             self.await_sync().await?;
+        } else if self.channels.is_stale {
+            self.routes().await;
         }
+
         if let Some(first) = round.requests.first() {
             self.thread.counters.proxy_requests.add(round.requests.len() as u64);
-            self.blocks = matches!(first.kind, Kind::Blocking | Kind::FanOut(Targets::Written, _));
-            if self.blocks {
-                self.pass_own(first.position);
+            self.pass_own(first.position);
+            if let Kind::Blocking | Kind::FanOut(Targets::Written, _) = first.kind {
+                self.blocking =
+                    Some(Blocking::new(matches!(first.kind, Kind::Blocking), &self.thread.routes()));
                 self.flush().await?;
             }
             match first.kind {
@@ -124,16 +148,38 @@ impl Exchange<'_, '_> {
                 | Kind::Watch
                 | Kind::Exec(_) => self.by_slot(round).await?,
             }
+            self.blocking = None;
+            // The messages of its last request precede the replies that this node writes.
+            reads_messages =
+                (is_postponed || self.replies.passed < self.replies.own.len()) && self.interleaves_messages();
+            if reads_messages {
+                self.await_sync().await?;
+                self.session.client.take_all_pushes(&mut self.replies.ready);
+            }
+        }
+        if let Some(proxy) = &mut self.session.proxy {
+            // It holds for the rest of a pipeline.
+            proxy.has_read_messages =
+                (proxy.has_read_messages || reads_messages) && (is_postponed || self.socket.input.is_ready());
         }
         self.pass_own(self.replies.own.len());
         self.replies.own.clear();
         self.replies.kept.clear();
         self.replies.passed = 0;
         // Only now, because an invalidation must follow the reply that it is about.
-        if self.session.client.is_pushed() {
+        if reads_messages {
+            self.session.client.take_all_pushes(&mut self.replies.ready);
+        } else if self.session.client.is_pushed() {
             self.session.client.take_pushes(&mut self.replies.ready);
         }
-        self.flush().await?;
+        self.send_ready()?;
+        if !self.socket.is_flushed() && self.session.client.is_subscribed() {
+            Box::pin(self.flush_listening()).await?;
+        }
+        self.socket.flush().await?;
+        if self.must_pace {
+            self.await_broadcast().await?;
+        }
         // After the replies, so that the client does not wait for it.
         if self.suits_replicas(round) && !self.knows_position() && !Box::pin(self.fetch_position()).await? {
             self.pause_replica_reads();
@@ -153,37 +199,25 @@ impl Exchange<'_, '_> {
         Ok(())
     }
 
-    /// The routes for the next attempt.
-    async fn routes(&mut self) -> Rc<Routes> {
-        poll_fn(|cx| Poll::Ready(self.channels.refresh(cx))).await
-    }
-
     /// Waits for the next reply on a channel.
     async fn receive(&mut self, index: usize) -> Result<Outcome, Closed> {
-        let (start, blocks) = (self.replies.kept.len(), self.blocks);
-        let received = loop {
+        let start = self.replies.kept.len();
+        let received = if self.blocking.is_some() {
+            self.await_unblocked(index).await?
+        } else {
             let (channels, kept) = (&mut *self.channels, &mut self.replies.kept);
             let poll = |cx: &mut Context<'_>| {
-                let reply = channels.open[index].poll_reply(cx, &channels.client, |reply| kept.extend(reply));
-                if blocks && reply.is_pending() {
-                    channels.relay_pushes(cx);
-                    if channels.client.is_pushed() {
-                        return Poll::Ready(None);
-                    }
-                }
-                reply.map(Some)
+                channels.open[index].poll_reply(cx, &channels.client, |reply| kept.extend(reply))
             };
-            if let Some(received) =
-                self.socket.wait(if blocks { OnEof::Close } else { OnEof::Continue }, poll).await?
-            {
-                break received;
-            }
-            self.session.client.take_pushes(&mut self.replies.ready);
-            self.flush().await?;
+            self.socket.wait(OnEof::Continue, poll).await?
         };
+        self.has_met_failure |= received.is_err();
+        let state = &mut self.channels.open[index].state;
+        self.must_pace |= std::mem::take(&mut state.must_pace);
+        let is_result = std::mem::take(&mut state.is_result);
         match received {
             _ if !channel::may_hold(&self.session.client, self.replies.kept.len()) => Err(Closed),
-            Ok(()) if owner::is_refusal(&self.replies.kept[start..]) => {
+            Ok(()) if !is_result && owner::is_refusal(&self.replies.kept[start..]) => {
                 self.channels.open[index].state.is_fenced = true;
                 Ok(Outcome::NotRun)
             }
@@ -199,6 +233,12 @@ impl Exchange<'_, '_> {
         }
     }
 
+    /// Whether this reply to a write means that the whole in-sync set has it.
+    fn is_replicated(&self, reply: &Range<usize>) -> bool {
+        self.channels.links.cluster.replication().reign.is_insync(self.session.durability)
+            && !self.replies.kept[reply.clone()].starts_with(b"-UNCERTAIN")
+    }
+
     /// Whether requests have been refused for `proxy-timeout`.
     fn has_timed_out(&mut self) -> bool {
         self.refused_since.get_or_insert_with(clock::monotonic).elapsed() >= self.channels.links.timeout()
@@ -211,15 +251,22 @@ impl Exchange<'_, '_> {
         self.flush().await?;
         let waited = self.refused_since.map_or(Duration::ZERO, |since| since.elapsed());
         let mut wakeup = self.channels.next_topology(waited.clamp(RETRY_DELAY.start, RETRY_DELAY.end));
-        if !Rc::ptr_eq(routes, &self.thread.routes()) {
-            return Ok(());
+        if Rc::ptr_eq(routes, &self.thread.routes()) {
+            self.socket.wait(OnEof::Continue, |cx| wakeup.as_mut().poll(cx)).await?;
         }
-        // A client that has given up may repeat the request on another connection.
-        self.socket.wait(OnEof::Close, |cx| wakeup.as_mut().poll(cx)).await
+        let is_abandoned = match &self.blocking {
+            Some(blocking) if blocking.was_blocked() => self.must_cancel()?,
+            // The client may repeat the request on another connection.
+            Some(_) | None => self.socket.has_timed_out() && self.has_met_failure,
+        };
+        if is_abandoned { Err(Closed) } else { Ok(()) }
     }
 
     /// Writes the reply to a request from the replies that are kept, which have about so many bytes for it.
     fn answer(&mut self, request: &Request, size: usize, write: impl FnOnce(&[u8], &mut ReplyWriter<'_>)) {
+        if self.session.client.is_pushed() && self.interleaves_messages() {
+            self.session.client.take_all_pushes(&mut self.replies.ready);
+        }
         self.pass_own(request.position);
         let Replies { kept, ready, exempt, .. } = &mut *self.replies;
         if size > REPLIES_MAX {
@@ -250,13 +297,21 @@ impl Exchange<'_, '_> {
     }
 
     async fn flush(&mut self) -> Result<(), Closed> {
+        self.send_ready()?;
+        self.socket.flush().await
+    }
+
+    fn send_ready(&mut self) -> Result<(), Closed> {
         const CAPACITY_KEPT: usize = 16 * 1024;
-        self.socket.send(&mut self.replies.ready)?;
+        // One server runs a short pipeline before it can notice that the client has left.
+        if self.socket.send(&mut self.replies.ready).is_err() && self.socket.input.len() > READ_LEN {
+            return Err(Closed);
+        }
         self.replies.ready.shrink_to(CAPACITY_KEPT);
         if !self.socket.is_flushed() && !self.session.authenticated() {
             return Err(self.socket.disconnect(crate::clients::Limit::OutputBuffer));
         }
         self.replies.exempt = Exempt::default();
-        self.socket.flush().await
+        Ok(())
     }
 }

@@ -12,12 +12,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use nuthatch_proto::resp::Attachments;
-use tokio::io::{AsyncRead, ReadBuf};
-use tokio::time::sleep;
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use tokio::time::{sleep, timeout};
 
 use super::input::Input;
 use super::output::Output;
 use crate::clients::{Client, Limit};
+use crate::dispatch::forward::owner;
 use crate::dispatch::thread::Thread;
 use crate::sys::clock;
 use crate::sys::headroom;
@@ -31,6 +32,11 @@ const READ_AHEAD_DELAY: Duration = Duration::from_millis(50);
 
 /// Replies up to this length are sent before anybody asks whether the client may hold so much.
 const LIMIT_CHECKED: usize = 16 * 1024;
+
+/// A client that closes its connection sooner after a request never meant to read the reply, or has only half-closed.
+const CLIENT_TIMEOUT_MIN_MS: u64 = 80;
+
+const LINGER: Duration = Duration::from_millis(200);
 
 /// The connection is over. If a limit was the cause, its [`Client`] has recorded that.
 #[derive(Debug)]
@@ -59,11 +65,24 @@ pub(super) struct Socket<'a> {
     output: Output,
     /// Bytes that the decoder holds for an incomplete request.
     decoded: usize,
+    /// How many reads have brought bytes.
+    pub(super) reads: u32,
+    /// If a wait has met the end of the input, whether the client had been silent before.
+    eof: Option<bool>,
 }
 
 impl<'a> Socket<'a> {
     pub(super) fn new(thread: &'a Thread, client: Arc<Client>, stream: Stream) -> Self {
-        Self { thread, client, stream, input: Input::default(), output: Output::default(), decoded: 0 }
+        Self {
+            thread,
+            client,
+            stream,
+            input: Input::default(),
+            output: Output::default(),
+            decoded: 0,
+            reads: 0,
+            eof: None,
+        }
     }
 
     /// Waits until there may be bytes, or there are pushes.
@@ -210,6 +229,12 @@ impl<'a> Socket<'a> {
             if let Poll::Ready(done) = poll(self, cx) {
                 return Poll::Ready(Ok(done));
             }
+            if on_eof == OnEof::Close
+                && self.client.forwarded.is_some()
+                && self.input.starts_with(owner::CANCEL)
+            {
+                return Poll::Ready(Err(Closed));
+            }
             if self.input.len() >= READ_AHEAD_AT_ONCE {
                 ready!(delay.get_or_insert_with(|| Box::pin(sleep(READ_AHEAD_DELAY))).as_mut().poll(cx));
             }
@@ -217,12 +242,31 @@ impl<'a> Socket<'a> {
                 self.client.set_active(clock::now());
                 // One read at a time, so that other connections run in between.
                 cx.waker().wake_by_ref();
-            } else if on_eof == OnEof::Close {
-                return Poll::Ready(Err(Closed));
+                return Poll::Pending;
             }
-            Poll::Pending
+            let silence = || clock::now().0.saturating_sub(self.client.last_active().0);
+            self.eof.get_or_insert_with(|| silence() >= CLIENT_TIMEOUT_MIN_MS);
+            if on_eof == OnEof::Close { Poll::Ready(Err(Closed)) } else { Poll::Pending }
         })
         .await
+    }
+
+    pub(super) fn has_eof(&self) -> bool {
+        self.eof.is_some()
+    }
+
+    /// Whether the client has waited for a reply and then closed the connection.
+    pub(super) fn has_timed_out(&self) -> bool {
+        self.eof == Some(true)
+    }
+
+    /// Ends the output, and discards the input until that ends or pauses. Closing with unread input would reset the connection,
+    /// and the client could lose its last replies.
+    pub(super) async fn linger(&mut self) {
+        let mut discarded = vec![0; 4096];
+        if let Ok(Ok(())) = timeout(LINGER, self.stream.shutdown()).await {
+            while let Ok(Ok(1..)) = timeout(LINGER, self.stream.read(&mut discarded)).await {}
+        }
     }
 
     /// Reads once into the query buffer: how many bytes. A read error counts as the end of the input, so that it does not
@@ -248,7 +292,8 @@ impl<'a> Socket<'a> {
     }
 
     #[inline]
-    fn count_read(&self, len: usize) {
+    fn count_read(&mut self, len: usize) {
+        self.reads = self.reads.wrapping_add((len > 0).into());
         self.thread.counters.reads.add(1);
         self.thread.counters.net_input.add(len as u64);
     }

@@ -17,10 +17,11 @@ use nuthatch_cluster::placement::reason_to_stay;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::save;
+use crate::clients::ListenerKind;
 use crate::clients::pause::Switch;
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
-use crate::state::shutdown::{Attempt, Stage};
+use crate::state::shutdown::{Attempt, DRAIN_BUSY_AFTER, DRAIN_IDLE, DRAIN_TIMEOUT, Stage};
 use crate::sys::clock;
 
 /// How often it is looked how far replicas are, and how long for a command that runs.
@@ -152,10 +153,42 @@ fn have_caught_up(node: &Node, wish: Wish) -> bool {
     node.effects.feed.have_all(node.effects.feed.request_acks())
 }
 
-/// Hands over, and keeps answering until the proxy ports have stopped sending here. A write in transit would be `UNCERTAIN`.
+/// Gives the load balancer time to see that readiness fails, and then waits until the proxy port's connections have closed.
+async fn drain(node: &Node, cluster: &MetadataHandle) {
+    let proxy = node.config.settings().service.proxy;
+    if proxy.port == 0 && proxy.tls_port == 0 {
+        return;
+    }
+    sleep(Duration::from_millis(node.config.value("proxy-drain-delay").parse().unwrap_or(0))).await;
+    node.listening.close(&[proxy.port, proxy.tls_port]);
+    let since = node.draining_since.get_or_init(clock::monotonic);
+    let clients = || node.clients.count_at(ListenerKind::Proxy);
+    tracing::info!(clients = clients(), "Draining the proxy port");
+    loop {
+        node.clients.all().iter().filter(|client| client.is_proxied()).for_each(|client| client.interrupt());
+        sleep(DRAIN_IDLE / 4).await;
+        if clients() == 0 {
+            break;
+        }
+        if since.elapsed() >= DRAIN_TIMEOUT {
+            return tracing::warn!(
+                clients = clients(),
+                "Shutting down before all proxy clients have their replies"
+            );
+        }
+    }
+    // Their last messages.
+    let end = Instant::now() + DRAIN_BUSY_AFTER;
+    while cluster.broadcast().is_busy() && Instant::now() < end {
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Drains, hands over, and keeps answering until the proxy ports have stopped sending here. A write in transit would be `UNCERTAIN`.
 pub(crate) async fn leave(node: &Node, cluster: &MetadataHandle) {
     const QUIET: Duration = Duration::from_millis(300);
     const WAITS_MAX: usize = 10;
+    drain(node, cluster).await;
     cluster.leave().await;
     if !node.clients.has_had_channels() {
         return;

@@ -4,10 +4,12 @@
 //! outcome and wakes the connection's task.
 
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use nuthatch_acl::internal::check_in;
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::{Mailbox, Outcome, Wait};
+use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -35,6 +37,47 @@ pub(crate) struct Blocked {
     pub(crate) took: u64,
     /// What a reply would have rested on when it began.
     pub(crate) stake: Option<Stake>,
+    /// When it began, and how long the command had waited by then.
+    pub(crate) since: Instant,
+    pub(crate) waited: Duration,
+}
+
+impl Blocked {
+    pub(crate) fn deadline(&self) -> Option<Timestamp> {
+        self.wait.deadline().map(|end| Timestamp(end.0.saturating_sub(self.waited.as_millis() as u64)))
+    }
+
+    pub(crate) fn resumption(&self, args: Args<'_>) -> Resumption {
+        let stream_ids = self.wait.stream_ids(args).into_iter().collect();
+        Resumption {
+            since: self.since,
+            waited: self.waited,
+            rank: Some(self.wait.waiter().rank()),
+            stream_ids,
+        }
+    }
+}
+
+/// What keeps the meaning of a command that runs again, here or on another node.
+#[derive(Debug)]
+pub(crate) struct Resumption {
+    /// A moment, and how much of its timeout had passed by then.
+    pub(crate) since: Instant,
+    pub(crate) waited: Duration,
+    /// Its position among the waiters, if it was blocked.
+    pub(crate) rank: Option<u64>,
+    /// They replace the last arguments of an XREAD.
+    pub(crate) stream_ids: OwnedArgs,
+}
+
+impl Resumption {
+    /// The arguments to run it with, if they differ.
+    pub(crate) fn resolve(&self, args: Args<'_>) -> Option<OwnedArgs> {
+        let ids = self.stream_ids.as_args();
+        (1..args.len() / 2)
+            .contains(&ids.len())
+            .then(|| args.take(args.len() - ids.len()).iter().chain(ids.iter()).collect())
+    }
 }
 
 /// Where one wait's end is heard of.
@@ -44,6 +87,7 @@ pub(crate) struct Letterbox {
     /// What may refuse its writes meanwhile, if it is `insync`, and tells in which reign the wait ends.
     replication: Option<Arc<Replication>>,
     insync: bool,
+    resumed_rank: Option<u64>,
     /// The waiting request, to check again if its user changes.
     request: OnceLock<(Login, usize, &'static CommandSpec, OwnedArgs)>,
     outcome: Mutex<Option<(Outcome, Option<Stake>)>>,
@@ -51,8 +95,20 @@ pub(crate) struct Letterbox {
 
 impl Letterbox {
     /// An empty one.
-    pub(crate) fn new(client: Arc<Client>, replication: Option<Arc<Replication>>, insync: bool) -> Self {
-        Self { client, replication, insync, request: OnceLock::new(), outcome: Mutex::new(None) }
+    pub(crate) fn new(
+        client: Arc<Client>,
+        replication: Option<Arc<Replication>>,
+        insync: bool,
+        resumed_rank: Option<u64>,
+    ) -> Self {
+        Self {
+            client,
+            replication,
+            insync,
+            resumed_rank,
+            request: OnceLock::new(),
+            outcome: Mutex::new(None),
+        }
     }
 
     pub(crate) fn set_request(&self, login: &Login, db: usize, spec: &'static CommandSpec, args: Args<'_>) {
@@ -79,6 +135,10 @@ impl Mailbox for Letterbox {
     fn is_revoked(&self) -> bool {
         let Some((login, db, spec, args)) = self.request.get() else { return false };
         login.changed().is_some_and(|user| check_in(&user, *db, spec, args.as_args()).is_err())
+    }
+
+    fn resumed_rank(&self) -> Option<u64> {
+        self.resumed_rank
     }
 
     fn is_refused(&self) -> bool {

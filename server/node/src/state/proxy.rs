@@ -19,6 +19,10 @@ pub(crate) struct Proxy {
     pub(crate) is_synced: bool,
     /// The names that the client has subscribed to or unsubscribed from since then.
     pub(crate) subscriptions: Vec<(pubsub::Kind, Arc<[u8]>)>,
+    /// The messages that the primary sent before the client's next request have arrived.
+    pub(crate) has_read_messages: bool,
+    /// How many PUBLISH commands it has sent.
+    pub(crate) published: u64,
     /// The slot of the keys that it watches.
     pub(crate) watch: Option<Slot>,
     /// The scripts that it has sent. Client libraries assume that their connection still knows them.
@@ -74,6 +78,11 @@ pub(crate) struct Part {
     pub(crate) channel: Option<usize>,
     /// Where its reply is kept.
     pub(crate) reply: Range<usize>,
+    /// For a PUBLISH, its number among those of the connection.
+    pub(crate) message: Option<u64>,
+    pub(crate) stamp: pubsub::Stamp,
+    /// A channel has failed after it was sent.
+    pub(crate) was_lost: bool,
 }
 
 /// How a request is forwarded. Only the first three share a round with others.
@@ -82,8 +91,8 @@ pub(crate) enum Kind {
     Plain,
     /// With the part that has each key or command of the request.
     Split(Merge, Vec<usize>),
-    /// The owner counts the subscribers, and the entry node then sends the message. One sender keeps the order across failovers.
-    Publish(OwnedArgs),
+    /// The owner counts the subscribers, and the entry node then broadcasts the message. With the lengths of its two arguments.
+    Publish([usize; 2]),
     Blocking,
     Watch,
     /// A transaction that depends on a WATCH, or that selects this database.

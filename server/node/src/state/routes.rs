@@ -4,15 +4,25 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nuthatch_cluster::topology::Topology;
+use nuthatch_cluster::internal::property::lossless_since;
+use nuthatch_cluster::topology::{Shard, Topology};
 use nuthatch_engine::Engine;
-use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ShardId};
 use nuthatch_proto::slot::Slot;
 
+use crate::cluster::metadata::reattach::sole_shard;
 use crate::cluster::metadata::shared::View;
 
 /// Its owner counts the subscribers of all proxy ports. In the single layout it stands for every slot.
 pub(crate) const FIRST_SLOT: Slot = Slot::new(0).expect("0 is a slot");
+
+/// One primary's time in a shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ShardEpoch {
+    pub(crate) shard: ShardId,
+    history: LogIndex,
+    pub(crate) epoch: Epoch,
+}
 
 pub(crate) struct Routes {
     pub(crate) me: NodeId,
@@ -21,6 +31,8 @@ pub(crate) struct Routes {
     pub(crate) primaries: BTreeMap<NodeId, u64>,
     /// A slot of this node's shard, if that has any. Its owner answers commands without keys.
     pub(crate) home: Slot,
+    /// The primary of the single layout from cluster version 5 on. It orders all messages.
+    pub(crate) sole_primary: Option<(NodeId, Epoch)>,
     are_gates_open: Cell<bool>,
 }
 
@@ -35,7 +47,32 @@ impl Routes {
             }
         }
         let home = topology.shard_of(me).and_then(|shard| topology.slots_of(shard.id).next());
-        Self { me, topology, primaries, home: home.unwrap_or(FIRST_SLOT), are_gates_open: Cell::new(false) }
+        let sole_primary = sole_shard(&topology).map(|shard| (shard.primary.node, shard.epoch));
+        Self {
+            me,
+            topology,
+            primaries,
+            home: home.unwrap_or(FIRST_SLOT),
+            sole_primary,
+            are_gates_open: Cell::new(false),
+        }
+    }
+
+    /// None unless the node is a primary with slots.
+    pub(crate) fn epoch_of(&self, node: NodeId) -> Option<ShardEpoch> {
+        let shard = self.topology.shard_of(node).filter(|_| self.primaries.contains_key(&node))?;
+        Some(ShardEpoch { shard: shard.id, history: shard.history, epoch: shard.epoch })
+    }
+
+    /// The shard, unless it was dissolved or has started empty since then.
+    pub(crate) fn continuation(&self, old: &ShardEpoch) -> Option<&Shard> {
+        self.topology.shard(old.shard).filter(|shard| shard.history == old.history)
+    }
+
+    /// Whether the shard's present primary has every write of that one.
+    pub(crate) fn is_lossless_since(&self, old: &ShardEpoch) -> bool {
+        self.continuation(old)
+            .is_some_and(|shard| lossless_since(&self.topology, shard.id, shard.epoch) <= old.epoch)
     }
 
     pub(crate) fn owner(&self, slot: Slot) -> Option<NodeId> {

@@ -5,6 +5,7 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use nuthatch_acl::internal::check_in;
 use nuthatch_acl::{DEFAULT_USER, Violation};
@@ -13,11 +14,11 @@ use nuthatch_engine::{Engine, Watching};
 use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
-use super::blocked::Blocked;
+use super::blocked::{Blocked, Resumption};
 use super::freshness::{LastWrite, ReadConditions};
 use super::proxy::Proxy;
 use super::queue::Queue;
-use crate::clients::pubsub::Kind;
+use crate::clients::pubsub::{Kind, Stamp};
 use crate::clients::tracking::{Tracker, Tracking};
 use crate::clients::users::{Credential, Login, LoginError, Users};
 use crate::clients::{Client, NO_COMMAND, TransactionState, registration_cost};
@@ -106,6 +107,10 @@ pub(crate) struct Session {
     pub(crate) watching: Option<Box<Watching>>,
     /// The wait that the last command has begun.
     pub(crate) blocked: Option<Box<Blocked>>,
+    /// Present if the next command has waited before.
+    pub(crate) resumption: Option<Box<Resumption>>,
+    /// For a forwarded client's next PUBLISH.
+    pub(crate) next_stamp: Option<Box<Stamp>>,
     /// Present for a client of this node's proxy port.
     pub(crate) proxy: Option<Box<Proxy>>,
     /// The client is forwarded, and its requests are refused (`dispatch/forward/owner`).
@@ -179,6 +184,8 @@ impl Session {
             caching: false,
             watching: None,
             blocked: None,
+            resumption: None,
+            next_stamp: None,
             proxy: None,
             is_fenced: false,
         }
@@ -297,6 +304,13 @@ impl Session {
     /// Refuses the later requests of a forwarded client, so that its entry node can resend them in order.
     pub(crate) fn fence(&mut self) {
         self.is_fenced |= self.client.forwarded.is_some();
+    }
+
+    /// How long the command has waited before this attempt.
+    pub(crate) fn waited(&self) -> Duration {
+        self.resumption
+            .as_ref()
+            .map_or(Duration::ZERO, |resumption| resumption.waited + resumption.since.elapsed())
     }
 
     /// Forgets the commands that wait for EXEC, and watches no key any longer.

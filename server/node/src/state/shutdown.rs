@@ -2,7 +2,20 @@
 //!
 //! `ops/shutdown` advances it; SHUTDOWN ABORT and concurrent requests observe it.
 
+use std::time::Duration;
+
 use tokio::sync::watch;
+
+/// A draining proxy port closes a connection that has sent nothing for so long. A client between two requests of one job stays.
+pub(crate) const DRAIN_IDLE: Duration = Duration::from_millis(100);
+
+/// After so long it closes every connection that is between two requests and in no transaction.
+pub(crate) const DRAIN_BUSY_AFTER: Duration = Duration::from_secs(1);
+
+/// After so long it takes no more requests, so that it can answer the others in time.
+pub(crate) const DRAIN_FORCED_AFTER: Duration = Duration::from_secs(4);
+
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How far an attempt to end is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -73,6 +73,16 @@ impl Listening {
         Ok(())
     }
 
+    /// Refuses new connections to these ports.
+    pub(crate) fn close(&self, ports: &[u16]) {
+        for socket in self.open.lock().iter() {
+            if socket.local_addr().is_ok_and(|address| ports.contains(&address.port())) {
+                // It fails only for a socket that is closed already.
+                let _ = SockRef::from(socket).shutdown(Shutdown::Both);
+            }
+        }
+    }
+
     /// Listens where the new settings say, or goes on where the old ones do.
     pub(crate) fn move_to(&self, old: &Settings, new: &Settings) -> Result<(), SetError> {
         let (name, reason) = match (old.port == new.port, old.tls.port == new.tls.port) {

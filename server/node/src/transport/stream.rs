@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 use nuthatch_cluster::forwarding::frame::WINDOW;
 use nuthatch_config::UserField;
 use nuthatch_tls::{Certificate, Encrypted};
-use tokio::io::{AsyncRead, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::pipe::Pipe;
@@ -133,6 +133,16 @@ impl Stream {
             Self::Tls(stream) => stream.try_write_vectored(slices),
             Self::Unix(stream) => stream.try_write_vectored(slices),
             Self::Forwarded(pipe) => pipe.try_write(slices.iter().map(|slice| &**slice)),
+        }
+    }
+
+    /// Closes the sending side.
+    pub(crate) async fn shutdown(&mut self) -> io::Result<()> {
+        match self {
+            Self::Tcp(stream) => stream.shutdown().await,
+            Self::Tls(stream) => stream.shutdown().await,
+            Self::Unix(stream) => stream.shutdown().await,
+            Self::Forwarded(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 

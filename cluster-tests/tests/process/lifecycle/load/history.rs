@@ -22,6 +22,8 @@ pub(crate) enum Disruption {
 #[derive(Debug, Default)]
 pub(crate) struct Allowance {
     pub(crate) disruption: Disruption,
+    /// Whether the step began below the latest cluster version.
+    pub(crate) is_upgrading: bool,
     /// Whether each key may lose one run of acknowledged writes.
     pub(crate) loses_writes: bool,
     /// Whether a write may be lost that was read, but not yet stored and acknowledged.
@@ -129,17 +131,20 @@ impl History {
             expect_none("entries were read and then lost", &Vec::from_iter(undone))?;
             self.check_order(Sink::Queue, jobs)?;
         }
-        // An entry node that shuts down drops the replies that it awaits.
+        // Below cluster version 5, an entry node that shuts down cannot cancel a blocked pop.
+        let is_old_proxy = is_proxied && allowance.is_upgrading;
         let drops_replies =
-            allowance.disruption >= if is_proxied { Disruption::Shutdown } else { Disruption::Crash };
+            allowance.disruption >= if is_old_proxy { Disruption::Shutdown } else { Disruption::Crash };
         if !drops_replies || lost_jobs.len() > self.unanswered_pops {
             expect_none("no worker got the jobs", &lost_jobs)?;
         }
 
-        // Only the messages that one node sends have an order. On a proxy port, those of scripts come from another node.
-        let is_calm = allowance.disruption == Disruption::None;
+        // The proxy port hides planned changes from the clients that stay connected.
+        let is_hidden =
+            is_proxied && !is_old_proxy && allowance.disruption < Disruption::Crash && self.errors.is_empty();
+        let is_calm = allowance.disruption == Disruption::None || is_hidden;
         let mut messages = messages.clone();
-        if is_proxied || !is_calm {
+        if is_old_proxy || !is_calm {
             messages.sort_unstable();
         }
         self.check_order(Sink::Channel, &messages)?;

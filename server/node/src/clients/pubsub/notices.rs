@@ -29,12 +29,13 @@ impl NoticeSink for Pubsub {
             return;
         }
         let classes = self.classes();
+        let reach = Reach::Database { db, forwards: !self.is_replica.load(Ordering::Relaxed) };
         if classes.contains(Classes::KEYSPACE) {
             let channel = [format!("__keyspace@{db}__:").as_bytes(), key].concat();
-            self.publish_to(Reach::Database(db), &channel, event.as_bytes());
+            self.publish_to(reach, &channel, event.as_bytes());
         }
         if classes.contains(Classes::KEYEVENT) {
-            self.publish_to(Reach::Database(db), format!("__keyevent@{db}__:{event}").as_bytes(), key);
+            self.publish_to(reach, format!("__keyevent@{db}__:{event}").as_bytes(), key);
         }
     }
 }

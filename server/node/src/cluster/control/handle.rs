@@ -12,19 +12,21 @@ use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Grant, NodeState, Shard, Topology};
 use nuthatch_cluster::views::{Link, LocalView};
-use nuthatch_proto::ids::{LogIndex, NodeId};
+use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
 use nuthatch_proto::slot::Slot;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::metadata::announce::Announce;
+use crate::cluster::metadata::broadcast::Broadcast;
 use crate::cluster::metadata::join::MeetError;
 use crate::cluster::metadata::majority::NoMajority;
 use crate::cluster::metadata::migration::moving::MoveError;
 use crate::cluster::metadata::migration::progress::Migrations;
 use crate::cluster::metadata::presence::ask;
 use crate::cluster::metadata::propose::{GiveError, ProposeError};
+use crate::cluster::metadata::reattach::{Attached, Attachment};
 use crate::cluster::metadata::shared::{MemberOptions, Rules, Shared, View};
 use crate::cluster::replication::switch::{self, SwitchError};
 use crate::cluster::shard::Replication;
@@ -202,14 +204,14 @@ impl MetadataHandle {
         task.await.unwrap_or(Err(GiveError::Refused(ProposeError::Unavailable)))
     }
 
-    /// Has a message that was published here carried to the subscribers of the other nodes, as far as that is possible.
-    pub(crate) fn publish(&self, channel: &[u8], message: &[u8]) {
-        self.shared.broadcast.publish(channel, message);
+    /// Carries published messages to the other nodes.
+    pub(crate) fn broadcast(&self) -> &Broadcast {
+        &self.shared.broadcast
     }
 
-    /// The same for a channel of this node's shard, and its other nodes.
-    pub(crate) fn publish_in_shard(&self, channel: &[u8], message: &[u8]) {
-        self.shared.broadcast.publish_in_shard(channel, message);
+    /// Records that a proxy client has state at the primary of that epoch.
+    pub(crate) fn attach(&self, epoch: Epoch, kind: Attached) -> Attachment {
+        self.shared.attachments.add(epoch, kind)
     }
 
     /// How many published messages did not reach another node, counted for each node.

@@ -17,14 +17,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use nuthatch_cluster::internal::{Proposal, TopologyChange};
 use nuthatch_cluster::topology::{ClusterVersion, GroupId, Outcome};
-use nuthatch_proto::ids::{LogIndex, NodeId};
+use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::cluster_server::{Cluster, ClusterServer};
 use nuthatch_proto::internal::rpc::{
     BeatRequest, BeatResponse, FenceRequest, FenceResponse, HandOverRequest, HandOverResponse, InviteRequest,
     InviteResponse, JoinRequest, JoinResponse, MigrationFrame, ProbeRequest, ProbeResponse, ProposeRequest,
-    ProposeResponse, PublishRequest, PublishResponse, PublishedMessage, RaftRequest, RaftResponse, Rejection,
-    SurveyRequest, SurveyResponse, SuspectRequest, SuspectResponse, WatchRequest, WatchResponse,
-    invite_response, join_response, propose_response,
+    ProposeResponse, PublishRequest, PublishResponse, RaftRequest, RaftResponse, ReattachRequest,
+    ReattachResponse, Rejection, SurveyRequest, SurveyResponse, SuspectRequest, SuspectResponse,
+    WatchRequest, WatchResponse, invite_response, join_response, propose_response,
 };
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::ReceiverStream;
@@ -34,10 +34,10 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Admission;
 use super::{inspect, migrate, replicate};
-use crate::cluster::metadata::follow;
 use crate::cluster::metadata::join::JoinError;
 use crate::cluster::metadata::propose::Unanswered;
 use crate::cluster::metadata::shared::Shared;
+use crate::cluster::metadata::{follow, reattach};
 use crate::cluster::replication::wire;
 use crate::cluster::shard;
 use crate::transport::callers::Caller;
@@ -264,13 +264,18 @@ impl Cluster for Service {
         if is_member && !self.shared.broadcast.is_next(from, incarnation, number) {
             return Ok(Response::new(PublishResponse {}));
         }
-        for PublishedMessage { channel, message, in_shard } in messages {
-            match in_shard {
-                true => self.shared.pubsub.publish_in_shard(&channel, &message),
-                false => self.shared.pubsub.publish(&channel, &message),
-            };
-        }
+        self.shared.broadcast.receive(Some(from).filter(|_| is_member), &messages, &self.shared.pubsub);
         Ok(Response::new(PublishResponse {}))
+    }
+
+    async fn reattach(
+        &self,
+        request: Request<ReattachRequest>,
+    ) -> Result<Response<ReattachResponse>, Status> {
+        let ReattachRequest { group_id, epoch } = request.into_inner();
+        self.same_group(&group_id)?;
+        reattach::wait(&self.shared, Epoch(epoch)).await;
+        Ok(Response::new(ReattachResponse {}))
     }
 
     type MigrateStream = migrate::Answers;

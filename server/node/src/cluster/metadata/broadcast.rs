@@ -2,28 +2,34 @@
 //!
 //! PUBLISH reaches the subscribers of the whole cluster, whichever node they are connected to, and SPUBLISH those of the shard. It never waits for that:
 //! the message is appended to the queue of every other member, and the members' tasks carry the queues over, in order
-//! and one call at a time. Delivery is at most once, as PUBLISH's always is: a message that finds its queue full, that
-//! is too long for a call, or whose call fails, is dropped and counted. A call that was given up may arrive all the same, when a
+//! and one call at a time. Delivery is at most once, as PUBLISH's always is: a message that finds its queue full,
+//! or whose call fails, is dropped and counted. A call that was given up may arrive all the same, when a
 //! link is whole again; behind a later one it is passed over, so that nobody hears messages in the wrong order ([`Broadcast::is_next`]).
 //!
-//! Invariants: a queue holds at most [`QUEUE_MAX`] bytes; the queues are those of the members
+//! Invariants: a queue with [`QUEUE_MAX`] bytes takes messages only from senders that wait for it; the queues are those of the members
 //! of the newest topology but this node.
 //!
 //! Neighbours: `admin/pubsub` hands messages in, `service` receives those of others, `pubsub` delivers them.
 
+mod parts;
+
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::{PublishRequest, PublishedMessage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+use self::parts::Joiner;
 use super::shared::Shared;
+use crate::clients::pubsub::{Pubsub, Stamp};
+use crate::sys::clock;
 use crate::sys::memory::Exempt;
 
 /// How many bytes of messages wait for one member: as many as Redis lets wait for a subscriber.
@@ -41,6 +47,21 @@ const OVERHEAD: usize = 128;
 /// How long a call may take.
 const DEADLINE: Duration = Duration::from_secs(2);
 
+/// Where a message comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum Sender {
+    /// PUBLISH on this node.
+    Local,
+    /// SPUBLISH, with the epoch if this node is the primary.
+    Shard { epoch: u64 },
+    /// A client of this node's proxy port. Without an epoch, it waits while [`Broadcast::is_congested`].
+    Proxy(Stamp),
+}
+
+pub(crate) fn fits_one_call(channel: &[u8], message: &[u8]) -> bool {
+    channel.len() + message.len() + OVERHEAD <= CALL_MAX
+}
+
 /// The queues of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcast {
@@ -52,12 +73,19 @@ pub(crate) struct Broadcast {
     calls: AtomicU64,
     /// By who made it, the newest call that came: of which life, and its number.
     arrived: Mutex<HashMap<NodeId, (u64, u64)>>,
+    /// Whether the cluster version allows [`parts`].
+    may_split: AtomicBool,
+    joiners: Mutex<HashMap<NodeId, Joiner>>,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Mutex<Waiting>,
     filled: Notify,
+    /// The last call has failed, so nobody waits for this member.
+    is_failing: AtomicBool,
+    /// It has messages, or a call is under way.
+    is_busy: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -87,16 +115,18 @@ impl Waiting {
 }
 
 impl Queue {
-    /// Appends a message; `false` if there is no room for it.
-    fn push(&self, message: PublishedMessage) -> bool {
+    /// Appends the parts of a message; `false` if the queue is full.
+    fn push(&self, parts: &[PublishedMessage], sender_waits: bool) -> bool {
         let mut waiting = self.waiting.lock();
-        let bytes = waiting.bytes.saturating_add(cost(&message));
-        if cost(&message) > CALL_MAX || bytes > QUEUE_MAX {
+        if waiting.bytes >= QUEUE_MAX && (!sender_waits || self.is_failing.load(Ordering::Relaxed)) {
             return false;
         }
-        waiting.bytes = bytes;
-        waiting.messages.push_back(message);
-        self.filled.notify_one();
+        waiting.bytes += parts.iter().map(cost).sum::<usize>();
+        waiting.messages.extend(parts.iter().cloned());
+        if !self.is_busy.load(Ordering::Relaxed) {
+            self.is_busy.store(true, Ordering::Relaxed);
+            self.filled.notify_one();
+        }
         true
     }
 
@@ -104,9 +134,12 @@ impl Queue {
     async fn pop(&self) -> Vec<PublishedMessage> {
         loop {
             let filled = self.filled.notified();
-            let messages = self.waiting.lock().take();
-            if !messages.is_empty() {
-                return messages;
+            {
+                let mut waiting = self.waiting.lock();
+                if !waiting.messages.is_empty() {
+                    return waiting.take();
+                }
+                self.is_busy.store(false, Ordering::Relaxed);
             }
             filled.await;
         }
@@ -114,26 +147,60 @@ impl Queue {
 }
 
 impl Broadcast {
-    /// Has a message carried to the other members.
-    pub(crate) fn publish(&self, channel: &[u8], message: &[u8]) {
-        self.hand_in(&self.queues.load(), channel, message, false);
-    }
-
-    /// Has a message carried to the other members of this node's shard.
-    pub(crate) fn publish_in_shard(&self, channel: &[u8], message: &[u8]) {
-        self.hand_in(&self.of_shard.load(), channel, message, true);
-    }
-
-    fn hand_in(&self, queues: &[Arc<Queue>], channel: &[u8], message: &[u8], in_shard: bool) {
+    /// Has a message carried to the other members of the cluster, or of this node's shard.
+    pub(crate) fn publish(&self, sender: Sender, channel: &[u8], message: &[u8]) {
+        let in_shard = matches!(sender, Sender::Shard { .. });
+        let queues = if in_shard { self.of_shard.load() } else { self.queues.load() };
         if queues.is_empty() {
             return;
         }
         // The queues share one copy. A member that is slow must not cost this node its keys.
         let exempt = Exempt::new(channel.len() + message.len() + OVERHEAD * (queues.len() + 1));
         let mut both = exempt.attach_to([channel, message].concat());
-        let message = PublishedMessage { channel: both.split_to(channel.len()), message: both, in_shard };
-        let refused = queues.iter().filter(|queue| !queue.push(message.clone())).count();
-        self.drop_some(refused);
+        let Stamp { epoch, publisher, number } = match sender {
+            Sender::Local => Stamp::default(),
+            Sender::Shard { epoch } => Stamp { epoch, ..Stamp::default() },
+            Sender::Proxy(stamp) => stamp,
+        };
+        let channel = both.split_to(channel.len());
+        let whole =
+            PublishedMessage { channel, message: both, in_shard, epoch, publisher, number, part: None };
+        let sender_waits = matches!(sender, Sender::Proxy(_)) && epoch == 0;
+        let push = |parts: &[_]| queues.iter().filter(|queue| !queue.push(parts, sender_waits)).count();
+        self.drop_some(if cost(&whole) <= CALL_MAX {
+            push(&[whole])
+        } else if self.may_split.load(Ordering::Relaxed) {
+            push(&parts::split(whole, clock::seed().unwrap_or_default(), CALL_MAX / 8))
+        } else {
+            queues.len()
+        });
+    }
+
+    /// Whether a member that answers is far behind.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.any_working(|queue| queue.waiting.lock().bytes > QUEUE_MAX / 2)
+    }
+
+    /// Whether such a member lacks any message.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.any_working(|queue| queue.is_busy.load(Ordering::Relaxed))
+    }
+
+    fn any_working(&self, test: impl Fn(&Queue) -> bool) -> bool {
+        self.queues.load().iter().any(|queue| !queue.is_failing.load(Ordering::Relaxed) && test(queue))
+    }
+
+    /// Delivers the messages of a call. Parts are kept for the next call only if the caller is a known member.
+    pub(crate) fn receive(&self, member: Option<NodeId>, messages: &[PublishedMessage], pubsub: &Pubsub) {
+        let mut joiner = member.and_then(|id| self.joiners.lock().remove(&id)).unwrap_or_default();
+        for next in messages {
+            let stamp = Stamp { epoch: next.epoch, publisher: next.publisher, number: next.number };
+            joiner.add(next, |channel, message| match next.in_shard {
+                true => _ = pubsub.publish_shard_broadcast(stamp, channel, message),
+                false => _ = pubsub.publish_broadcast(stamp, channel, message),
+            });
+        }
+        self.joiners.lock().extend(member.map(|id| (id, joiner)));
     }
 
     /// Whether a call of that life of a node comes behind no later one. The caller delivers its messages before it lets another call run.
@@ -165,6 +232,8 @@ pub(crate) async fn carry(shared: Arc<Shared>) {
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let is_other = |id: NodeId| id != view.me && view.topology.node(id).is_some();
+        shared.broadcast.may_split.store(view.topology.version() >= ClusterVersion::V5, Ordering::Relaxed);
+        shared.broadcast.joiners.lock().retain(|&id, _| is_other(id));
         tasks.retain(|&id, (_, task)| {
             let stays = is_other(id);
             if !stays {
@@ -211,7 +280,9 @@ async fn deliver(shared: Arc<Shared>, receiver: NodeId, queue: Arc<Queue>) {
         let address = shared.address_of(node);
         let call =
             shared.peers.call(&address, DEADLINE, |mut client| async move { client.publish(request).await });
-        if let Err(error) = call.await {
+        let result = call.await;
+        queue.is_failing.store(result.is_err(), Ordering::Relaxed);
+        if let Err(error) = result {
             tracing::debug!(%receiver, count, %error, "Cannot deliver pub/sub messages");
             shared.broadcast.drop_some(count);
             // The connection frees that buffer a little later.
@@ -225,13 +296,17 @@ mod tests {
     use super::*;
 
     fn message(len: usize) -> PublishedMessage {
-        PublishedMessage { channel: vec![b'c'; 3].into(), message: vec![b'm'; len].into(), in_shard: false }
+        PublishedMessage {
+            channel: vec![b'c'; 3].into(),
+            message: vec![b'm'; len].into(),
+            ..Default::default()
+        }
     }
 
     #[tokio::test]
     async fn messages_leave_in_order_and_make_room() {
         let queue = Queue::default();
-        assert!((0..10).all(|len| queue.push(message(len))));
+        assert!((0..10).all(|len| queue.push(&[message(len)], false)));
         let lens: Vec<_> = queue.pop().await.iter().map(|message| message.message.len()).collect();
         assert_eq!(lens, (0..10).collect::<Vec<_>>());
         assert_eq!(queue.waiting.lock().bytes, 0);
@@ -240,13 +315,12 @@ mod tests {
     #[tokio::test]
     async fn a_burst_leaves_in_several_calls_and_a_full_queue_takes_nothing_more() {
         let (queue, half) = (Queue::default(), || message(CALL_MAX / 2 - cost(&message(0))));
-        assert!(!queue.push(message(CALL_MAX)));
-        assert!((0..8).all(|_| queue.push(half())));
-        assert!(!queue.push(message(0)));
+        assert!((0..8).all(|_| queue.push(&[half()], false)));
+        assert!(!queue.push(&[message(0)], false));
         for _ in 0..4 {
             assert_eq!(queue.pop().await.len(), 2);
         }
-        assert!((0..200_000).all(|_| queue.push(message(1))));
+        assert!((0..200_000).all(|_| queue.push(&[message(1)], false)));
         assert_eq!(queue.pop().await.len(), MESSAGES_MAX);
     }
 
@@ -262,11 +336,11 @@ mod tests {
     #[test]
     fn what_is_refused_is_counted_for_each_member() {
         let broadcast = Broadcast::default();
-        broadcast.publish(b"a", b"alone");
+        broadcast.publish(Sender::Local, b"a", b"alone");
         assert_eq!(broadcast.dropped(), 0);
         broadcast.queues.store(Arc::new(vec![Arc::default(), Arc::default()]));
-        broadcast.publish(b"a", &vec![0; CALL_MAX]);
-        broadcast.publish(b"a", b"small");
+        broadcast.publish(Sender::Local, b"a", &vec![0; CALL_MAX]);
+        broadcast.publish(Sender::Local, b"a", b"small");
         assert_eq!(broadcast.dropped(), 2);
     }
 }

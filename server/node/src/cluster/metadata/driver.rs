@@ -436,6 +436,7 @@ impl Driver {
                 self.shared.replication.pause.hold(Switch::Arriving, start);
             }
             gates.shut_lost(&topology, &standing);
+            super::reattach::begin(&before, &view);
         }
         self.shared.publish(view);
         transitions::log(&before, &self.shared.view());

@@ -44,6 +44,7 @@ use super::migration::moving::Promises;
 use super::migration::progress::Migrations;
 use super::numbers::ProposalNumbers;
 use super::presence::{Presence, Schedule};
+use super::reattach::Attachments;
 use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::cluster::shard::Replication;
@@ -344,6 +345,7 @@ pub(crate) struct Shared {
     pub(crate) users: Arc<Users>,
     /// What is published here, for the others.
     pub(crate) broadcast: Broadcast,
+    pub(crate) attachments: Arc<Attachments>,
     /// One change of membership at a time.
     pub(crate) membership: tokio::sync::Mutex<()>,
     pub(crate) numbers: ProposalNumbers,
@@ -409,6 +411,7 @@ impl Shared {
             pubsub,
             users,
             broadcast: Broadcast::default(),
+            attachments: Arc::default(),
             membership: tokio::sync::Mutex::default(),
             numbers: ProposalNumbers::new(first_seq),
             presence: Presence::default(),

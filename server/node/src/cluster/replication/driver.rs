@@ -480,7 +480,9 @@ fn propose(core: &Shares, proposed: Proposed) {
     let (shared, shard) = (Arc::clone(&core.shared), place.shard);
     core.shared.runtime.spawn(async move {
         let Proposed { number, change } = proposed;
-        let outcome = outcome_of(shared.decide_change(TopologyChange::of_shard(shard, change)).await);
+        let change = TopologyChange::of_shard(shard, change);
+        let handover = switch::record(&shared.view().topology, &change);
+        let outcome = outcome_of(shared.decide_changes([change].into_iter().chain(handover).collect()).await);
         shared.replication.tell(Event::Decided(number, outcome)).await;
     });
 }
@@ -619,6 +621,7 @@ impl Core {
     fn become_(&mut self, role: Role) {
         // What is confirmed, or was said to be here when this node was fenced, is in the data before anybody sees it.
         self.applier.settle();
+        self.shared.pubsub.is_replica.store(role == Role::Replica, Ordering::Relaxed);
         match role {
             Role::Primary => {
                 self.link = None;

@@ -10,8 +10,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::internal::{Property, TopologyChange, property};
 use nuthatch_cluster::replication::{HandoverBlocker, Input};
-use nuthatch_cluster::topology::{Grant, Node, Shard};
+use nuthatch_cluster::topology::{ClusterVersion, Grant, Node, Shard, Topology};
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
 use nuthatch_proto::internal::rpc::HandOverRequest;
 use tokio::sync::oneshot;
@@ -358,6 +359,14 @@ pub(super) fn begin_to_leave(core: &Shares) -> bool {
     }
     let follows = core.link.as_ref().is_some_and(super::link::Link::is_whole);
     follows && member.shard().is_in_sync(place.me) && member.shard().isr.len() > 1
+}
+
+/// The change that marks a primary's own proposal as a planned failover, if it is one.
+pub(super) fn record(topology: &Topology, change: &TopologyChange) -> Option<TopologyChange> {
+    let &TopologyChange::Promote { shard, epoch, .. } = change else { return None };
+    let handovers =
+        Property::Handovers(shard, property::lossless_since(topology, shard, epoch), Epoch(epoch.0 + 1));
+    (topology.version() >= ClusterVersion::V5).then(|| handovers.into())
 }
 
 fn is_paused(core: &Shares) -> bool {

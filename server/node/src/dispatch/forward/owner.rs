@@ -1,22 +1,26 @@
 //! A forwarded client at the node that runs its commands, and the control messages that its entry node sends among them.
 //!
-//! A control message is a request named `PROXY`, which no client can send through an entry node. Only [`CHECK`] and
-//! [`POSITION`] have replies.
+//! A control message is a request named `PROXY`, which no client can send through an entry node. It has no reply unless
+//! its description names one.
 //!
 //! Once a request is refused because this node cannot serve it, the channel is *fenced*: all later ones are refused too, until the
 //! next [`session`] message. The entry node can then resend them in order.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_lua::{Digest, Retention, Source};
+use nuthatch_proto::ids::Epoch;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, Routing, Targets};
 use nuthatch_proto::position::Token;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter, encode_request};
 
+use super::watch;
 use crate::admin::Flow;
-use crate::clients::pubsub::Kind;
+use crate::clients::annotations::number;
+use crate::clients::pubsub::{Kind, Stamp};
 use crate::clients::tracking::{Mode, Options};
 use crate::clients::users::Credential;
 use crate::dispatch::env::Env;
@@ -24,8 +28,9 @@ use crate::dispatch::ledger::ELSEWHERE;
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::thread::{EngineSide, Thread};
 use crate::state::Node;
+use crate::state::blocked::Resumption;
 use crate::state::session::Session;
-use crate::sys::memory;
+use crate::sys::{clock, memory};
 
 pub(in crate::dispatch) const NAME: &[u8] = b"PROXY";
 
@@ -44,6 +49,21 @@ pub(crate) const UNSUBSCRIBE: &[u8] = b"unsubscribe";
 pub(crate) const SCRIPT: &[u8] = b"script";
 pub(crate) const UNWATCH: &[u8] = b"unwatch";
 pub(super) const CACHING: &[u8] = b"caching";
+
+// The following need cluster version 5.
+
+/// `MILLISECONDS [RANK ID...]`: the next command has waited for so long, and was blocked if it has a rank.
+pub(crate) const RESUME: &[u8] = b"resume";
+/// `EPOCH PUBLISHER NUMBER` for the next PUBLISH. Later ones count up from there.
+pub(crate) const STAMP: &[u8] = b"stamp";
+/// Answers with the watched keys, after the last message.
+pub(crate) const DETACH: &[u8] = b"detach";
+/// `EPOCH [DB KEY]...`: answers OK once this node serves.
+pub(crate) const WATCH: &[u8] = b"watch";
+/// The next transaction depends on watched keys.
+pub(crate) const WATCHED: &[u8] = b"watched";
+/// Encoded, because a blocked connection looks for it in its input, and treats it as the end of that.
+pub(crate) const CANCEL: &[u8] = b"*2\r\n$5\r\nPROXY\r\n$6\r\ncancel\r\n";
 
 const DURABILITIES: [(u8, Durability); 2] = [(b'a', Durability::Async), (b's', Durability::Insync)];
 const TRACKING: [(u8, Mode); 4] =
@@ -128,6 +148,7 @@ pub(in crate::dispatch) fn apply(
                 session.fence();
             }
             let mut reply = ReplyWriter::new(replies, session.protocol());
+            session.write_pushes(&mut reply);
             if session.is_fenced { reply.error(&Redirect::TryAgain.to_string()) } else { reply.ok() }
         }
         (READS, 4, _) => {
@@ -151,6 +172,39 @@ pub(in crate::dispatch) fn apply(
         (SCRIPT, 3, _) => keep_script(node, Digest::of(args.at(2)), args.at(2)),
         (UNWATCH, ..) => session.end_transaction(&node.engine),
         (CACHING, ..) => session.caching = true,
+        (RESUME, 3.., _) => {
+            let Some(waited) = number(args.at(2)).map(Duration::from_millis) else { return Flow::Close };
+            let rank = args.get(3).and_then(number);
+            let stream_ids = args.iter().skip(4).collect();
+            session.resumption =
+                Some(Box::new(Resumption { since: clock::monotonic(), waited, rank, stream_ids }));
+        }
+        (STAMP, 5, _) => {
+            let [Some(epoch), Some(publisher), Some(number)] = [2, 3, 4].map(|index| number(args.at(index)))
+            else {
+                return Flow::Close;
+            };
+            session.next_stamp = Some(Box::new(Stamp { epoch, publisher, number }));
+        }
+        (DETACH, ..) => {
+            let mut reply = ReplyWriter::new(replies, session.protocol());
+            node.pubsub.forget(client);
+            session.write_pushes(&mut reply);
+            watch::export(session, &mut reply);
+        }
+        (WATCH, 3.., _) => {
+            let Some(epoch) = number(args.at(2)).map(Epoch) else { return Flow::Close };
+            let mut reply = ReplyWriter::new(replies, session.protocol());
+            if env.is_replica || env.thread.routes().served(&node.engine).is_none() {
+                reply.error(&Redirect::TryAgain.to_string());
+            } else {
+                watch::import(env, session, side, epoch, args.skip(3));
+                reply.ok();
+            }
+        }
+        (WATCHED, ..) => watch::require(env, session),
+        // The command has ended by itself.
+        (b"cancel", ..) => {}
         _ => return Flow::Close,
     }
     Flow::Done

@@ -10,6 +10,7 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use crate::admin::Flow;
 use crate::dispatch::batch::Batch;
 use crate::dispatch::command::{Caller, Command, Origin, first_slot};
+use crate::dispatch::refusal::Refusal;
 use crate::dispatch::reply::forbid_retry;
 use crate::dispatch::runner::{Isolation, Rules};
 use crate::dispatch::{account, execute, request, resolve};
@@ -108,6 +109,8 @@ impl Host for Commands<'_, '_> {
         let outcome = request::run(self.batch, command, &mut origin, &mut writer, |batch, origin, reply| {
             execute::nested(batch, command, origin, reply)
         });
+        self.rules.was_redirected |=
+            matches!(outcome, Err(Refusal::Redirect(_))) || account::is_redirection(writer.since(begin));
         match outcome {
             Err(refusal) => return Err(self.reject(Some(spec), refusal.into())),
             Ok(Flow::Defer(_)) => return Err(NotRun::Later),

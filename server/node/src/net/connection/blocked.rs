@@ -7,7 +7,7 @@
 //! Whoever ends the wait decides: when the time is up, the connection itself does so only if nobody else was faster,
 //! and otherwise an outcome is on its way.
 
-use std::future::{Future, pending};
+use std::future::{Future, pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -17,11 +17,12 @@ use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::Outcome;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::redirect::Redirect;
+use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
-use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::{Closed, Connection};
+use crate::clients::annotations;
 use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::{Turn, account};
 use crate::net::socket::OnEof;
@@ -40,12 +41,22 @@ impl Connection<'_> {
         let outcome = self.outcome(&blocked).await;
         let (before, took) = (blocked.stake, blocked.took);
         self.session.client.end_wait(clock::now());
-        let claims_until = blocked.wait.deadline().filter(|_| blocked.wait.claims());
+        let resumption =
+            matches!(outcome, Ok((Outcome::Moved, _))).then(|| blocked.resumption(args.as_args()));
         let waiter = Arc::clone(blocked.wait.waiter());
         self.session.client.set_blocked(None);
         self.thread.node.engine.leave(blocked.wait);
         self.session.client.set_awaited_keys(0);
         let mut replies = Vec::new();
+        if let Some(resumption) =
+            resumption.as_ref().filter(|_| self.thread.node.annotates(&self.session.client))
+        {
+            let rank = waiter.rank().to_be_bytes();
+            let words =
+                [annotations::SUSPENDED, &rank].into_iter().chain(resumption.stream_ids.as_args().iter());
+            annotations::encode(&mut replies, &Vec::from_iter(words));
+            self.send_apart(&mut replies).await?;
+        }
         let mut reply = ReplyWriter::new(&mut replies, self.session.protocol());
         let (outcome, stake) = outcome?;
         let deed = match outcome {
@@ -71,9 +82,7 @@ impl Connection<'_> {
                 reply.error(&Redirect::ClusterDown.to_string());
             }
             Outcome::Moved => {
-                // Another consumer may claim the entries first, which must not restart the timeout.
-                let left = claims_until.map(|end| end.0.saturating_sub(self.thread.node.time().0));
-                let args = left.and_then(|left| with_timeout(args.as_args(), left)).unwrap_or(args);
+                self.session.resumption = resumption.map(Box::new);
                 return self.run_again(&args).await;
             }
         }
@@ -93,7 +102,7 @@ impl Connection<'_> {
 
     /// Waits for the end of the wait.
     async fn outcome(&mut self, blocked: &Blocked) -> Result<(Outcome, Option<Stake>), Closed> {
-        let mut alarm = pin!(until(blocked.wait.deadline(), self.thread.node.time()));
+        let mut alarm = pin!(until(blocked.deadline(), self.thread.node.time()));
         let mut rung = false;
         let node = &self.thread.node;
         let mut claims = blocked.wait.claims().then(|| interval(CLAIM_INTERVAL));
@@ -114,28 +123,17 @@ impl Connection<'_> {
                 }
                 if self.session.client.is_pushed() { Poll::Ready(None) } else { Poll::Pending }
             });
-            // An element that was already popped for the client is still sent.
-            let heard = heard.await.or_else(|closed| blocked.letterbox.take().map(Some).ok_or(closed));
-            if let Some(outcome) = heard? {
-                return Ok(outcome);
+            match heard.await {
+                Ok(Some(outcome)) => return Ok(outcome),
+                Ok(None) => {}
+                Err(closed) if blocked.wait.waiter().end(Outcome::Unblocked) => return Err(closed),
+                // A writer has claimed the waiter. What it pops for the client is still sent.
+                Err(_) => {
+                    return Ok(poll_fn(|_| blocked.letterbox.take().map_or(Poll::Pending, Poll::Ready)).await);
+                }
             }
             self.send_apart(&mut Vec::new()).await?;
         }
-    }
-}
-
-/// A valid XREADGROUP with another timeout.
-fn with_timeout(args: Args<'_>, milliseconds: u64) -> Option<OwnedArgs> {
-    let timeout = milliseconds.max(1).to_string();
-    let (mut words, mut at) = (args.iter().collect::<Vec<&[u8]>>(), 1);
-    loop {
-        match &words.get(at)?.to_ascii_uppercase()[..] {
-            b"STREAMS" => return Some(words.into_iter().collect()),
-            b"GROUP" => at += 2,
-            b"BLOCK" => *words.get_mut(at + 1)? = timeout.as_bytes(),
-            _ => {}
-        }
-        at += 1;
     }
 }
 

@@ -10,13 +10,25 @@ use crate::admin::Deferral;
 use crate::dispatch::Turn;
 use crate::dispatch::deferred::Deferred;
 use crate::net::proxy::{self, Channels, Links, Replies};
+use crate::state::shutdown::{DRAIN_BUSY_AFTER, DRAIN_FORCED_AFTER, DRAIN_IDLE};
+use crate::sys::clock;
 
 impl Connection<'_> {
     pub(super) async fn serve_proxy(&mut self, links: &Rc<Links>) -> Result<(), Closed> {
         self.session.proxy = Some(Box::default());
+        let ended = self.forward_rounds(links).await;
+        if self.thread.node.draining_since.get().is_some() {
+            self.socket.linger().await;
+        }
+        ended
+    }
+
+    async fn forward_rounds(&mut self, links: &Rc<Links>) -> Result<(), Closed> {
+        let mut last_read = None;
         let mut channels = Channels::new(Rc::clone(links), Arc::clone(&self.session.client));
         let (mut replies, mut postponed) = (Replies::default(), None::<Deferred>);
         loop {
+            let reads = self.socket.reads;
             let turn = if let Some(request) = postponed.take() {
                 self.turn_of_request(&request.args)
             } else {
@@ -27,8 +39,31 @@ impl Connection<'_> {
                 })
                 .await?
             };
-            proxy::forward(self.thread, &mut self.socket, &mut self.session, &mut channels, &mut replies)
-                .await?;
+            let is_postponed =
+                matches!(&turn, Turn::Wait(request) if request.command == Deferral::Forwarding);
+            proxy::forward(
+                self.thread,
+                &mut self.socket,
+                &mut self.session,
+                &mut channels,
+                &mut replies,
+                is_postponed,
+            )
+            .await?;
+            if let Some(since) = self.thread.node.draining_since.get() {
+                last_read.take_if(|_| self.socket.reads != reads);
+                let idle = last_read.get_or_insert_with(clock::monotonic).elapsed();
+                let is_emptied =
+                    matches!(turn, Turn::Done { drained } if drained || self.socket.reads == reads);
+                let is_due = idle >= DRAIN_IDLE || since.elapsed() >= DRAIN_BUSY_AFTER;
+                // A command of this node that waits has begun to run.
+                let has_begun = matches!(turn, Turn::Wait(_)) && !is_postponed;
+                if (is_due && is_emptied && self.is_at_rest())
+                    || (since.elapsed() >= DRAIN_FORCED_AFTER && !has_begun)
+                {
+                    return Ok(());
+                }
+            }
             match turn {
                 Turn::Wait(request)
                     if matches!(request.command, Deferral::Forwarding | Deferral::Renamed) =>
@@ -38,5 +73,13 @@ impl Connection<'_> {
                 Turn::Wait(_) | Turn::Done { .. } | Turn::Flush | Turn::Close => self.after(turn).await?,
             }
         }
+    }
+
+    /// Whether closing the connection cuts no request, transaction or message short.
+    fn is_at_rest(&self) -> bool {
+        self.socket.input.len() == 0
+            && self.session.queue.is_none()
+            && self.session.proxy.as_ref().is_some_and(|proxy| proxy.watch.is_none())
+            && !self.session.client.is_pushed()
     }
 }

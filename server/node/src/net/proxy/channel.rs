@@ -7,14 +7,17 @@ use nuthatch_cluster::forwarding::replies::{Scanner, elements, string};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::Protocol;
 
-use crate::clients::pubsub::Kind;
-use crate::clients::{Client, Limit};
-use crate::sys::headroom;
+use super::Links;
+use crate::clients::pubsub::{Kind, Stamp, inbox};
+use crate::clients::{Client, Limit, annotations};
+use crate::state::routes::ShardEpoch;
+use crate::sys::{clock, headroom};
 use crate::transport::pipe::{Buffer, End, Pipe};
 
 const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
 pub(super) struct Channel {
+    links: Rc<Links>,
     pub(super) node: NodeId,
     pub(super) pipe: Pipe,
     received: Buffer,
@@ -28,7 +31,19 @@ pub(super) struct Channel {
 /// What the entry node knows of the session at the other end.
 #[derive(Default)]
 pub(super) struct State {
+    /// Present if that node was a primary when the channel was opened.
+    pub(super) epoch: Option<ShardEpoch>,
     pub(super) is_fenced: bool,
+    /// It has the state that follows the primary of the single layout.
+    pub(super) is_attached: bool,
+    /// What its annotations have said of the next reply or message.
+    pub(super) is_result: bool,
+    pub(super) is_resumed: bool,
+    pub(super) must_pace: bool,
+    pub(super) suspended: Option<Vec<u8>>,
+    incoming_stamp: Option<Stamp>,
+    /// The stamp that it gives the client's next PUBLISH.
+    pub(super) next_stamp: Stamp,
     /// It has the client's WATCH.
     pub(super) is_watching: bool,
     /// It has been a monitor, so lines of MONITOR may still arrive.
@@ -36,6 +51,8 @@ pub(super) struct State {
     pub(super) has_written: bool,
     /// No WAIT has confirmed those writes.
     pub(super) is_unconfirmed: bool,
+    /// Nor has `insync` durability.
+    pub(super) is_unreplicated: bool,
     /// The entry node has no token for those writes.
     pub(super) needs_position: bool,
     /// It was last used to read from a replica.
@@ -47,7 +64,8 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn note_reply(&mut self, is_write: bool) {
+    pub(super) fn note_reply(&mut self, is_write: bool, is_replicated: bool) {
+        self.is_unreplicated = (self.is_unreplicated && self.is_unconfirmed) || (is_write && !is_replicated);
         self.has_written |= is_write;
         self.is_unconfirmed |= is_write;
         self.needs_position |= is_write;
@@ -55,9 +73,17 @@ impl State {
 }
 
 impl Channel {
-    pub(super) fn new(node: NodeId, pipe: Pipe) -> Self {
-        let (received, scanner, state) = Default::default();
-        Self { node, pipe, received, scanner, outstanding: 0, end: None, state }
+    pub(super) fn open(links: &Rc<Links>, node: NodeId, client: &Client) -> Self {
+        Self {
+            links: Rc::clone(links),
+            node,
+            pipe: links.open(node, client),
+            received: Buffer::default(),
+            scanner: Scanner::default(),
+            outstanding: 0,
+            end: None,
+            state: State { epoch: links.thread.routes().epoch_of(node), ..State::default() },
+        }
     }
 
     /// Sends requests that have so many replies.
@@ -78,7 +104,13 @@ impl Channel {
                 return Poll::Ready(Err(end));
             }
             match self.scanner.scan(&self.received) {
-                Ok(Some(len)) if self.relay_push(client, &self.received[..len]) => self.received.consume(len),
+                Ok(Some(len)) if self.received[0] == b'>' && self.take_annotation(len) => {
+                    self.received.consume(len)
+                }
+                Ok(Some(len)) if self.relay_push(client, &self.received[..len]) => {
+                    self.state.incoming_stamp = None;
+                    self.received.consume(len);
+                }
                 Ok(Some(len)) if self.outstanding > 0 => {
                     take(&self.received[..len]);
                     self.received.consume(len);
@@ -102,12 +134,40 @@ impl Channel {
         if self.end.replace(end).is_some() {
             return;
         }
+        if self.state.is_attached {
+            client.inbox().detach(clock::now(), |message| client.push_array(message));
+        }
         match end {
             // By CLIENT KILL or a limit at the owner.
             End::Closed => client.kill(),
             End::Broken => invalidate_all(client),
             End::Unreachable => {}
         }
+    }
+
+    /// Whether the next push, which has that length, is an annotation.
+    fn take_annotation(&mut self, len: usize) -> bool {
+        let mut words = elements(&self.received[..len]).map(string);
+        let is_annotation = words.next() == Some(annotations::NAME);
+        if is_annotation {
+            let [verb, first, second, third] = std::array::from_fn(|_| words.next().unwrap_or_default());
+            let number = |word| annotations::number(word).unwrap_or_default();
+            match verb {
+                annotations::RESULT => self.state.is_result = true,
+                annotations::RESUMED => self.state.is_resumed = true,
+                annotations::SUSPENDED => self.state.suspended = Some(self.received[..len].to_vec()),
+                annotations::STAMP => {
+                    self.state.incoming_stamp =
+                        Some(Stamp { epoch: 0, publisher: number(first), number: number(second) });
+                }
+                annotations::PUBLISHED => {
+                    self.links.broadcast(Stamp { epoch: number(first), ..Stamp::default() }, [second, third]);
+                    self.state.must_pace |= number(first) == 0;
+                }
+                _ => {}
+            }
+        }
+        is_annotation
     }
 
     /// Whether the value is a push. One that the client no longer expects is dropped: it would be taken for a reply.
@@ -123,7 +183,12 @@ impl Channel {
                 let (word, name) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
                 let is_expected =
                     match Kind::ALL.into_iter().find(|kind| kind.words().message.as_bytes() == word) {
-                        Some(kind) => client.subscriptions(|own| own.contains(kind, name)),
+                        Some(kind) => {
+                            let is_new =
+                                |stamp| client.inbox().accept(inbox::subscription(kind, name), stamp);
+                            client.subscriptions(|own| own.contains(kind, name))
+                                && self.state.incoming_stamp.is_none_or(is_new)
+                        }
                         None => client.protocol() == Protocol::Resp3,
                     };
                 if is_expected {

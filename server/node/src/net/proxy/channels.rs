@@ -1,7 +1,7 @@
 //! All channels of one client, each with a copy of its session.
 //!
-//! Published messages reach a subscriber at its entry node, so a failover loses none. Its subscriptions are also registered at
-//! primaries, which count it and send what is not broadcast: keyspace notifications and the messages of shard channels.
+//! A subscriber is registered at its entry node and at primaries. These count it, and send what is not broadcast: keyspace
+//! notifications, the messages of shard channels, and in the single layout [all others](super::messages).
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,15 +11,17 @@ use std::task::Context;
 use std::time::Duration;
 
 use nuthatch_lua::Digest;
-use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
 use tokio::time::timeout;
 
 use super::Links;
 use super::channel::{Channel, invalidate_all};
 use super::replicas::Reads;
+use super::writes::FormerWrites;
 use crate::clients::Client;
 use crate::clients::pubsub::Kind;
 use crate::clients::tracking::Mode;
+use crate::cluster::metadata::reattach::{Attached, Attachment};
 use crate::dispatch::forward::owner;
 use crate::state::routes::{FIRST_SLOT, Routes};
 use crate::state::session::Session;
@@ -41,8 +43,15 @@ pub(in crate::net) struct Channels {
     is_broadcast: bool,
     /// A channel may have watched keys.
     pub(super) has_watched: bool,
-    /// A channel has ended with writes that no WAIT had confirmed.
-    pub(super) has_lost_writes: bool,
+    pub(super) former_writes: FormerWrites,
+    /// Present while it has state that follows the primary of the single layout.
+    pub(super) attachment: Option<Attachment>,
+    /// Identifies its messages.
+    pub(super) publisher: Option<u64>,
+    /// The topology or a channel has changed since the last [`Self::refresh`].
+    pub(super) is_stale: bool,
+    /// The topology of that refresh.
+    refreshed: LogIndex,
     pub(super) reads: Reads,
     /// When a listening client next looks at the topology, and whether that is because a channel has failed.
     wakeup: Option<(Wakeup, bool)>,
@@ -52,8 +61,7 @@ type Wakeup = Pin<Box<dyn Future<Output = ()>>>;
 
 impl Channels {
     pub(in crate::net) fn new(links: Rc<Links>, client: Arc<Client>) -> Self {
-        let (open, session, subscribes_everywhere, is_broadcast, has_watched, has_lost_writes, wakeup) =
-            Default::default();
+        let (open, session, subscribes_everywhere, is_broadcast, has_watched, wakeup) = Default::default();
         Self {
             links,
             client,
@@ -62,7 +70,11 @@ impl Channels {
             subscribes_everywhere,
             is_broadcast,
             has_watched,
-            has_lost_writes,
+            former_writes: FormerWrites::default(),
+            attachment: None,
+            publisher: None,
+            is_stale: false,
+            refreshed: LogIndex::default(),
             reads: Reads::default(),
             wakeup,
         }
@@ -74,6 +86,9 @@ impl Channels {
         if proxy.watch.is_none() && std::mem::take(&mut self.has_watched) {
             self.send_to_all(&owner::message(&[owner::UNWATCH]));
             self.open.iter_mut().for_each(|channel| channel.state.is_watching = false);
+        }
+        if self.attachment.is_some() && self.attached_kind().is_none() {
+            self.attachment = None;
         }
         if std::mem::replace(&mut proxy.is_synced, true) {
             return false;
@@ -127,19 +142,47 @@ impl Channels {
         self.is_broadcast || self.client.is_restricted()
     }
 
+    /// What the client has that must follow a primary.
+    pub(super) fn attached_kind(&self) -> Option<Attached> {
+        self.client
+            .is_subscribed()
+            .then_some(Attached::Subscriptions)
+            .or(self.has_watched.then_some(Attached::Request))
+    }
+
+    /// The working channel that has it.
+    pub(super) fn attached(&self) -> Option<usize> {
+        self.open.iter().position(|channel| channel.state.is_attached && channel.end.is_none())
+    }
+
+    pub(super) fn set_attached(&mut self, primary: NodeId, epoch: Epoch) {
+        let index = self.to(primary);
+        let kind = self.attached_kind();
+        if !std::mem::replace(&mut self.open[index].state.is_attached, true) {
+            self.client.inbox().attach(epoch.0);
+        }
+        if self.attachment.as_ref().is_none_or(|old| (old.epoch, Some(old.kind)) != (epoch, kind)) {
+            self.attachment = kind.map(|kind| self.links.cluster.attach(epoch, kind));
+        }
+    }
+
     /// Drops the channels that have ended or whose primary was replaced, and opens those that the client listens on.
     /// No reply may be outstanding.
-    pub(super) fn refresh(&mut self, cx: &Context<'_>) -> Rc<Routes> {
-        let routes = self.links.thread.routes();
+    pub(super) fn refresh(&mut self, cx: &Context<'_>, routes: &Routes) {
+        let is_new = std::mem::replace(&mut self.refreshed, routes.topology.applied()) != self.refreshed;
+        self.is_stale = false;
         self.relay_pushes(cx);
         self.open.retain_mut(|channel| {
-            if !routes.primaries.contains_key(&channel.node) && !channel.state.is_replica {
+            let is_replaced = is_new && routes.epoch_of(channel.node) != channel.state.epoch;
+            if is_replaced || (!routes.primaries.contains_key(&channel.node) && !channel.state.is_replica) {
                 channel.close(&self.client, End::Broken);
             }
             if std::mem::take(&mut channel.state.is_fenced) {
                 channel.pipe.write(&self.session);
             }
-            self.has_lost_writes |= channel.end.is_some() && channel.state.is_unconfirmed;
+            if channel.end.is_some() {
+                self.former_writes.add(&channel.state, routes);
+            }
             self.reads.has_gap |= channel.end.is_some() && channel.state.needs_position;
             channel.end.is_none()
         });
@@ -153,7 +196,6 @@ impl Channels {
             // That primary may have taken writes to cached keys already.
             invalidate_all(&self.client);
         }
-        routes
     }
 
     /// The index of the channel to a node, which is opened if there is none.
@@ -176,7 +218,7 @@ impl Channels {
 
     fn find_or_open(&mut self, node: NodeId) -> usize {
         self.open.iter().position(|channel| channel.node == node).unwrap_or_else(|| {
-            let mut channel = Channel::new(node, self.links.open(node, &self.client));
+            let mut channel = Channel::open(&self.links, node, &self.client);
             channel.state.has_monitored = self.client.is_monitor();
             channel.pipe.write(&self.session);
             for kind in Kind::ALL.into_iter().filter(|_| self.client.is_subscribed()) {
@@ -204,15 +246,18 @@ impl Channels {
         }
     }
 
-    /// Attends to the channels between two rounds.
+    /// Attends to the channels between two rounds, and starts an empty round if they need a refresh.
     pub(in crate::net) fn poll_idle(&mut self, cx: &mut Context<'_>) {
         loop {
             self.relay_pushes(cx);
-            if !self.is_listening() {
-                self.wakeup = None;
+            if !self.is_listening() && self.attachment.is_none() {
                 return;
             }
-            let has_failed = self.open.iter().any(|channel| channel.end.is_some() || channel.state.is_fenced);
+            if self.is_stale {
+                return self.client.interrupt();
+            }
+            let has_failed = self.open.iter().any(|channel| channel.end.is_some() || channel.state.is_fenced)
+                || (self.attachment.is_some() && self.attached().is_none());
             if self.wakeup.as_ref().is_some_and(|(_, is_retry)| has_failed && !is_retry) {
                 self.wakeup = Some((self.next_topology(REOPEN_DELAY), true));
             }
@@ -220,7 +265,7 @@ impl Channels {
                 return;
             }
             self.wakeup = Some((self.next_topology(Duration::MAX), false));
-            self.refresh(cx);
+            self.is_stale = true;
         }
     }
 

@@ -59,16 +59,19 @@ impl Exchange<'_, '_> {
         let replies: Vec<_> = state.replies.into_values().collect();
         let kept = replies.iter().map(|reply| &self.replies.kept[reply.clone()]);
         let has_succeeded = kept.clone().all(|reply| !reply.starts_with(b"-"));
-        if targets == Targets::Written && kept.map(integer).all(|replicas| replicas > Some(0)) {
+        let is_unknown =
+            targets == Targets::Written && has_succeeded && self.channels.former_writes.has_loss(&routes);
+        let is_confirmed =
+            targets == Targets::Written && kept.map(integer).all(|replicas| replicas > Some(0));
+        if is_confirmed {
             self.channels.open.iter_mut().for_each(|channel| channel.state.is_unconfirmed = false);
+        }
+        if is_confirmed || is_unknown {
+            self.channels.former_writes = Default::default();
         }
         if targets == Targets::Members && has_succeeded {
             self.tell_other_members(&routes, &round.bytes).await?;
         }
-        // Nobody can tell how many replicas have the writes of a former primary.
-        let is_unknown = targets == Targets::Written
-            && has_succeeded
-            && std::mem::take(&mut self.channels.has_lost_writes);
         self.answer(request, self.replies.kept.len(), |kept, out| {
             let replies: Vec<_> = replies.into_iter().map(|reply| &kept[reply]).collect();
             match scan {
@@ -92,6 +95,7 @@ impl Exchange<'_, '_> {
         if state.targets == Targets::Written {
             let written = self.channels.open.iter().filter(|channel| channel.state.has_written);
             let mut nodes: Vec<_> = written.map(|channel| channel.node).collect();
+            nodes.extend(self.channels.former_writes.primaries(routes));
             nodes.extend(routes.owner(routes.home).filter(|_| nodes.is_empty()));
             primaries.retain(|node, _| nodes.contains(node));
         }
@@ -107,6 +111,7 @@ impl Exchange<'_, '_> {
             let check = is_checked.then_some((&check[..], None));
             let command = (!state.replies.contains_key(&slots)).then_some((command, Some(slots)));
             for (request, slots) in [check, command, check].into_iter().flatten() {
+                self.resume_on(index, routes);
                 self.channels.open[index].send(request, 1);
                 expected.push((index, slots));
             }
@@ -117,9 +122,10 @@ impl Exchange<'_, '_> {
             is_complete &= matches!(outcome, Outcome::Answered(_));
             state.is_lost |= matches!(outcome, Outcome::Lost) && slots.is_some();
             if let (Outcome::Answered(reply), Some(slots)) = (outcome, slots) {
+                let is_replicated = self.is_replicated(&reply);
                 state.replies.insert(slots, reply);
                 state.has_run = true;
-                self.channels.open[index].state.note_reply(state.writes);
+                self.channels.open[index].state.note_reply(state.writes, is_replicated);
             }
         }
         Ok(is_complete)

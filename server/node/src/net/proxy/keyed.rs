@@ -5,7 +5,8 @@ use std::time::Duration;
 use nuthatch_cluster::forwarding::retry::{self, Status};
 
 use super::merge::merge;
-use super::{Exchange, Outcome};
+use super::{Exchange, Outcome, messages};
+use crate::dispatch::forward::owner;
 use crate::dispatch::thread::REPLIES_MAX;
 use crate::net::socket::Closed;
 use crate::state::proxy::{Kind, Request, Round};
@@ -19,9 +20,10 @@ impl Exchange<'_, '_> {
     pub(super) async fn by_slot(&mut self, round: &mut Round) -> Result<(), Closed> {
         let is_watched = matches!(round.requests[0].kind, Kind::Exec(_))
             && self.session.proxy.as_mut().and_then(|proxy| proxy.watch.take()).is_some();
+        self.channels.has_watched |= matches!(round.requests[0].kind, Kind::Watch);
         let mut answered = 0;
         loop {
-            let (routes, began) = (self.routes().await, self.blocks.then(clock::monotonic));
+            let (routes, began) = (self.routes().await, self.blocking.is_some().then(clock::monotonic));
             let to_replicas =
                 self.refused_since.is_none() && self.suits_replicas(round) && self.knows_position();
             self.send(round, &routes, is_watched, to_replicas);
@@ -44,12 +46,15 @@ impl Exchange<'_, '_> {
             }
             let Some(request) = round.requests.get(answered) else { return Ok(()) };
             let first = round.attempts[0];
-            if is_watched && !(first.status == Status::Lost && first.writes) {
+            let may_follow = first.status == Status::Pending
+                && round.parts[0].channel.is_some()
+                && routes.sole_primary.is_some();
+            if is_watched && !may_follow && !(first.status == Status::Lost && first.writes) {
                 // The watch is gone, so the keys may have changed.
                 self.answer(request, 0, |_, out| out.null_array());
                 return Ok(());
             }
-            if self.blocks && first.status == Status::Lost {
+            if self.blocking.is_some() && first.status == Status::Lost {
                 // Workers expect a lost connection here, not an error.
                 return Err(Closed);
             }
@@ -78,6 +83,13 @@ impl Exchange<'_, '_> {
             if let Some(proxy) = self.session.proxy.as_ref().filter(|_| round.runs_scripts) {
                 self.channels.send_scripts(index, &proxy.scripts);
             }
+            if let Some(number) = part.message {
+                part.stamp = self.channels.stamp(index, routes, number);
+            }
+            if is_watched && self.refused_since.is_some() {
+                self.channels.open[index].pipe.write(&owner::message(&[owner::WATCHED]));
+            }
+            self.resume_on(index, routes);
             self.channels.open[index].send(&round.bytes[part.bytes.clone()], part.skipped + 1);
         }
     }
@@ -95,13 +107,21 @@ impl Exchange<'_, '_> {
                 });
             }
         }
-        match self.receive(channel).await? {
+        let outcome = self.receive(channel).await?;
+        if part.message.is_some()
+            && !matches!(&outcome, Outcome::Answered(reply) if self.replies.kept[reply.start] == b':')
+        {
+            // The owner has not counted this one.
+            self.channels.open[channel].state.next_stamp.number = 0;
+        }
+        match outcome {
             Outcome::NotRun => {}
-            Outcome::Lost => attempt.status = Status::Lost,
+            Outcome::Lost => (attempt.status, part.was_lost) = (Status::Lost, true),
             Outcome::Answered(reply) => {
+                let is_replicated = attempt.writes && self.is_replicated(&reply);
                 let (kept, state) = (&mut self.replies.kept, &mut self.channels.open[channel].state);
                 (attempt.status, part.reply) = (Status::Answered, reply);
-                state.note_reply(attempt.writes);
+                state.note_reply(attempt.writes, is_replicated);
                 // The client was told QUEUED for the command that the owner has refused.
                 if let Some(cause) = cause {
                     part.reply = kept.len()..kept.len() + cause.len();
@@ -132,7 +152,14 @@ impl Exchange<'_, '_> {
                 );
             });
         }
-        let (part, error) = (&parts[0], error(attempts[0].status));
+        let part = &parts[0];
+        // The primary may have sent the message before it failed.
+        let is_in_doubt = part.was_lost && part.stamp.epoch != 0;
+        let error = error(if is_in_doubt && attempts[0].status == Status::Failed {
+            Status::Uncertain
+        } else {
+            attempts[0].status
+        });
         self.answer(request, part.reply.len(), |kept, out| {
             out.raw(error.unwrap_or_else(|| &kept[part.reply.clone()]))
         });
@@ -148,10 +175,10 @@ impl Exchange<'_, '_> {
             (Kind::Exec(Some(_)), ..) => {
                 self.channels.open.iter_mut().for_each(|channel| channel.state.is_fenced = true)
             }
-            (Kind::Publish(args), [b':', ..], _) => {
-                let (channel, message) = (args.as_args().at(1), args.as_args().at(2));
-                self.thread.node.pubsub.publish(channel, message);
-                self.channels.links.cluster.publish(channel, message);
+            (Kind::Publish(lengths), [b':', ..], _) => {
+                let message = messages::arguments(&round.bytes[part.bytes.clone()], *lengths);
+                self.channels.links.broadcast(part.stamp, message);
+                self.must_pace |= part.stamp.epoch == 0;
             }
             (Kind::Watch, reply, Some(proxy)) if reply.starts_with(b"+") || error.is_some() => {
                 // EXEC runs only on a channel that has seen every WATCH.
@@ -160,7 +187,6 @@ impl Exchange<'_, '_> {
                     channel.state.is_watching =
                         part.channel == Some(index) && (is_first || channel.state.is_watching);
                 }
-                self.channels.has_watched = true;
             }
             _ => {}
         }

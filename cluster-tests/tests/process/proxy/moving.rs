@@ -1,0 +1,98 @@
+//! What a client has begun on the proxy port keeps its meaning when the primary changes.
+
+use std::time::{Duration, Instant};
+
+use super::{await_blocked, next, run, run_all, trio, two_shards};
+
+#[test]
+fn blocked_clients_keep_their_order_and_their_place_in_a_stream() {
+    let nodes = trio(&[]);
+    let mut writer = nodes[2].connect_proxy();
+    let commands = ["BLPOP other jobs 0"; 6].into_iter().chain(["XREAD BLOCK 0 STREAMS other log $ $"]);
+    let mut waiters = Vec::new();
+    run_all(&mut writer, "XADD log 1-1 old entry");
+    for (index, command) in commands.enumerate() {
+        waiters.push(nodes[index % 3].connect_proxy());
+        waiters[index].send_line(command);
+        await_blocked(&nodes[0], index + 1);
+    }
+    run_all(&mut writer, "SET other string");
+    nodes.fail_over(1);
+    // The writes wait at the next primary, and so come before the waiters.
+    let mut early = nodes[2].connect();
+    run_all(&mut early, "CLIENT CAPA cluster");
+    early.send("CLUSTER FAILOVER\r\nRPUSH jobs 0 1 2 3 4 5\r\nLLEN jobs\r\nXADD log 2-1 new entry\r\n");
+    assert_eq!([(); 4].map(|()| next(&mut early)), ["OK", "6", "0", "2-1"]);
+    let expected = (0..6).map(|job| format!("jobs {job}")).chain(["log 2-1 new entry".to_owned()]);
+    assert_eq!(Vec::from_iter(waiters.iter_mut().map(next)), Vec::from_iter(expected));
+}
+
+#[test]
+fn failovers_restart_no_timeout() {
+    let nodes = trio(&[]);
+    let began = Instant::now();
+    let waits = [("BLPOP jobs 4", "nil"), ("XREAD BLOCK 4000 STREAMS log $", "nil"), ("WAIT 3 4000", "")];
+    let waiters = waits.map(|(command, reply)| {
+        let mut client = nodes[2].connect_proxy();
+        std::thread::spawn(move || {
+            assert_eq!(run(&mut client, command).trim_matches(char::is_numeric), reply);
+            began.elapsed()
+        })
+    });
+    for round in 1.. {
+        assert!(began.elapsed() < nuthatch_harness::TIMEOUT, "each failover restarts a timeout");
+        if waiters.iter().all(|waiter| waiter.is_finished()) {
+            break;
+        }
+        nodes.fail_over(round % 2);
+    }
+    assert!(waiters.into_iter().all(|waiter| waiter.join().unwrap() >= Duration::from_millis(3900)));
+}
+
+#[test]
+fn wait_counts_replicas_unless_a_failover_may_have_lost_the_write() {
+    let mut nodes = trio(&[]);
+    let [mut client, mut durable] = [(); 2].map(|()| nodes[2].connect_proxy());
+    run_all(&mut client, "CLIENT DURABILITY async; SET a 1");
+    nodes.fail_over(1);
+    nodes.fail_over(0);
+    assert_eq!(run(&mut client, "WAIT 2 0; SET a 2"), "2; OK");
+    run_all(&mut durable, "SET b 1");
+    nodes[0].kill();
+    assert_eq!(run(&mut durable, "GET b; WAIT 1 0"), "1; 1");
+    assert_eq!(run(&mut client, "WAIT 1 0; WAIT 1 0"), "0; 1");
+}
+
+#[test]
+fn a_watch_outlasts_planned_failovers_and_misses_no_change() {
+    let nodes = trio(&[]);
+    let mut writer = nodes[0].connect_proxy();
+    let keys = ["untouched", "before", "between", "after"];
+    let watchers = keys.map(|key| {
+        let mut client = nodes[2].connect_proxy();
+        run_all(&mut client, &format!("WATCH other; SELECT 1; WATCH {key}"));
+        client
+    });
+    run_all(&mut writer, "SELECT 1; SET before 1; DEL before");
+    nodes.fail_over(1);
+    run_all(&mut writer, "SET between 1");
+    nodes.fail_over(2);
+    run_all(&mut writer, "SET after 1");
+    let results =
+        watchers.map(|mut client| run(&mut client, "MULTI; INCR n; EXEC").split_off("OK; QUEUED; ".len()));
+    assert_eq!(results, ["1", "nil", "nil", "nil"]);
+}
+
+#[test]
+fn an_error_of_a_script_is_no_refusal() {
+    let nodes = two_shards(&[]);
+    let client = &mut nodes[0].connect_proxy();
+    // The loop outlasts a time slice.
+    for work in ["", "for i = 1, 2e6 do end"] {
+        for error in ["TRYAGAIN in 3 s", "MOVED 1 a:1", "ASK 1 a:1", "CLUSTERDOWN soon", "LOADING more"] {
+            let pipeline = format!("EVAL \"{work} return redis.error_reply('{error}')\" 1 a; SET a 1");
+            assert_eq!(run(client, &pipeline), format!("{error}; OK"));
+        }
+    }
+    assert_eq!(nodes[0].number("proxy_retries"), 0);
+}

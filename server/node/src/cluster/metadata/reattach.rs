@@ -1,0 +1,133 @@
+//! A new primary of the single layout holds writes until the clients of all proxy ports have moved their state to it.
+//!
+//! Otherwise its first writes would miss subscribers and blocked clients. Safety never depends on this wait, so it ends after the
+//! failover timeout. Needs cluster version 5.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nuthatch_cluster::internal::property::lossless_since;
+use nuthatch_cluster::topology::{ClusterVersion, Layout, Node, NodeState, Shard, SlotRange, Topology};
+use nuthatch_proto::ids::{Epoch, Timestamp};
+use nuthatch_proto::internal::rpc::ReattachRequest;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::shared::{Shared, View};
+use crate::sys::clock;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The only shard, if the state of proxy clients follows its primary.
+pub(crate) fn sole_shard(topology: &Topology) -> Option<&Shard> {
+    let applies = topology.version() >= ClusterVersion::V5 && topology.layout() == Layout::Single;
+    topology.owner(SlotRange::ALL.first()).filter(|_| applies)
+}
+
+/// What a client has at a primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Attached {
+    Subscriptions,
+    /// A blocked command or watched keys, which only a planned failover preserves.
+    Request,
+}
+
+/// How many of this node's proxy clients have state at the primary of each epoch.
+#[derive(Debug, Default)]
+pub(crate) struct Attachments(Mutex<BTreeMap<(Epoch, Attached), usize>>);
+
+/// Counts as one of them until it is dropped.
+pub(crate) struct Attachment {
+    all: Arc<Attachments>,
+    pub(crate) epoch: Epoch,
+    pub(crate) kind: Attached,
+}
+
+impl Attachments {
+    pub(crate) fn add(self: &Arc<Self>, epoch: Epoch, kind: Attached) -> Attachment {
+        *self.0.lock().entry((epoch, kind)).or_default() += 1;
+        Attachment { all: Arc::clone(self), epoch, kind }
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.all.0.lock().retain(|key, count| {
+            *count -= usize::from(*key == (self.epoch, self.kind));
+            *count > 0
+        });
+    }
+}
+
+/// The members to wait for. After a failure, those outside the in-sync set are probably down.
+fn entry_nodes<'a>(topology: &'a Topology, shard: &'a Shard) -> impl Iterator<Item = &'a Node> {
+    let is_planned = lossless_since(topology, shard.id, shard.epoch) < shard.epoch;
+    topology.nodes().filter(move |node| {
+        let ports = topology.ports(node.id);
+        ports.proxy.or(ports.tls_proxy).is_some()
+            && node.state == NodeState::Active
+            && (is_planned || shard.isr.iter().any(|member| member.node == node.id))
+    })
+}
+
+/// Starts to hold writes if this view makes the node the primary. Call it before the view is published.
+pub(super) fn begin(before: &View, view: &View) {
+    let Some((old, shard)) = sole_shard(&before.topology).zip(sole_shard(&view.topology)) else { return };
+    if shard.primary.node != view.me {
+        view.replication.pause.await_reattachment(Timestamp(0));
+    } else if shard.epoch != old.epoch && entry_nodes(&view.topology, shard).next().is_some() {
+        view.replication
+            .pause
+            .await_reattachment(Timestamp(clock::now().0 + view.topology.timings().lease_ms));
+    }
+}
+
+/// Ends each such wait once the members have answered or cannot be reached.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut views = shared.subscribe();
+    while views.changed().await.is_ok() {
+        let view = Arc::clone(&views.borrow_and_update());
+        if view.replication.pause.awaits_reattachment(clock::now())
+            && let Some(shard) = sole_shard(&view.topology).filter(|shard| shard.primary.node == view.me)
+        {
+            join_all(entry_nodes(&view.topology, shard).map(|node| ask(&shared, &view, node, shard.epoch)))
+                .await;
+            view.replication.pause.await_reattachment(Timestamp(0));
+        }
+    }
+}
+
+async fn ask(shared: &Shared, view: &View, node: &Node, epoch: Epoch) {
+    let limit = Duration::from_millis(view.topology.timings().lease_ms);
+    let is_done = if node.id == view.me {
+        timeout(limit, wait(shared, epoch)).await.is_ok()
+    } else {
+        let request = ReattachRequest { group_id: view.topology.group().0.to_vec().into(), epoch: epoch.0 };
+        let address = shared.address_of(node);
+        shared
+            .peers
+            .call(&address, limit, |mut client| async move { client.reattach(request).await })
+            .await
+            .is_ok()
+    };
+    if !is_done {
+        tracing::info!(node = %node.id, "Taking writes before all proxy clients of a member have moved here");
+    }
+}
+
+/// Returns when no client of this node has state at an earlier primary that can still move.
+pub(crate) async fn wait(shared: &Shared, epoch: Epoch) {
+    let is_done = |topology: &Topology| {
+        sole_shard(topology).is_none_or(|shard| {
+            let planned = lossless_since(topology, shard.id, shard.epoch);
+            let is_behind =
+                |&(at, kind): &(Epoch, _)| at < epoch && (kind == Attached::Subscriptions || at >= planned);
+            shard.epoch >= epoch && !shared.attachments.0.lock().keys().any(is_behind)
+        })
+    };
+    while !is_done(&shared.view().topology) {
+        sleep(POLL_INTERVAL).await;
+    }
+}

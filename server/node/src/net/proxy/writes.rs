@@ -1,0 +1,53 @@
+//! What `WAIT` must know of a client's writes on channels that have ended.
+//!
+//! A new primary counts the replicas of its own log. That covers such a write only if no failover since can have lost it.
+
+use nuthatch_proto::ids::NodeId;
+
+use super::channel::State;
+use crate::state::routes::{Routes, ShardEpoch};
+
+#[derive(Default)]
+pub(super) struct FormerWrites {
+    /// One for each shard: the earliest epoch with unconfirmed writes, if there is one.
+    shards: Vec<Written>,
+    is_lost: bool,
+}
+
+struct Written {
+    epoch: ShardEpoch,
+    /// Otherwise the whole in-sync set had them, and only a shard that starts empty loses them.
+    is_unreplicated: bool,
+}
+
+impl FormerWrites {
+    pub(super) fn add(&mut self, channel: &State, routes: &Routes) {
+        if !channel.is_unconfirmed {
+            return;
+        }
+        self.is_lost |= channel.epoch.is_none() || self.has_loss(routes);
+        self.shards.retain(|written| routes.topology.shard(written.epoch.shard).is_some());
+        let Some(epoch) = channel.epoch else { return };
+        let new = Written { epoch, is_unreplicated: channel.is_unreplicated };
+        match self.shards.iter_mut().find(|written| written.epoch.shard == epoch.shard) {
+            Some(written) if written.is_unreplicated => {}
+            Some(written) => *written = new,
+            None => self.shards.push(new),
+        }
+    }
+
+    /// The primaries that have them now.
+    pub(super) fn primaries(&self, routes: &Routes) -> impl Iterator<Item = NodeId> {
+        let shards = self.shards.iter().filter_map(|written| routes.topology.shard(written.epoch.shard));
+        shards.map(|shard| shard.primary.node).filter(|node| routes.primaries.contains_key(node))
+    }
+
+    /// Whether one of them may be lost.
+    pub(super) fn has_loss(&self, routes: &Routes) -> bool {
+        let is_lost = |written: &Written| match written.is_unreplicated {
+            true => !routes.is_lossless_since(&written.epoch),
+            false => routes.continuation(&written.epoch).is_none(),
+        };
+        self.is_lost || self.shards.iter().any(is_lost)
+    }
+}
