@@ -2,6 +2,7 @@
 //!
 //! The keys `b` and `c` belong to the first shard, `a` and `d` to the second.
 
+mod clients;
 mod faults;
 mod leaving;
 mod messages;

@@ -7,6 +7,7 @@
 
 pub(crate) mod annotations;
 mod budget;
+pub(crate) mod channel_state;
 mod listener;
 pub(crate) mod monitors;
 pub(crate) mod pause;

@@ -10,13 +10,15 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, commands};
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 use nuthatch_proto::resp::number::parse_integer;
-use nuthatch_proto::resp::{Protocol, ReplyWriter};
+use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use super::client_filter::Filter;
-use super::{Call, NO_CLUSTER, NOT_INTEGER, SYNTAX_ERROR, text, wrong_subcommand};
+use super::{Call, NO_CLUSTER, NOT_INTEGER, SYNTAX_ERROR, queries, text, wrong_subcommand};
+use crate::clients::channel_state::ChannelState;
 use crate::clients::pushes;
 use crate::clients::pushes::Class;
 use crate::clients::{Client, Held, NO_COMMAND, TransactionState};
+use crate::state::proxy::ClientRequest;
 use crate::state::session::Replies;
 use crate::sys::headroom;
 use crate::telemetry::counters;
@@ -146,16 +148,19 @@ pub(super) fn unblock(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         Some(_) => return reply.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
     };
     let Some(id) = parse_integer(call.args.at(2)) else { return reply.error(NOT_INTEGER) };
-    let client = u64::try_from(id).ok().and_then(|id| match &call.session.client.forwarded {
-        Some(caller) => call.node.clients.get_forwarded(caller.link.entry, id),
-        None => call.node.clients.get(id),
-    });
-    reply.integer(i64::from(client.is_some_and(|client| client.unblock(with_error))));
+    if queries::are_needed(&call) {
+        return queries::defer(call.session, ClientRequest::Unblock(call.args.into()), reply);
+    }
+    let clients = match &call.session.client.forwarded {
+        Some(caller) => call.node.clients.channels_of(id.cast_unsigned(), caller),
+        None => Vec::from_iter(call.node.clients.get(id.cast_unsigned())),
+    };
+    reply.integer(i64::from(clients.iter().any(|client| client.unblock(with_error))));
 }
 
 pub(super) fn info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     report_own(&call);
-    let line = describe_caller(&call) + "\n";
+    let line = describe_to(&call, &call.session.client, ChannelState::default()) + "\n";
     reply.verbatim("txt", line.as_bytes());
 }
 
@@ -204,35 +209,41 @@ impl Type {
 
 pub(super) fn list(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     report_own(&call);
-    let options = call.args.skip(2);
-    let is = |word: &str| options.get(0).is_some_and(|o| o.eq_ignore_ascii_case(word.as_bytes()));
-    let mut all = call.node.clients.all();
-    let ids: Option<Vec<_>> = options.iter().skip(1).map(parse_integer).collect();
-    match (ids.filter(|ids| is("ID") && !ids.is_empty()), Filter::parse(&call, false)) {
-        // In the order in which they are named, and as often.
-        (Some(ids), _) => {
-            all = ids.iter().filter_map(|&id| call.node.clients.get(u64::try_from(id).ok()?)).collect()
-        }
-        (None, Ok(filter)) => all.retain(|client| filter.selects(client, call.now)),
-        (None, Err(error))
-            if is("ID")
-                && options.len() > 1
-                && (error == SYNTAX_ERROR || parse_integer(options.at(1)).is_none()) =>
-        {
-            return reply.error("ERR Invalid client ID");
-        }
-        (None, Err(error)) => return reply.error(&error),
+    let filter = match Filter::of_list(&call) {
+        Ok(filter) => filter,
+        Err(error) => return reply.error(&error),
+    };
+    if queries::are_needed(&call) {
+        return queries::defer(call.session, ClientRequest::List(call.args.into()), reply);
     }
+    let clients = &call.node.clients;
+    let state = ChannelState::default();
+    let selected: Vec<_> = match listed_ids(call.args) {
+        Some(ids) => ids.into_iter().filter_map(|id| clients.get(id)).collect(),
+        None => clients.all().into_iter().filter(|client| filter.selects(client, state, call.now)).collect(),
+    };
+    write_lines(selected.iter().map(|client| describe_to(&call, client, state)), reply);
+}
+
+/// The IDs of a CLIENT LIST that has no other filter. It shows them in the order in which they are named, and as often.
+pub(crate) fn listed_ids(args: Args<'_>) -> Option<Vec<u64>> {
+    if args.len() < 4 || !args.at(2).eq_ignore_ascii_case(b"ID") {
+        return None;
+    }
+    args.skip(3).iter().map(|id| parse_integer(id).map(i64::cast_unsigned)).collect()
+}
+
+/// The reply of CLIENT LIST.
+pub(crate) fn write_lines(clients: impl Iterator<Item = impl AsRef<str>>, reply: &mut ReplyWriter<'_>) {
     let mut lines = String::new();
-    for client in all {
-        let is_caller = client.id == call.session.client.id;
-        let line = if is_caller { describe_caller(&call) } else { describe(&client, call.now) };
+    for line in clients {
+        let line = line.as_ref();
         // An ID may be named any number of times.
         let len = lines.len() + line.len();
         if len > pushes::BYTES_MAX as usize || (len >= lines.capacity() && !headroom::can_allocate(2 * len)) {
             return reply.error(REPLY_TOO_LARGE);
         }
-        lines.push_str(&line);
+        lines.push_str(line);
         lines.push('\n');
     }
     reply.verbatim("txt", lines.as_bytes());
@@ -253,7 +264,7 @@ pub(crate) fn command_name(place: u16) -> String {
 }
 
 /// The letters of a client's state, in Redis's order.
-pub(super) fn flags(client: &Client, transaction: &TransactionState) -> String {
+pub(super) fn flags(client: &Client, transaction: &TransactionState, state: ChannelState) -> String {
     let mut letters = String::new();
     let tracker = client.tracker();
     let states = [
@@ -262,11 +273,11 @@ pub(super) fn flags(client: &Client, transaction: &TransactionState) -> String {
         (client.is_primary(), 'M'),
         (client.is_subscribed(), 'P'),
         (transaction.queued.is_some(), 'x'),
-        (client.is_blocked() || client.is_paused(), 'b'),
+        (client.is_blocked() || client.is_paused() || state.is_blocked, 'b'),
         (tracker.is_some(), 't'),
         (tracker.as_ref().is_some_and(|tracker| tracker.is_broken()), 'R'),
         (tracker.as_ref().is_some_and(|tracker| !tracker.options.prefixes.is_empty()), 'B'),
-        (transaction.touched.as_ref().is_some_and(TouchFlag::is_touched), 'd'),
+        (transaction.touched.as_ref().is_some_and(TouchFlag::is_touched) || state.is_touched, 'd'),
         (client.readonly(), 'r'),
         (client.no_evict(), 'e'),
         (client.no_touch(), 'T'),
@@ -278,24 +289,27 @@ pub(super) fn flags(client: &Client, transaction: &TransactionState) -> String {
 
 /// A line of CLIENT LIST.
 pub(super) fn describe(client: &Client, now: Timestamp) -> String {
-    describe_with(client, now, client.held())
+    describe_with(client, now, client.held(), ChannelState::default())
 }
 
-/// The line of the caller: what it holds is the request that asks for it.
-fn describe_caller(call: &Call<'_>) -> String {
+/// The same for a caller. What the caller itself holds is the request that asks for it.
+pub(super) fn describe_to(call: &Call<'_>, client: &Client, state: ChannelState) -> String {
+    if client.id != call.session.client.public_id() {
+        return describe_with(client, call.now, client.held(), state);
+    }
     let header = |number: usize| format!("*{number}\r\n").len();
     let words = call.args.iter().map(|word| header(word.len()) + word.len() + 2);
     let held = Held {
         input: header(call.args.len()) + words.sum::<usize>(),
         arguments: call.args.bytes(),
         output: 0,
-        ..call.session.client.held()
+        ..client.held()
     };
-    describe_with(&call.session.client, call.now, held)
+    describe_with(client, call.now, held, state)
 }
 
 /// A connection has no buffer of replies of its own, so `rbs` and `rbp` are nought and all it holds is `omem`.
-fn describe_with(client: &Client, now: Timestamp, held: Held) -> String {
+fn describe_with(client: &Client, now: Timestamp, held: Held, state: ChannelState) -> String {
     let (labels, transaction) = (client.labels(), client.transaction());
     let Held { input, input_room, arguments, output } = held;
     let total = size_of::<Client>() + input + input_room + arguments + transaction.bytes + output;
@@ -317,7 +331,7 @@ fn describe_with(client: &Client, now: Timestamp, held: Held) -> String {
         labels.name,
         seconds(client.created),
         seconds(client.last_active()),
-        flags(client, &transaction),
+        flags(client, &transaction, state),
         client.db(),
         transaction.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string()),
         transaction.bytes,
@@ -327,7 +341,7 @@ fn describe_with(client: &Client, now: Timestamp, held: Held) -> String {
         client.user().as_ref().map_or(nuthatch_acl::DEFAULT_USER, |user| &user.name),
         labels.lib_name,
         labels.lib_version,
-        transaction.watched,
+        transaction.watched + state.watched as usize,
         if labels.redirects { "r" } else { "" },
     )
 }

@@ -4,9 +4,10 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 
-use super::client::{Type, flags};
+use super::client::{Type, flags, listed_ids};
 use super::{Call, SYNTAX_ERROR, text};
 use crate::clients::Client;
+use crate::clients::channel_state::ChannelState;
 
 /// The letters that FLAGS accepts: those of Valkey, including some that no client has here.
 const FLAG_LETTERS: &[u8] = b"ABEIMNOPRSTUbcdeirtux";
@@ -34,8 +35,31 @@ enum Test {
 pub(super) struct Filter(Vec<(Test, bool)>);
 
 impl Filter {
+    /// The filter of CLIENT KILL, whose old form is an address.
+    pub(super) fn of_kill(call: &Call<'_>) -> Result<Self, String> {
+        match call.args.len() {
+            3 => Ok(Self(vec![(Test::Addr(text(call.args.at(2))), true)])),
+            _ => Self::parse(call, true),
+        }
+    }
+
+    /// The filter of CLIENT LIST.
+    pub(super) fn of_list(call: &Call<'_>) -> Result<Self, String> {
+        if let Some(mut ids) = listed_ids(call.args) {
+            ids.sort_unstable();
+            return Ok(Self(vec![(Test::Ids(ids), true)]));
+        }
+        let first_id = call.args.get(3).filter(|_| call.args.at(2).eq_ignore_ascii_case(b"ID"));
+        Self::parse(call, false).map_err(|error| match first_id {
+            Some(id) if error == SYNTAX_ERROR || parse_integer(id).is_none() => {
+                "ERR Invalid client ID".to_owned()
+            }
+            Some(_) | None => error,
+        })
+    }
+
     /// Parses the options of the request. `skip_caller` is the default of SKIPME.
-    pub(super) fn parse(call: &Call<'_>, mut skip_caller: bool) -> Result<Self, String> {
+    fn parse(call: &Call<'_>, mut skip_caller: bool) -> Result<Self, String> {
         let (mut tests, mut rest) = (Vec::new(), call.args.skip(2));
         while let Some(option) = rest.get(0) {
             let (option, value) = (option.to_ascii_uppercase(), rest.get(1).ok_or(SYNTAX_ERROR)?);
@@ -60,13 +84,13 @@ impl Filter {
             tests.push((Test::Forwarded, false));
         }
         if skip_caller {
-            tests.push((Test::Ids(vec![call.session.client.id]), false));
+            tests.push((Test::Ids(vec![call.session.client.public_id()]), false));
         }
         Ok(Self(tests))
     }
 
-    pub(super) fn selects(&self, client: &Client, now: Timestamp) -> bool {
-        self.0.iter().all(|(test, wanted)| test.holds(client, now) == *wanted)
+    pub(super) fn selects(&self, client: &Client, state: ChannelState, now: Timestamp) -> bool {
+        self.0.iter().all(|(test, wanted)| test.holds(client, state, now) == *wanted)
     }
 }
 
@@ -119,7 +143,7 @@ impl Test {
         })
     }
 
-    fn holds(&self, client: &Client, now: Timestamp) -> bool {
+    fn holds(&self, client: &Client, state: ChannelState, now: Timestamp) -> bool {
         let seconds_since = |time: Timestamp| now.0.saturating_sub(time.0) / 1000;
         match self {
             Self::Forwarded => client.forwarded.is_some(),
@@ -137,7 +161,7 @@ impl Test {
             Self::LibVersion(version) => client.labels().lib_version == *version,
             Self::Db(db) => client.db() == *db,
             Self::Flags(wanted) => {
-                let letters = flags(client, &client.transaction());
+                let letters = flags(client, &client.transaction(), state);
                 wanted.chars().all(|letter| letters.contains(letter))
             }
             Self::Redirects => client.labels().redirects,

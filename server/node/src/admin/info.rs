@@ -10,8 +10,10 @@ mod activity;
 mod commands;
 mod fields;
 mod memory;
+mod merge;
 mod persistence;
 mod replication;
+pub(crate) mod share;
 mod standby;
 mod state;
 pub(crate) mod system;
@@ -99,7 +101,18 @@ struct Source<'a> {
     may_lock: bool,
 }
 
-impl Source<'_> {
+impl<'a> Source<'a> {
+    fn of(call: &'a Call<'_>) -> Self {
+        Self {
+            node: call.node,
+            client: Some(&call.session.client),
+            now: call.now,
+            databases: OnceCell::new(),
+            awaited_keys: OnceCell::new(),
+            may_lock: true,
+        }
+    }
+
     fn shows_cluster(&self) -> bool {
         self.client.map_or(self.node.in_cluster(), |client| !self.node.looks_standalone_to(client))
     }
@@ -117,15 +130,7 @@ impl Source<'_> {
 }
 
 pub(super) fn info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
-    let source = Source {
-        node: call.node,
-        client: Some(&call.session.client),
-        now: call.now,
-        databases: OnceCell::new(),
-        awaited_keys: OnceCell::new(),
-        may_lock: true,
-    };
-    reply.verbatim("txt", page(&source, wanted(call.args.skip(1))).0.as_bytes());
+    reply.verbatim("txt", page(&Source::of(&call), wanted(call.args.skip(1))).0.as_bytes());
 }
 
 fn page(source: &Source<'_>, sections: impl IntoIterator<Item = Section>) -> Page {

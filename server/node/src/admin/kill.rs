@@ -5,35 +5,33 @@
 
 use std::sync::Arc;
 
-use nuthatch_proto::resp::ReplyWriter;
+use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::client_filter::Filter;
-use super::{Call, Flow, text};
+use super::{Call, Flow, queries};
 use crate::clients::Client;
+use crate::clients::channel_state::ChannelState;
+use crate::state::proxy::ClientRequest;
 
 pub(super) fn kill(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
-    let options = call.args.skip(2);
-    let me = call.session.client.id;
-    if options.len() == 1 {
-        let addr = text(options.at(0));
-        let all = call.node.clients.all();
-        let Some(client) = all.iter().find(|client| client.addr.to_string() == addr) else {
-            reply.error("ERR No such client");
-            return Flow::Done;
-        };
-        reply.ok();
-        return end(client, me);
-    }
-    let filter = match Filter::parse(&call, true) {
+    let filter = match Filter::of_kill(&call) {
         Ok(filter) => filter,
         Err(error) => {
             reply.error(&error);
             return Flow::Done;
         }
     };
+    if queries::are_needed(&call) {
+        queries::defer(call.session, ClientRequest::Kill(call.args.into()), reply);
+        return Flow::Done;
+    }
+    let me = call.session.client.id;
     let mut all = call.node.clients.all();
-    all.retain(|client| filter.selects(client, call.now));
-    reply.count(all.len());
+    all.retain(|client| filter.selects(client, ChannelState::default(), call.now));
+    if call.args.len() == 3 {
+        all.truncate(1);
+    }
+    write_count(call.args, all.len(), reply);
     all.iter()
         .map(|client| end(client, me))
         .fold(Flow::Done, |flow, next| if next == Flow::Close { next } else { flow })
@@ -46,4 +44,13 @@ fn end(client: &Arc<Client>, me: u64) -> Flow {
     }
     client.kill();
     Flow::Done
+}
+
+/// The reply to a request that has ended so many clients.
+pub(crate) fn write_count(args: Args<'_>, count: usize, reply: &mut ReplyWriter<'_>) {
+    match (args.len(), count) {
+        (3, 0) => reply.error("ERR No such client"),
+        (3, _) => reply.ok(),
+        _ => reply.count(count),
+    }
 }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 
-use super::{Call, NOT_INTEGER, SYNTAX_ERROR, text};
+use super::{Call, NOT_INTEGER, SYNTAX_ERROR, queries, text};
 use crate::clients::tracking::{Mode, Options, Tracker};
+use crate::state::proxy::ClientRequest;
 
 /// The limits of one client's prefixes. Every write is compared with every prefix.
 const PREFIXES_MAX: usize = 1024;
 const PREFIX_BYTES_MAX: usize = 64 * 1024;
+
+pub(crate) const NO_TARGET: &str = "ERR The client ID you want redirect to does not exist";
 
 /// The words behind ON or OFF.
 #[derive(Default)]
@@ -31,7 +34,18 @@ pub(super) fn switch(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         _ => Err(SYNTAX_ERROR.to_owned()),
     });
     match switched {
-        Ok(Some(options)) => call.session.tracker = Some(tracking.enable(&call.session.client, options)),
+        Ok(Some(options)) => {
+            let is_elsewhere = queries::are_needed(&call)
+                && options
+                    .redirect
+                    .as_ref()
+                    .is_some_and(|target| call.node.clients.get_proxied(target.id).is_none());
+            let tracker = tracking.enable(&call.session.client, options);
+            let before = call.session.tracker.replace(Arc::clone(&tracker));
+            if is_elsewhere {
+                return queries::defer(call.session, ClientRequest::Redirect { tracker, before }, reply);
+            }
+        }
         Ok(None) => call.session.stop_tracking(tracking),
         Err(error) => return reply.error(&error),
     }
@@ -63,11 +77,18 @@ fn parse<'a>(call: &Call<'a>) -> Result<Request<'a>, String> {
 
 /// The options from now on: prefixes add to those that the client has.
 fn options(call: &Call<'_>, request: &Request<'_>) -> Result<Options, String> {
-    if request.redirect.is_some() && call.session.proxy.is_some() {
-        return Err("ERR REDIRECT is not available on the proxy port; use RESP3 (HELLO 3)".to_owned());
+    if request.redirect.is_some() && call.session.proxy.is_some() && !queries::are_enabled(call.node) {
+        return Err(
+            "ERR REDIRECT is not available on the proxy port below cluster version 5; use RESP3 (HELLO 3)"
+                .to_owned(),
+        );
     }
-    let find = |id| call.node.clients.get(id).ok_or("ERR The client ID you want redirect to does not exist");
-    let redirect = request.redirect.map(find).transpose()?;
+    let clients = &call.node.clients;
+    let find = |id| match call.session.proxy {
+        Some(_) => clients.get_proxied(id).or_else(|| clients.stand_in(id, &call.session.client)),
+        None => clients.get(id),
+    };
+    let redirect = request.redirect.map(|id| find(id).ok_or(NO_TARGET)).transpose()?;
     let before = call.session.tracker.as_ref().map(|tracker| &tracker.options);
     let mode = mode(request, before.map(|before| before.mode))?;
     let mut prefixes = before.map(|before| before.prefixes.clone()).unwrap_or_default();

@@ -1,5 +1,7 @@
 //! How a client has reached this node.
 
+use std::sync::atomic::Ordering;
+
 use super::Client;
 use crate::transport::direct::LinkId;
 
@@ -27,7 +29,18 @@ impl Client {
         self.listener == ListenerKind::Proxy && self.forwarded.is_none()
     }
 
-    /// Whether it is the channel of such a client, which must not be counted twice.
+    /// The ID that the application knows: for a channel, that of its client.
+    pub(crate) fn public_id(&self) -> u64 {
+        self.forwarded.as_ref().map_or(self.id, |forwarded| forwarded.client)
+    }
+
+    /// Like [`Self::report`], for a forwarded request, which outlasts its batch.
+    pub(crate) fn report_forwarded(&self, db: usize, last_command: u16) {
+        self.db.store(db, Ordering::Relaxed);
+        self.last_command.store(last_command, Ordering::Relaxed);
+    }
+
+    /// Whether it is the channel of a client of this node, which must not be counted twice.
     pub(crate) fn is_loopback(&self) -> bool {
         self.forwarded.as_ref().is_some_and(|forwarded| forwarded.is_loopback)
     }

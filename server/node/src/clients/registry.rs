@@ -1,15 +1,19 @@
 //! The registry of a node's client connections.
 //!
 //! It applies the limits that a connection cannot check for itself: idle timeouts, soft output limits and `maxmemory-clients`.
+//!
+//! On a member's proxy port, IDs count up from a number that the process draws from 2^52. That needs no agreement, so it also
+//! covers clients that connect before the node has joined or registered.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use dashmap::DashMap;
+use nuthatch_cluster::topology::ProcessId;
 use nuthatch_config::{ServiceSettings, Settings};
 use nuthatch_engine::Outcome;
-use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::Protocol;
 
 use super::budget::Budget;
 use super::pushes::{Class, OutputLimits};
@@ -17,11 +21,15 @@ use super::{Client, Forwarded, ListenerKind};
 use crate::transport::direct::LinkId;
 use crate::transport::stream::Address;
 
+/// The IDs of proxy ports begin above this, which leaves each process as many below 2^53, the limit of JavaScript.
+const PROXY_ID_MIN: u64 = 1 << 51;
+
 /// All connections.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     by_id: DashMap<u64, Arc<Client>>,
     last_id: AtomicU64,
+    proxy_id_base: AtomicU64,
     has_had_channels: AtomicBool,
     /// For the Sentinel and proxy ports, which never change.
     ports: OnceLock<ServiceSettings>,
@@ -42,6 +50,30 @@ impl Clients {
         self.limits.set(limits);
         self.budget.set_limit(settings.maxmemory_clients);
         self.ports.get_or_init(|| settings.service);
+    }
+
+    /// Sets where the IDs of the proxy port begin.
+    pub(crate) fn seed_proxy_ids(&self, process: ProcessId) {
+        let random = u128::from_le_bytes(process.0) as u64;
+        self.proxy_id_base.store(PROXY_ID_MIN + (random >> 12), Ordering::Relaxed);
+    }
+
+    fn id_base(&self, is_proxied: bool) -> u64 {
+        if is_proxied { self.proxy_id_base.load(Ordering::Relaxed) } else { 0 }
+    }
+
+    /// The client of this node's proxy port that has the ID.
+    pub(crate) fn get_proxied(&self, id: u64) -> Option<Arc<Client>> {
+        self.get(id).filter(|client| client.is_proxied() && !client.is_killed())
+    }
+
+    /// An unregistered client that queues what `sender` pushes to a client of another member. `None` if no proxy port has such IDs.
+    pub(crate) fn stand_in(&self, id: u64, sender: &Client) -> Option<Arc<Client>> {
+        (PROXY_ID_MIN..4 * PROXY_ID_MIN).contains(&id).then(|| {
+            let client = Client::new(self, id, sender.addr.clone(), sender.laddr.clone(), -1, sender.created);
+            client.set_protocol(Protocol::Resp3);
+            Arc::new(client)
+        })
     }
 
     /// The listener that has this local address.
@@ -83,8 +115,10 @@ impl Clients {
         fd: i32,
         now: Timestamp,
     ) -> Arc<Client> {
-        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let client = Arc::new(Client::new(self, id, addr.into(), laddr.into(), fd, now));
+        let laddr = laddr.into();
+        let base = self.id_base(self.listener_at(&laddr) == ListenerKind::Proxy);
+        let id = base + self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let client = Arc::new(Client::new(self, id, addr.into(), laddr, fd, now));
         self.by_id.insert(id, Arc::clone(&client));
         client
     }
@@ -114,10 +148,17 @@ impl Clients {
         client
     }
 
-    /// The channel of the client that has this ID at its entry node.
-    pub(crate) fn get_forwarded(&self, entry: NodeId, id: u64) -> Option<Arc<Client>> {
-        let is_it = |from: &Forwarded| from.link.entry == entry && from.client == id;
-        self.all().into_iter().rfind(|client| client.forwarded.as_deref().is_some_and(is_it))
+    /// The channels of the client that `caller` knows by this ID. The IDs of older releases are local to their entry node.
+    pub(crate) fn channels_of(&self, id: u64, caller: &Forwarded) -> Vec<Arc<Client>> {
+        self.channels(|from| from.client == id && (id > PROXY_ID_MIN || from.link.entry == caller.link.entry))
+    }
+
+    /// The open channels of the selected clients.
+    pub(crate) fn channels(&self, selects: impl Fn(&Forwarded) -> bool) -> Vec<Arc<Client>> {
+        let open = self.by_id.iter().filter(|client| !client.is_killed());
+        open.filter(|client| client.forwarded.as_deref().is_some_and(&selects))
+            .map(|client| Arc::clone(&client))
+            .collect()
     }
 
     /// Whether any proxy port has forwarded to this node.
@@ -165,7 +206,7 @@ impl Clients {
     pub(crate) fn all(&self) -> Vec<Arc<Client>> {
         let mut all: Vec<_> = self.by_id.iter().map(|entry| Arc::clone(entry.value())).collect();
         all.retain(|client| !client.is_killed());
-        all.sort_unstable_by_key(|client| client.id);
+        all.sort_unstable_by_key(|client| client.id.wrapping_sub(self.id_base(client.is_proxied())));
         all
     }
 

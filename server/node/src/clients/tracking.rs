@@ -20,7 +20,7 @@ use nuthatch_proto::slot::Slot;
 use parking_lot::RwLock;
 
 use self::table::{Entry, Table};
-pub(crate) use self::tracker::{Mode, Options, Tracker};
+pub(crate) use self::tracker::{Mode, Options, Tracker, invalidated_keys};
 use super::Client;
 
 /// A database, its key that has changed, and the client whose command names it, if that one has asked not to be told.
@@ -78,7 +78,7 @@ impl Tracking {
     pub(crate) fn enable(&self, client: &Arc<Client>, options: Options) -> Arc<Tracker> {
         let (mut registry, tracker) =
             (self.registry.write(), Arc::new(Tracker::new(Arc::clone(client), options)));
-        *client.tracker.lock() = Arc::downgrade(&tracker);
+        client.set_tracker(Some(&tracker));
         if client.is_proxied() {
             // Its channels track the keys.
             return tracker;
@@ -164,6 +164,10 @@ impl Client {
     /// Its tracking, if that is on.
     pub(crate) fn tracker(&self) -> Option<Arc<Tracker>> {
         self.tracker.lock().upgrade()
+    }
+
+    pub(crate) fn set_tracker(&self, tracker: Option<&Arc<Tracker>>) {
+        *self.tracker.lock() = tracker.map(Arc::downgrade).unwrap_or_default();
     }
 }
 

@@ -63,6 +63,10 @@ fn refuse_reply(
     let is_configured = (env.replies_max as u64) < pushes::BYTES_MAX;
     let disconnects = is_configured && reply.len_since(begin) > env.replies_max;
     reply.refuse(begin);
+    if session.proxy.as_ref().is_some_and(|proxy| proxy.round.is_about_clients()) {
+        // Those replies belong inside the one that was dropped.
+        session.client.disconnect(Limit::OutputBuffer);
+    }
     if disconnects {
         session.client.note_exceeded(Limit::OutputBuffer);
         reply.rewind(begin);

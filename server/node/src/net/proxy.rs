@@ -6,12 +6,16 @@
 mod blocking;
 mod channel;
 mod channels;
+mod clients;
 mod fan_out;
+mod info;
 mod keyed;
 mod links;
 mod merge;
 mod messages;
+mod query;
 mod reattach;
+mod redirect;
 mod replicas;
 mod scan;
 mod writes;
@@ -123,6 +127,11 @@ pub(super) async fn forward(
 
 impl Exchange<'_, '_> {
     async fn run(&mut self, round: &mut Round, is_postponed: bool) -> Result<(), Closed> {
+        self.session.client.report_forwarded(self.session.db, self.session.last_command);
+        // Before the channels hear of a redirection that may be refused.
+        if round.is_about_clients() {
+            Box::pin(self.client_requests(round)).await?;
+        }
         let mut reads_messages = is_postponed && round.requests.is_empty();
         if self.channels.sync(self.session) || reads_messages {
             self.await_sync().await?;
@@ -130,17 +139,20 @@ impl Exchange<'_, '_> {
             self.routes().await;
         }
 
-        if let Some(first) = round.requests.first() {
-            self.thread.counters.proxy_requests.add(round.requests.len() as u64);
+        self.thread.counters.proxy_requests.add(round.requests.len() as u64);
+        if let Some(first) = round.requests.first().filter(|_| !round.is_about_clients()) {
             self.pass_own(first.position);
             if let Kind::Blocking | Kind::FanOut(Targets::Written, _) = first.kind {
                 self.blocking =
                     Some(Blocking::new(matches!(first.kind, Kind::Blocking), &self.thread.routes()));
                 self.flush().await?;
+                self.session.release_invalidations();
             }
             match first.kind {
                 Kind::FanOut(..) | Kind::Scan(_) => Box::pin(self.fan_out(round)).await?,
                 Kind::Position => Box::pin(self.position(first)).await?,
+                Kind::Info(ref sections) => Box::pin(self.info(round, sections.as_args())).await?,
+                Kind::Clients(_) => {}
                 Kind::Plain
                 | Kind::Split(..)
                 | Kind::Publish(_)
@@ -172,11 +184,13 @@ impl Exchange<'_, '_> {
         } else if self.session.client.is_pushed() {
             self.session.client.take_pushes(&mut self.replies.ready);
         }
+        self.session.client.report_forwarded(self.session.db, self.session.last_command);
         self.send_ready()?;
         if !self.socket.is_flushed() && self.session.client.is_subscribed() {
             Box::pin(self.flush_listening()).await?;
         }
         self.socket.flush().await?;
+        self.session.release_invalidations();
         if self.must_pace {
             self.await_broadcast().await?;
         }
@@ -264,7 +278,11 @@ impl Exchange<'_, '_> {
 
     /// Writes the reply to a request from the replies that are kept, which have about so many bytes for it.
     fn answer(&mut self, request: &Request, size: usize, write: impl FnOnce(&[u8], &mut ReplyWriter<'_>)) {
-        if self.session.client.is_pushed() && self.interleaves_messages() {
+        // A reply about clients may stand inside that of a transaction.
+        if self.session.client.is_pushed()
+            && self.interleaves_messages()
+            && !matches!(request.kind, Kind::Clients(_))
+        {
             self.session.client.take_all_pushes(&mut self.replies.ready);
         }
         self.pass_own(request.position);

@@ -10,6 +10,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::slot::Slot;
 
 use crate::clients::pubsub;
+use crate::clients::tracking::Tracker;
 use crate::transport::pipe::Buffer;
 
 #[derive(Debug, Default)]
@@ -46,6 +47,10 @@ pub(crate) struct Round {
 }
 
 impl Round {
+    pub(crate) fn is_about_clients(&self) -> bool {
+        self.requests.first().is_some_and(|request| matches!(request.kind, Kind::Clients(_)))
+    }
+
     pub(crate) fn clear(&mut self) {
         const PARTS_KEPT: usize = 128;
         if self.parts.len() > PARTS_KEPT {
@@ -101,4 +106,21 @@ pub(crate) enum Kind {
     Scan(OwnedArgs),
     /// `CLIENT POSITION`.
     Position,
+    /// `INFO`, with its sections.
+    Info(OwnedArgs),
+    /// It has no parts. A transaction can leave several in one round.
+    Clients(ClientRequest),
+}
+
+/// A valid `CLIENT` command whose reply depends on other members.
+#[derive(Debug)]
+pub(crate) enum ClientRequest {
+    List(OwnedArgs),
+    Kill(OwnedArgs),
+    Unblock(OwnedArgs),
+    /// Tracking is on with a stand-in as its target, and goes back to `before` if no member has that client.
+    Redirect {
+        tracker: Arc<Tracker>,
+        before: Option<Arc<Tracker>>,
+    },
 }

@@ -19,7 +19,7 @@ use crate::sys::clock;
 use crate::sys::supervisor::Supervisor;
 
 /// A client counts as active for so many milliseconds after a request, as in Redis.
-const ACTIVE_MS: u64 = 512;
+pub(super) const ACTIVE_MS: u64 = 512;
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nuthatch_cluster::forwarding::replies::{elements, string};
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use parking_lot::Mutex;
 
@@ -36,7 +37,7 @@ pub(crate) struct Options {
 
 #[derive(Debug)]
 pub(crate) struct Tracker {
-    pub(super) client: Arc<Client>,
+    pub(crate) client: Arc<Client>,
     pub(crate) options: Options,
     /// A message found the client of REDIRECT gone.
     is_broken: AtomicBool,
@@ -89,7 +90,7 @@ impl Tracker {
     }
 
     /// Invalidates keys; `None` is all of them.
-    pub(super) fn send(&self, keys: Option<&[&[u8]]>) {
+    pub(crate) fn send(&self, keys: Option<&[&[u8]]>) {
         let mut held = self.held.lock();
         let Some(held) = &mut *held else { return self.deliver(keys) };
         held.bytes += keys.into_iter().flatten().map(|key| key.len()).sum::<usize>() + size_of::<Held>();
@@ -105,8 +106,41 @@ impl Tracker {
         if target.is_killed() {
             return self.report_broken(target.id);
         }
-        let is_subscriber = self.options.redirect.is_some() && target.is_subscribed();
-        target.push_with(|out, protocol| {
+        target.push_invalidation(keys, self.options.redirect.is_some());
+    }
+
+    /// The member that has the client of REDIRECT can be reached again.
+    pub(crate) fn clear_broken(&self) {
+        self.is_broken.store(false, Ordering::Relaxed);
+    }
+
+    pub(crate) fn report_broken(&self, target: u64) {
+        self.is_broken.store(true, Ordering::Relaxed);
+        self.client.push_with(|out, protocol| {
+            if protocol == Protocol::Resp3 {
+                let mut message = ReplyWriter::new(out, protocol);
+                message.push(2);
+                message.bulk(b"tracking-redir-broken");
+                message.integer(target.cast_signed());
+            }
+        });
+    }
+}
+
+impl Drop for Tracker {
+    fn drop(&mut self) {
+        // The task that relays to another member ends with the tracker.
+        self.options.redirect.iter().for_each(|target| target.wake());
+    }
+}
+
+impl Client {
+    /// `None` stands for all keys.
+    pub(crate) fn push_invalidation(&self, keys: Option<&[impl AsRef<[u8]>]>, is_redirected: bool) {
+        let is_subscriber = is_redirected && self.is_subscribed();
+        self.push_with(|out, protocol| {
+            // The entry node may have to redirect it, whatever its client speaks.
+            let protocol = if self.forwarded.is_some() { Protocol::Resp3 } else { protocol };
             let mut message = ReplyWriter::new(out, protocol);
             match protocol {
                 Protocol::Resp3 => {
@@ -126,16 +160,10 @@ impl Tracker {
             keys.iter().for_each(|key| message.bulk(key.as_ref()));
         });
     }
+}
 
-    fn report_broken(&self, target: u64) {
-        self.is_broken.store(true, Ordering::Relaxed);
-        self.client.push_with(|out, protocol| {
-            if protocol == Protocol::Resp3 {
-                let mut message = ReplyWriter::new(out, protocol);
-                message.push(2);
-                message.bulk(b"tracking-redir-broken");
-                message.integer(target.cast_signed());
-            }
-        });
-    }
+/// The keys of an invalidation in RESP3; `None` is all of them.
+pub(crate) fn invalidated_keys(push: &[u8]) -> Option<Vec<&[u8]>> {
+    let keys = elements(push).nth(1).filter(|keys| keys.starts_with(b"*"))?;
+    Some(elements(keys).map(string).collect())
 }

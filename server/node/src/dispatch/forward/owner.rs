@@ -1,7 +1,7 @@
 //! A forwarded client at the node that runs its commands, and the control messages that its entry node sends among them.
 //!
 //! A control message is a request named `PROXY`, which no client can send through an entry node. It has no reply unless
-//! its description names one.
+//! it is a query, or its description names one.
 //!
 //! Once a request is refused because this node cannot serve it, the channel is *fenced*: all later ones are refused too, until the
 //! next [`session`] message. The entry node can then resend them in order.
@@ -18,7 +18,7 @@ use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter, encode_request};
 
 use super::watch;
-use crate::admin::Flow;
+use crate::admin::{Call, Flow, queries};
 use crate::clients::annotations::number;
 use crate::clients::pubsub::{Kind, Stamp};
 use crate::clients::tracking::{Mode, Options};
@@ -171,6 +171,13 @@ pub(in crate::dispatch) fn apply(
         (UNSUBSCRIBE, 4, Some(kind)) => _ = node.pubsub.unsubscribe(client, kind, args.at(3)),
         (SCRIPT, 3, _) => keep_script(node, Digest::of(args.at(2)), args.at(2)),
         (UNWATCH, ..) => session.end_transaction(&node.engine),
+        (queries::QUERY, 3.., _) => {
+            return queries::answer(
+                Call { node, session, now: env.now, args: args.skip(2) },
+                env.guard.is_some(),
+                replies,
+            );
+        }
         (CACHING, ..) => session.caching = true,
         (RESUME, 3.., _) => {
             let Some(waited) = number(args.at(2)).map(Duration::from_millis) else { return Flow::Close };

@@ -8,6 +8,7 @@ use nuthatch_proto::internal::command_table::{
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::slot::Slot;
 
+use crate::admin::queries;
 use crate::dispatch::command::{Command, waits_for_exec};
 use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;
@@ -62,6 +63,14 @@ pub(super) fn target(
             Target::Alone(FIRST_SLOT, Kind::Position)
         }
         Routing::Connection => Target::Local,
+        _ if spec.handler == Handler::Node(NodeCommand::ClientUnblock)
+            && queries::are_enabled(&env.thread.node) =>
+        {
+            Target::Local
+        }
+        _ if spec.handler == Handler::Node(NodeCommand::Info) && queries::are_enabled(&env.thread.node) => {
+            Target::Alone(FIRST_SLOT, Kind::Info(args.skip(1).into()))
+        }
         Routing::FanOut(..) if spec.handler == Handler::Keyspace(KeyspaceCommand::Scan) => {
             Target::Alone(FIRST_SLOT, Kind::Scan(args.into()))
         }

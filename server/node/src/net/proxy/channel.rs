@@ -9,12 +9,11 @@ use nuthatch_proto::resp::Protocol;
 
 use super::Links;
 use crate::clients::pubsub::{Kind, Stamp, inbox};
+use crate::clients::tracking::invalidated_keys;
 use crate::clients::{Client, Limit, annotations};
 use crate::state::routes::ShardEpoch;
 use crate::sys::{clock, headroom};
 use crate::transport::pipe::{Buffer, End, Pipe};
-
-const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
 pub(super) struct Channel {
     links: Rc<Links>,
@@ -44,6 +43,8 @@ pub(super) struct State {
     incoming_stamp: Option<Stamp>,
     /// The stamp that it gives the client's next PUBLISH.
     pub(super) next_stamp: Stamp,
+    /// It carries only queries, so its end does not affect the client.
+    pub(super) is_query: bool,
     /// It has the client's WATCH.
     pub(super) is_watching: bool,
     /// It has been a monitor, so lines of MONITOR may still arrive.
@@ -131,7 +132,7 @@ impl Channel {
 
     /// Ends the channel, and with it the tracking of the keys that were read on it.
     pub(super) fn close(&mut self, client: &Client, end: End) {
-        if self.end.replace(end).is_some() {
+        if self.end.replace(end).is_some() || self.state.is_query {
             return;
         }
         if self.state.is_attached {
@@ -178,6 +179,9 @@ impl Channel {
                     client.push(value);
                 }
             }
+            _ if value.starts_with(b">2\r\n$10\r\ninvalidate\r\n") => {
+                client.tracker().iter().for_each(|tracker| tracker.send(invalidated_keys(value).as_deref()));
+            }
             [b'>', ..] => {
                 let mut words = elements(value).map(string);
                 let (word, name) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
@@ -203,9 +207,7 @@ impl Channel {
 
 /// Has a client that tracks keys drop its cache.
 pub(super) fn invalidate_all(client: &Client) {
-    if client.tracker().is_some() && client.protocol() == Protocol::Resp3 {
-        client.push(INVALIDATE_ALL);
-    }
+    client.tracker().iter().for_each(|tracker| tracker.send(None));
 }
 
 /// Disconnects a client for which so many bytes of replies cannot be kept.

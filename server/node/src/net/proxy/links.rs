@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nuthatch_cluster::replication::timing::Timings;
 use nuthatch_cluster::topology::{Grant, NodeState, Topology};
@@ -46,14 +46,23 @@ pub(in crate::net) struct Links {
     index: u16,
     serve: Serve,
     outbound: RefCell<HashMap<NodeId, Weak<Mux>>>,
+    /// The members that did not answer their last query in time, and since when.
+    pub(super) silent: RefCell<HashMap<NodeId, Instant>>,
 }
 
 impl Links {
     /// Starts to accept links, on a node of a cluster.
     pub(in crate::net) fn start(thread: &Rc<Thread>, index: usize, serve: Serve) -> Option<Rc<Self>> {
         let (cluster, index) = (thread.node.cluster.clone()?, index.try_into().ok()?);
-        let links =
-            Rc::new(Self { thread: Rc::clone(thread), cluster, index, serve, outbound: RefCell::default() });
+        thread.node.clients.seed_proxy_ids(cluster.view().process);
+        let links = Rc::new(Self {
+            thread: Rc::clone(thread),
+            cluster,
+            index,
+            serve,
+            outbound: RefCell::default(),
+            silent: RefCell::default(),
+        });
         spawn_local(Rc::clone(&links).accept());
         Some(links)
     }
