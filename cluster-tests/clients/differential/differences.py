@@ -112,6 +112,13 @@ OWN = [
         "`XREADGROUP` changes its group, so its keys count as written, also for ACL rules.",
         Rule("COMMAND GETKEYSANDFLAGS XREADGROUP", view=r"\+R[OW]| \+update"),
     ),
+    Difference(
+        "reloaded-encodings",
+        "A server that loads or copies a key chooses its encoding again, so a restart or failover can change that. "
+        "As in the peers, a `listpack` stores a score of `-0` as `0`.",
+        Rule("OBJECT ENCODING", r"\$", r"\$", when="moved"),
+        Rule(r"B?Z\w+", view=r"(?<=[$,])-(?=0[] ]|0$)", when="moved"),
+    ),
     # The programs do not reach the following.
     Difference("bitfield-overflow", "`BITFIELD` refuses an offset that overflows 64 bits, where Redis wraps around."),
     Difference("set-encoding", "A set stays a `hashtable` after a large `SPOP`, where Redis may make it a `listpack`."),
@@ -232,12 +239,6 @@ VALKEY = [
 ]
 PROXY = [
     Difference(
-        "proxy-clients",
-        "Client IDs, `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK` are local to the entry node.",
-        Rule("CLIENT (LIST|KILL|UNBLOCK)"),
-    ),
-    Difference("proxy-redirect", "`CLIENT TRACKING` refuses `REDIRECT`.", Rule("CLIENT TRACKING .*REDIRECT")),
-    Difference(
         "proxy-transactions",
         "A transaction cannot mix commands on keys with commands of the entry node.",
         Rule("AUTH|ACL|CLIENT|READONLY|READWRITE|ASKING", when="transaction"),
@@ -268,12 +269,6 @@ PROXY = [
         "transaction cannot make one.",
         Rule("FUNCTION (LOAD|DELETE|FLUSH|RESTORE)", when="transaction"),
         Rule("FUNCTION (LOAD|DELETE|RESTORE)", "-ERR Library .*(already exists|not found)", r"\$lib|\+OK"),
-    ),
-    Difference(
-        "proxy-encodings",
-        "Each member chooses its own encodings, so they can change with the primary. A score of `-0` can become `0`.",
-        Rule("OBJECT ENCODING", r"\$", r"\$", when="moved"),
-        Rule(r"B?Z\w+", view=r"(?<=[$,])-(?=0[] ]|0$)", when="moved"),
     ),
     Difference(
         "proxy-slow-members",

@@ -63,7 +63,9 @@ pub(super) fn target(
             Target::Alone(FIRST_SLOT, Kind::Position)
         }
         Routing::Connection => Target::Local,
+        // Unlike a query, a request to the only primary waits for a client that is moving there.
         _ if spec.handler == Handler::Node(NodeCommand::ClientUnblock)
+            && env.thread.node.is_sharded()
             && queries::are_enabled(&env.thread.node) =>
         {
             Target::Local
