@@ -3,6 +3,7 @@
 //! The keys `b` and `c` belong to the first shard, `a` and `d` to the second.
 
 mod clients;
+mod config;
 mod faults;
 mod leaving;
 mod messages;

@@ -280,4 +280,10 @@ const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"])
         .syntax("<STATUS | CHECK seeds | SET pair [seeds | HISTORY id]>")
         .about("Reads or changes the cluster's role towards a standby, for `nuthatch standby`; not in Redis."),
+    node("unset", NodeCommand::ClusterUnset, -3)
+        .flags(&[ADMIN, NOSCRIPT, STALE, NO_ASYNC_LOADING])
+        .since("7.2.0")
+        .cost("O(N), N the number of options")
+        .syntax("option [option ...]")
+        .about("Removes the values that CONFIG SET on a proxy port has stored for all members; not in Redis."),
 ];

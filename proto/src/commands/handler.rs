@@ -443,6 +443,7 @@ pub enum NodeCommand {
     ClusterSlotStats,
     ClusterSlots,
     ClusterStandby,
+    ClusterUnset,
     ReadOnly,
     ReadWrite,
     // Scripts and functions.

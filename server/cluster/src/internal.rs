@@ -11,6 +11,7 @@ pub use crate::topology::change::kinds::TopologyChange;
 pub use crate::topology::ports::PortKind;
 pub use crate::topology::property::{Property, Seeds};
 pub use crate::topology::proposal::apply::Proposal;
+pub use crate::topology::scripts::ScriptRecords;
 
 /// The present values of properties.
 pub mod property {

@@ -12,7 +12,7 @@
 //! - who is primary was in sync by incarnation, and a shard whose last copy is lost is served by nobody (`shard`);
 //! - incarnations, epochs, versions of in-sync sets and the applied index never fall;
 //! - slots that move are their source's until the move is committed (`migration`);
-//! - tombstones, remembered outcomes, settings, users, libraries, migrations and members are bounded in number.
+//! - tombstones, remembered outcomes, settings, users, libraries, scripts, migrations and members are bounded in number.
 //!
 //! Neighbours: the metadata machine applies and persists it, `routing` reads one slot of it per command, `views` draws it.
 
@@ -32,6 +32,7 @@ mod profile;
 pub(crate) mod property;
 pub mod proposal;
 pub mod rejected;
+pub(crate) mod scripts;
 pub mod shard;
 pub mod slots;
 mod users;
@@ -93,6 +94,7 @@ pub struct Topology {
     settings: BTreeMap<String, String>,
     users: Arc<UserRecords>,
     libraries: Arc<LibraryRecords>,
+    scripts: Arc<scripts::ScriptRecords>,
     /// Ascending by id.
     migrations: Vec<Migration>,
     /// What tests break.
@@ -120,6 +122,7 @@ impl Topology {
             settings: BTreeMap::new(),
             users: Arc::default(),
             libraries: Arc::default(),
+            scripts: Arc::default(),
             migrations: Vec::new(),
             rules: Rules::default(),
         };
@@ -314,6 +317,7 @@ impl Topology {
             (self.settings_fit(), "settings are bounded"),
             (users::fit(&self.users), "users are bounded"),
             (self.libraries.fit(), "libraries are bounded"),
+            (self.scripts.fit(), "scripts are bounded"),
             (
                 self.tombstones.keys().all(|id| !self.nodes.contains_key(id)),
                 "forgotten nodes are not members",

@@ -20,6 +20,7 @@ mod rewrite;
 mod secrets;
 mod service;
 mod settings;
+mod shared;
 mod source;
 mod text;
 mod tls;
@@ -72,6 +73,8 @@ pub struct Config {
     /// The file it was read from.
     file: Option<PathBuf>,
     values: Mutex<Values>,
+    /// The values at startup or at the last CONFIG REWRITE.
+    configured: Mutex<Values>,
     /// What CONFIG REWRITE last wrote in place of the node's own values.
     rewritten: Mutex<Vec<(OptionId, String)>>,
     declared: Declared,
@@ -129,6 +132,7 @@ impl Config {
             ArcSwap::from_pointee(values.memory_rules().map_err(|error| errors.push(error)).ok()?);
         Some(Request::Run(Box::new(Self {
             file,
+            configured: Mutex::new(values.clone()),
             values: Mutex::new(values),
             rewritten: Mutex::default(),
             declared,
@@ -309,6 +313,12 @@ impl Config {
         rewrite::rewrite(file, &values, &self.external, users)
             .map_err(|source| SetError::Rewrite { source })?;
         *self.rewritten.lock() = agreed;
+        let mut configured = self.configured.lock();
+        // A rewrite adds no line for a default.
+        for id in options::all().filter(|&id| !configured.is_given(id) && own.get(id) == id.spec().default) {
+            values.reset(id);
+        }
+        *configured = values;
         Ok(())
     }
 

@@ -65,7 +65,9 @@ pub fn markdown() -> String {
     for spec in options::all().map(OptionId::spec).filter(|spec| works(spec)) {
         let default = if spec.default.is_empty() { String::new() } else { format!("`{}`", spec.default) };
         let change = match spec.change {
-            Change::Anytime => "any time",
+            // The default user carries `requirepass` to all members.
+            Change::Anytime if spec.is_shared() || spec.name == "requirepass" => "any time",
+            Change::Anytime => "any time, per machine",
             Change::Protected => "any time, protected",
             Change::Together => "any time, for the whole cluster",
             Change::Alone => "any time; in a cluster at start",

@@ -31,6 +31,7 @@ pub(crate) mod resolve;
 pub(crate) mod script;
 pub(crate) mod sentinel;
 pub(crate) mod server;
+pub(crate) mod shared;
 mod slowlog;
 pub(crate) mod tracking;
 pub(crate) mod wait;
@@ -284,6 +285,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ClusterReset => return change(Change::Reset, &call, reply),
         C::ClusterSetSlot => return change(Change::SetSlot, &call, reply),
         C::ClusterStandby => return change(Change::Standby, &call, reply),
+        C::ClusterUnset => return change(Change::Unset, &call, reply),
     }
     Flow::Done
 }
@@ -307,7 +309,7 @@ pub(crate) async fn wait(
         Deferral::Users(command) => {
             return edit::run_in_cluster(command, node, &session.client, args, &mut reply).await;
         }
-        Deferral::Libraries => function::edit_in_cluster(node, args, &mut reply).await,
+        Deferral::Libraries => function::edit_in_cluster(node, &session.client, args, &mut reply).await,
         Deferral::Promotion => {
             node.role.settled().await;
             reply.ok();
@@ -341,6 +343,13 @@ pub(crate) async fn wait(
         Deferral::Wait => return wait::wait(node, waiting, session, args, &mut reply).await,
         Deferral::WaitAof => return wait::wait_aof(node, session, args, &mut reply).await,
         Deferral::Cluster(change) => match &node.cluster {
+            Some(handle)
+                if change == Change::ConfigSet
+                    && session.client.forwarded.is_some()
+                    && cluster::settings::is_repeat(handle, args).await =>
+            {
+                reply.ok()
+            }
             Some(handle) => {
                 let call = cluster::Call { handle, node, args, db: session.db };
                 cluster::change(change, call, &mut reply).await;

@@ -28,6 +28,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use self::data::Loading;
 use self::service::Service;
+use crate::admin::shared;
 use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::cluster::control::settings::control_options;
@@ -191,6 +192,9 @@ impl Prepared {
             startup_memory,
         )?);
         node.listening.set(&listeners)?;
+        if let Some(control) = &control {
+            shared::follow::restore(&node, Arc::clone(&control.stored));
+        }
         announce(&node.config);
         match Loading::start(&node) {
             Ok(loading) => Ok(Self { node, control, loading, listeners, http, unix }),
@@ -373,6 +377,7 @@ async fn serve(
         tasks.spawn(crate::ops::cluster_options::watch(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::reconnect::run(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::libraries::follow(Arc::clone(node), handle.clone()).boxed());
+        tasks.spawn(shared::follow::run(Arc::clone(node), handle.clone()).boxed());
     }
     let mut obeying: Option<AbortHandle> = None;
     loop {

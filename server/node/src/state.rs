@@ -12,6 +12,7 @@ pub(crate) mod redirect;
 pub(crate) mod role;
 pub(crate) mod routes;
 pub(crate) mod session;
+pub(crate) mod shared;
 pub(crate) mod shutdown;
 
 use std::io;
@@ -93,6 +94,7 @@ pub struct Node {
     pub(crate) startup_memory: u64,
     /// The scripts that are known.
     pub(crate) scripts: Scripts,
+    pub(crate) shared: shared::SharedConfig,
     /// Tells the commands that wait for a script that one has released its slots.
     pub(crate) released: tokio::sync::Notify,
     /// The code of the function libraries.
@@ -166,6 +168,7 @@ impl Node {
             peak: Peak::default(),
             startup_memory,
             scripts: Scripts::default(),
+            shared: shared::SharedConfig::default(),
             released: tokio::sync::Notify::new(),
             libraries: Mutex::default(),
             library_records: 0.into(),
@@ -180,6 +183,11 @@ impl Node {
     /// Whether the node is one of a cluster.
     pub(crate) fn in_cluster(&self) -> bool {
         self.cluster.is_some()
+    }
+
+    /// Whether the cluster stores what CONFIG SET and SCRIPT LOAD change on proxy ports.
+    pub(crate) fn shares_configuration(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.topology().version() >= ClusterVersion::V5)
     }
 
     /// Whether the keys of a request must share a slot. It changes only under the global lock.

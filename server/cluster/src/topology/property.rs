@@ -58,6 +58,9 @@ pub enum Property {
     Configured(NodeId, String, Option<String>),
     /// A cluster-wide option, and the last value that all members' configurations gave it.
     Unanimous(String, String),
+    /// An option that was set on a proxy port: the proposer's log index, and the value. The index shows a member that skips
+    /// topologies that a value was changed and changed back.
+    SharedOption(String, Option<(LogIndex, String)>),
     /// The index that a lost metadata log had reached.
     RolledBack(Option<LogIndex>),
     /// The register of DEBUG METADATA.
@@ -90,7 +93,7 @@ impl Property {
             | Self::MemberDatabases(..)
             | Self::FormerTimeout(..)
             | Self::Configured(..) => ClusterVersion::V4,
-            Self::StandbyHistory(_) | Self::Handovers(..) => ClusterVersion::V5,
+            Self::StandbyHistory(_) | Self::Handovers(..) | Self::SharedOption(..) => ClusterVersion::V5,
         }
     }
 }

@@ -94,6 +94,7 @@ impl TopologyChange {
             | Self::RaiseVersion { .. } => ClusterVersion::V1,
             Self::SetProfile { .. } | Self::SetUsers { .. } | Self::AcceptCopy { .. } => ClusterVersion::V2,
             Self::SetLibraries { .. } => ClusterVersion::V3,
+            Self::SetScripts { .. } => ClusterVersion::V5,
         }
     }
 }
@@ -107,7 +108,8 @@ fn needs_v4(rules: &str) -> bool {
 }
 
 fn needs_v5(rules: &str) -> bool {
-    rules.split([' ', '(', ')', '|']).any(|rule| rule.strip_prefix(['+', '-']) == Some("json.numpowby"))
+    let mut names = rules.split([' ', '(', ')']).filter_map(|rule| rule.strip_prefix(['+', '-']));
+    names.any(|name| name == "cluster|unset" || name.split('|').next() == Some("json.numpowby"))
 }
 
 impl Topology {

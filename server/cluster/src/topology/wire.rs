@@ -12,6 +12,7 @@ mod libraries;
 mod migration;
 mod recovery;
 mod replication;
+mod scripts;
 mod state;
 mod users;
 

@@ -99,6 +99,7 @@ pub(crate) enum Change {
     Reset,
     SetSlot,
     Standby,
+    Unset,
 }
 
 /// Answers at once.
@@ -166,6 +167,7 @@ pub(crate) async fn change(change: Change, call: Call<'_>, reply: &mut ReplyWrit
         Change::Replicate => membership::replicate(&call).await,
         Change::Reset => membership::reset(&call).await,
         Change::SetSlot => slots::set_slot(&call).await,
+        Change::Unset => settings::unset(&call).await,
     };
     match answer {
         Ok(()) => reply.ok(),

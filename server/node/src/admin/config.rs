@@ -9,7 +9,7 @@ use nuthatch_config::{Config, SetError, Settings};
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::acl::edit;
-use super::cluster::Change;
+use super::cluster::{Change, settings};
 use super::{Call, Deferral, Flow, SYNTAX_ERROR, text};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::control::settings::{cluster_announce, cluster_rules, member_options};
@@ -51,10 +51,22 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     }
     let texts: Vec<_> = words.iter().map(text).collect();
     let pairs: Vec<_> = texts.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+    // The entry node then completes what needs the metadata group (`shared`).
+    let is_shared = call.session.client.forwarded.is_some() && call.node.shares_configuration();
     if call.node.in_cluster() && pairs.iter().any(|(name, _)| Config::common_name(name).is_some()) {
-        return Flow::Defer(Deferral::Cluster(Change::ConfigSet));
+        if !(is_shared && call.session.executing) {
+            return Flow::Defer(Deferral::Cluster(Change::ConfigSet));
+        }
+        match settings::changes(call.args) {
+            Ok(_) => reply.ok(),
+            Err(error) => reply.error(&error.to_string()),
+        }
+        return Flow::Done;
     }
-    if changes_requirepass(&call.node.config.settings(), &pairs) && call.node.users.is_agreed(DEFAULT_USER) {
+    if !is_shared
+        && changes_requirepass(&call.node.config.settings(), &pairs)
+        && call.node.users.is_agreed(DEFAULT_USER)
+    {
         return Flow::Defer(Deferral::Users(edit::Command::RequirePass));
     }
     let permission = call.node.config.settings().protected_configs;
@@ -87,7 +99,12 @@ fn changes_requirepass(settings: &Settings, pairs: &[(String, String)]) -> bool 
 }
 
 /// Does what the system may refuse.
-fn prepare(node: &Node, old: &Settings, new: &Settings, tls_option: Option<&str>) -> Result<(), SetError> {
+pub(super) fn prepare(
+    node: &Node,
+    old: &Settings,
+    new: &Settings,
+    tls_option: Option<&str>,
+) -> Result<(), SetError> {
     if new.maxclients != old.maxclients {
         let refused = |reason| SetError::Refused { name: "maxclients".to_owned(), reason };
         limits::check_clients(new).map_err(refused)?;

@@ -8,6 +8,7 @@
 //! In standalone mode none of this runs.
 
 mod admission;
+mod barrier;
 mod departure;
 mod forward;
 mod handle;
@@ -121,6 +122,8 @@ pub struct Control {
     thread: JoinHandle<()>,
     copies: JoinHandle<()>,
     runtime: Runtime,
+    /// The topology that was on disk at startup.
+    pub(crate) stored: Arc<Topology>,
 }
 
 /// Starts the control plane. When this returns, a node that is a member of a group already has its old topology, and a
@@ -151,6 +154,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
     replication.clock = Arc::clone(&options.effects.clock);
     let replication = Arc::new(replication);
     let full_coverage = options.rules.require_full_coverage;
+    let stored = Arc::clone(&topology);
     let view = first_view(&machine, &identity, process, topology, full_coverage, Arc::clone(&replication));
     let surroundings = Surroundings {
         peers,
@@ -193,7 +197,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let port = ClusterPort { sockets: options.sockets, tls: options.tls }.open(&shared)?;
     let serve_port = port.serve(Arc::clone(&shared));
     let copies = replication::driver::start(Arc::clone(&shared), held, serve_port, replication_events)?;
-    Ok(Control { handle: MetadataHandle { shared }, thread, copies, runtime })
+    Ok(Control { handle: MetadataHandle { shared }, thread, copies, runtime, stored })
 }
 
 fn load_or_found(

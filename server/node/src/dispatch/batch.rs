@@ -14,7 +14,7 @@ use super::reject;
 use super::status::Status;
 use super::thread::{EngineSide, Thread};
 use super::wait::wait_for_turn;
-use crate::admin::Flow;
+use crate::admin::{Flow, shared};
 use crate::clients::pushes;
 use crate::cluster::control::MetadataHandle;
 use crate::state::session::{Replies, Session};
@@ -45,6 +45,14 @@ impl<'a> Batch<'a> {
         batch.env.busy = batch.env.guard.is_none()
             || (may_be_busy && running.is_busy(batch.env.now, settings.busy_reply_threshold));
         batch.env.view = node.cluster.as_ref().map(MetadataHandle::view);
+        if let Some(view) = &batch.env.view
+            && view.topology.changed() != batch.engine.topology_change
+        {
+            batch.engine.topology_change = view.topology.changed();
+            shared::follow::refresh(node);
+            batch.engine.refresh_settings(node);
+        }
+        let settings = &batch.engine.settings;
         let reign = batch.env.view.as_ref().map(|view| &view.replication.reign);
         let stake = reign.and_then(|reign| reign.stake(reign.is_insync(batch.session.durability)));
         match batch.session.proxy {

@@ -3,6 +3,7 @@
 //! [`target`] says where a command goes. [`owner`] is the other side: what differs for a forwarded client where its commands run.
 
 pub(crate) mod owner;
+mod shared;
 mod target;
 mod watch;
 
@@ -57,6 +58,8 @@ pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, c
     };
     if !matches!(last.kind, Kind::Plain | Kind::Split(..) | Kind::Publish(_))
         || round.parts.len() >= PARTS_MAX
+        || !round.shared.is_empty()
+        || shared::has_changes(session.queue.as_deref(), command)
     {
         return true;
     }
@@ -124,9 +127,15 @@ pub(super) fn add(
         {
             let text = args.at(1 + usize::from(script == ScriptCommand::Load));
             let digest = Digest::of(text);
-            owner::keep_script(node, digest, text);
+            // A SCRIPT LOAD reaches this node if it succeeds, but the other parts of a split transaction cannot wait for that.
+            if script != ScriptCommand::Load || slot.is_none() || !node.shares_configuration() {
+                owner::keep_script(node, digest, text);
+            }
             proxy.scripts.extend((!proxy.scripts.contains(&digest)).then_some(digest));
         }
+    }
+    if shared::has_changes(queue.as_deref(), command) {
+        proxy.round.shared = shared::changes(queue.as_deref(), command);
     }
     let first = proxy.round.parts.len();
     let mut parts = Parts { round: &mut proxy.round, caching: std::mem::take(&mut session.caching) };

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nuthatch_config::{Config, MemoryRules, Settings};
 use nuthatch_engine::{Chart, Context, Rng, Seat, SharedRequest, Stats};
-use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::ids::{LogIndex, Timestamp};
 use nuthatch_proto::resp::Attachments;
 
 use super::gather::Gather;
@@ -103,6 +103,8 @@ pub(crate) struct EngineSide {
     pub(crate) sees_expired: bool,
     /// The settings of the last batch.
     pub(crate) settings: Arc<Settings>,
+    /// The last change of the topology that a batch has seen.
+    pub(super) topology_change: LogIndex,
     /// The data clock of the last batch.
     pub(super) clock: Offsets,
     /// What the replies of the last batch rest on.
@@ -127,6 +129,7 @@ impl EngineSide {
             sees_expired: false,
             settings: Arc::clone(&config.settings()),
             memory_rules: config.memory_rules(),
+            topology_change: LogIndex(0),
             clock: Offsets::default(),
             ledger,
             charts,

@@ -18,6 +18,7 @@ mod reattach;
 mod redirect;
 mod replicas;
 mod scan;
+mod shared;
 mod writes;
 
 use std::ops::Range;
@@ -59,6 +60,8 @@ pub(super) struct Replies {
     kept: Buffer,
     /// Those that are ready for the socket.
     ready: Vec<u8>,
+    /// While present, it takes the reply in place of the client.
+    withheld: Option<Vec<u8>>,
     exempt: Exempt,
 }
 
@@ -149,6 +152,7 @@ impl Exchange<'_, '_> {
                 self.session.release_invalidations();
             }
             match first.kind {
+                _ if !round.shared.is_empty() => Box::pin(self.share(round)).await?,
                 Kind::FanOut(..) | Kind::Scan(_) => Box::pin(self.fan_out(round)).await?,
                 Kind::Position => Box::pin(self.position(first)).await?,
                 Kind::Info(ref sections) => Box::pin(self.info(round, sections.as_args())).await?,
@@ -278,6 +282,9 @@ impl Exchange<'_, '_> {
 
     /// Writes the reply to a request from the replies that are kept, which have about so many bytes for it.
     fn answer(&mut self, request: &Request, size: usize, write: impl FnOnce(&[u8], &mut ReplyWriter<'_>)) {
+        if let Some(withheld) = &mut self.replies.withheld {
+            return write(&self.replies.kept, &mut ReplyWriter::new(withheld, self.session.protocol()));
+        }
         // A reply about clients may stand inside that of a transaction.
         if self.session.client.is_pushed()
             && self.interleaves_messages()

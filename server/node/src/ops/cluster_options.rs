@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::internal::{TopologyChange, property};
 use nuthatch_cluster::placement::REPLICAS;
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::topology::{
@@ -36,7 +36,9 @@ impl Overridden {
     /// What applies the configured value.
     pub(crate) fn remedy(&self) -> String {
         let Self { option, configured, .. } = self;
-        if Config::common_name(option).is_none() {
+        if Config::shared_name(option).is_some() {
+            format!("send `CLUSTER UNSET {option}` and restart the node")
+        } else if Config::common_name(option).is_none() {
             format!("restart every node with `--{option} {configured}`")
         } else if configured.is_empty() || configured.contains(' ') {
             format!("send `CONFIG SET {option} {configured:?}`")
@@ -90,7 +92,11 @@ pub(crate) fn overridden(node: &Node, topology: &Topology) -> Vec<Overridden> {
         configured: node.engine.databases().to_string(),
         agreed: topology.databases().to_string(),
     });
-    common.chain(databases).filter(|one| one.configured != one.agreed).collect()
+    let shared = property::shared_options(topology).filter_map(|(option, (_, agreed))| {
+        let configured = node.config.configured_value(option)?;
+        Some(Overridden { option: Config::shared_name(option)?, configured, agreed: agreed.to_owned() })
+    });
+    common.chain(databases).chain(shared).filter(|one| one.configured != one.agreed).collect()
 }
 
 /// What CONFIG REWRITE takes from the cluster.

@@ -145,9 +145,9 @@ pub(crate) async fn propose(
         refresh(node);
         let is_repeat = matches!(edit, Edit::Delete(name) if node.libraries.lock().take_deletion(name));
         if next.is_ok() {
-            cluster.await_members(cluster.topology().libraries().revision).await;
+            cluster.await_members().await;
         }
-        return if is_repeat { Ok(()) } else { next.map(drop) };
+        return if is_repeat && conflicts != Conflicts::Refuse { Ok(()) } else { next.map(drop) };
     }
     Err(ProposeError::Rejected(conflict).into())
 }

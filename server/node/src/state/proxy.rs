@@ -9,6 +9,7 @@ use nuthatch_proto::internal::command_table::{Merge, Targets};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::slot::Slot;
 
+use super::queue::Queued;
 use crate::clients::pubsub;
 use crate::clients::tracking::Tracker;
 use crate::transport::pipe::Buffer;
@@ -44,6 +45,8 @@ pub(crate) struct Round {
     pub(crate) runs_scripts: bool,
     /// One of the requests is more than a plain read.
     pub(crate) needs_primary: bool,
+    /// The commands whose effect the cluster stores, each with its place in the transaction, if any. Their request is alone.
+    pub(crate) shared: Vec<(Option<usize>, Queued)>,
 }
 
 impl Round {

@@ -50,6 +50,10 @@ impl Topology {
             TopologyChange::SetLibraries { expected, updates } => {
                 self.set_libraries(index, *expected, updates)
             }
+            TopologyChange::SetScripts { flush, texts } => {
+                self.set_scripts(*flush, texts);
+                Ok(())
+            }
             TopologyChange::Set(property) => self.set_property(property),
             TopologyChange::Config { key, value } => self.set_config(key, value.as_deref()),
             TopologyChange::Replicate { node, primary } => self.replicate(index, *node, *primary),
@@ -95,6 +99,7 @@ impl Topology {
             && self.settings == other.settings
             && self.users == other.users
             && self.libraries.revision == other.libraries.revision
+            && self.scripts == other.scripts
             && self.tombstones == other.tombstones
             && self.migrations == other.migrations
     }

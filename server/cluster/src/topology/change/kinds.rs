@@ -1,5 +1,7 @@
 //! The kinds of change that the server proposes and applies.
 
+use std::sync::Arc;
+
 use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ShardId};
 use nuthatch_proto::slot::Slot;
 
@@ -127,6 +129,13 @@ pub enum TopologyChange {
         expected: LogIndex,
         /// The changes, in order.
         updates: Vec<LibraryUpdate>,
+    },
+    /// Scripts are stored, as far as they fit.
+    SetScripts {
+        /// Whether all others are removed first.
+        flush: bool,
+        /// Their texts.
+        texts: Vec<Arc<[u8]>>,
     },
     /// A property of the cluster, a shard or a member gets a new value.
     Set(Property),

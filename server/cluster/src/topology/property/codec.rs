@@ -24,6 +24,7 @@ const ORDER: &str = "cluster-rebalance";
 const IMPORT: &str = "import";
 const PARTIAL_IMPORT: &str = "import-part";
 const CONFIGURED: &str = "configured";
+const SHARED: &str = "shared";
 const ROLLED_BACK: &str = "metadata-rolled-back";
 const REGISTER: &str = "debug-metadata";
 const BARRIER: &str = "barrier";
@@ -63,9 +64,9 @@ fn after<'a>(prefix: &str, key: &'a str) -> Option<&'a str> {
     key.strip_prefix(prefix)?.strip_prefix(' ')
 }
 
-/// Whether it describes one member or shard. These settings have a limit of their own.
+/// Whether it describes one member, shard or shared option. These settings have a limit of their own.
 pub(crate) fn is_scoped(key: &str) -> bool {
-    after(MEMBER, key).or(after(SHARD, key)).is_some()
+    after(MEMBER, key).or(after(SHARD, key)).or(after(SHARED, key)).is_some()
 }
 
 /// The setting's name, and its value unless it is removed.
@@ -106,6 +107,9 @@ pub(crate) fn encode(property: &Property) -> (String, Option<String>) {
             (member_key(*node, &configured_key(option)), value.clone())
         }
         Property::Unanimous(option, value) => (configured_key(option), Some(value.clone())),
+        Property::SharedOption(option, value) => {
+            (format!("{SHARED} {option}"), value.as_ref().map(|(index, value)| format!("{index} {value}")))
+        }
         Property::RolledBack(index) => (ROLLED_BACK.to_owned(), text(index)),
         Property::DebugRegister(value) => (REGISTER.to_owned(), Some(value.clone())),
         Property::Barrier => (BARRIER.to_owned(), None),
@@ -134,6 +138,10 @@ fn parse(key: &str, value: Option<&str>) -> Option<Property> {
         (IMPORT, _) => Property::ImportSource(id.parse().ok()?, value.and_then(source)),
         (PARTIAL_IMPORT, _) => Property::PartialImport(id.parse().ok()?, log_index(name)?, value.is_some()),
         (CONFIGURED, _) => Property::Unanimous(rest.to_owned(), value?.to_owned()),
+        (SHARED, _) => Property::SharedOption(
+            rest.to_owned(),
+            value.and_then(indexed).map(|(index, value)| (index, value.to_owned())),
+        ),
         (ROLLED_BACK, _) => Property::RolledBack(value.and_then(log_index)),
         (REGISTER, _) => Property::DebugRegister(value?.to_owned()),
         (BARRIER, _) => Property::Barrier,
@@ -180,6 +188,11 @@ fn log_index(text: &str) -> Option<LogIndex> {
     text.parse().ok().map(LogIndex)
 }
 
+fn indexed(text: &str) -> Option<(LogIndex, &str)> {
+    let (index, value) = text.split_once(' ')?;
+    Some((log_index(index)?, value))
+}
+
 // The splits are bounded, because a peer's value is parsed before its length is checked.
 fn words(value: Option<&str>) -> Vec<String> {
     value.unwrap_or_default().split_whitespace().take(MAX_VALUE).map(str::to_owned).collect()
@@ -211,6 +224,7 @@ pub(crate) fn min_version(key: &str) -> ClusterVersion {
     match key {
         HISTORY => ClusterVersion::V5,
         _ if after(SHARD, key).is_some_and(|rest| rest.ends_with(HANDOVERS)) => ClusterVersion::V5,
+        _ if after(SHARED, key).is_some() => ClusterVersion::V5,
         PAIR | SEEDS => ClusterVersion::V4,
         _ if is_scoped(key) => ClusterVersion::V4,
         _ => ClusterVersion::V1,

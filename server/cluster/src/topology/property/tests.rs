@@ -42,6 +42,8 @@ fn fixtures() -> Vec<(Property, String, Option<String>)> {
         (Property::FormerTimeout(NODE, LogIndex(6), Some(900)), "member ID failover-timeout before 6=900"),
         (Property::Configured(NODE, "o".into(), Some("v".into())), "member ID configured o=v"),
         (Property::Unanimous("o".into(), "v".into()), "configured o=v"),
+        (Property::SharedOption("o".into(), None), "shared o"),
+        (Property::SharedOption("o".into(), Some((LogIndex(2), "v w".into()))), "shared o=2 v w"),
         (Property::RolledBack(Some(LogIndex(8))), "metadata-rolled-back=8"),
         (Property::DebugRegister("x".into()), "debug-metadata=x"),
         (Property::Barrier, "barrier"),
@@ -89,6 +91,7 @@ fn stored_settings_are_read_as_properties() {
     assert_eq!(Vec::from_iter(partial_imports(&topology, SHARD)), [LogIndex(4)]);
     assert_eq!(imported_replid(&topology, SHARD), Some("r"));
     assert_eq!(topology.ports(NODE).tls_proxy, NonZeroU16::new(9));
+    assert_eq!(shared_option(&topology, "o"), Some("v w"));
     assert_eq!(rolled_back(&topology), Some(LogIndex(8)));
     assert_eq!(debug_register(&topology), Some("x"));
 }

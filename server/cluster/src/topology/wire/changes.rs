@@ -11,7 +11,7 @@ use super::super::ClusterVersion;
 use super::super::node::{Joiner, ProcessId, Role};
 use super::super::property::codec;
 use super::super::proposal::ProposalId;
-use super::{DecodeError, libraries, migration, recovery, replication, users};
+use super::{DecodeError, libraries, migration, recovery, replication, scripts, users};
 use crate::internal::{Proposal, TopologyChange};
 
 impl Proposal {
@@ -82,6 +82,9 @@ fn to_kind(change: &TopologyChange) -> kinds::Kind {
         }),
         TopologyChange::SetUsers { updates } => users::to_change(updates),
         TopologyChange::SetLibraries { expected, updates } => libraries::to_change(*expected, updates),
+        TopologyChange::SetScripts { flush, texts } => {
+            kinds::Kind::SetScripts(scripts::to_message(u64::from(*flush), texts))
+        }
         TopologyChange::Set(property) => {
             let (key, value) = codec::encode(property);
             kinds::Kind::Config(kinds::Config { key, value })
@@ -192,6 +195,10 @@ fn from_kind(kind: kinds::Kind) -> Result<TopologyChange, DecodeError> {
         },
         kinds::Kind::SetUsers(message) => users::from_change(message),
         kinds::Kind::SetLibraries(message) => libraries::from_change(message),
+        kinds::Kind::SetScripts(message) => TopologyChange::SetScripts {
+            flush: message.flushes > 0,
+            texts: scripts::from_message(message).texts,
+        },
         kinds::Kind::Config(message) => codec::decode(message.key, message.value),
         kinds::Kind::Replicate(message) => replication::from_replicate(&message)?,
         kinds::Kind::ShrinkIsr(message) => replication::from_shrink(&message)?,

@@ -15,7 +15,7 @@ use super::super::proposal::{OUTCOMES_PER_NODE, Outcome, Outcomes};
 use super::super::shard::{Shard, ShardState};
 use super::super::slots::{NOBODY, ShardIndex, SlotRange, SlotTable};
 use super::super::{ClusterVersion, MAX_NODES, Topology};
-use super::{DecodeError, libraries, migration, users};
+use super::{DecodeError, libraries, migration, scripts, users};
 use crate::mutation::Rules;
 use crate::ring::{MAX_WEIGHT, USUAL_WEIGHT};
 
@@ -65,6 +65,7 @@ impl Topology {
             settings: self.settings.iter().map(setting).collect(),
             users: users::to_records(&self.users),
             libraries: libraries::to_records(&self.libraries),
+            scripts: scripts::to_records(&self.scripts),
             migrations: self.migrations.iter().map(migration::message).collect(),
         }
     }
@@ -102,6 +103,7 @@ impl Topology {
             settings: message.settings.into_iter().map(|setting| (setting.key, setting.value)).collect(),
             users: Arc::new(users::from_records(message.users)),
             libraries: Arc::new(libraries::from_records(message.libraries)),
+            scripts: Arc::new(scripts::from_message(message.scripts.unwrap_or_default())),
             migrations: message.migrations.iter().map(migration::migration).collect::<Result<_, _>>()?,
             rules: Rules::default(),
         };

@@ -140,7 +140,28 @@ pub(in crate::admin) async fn run_in_cluster(
         Ok(mut edit) => edit.propose(node).await.map(|()| edit),
         Err(error) => Err(error),
     };
+    // The client's next connection may reach any member.
+    if let Some(cluster) = node.cluster.as_ref().filter(|_| applied.is_ok() && client.is_proxied()) {
+        cluster.await_members().await;
+    }
     finish(applied, node, client, reply)
+}
+
+/// Gives the cluster's default user this password. Returns whether that was a change.
+pub(in crate::admin) async fn share_password(
+    node: &Node,
+    password: &str,
+    is_current: bool,
+) -> Result<bool, String> {
+    let has_it =
+        |user: Arc<User>| user.with_password(Some(password).filter(|text| !text.is_empty())) == *user;
+    if is_current
+        && node.users.is_agreed(DEFAULT_USER)
+        && node.users.get(DEFAULT_USER.as_bytes()).is_some_and(has_it)
+    {
+        return Ok(false);
+    }
+    Edit::DefaultPassword(password.to_owned()).propose(node).await.map(|()| true)
 }
 
 fn finish(

@@ -2,12 +2,15 @@
 //!
 //! Such options are set apart from the node's own: what is agreed with others and what is not cannot be all or nothing.
 
-use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::internal::{Property, TopologyChange};
 use nuthatch_cluster::rebalance::AUTOMATIC;
+use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::{Config, PerUser, SetError};
+use nuthatch_proto::resp::Args;
 
 use super::words::text;
 use super::{Call, Refusal};
+use crate::cluster::control::MetadataHandle;
 
 /// The change that a pair of words asks for.
 fn change(name: &str, value: &str) -> Result<TopologyChange, SetError> {
@@ -23,11 +26,44 @@ fn change(name: &str, value: &str) -> Result<TopologyChange, SetError> {
     Ok(TopologyChange::Config { key: key.to_owned(), value: Some(value) })
 }
 
+/// The changes that a CONFIG SET asks for.
+pub(in crate::admin) fn changes(args: Args<'_>) -> Result<Vec<TopologyChange>, SetError> {
+    let words: Vec<_> = args.skip(2).iter().map(text).collect();
+    words.chunks_exact(2).map(|pair| change(&pair[0], &pair[1])).collect()
+}
+
+/// Whether all values of a CONFIG SET are agreed and in effect here. A proxy port sends it to every member.
+pub(in crate::admin) async fn is_repeat(handle: &MetadataHandle, args: Args<'_>) -> bool {
+    if handle.topology().version() < ClusterVersion::V5 || !handle.catch_up().await {
+        return false;
+    }
+    let topology = handle.topology();
+    handle.replication().await_agreed(topology.changed()).await;
+    let is_stored = |change: &TopologyChange| matches!(change, TopologyChange::Config { key, value } if topology.setting(key) == value.as_deref());
+    changes(args).is_ok_and(|changes| changes.iter().all(is_stored))
+}
+
+/// CLUSTER UNSET.
+pub(super) async fn unset(call: &Call<'_>) -> Result<(), Refusal> {
+    let mut changes = Vec::new();
+    for name in call.args.skip(2).iter().map(text) {
+        let option = Config::shared_name(&name)
+            .ok_or_else(|| format!("ERR '{name:.128}' is not a shared option; INFO cluster lists them"))?;
+        let change = Property::SharedOption(option.to_owned(), None).into();
+        call.handle.topology().check_min_version(&change).map_err(|error| error.to_string())?;
+        if !changes.contains(&change) {
+            changes.push(change);
+        }
+    }
+    call.handle.commit(changes).await.map_err(|error| error.to_string())?;
+    call.handle.await_members().await;
+    Ok(())
+}
+
 /// CONFIG SET.
 pub(super) async fn set(call: &Call<'_>) -> Result<(), Refusal> {
     let words: Vec<_> = call.args.skip(2).iter().map(text).collect();
-    let changes = words.chunks_exact(2).map(|pair| change(&pair[0], &pair[1]));
-    let changes: Vec<_> = changes.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+    let changes = changes(call.args).map_err(|error| error.to_string())?;
     let topology = call.handle.topology();
     for pair in words.chunks_exact(2).filter(|pair| pair[0].eq_ignore_ascii_case("user-database")) {
         let checked = pair[1].parse::<PerUser>()?.check_databases(call.node.engine.usable_databases());

@@ -113,6 +113,7 @@ fn planned(change: Change, view: &View, args: Args<'_>) -> Result<Option<Topolog
         | Change::Node
         | Change::Rebalance
         | Change::Recover
+        | Change::Unset
         | Change::Replicate
         | Change::Reset
         | Change::SetSlot

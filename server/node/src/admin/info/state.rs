@@ -170,6 +170,13 @@ pub(super) fn cluster(page: &mut Page, source: &Source<'_>) {
                 format!("configured={},cluster={},remedy={}", one.configured, one.agreed, one.remedy());
             page.field(&format!("overridden_{}", one.option), values);
         }
+        for (option, (_, value)) in property::shared_options(&view.topology) {
+            let in_effect = u8::from(source.node.config.own_value(option).as_deref() == Some(value));
+            page.field(&format!("shared_option_{option}"), format!("value={value},in_effect={in_effect}"));
+        }
+        page.field("shared_scripts", view.topology.scripts().texts.len());
+        page.field("shared_scripts_bytes", view.topology.scripts().bytes());
+        page.field("shared_script_overflows", source.node.shared.script_overflows.load(Relaxed));
         page.field("node_removing", u8::from(view.topology.is_being_removed(view.me)));
         page.field("node_readiness", Readiness::of(source.node).name());
         page.field("cluster_wanted_replicas", handle.wanted_replicas(&view));

@@ -6,17 +6,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::routing::MetadataContact;
-use nuthatch_cluster::topology::{Grant, NodeState, Shard, Topology};
+use nuthatch_cluster::topology::{Grant, Shard, Topology};
 use nuthatch_cluster::views::{Link, LocalView};
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
 use nuthatch_proto::slot::Slot;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
 use crate::cluster::metadata::announce::Announce;
 use crate::cluster::metadata::broadcast::Broadcast;
@@ -33,9 +30,6 @@ use crate::cluster::shard::Replication;
 use crate::sys::clock;
 use crate::transport::credentials::AuthOptions;
 use crate::transport::peers::PeerAddress;
-
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
-const MEMBERS_POLL: Duration = Duration::from_millis(2);
 
 /// What the node sees of the control plane; cheap to clone.
 #[derive(Clone)]
@@ -286,26 +280,6 @@ impl MetadataHandle {
     pub(crate) async fn answers(&self, node: NodeId) -> bool {
         let Some(node) = self.topology().node(node).cloned() else { return false };
         self.shared.runtime.spawn(ask(Arc::clone(&self.shared), node)).await.unwrap_or(false)
-    }
-
-    /// Waits until every member that answers has this revision of the libraries, but at most [`MEMBERS_TIMEOUT`].
-    pub(crate) async fn await_members(&self, revision: LogIndex) {
-        let (view, mut probes) = (self.view(), JoinSet::new());
-        for node in view.topology.nodes().filter(|node| node.id != view.me && node.state != NodeState::Failed)
-        {
-            let (shared, address) = (Arc::clone(&self.shared), self.shared.address_of(node));
-            let caught_up = async move {
-                while shared
-                    .probe_member(&address)
-                    .await
-                    .is_ok_and(|answer| answer.libraries_revision < revision.0)
-                {
-                    sleep(MEMBERS_POLL).await;
-                }
-            };
-            probes.spawn_on(caught_up, &self.shared.runtime);
-        }
-        let _ = timeout(MEMBERS_TIMEOUT, probes.join_all()).await;
     }
 
     /// Whether a member takes clients at that address, whichever of its names the host is.

@@ -157,6 +157,7 @@ impl Cluster for Service {
             generation: view.topology.generation(),
             found: self.shared.exchange_addresses(request.into_inner()),
             libraries_revision: view.topology.libraries().revision.0,
+            changed: Some(view.topology.changed().0),
         }))
     }
 

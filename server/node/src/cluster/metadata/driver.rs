@@ -24,6 +24,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use nuthatch_cluster::internal::Proposal;
+use nuthatch_cluster::internal::property;
 use nuthatch_cluster::metadata::{self, Machine, MetadataConfig, Persisted, ProposeError};
 use nuthatch_cluster::routing::{Served, Standing};
 use nuthatch_cluster::topology::{
@@ -319,7 +320,8 @@ impl Driver {
         self.machine.halt().map_or(Ok(()), |halt| Err(halt.clone().into()))
     }
 
-    /// Stores what a restart must not undo: a higher version, which locks older releases out, and changed users or libraries.
+    /// Stores what a restart must not undo: a higher version, which locks older releases out, and changed users, libraries
+    /// or shared options.
     fn persist_before_use(&self, topology: &Topology) -> Result<(), Fatal> {
         let version = topology.version();
         if version > self.shared.view().topology.version() {
@@ -328,7 +330,8 @@ impl Driver {
         }
         let current = &self.shared.view().topology;
         let has_changed = topology.users() != current.users()
-            || topology.libraries().revision != current.libraries().revision;
+            || topology.libraries().revision != current.libraries().revision
+            || property::shared_options(topology).ne(property::shared_options(current));
         if topology.applied() > current.applied() && has_changed {
             self.log.set_followed(topology)?;
         }

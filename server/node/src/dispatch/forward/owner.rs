@@ -45,7 +45,7 @@ const READS: &[u8] = b"reads";
 /// `KIND NAME`
 pub(crate) const SUBSCRIBE: &[u8] = b"subscribe";
 pub(crate) const UNSUBSCRIBE: &[u8] = b"unsubscribe";
-/// `TEXT`
+/// `TEXT [FLUSHES]`: ignored if this node has seen more flushes of the cluster's scripts.
 pub(crate) const SCRIPT: &[u8] = b"script";
 pub(crate) const UNWATCH: &[u8] = b"unwatch";
 pub(super) const CACHING: &[u8] = b"caching";
@@ -169,7 +169,13 @@ pub(in crate::dispatch) fn apply(
         }
         (SUBSCRIBE, 4, Some(kind)) => _ = node.pubsub.subscribe(client, kind, args.at(3)),
         (UNSUBSCRIBE, 4, Some(kind)) => _ = node.pubsub.unsubscribe(client, kind, args.at(3)),
-        (SCRIPT, 3, _) => keep_script(node, Digest::of(args.at(2)), args.at(2)),
+        (SCRIPT, 3 | 4, _) => {
+            let flushes = args.get(3).and_then(|word| word.try_into().ok()).map_or(0, u64::from_be_bytes);
+            let applied = node.shared.scripts.lock();
+            if flushes >= applied.flushes {
+                keep_script(node, Digest::of(args.at(2)), args.at(2));
+            }
+        }
         (UNWATCH, ..) => session.end_transaction(&node.engine),
         (queries::QUERY, 3.., _) => {
             return queries::answer(

@@ -116,7 +116,8 @@ fn of_transaction(
     }
     let routes = thread.routes();
     let needs_all = |spec: &CommandSpec| matches!(spec.routing, Routing::FanOut(targets, _) if targets != Targets::Written);
-    if routes.primaries.len() > 1 && queue.specs().any(needs_all) {
+    let is_shared = |spec| crate::admin::shared::is_change(spec) && thread.node.shares_configuration();
+    if routes.primaries.len() > 1 && queue.specs().any(|spec| needs_all(spec) && !is_shared(spec)) {
         return Err(Refusal::NeedsAllShards);
     }
     let db = super::selected(&queue.commands, thread.node.engine.databases());

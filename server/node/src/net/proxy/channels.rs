@@ -234,8 +234,13 @@ impl Channels {
     pub(super) fn send_scripts(&mut self, index: usize, scripts: &[Digest]) {
         let channel = &mut self.open[index];
         let new = &scripts[std::mem::replace(&mut channel.state.scripts, scripts.len())..];
-        for source in new.iter().filter_map(|&digest| self.links.thread.node.scripts.get(digest)) {
-            channel.pipe.write(&owner::message(&[owner::SCRIPT, source.text()]));
+        let node = &self.links.thread.node;
+        for &digest in new {
+            // Always 0 before cluster version 5.
+            let flushes = node.shared.scripts.lock().flushes;
+            let Some(source) = node.scripts.get(digest) else { continue };
+            let words = [owner::SCRIPT, source.text(), &flushes.to_be_bytes()];
+            channel.pipe.write(&owner::message(&words[..2 + usize::from(flushes > 0)]));
         }
     }
 

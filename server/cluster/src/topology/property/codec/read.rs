@@ -112,6 +112,16 @@ pub(crate) fn unanimous<'a>(topology: &'a Topology, option: &str) -> Option<&'a 
     topology.setting(&configured_key(option))
 }
 
+/// The options that were set on proxy ports, each with its proposer's index and its value.
+pub fn shared_options(topology: &Topology) -> impl Iterator<Item = (&str, (LogIndex, &str))> {
+    below(topology, format!("{SHARED} ")).filter_map(|(option, text)| Some((option, indexed(text)?)))
+}
+
+/// The value of one such option.
+pub fn shared_option<'a>(topology: &'a Topology, option: &str) -> Option<&'a str> {
+    Some(indexed(topology.setting(&format!("{SHARED} {option}"))?)?.1)
+}
+
 /// The index that a lost metadata log had reached, until an operator dismisses the warning.
 pub fn rolled_back(topology: &Topology) -> Option<LogIndex> {
     log_index(topology.setting(ROLLED_BACK)?)
