@@ -8,6 +8,7 @@ mod faults;
 mod leaving;
 mod messages;
 mod moving;
+mod split;
 
 use std::collections::BTreeSet;
 

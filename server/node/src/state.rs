@@ -14,6 +14,7 @@ pub(crate) mod routes;
 pub(crate) mod session;
 pub(crate) mod shared;
 pub(crate) mod shutdown;
+pub(crate) mod split;
 
 use std::io;
 use std::sync::atomic::AtomicBool;

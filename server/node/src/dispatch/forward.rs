@@ -4,17 +4,16 @@
 
 pub(crate) mod owner;
 mod shared;
+pub(super) mod split;
 mod target;
 mod watch;
-
-use std::collections::BTreeMap;
 
 use nuthatch_cluster::forwarding::retry::Attempt;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Settings;
 use nuthatch_lua::Digest;
 use nuthatch_proto::internal::command_table::{
-    Flags, Handler, Merge, NodeCommand, Routing, ScriptCommand, TransactionCommand,
+    Flags, Handler, NodeCommand, ScriptCommand, TransactionCommand,
 };
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;
@@ -109,8 +108,10 @@ pub(super) fn add(
     }
     // The round and the channel each keep a copy, in a buffer that doubles.
     let node = &env.thread.node;
-    if !headroom::can_allocate(4 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes()))
-    {
+    let repeated = if slot.is_none() { split::repeated_bytes(session, command) } else { 0 };
+    if !headroom::can_allocate(
+        4 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes() + repeated),
+    ) {
         return Err(Refusal::ProcessMemory);
     }
     let queue = session.queue.take();
@@ -202,45 +203,6 @@ impl Parts<'_> {
             round.bytes.extend(b"*1\r\n$4\r\nexec\r\n");
         });
     }
-
-    fn split_command(&mut self, Command { spec, args, .. }: Command<'_>) -> Kind {
-        let merge = if let Routing::Split(merge) = spec.routing { merge } else { Merge::First };
-        let width = spec.words_per_key();
-        let end = args.len() - spec.trailing_words();
-        let (groups, order) = by_slot((1..end).step_by(width).map(|at| (Slot::of_key(args.at(at)), at)));
-        for (slot, keys) in groups {
-            let words = keys.iter().flat_map(|&at| args.skip(at).take(width).iter());
-            self.add(slot, spec.flags.contains(Flags::WRITE), 0, |round| {
-                encode(round, args.take(1).iter().chain(words).chain(args.skip(end).iter()))
-            });
-        }
-        Kind::Split(merge, order)
-    }
-
-    /// A command without keys stays with the one before it.
-    fn split_transaction(&mut self, commands: &[Queued]) -> Kind {
-        let mut slot = commands.iter().find_map(|queued| queued.slot);
-        let (groups, order) = by_slot(commands.iter().filter_map(|queued| {
-            slot = queued.slot.or(slot);
-            Some((slot?, queued))
-        }));
-        groups.into_iter().for_each(|(slot, commands)| self.add_transaction(slot, commands.into_iter()));
-        Kind::Split(Merge::Interleave, order)
-    }
-}
-
-/// The items of each slot, and the group that each item is in.
-fn by_slot<T>(items: impl Iterator<Item = (Slot, T)>) -> (Vec<(Slot, Vec<T>)>, Vec<usize>) {
-    let (mut groups, mut order, mut indexes) = (Vec::new(), Vec::new(), BTreeMap::new());
-    for (slot, item) in items {
-        let index = *indexes.entry(slot).or_insert_with(|| {
-            groups.push((slot, Vec::new()));
-            groups.len() - 1
-        });
-        groups[index].1.push(item);
-        order.push(index);
-    }
-    (groups, order)
 }
 
 fn encode<'w>(round: &mut Round, words: impl Iterator<Item = &'w [u8]> + Clone) {

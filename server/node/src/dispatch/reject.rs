@@ -1,7 +1,7 @@
 //! Counts and answers a [`Refusal`].
 
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, TransactionCommand};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, Routing, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
 
@@ -34,9 +34,10 @@ pub(super) fn answer(
         session.fence();
         refusal = Redirect::TryAgain.into();
     } else if is_cross_slot && session.proxy.is_some() {
-        let may_split = spec
-            .is_some_and(|spec| spec.handler == Handler::Transaction(TransactionCommand::Exec))
-            && !settings.service.proxy.split_transactions;
+        let may_split = spec.is_some_and(|spec| {
+            spec.handler == Handler::Transaction(TransactionCommand::Exec)
+                || matches!(spec.routing, Routing::Split(_))
+        }) && !settings.service.proxy.split_transactions;
         refusal = Refusal::NeedsOneSlot(if may_split { SPLIT_HINT } else { "" });
     } else if matches!(refusal, Refusal::Redirect(_)) && thread.node.is_plain(&session.client) {
         refusal = Refusal::Role(NO_CURRENT_DATA);

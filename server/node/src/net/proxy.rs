@@ -19,6 +19,7 @@ mod redirect;
 mod replicas;
 mod scan;
 mod shared;
+mod split;
 mod writes;
 
 use std::ops::Range;

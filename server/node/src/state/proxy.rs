@@ -10,6 +10,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::slot::Slot;
 
 use super::queue::Queued;
+use super::split::Split;
 use crate::clients::pubsub;
 use crate::clients::tracking::Tracker;
 use crate::transport::pipe::Buffer;
@@ -97,8 +98,7 @@ pub(crate) struct Part {
 #[derive(Debug)]
 pub(crate) enum Kind {
     Plain,
-    /// With the part that has each key or command of the request.
-    Split(Merge, Vec<usize>),
+    Split(Split),
     /// The owner counts the subscribers, and the entry node then broadcasts the message. With the lengths of its two arguments.
     Publish([usize; 2]),
     Blocking,

@@ -20,6 +20,8 @@ pub(crate) struct Queue {
     pub(crate) spoilt: bool,
     /// Those before it had keys in several slots, which a cluster objects to first.
     pub(crate) scattered: bool,
+    /// One of them has keys in several slots, for the proxy port to split.
+    pub(crate) has_cross_slot_command: bool,
     /// The database of the last SELECT, in which the next command is authorized.
     pub(crate) db: Option<usize>,
 }
@@ -102,6 +104,9 @@ impl Queue {
 
     /// The slot of all their keys, and what is asked of it. `None` if they have no keys.
     pub(crate) fn slot(&self) -> Result<Option<(Slot, Flags)>, Redirect> {
+        if self.has_cross_slot_command {
+            return Err(Redirect::CrossSlot);
+        }
         let mut found = None;
         for (own, spec) in self.commands.iter().filter_map(|queued| Some((queued.slot?, queued.spec))) {
             let (slot, flags) = found.get_or_insert((own, Flags::empty()));

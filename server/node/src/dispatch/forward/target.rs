@@ -87,11 +87,7 @@ pub(super) fn target(
             Ok(Some(slot)) => Target::Slot(slot),
             Ok(None) if spec.group == Group::PubSub => Target::Ordered(FIRST_SLOT),
             Ok(None) => Target::Ordered(env.thread.routes().home),
-            Err(error) if !matches!(spec.routing, Routing::Split(_)) => return Err(error.into()),
-            Err(_) if (args.len() - 1 - spec.trailing_words()).is_multiple_of(spec.words_per_key()) => {
-                Target::Split
-            }
-            Err(_) => return Err(Refusal::Malformed(crate::admin::resolve::wrong_number(spec.name))),
+            Err(_) => super::split::check(command).map(|()| Target::Split)?,
         },
     })
 }

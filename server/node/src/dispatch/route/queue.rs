@@ -2,6 +2,7 @@
 
 use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{Flags, Handler, NodeCommand};
+use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 
@@ -9,6 +10,7 @@ use crate::admin::Flow;
 use crate::clients::Limit;
 use crate::dispatch::command::Command;
 use crate::dispatch::env::Env;
+use crate::dispatch::forward::split;
 use crate::dispatch::refusal::Refusal;
 use crate::state::session::Session;
 use crate::sys::headroom;
@@ -27,7 +29,10 @@ pub(super) fn enqueue(
     if spec.flags.contains(Flags::NO_MULTI) {
         return Err(Refusal::NotInTransaction);
     }
-    let slot = super::slot_here(env, session, command)?;
+    let slot = match super::slot_here(env, session, command) {
+        Err(Redirect::CrossSlot) => Some(split::admit_to_queue(session, settings, command)?),
+        slot => slot?,
+    };
     session.last_command = counters::place(spec);
     let hopeless = session.watching.as_ref().is_some_and(|watching| watching.is_touched());
     let Some(queue) = &mut session.queue else { return Ok(Flow::Done) };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::forwarding::retry::{self, Status};
 
-use super::merge::merge;
+use super::split::join;
 use super::{Exchange, Outcome, messages};
 use crate::dispatch::forward::owner;
 use crate::dispatch::thread::REPLIES_MAX;
@@ -135,21 +135,14 @@ impl Exchange<'_, '_> {
     fn answer_request(&mut self, round: &Round, request: &Request) {
         let (parts, attempts) = (&round.parts[request.parts.clone()], &round.attempts[request.parts.clone()]);
         let error = |status| (status != Status::Answered).then(|| self.error(status == Status::Uncertain));
-        if let Kind::Split(how, order) = &request.kind {
+        if let Kind::Split(split) = &request.kind {
             let errors: Vec<_> = attempts.iter().map(|attempt| error(attempt.status)).collect();
             return self.answer(request, parts.iter().map(|part| part.reply.len()).sum(), |kept, out| {
                 let replies = parts
                     .iter()
                     .zip(errors)
                     .map(|(part, error)| error.unwrap_or_else(|| &kept[part.reply.clone()]));
-                merge(
-                    *how,
-                    order,
-                    &replies.collect::<Vec<_>>(),
-                    attempts.iter().any(|attempt| attempt.writes),
-                    0,
-                    out,
-                );
+                join(split, &replies.collect::<Vec<_>>(), attempts.iter().any(|attempt| attempt.writes), out);
             });
         }
         let part = &parts[0];
