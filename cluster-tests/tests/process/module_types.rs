@@ -94,7 +94,9 @@ fn writes_rules_and_imports_wait_for_the_cluster_version() {
         let reply = node.connect().say(line);
         assert!(reply.contains("version 4"), "{line}: {reply}");
     }
-    assert!(node.connect().say("ACL SETUSER u (+json.numpowby)").contains("version 5"));
+    for rule in ["(+json.numpowby)", "(+sentinel)", "+@all -SENTINEL|failover"] {
+        assert!(node.connect().say(&format!("ACL SETUSER u {rule}")).contains("version 5"), "{rule}");
+    }
     let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
     node.ok(&import);
     node.await_text("INFO replication", "needs cluster version 4");

@@ -211,3 +211,37 @@ fn the_password_can_be_waived_for_discovery_only() {
     assert!(primary_port(&mut user).is_some());
     assert!(user.say("SENTINEL FAILOVER mymaster").starts_with("-NOPERM"));
 }
+
+#[test]
+fn rules_on_sentinel_take_precedence_over_those_on_cluster() {
+    let node = Server::start_with_listeners(SERVER, &["--user", "app", "on", ">pass", "+sentinel|myid"]);
+    let mut user = node.connect_sentinel();
+    eventually("the cluster has the user", || user.say("AUTH app pass") == "+OK");
+    assert_eq!(ask(&mut user, "SENTINEL MYID"), [node.run("CLUSTER MYID")]);
+    assert!(user.say(ADDRESS).ends_with("to run the 'sentinel|get-master-addr-by-name' command"));
+    assert!(node.run("ACL LOG").contains("sentinel|get-master-addr-by-name"));
+    for version in ["7.0", "7.2"] {
+        node.ok(&format!("CONFIG SET compatibility-version {version}"));
+        for (rules, expected) in [
+            ("+sentinel", [true, true, true]),
+            ("+@all -sentinel|failover", [true, true, false]),
+            ("+@all -sentinel +sentinel|masters", [false, true, false]),
+            ("+@all +sentinel -cluster", [true, true, true]),
+            ("-sentinel|myid +cluster|shards", [false, true, false]),
+            ("+sentinel -@dangerous", [false, false, false]),
+            ("+@admin", [true, true, true]),
+            // As in earlier releases.
+            ("+@all -@dangerous", [true, true, false]),
+            ("+@all -cluster|shards", [false, false, true]),
+            ("+@all -cluster", [false, false, false]),
+            ("+cluster|failover", [false, false, true]),
+        ] {
+            node.ok(&format!("ACL SETUSER app -@all {rules}"));
+            let allowed = ["sentinel MyId", "SENTINEL MASTERS", "SENTINEL FAILOVER other"]
+                .map(|line| !ask(&mut user, line)[0].starts_with("NOPERM"));
+            assert_eq!(allowed, expected, "{version}: {rules}");
+        }
+    }
+    node.ok("ACL SETUSER app -@all +sentinel");
+    assert!(node.run("ACL DRYRUN app CLUSTER FAILOVER").contains("'cluster|failover'"));
+}

@@ -7,7 +7,7 @@ use std::{fmt, iter};
 use nuthatch_proto::internal::command_table::{Acl, CommandSpec, Handler, commands, lookup};
 use nuthatch_proto::resp::Args;
 
-use crate::{Dialect, RuleError, push_bounded};
+use crate::{Dialect, RuleError, push_bounded, sentinel};
 
 /// Commands of Redis 7.2 that this server lacks. Rules may name them, so that existing ACL files load.
 const UNIMPLEMENTED: [&str; 12] = [
@@ -32,6 +32,7 @@ pub(crate) struct Commands {
     allowed: [u64; WORDS],
     /// Commands that are allowed with a certain first argument, as in `+select|0`.
     first_arguments: Vec<(u16, String)>,
+    sentinel: sentinel::Permissions,
     starts_with_all: bool,
     rules: Vec<(bool, String)>,
 }
@@ -63,17 +64,22 @@ impl Commands {
     /// All commands, or none.
     pub(crate) fn new(all: bool) -> Self {
         let allowed = [if all { u64::MAX } else { 0 }; WORDS];
-        Self { allowed, first_arguments: Vec::new(), starts_with_all: all, rules: Vec::new() }
+        let sentinel = sentinel::Permissions::new(all);
+        Self { allowed, first_arguments: Vec::new(), sentinel, starts_with_all: all, rules: Vec::new() }
     }
 
     pub(crate) fn is_all(&self) -> bool {
-        self.allowed == [u64::MAX; WORDS]
+        self.allowed == [u64::MAX; WORDS] && self.sentinel.is_all()
     }
 
     #[inline]
     pub(crate) fn allows(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
         let (word, mask) = bit(spec);
-        self.allowed[word] & mask != 0
+        let is_allowed = self.allowed[word] & mask != 0;
+        if let Some(subcommand) = sentinel::Subcommand::of_request(spec, args) {
+            return self.sentinel.allows(subcommand, is_allowed);
+        }
+        is_allowed
             || self.first_arguments.iter().any(|(index, allowed)| {
                 *index == spec.index()
                     && args.get(1).is_some_and(|first| first.eq_ignore_ascii_case(allowed.as_bytes()))
@@ -86,8 +92,11 @@ impl Commands {
             *self = Self::new(allow);
             return Ok(());
         }
-        let is_redundant = allow && self.is_all();
-        match self.compile(allow, name) {
+        let is_sentinel = name.split('|').next() == Some("sentinel");
+        // Naming a subcommand of SENTINEL changes what later rules do to it.
+        let is_redundant = allow && self.is_all() && !is_sentinel;
+        let compiled = if is_sentinel { self.sentinel.apply(allow, name) } else { self.compile(allow, name) };
+        match compiled {
             Err(RuleError::UnknownCommand) if UNIMPLEMENTED.contains(&name) => {}
             compiled => compiled?,
         }
@@ -104,6 +113,7 @@ impl Commands {
     fn compile(&mut self, allow: bool, name: &str) -> Result<(), RuleError> {
         if let Some(category) = name.strip_prefix('@') {
             let category = Acl::by_name(category.as_bytes()).ok_or(RuleError::UnknownCommand)?;
+            self.sentinel.set_category(category, allow);
             commands_in(category).for_each(|spec| self.set(spec, allow));
             return Ok(());
         }
@@ -131,6 +141,7 @@ impl Commands {
         let (word, mask) = bit(spec);
         self.allowed[word] = if allow { self.allowed[word] | mask } else { self.allowed[word] & !mask };
         self.first_arguments.retain(|(index, _)| *index != spec.index());
+        self.sentinel.set_row(spec, allow);
     }
 }
 

@@ -46,7 +46,7 @@ impl Denial {
 
     /// What the denied client is told.
     pub fn message(self, user: &str, spec: &CommandSpec, dialect: Dialect) -> String {
-        internal::denial_message(Violation::Other(self), user, &current_spec(spec), dialect)
+        Violation::Other(self).message(user, spec, dialect)
     }
 
     /// The reply of ACL DRYRUN.
@@ -63,7 +63,7 @@ impl Violation {
 
     /// Like [`Denial::message`].
     pub fn message(self, user: &str, spec: &CommandSpec, dialect: Dialect) -> String {
-        internal::denial_message(self, user, &current_spec(spec), dialect)
+        internal::denial_message(self, user, &current_spec(spec), Args::new(&[], &[]), dialect)
     }
 
     /// Like [`Denial::explain`].

@@ -5,6 +5,7 @@ use nuthatch_proto::resp::Args;
 
 use crate::Dialect;
 use crate::commands::full_name;
+use crate::sentinel::Subcommand;
 
 /// How much of a key or channel is repeated in messages and logs.
 const OBJECT_MAX: usize = 1024;
@@ -76,11 +77,15 @@ impl Violation {
 /// The name of the command, key, channel or database.
 pub fn denied_object(violation: Violation, spec: &CommandSpec, args: Args<'_>) -> String {
     match violation {
-        Violation::Database(0) | Violation::Other(Denial::Command) => full_name(spec),
+        Violation::Database(0) | Violation::Other(Denial::Command) => command_name(spec, args),
         Violation::Other(Denial::SortPattern(_)) => "*".to_owned(),
         Violation::Database(position)
         | Violation::Other(Denial::Key(position) | Denial::Channel(position)) => argument(args, position),
     }
+}
+
+fn command_name(spec: &CommandSpec, args: Args<'_>) -> String {
+    Subcommand::of_request(spec, args).map_or_else(|| full_name(spec), Subcommand::full_name)
 }
 
 fn argument(args: Args<'_>, position: usize) -> String {
@@ -89,7 +94,13 @@ fn argument(args: Args<'_>, position: usize) -> String {
 }
 
 /// What the denied client is told.
-pub fn denial_message(violation: Violation, user: &str, spec: &CommandSpec, dialect: Dialect) -> String {
+pub fn denial_message(
+    violation: Violation,
+    user: &str,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    dialect: Dialect,
+) -> String {
     let denial = match violation {
         Violation::Database(_) => return "No permissions to access database".to_owned(),
         Violation::Other(denial) => denial,
@@ -100,10 +111,10 @@ pub fn denial_message(violation: Violation, user: &str, spec: &CommandSpec, dial
             format!("{option} option of SORT denied due to insufficient ACL permissions.")
         }
         (Denial::Command, Dialect::Redis70) => {
-            format!("this user has no permissions to run the '{}' command", full_name(spec))
+            format!("this user has no permissions to run the '{}' command", command_name(spec, args))
         }
         (Denial::Command, Dialect::Redis72) => {
-            format!("User {user} has no permissions to run the '{}' command", full_name(spec))
+            format!("User {user} has no permissions to run the '{}' command", command_name(spec, args))
         }
         (_, Dialect::Redis70) => {
             format!("this user has no permissions to access one of the {noun}s used as arguments")
@@ -134,7 +145,7 @@ pub fn explain_denial(
         Denial::Command => ("run", "command"),
         Denial::Key(_) => ("access", "key"),
         Denial::Channel(_) => ("access", "channel"),
-        Denial::SortPattern(_) => return denial_message(violation, user, spec, dialect),
+        Denial::SortPattern(_) => return denial_message(violation, user, spec, args, dialect),
     };
     format!("{subject} has no permissions to {verb} the '{}' {noun}", denied_object(violation, spec, args))
 }

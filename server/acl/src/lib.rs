@@ -18,6 +18,7 @@ mod patterns;
 mod rename;
 mod request;
 mod selector;
+mod sentinel;
 #[cfg(test)]
 mod tests;
 mod user;

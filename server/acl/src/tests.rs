@@ -73,7 +73,7 @@ fn files_may_come_from_any_editor() {
 fn rules() -> impl Strategy<Value = Vec<String>> {
     let permission = || {
         prop_oneof![
-            "[+-](@all|@read|@admin|@fast|get|select|client|client\\|id|command|fcall)|\\+select\\|[01]",
+            "[+-](@all|@read|@admin|@fast|get|select|client|client\\|id|command|fcall|sentinel(\\|myid)?|cluster(\\|shards)?)|\\+select\\|[01]",
             "(~|%R~|%W~|%RW~|&)[ab*()]{0,2}",
             "allkeys|resetkeys|allchannels|resetchannels",
             "alldbs|resetdbs|db=[-0-2,]{0,4}",

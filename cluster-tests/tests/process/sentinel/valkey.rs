@@ -9,10 +9,6 @@ use nuthatch_proto::resp::Frame;
 
 use super::{ADDRESS, ask, column, expect_events, failover_events, single, subscribe, words};
 
-/// The timers and votes of a Sentinel process, which a node does not have.
-const ABSENT: [&str; 5] =
-    ["role-reported-time", "failover-timeout", "master-link-down-time", "voted-leader", "voted-leader-epoch"];
-
 /// The fields whose values are the same in both deployments.
 const EQUAL: [&str; 8] = [
     "ip",
@@ -49,11 +45,41 @@ fn shape(frame: &Frame) -> String {
         return format!("{:?}", instances.iter().map(shape).collect::<Vec<_>>());
     }
     let mut shape = if matches!(frame, Frame::Map(_)) { "map" } else { "array" }.to_owned();
-    for pair in words(frame).chunks(2).filter(|pair| !ABSENT.contains(&&*pair[0])) {
+    for pair in words(frame).chunks(2) {
         let kind = if pair[1].parse::<u64>().is_ok() { "number" } else { "text" };
         shape += &format!(" {}={}", pair[0], if EQUAL.contains(&&*pair[0]) { &pair[1] } else { kind });
     }
     shape
+}
+
+fn compare_permissions(ours: &mut Connection, theirs: &mut Connection) {
+    let names = ask(theirs, "COMMAND LIST FILTERBY PATTERN sentinel*");
+    assert!(names.contains(&"sentinel|failover".to_owned()));
+    let others = [
+        "+@admin",
+        "+@slow",
+        "+@dangerous -@admin",
+        "+@all -sentinel",
+        "+@all -sentinel|failover",
+        "+sentinel -@dangerous",
+        "+sentinel -@slow",
+        "-sentinel +@admin",
+        "(+sentinel|myid)",
+        "+sentinel|",
+        "+sentinel|nonsense",
+        "+sentinel|master|a",
+        "-sentinel|master|a",
+    ];
+    for rules in names.iter().map(|name| format!("+{name}")).chain(others.map(str::to_owned)) {
+        let line = format!("ACL SETUSER u reset {rules}");
+        assert_eq!(ask(ours, &line), ask(theirs, &line));
+        for request in
+            ["FAILOVER a", "HELP", "MYID", "MASTER a", "PRIMARY a", "REPLICAS a", "SLAVES a", "REMOVE a"]
+        {
+            let line = format!("ACL DRYRUN u SENTINEL {request}");
+            assert_eq!(ask(ours, &line), ask(theirs, &line), "{rules}: {request}");
+        }
+    }
 }
 
 #[test]
@@ -65,7 +91,7 @@ fn replies_and_events_are_those_of_valkey() {
     let monitor = format!("sentinel monitor mymaster 127.0.0.1 {} 2\n", primary.port);
     let settings = monitor + "sentinel down-after-milliseconds mymaster 2000";
     let sentinels = [(); 3].map(|()| start_sentinel(&primary, &settings));
-    let nodes = single();
+    let mut nodes = single();
     let (mut theirs, mut ours) = (connect(sentinels[0].1), nodes[2].connect_sentinel());
     eventually("the Sentinels meet", || column(&mut theirs, "SENTINELS", "flags") == ["sentinel"; 2]);
     for hello in ["HELLO 2", "HELLO 3"] {
@@ -94,6 +120,7 @@ fn replies_and_events_are_those_of_valkey() {
             assert_eq!(ours.ask(line).unwrap(), theirs.ask(line).unwrap(), "{line}");
         }
     }
+    compare_permissions(&mut nodes[0].connect(), &mut theirs);
     let info =
         ask(&mut theirs, "INFO sentinel")[0].replace(&primary.port.to_string(), &nodes[0].port.to_string());
     let lines = ask(&mut ours, "INFO sentinel").concat();
@@ -104,4 +131,14 @@ fn replies_and_events_are_those_of_valkey() {
     assert_eq!(theirs.say("SENTINEL FAILOVER mymaster"), "+OK");
     primary.kill();
     expect_events(&mut subscriber, &failover_events(primary.port, replica.port));
+
+    // An instance that is down has one more field.
+    nodes[1].kill();
+    let [ours, theirs] = [ours, theirs].map(|mut sentinel| {
+        eventually("the replica is down", || {
+            column(&mut sentinel, "REPLICAS", "flags").concat().contains("s_down")
+        });
+        Vec::from_iter(ask(&mut sentinel, "SENTINEL REPLICAS mymaster").into_iter().step_by(2))
+    });
+    assert_eq!(ours, theirs);
 }

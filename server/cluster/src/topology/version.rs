@@ -109,7 +109,9 @@ fn needs_v4(rules: &str) -> bool {
 
 fn needs_v5(rules: &str) -> bool {
     let mut names = rules.split([' ', '(', ')']).filter_map(|rule| rule.strip_prefix(['+', '-']));
-    names.any(|name| name == "cluster|unset" || name.split('|').next() == Some("json.numpowby"))
+    names.any(|name| {
+        name == "cluster|unset" || matches!(name.split('|').next(), Some("json.numpowby" | "sentinel"))
+    })
 }
 
 impl Topology {

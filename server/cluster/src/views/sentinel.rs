@@ -127,6 +127,8 @@ pub struct Service {
     replicas: Vec<Instance>,
     sentinels: Vec<Instance>,
     quorum: usize,
+    /// `cluster-failover-timeout`, in milliseconds.
+    failover_timeout: u64,
 }
 
 impl Service {
@@ -156,6 +158,7 @@ impl Service {
             replicas: replicas.collect(),
             sentinels: sentinels.collect(),
             quorum: topology.nodes_in_role(Role::Voter).count() / 2 + 1,
+            failover_timeout: topology.timings().lease_ms,
             context,
         })
     }

@@ -12,7 +12,7 @@ use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::resolve::resolve;
-use super::{Call, NOT_INTEGER, text, wrong_subcommand};
+use super::{Call, NOT_INTEGER, sentinel, text, wrong_subcommand};
 use crate::sys::clock;
 
 const GENPASS_BITS_MAX: i64 = 4096;
@@ -84,11 +84,13 @@ pub(super) fn dry_run(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
     let Some(user) = call.node.users.get(call.args.at(2)) else {
         return reply.error(&format!("ERR User '{name:.256}' not found"));
     };
-    let Some(spec) = lookup(request.at(0)) else {
-        return reply.error(&format!("ERR Command '{:.128}' not found", text(request.at(0))));
+    let resolved = match lookup(request.at(0)) {
+        Some(spec) => resolve(Some(spec), request),
+        None if request.at(0).eq_ignore_ascii_case(b"sentinel") => sentinel::resolve(None, request),
+        None => return reply.error(&format!("ERR Command '{:.128}' not found", text(request.at(0)))),
     };
     let dialect = call.node.config.settings().acl.options.dialect;
-    match resolve(Some(spec), request).map(|spec| (spec, check_in(&user, call.session.db, spec, request))) {
+    match resolved.map(|spec| (spec, check_in(&user, call.session.db, spec, request))) {
         Ok((_, Ok(()))) => reply.ok(),
         Ok((spec, Err(denial))) => {
             reply.bulk(explain_denial(denial, &name, spec, request, dialect).as_bytes())

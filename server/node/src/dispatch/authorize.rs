@@ -82,7 +82,7 @@ fn deny(
         ));
     };
     audit::denial(node, session, spec, args, denial, origin.sender());
-    let message = denial_message(denial, name, spec, settings.acl.options.dialect);
+    let message = denial_message(denial, name, spec, args, settings.acl.options.dialect);
     Refusal::Denied(match origin {
         Origin::Client | Origin::Primary => format!("{} {message}", denial.code()),
         Origin::Transaction(_) => denial.exec_error(),

@@ -1,4 +1,6 @@
-//! The replies of SENTINEL. Every value is a string, and the fields keep Sentinel's order because some clients index them.
+//! The replies of SENTINEL. Every value is a string, and the fields keep Sentinel's positions because some clients index them.
+//!
+//! A node does not record when an instance's state changed, so those timers count from the instance's last answer.
 
 use std::fmt::Display;
 
@@ -21,10 +23,12 @@ impl Service {
         let fields: &[Field<'_>] = &[
             ("info-refresh", &self.primary.silence),
             ("role-reported", &"master"),
+            ("role-reported-time", &self.primary.silence),
             ("config-epoch", &self.epoch.0),
             ("num-slaves", &self.replicas.len()),
             ("num-other-sentinels", &self.sentinels.len()),
             ("quorum", &self.quorum),
+            ("failover-timeout", &self.failover_timeout),
             ("parallel-syncs", &self.replicas.len()),
         ];
         let role = if self.has_failed { "o_down,master" } else { "master" };
@@ -35,10 +39,14 @@ impl Service {
     pub fn replicas(&self, reply: &mut ReplyWriter<'_>) {
         reply.array(self.replicas.len());
         for replica in &self.replicas {
-            let link = if replica.is_down || self.primary.is_down { "err" } else { "ok" };
+            let is_link_down = replica.is_down || self.primary.is_down;
+            let link = if is_link_down { "err" } else { "ok" };
+            let link_down_time = if is_link_down { replica.silence.max(self.primary.silence) } else { 0 };
             let fields: &[Field<'_>] = &[
                 ("info-refresh", &replica.silence),
                 ("role-reported", &"slave"),
+                ("role-reported-time", &replica.silence),
+                ("master-link-down-time", &link_down_time),
                 ("master-link-status", &link),
                 ("master-host", &self.primary.endpoint.host),
                 ("master-port", &self.primary.endpoint.port),
@@ -54,7 +62,10 @@ impl Service {
     pub fn sentinels(&self, reply: &mut ReplyWriter<'_>) {
         reply.array(self.sentinels.len());
         for other in &self.sentinels {
-            self.write(other, &other.node, "sentinel", &[("last-hello-message", &other.silence)], reply);
+            // Members hold no Sentinel election, so none has voted in one.
+            let fields: &[Field<'_>] =
+                &[("last-hello-message", &other.silence), ("voted-leader", &"?"), ("voted-leader-epoch", &0)];
+            self.write(other, &other.node, "sentinel", fields, reply);
         }
     }
 
@@ -80,21 +91,29 @@ impl Service {
     ) {
         let down = if instance.is_down { "s_down," } else { "" };
         let link = if instance.is_connected { "" } else { ",disconnected" };
+        let flags = format!("{down}{role}{link}");
         let common: &[Field<'_>] = &[
             ("name", name),
             ("ip", &instance.endpoint.host),
             ("port", &instance.endpoint.port),
             ("runid", &instance.node),
-            ("flags", &format!("{down}{role}{link}")),
+            ("flags", &flags),
             ("link-pending-commands", &u8::from(instance.pending.is_some())),
             ("link-refcount", &1),
             ("last-ping-sent", &instance.pending.unwrap_or(0)),
             ("last-ok-ping-reply", &instance.silence),
             ("last-ping-reply", &instance.silence),
-            ("down-after-milliseconds", &self.context.node_timeout),
         ];
-        reply.map(common.len() + more.len());
-        for (field, value) in common.iter().chain(more) {
+        let mut fields = common.to_vec();
+        for (flag, timer) in [("s_down", "s-down-time"), ("o_down", "o-down-time")] {
+            if flags.contains(flag) {
+                fields.push((timer, &instance.silence));
+            }
+        }
+        fields.push(("down-after-milliseconds", &self.context.node_timeout));
+        fields.extend(more);
+        reply.map(fields.len());
+        for (field, value) in fields {
             reply.bulk(field.as_bytes());
             reply.bulk(value.to_string().as_bytes());
         }

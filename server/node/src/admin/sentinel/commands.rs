@@ -1,7 +1,7 @@
 //! Which commands the Sentinel port has, and which of them need a login.
 //!
-//! SENTINEL has no row in the command table, because the other ports must not know it. It is authorized, audited and
-//! counted as the CLUSTER subcommand that does the same job.
+//! SENTINEL has no row in the command table, because the other ports must not know it. It is audited and counted as the
+//! CLUSTER subcommand that does the same job. The `acl` crate tells the two apart by the request's words.
 
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, lookup};
 use nuthatch_proto::resp::Args;
