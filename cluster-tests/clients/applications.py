@@ -1,4 +1,4 @@
-"""Runs unmodified Celery, RQ, Sidekiq and ioredis while primaries are killed: every acknowledged job must finish.
+"""Runs unmodified Celery, RQ, BullMQ, Sidekiq and ioredis while nodes stop: every acknowledged job must finish.
 
 Each application runs against three `insync` nodes in the single layout, through Sentinel and through a proxy port.
 The primary is killed twice: while jobs arrive and one is running, and while the worker waits for a job.
@@ -6,11 +6,15 @@ The primary is killed twice: while jobs arrive and one is running, and while the
 No kill interrupts a pop, unless --anytime is given. Celery and Sidekiq take jobs with BRPOP, so on any server they
 lose a job whose reply is lost.
 
-Installs the applications with pip and npm under target/tools, and Sidekiq with apt-get.
+With --restarts, nothing is killed. The applications run together behind HAProxy with deploy/haproxy.cfg, while the
+members get SIGTERM and restart in turn, at random moments.
+
+Installs the applications with pip and npm under target/tools, and Sidekiq with apt-get. HAProxy must be installed.
 """
 
 import argparse
 import os
+import random
 import shutil
 import signal
 import subprocess
@@ -21,27 +25,32 @@ import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
-from harness import PROXY_OFFSET, SENTINEL_OFFSET, Connection, Node, call, info, settle, start_single, wait
+from harness import HTTP_OFFSET, PROXY_OFFSET, SENTINEL_OFFSET, Connection, Node, call, info, settle, start_single, wait
 
 SOURCES = Path(__file__).resolve().parent / "applications"
 TOOLS = SOURCES.parents[2] / "target/tools/applications"
+HAPROXY_CONFIG = SOURCES.parents[2] / "deploy/haproxy.cfg"
+HAPROXY_OFFSET = 6
 TIMEOUT = 120
 JOBS_PER_PHASE = 20
+# Under steady load, a producer pauses while so many of its jobs have not finished.
+BACKLOG_MAX = 200
 
 # Each producer and worker. A producer reads job numbers, and answers each with `ok` or an error.
 PYTHON = [sys.executable, "-u", "-m"]
 APPLICATIONS = {
     "celery": ([*PYTHON, "celery_app"], [*PYTHON, "celery", "-A", "celery_app", "worker", "--concurrency", "1"]),
     "rq": ([*PYTHON, "rq_app"], [*PYTHON, "rq.cli", "worker", "--config", "rq_app"]),
+    "bullmq": (["node", SOURCES / "bullmq_app.js"], ["node", SOURCES / "bullmq_app.js", "worker"]),
     "sidekiq": (["ruby", SOURCES / "sidekiq_app.rb"], ["sidekiq", "-r", SOURCES / "sidekiq_app.rb", "-c", "1"]),
     "ioredis": (["node", SOURCES / "ioredis_app.js"], None),
 }
 
 
 def install(name):
-    if name == "ioredis" and not (TOOLS / "node_modules/ioredis").exists():
-        options = ["--prefix", TOOLS, "--no-audit", "--no-fund", "--ignore-scripts"]
-        subprocess.run(["npm", "install", *options, "ioredis@5.11.1"], check=True)
+    if name in ("ioredis", "bullmq") and not (TOOLS / "node_modules" / name).exists():
+        options = ["--prefix", TOOLS, "--no-audit", "--no-fund", "--ignore-scripts", "--legacy-peer-deps"]
+        subprocess.run(["npm", "install", *options, "ioredis@5.11.1", "bullmq@6.9.0"], check=True)
     elif name == "sidekiq" and not shutil.which("sidekiq"):
         apt = ["apt-get", "-qq"] if os.geteuid() == 0 else ["sudo", "apt-get", "-qq"]
         subprocess.run([*apt, "update"], check=True)
@@ -87,10 +96,15 @@ class Application:
                 assert process.poll() is None, f"{process.args} has exited"
             return condition()
 
-        wait(what, holds, TIMEOUT)
+        wait(f"{self.work.name}: {what}", holds, TIMEOUT)
 
-    def produce(self, stopped):
-        while not stopped.wait(0.01 if self.worker else 0):
+    def finished(self) -> list[str]:
+        return (self.work / "finished").read_text().split()
+
+    def produce(self, stopped, is_steady):
+        while not stopped.wait(0.01 if self.worker or is_steady else 0):
+            if is_steady and self.worker and len(self.acknowledged) - len(self.finished()) >= BACKLOG_MAX:
+                continue
             number = str(len(self.acknowledged) + len(self.errors))
             print(number, file=self.producer.stdin, flush=True)
             answer = self.producer.stdout.readline().strip()
@@ -100,9 +114,9 @@ class Application:
                 self.errors.append(answer)
 
     @contextmanager
-    def producing(self):
+    def producing(self, is_steady=False):
         stopped = threading.Event()
-        thread = threading.Thread(target=self.produce, args=[stopped], daemon=True)
+        thread = threading.Thread(target=self.produce, args=[stopped, is_steady], daemon=True)
         thread.start()
         try:
             yield
@@ -114,10 +128,23 @@ class Application:
         goal = len(self.acknowledged) + count
         self.wait("jobs are acknowledged", lambda: len(self.acknowledged) >= goal)
 
+    def await_progress(self) -> None:
+        goal = len(self.finished()) + JOBS_PER_PHASE
+        self.wait("jobs finish", lambda: not self.worker or len(self.finished()) >= goal)
+        self.await_acknowledgements(1)
+
+    def report(self, title: str, detail: str) -> None:
+        print(
+            f"{title}: all {len(self.acknowledged)} acknowledged jobs finished; "
+            f"{len(self.errors)} were not acknowledged; {detail}",
+            *sorted({error[:100] for error in self.errors}),
+            sep="\n  ",
+            flush=True,
+        )
+
     def check(self, cluster):
         if self.worker:
-            finished = self.work / "finished"
-            self.wait("every acknowledged job finishes", lambda: self.acknowledged <= set(finished.read_text().split()))
+            self.wait("every acknowledged job finishes", lambda: self.acknowledged <= set(self.finished()))
             return
         with closing(Connection(settled_primary(cluster).port)) as connection:
             _, *sets = connection.pipeline([["SELECT", 1], ["SMEMBERS", "a"], ["SMEMBERS", "b"]])
@@ -170,13 +197,51 @@ def run(cluster, name, route, work, anytime):
         application.check(cluster)
     settle(cluster)
     call(entry.port, "CONFIG", "SET", "replica-priority", 100)
-    print(
-        f"{name} through {route}: all {len(application.acknowledged)} acknowledged jobs finished; "
-        f"{len(application.errors)} were not acknowledged; writes resumed after {outage:.2f} s",
-        *sorted({error[:100] for error in application.errors}),
-        sep="\n  ",
-        flush=True,
-    )
+    application.report(f"{name} through {route}", f"writes resumed after {outage:.2f} s")
+
+
+def start_haproxy(cluster: list[Node], root: str, stack: ExitStack) -> int:
+    """Returns the port that it listens on."""
+    program = shutil.which("haproxy") or shutil.which("/usr/sbin/haproxy") or sys.exit("haproxy is not installed")
+    port = cluster[0].port + HAPROXY_OFFSET
+    variables = {"LISTEN": f"127.0.0.1:{port}"}
+    for number, node in enumerate(cluster, 1):
+        variables[f"NODE_{number}"] = f"127.0.0.1:{node.port + PROXY_OFFSET}"
+        variables[f"HTTP_PORT_{number}"] = str(node.port + HTTP_OFFSET)
+    # -dW refuses a configuration with warnings, and -dR a port that is in use.
+    command = [program, "-dW", "-dR", "-n", "200", "-f", HAPROXY_CONFIG]
+    with Path(root, "haproxy.log").open("w") as log:
+        process = subprocess.Popen(command, env=variables, stdout=log, stderr=log, start_new_session=True)
+    stack.callback(Application.stop, process)
+    wait("HAProxy answers", lambda: process.poll() is not None or call(port, "PING"))
+    assert process.poll() is None, Path(log.name).read_text()
+    return port
+
+
+def run_restarts(cluster: list[Node], names: list[str], root: str, count: int) -> None:
+    with ExitStack() as stack:
+        variables = {"PROXY_PORT": str(start_haproxy(cluster, root, stack))}
+        applications = []
+        for name in names:
+            Path(root, name).mkdir()
+            applications.append(Application(name, Path(root, name), variables, stack))
+        with ExitStack() as load:
+            for application in applications:
+                load.enter_context(application.producing(is_steady=True))
+            for application in applications:
+                application.await_progress()
+            for _ in range(count):
+                for node in random.sample(cluster, len(cluster)):
+                    time.sleep(random.random())
+                    node.stop()
+                    node.start()
+                    settle(cluster)
+                for application in applications:
+                    application.await_progress()
+        for name, application in zip(names, applications, strict=True):
+            application.check(cluster)
+            runs = application.finished()
+            application.report(f"{name} through {count} rolling restarts", f"{len(runs) - len(set(runs))} ran again")
 
 
 def main():
@@ -186,19 +251,29 @@ def main():
     parser.add_argument("--through", nargs="+", choices=["sentinel", "proxy"], default=["sentinel", "proxy"])
     parser.add_argument("--port", type=int, default=9440, help="the first of 23 ports")
     parser.add_argument("--anytime", action="store_true", help="kill the primary while the worker takes jobs")
+    parser.add_argument("--restarts", type=int, metavar="N", help="instead of kills, N rolling restarts behind HAProxy")
     arguments = parser.parse_args()
+    if arguments.restarts is not None and arguments.restarts < 1:
+        parser.error("--restarts must be at least 1")
     for name in arguments.applications:
         if name not in APPLICATIONS:
             parser.error(f"unknown application {name}")
         install(name)
     root = tempfile.mkdtemp(prefix="nuthatch-applications-")
     print(f"A failure leaves its logs in {root}", flush=True)
-    cluster = start_single(arguments.binary, root, arguments.port, ["--cluster-durability", "insync"])
-    for name in arguments.applications:
-        for route in arguments.through:
-            work = Path(root, f"{name}-{route}")
-            work.mkdir()
-            run(cluster, name, route, work, arguments.anytime)
+    options = ["--cluster-durability", "insync"]
+    if arguments.restarts:
+        # With the longer timeout, a busy machine causes no unplanned failover.
+        options += ["--appendonly", "yes", "--proxy-drain-delay", "1000", "--cluster-failover-timeout", "3000"]
+        cluster = start_single(arguments.binary, root, arguments.port, options, http=True)
+        run_restarts(cluster, arguments.applications, root, arguments.restarts)
+    else:
+        cluster = start_single(arguments.binary, root, arguments.port, options)
+        for name in arguments.applications:
+            for route in arguments.through:
+                work = Path(root, f"{name}-{route}")
+                work.mkdir()
+                run(cluster, name, route, work, arguments.anytime)
     for node in cluster:
         node.kill()
     shutil.rmtree(root)

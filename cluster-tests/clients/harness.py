@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 SLOTS = 16384
+HTTP_OFFSET = 3
 SENTINEL_OFFSET = 10
 PROXY_OFFSET = 20
 Command = Sequence[object]
@@ -208,11 +209,13 @@ def start(binary: str, base: int, primaries: int = 3, replicas: int = 1, options
     return nodes
 
 
-def start_single(binary: str, root: str, base: int, options: Sequence[str] = ()) -> list[Node]:
-    """Starts three nodes in the single layout, with Sentinel and proxy ports at their offsets."""
+def start_single(binary: str, root: str, base: int, options: Sequence[str] = (), http: bool = False) -> list[Node]:
+    """Starts three nodes in the single layout, with Sentinel, proxy and optionally HTTP ports at their offsets."""
     nodes = []
     for port in range(base, base + 3):
         own = f"--cluster-layout single --sentinel-port {port + SENTINEL_OFFSET} --proxy-port {port + PROXY_OFFSET}"
+        if http:
+            own += f" --http-port {port + HTTP_OFFSET}"
         join = ["--join", f"127.0.0.1:{base}"] if port != base else []
         nodes.append(Node(binary, root, port, [*own.split(), *join, *options]))
     form(nodes, "single")

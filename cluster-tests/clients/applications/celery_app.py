@@ -2,6 +2,16 @@
 
 import jobs
 from celery import Celery
+from kombu.transport import redis
+
+
+class Transport(redis.Transport):
+    """Retries after a closed connection. Otherwise a worker drops a job that it has popped but cannot record."""
+
+    class Channel(redis.Channel):
+        def _connparams(self, asynchronous: bool = False) -> dict[str, object]:
+            # A subscriber that retries does not subscribe again, and blocks its worker for good.
+            return super()._connparams(asynchronous) | {"retry_on_timeout": not asynchronous}
 
 
 def url(database: int) -> str:
@@ -11,7 +21,14 @@ def url(database: int) -> str:
 
 app = Celery(broker=url(1), backend=url(2))
 app.conf.update(
-    broker_transport_options={"master_name": "mymaster"},
+    broker_transport=None if jobs.SENTINEL_PORTS else f"{__name__}:Transport",
+    broker_transport_options={
+        "master_name": "mymaster",
+        # A worker that reconnects may leave the jobs that it had reserved to this timeout.
+        "visibility_timeout": 5,
+        "unacked_restore_interval": 1,
+        "unacked_restore_throttle": 1,
+    },
     result_backend_transport_options={"master_name": "mymaster"},
     # Otherwise a worker exits on an error reply, such as NOREPLICAS or UNCERTAIN.
     broker_channel_error_retry=True,

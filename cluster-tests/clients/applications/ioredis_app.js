@@ -1,14 +1,10 @@
 // Adds each number from standard input to two sets of different slots, in one transaction.
 const { createInterface } = require('node:readline');
 const Redis = require('ioredis');
+const options = require('./ioredis_options');
 
 async function main() {
-  const { SENTINEL_PORTS, PROXY_PORT } = process.env;
-  const address = (port) => ({ host: '127.0.0.1', port: Number(port) });
-  const options = SENTINEL_PORTS
-    ? { name: 'mymaster', sentinels: SENTINEL_PORTS.split(' ').map(address) }
-    : address(PROXY_PORT);
-  const redis = new Redis({ ...options, db: 1 });
+  const redis = new Redis(options);
   redis.on('error', (error) => console.error(error.message));
   for await (const number of createInterface({ input: process.stdin })) {
     try {

@@ -16,7 +16,8 @@ if jobs.SENTINEL_PORTS:
         "SENTINEL_KWARGS": {"retry": None},
     }
 else:
-    REDIS_URL = f"{jobs.PROXY_URL}/1"
+    # Also retries after a closed connection. Otherwise a worker exits, or abandons the job that it has taken.
+    REDIS_URL = f"{jobs.PROXY_URL}/1?retry_on_timeout=true"
 
 if __name__ == "__main__":
     queue = Queue(connection=get_redis_from_config(globals()))

@@ -74,6 +74,7 @@ spread: ScheduleAnyway
 requireZones: false
 
 # A deleted pod keeps serving: first while Services withdraw it, then while it has a shard's last copy or a needed vote.
+# Services do not wait for the probe. For a balancer that does, set config.proxy-drain-delay to its detection time.
 preStopSeconds: 5
 lastCopyWaitSeconds: 3600
 # Time to hand over and save after that.
