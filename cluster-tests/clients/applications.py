@@ -34,7 +34,7 @@ HAPROXY_OFFSET = 6
 TIMEOUT = 120
 JOBS_PER_PHASE = 20
 # Under steady load, a producer pauses while so many of its jobs have not finished.
-BACKLOG_MAX = 200
+BACKLOG_MAX = 100
 
 # Each producer and worker. A producer reads job numbers, and answers each with `ok` or an error.
 PYTHON = [sys.executable, "-u", "-m"]
@@ -72,7 +72,7 @@ class Application:
         self.work, self.acknowledged, self.errors = work, set(), []
         paths = {"PYTHONPATH": f"{SOURCES}:{TOOLS}/python", "NODE_PATH": f"{TOOLS}/node_modules"}
         log = stack.enter_context((work / "log").open("w"))
-        options = {"cwd": work, "env": os.environ | paths | variables, "stderr": log, "start_new_session": True}
+        options = {"cwd": work, "env": os.environ | paths | variables, "stderr": log, "process_group": 0}
 
         def start(command, **streams):
             process = subprocess.Popen(command, text=True, **options, **streams)
@@ -211,7 +211,7 @@ def start_haproxy(cluster: list[Node], root: str, stack: ExitStack) -> int:
     # -dW refuses a configuration with warnings, and -dR a port that is in use.
     command = [program, "-dW", "-dR", "-n", "200", "-f", HAPROXY_CONFIG]
     with Path(root, "haproxy.log").open("w") as log:
-        process = subprocess.Popen(command, env=variables, stdout=log, stderr=log, start_new_session=True)
+        process = subprocess.Popen(command, env=variables, stdout=log, stderr=log, process_group=0)
     stack.callback(Application.stop, process)
     wait("HAProxy answers", lambda: process.poll() is not None or call(port, "PING"))
     assert process.poll() is None, Path(log.name).read_text()
