@@ -309,7 +309,7 @@ pub(crate) async fn wait(
         Deferral::Users(command) => {
             return edit::run_in_cluster(command, node, &session.client, args, &mut reply).await;
         }
-        Deferral::Libraries => function::edit_in_cluster(node, &session.client, args, &mut reply).await,
+        Deferral::Libraries => function::edit_in_cluster(node, args, &mut reply).await,
         Deferral::Promotion => {
             node.role.settled().await;
             reply.ok();

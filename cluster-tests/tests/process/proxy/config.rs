@@ -188,19 +188,12 @@ fn a_password_holds_everywhere_and_is_stored_only_as_a_hash() {
 }
 
 #[test]
-fn users_and_functions_change_as_on_one_server() {
+fn users_change_as_on_one_server() {
     let nodes = two_shards(&[]);
     let mut clients = nodes.each_ref().map(Server::connect_proxy);
     for n in 0..10 {
         run_all(&mut clients[n % 2], &format!("ACL SETUSER app on >{n}"));
         run_all(&mut nodes[1 - n % 2].connect_proxy(), &format!("AUTH app {n}"));
-    }
-    let load = r##"FUNCTION LOAD "#!lua name=lib\nredis.register_function('f', function() end)""##;
-    for (command, reply, error) in
-        [(load, "lib", "already exists"), ("FUNCTION DELETE lib", "OK", "not found")]
-    {
-        assert_eq!(run(&mut clients[0], command), reply);
-        assert!(run(&mut clients[1], command).contains(error));
     }
 }
 

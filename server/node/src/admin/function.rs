@@ -6,7 +6,6 @@ use nuthatch_proto::glob::{self, Case};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::{Call, Deferral, Flow, NO_CLUSTER, SYNTAX_ERROR, text};
-use crate::clients::Client;
 use crate::ops::libraries::{self, EditError};
 use crate::state::Node;
 
@@ -47,17 +46,10 @@ pub(super) fn edit(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     Flow::Defer(Deferral::Libraries)
 }
 
-pub(super) async fn edit_in_cluster(
-    node: &Node,
-    client: &Client,
-    args: Args<'_>,
-    reply: &mut ReplyWriter<'_>,
-) {
+pub(super) async fn edit_in_cluster(node: &Node, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     let Some(cluster) = &node.cluster else { return reply.error(NO_CLUSTER) };
-    // Cluster clients send an edit to every primary. A proxy port sends it once.
-    let conflicts = if client.forwarded.is_some() { Conflicts::Refuse } else { Conflicts::AllowRepeat };
     if let Some(edit) = parse(args, reply) {
-        answer(&edit, libraries::propose(node, cluster, &edit, conflicts).await, reply);
+        answer(&edit, libraries::propose(node, cluster, &edit, Conflicts::AllowRepeat).await, reply);
     }
 }
 

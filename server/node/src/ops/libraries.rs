@@ -147,7 +147,7 @@ pub(crate) async fn propose(
         if next.is_ok() {
             cluster.await_members().await;
         }
-        return if is_repeat && conflicts != Conflicts::Refuse { Ok(()) } else { next.map(drop) };
+        return if is_repeat { Ok(()) } else { next.map(drop) };
     }
     Err(ProposeError::Rejected(conflict).into())
 }
