@@ -31,6 +31,15 @@ impl Config {
         Some(options::find(name)?.spec()).filter(|spec| spec.is_shared()).map(|spec| spec.name)
     }
 
+    /// Whether an option gives one member its address, place or role. Secrets and TLS options do not.
+    pub fn describes_member(name: &str) -> bool {
+        options::find(name).map(|id| id.spec().name).is_some_and(|name| {
+            name.contains("-announce-")
+                || name == "availability-zone"
+                || (OF_ONE_MEMBER.contains(&name) && name != "cluster-max-version")
+        })
+    }
+
     /// The value in effect, as CONFIG REWRITE would write it.
     pub fn own_value(&self, name: &str) -> Option<String> {
         Some(self.values.lock().get(options::find(name)?).to_owned())

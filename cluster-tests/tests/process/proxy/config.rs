@@ -32,6 +32,8 @@ fn changes_reach_members_that_were_down_restart_or_join() {
     let client = &mut nodes[0].connect_proxy();
     nodes[2].stop();
     run_all(client, "CONFIG SET timeout 700 replica-priority 7 availability-zone north masterauth hidden");
+    assert_eq!(run(client, "CONFIG GET availability-zone"), "availability-zone north");
+    assert_eq!(["availability-zone", "masterauth"].map(|name| value(&nodes[1], name)), ["", "hidden"]);
     assert_eq!(run(client, LOAD), SHA);
     assert!(run(client, "CONFIG SET timeout 800 maxclients x").starts_with("ERR"));
     assert!(run(client, "SCRIPT LOAD (").starts_with("ERR"));

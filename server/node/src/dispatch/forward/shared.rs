@@ -1,6 +1,7 @@
 //! Finds the commands of a request that change the cluster's options or scripts, for `net/proxy/shared`.
 
-use nuthatch_proto::internal::command_table::{Handler, TransactionCommand};
+use nuthatch_config::Config;
+use nuthatch_proto::internal::command_table::{Handler, NodeCommand, TransactionCommand};
 
 use crate::admin::shared::is_change;
 use crate::dispatch::command::Command;
@@ -15,6 +16,11 @@ pub(super) fn has_changes(queue: Option<&Queue>, command: Command<'_>) -> bool {
         }
         None => is_change(command.spec),
     }
+}
+
+pub(super) fn sets_member_option(Command { spec, args, .. }: Command<'_>) -> bool {
+    spec.handler == Handler::Node(NodeCommand::ConfigSet)
+        && args.iter().skip(2).step_by(2).any(|name| str::from_utf8(name).is_ok_and(Config::describes_member))
 }
 
 #[cold]

@@ -73,6 +73,12 @@ pub(super) fn target(
         _ if spec.handler == Handler::Node(NodeCommand::Info) && queries::are_enabled(&env.thread.node) => {
             Target::Alone(FIRST_SLOT, Kind::Info(args.skip(1).into()))
         }
+        // To the node that CONFIG GET describes.
+        Routing::FanOut(..)
+            if super::shared::sets_member_option(command) && env.thread.node.shares_configuration() =>
+        {
+            Target::Ordered(env.thread.routes().home)
+        }
         Routing::FanOut(..) if spec.handler == Handler::Keyspace(KeyspaceCommand::Scan) => {
             Target::Alone(FIRST_SLOT, Kind::Scan(args.into()))
         }

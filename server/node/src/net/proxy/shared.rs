@@ -1,6 +1,7 @@
 //! Forwards a request with CONFIG SET, SCRIPT LOAD or SCRIPT FLUSH, and withholds its reply until the cluster has stored the change.
 //!
-//! A transaction runs on one primary, so its net effect is sent to all members afterwards.
+//! A transaction, or a change that includes an option of one member, runs on one primary. Its net effect on the others
+//! is sent to them afterwards.
 
 use nuthatch_cluster::forwarding::replies::elements;
 use nuthatch_cluster::forwarding::retry::Attempt;
@@ -19,13 +20,17 @@ impl Exchange<'_, '_> {
     pub(super) async fn share(&mut self, round: &mut Round) -> Result<(), Closed> {
         let mut commands = std::mem::take(&mut round.shared);
         let is_transaction = commands.iter().any(|(place, _)| place.is_some());
+        let has_reached_all = matches!(round.requests[0].kind, Kind::FanOut(..));
         let reply = self.ask_withheld(round).await?;
         let results: Vec<_> = if is_transaction { elements(&reply).collect() } else { vec![&reply[..]] };
         commands.retain(|(place, _)| {
             results.get(place.unwrap_or(0)).is_some_and(|result| !result.starts_with(b"-"))
         });
-        let error =
-            if commands.is_empty() { None } else { self.complete_changes(&commands, is_transaction).await? };
+        let error = if commands.is_empty() {
+            None
+        } else {
+            self.complete_changes(&commands, has_reached_all).await?
+        };
         self.answer(&round.requests[0], reply.len(), |_, out| match error {
             None => out.raw(&reply),
             Some(error) if is_transaction => {
@@ -46,7 +51,7 @@ impl Exchange<'_, '_> {
     async fn complete_changes(
         &mut self,
         commands: &[(Option<usize>, Queued)],
-        is_transaction: bool,
+        has_reached_all: bool,
     ) -> Result<Option<String>, Closed> {
         let node = &*self.thread.node;
         let cluster = self.channels.links.cluster.clone();
@@ -60,14 +65,15 @@ impl Exchange<'_, '_> {
         commands
             .iter()
             .for_each(|(_, command)| changes.add(&node.config, command.spec, command.args.as_args()));
-        if !is_transaction {
+        if has_reached_all {
             return Ok(changes.store(node, &cluster, is_current).await.err());
         }
         // Cluster-wide options need a command of their own.
         for is_common in [false, true] {
             let mut words: Vec<&[u8]> = vec![b"config", b"set"];
-            let options =
-                changes.options.iter().filter(|(name, _)| Config::common_name(name).is_some() == is_common);
+            let options = changes.options.iter().filter(|(name, _)| {
+                Config::common_name(name).is_some() == is_common && !Config::describes_member(name)
+            });
             words.extend(options.flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]));
             if words.len() > 2
                 && let Some(error) = self.send_to_members(&words).await?
@@ -99,7 +105,7 @@ impl Exchange<'_, '_> {
         let reply = self.ask_withheld(&mut round).await?;
         let error = reply.trim_ascii_end().strip_prefix(b"-").map(String::from_utf8_lossy);
         Ok(error.map(|error| {
-            format!("UNCERTAIN The transaction ran, but its change did not reach every member: {error}")
+            format!("UNCERTAIN The command ran, but its change did not reach every member: {error}")
         }))
     }
 
