@@ -69,6 +69,10 @@ impl Routes {
         self.topology.shard(old.shard).filter(|shard| shard.history == old.history)
     }
 
+    pub(crate) fn has_handed_over(&self, old: &ShardEpoch) -> bool {
+        self.is_lossless_since(old) && self.continuation(old).is_some_and(|shard| shard.epoch > old.epoch)
+    }
+
     /// Whether the shard's present primary has every write of that one.
     pub(crate) fn is_lossless_since(&self, old: &ShardEpoch) -> bool {
         self.continuation(old)

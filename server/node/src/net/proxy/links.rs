@@ -130,11 +130,19 @@ impl Links {
     /// Returns when the link is to end.
     async fn supervise(&self, mux: &Mux, peer: NodeId, is_outbound: bool) {
         let mut unused = 0;
+        let mut served = None;
         while unused < TICKS_UNUSED {
+            served = self.thread.routes().epoch_of(peer).map(|epoch| (epoch, clock::monotonic())).or(served);
             sleep(TICK).await;
+            // A primary that hands over to stop leaves the in-sync set, but still answers what it was sent.
+            let is_leaving = served.is_some_and(|(epoch, seen)| {
+                seen.elapsed() < SILENCE_MIN && self.thread.routes().has_handed_over(&epoch)
+            });
             let (silent, timeout) = (mux.tick(), self.timeout());
-            let is_lost =
-                is_outbound && silent >= TICKS_WHEN_LOST && !is_current(&self.cluster.topology(), peer);
+            let is_lost = is_outbound
+                && !is_leaving
+                && silent >= TICKS_WHEN_LOST
+                && !is_current(&self.cluster.topology(), peer);
             let lease = Duration::from_millis(self.cluster.topology().timings().lease_ms);
             if is_lost || TICK * silent > timeout.max(SILENCE_MIN).max(lease) {
                 return tracing::warn!(node = %peer, "Closing a forwarding link: the node does not answer");

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::{Exchange, Outcome, RETRY_DELAY};
 use crate::dispatch::forward::owner;
 use crate::net::socket::{Closed, OnEof};
-use crate::state::routes::{Routes, ShardEpoch};
+use crate::state::routes::Routes;
 use crate::sys::clock;
 
 impl Exchange<'_, '_> {
@@ -83,10 +83,10 @@ impl Exchange<'_, '_> {
     /// Reads the last messages of a primary that has handed over. Returns the request that restores the watched keys.
     async fn detach(&mut self, routes: &Routes) -> Result<Option<Vec<u8>>, Closed> {
         let Some(index) = self.channels.attached() else { return Ok(None) };
-        let is_over = |old: &ShardEpoch| {
-            routes.is_lossless_since(old) && routes.sole_primary.is_some_and(|(_, now)| old.epoch < now)
+        let Some(old) = self.channels.open[index].state.epoch.filter(|old| routes.has_handed_over(old))
+        else {
+            return Ok(None);
         };
-        let Some(old) = self.channels.open[index].state.epoch.filter(is_over) else { return Ok(None) };
         let Outcome::Answered(reply) = self.control(index, &owner::message(&[owner::DETACH])).await? else {
             return Ok(None);
         };
