@@ -24,8 +24,7 @@ class Rule:
     Where only the replies can tell that, `diverges` ends the program.
 
     The runner also asks about (MESSAGES), (INTERLEAVING) and (INVALIDATIONS), each followed by the step's commands,
-    and about (EVENT). A client that must avoid an event reconnects before it. (SPREAD) adds a barrier after a change
-    that all members share. The tags are those of `Run`.
+    and about (EVENT). A client that must avoid an event reconnects before it. The tags are those of `Run`.
     """
 
     command: str

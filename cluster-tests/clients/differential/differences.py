@@ -19,7 +19,6 @@ EXCLUDED = {
     "SHUTDOWN, SAVE, BGSAVE, BGREWRITEAOF, CONFIG REWRITE, DEBUG, PFSELFTEST": "They act on the process or its files.",
     "CLIENT REPLY, SCRIPT DEBUG": "The test expects one reply to each command.",
 }
-SHARED_CHANGES = "ACL (SET|DEL)USER|FUNCTION (LOAD|DELETE|FLUSH|RESTORE)"
 FIELD_COMMANDS = r"HP?EXPIRE\w*|HP?TTL|HPERSIST|HGETEX|HSETEX|HGETDEL"
 
 OWN = [
@@ -244,15 +243,8 @@ PROXY = [
         Rule("AUTH|ACL|CLIENT|READONLY|READWRITE|ASKING", when="transaction"),
     ),
     Difference(
-        "proxy-settings",
-        "A member that restarts does not have what `CONFIG SET` acknowledged. "
-        "In a transaction, it reaches only the primary.",
-        Rule("CONFIG SET", when="transaction"),
-        Rule("CONFIG SET", when="restarts"),
-    ),
-    Difference(
         "proxy-scripts",
-        "A new primary may lack the scripts that other connections have sent. A script can outlast `SCRIPT FLUSH`.",
+        "A script that only `EVAL` has sent may be missing at a new primary, or cached although the `EVAL` was refused.",
         Rule("EVALSHA(_RO)?", "-NOSCRIPT", "(?!-NOSCRIPT|-[(])", diverges=True),
         Rule("EVALSHA(_RO)?|SCRIPT (EXISTS|SHOW)", when="moved"),
     ),
@@ -269,12 +261,6 @@ PROXY = [
         "transaction cannot make one.",
         Rule("FUNCTION (LOAD|DELETE|FLUSH|RESTORE)", when="transaction"),
         Rule("FUNCTION (LOAD|DELETE|RESTORE)", "-ERR Library .*(already exists|not found)", r"\$lib|\+OK"),
-    ),
-    Difference(
-        "proxy-slow-members",
-        "A slow member can get a change of users or functions after the reply.",
-        Rule(rf"\(SPREAD\) ({SHARED_CHANGES})"),
-        *(Rule(SHARED_CHANGES, when=tag) for tag in ("pipeline", "leave", "overlap")),
     ),
 ]
 REDIS_7_0 = [

@@ -28,7 +28,6 @@ READS = {
     "stream": ["XINFO STREAM", "FULL", "COUNT", "0"],
 }
 PROGRAM_TAGS = {
-    "restarts": "^stop",
     "authenticated": "^(HELLO .*)?AUTH LIMITED",
     "field-expiry": "^HP?EXPIRE|^H.ETEX",
     "watched": "^WATCH",
@@ -64,7 +63,7 @@ class Run:
         self.peer.reset()
         self.ours.reset()
         lines = [call.text() for step in program if isinstance(step, Step) for call in step.calls]
-        text = "\n".join(lines + [step.action for step in program if isinstance(step, Event)])
+        text = "\n".join(lines)
         self.tags = {tag for tag, pattern in PROGRAM_TAGS.items() if re.search(pattern, text, re.MULTILINE)}
         try:
             with ThreadPoolExecutor(1) as operator:
@@ -185,8 +184,6 @@ class Run:
                 self.compare_replies(step)
         if step.ending:
             self.connect(number)
-        if self.accepted.avoids(f"(SPREAD) {calls[0].name}", self.tags):
-            self.ours.until("the members agree", self.ours.agrees)
         self.compare_effects(step)
 
     def compare(self, call: Call, tags: set[str], theirs: Frame, ours: Frame) -> None:

@@ -9,6 +9,7 @@ mod filters;
 mod load;
 mod memory;
 mod model;
+mod one_server;
 mod plan;
 mod run;
 mod standby;

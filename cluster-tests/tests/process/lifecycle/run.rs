@@ -13,6 +13,7 @@ use super::application::Application;
 use super::deployment::Deployment;
 use super::load::{Allowance, Disruption, Load};
 use super::model::{Data, Observation, compare_copies};
+use super::one_server::Shared;
 use super::plan::{Feature, Features};
 use super::standby::Standby;
 use super::steps::{Backup, Step, back_up};
@@ -68,6 +69,8 @@ impl<'a> Run<'a> {
         self.trace.push(step.name.to_owned());
         self.allowance = Allowance { is_upgrading: self.deployment.is_upgrading(), ..Allowance::default() };
         let is_mixed = self.deployment.has(Feature::Mixed) && self.deployment.is_cluster();
+        let is_current = self.deployment.is_cluster() && !self.deployment.is_upgrading();
+        let shared = is_current.then(|| Shared::change(&self.deployment, self.steps_taken()));
         memory::fill(&self.deployment, self.rng.next_u64());
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
         // A standby that has missed the replacement of all nodes needs `follow` with a new address.
@@ -87,6 +90,7 @@ impl<'a> Run<'a> {
         let mut load = self.load.take().expect("it was started");
         load.finish(&self.deployment, &self.allowance);
         self.check();
+        shared.iter().for_each(|shared| shared.check(&self.deployment));
         load.clean_up(&self.deployment);
         self.note(format!("{:.1?}", begun.elapsed()));
     }
