@@ -3,7 +3,7 @@
 from fnmatch import fnmatch
 
 from .accepted import TARGETS, Difference, Rule
-from .replies import as_number, busy_consumers, leaves, ordered, without
+from .replies import as_number, busy_consumers, leaves, without
 
 EXCLUDED = {
     "JSON.*, BF.*, DELEX, DIGEST, INCREX, HOTKEYS *, XACKDEL, XDELEX, XCFGSET, XIDMPRECORD, XNACK": (
@@ -244,7 +244,7 @@ PROXY = [
     ),
     Difference(
         "proxy-scripts",
-        "A script that only `EVAL` has sent may be missing at a new primary, or cached although the `EVAL` was refused.",
+        "A script that only `EVAL` has sent may be missing at a new primary, or cached although it was refused.",
         Rule("EVALSHA(_RO)?", "-NOSCRIPT", "(?!-NOSCRIPT|-[(])", diverges=True),
         Rule("EVALSHA(_RO)?|SCRIPT (EXISTS|SHOW)", when="moved"),
     ),

@@ -144,28 +144,8 @@ impl Exchange<'_, '_> {
         }
 
         self.thread.counters.proxy_requests.add(round.requests.len() as u64);
-        if let Some(first) = round.requests.first().filter(|_| !round.is_about_clients()) {
-            self.pass_own(first.position);
-            if let Kind::Blocking | Kind::FanOut(Targets::Written, _) = first.kind {
-                self.blocking =
-                    Some(Blocking::new(matches!(first.kind, Kind::Blocking), &self.thread.routes()));
-                self.flush().await?;
-                self.session.release_invalidations();
-            }
-            match first.kind {
-                _ if !round.shared.is_empty() => Box::pin(self.share(round)).await?,
-                Kind::FanOut(..) | Kind::Scan(_) => Box::pin(self.fan_out(round)).await?,
-                Kind::Position => Box::pin(self.position(first)).await?,
-                Kind::Info(ref sections) => Box::pin(self.info(round, sections.as_args())).await?,
-                Kind::Clients(_) => {}
-                Kind::Plain
-                | Kind::Split(..)
-                | Kind::Publish(_)
-                | Kind::Blocking
-                | Kind::Watch
-                | Kind::Exec(_) => self.by_slot(round).await?,
-            }
-            self.blocking = None;
+        if !round.requests.is_empty() && !round.is_about_clients() {
+            self.send_round(round).await?;
             // The messages of its last request precede the replies that this node writes.
             reads_messages =
                 (is_postponed || self.replies.passed < self.replies.own.len()) && self.interleaves_messages();
@@ -179,23 +159,7 @@ impl Exchange<'_, '_> {
             proxy.has_read_messages =
                 (proxy.has_read_messages || reads_messages) && (is_postponed || self.socket.input.is_ready());
         }
-        self.pass_own(self.replies.own.len());
-        self.replies.own.clear();
-        self.replies.kept.clear();
-        self.replies.passed = 0;
-        // Only now, because an invalidation must follow the reply that it is about.
-        if reads_messages {
-            self.session.client.take_all_pushes(&mut self.replies.ready);
-        } else if self.session.client.is_pushed() {
-            self.session.client.take_pushes(&mut self.replies.ready);
-        }
-        self.session.client.report_forwarded(self.session.db, self.session.last_command);
-        self.send_ready()?;
-        if !self.socket.is_flushed() && self.session.client.is_subscribed() {
-            Box::pin(self.flush_listening()).await?;
-        }
-        self.socket.flush().await?;
-        self.session.release_invalidations();
+        self.send_replies(reads_messages).await?;
         if self.must_pace {
             self.await_broadcast().await?;
         }
@@ -207,7 +171,54 @@ impl Exchange<'_, '_> {
         if self.refused_since.is_some() && self.channels.links.is_stranded() { Err(Closed) } else { Ok(()) }
     }
 
-    /// Waits until the primaries that answer have applied the client's subscriptions.
+    async fn send_round(&mut self, round: &mut Round) -> Result<(), Closed> {
+        let first = &round.requests[0];
+        self.pass_own(first.position);
+        if let Kind::Blocking | Kind::FanOut(Targets::Written, _) = first.kind {
+            self.blocking = Some(Blocking::new(matches!(first.kind, Kind::Blocking), &self.thread.routes()));
+            self.flush().await?;
+            self.session.release_invalidations();
+        }
+        match first.kind {
+            _ if !round.shared.is_empty() => Box::pin(self.share(round)).await?,
+            Kind::FanOut(..) | Kind::Scan(_) => Box::pin(self.fan_out(round)).await?,
+            Kind::Position => Box::pin(self.position(first)).await?,
+            Kind::Info(ref sections) => Box::pin(self.info(round, sections.as_args())).await?,
+            Kind::Clients(_) => {}
+            Kind::Plain
+            | Kind::Split(..)
+            | Kind::Publish(_)
+            | Kind::Blocking
+            | Kind::Watch
+            | Kind::Exec(_) => self.by_slot(round).await?,
+        }
+        self.blocking = None;
+        Ok(())
+    }
+
+    /// Sends the client its remaining replies, and then its pushes.
+    async fn send_replies(&mut self, with_all_pushes: bool) -> Result<(), Closed> {
+        self.pass_own(self.replies.own.len());
+        self.replies.own.clear();
+        self.replies.kept.clear();
+        self.replies.passed = 0;
+        // Only now, because an invalidation must follow the reply that it is about.
+        if with_all_pushes {
+            self.session.client.take_all_pushes(&mut self.replies.ready);
+        } else if self.session.client.is_pushed() {
+            self.session.client.take_pushes(&mut self.replies.ready);
+        }
+        self.session.client.report_forwarded(self.session.db, self.session.last_command);
+        self.send_ready()?;
+        if !self.socket.is_flushed() && self.session.client.is_subscribed() {
+            Box::pin(self.flush_listening()).await?;
+        }
+        self.socket.flush().await?;
+        self.session.release_invalidations();
+        Ok(())
+    }
+
+    /// Waits until the primaries that answer have applied the client's subscriptions, and their earlier messages have arrived.
     async fn await_sync(&mut self) -> Result<(), Closed> {
         self.routes().await;
         let check = owner::message(&[owner::CHECK]);

@@ -101,6 +101,8 @@ impl Exchange<'_, '_> {
             let state = &mut self.channels.open[index].state;
             if let Some((blocking, annotation)) = self.blocking.as_mut().zip(state.suspended.take()) {
                 blocking.suspended = Some(annotation);
+                // It was accepted, so `proxy-timeout` starts over.
+                self.refused_since = None;
             }
             if std::mem::take(&mut state.is_resumed) {
                 self.attach_request();
