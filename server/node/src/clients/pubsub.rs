@@ -30,8 +30,8 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 pub(crate) use self::inbox::Stamp;
 pub(crate) use self::subscriptions::{Kind, Subscriptions, confirm};
 use super::{Client, annotations};
-use crate::sys::clock;
 use crate::sys::memory::Exempt;
+use crate::sys::{clock, headroom};
 
 /// The subscribers of one channel or pattern, in the order in which they connected.
 type Subscribers = BTreeMap<u64, Arc<Client>>;
@@ -213,9 +213,11 @@ enum Reach {
 
 /// A client of a proxy port is subscribed at its entry node and through channels. It is counted by channel, and gets each message one way.
 fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach, words: &[&[u8]]) -> usize {
-    let message = LazyCell::new(|| encode(reach, words));
+    let size = 128 + words.iter().map(|word| word.len()).sum::<usize>();
+    let _encoded = (size >= headroom::LARGE).then(|| Exempt::new(size));
+    let message = LazyCell::new(|| encode(reach, words, size));
     let copy = LazyCell::new(|| {
-        let bytes = Exempt::new(message.len()).attach_to(message.clone());
+        let bytes = Exempt::new(size).attach_to(encode(reach, words, size));
         (inbox::subscription(kind, words[1]), bytes, clock::now())
     });
     let mut count = 0;
@@ -250,13 +252,10 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach, words: &[&[u8]])
     count
 }
 
-fn encode(reach: Reach, words: &[&[u8]]) -> Vec<u8> {
-    let mut message = Vec::with_capacity(128 + words.iter().map(|word| word.len()).sum::<usize>());
-    if let Reach::Forwarded(Stamp { publisher: publisher @ 1.., number, .. }) = reach {
-        annotations::encode(
-            &mut message,
-            &[annotations::STAMP, &publisher.to_be_bytes(), &number.to_be_bytes()],
-        );
+fn encode(reach: Reach, words: &[&[u8]], size: usize) -> Vec<u8> {
+    let mut message = Vec::with_capacity(size);
+    if let Reach::Forwarded(stamp @ Stamp { publisher: 1.., .. }) = reach {
+        annotations::encode_stamp(&mut message, stamp);
     }
     let mut writer = ReplyWriter::new(&mut message, Protocol::Resp3);
     writer.push(words.len());

@@ -22,7 +22,6 @@ use crate::admin::resolve::resolve;
 use crate::admin::{self, Deferral, Flow, audit};
 use crate::clients::Client;
 use crate::state::session::Session;
-use crate::sys::clock;
 use crate::sys::memory::Exempt;
 
 /// A command that has to wait for something.
@@ -48,11 +47,7 @@ impl Deferred {
     }
 
     /// Whether it has nothing to finish for a client that goes away.
-    pub(crate) fn only_waits(&self, thread: &Thread, client: &Client) -> bool {
-        if self.command == Deferral::Paused && client.forwarded.is_some() {
-            // The proxy port hides failovers and migrations.
-            return thread.node.pause.is_requested(clock::now());
-        }
+    pub(crate) fn only_waits(&self) -> bool {
         // A conflict is over in a moment, and a client that closes its sending side still expects its commands to run.
         matches!(self.command, Deferral::Wait | Deferral::WaitAof | Deferral::Paused)
     }

@@ -5,8 +5,9 @@
 //! So the publisher's entry node numbers its messages, and broadcasts a copy of each after the reply. A copy that overtakes its
 //! original is kept, and delivered if the channel ends first.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use nuthatch_proto::ids::Timestamp;
@@ -14,13 +15,16 @@ use parking_lot::MutexGuard;
 
 use super::Kind;
 use crate::clients::Client;
+use crate::sys::memory::Exempt;
 
 /// The most publishers with a message in transit, counted once for each subscription.
 const SOURCES_MAX: usize = 4096;
 
-/// Limits of the kept copies. One without an original for so long was published before the client subscribed.
-const COPIES_MAX: usize = 1024;
-const COPIED_BYTES_MAX: usize = 1024 * 1024;
+/// No copy is kept behind so many bytes of them. Subscribers share the text of a message, but not its overhead.
+const COPIED_BYTES_MAX: usize = 32 * 1024 * 1024;
+const COPY_OVERHEAD: usize = 160;
+
+/// A copy without an original for so long was published before the client subscribed.
 const COPY_AGE_MAX_MS: u64 = 10_000;
 
 /// Identifies a message of a proxy port's client.
@@ -30,6 +34,7 @@ pub(crate) struct Stamp {
     pub(crate) epoch: u64,
     /// Random, one for each connection. 0 for a message of a transaction or script, which is never sent again.
     pub(crate) publisher: u64,
+    /// From 1.
     pub(crate) number: u64,
 }
 
@@ -38,20 +43,30 @@ pub(crate) fn subscription(kind: Kind, name: &[u8]) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one((kind as u8, name))
 }
 
+/// A subscription and a publisher.
+type Source = (u64, u64);
+
 #[derive(Debug)]
-struct Copy {
-    subscription: u64,
-    stamp: Stamp,
+struct Kept {
+    /// Ascends in order of arrival.
+    sequence: u64,
     arrived: Timestamp,
+    epoch: u64,
     message: Bytes,
+    _overhead: Exempt,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    /// By subscription and publisher, the last number that was delivered, while that message may arrive again.
-    delivered: BTreeMap<(u64, u64), u64>,
-    copies: VecDeque<Copy>,
+    /// The last number that was delivered, while that message may arrive again, and the epoch of its latest original.
+    delivered: BTreeMap<Source, (u64, u64)>,
+    /// By source and number.
+    copies: BTreeMap<(Source, u64), Kept>,
     copied_bytes: usize,
+    last_sequence: u64,
+    next_expiry: Timestamp,
+    /// The last copy that did not fit, until its original arrives.
+    dropped: Option<(Source, Stamp)>,
     /// The last epoch whose primary has confirmed that it has sent everything.
     complete_epoch: u64,
     /// No original of an earlier epoch will arrive.
@@ -67,14 +82,11 @@ impl Client {
 impl Inbox {
     /// Whether to deliver a message from the channel.
     pub(crate) fn accept(&mut self, subscription: u64, stamp: Stamp) -> bool {
-        let is_its = |copy: &Copy| {
-            (copy.subscription, copy.stamp.publisher, copy.stamp.number)
-                == (subscription, stamp.publisher, stamp.number)
-        };
-        match self.copies.iter().position(is_its) {
-            Some(index) => self.remove_copy(index).is_some(),
-            None => self.advance(subscription, stamp),
-        }
+        let source = (subscription, stamp.publisher);
+        self.dropped.take_if(|dropped| dropped.0 == source && dropped.1.number <= stamp.number);
+        // Earlier copies can no longer be delivered in order.
+        self.remove_copies((source, 0)..=(source, stamp.number)) == Some(stamp.number)
+            || self.advance(source, stamp.number, stamp.epoch)
     }
 
     /// Whether to deliver a broadcast copy now.
@@ -86,33 +98,45 @@ impl Inbox {
         now: Timestamp,
     ) -> bool {
         let source = (subscription, stamp.publisher);
+        if now >= self.next_expiry {
+            self.expire(now);
+        }
         match self.delivered.get(&source) {
-            // The publisher has its reply, so it does not send the message again.
-            Some(&last) if last == stamp.number => _ = self.delivered.remove(&source),
-            Some(&last) if last > stamp.number => {}
+            // The publisher has its reply from that primary, so it does not send the message again.
+            Some(&last) if last == (stamp.number, stamp.epoch) => _ = self.delivered.remove(&source),
+            Some(&(last, _)) if last >= stamp.number => {}
             _ if stamp.epoch <= self.complete_epoch => {}
-            _ if stamp.epoch < self.open_epoch => return self.advance(subscription, stamp),
+            _ if stamp.epoch < self.open_epoch => return self.advance(source, stamp.number, 0),
+            _ if self.copied_bytes >= COPIED_BYTES_MAX => self.dropped = Some((source, stamp)),
             _ => {
-                self.copied_bytes += message.len();
-                self.copies.push_back(Copy { subscription, stamp, arrived: now, message: message.clone() });
-                while self.copies.len() > COPIES_MAX || self.copied_bytes > COPIED_BYTES_MAX {
-                    self.remove_copy(0);
-                }
+                self.copied_bytes += COPY_OVERHEAD + message.len();
+                self.last_sequence += 1;
+                let kept = Kept {
+                    sequence: self.last_sequence,
+                    arrived: now,
+                    epoch: stamp.epoch,
+                    message: message.clone(),
+                    _overhead: Exempt::new(COPY_OVERHEAD),
+                };
+                self.copies.insert((source, stamp.number), kept);
             }
         }
         false
     }
 
-    /// The channel has ended, so copies take the place of originals.
-    pub(crate) fn detach(&mut self, now: Timestamp, mut deliver: impl FnMut(&[u8])) {
+    /// The channel has ended, so copies take the place of originals. Returns `false` if one that is needed did not fit.
+    pub(crate) fn detach(&mut self, now: Timestamp, mut deliver: impl FnMut(&[u8])) -> bool {
+        self.expire(now);
         self.open_epoch = u64::MAX;
-        while let Some(copy) = self.remove_copy(0) {
-            let is_missing = copy.stamp.epoch > self.complete_epoch
-                && now.0.saturating_sub(copy.arrived.0) < COPY_AGE_MAX_MS;
-            if is_missing && self.advance(copy.subscription, copy.stamp) {
+        self.copied_bytes = 0;
+        let mut copies = Vec::from_iter(std::mem::take(&mut self.copies));
+        copies.sort_unstable_by_key(|(_, copy)| copy.sequence);
+        for ((source, number), copy) in copies {
+            if copy.epoch > self.complete_epoch && self.advance(source, number, 0) {
                 deliver(&copy.message);
             }
         }
+        self.dropped.take().is_none_or(|(_, stamp)| stamp.epoch <= self.complete_epoch)
     }
 
     /// The client has subscribed at the primary of this epoch.
@@ -131,25 +155,36 @@ impl Inbox {
         {
             self.delivered.remove(&source);
         }
-        self.copies.retain(|copy| copy.subscription != subscription);
-        self.copied_bytes = self.copies.iter().map(|copy| copy.message.len()).sum();
+        self.remove_copies(((subscription, 0), 0)..=((subscription, u64::MAX), u64::MAX));
+        self.dropped.take_if(|(source, _)| source.0 == subscription);
     }
 
-    /// Records a delivery, unless this message or a later one of its publisher was delivered.
-    fn advance(&mut self, subscription: u64, stamp: Stamp) -> bool {
-        let source = (subscription, stamp.publisher);
-        if self.delivered.get(&source).is_some_and(|&last| last >= stamp.number) {
-            return false;
-        }
+    /// Records a delivery, unless this message or a later one of its source was delivered. The epoch of a copy counts as 0.
+    fn advance(&mut self, source: Source, number: u64, epoch: u64) -> bool {
         if self.delivered.len() >= SOURCES_MAX {
             self.delivered.pop_first();
         }
-        self.delivered.insert(source, stamp.number);
-        true
+        let last = self.delivered.entry(source).or_default();
+        let is_new = last.0 < number;
+        *last = (number, epoch).max(*last);
+        is_new
     }
 
-    fn remove_copy(&mut self, index: usize) -> Option<Copy> {
-        self.copies.remove(index).inspect(|copy| self.copied_bytes -= copy.message.len())
+    /// Returns the number of the last one.
+    fn remove_copies(&mut self, range: RangeInclusive<(Source, u64)>) -> Option<u64> {
+        let mut last = None;
+        while let Some((&key, copy)) = self.copies.range(range.clone()).next() {
+            self.copied_bytes -= COPY_OVERHEAD + copy.message.len();
+            self.copies.remove(&key);
+            last = Some(key.1);
+        }
+        last
+    }
+
+    fn expire(&mut self, now: Timestamp) {
+        self.next_expiry = Timestamp(now.0 + COPY_AGE_MAX_MS);
+        self.copies.retain(|_, copy| now.0.saturating_sub(copy.arrived.0) < COPY_AGE_MAX_MS);
+        self.copied_bytes = self.copies.values().map(|copy| COPY_OVERHEAD + copy.message.len()).sum();
     }
 }
 
@@ -163,7 +198,7 @@ mod tests {
     const NOW: Timestamp = Timestamp(1);
 
     fn stamp(epoch: u64, number: u8) -> Stamp {
-        Stamp { epoch, publisher: 7, number: number.into() }
+        Stamp { epoch, publisher: 7, number: u64::from(number) + 1 }
     }
 
     /// Interleaves the originals and the copies of one epoch.
@@ -201,6 +236,18 @@ mod tests {
             prop_assert_eq!(heard, Vec::from_iter(0..16));
             prop_assert_eq!(inbox.copied_bytes, 0);
         }
+    }
+
+    #[test]
+    fn a_failure_replays_no_overtaken_copy_and_reports_a_dropped_one() {
+        let mut inbox = Inbox::default();
+        let large = Bytes::from(vec![0; COPIED_BYTES_MAX]);
+        inbox.accept_copy(0, stamp(1, 0), &"early".into(), NOW);
+        assert!(inbox.accept(0, stamp(1, 1)));
+        assert!((1..4).all(|number| !inbox.accept_copy(0, stamp(1, number), &large, NOW)));
+        let mut lengths = Vec::new();
+        assert!(!inbox.detach(NOW, |message| lengths.push(message.len())));
+        assert_eq!(lengths, [large.len()]);
     }
 
     #[test]

@@ -35,11 +35,11 @@ use crate::sys::memory::Exempt;
 /// How many bytes of messages wait for one member: as many as Redis lets wait for a subscriber.
 const QUEUE_MAX: usize = 32 * 1024 * 1024;
 
-/// How many of them go in one call: less than it may carry.
-const CALL_MAX: usize = 8 * 1024 * 1024;
+/// How many of them go in one call, unless one message is longer. The receiver's buffer counts towards its `maxmemory`.
+const CALL_MAX: usize = 1024 * 1024;
 
-/// How many messages go in one call: the thread that delivers them has the metadata group's to pass on too.
-const MESSAGES_MAX: usize = 16_384;
+/// The longest message that is sent whole where [`parts`] are not allowed: less than a call may carry.
+const WHOLE_MAX: usize = 8 * 1024 * 1024;
 
 /// What a message costs beside its bytes.
 const OVERHEAD: usize = 128;
@@ -59,7 +59,7 @@ pub(crate) enum Sender {
 }
 
 pub(crate) fn fits_one_call(channel: &[u8], message: &[u8]) -> bool {
-    channel.len() + message.len() + OVERHEAD <= CALL_MAX
+    channel.len() + message.len() + OVERHEAD <= WHOLE_MAX
 }
 
 /// The queues of one node.
@@ -101,7 +101,7 @@ fn cost(message: &PublishedMessage) -> usize {
 impl Waiting {
     /// The oldest messages, as many as one call carries.
     fn take(&mut self) -> Vec<PublishedMessage> {
-        if self.bytes <= CALL_MAX && self.messages.len() <= MESSAGES_MAX {
+        if self.bytes <= CALL_MAX {
             return std::mem::take(self).messages.into();
         }
         let mut bytes = 0;
@@ -109,7 +109,7 @@ impl Waiting {
             bytes += cost(message);
             bytes <= CALL_MAX
         };
-        let count = self.messages.iter().take(MESSAGES_MAX).take_while(fits).count();
+        let count = self.messages.iter().take_while(fits).count().max(1);
         self.messages.drain(..count).inspect(|message| self.bytes -= cost(message)).collect()
     }
 }
@@ -167,10 +167,10 @@ impl Broadcast {
             PublishedMessage { channel, message: both, in_shard, epoch, publisher, number, part: None };
         let sender_waits = matches!(sender, Sender::Proxy(_)) && epoch == 0;
         let push = |parts: &[_]| queues.iter().filter(|queue| !queue.push(parts, sender_waits)).count();
-        self.drop_some(if cost(&whole) <= CALL_MAX {
-            push(&[whole])
-        } else if self.may_split.load(Ordering::Relaxed) {
+        self.drop_some(if cost(&whole) > CALL_MAX && self.may_split.load(Ordering::Relaxed) {
             push(&parts::split(whole, clock::seed().unwrap_or_default(), CALL_MAX / 8))
+        } else if cost(&whole) <= WHOLE_MAX {
+            push(&[whole])
         } else {
             queues.len()
         });
@@ -315,13 +315,13 @@ mod tests {
     #[tokio::test]
     async fn a_burst_leaves_in_several_calls_and_a_full_queue_takes_nothing_more() {
         let (queue, half) = (Queue::default(), || message(CALL_MAX / 2 - cost(&message(0))));
-        assert!((0..8).all(|_| queue.push(&[half()], false)));
+        assert!((0..64).all(|_| queue.push(&[half()], false)));
         assert!(!queue.push(&[message(0)], false));
-        for _ in 0..4 {
+        for _ in 0..32 {
             assert_eq!(queue.pop().await.len(), 2);
         }
         assert!((0..200_000).all(|_| queue.push(&[message(1)], false)));
-        assert_eq!(queue.pop().await.len(), MESSAGES_MAX);
+        assert_eq!(queue.pop().await.len(), CALL_MAX / cost(&message(1)));
     }
 
     #[test]
@@ -339,7 +339,7 @@ mod tests {
         broadcast.publish(Sender::Local, b"a", b"alone");
         assert_eq!(broadcast.dropped(), 0);
         broadcast.queues.store(Arc::new(vec![Arc::default(), Arc::default()]));
-        broadcast.publish(Sender::Local, b"a", &vec![0; CALL_MAX]);
+        broadcast.publish(Sender::Local, b"a", &vec![0; WHOLE_MAX]);
         broadcast.publish(Sender::Local, b"a", b"small");
         assert_eq!(broadcast.dropped(), 2);
     }

@@ -104,9 +104,15 @@ impl Channel {
             if let Some(end) = self.end {
                 return Poll::Ready(Err(end));
             }
+            if let Some(stamp) = annotations::stamp(&self.received) {
+                self.state.incoming_stamp = Some(stamp);
+                self.scanner = Scanner::default();
+                self.received.consume(annotations::STAMP_LEN);
+            }
             match self.scanner.scan(&self.received) {
-                Ok(Some(len)) if self.received[0] == b'>' && self.take_annotation(len) => {
-                    self.received.consume(len)
+                Ok(Some(len)) if annotations::is_annotation(&self.received[..len]) => {
+                    self.apply_annotation(len);
+                    self.received.consume(len);
                 }
                 Ok(Some(len)) if self.relay_push(client, &self.received[..len]) => {
                     self.state.incoming_stamp = None;
@@ -135,8 +141,11 @@ impl Channel {
         if self.end.replace(end).is_some() || self.state.is_query {
             return;
         }
-        if self.state.is_attached {
-            client.inbox().detach(clock::now(), |message| client.push_array(message));
+        if self.state.is_attached
+            && !client.inbox().detach(clock::now(), |message| client.push_array(message))
+        {
+            // Only this tells the subscriber that it has missed a message.
+            client.disconnect(Limit::OutputBuffer);
         }
         match end {
             // By CLIENT KILL or a limit at the owner.
@@ -146,29 +155,21 @@ impl Channel {
         }
     }
 
-    /// Whether the next push, which has that length, is an annotation.
-    fn take_annotation(&mut self, len: usize) -> bool {
-        let mut words = elements(&self.received[..len]).map(string);
-        let is_annotation = words.next() == Some(annotations::NAME);
-        if is_annotation {
-            let [verb, first, second, third] = std::array::from_fn(|_| words.next().unwrap_or_default());
-            let number = |word| annotations::number(word).unwrap_or_default();
-            match verb {
-                annotations::RESULT => self.state.is_result = true,
-                annotations::RESUMED => self.state.is_resumed = true,
-                annotations::SUSPENDED => self.state.suspended = Some(self.received[..len].to_vec()),
-                annotations::STAMP => {
-                    self.state.incoming_stamp =
-                        Some(Stamp { epoch: 0, publisher: number(first), number: number(second) });
-                }
-                annotations::PUBLISHED => {
-                    self.links.broadcast(Stamp { epoch: number(first), ..Stamp::default() }, [second, third]);
-                    self.state.must_pace |= number(first) == 0;
-                }
-                _ => {}
+    /// It is the next `len` bytes.
+    fn apply_annotation(&mut self, len: usize) {
+        let mut words = elements(&self.received[..len]).skip(1).map(string);
+        let mut next = || words.next().unwrap_or_default();
+        match next() {
+            annotations::RESULT => self.state.is_result = true,
+            annotations::RESUMED => self.state.is_resumed = true,
+            annotations::SUSPENDED => self.state.suspended = Some(self.received[..len].to_vec()),
+            annotations::PUBLISHED => {
+                let epoch = annotations::number(next()).unwrap_or_default();
+                self.links.broadcast(Stamp { epoch, ..Stamp::default() }, [next(), next()]);
+                self.state.must_pace |= epoch == 0;
             }
+            _ => {}
         }
-        is_annotation
     }
 
     /// Whether the value is a push. One that the client no longer expects is dropped: it would be taken for a reply.
