@@ -85,3 +85,16 @@ fn the_requests_of_a_client_that_leaves_run_as_on_one_server() {
     let observer = &mut nodes[2].connect_proxy();
     eventually("every write has run", || run(observer, "GET b") == sent.to_string());
 }
+
+#[test]
+fn the_requests_of_a_client_that_leaves_during_an_outage_do_not_run_later() {
+    let mut nodes = trio(&["--cluster-failover-timeout", "5000"]);
+    nodes[0].kill();
+    for request in ["SET a old", "BLPOP jobs 0"] {
+        nodes[1].connect_proxy().send_line(request);
+    }
+    let client = &mut nodes[1].connect_proxy();
+    assert_eq!(run(client, "GET a; RPUSH jobs job"), "nil; 1");
+    eventually("the others are gone", || nodes[1].number("proxy_port_clients") == 1);
+    assert_eq!(run(client, "GET a; LLEN jobs"), "nil; 1");
+}

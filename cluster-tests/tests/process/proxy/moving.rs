@@ -84,6 +84,19 @@ fn a_watch_outlasts_planned_failovers_and_misses_no_change() {
 }
 
 #[test]
+fn a_new_primary_does_not_wait_for_a_client_that_stops_reading() {
+    let nodes = trio(&[]);
+    let mut stalled = nodes[2].connect_proxy();
+    run_all(&mut stalled, "SETRANGE large 1000000 x; WATCH a");
+    stalled.send("GET large\r\n".repeat(100));
+    assert_eq!(stalled.line(), "$1000001");
+    nodes.fail_over(1);
+    run_all(&mut nodes[2].connect_proxy(), "SET a 1");
+    nodes.settle();
+    assert!(!nodes[1].log().contains("Taking writes before"));
+}
+
+#[test]
 fn an_error_of_a_script_is_no_refusal() {
     let nodes = two_shards(&[]);
     let client = &mut nodes[0].connect_proxy();

@@ -321,7 +321,7 @@ impl<'a> Connection<'a> {
         let stake = deferred.stake.or_else(|| self.stake()).filter(|_| writes);
         let Self { thread, socket, session, .. } = self;
         let client = Arc::clone(&session.client);
-        let on_eof = if deferred.only_waits(thread, &client) { OnEof::Close } else { OnEof::Continue };
+        let on_eof = if deferred.only_waits() { OnEof::Close } else { OnEof::Continue };
         // What a script publishes comes behind its reply, also to its own client, who is told of nothing else meanwhile.
         let may_push = deferred.command != Deferral::Script;
         let (mut replies, mut held) = (Vec::new(), None);

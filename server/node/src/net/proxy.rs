@@ -29,11 +29,13 @@ use std::time::{Duration, Instant};
 
 use nuthatch_proto::internal::command_table::Targets;
 use nuthatch_proto::resp::ReplyWriter;
+use tokio::time::timeout;
 
 use self::blocking::Blocking;
 pub(super) use self::channels::Channels;
 pub(super) use self::links::Links;
 use super::socket::{Closed, OnEof, Socket};
+use crate::cluster::metadata::reattach::Attachment;
 use crate::dispatch::forward::owner;
 use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Thread};
 use crate::state::proxy::{Kind, Request, Round};
@@ -50,6 +52,9 @@ const UNCERTAIN: &[u8] =
 
 /// The delay before a retry grows with the time waited, within this range. A new topology ends it.
 const RETRY_DELAY: Range<Duration> = Duration::from_millis(1)..Duration::from_millis(50);
+
+/// A new primary waits so long for a client to take its replies, which it must do before it can move.
+const SLOW_READER: Duration = Duration::from_millis(100);
 
 /// A connection's buffers for replies.
 #[derive(Default)]
@@ -213,7 +218,7 @@ impl Exchange<'_, '_> {
         if !self.socket.is_flushed() && self.session.client.is_subscribed() {
             Box::pin(self.flush_listening()).await?;
         }
-        self.socket.flush().await?;
+        self.await_reader().await?;
         self.session.release_invalidations();
         Ok(())
     }
@@ -284,11 +289,14 @@ impl Exchange<'_, '_> {
         if Rc::ptr_eq(routes, &self.thread.routes()) {
             self.socket.wait(OnEof::Continue, |cx| wakeup.as_mut().poll(cx)).await?;
         }
-        let is_abandoned = match &self.blocking {
-            Some(blocking) if blocking.was_blocked() => self.must_cancel()?,
-            // The client may repeat the request on another connection.
-            Some(_) | None => self.socket.has_timed_out() && self.has_met_failure,
+        let is_cancelled = match &self.blocking {
+            Some(blocking) => {
+                self.socket.has_timed_out() || (blocking.was_blocked() && self.must_cancel()?)
+            }
+            None => false,
         };
+        // A client that has left during an outage may repeat the request on another connection.
+        let is_abandoned = is_cancelled || (self.socket.has_eof() && self.has_met_failure);
         if is_abandoned { Err(Closed) } else { Ok(()) }
     }
 
@@ -335,6 +343,20 @@ impl Exchange<'_, '_> {
 
     async fn flush(&mut self) -> Result<(), Closed> {
         self.send_ready()?;
+        self.await_reader().await
+    }
+
+    /// Waits until the client has taken its replies.
+    async fn await_reader(&mut self) -> Result<(), Closed> {
+        if self.socket.is_flushed() {
+            return self.socket.flush().await;
+        }
+        if let Ok(flushed) = Box::pin(timeout(SLOW_READER, self.socket.flush())).await {
+            return flushed;
+        }
+        let request = self.blocking.as_ref().and_then(|blocking| blocking.attachment.as_ref());
+        let _excused =
+            [self.channels.attachment.as_ref(), request].map(|attachment| attachment.map(Attachment::excuse));
         self.socket.flush().await
     }
 

@@ -229,10 +229,7 @@ impl<'a> Socket<'a> {
             if let Poll::Ready(done) = poll(self, cx) {
                 return Poll::Ready(Ok(done));
             }
-            if on_eof == OnEof::Close
-                && self.client.forwarded.is_some()
-                && self.input.starts_with(owner::CANCEL)
-            {
+            if on_eof == OnEof::Close && self.client.forwarded.is_some() && self.is_cancelled() {
                 return Poll::Ready(Err(Closed));
             }
             if self.input.len() >= READ_AHEAD_AT_ONCE {
@@ -249,6 +246,12 @@ impl<'a> Socket<'a> {
             if on_eof == OnEof::Close { Poll::Ready(Err(Closed)) } else { Poll::Pending }
         })
         .await
+    }
+
+    /// Whether the entry node of a forwarded client has ended the wait.
+    fn is_cancelled(&self) -> bool {
+        let is_delayed = || self.client.is_paused() && !self.thread.node.pause.is_requested(clock::now());
+        self.input.starts_with(owner::CANCEL) || (self.input.starts_with(owner::FINISH) && !is_delayed())
     }
 
     pub(super) fn has_eof(&self) -> bool {

@@ -36,7 +36,7 @@ pub(crate) enum Attached {
 
 /// How many of this node's proxy clients have state at the primary of each epoch.
 #[derive(Debug, Default)]
-pub(crate) struct Attachments(Mutex<BTreeMap<(Epoch, Attached), usize>>);
+pub(crate) struct Attachments(Mutex<BTreeMap<(Epoch, Attached), isize>>);
 
 /// Counts as one of them until it is dropped.
 pub(crate) struct Attachment {
@@ -45,19 +45,39 @@ pub(crate) struct Attachment {
     pub(crate) kind: Attached,
 }
 
+/// An attachment that does not count until this is dropped.
+pub(crate) struct Excused<'a>(&'a Attachment);
+
 impl Attachments {
     pub(crate) fn add(self: &Arc<Self>, epoch: Epoch, kind: Attached) -> Attachment {
-        *self.0.lock().entry((epoch, kind)).or_default() += 1;
-        Attachment { all: Arc::clone(self), epoch, kind }
+        let attachment = Attachment { all: Arc::clone(self), epoch, kind };
+        attachment.count(1);
+        attachment
+    }
+}
+
+impl Attachment {
+    pub(crate) fn excuse(&self) -> Excused<'_> {
+        self.count(-1);
+        Excused(self)
+    }
+
+    fn count(&self, change: isize) {
+        let mut counts = self.all.0.lock();
+        *counts.entry((self.epoch, self.kind)).or_default() += change;
+        counts.retain(|_, count| *count > 0);
     }
 }
 
 impl Drop for Attachment {
     fn drop(&mut self) {
-        self.all.0.lock().retain(|key, count| {
-            *count -= usize::from(*key == (self.epoch, self.kind));
-            *count > 0
-        });
+        self.count(-1);
+    }
+}
+
+impl Drop for Excused<'_> {
+    fn drop(&mut self) {
+        self.0.count(1);
     }
 }
 

@@ -62,8 +62,10 @@ pub(crate) const DETACH: &[u8] = b"detach";
 pub(crate) const WATCH: &[u8] = b"watch";
 /// The next transaction depends on watched keys.
 pub(crate) const WATCHED: &[u8] = b"watched";
-/// Encoded, because a blocked connection looks for it in its input, and treats it as the end of that.
+/// Closes the channel if the previous command still waits. Encoded, because a waiting connection looks for it in its input.
 pub(crate) const CANCEL: &[u8] = b"*2\r\n$5\r\nPROXY\r\n$6\r\ncancel\r\n";
+/// The same, except that a command which a failover or migration holds back still runs.
+pub(crate) const FINISH: &[u8] = b"*2\r\n$5\r\nPROXY\r\n$6\r\nfinish\r\n";
 
 const DURABILITIES: [(u8, Durability); 2] = [(b'a', Durability::Async), (b's', Durability::Insync)];
 const TRACKING: [(u8, Mode); 4] =
@@ -217,7 +219,7 @@ pub(in crate::dispatch) fn apply(
         }
         (WATCHED, ..) => watch::require(env, session),
         // The command has ended by itself.
-        (b"cancel", ..) => {}
+        (b"cancel" | b"finish", ..) => {}
         _ => return Flow::Close,
     }
     Flow::Done

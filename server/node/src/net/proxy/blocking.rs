@@ -29,7 +29,7 @@ pub(super) struct Blocking {
     is_supported: bool,
     /// The epoch of the primary that it was last sent to, in the single layout.
     epoch: Option<Epoch>,
-    attachment: Option<Attachment>,
+    pub(super) attachment: Option<Attachment>,
 }
 
 impl Blocking {
@@ -80,7 +80,12 @@ impl Exchange<'_, '_> {
         let mut on_eof = OnEof::Close;
         loop {
             if on_eof == OnEof::Close && self.must_cancel()? {
-                self.channels.open[index].pipe.write(owner::CANCEL);
+                let expects_reply = self.socket.has_eof() && !self.socket.has_timed_out();
+                self.channels.open[index].pipe.write(if expects_reply {
+                    owner::FINISH
+                } else {
+                    owner::CANCEL
+                });
                 on_eof = OnEof::Continue;
             }
             let (channels, kept) = (&mut *self.channels, &mut self.replies.kept);

@@ -93,9 +93,12 @@ impl Exchange<'_, '_> {
     ) -> Result<bool, Closed> {
         let mut primaries = routes.primaries.clone();
         if state.targets == Targets::Written {
+            for node in Vec::from_iter(self.channels.former_writes.primaries(routes)) {
+                let index = self.channels.to(node);
+                self.channels.open[index].state.has_written = true;
+            }
             let written = self.channels.open.iter().filter(|channel| channel.state.has_written);
             let mut nodes: Vec<_> = written.map(|channel| channel.node).collect();
-            nodes.extend(self.channels.former_writes.primaries(routes));
             nodes.extend(routes.owner(routes.home).filter(|_| nodes.is_empty()));
             primaries.retain(|node, _| nodes.contains(node));
         }
