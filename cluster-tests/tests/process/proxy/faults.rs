@@ -158,3 +158,23 @@ fn a_removed_node_of_the_single_layout_sends_clients_of_several_slots_away() {
     assert!(reply.starts_with("-CLUSTERDOWN"), "{reply}");
     client.expect_closed();
 }
+
+#[test]
+fn a_removed_node_keeps_no_client_that_only_listens() {
+    let nodes = Cluster::start(SERVER, Shape::Single(2), &[]);
+    let listen = |commands| {
+        let mut client = nodes[1].connect_proxy();
+        run_all(&mut client, commands);
+        client
+    };
+    let listeners = ["SUBSCRIBE news", "MONITOR"].map(listen);
+    crate::subcommands::succeed(&format!("remove {} {}", nodes[0].address(), nodes[1].address()));
+    eventually("the node is blank", || nodes[1].signature().len() == 1);
+    eventually("they are disconnected", || {
+        let clients = nodes[1].run("CLIENT LIST");
+        !clients.contains("cmd=subscribe") && !clients.contains("cmd=monitor")
+    });
+    drop(listeners);
+    nodes[1].ok("CONFIG SET proxy-timeout 1");
+    listen("SUBSCRIBE news").expect_closed();
+}

@@ -172,8 +172,10 @@ impl Exchange<'_, '_> {
         if self.suits_replicas(round) && !self.knows_position() && !Box::pin(self.fetch_position()).await? {
             self.pause_replica_reads();
         }
+        let is_unserved =
+            self.refused_since.is_some() || (self.channels.open.is_empty() && self.channels.is_listening());
         // Its next connection may reach a member.
-        if self.refused_since.is_some() && self.channels.links.is_stranded() { Err(Closed) } else { Ok(()) }
+        if is_unserved && self.channels.links.is_stranded() { Err(Closed) } else { Ok(()) }
     }
 
     async fn send_round(&mut self, round: &mut Round) -> Result<(), Closed> {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
+use nuthatch_cluster::topology::GroupId;
 use nuthatch_lua::Digest;
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
 use tokio::time::timeout;
@@ -52,6 +53,8 @@ pub(in crate::net) struct Channels {
     pub(super) is_stale: bool,
     /// The topology of that refresh.
     refreshed: LogIndex,
+    /// Its cluster, if that had slots.
+    cluster: Option<GroupId>,
     pub(super) reads: Reads,
     /// When a listening client next looks at the topology, and whether that is because a channel has failed.
     wakeup: Option<(Wakeup, bool)>,
@@ -75,6 +78,7 @@ impl Channels {
             publisher: None,
             is_stale: false,
             refreshed: LogIndex::default(),
+            cluster: None,
             reads: Reads::default(),
             wakeup,
         }
@@ -138,7 +142,7 @@ impl Channels {
         self.open.iter().for_each(|channel| channel.pipe.write(message));
     }
 
-    fn is_listening(&self) -> bool {
+    pub(super) fn is_listening(&self) -> bool {
         self.is_broadcast || self.client.is_restricted()
     }
 
@@ -171,6 +175,11 @@ impl Channels {
     pub(super) fn refresh(&mut self, cx: &Context<'_>, routes: &Routes) {
         let is_new = std::mem::replace(&mut self.refreshed, routes.topology.applied()) != self.refreshed;
         self.is_stale = false;
+        if self.is_listening() && self.cluster.is_some_and(|cluster| cluster != routes.topology.origin()) {
+            // This node was removed. Nothing else would tell the client that it misses messages.
+            self.client.kill();
+        }
+        self.cluster = (!routes.primaries.is_empty()).then(|| routes.topology.origin());
         self.relay_pushes(cx);
         self.open.retain_mut(|channel| {
             let is_replaced = is_new && routes.epoch_of(channel.node) != channel.state.epoch;
