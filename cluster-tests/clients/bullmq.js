@@ -47,7 +47,8 @@ async function main() {
   await done;
   const perJob = ((await cpuSeconds(nodes)) - before) / JOBS;
 
-  const events = new QueueEvents(name, options);
+  // waitUntilReady returns before the first XREAD is sent, so the default `$` can miss a job's end.
+  const events = new QueueEvents(name, { ...options, lastEventId: '0' });
   await events.waitUntilReady();
   const [urgent, late, flaky] = await queue.addBulk([
     { name: 'urgent', data: { n: 1 }, opts: { priority: 1 } },
