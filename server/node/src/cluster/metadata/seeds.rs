@@ -2,7 +2,7 @@
 //!
 //! If one of them is a member of a cluster, the node joins that. If all are alone, somebody must be the first: a seed
 //! that is not looking for a cluster itself is joined at once; among those that are looking, each joins the one with
-//! the smallest id; and who knows of no smaller one looks no longer, but stays to be joined. So the same list of seeds
+//! the smallest id; and a seed that knows of no smaller one looks no longer, but stays to be joined. So the same list of seeds
 //! can be given to all nodes, were it only the first of them.
 //!
 //! A node that is a member already, and hears no leader, asks the seeds for members whose addresses have changed: after a
@@ -241,6 +241,8 @@ fn advise(me: NodeId, answers: &[(PeerAddress, ProbeResponse)], patient: bool) -
     match smallest {
         _ if patient => Advice::Wait,
         Some((id, target)) if id < me => Advice::Join(target),
+        // This node is no seed, so the seeds may found a cluster without ever asking it.
+        Some(_) if others().count() == answers.len() => Advice::Wait,
         Some(_) | None => Advice::Stay,
     }
 }
@@ -274,6 +276,12 @@ mod tests {
         check(&[(1, 1, true), (7, 1, false)], true, "join h:7");
         check(&[(3, 1, true), (2, 1, true), (ME, 1, true)], false, "join h:2");
         check(&[(3, 1, true), (2, 1, true)], true, "Wait");
+    }
+
+    #[test]
+    fn a_node_that_is_no_seed_waits_for_the_seeds_whatever_its_id() {
+        check(&[(6, 1, true)], false, "Wait");
+        check(&[(6, 1, true), (7, 1, true)], false, "Wait");
     }
 
     #[test]
