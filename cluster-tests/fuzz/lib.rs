@@ -34,6 +34,8 @@ mod position_token;
 #[cfg(test)]
 mod rdb_file;
 #[cfg(test)]
+mod receipts;
+#[cfg(test)]
 mod redis_aof;
 #[cfg(test)]
 mod request_decode;

@@ -24,7 +24,7 @@ const RELEASED_FIELDS: [&[&str]; 2] = [&["store", "context"], &["store", "tuning
 #[rustfmt::skip]
 const DISPATCH_LAYERS: &[&str] = &[
     "asked", "window", "gather", "intake", "scheduler", "ledger", "refusal", "status", "runner", "job", "thread",
-    "command", "env", "wait", "eviction", "reply", "track",
+    "command", "env", "wait", "eviction", "receipt", "reply", "track",
     "account", "reject", "resolve", "authorize", "forward", "route", "admit",
     "expiry", "migrate", "deferred",
     "batch", "execute", "block", "request", "script", "transaction",

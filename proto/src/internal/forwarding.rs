@@ -28,8 +28,15 @@ mod tests {
         let hello =
             Hello { from: "a".into(), thread: 2, to: "b".into(), secret: "s".into(), credentials: None };
         assert_eq!(decode(&mut bytes, 100), Ok(Some(hello)));
-        let frame =
-            Frame { channel: 1, client: 7, address: "x".into(), data: "hi".into(), credit: 9, close: true };
+        let frame = Frame {
+            channel: 1,
+            client: 7,
+            address: "x".into(),
+            data: "hi".into(),
+            credit: 9,
+            close: true,
+            ..Frame::default()
+        };
         assert_eq!(decode(&mut bytes, 100), Ok(Some(frame)));
     }
 }

@@ -4,5 +4,6 @@
 //! requests are sent again.
 
 pub mod frame;
+pub(crate) mod receipts;
 pub mod replies;
 pub mod retry;

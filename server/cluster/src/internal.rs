@@ -13,6 +13,11 @@ pub use crate::topology::property::{Property, Seeds};
 pub use crate::topology::proposal::apply::Proposal;
 pub use crate::topology::scripts::ScriptRecords;
 
+/// Recovers the outcome of forwarded requests after a failover.
+pub mod receipts {
+    pub use crate::forwarding::receipts::*;
+}
+
 /// The present values of properties.
 pub mod property {
     pub use crate::topology::property::codec::read::*;

@@ -31,6 +31,7 @@ pub(crate) mod ports;
 mod profile;
 pub(crate) mod property;
 pub mod proposal;
+mod proxy_nodes;
 pub mod rejected;
 pub(crate) mod scripts;
 pub mod shard;
@@ -83,6 +84,7 @@ pub struct Topology {
     changed: LogIndex,
     last_raft_id: RaftId,
     nodes: BTreeMap<NodeId, Node>,
+    proxy_nodes: Arc<BTreeMap<NodeId, Node>>,
     /// Ascending by id; a slot names its owner by the place here.
     shards: Vec<Shard>,
     slots: Arc<SlotTable>,
@@ -114,6 +116,7 @@ impl Topology {
             changed: index,
             last_raft_id: RaftId(0),
             nodes: BTreeMap::new(),
+            proxy_nodes: Arc::default(),
             shards: Vec::new(),
             slots: Arc::new(SlotTable::default()),
             tombstones: BTreeMap::new(),
@@ -172,14 +175,14 @@ impl Topology {
         self.shards.iter().map(Shard::shown_epoch).max().unwrap_or_default()
     }
 
-    /// The members, ascending by id.
+    /// The members, ascending by id. Proxy-only nodes are not among them.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Node> + Clone {
         self.nodes.values()
     }
 
-    /// A member by its id.
+    /// A member or a proxy-only node by its id.
     pub fn node(&self, id: NodeId) -> Option<&Node> {
-        self.nodes.get(&id)
+        self.nodes.get(&id).or_else(|| self.proxy_nodes.get(&id))
     }
 
     /// Whether that incarnation is its node's current one, and not declared failed.
@@ -210,7 +213,7 @@ impl Topology {
 
     /// The shard that a member belongs to.
     pub fn shard_of(&self, node: NodeId) -> Option<&Shard> {
-        self.shard(self.node(node)?.shard)
+        self.shard(self.nodes.get(&node)?.shard)
     }
 
     /// Who owns the slot. Two array reads: this stands on the path of every command.
@@ -314,6 +317,7 @@ impl Topology {
             (self.nodes.values().all(|node| !node.witness || has_nothing(node)), "a witness has no data"),
             (self.nodes.len() <= MAX_NODES, "members are bounded"),
             (self.tombstones.len() <= MAX_TOMBSTONES, "tombstones are bounded"),
+            (self.proxy_nodes_are_valid(), "proxy-only nodes are bounded, and have no other role"),
             (self.settings_fit(), "settings are bounded"),
             (users::fit(&self.users), "users are bounded"),
             (self.libraries.fit(), "libraries are bounded"),

@@ -118,6 +118,7 @@ impl Config {
         };
         let mut values = Values::default();
         errors.extend(lines.iter().filter_map(|line| values.apply(line).err()));
+        values.apply_proxy_only_defaults();
         values.make_paths_absolute();
         let external = secrets::resolve(&mut values, &lines, environment, errors);
         let settings = values.settings().map_err(|first| {

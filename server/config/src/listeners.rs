@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::error::ConfigError;
+use crate::options;
 use crate::service::ServiceSettings;
 use crate::values::Values;
 
@@ -40,6 +41,15 @@ pub struct ProxySettings {
     pub strict_order: bool,
     /// `proxy-split-transactions`.
     pub split_transactions: bool,
+    /// `proxy-only`.
+    #[doc(hidden)]
+    pub only: bool,
+    /// `proxy-resend`.
+    #[doc(hidden)]
+    pub resends: bool,
+    /// `proxy-uncertain close`.
+    #[doc(hidden)]
+    pub closes_if_uncertain: bool,
 }
 
 impl ServiceSettings {
@@ -70,12 +80,48 @@ impl Values {
             port: self.number("proxy-port"),
             tls_port: self.number("tls-proxy-port"),
             timeout: Duration::from_millis(self.number("proxy-timeout")),
+            only: self.yes("proxy-only"),
+            resends: self.yes("proxy-resend"),
+            closes_if_uncertain: self.text("proxy-uncertain") == "close",
             strict_order: self.text("proxy-order") == "strict",
             split_transactions: self.yes("proxy-split-transactions"),
         }
     }
 
+    /// Gives a proxy-only node its own defaults. It has `databases` in either layout, because it learns the layout later.
+    pub(crate) fn apply_proxy_only_defaults(&mut self) {
+        if !self.yes("proxy-only") {
+            return;
+        }
+        let databases = self.text("databases").to_owned();
+        for (name, value) in
+            [("cluster-enabled", "yes"), ("io-threads", "1"), ("cluster-databases", &databases)]
+        {
+            if let Some(id) = options::find(name).filter(|&id| !self.is_given(id)) {
+                let _ = self.set(id, value);
+            }
+        }
+    }
+
+    fn check_proxy_only(&self) -> Result<(), ConfigError> {
+        let proxy = self.proxy();
+        let reason = match () {
+            () if !proxy.only => return Ok(()),
+            () if self.text("join").trim_matches([' ', ',']).is_empty() => {
+                "requires join, with the addresses of some members"
+            }
+            () if proxy.port == 0 && proxy.tls_port == 0 => "requires proxy-port or tls-proxy-port",
+            () if self.yes("witness") => "a witness votes and a proxy-only node does not; choose one",
+            () if (1..5).contains(&self.number::<u32>("cluster-max-version")) => {
+                "requires a cluster-max-version of at least 5"
+            }
+            () => return Ok(()),
+        };
+        Err(ConfigError::Conflict { name: "proxy-only", reason: reason.to_owned() })
+    }
+
     pub(crate) fn check_listeners(&self) -> Result<(), ConfigError> {
+        self.check_proxy_only()?;
         let conflict = |name, reason: &str| Err(ConfigError::Conflict { name, reason: reason.to_owned() });
         // Events separate their words by spaces, and INFO its fields by commas.
         let master = self.text("sentinel-master-name");

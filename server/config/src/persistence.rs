@@ -84,7 +84,8 @@ impl Settings {
 
 impl Values {
     pub(crate) fn persistence(&self) -> Result<PersistenceSettings, ConfigError> {
-        let (appendonly, dirname) = (self.yes("appendonly"), self.text("appenddirname"));
+        let appendonly = self.yes("appendonly") && !self.yes("proxy-only");
+        let dirname = self.text("appenddirname");
         if appendonly && Path::new(dirname).file_name().is_none_or(|name| name != dirname) {
             let reason = "it must be a name, not a path; use `dir` to choose the location".to_owned();
             return Err(ConfigError::Conflict { name: "appenddirname", reason });

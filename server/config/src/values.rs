@@ -188,7 +188,7 @@ impl Values {
             persistence: self.persistence()?,
             service: self.service(),
             tls,
-            save_points: save_points(self.text("save")),
+            save_points: if self.yes("proxy-only") { Vec::new() } else { save_points(self.text("save")) },
             cluster,
         })
     }

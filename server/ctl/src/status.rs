@@ -200,6 +200,9 @@ impl fmt::Display for Report<'_> {
                 let lag = self.standby_lag_seconds.map(|lag| format!(", lag {lag:.3} s")).unwrap_or_default();
                 writeln!(f, "Standby role: {role}{lag}")?;
             }
+            if let Some(count) = cluster.info.get("cluster_proxy_only_nodes") {
+                writeln!(f, "Proxy-only nodes: {}", count.escape_debug())?;
+            }
             let leader = self.leader.map_or("none", |id| cluster.address_of(id));
             writeln!(f, "Raft leader: {leader}, {}\n", count(self.voters.unwrap_or(0) as usize, "voter"))?;
         }

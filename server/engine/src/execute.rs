@@ -56,7 +56,7 @@ pub fn execute(
             slots
         }
     };
-    together(command, cx, |cx| answer(command, cx, &mut slots, args, reply));
+    together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
     slots.note_reads(cx);
     Ok(())
 }
@@ -80,7 +80,7 @@ impl Engine {
         }
         cx.touched.set_noting(slots.is_attended());
         // Who waits for a key has it in the same moment.
-        together(command, cx, |cx| {
+        together(command, cx, reply, |cx, reply| {
             answer_followed(command, cx, &mut slots, args, reply);
             cx.touched.set_noting(false);
             self.end_unit(cx);
@@ -137,13 +137,19 @@ pub fn execute_keyspace(
 
 /// Does the work of a command under its locks, and says that its effects belong together if there may be several.
 #[inline]
-fn together<'c>(command: DataCommand, cx: &mut Context<'c>, work: impl FnOnce(&mut Context<'c>)) {
-    let single = command::tells_once(command);
+fn together<'c>(
+    command: DataCommand,
+    cx: &mut Context<'c>,
+    reply: &mut ReplyWriter<'_>,
+    work: impl FnOnce(&mut Context<'c>, &mut ReplyWriter<'_>),
+) {
+    let single = command::tells_once(command) && cx.on_reply.is_none();
     if !single {
         cx.sink().join();
     }
-    work(cx);
+    work(cx, reply);
     if !single {
+        cx.on_reply.inspect(|observer| observer(reply));
         cx.sink().part();
     }
 }

@@ -1,6 +1,7 @@
 //! What only Nuthatch's own crates use. Any release may change it.
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
 use crate::base::rng::Rng;
@@ -34,6 +35,12 @@ impl<'a> Context<'a> {
         let mut cx = Self::without_sink(now, stats, rng);
         cx.sink = Some(sink);
         cx
+    }
+
+    /// Has [`execute`] and [`execute_or_wait`] show the reply between [`EffectSink::join`] and [`EffectSink::part`].
+    #[inline]
+    pub fn on_reply(&mut self, observer: &'a dyn Fn(&ReplyWriter<'_>)) {
+        self.on_reply = Some(observer);
     }
 
     /// Sets whether the engine calls [`EffectSink::note_read`].

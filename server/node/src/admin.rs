@@ -329,6 +329,7 @@ pub(crate) async fn wait(
         | Deferral::Renamed
         | Deferral::Forwarding
         | Deferral::Position
+        | Deferral::Receipts
         | Deferral::Element
         | Deferral::Conflict(_)
         | Deferral::Draining

@@ -64,6 +64,7 @@ pub(crate) struct Client {
     pub(crate) forwarded: Option<Box<Forwarded>>,
     annotations: OnceLock<Box<Mutex<annotations::Pending>>>,
     inbox: OnceLock<Box<Mutex<pubsub::inbox::Inbox>>>,
+    uncommitted: OnceLock<Box<Mutex<Option<pubsub::commit::Uncommitted>>>>,
     /// When it connected.
     pub(crate) created: Timestamp,
     /// Its descriptor's number, for the eye.
@@ -181,6 +182,7 @@ impl Client {
             forwarded: None,
             annotations: OnceLock::new(),
             inbox: OnceLock::new(),
+            uncommitted: OnceLock::new(),
             laddr,
             created: now,
             fd,

@@ -22,6 +22,7 @@ mod window;
 mod command;
 mod env;
 mod eviction;
+mod receipt;
 mod reply;
 mod track;
 mod wait;

@@ -15,6 +15,7 @@ pub(crate) mod session;
 pub(crate) mod shared;
 pub(crate) mod shutdown;
 pub(crate) mod split;
+pub(crate) mod stamped;
 
 use std::io;
 use std::sync::atomic::AtomicBool;

@@ -80,11 +80,11 @@ fn a_connection_outlives_planned_and_unplanned_failovers() {
     unlucky.send("INCR c\r\nGET b\r\n");
     nodes[0].await_text("CLIENT LIST", "cmd=incr ");
     nodes[0].kill();
-    assert!(next(&mut unlucky).starts_with("UNCERTAIN"));
-    assert_eq!(next(&mut unlucky), "1");
+    assert_eq!([next(&mut unlucky), next(&mut unlucky)], ["1", "1"]);
     assert_eq!(next(&mut cache), "invalidate nil");
-    worker.expect_closed();
-    assert_eq!(run(&mut client, "MULTI; INCR b; EXEC; MGET b c"), "OK; QUEUED; nil; 1 nil");
+    assert_eq!(run(&mut client, "MULTI; INCR b; EXEC; MGET b c"), "OK; QUEUED; nil; 1 1");
+    run_all(&mut client, "RPUSH jobs job");
+    assert_eq!(next(&mut worker), "jobs job");
     run_all(&mut client, "PUBLISH news after");
     assert_eq!(next(&mut subscriber), "message news after");
     eventually("the new primary counts the subscriber", || {
@@ -96,7 +96,7 @@ fn a_connection_outlives_planned_and_unplanned_failovers() {
     for command in ["GET b", "SET b 2", "DBSIZE"] {
         assert!(run(&mut client, command).starts_with("CLUSTERDOWN The command was not run"), "{command}");
     }
-    assert_eq!([nodes[2].info("proxy_uncertain"), nodes[2].info("proxy_failed")], ["1", "3"]);
+    assert_eq!([nodes[2].info("proxy_uncertain"), nodes[2].info("proxy_failed")], ["0", "3"]);
 }
 
 #[test]

@@ -268,7 +268,7 @@ macro_rules! conversions {
             match change {
                 $(Current::$kind $({ $($field),* })? => Some(TopologyChange::$kind $({ $($field),* })?),)*
                 Current::Config { key, value } => Some(TopologyChange::Config { key, value }),
-                Current::SetScripts { .. } => None,
+                Current::SetScripts { .. } | Current::JoinProxy { .. } => None,
                 Current::Set(property) => {
                     let (key, value) = codec::encode(&property);
                     Some(TopologyChange::Config { key, value })

@@ -185,6 +185,7 @@ pub struct Machine {
     now: u64,
     /// The term that this node leads.
     leading: Option<u64>,
+    silent_leader: Option<RaftId>,
 }
 
 impl std::fmt::Debug for Machine {
@@ -226,6 +227,7 @@ impl Machine {
             planned: None,
             now: 0,
             leading: None,
+            silent_leader: None,
         };
         if machine.members.voters == [machine.id.0] {
             // There is nobody to wait for. Should entries be waiting to be applied first, the clock will do it.
@@ -245,6 +247,9 @@ impl Machine {
             self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.min(ELECTION_TICKS - 1);
         }
         self.raw.tick();
+        if let Some(leader) = self.leader().filter(|leader| *leader != self.id) {
+            self.silent_leader = (self.raw.raft.election_elapsed >= ELECTION_TICKS).then_some(leader);
+        }
         let expired = self.reads.expired(self.now);
         self.events.extend(expired.into_iter().map(Event::ReadLost));
         if self.leading.is_some() {
@@ -306,6 +311,7 @@ impl Machine {
             return Ok(());
         }
         self.peers.heard(RaftId(message.from), self.now);
+        self.silent_leader.take_if(|leader| leader.0 == message.from);
         if self.answers_lead(&message) {
             self.peers.answered(RaftId(message.from));
             self.reset_progress_if_asked(&message);
@@ -423,6 +429,12 @@ impl Machine {
         // A node that lost entries never campaigns, so the library would keep a silent leader for ever.
         let is_silent = self.lost_entries().is_some() && self.raw.raft.election_elapsed >= ELECTION_TICKS;
         Some(RaftId(self.raw.raft.leader_id)).filter(|id| id.0 != raft::INVALID_ID && !is_silent)
+    }
+
+    /// The last leader that this node followed, if it was silent for an election timeout and has not been heard since.
+    #[doc(hidden)]
+    pub fn silent_leader(&self) -> Option<RaftId> {
+        self.silent_leader
     }
 
     /// Whether this node leads.

@@ -200,6 +200,13 @@ impl Source {
 
     /// What to do next. To be asked again when it is done, when something was heard, and as time goes by.
     pub fn step(&mut self, now: Time, facts: &Facts) -> Step {
+        self.step_with_receipts(now, facts, true)
+    }
+
+    /// The same for a log with receipts, which stay with this shard. `are_committed`: its in-sync set has those from before the
+    /// gates were shut. Otherwise a write could move while its receipt dies with this node, and be sent to the target again.
+    #[doc(hidden)]
+    pub fn step_with_receipts(&mut self, now: Time, facts: &Facts, are_committed: bool) -> Step {
         if let Some(reason) = self.give_up(now) {
             return Step::GiveUp(reason);
         }
@@ -211,6 +218,7 @@ impl Source {
             Phase::Sending(since) => self.catch_up(now, since.unwrap_or(now), facts),
             Phase::Shutting if !facts.shut && !rules.broken(Mutation::GrantUnshut) => Step::Wait,
             Phase::Shutting if facts.unread > 0 && !rules.broken(Mutation::EarlyEnd) => Step::Follow,
+            Phase::Shutting if !are_committed => Step::Wait,
             Phase::Shutting => {
                 self.phase = Phase::Granted;
                 Step::Conclude
@@ -352,6 +360,18 @@ mod tests {
         assert_eq!(source.step(Time(8), &SHUT), Step::Wait);
         source.lose();
         assert_eq!(source.step(Time(9), &SHUT), Step::Wait, "the target may have heard of the commit");
+    }
+
+    #[test]
+    fn uncommitted_receipts_delay_only_the_conclusion() {
+        let mut source = shutting();
+        assert_eq!(source.step_with_receipts(Time(11), &Facts { unread: 9, ..SHUT }, false), Step::Follow);
+        assert_eq!(source.step_with_receipts(Time(12), &SHUT, false), Step::Wait);
+        assert_eq!(source.clone().step_with_receipts(Time(13), &SHUT, true), Step::Conclude);
+        assert_eq!(
+            source.step_with_receipts(Time(260), &SHUT, false),
+            Step::GiveUp(AbortReason::PauseOverrun)
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! committed write, follows nobody once it knows of its promotion, and serves only when its own promise is over. This
 //! machine sees to it that a failover happens when it should, that it is fast, and that it loses as little as possible
 //! of what was not committed. So it is a leader's memory only: a new leader begins with none, and hears the suspicions
-//! again.
+//! again, unless it was elected because the primary fell silent.
 //!
 //! A round begins when a member of the in-sync set suspects the primary, and the primary's node is silent here as well,
 //! or its process is known to be over, or the suspicion lasts: a primary that is heard here can have the member removed,
@@ -130,6 +130,16 @@ impl Failover {
             suspected,
             round,
             proposals: 0,
+        }
+    }
+
+    /// The primary was the previous leader, and its silence caused the election. So it gets no more time to be heard, and a
+    /// recent suspicion from before the election counts. Fences wait for promises as always.
+    #[doc(hidden)]
+    pub fn note_silent_primary(&mut self, suspicion: Option<(Time, Suspect)>) {
+        self.heard = Time(0);
+        if let Some((at, suspect)) = suspicion {
+            self.suspect(at, suspect);
         }
     }
 

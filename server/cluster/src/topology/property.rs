@@ -46,6 +46,8 @@ pub enum Property {
     ImportedReplid(ShardId, Option<String>),
     /// The shard got from the first of these epochs to the second by planned failovers alone, which lose no write.
     Handovers(ShardId, Epoch, Epoch),
+    /// The shard's last epoch that began from disk or by force, and so may lack committed writes.
+    Recovered(ShardId, Epoch),
     /// One of a member's Sentinel and proxy ports.
     Port(NodeId, PortKind, Option<NonZeroU16>),
     /// The machine that a member runs on.
@@ -93,7 +95,9 @@ impl Property {
             | Self::MemberDatabases(..)
             | Self::FormerTimeout(..)
             | Self::Configured(..) => ClusterVersion::V4,
-            Self::StandbyHistory(_) | Self::Handovers(..) | Self::SharedOption(..) => ClusterVersion::V5,
+            Self::StandbyHistory(_) | Self::Handovers(..) | Self::Recovered(..) | Self::SharedOption(..) => {
+                ClusterVersion::V5
+            }
         }
     }
 }

@@ -50,7 +50,7 @@ impl TopologyChange {
         topology: &Topology,
         supported: impl Fn(ProcessId) -> Option<ClusterVersion>,
     ) -> Option<Self> {
-        let processes = topology.nodes().map(|node| node.process);
+        let processes = topology.all_nodes().map(|node| node.process);
         // `None` sorts first, so one member that has not reported holds the version back.
         let to = processes.clone().map(supported).min()??;
         (to > topology.version && topology.departing.is_empty())
@@ -94,7 +94,7 @@ impl TopologyChange {
             | Self::RaiseVersion { .. } => ClusterVersion::V1,
             Self::SetProfile { .. } | Self::SetUsers { .. } | Self::AcceptCopy { .. } => ClusterVersion::V2,
             Self::SetLibraries { .. } => ClusterVersion::V3,
-            Self::SetScripts { .. } => ClusterVersion::V5,
+            Self::SetScripts { .. } | Self::JoinProxy { .. } => ClusterVersion::V5,
         }
     }
 }
@@ -132,7 +132,7 @@ impl Topology {
         to: ClusterVersion,
         supporters: &[ProcessId],
     ) -> Result<(), Rejected> {
-        if let Some(node) = self.nodes().find(|node| !supporters.contains(&node.process)) {
+        if let Some(node) = self.all_nodes().find(|node| !supporters.contains(&node.process)) {
             return Err(Rejected::VersionUnconfirmed { node: node.id, version: to });
         }
         self.version = self.version.max(to);

@@ -52,6 +52,9 @@ pub fn info(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>) 
     field("cluster_metadata_voters", &topology.nodes_in_role(Role::Voter).count());
     field("cluster_metadata_applied", &topology.applied());
     field("cluster_version", &topology.version());
+    if let count @ 1.. = topology.proxy_nodes().len() {
+        field("cluster_proxy_only_nodes", &count);
+    }
     if view.lacks_majority {
         field("cluster_metadata_majority", &"missing");
     }

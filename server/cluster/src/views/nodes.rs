@@ -15,7 +15,8 @@ use crate::topology::{Node, NodeState, Shard, SlotRange, Topology};
 pub fn nodes(topology: &Topology, view: &LocalView, reply: &mut ReplyWriter<'_>) {
     let by_shard = super::ranges_by_shard(topology);
     let mut text = String::new();
-    for node in topology.nodes() {
+    // Clients expect a line with `myself`.
+    for node in topology.nodes().chain(topology.proxy_nodes().filter(|node| view.is_me(node))) {
         let ranges = by_shard
             .binary_search_by_key(&node.shard, |(shard, _)| shard.id)
             .map(|place| &by_shard[place])

@@ -220,6 +220,11 @@ pub fn execute_or_wait(
     }
     cx.sink().join();
     let tried = command::attempt(command, mailbox.resumed_rank().is_some(), cx, &mut slots, args, reply);
+    if let Err(error) = &tried {
+        reply.rewind(start);
+        reply.error(&error.to_string());
+    }
+    cx.on_reply.inspect(|observer| observer(reply));
     cx.sink().part();
     slots.note_reads(cx);
     if slots.is_followed() {
@@ -230,10 +235,7 @@ pub fn execute_or_wait(
     match tried {
         Ok(None) => super::settle(cx, &mut slots),
         Ok(Some(request)) => return Ok(Some(engine.enter(request, &mut slots, reply.protocol(), mailbox))),
-        Err(error) => {
-            reply.rewind(start);
-            reply.error(&error.to_string());
-        }
+        Err(_) => {}
     }
     Ok(None)
 }
@@ -291,11 +293,14 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key:
     let begin = reply.mark();
     // After a transaction or a script, nothing else keeps the effects of BLMOVE or XREADGROUP together.
     cx.sink().join();
+    let attempt = waiter.mailbox.attempt().filter(|_| waiter.writes());
+    attempt.inspect(|&attempt| cx.sink().begin_serving(attempt));
     command::meet(&waiter.demand, cx, slots, key, &mut reply);
-    cx.sink().part();
     if reply.is_cut() {
         reply.refuse(begin);
     }
+    attempt.inspect(|_| cx.sink().end_serving(&out));
+    cx.sink().part();
     if waiter.writes() {
         cx.sink().done(true);
         if slots.is_followed() {

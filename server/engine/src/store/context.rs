@@ -4,6 +4,7 @@
 //! them for the length of a batch, so that no counter is shared on the way of a command.
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
 use crate::base::notice::{Classes, NoNotices, NoticeSink};
@@ -47,6 +48,8 @@ pub struct Context<'a> {
     pub request: Option<&'a SharedRequest>,
     /// Whether to call [`EffectSink::note_read`].
     pub(crate) reports_reads: bool,
+    /// Sees a command's reply under its locks, before the sink is told that its effects are complete.
+    pub(crate) on_reply: Option<&'a dyn Fn(&ReplyWriter<'_>)>,
     /// What the running command changed, while somebody attends to it.
     pub(crate) touched: Touched,
     /// Where that goes until all commands of a transaction are done, instead of being worked off.
@@ -75,6 +78,7 @@ impl<'a> Context<'a> {
             can_allocate: |_| true,
             request: None,
             reports_reads: false,
+            on_reply: None,
             touched: Touched::default(),
             held_back: None,
             holder: Holder::NONE,

@@ -357,6 +357,12 @@ pub trait EffectSink: Sync {
     /// The effects since [`Self::join`] are all.
     fn part(&self) {}
 
+    /// The next effects serve a blocked command whose mailbox names that attempt. Called after [`Self::join`].
+    fn begin_serving(&self, _attempt: u128) {}
+
+    /// That command's reply. Called before [`Self::part`].
+    fn end_serving(&self, _reply: &[u8]) {}
+
     /// With `Context::report_reads`: a request may have read that slot, or any slot if `None`.
     /// Called before it releases the slot. A request on several slots also calls it before its effects.
     fn note_read(&self, _slot: Option<Slot>) {}

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use crate::engine::Engine;
 use crate::format::rdb;
-use crate::format::record::{Change, Malformed, Record};
+use crate::format::record::{Change, Group, Malformed, Record};
 use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::slot::Place;
@@ -104,7 +104,10 @@ impl Engine {
 
     /// Does what takes long of applying records that begin with an element of megabytes. It needs no turn, and so keeps nobody from a standstill.
     pub fn prepare<'a>(&self, records: &'a [u8]) -> Prepared<'a> {
-        let first = Record::read(records).ok().flatten().filter(|(_, length)| *length > LONG);
+        let first = Record::read(&records[Group::skipped_len(records)..])
+            .ok()
+            .flatten()
+            .filter(|(_, length)| *length > LONG);
         Prepared { records, first: first.and_then(|(record, _)| self.loose(&record)) }
     }
 

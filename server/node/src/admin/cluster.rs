@@ -27,6 +27,7 @@ use nuthatch_proto::slot::Slot;
 
 pub(super) use self::together::exec;
 use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::proxy_only;
 use crate::state::Node;
 
 /// What a CLUSTER command is run with.
@@ -144,6 +145,16 @@ pub(crate) fn read(query: Query, call: Call<'_>, is_tls: bool, reply: &mut Reply
 pub(crate) async fn change(change: Change, call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let words = call.args.skip(2);
     let answer = match change {
+        Change::AddSlots
+        | Change::AddSlotsRange
+        | Change::Meet
+        | Change::Recover
+        | Change::Replicate
+        | Change::Reset
+            if call.handle.is_proxy_only() =>
+        {
+            Err(proxy_only::REFUSAL.to_owned())
+        }
         Change::AddSlots => slots::add(&call, words::slots(words)).await,
         Change::AddSlotsRange => slots::add(&call, words::slot_ranges(words, "addslotsrange")).await,
         Change::CancelSlotMigrations => migrations::cancel(&call).await,

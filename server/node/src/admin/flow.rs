@@ -54,6 +54,8 @@ pub(crate) enum Deferral {
     Renamed,
     /// The replies to the earlier requests of a client of the proxy port.
     Forwarding,
+    /// The search for an attempt's receipts.
+    Receipts,
     /// The writes of the connection's token, at a replica.
     Position,
     /// An element for a blocking command. The session has the registration.
@@ -114,6 +116,7 @@ impl Deferral {
             | Self::Forwarding
             | Self::Position
             | Self::Script
+            | Self::Receipts
             | Self::ClusterExec => false,
         }
     }

@@ -172,18 +172,24 @@ pub(super) fn publish(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     }
     // The entry node broadcasts all messages of its client, which keeps their order across shards and failovers.
     let mut stamp = Stamp::default();
+    let mut attempt = call.session.stamped.active().filter(|_| call.session.executing);
     if call.session.executing {
-        let bytes = client.annotated_bytes() + channel.len() + message.len();
+        let bytes = client.with_annotations(<[u8]>::len) + channel.len() + message.len();
         if bytes as u64 > BYTES_MAX || 4 * bytes > headroom::available().max(headroom::LARGE) {
             return reply.error("OOM The messages of this transaction or script need too much memory");
         }
         stamp.epoch = sole_shard(&cluster.topology()).map_or(0, |shard| shard.epoch.0);
-        client.annotate(&[annotations::PUBLISHED, &stamp.epoch.to_be_bytes(), channel, message]);
+        if let Some(attempt) = attempt.as_mut().filter(|_| stamp.epoch != 0) {
+            (stamp.publisher, stamp.number) = attempt.next_message();
+        }
+        let [epoch, publisher, number] = [stamp.epoch, stamp.publisher, stamp.number].map(u64::to_be_bytes);
+        client.annotate(&[annotations::PUBLISHED, &epoch, &publisher, &number, channel, message]);
     } else if let Some(next) = call.session.next_stamp.as_deref_mut() {
         stamp = *next;
         next.number = next.number.wrapping_add(1);
     }
-    reply.count(call.node.pubsub.publish_forwarded(stamp, channel, message));
+    let publication = attempt.as_mut().map(|attempt| attempt.publication());
+    reply.count(call.node.pubsub.publish_forwarded(stamp, publication, channel, message));
 }
 
 pub(super) fn publish_in_shard(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
@@ -191,7 +197,9 @@ pub(super) fn publish_in_shard(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     if let Err(redirect) = served(call.node, call.session, call.args.skip(1).take(1)) {
         return reply.error(&redirect.to_string());
     }
-    reply.count(call.node.pubsub.publish_in_shard(channel, message));
+    let mut attempt = call.session.stamped.active().filter(|_| call.session.executing);
+    let publication = attempt.as_mut().map(|attempt| attempt.publication());
+    reply.count(call.node.pubsub.publish_in_shard(publication, channel, message));
     if let Some(cluster) = &call.node.cluster {
         let view = cluster.view();
         let is_primary = !call.node.engine.is_passive() && view.topology.version() >= ClusterVersion::V5;

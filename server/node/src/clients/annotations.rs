@@ -14,7 +14,7 @@ const NAME: &[u8] = b"PROXY";
 
 /// The reply is the command's own result, although it reads like a refusal.
 pub(crate) const RESULT: &[u8] = b"result";
-/// `EPOCH CHANNEL MESSAGE`: a transaction or script has published this, and the entry node is to broadcast it.
+/// `EPOCH PUBLISHER NUMBER CHANNEL MESSAGE`: a transaction or script has published this, and the entry node is to broadcast it.
 pub(crate) const PUBLISHED: &[u8] = b"published";
 /// The start of the annotation with the [`Stamp`] of the next message. Every subscriber gets one per message, so it is not scanned.
 const STAMP: &[u8] = b">3\r\n$5\r\nPROXY\r\n$5\r\nstamp\r\n$24\r\n";
@@ -23,6 +23,8 @@ pub(crate) const STAMP_LEN: usize = STAMP.len() + 24 + 2;
 pub(crate) const SUSPENDED: &[u8] = b"suspended";
 /// The resumed command is blocked again.
 pub(crate) const RESUMED: &[u8] = b"resumed";
+/// `FLOOR`: the stamped command was still blocked after the log had reached it.
+pub(crate) const FLOOR: &[u8] = b"floor";
 
 pub(crate) fn encode(out: &mut Vec<u8>, words: &[&[u8]]) {
     let mut writer = ReplyWriter::new(out, Protocol::Resp3);
@@ -71,8 +73,11 @@ impl Client {
         encode(bytes, words);
     }
 
-    pub(crate) fn annotated_bytes(&self) -> usize {
-        self.annotations.get().map_or(0, |pending| pending.lock().bytes.len())
+    pub(crate) fn with_annotations<R>(&self, read: impl FnOnce(&[u8]) -> R) -> R {
+        match self.annotations.get() {
+            Some(pending) => read(&pending.lock().bytes),
+            None => read(&[]),
+        }
     }
 
     /// Moves the annotations before the reply that starts at `begin`.

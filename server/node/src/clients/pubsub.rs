@@ -12,6 +12,7 @@
 //! Neighbours: `admin/pubsub` has the commands, `metadata/broadcast` carries messages between nodes; [`notices`] tells of
 //! keys, [`shards`] takes channels away whose slot has left.
 
+pub(crate) mod commit;
 pub(crate) mod inbox;
 mod notices;
 mod shards;
@@ -27,6 +28,7 @@ use dashmap::mapref::entry::Entry;
 use nuthatch_proto::glob::{Case, matches};
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
+use self::commit::Publication;
 pub(crate) use self::inbox::Stamp;
 pub(crate) use self::subscriptions::{Kind, Subscriptions, confirm};
 use super::{Client, annotations};
@@ -159,11 +161,17 @@ impl Pubsub {
     }
 
     /// Counts the receivers of a message that its entry node will broadcast. With an epoch, sends it to forwarded clients now.
-    pub(crate) fn publish_forwarded(&self, stamp: Stamp, channel: &[u8], message: &[u8]) -> usize {
-        self.publish_to(Reach::Forwarded(stamp), channel, message)
+    pub(crate) fn publish_forwarded(
+        &self,
+        stamp: Stamp,
+        publication: Option<&Publication>,
+        channel: &[u8],
+        message: &[u8],
+    ) -> usize {
+        self.publish_to(Reach::Forwarded(stamp, publication), channel, message)
     }
 
-    fn publish_to(&self, reach: Reach, channel: &[u8], message: &[u8]) -> usize {
+    fn publish_to(&self, reach: Reach<'_>, channel: &[u8], message: &[u8]) -> usize {
         let mut receivers = self.send(Kind::Channel, reach, channel, message);
         if self.count(Kind::Pattern) == 0 {
             return receivers;
@@ -178,16 +186,26 @@ impl Pubsub {
     }
 
     /// Sends a message to the subscribers of a channel of a shard; how many those are.
-    pub(crate) fn publish_in_shard(&self, channel: &[u8], message: &[u8]) -> usize {
-        self.send(Kind::ShardChannel, Reach::Shard { forwards: true }, channel, message)
+    pub(crate) fn publish_in_shard(
+        &self,
+        publication: Option<&Publication>,
+        channel: &[u8],
+        message: &[u8],
+    ) -> usize {
+        self.send(Kind::ShardChannel, Reach::Shard { forwards: true, publication }, channel, message)
     }
 
     /// The same for a message from another member of the shard.
     pub(crate) fn publish_shard_broadcast(&self, stamp: Stamp, channel: &[u8], message: &[u8]) -> usize {
-        self.send(Kind::ShardChannel, Reach::Shard { forwards: stamp.epoch == 0 }, channel, message)
+        self.send(
+            Kind::ShardChannel,
+            Reach::Shard { forwards: stamp.epoch == 0, publication: None },
+            channel,
+            message,
+        )
     }
 
-    fn send(&self, kind: Kind, reach: Reach, channel: &[u8], message: &[u8]) -> usize {
+    fn send(&self, kind: Kind, reach: Reach<'_>, channel: &[u8], message: &[u8]) -> usize {
         if self.count(kind) == 0 {
             return 0;
         }
@@ -198,11 +216,12 @@ impl Pubsub {
 
 /// Which nodes see a message.
 #[derive(Clone, Copy)]
-enum Reach {
-    Forwarded(Stamp),
+enum Reach<'a> {
+    Forwarded(Stamp, Option<&'a Publication>),
     Cluster(Stamp),
     Shard {
         forwards: bool,
+        publication: Option<&'a Publication>,
     },
     /// A keyspace event: the shard, and only users of that database.
     Database {
@@ -212,7 +231,7 @@ enum Reach {
 }
 
 /// A client of a proxy port is subscribed at its entry node and through channels. It is counted by channel, and gets each message one way.
-fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach, words: &[&[u8]]) -> usize {
+fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u8]]) -> usize {
     let size = 128 + words.iter().map(|word| word.len()).sum::<usize>();
     let _encoded = (size >= headroom::LARGE).then(|| Exempt::new(size));
     let message = LazyCell::new(|| encode(reach, words, size));
@@ -224,7 +243,7 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach, words: &[&[u8]])
     for client in subscribers.values() {
         let is_forwarded = client.forwarded.is_some();
         let is_its_way = match reach {
-            Reach::Forwarded(stamp) => is_forwarded && stamp.epoch != 0,
+            Reach::Forwarded(stamp, _) => is_forwarded && stamp.epoch != 0,
             Reach::Cluster(stamp) if stamp.epoch != 0 && client.is_proxied() => {
                 // Under the lock, so that the next original cannot overtake it.
                 let mut inbox = client.inbox();
@@ -234,7 +253,7 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach, words: &[&[u8]])
                 false
             }
             Reach::Cluster(_) => !is_forwarded,
-            Reach::Shard { forwards } => !client.is_proxied() && (forwards || !is_forwarded),
+            Reach::Shard { forwards, .. } => !client.is_proxied() && (forwards || !is_forwarded),
             Reach::Database { db, forwards } => {
                 let is_pattern = kind == Kind::Pattern;
                 !client.is_proxied()
@@ -245,6 +264,12 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach, words: &[&[u8]])
             }
         };
         if is_its_way {
+            if let Reach::Forwarded(_, Some(publication))
+            | Reach::Shard { publication: Some(publication), .. } = reach
+                && is_forwarded
+            {
+                client.depend_on(publication);
+            }
             client.push_array(&message);
         }
         count += usize::from(!client.is_proxied());
@@ -252,9 +277,9 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach, words: &[&[u8]])
     count
 }
 
-fn encode(reach: Reach, words: &[&[u8]], size: usize) -> Vec<u8> {
+fn encode(reach: Reach<'_>, words: &[&[u8]], size: usize) -> Vec<u8> {
     let mut message = Vec::with_capacity(size);
-    if let Reach::Forwarded(stamp @ Stamp { publisher: 1.., .. }) = reach {
+    if let Reach::Forwarded(stamp @ Stamp { publisher: 1.., .. }, _) = reach {
         annotations::encode_stamp(&mut message, stamp);
     }
     let mut writer = ReplyWriter::new(&mut message, Protocol::Resp3);
@@ -304,7 +329,7 @@ mod tests {
         pubsub.subscribe(&one, Kind::Channel, b"a");
         pubsub.subscribe(&one, Kind::Pattern, b"*");
         assert_eq!(pubsub.subscribe(&one, Kind::ShardChannel, b"a"), 1);
-        assert_eq!(pubsub.publish_in_shard(b"a", b"x"), 1);
+        assert_eq!(pubsub.publish_in_shard(None, b"a", b"x"), 1);
         assert_eq!(heard(&one), "*3 $8 smessage $1 a $1 x ");
         assert_eq!(pubsub.channels(Kind::ShardChannel, Some(b"[ab]")), [Arc::from(&b"a"[..])]);
     }

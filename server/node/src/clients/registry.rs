@@ -77,7 +77,7 @@ impl Clients {
     }
 
     /// The listener that has this local address.
-    pub(super) fn listener_at(&self, local: &Address) -> ListenerKind {
+    pub(crate) fn listener_at(&self, local: &Address) -> ListenerKind {
         let (Address::Tcp(local) | Address::Tls(local), Some(ports)) = (local, self.ports.get()) else {
             return ListenerKind::Data;
         };

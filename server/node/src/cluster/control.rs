@@ -44,7 +44,7 @@ use super::metadata::raft_log::{NodeIdentity, RaftLog, RaftLogError, Stored};
 use super::metadata::shared::{EVENTS_MAX, Event, MemberOptions, Rules, Shared, Surroundings, View};
 use super::metadata::{
     broadcast, duplicates, follow, gates, health, identity, import_marks, layout, majority, placement,
-    presence, reattach, register, rollback, seeds, upgrade,
+    presence, proxy_only, reattach, register, rollback, seeds, upgrade,
 };
 use super::replication;
 use super::shard::Replication;
@@ -137,9 +137,12 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
     options.announce.check()?;
     let announce = Announced::new(options.announce, bound_host(&options.sockets));
     let process = identity::process_id()?;
-    let log = RaftLog::open(&options.directory)?;
+    let is_proxy_only = options.member.is_proxy_only;
+    let log = if is_proxy_only { RaftLog::in_memory()? } else { RaftLog::open(&options.directory)? };
     let stored = load_or_found(&log, process, &announce, options.member.max_version)?;
-    let (identity, pending_join) = (stored.identity, stored.pending_join.clone());
+    let identity = stored.identity;
+    // A pending join freezes the group of one, which therefore never becomes a cluster.
+    let pending_join = if is_proxy_only { Some(options.join.join(",")) } else { stored.pending_join.clone() };
     let (machine, followed) = driver::restore(&log, stored).map_err(ControlError::Start)?;
     let topology =
         driver::newest(&machine, followed.as_ref()).ok_or_else(|| log.damaged("the topology is missing"))?;
@@ -148,7 +151,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
         Builder::new_multi_thread().worker_threads(1).thread_name("nuthatch-rpc").enable_all().build()?;
     let peers = Arc::new(Peers::new(Arc::clone(&options.tls), options.source));
     peers.credentials.set_options(AuthOptions { secret: options.secret, ..options.auth });
-    peers.credentials.set_membership(&topology);
+    peers.credentials.set_membership(&topology, is_proxy_only);
     let (sender, events) = tokio::sync::mpsc::channel(EVENTS_MAX);
     let (mut replication, replication_events) = Replication::new();
     replication.clock = Arc::clone(&options.effects.clock);
@@ -188,8 +191,12 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
         lost_entries: false,
         reported_rollback: None,
     };
-    converse(&shared, seeds, pending_join);
-    runtime.spawn(register::register(Arc::clone(&shared), Arc::clone(&options.effects)));
+    if is_proxy_only {
+        start_proxy_only(&shared, seeds);
+    } else {
+        converse(&shared, seeds, pending_join);
+        runtime.spawn(register::register(Arc::clone(&shared), Arc::clone(&options.effects)));
+    }
     let thread = std::thread::Builder::new().name("nuthatch-metadata".to_owned());
     let own_runtime = Builder::new_current_thread().enable_all().build()?;
     let thread = thread.spawn(move || driver.run(&own_runtime, events))?;
@@ -245,6 +252,7 @@ fn first_view(
         leader: machine.leader(),
         term: machine.status().term,
         leaderless_since: Some(clock::monotonic()),
+        silent_leader: None,
         leads: false,
         part: machine.status().role,
         joining: false,
@@ -268,7 +276,7 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(register::be_witness(Arc::clone(shared)).boxed());
     runtime.spawn(register::share_policy(Arc::clone(shared)).boxed());
     runtime.spawn(seeds::share_rebalancing(Arc::clone(shared)).boxed());
-    runtime.spawn(follow::follow(Arc::clone(shared)).boxed());
+    runtime.spawn(follow::follow(Arc::clone(shared), None).boxed());
     runtime.spawn(follow::follow_leader(Arc::clone(shared)).boxed());
     runtime.spawn(rollback::compare_with_leaders(Arc::clone(shared)).boxed());
     runtime.spawn(presence::look(Arc::clone(shared)).boxed());
@@ -290,6 +298,27 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     if !seeds.is_empty() {
         runtime.spawn(seeds::use_seeds(Arc::clone(shared), seeds).boxed());
     }
+}
+
+/// Starts the tasks of a proxy-only node, which probes nobody and never leads.
+fn start_proxy_only(shared: &Arc<Shared>, seeds: Vec<PeerAddress>) {
+    let runtime = &shared.runtime;
+    shared.set_will_join(true);
+    runtime.spawn(proxy_only::stay_joined(Arc::clone(shared), seeds).boxed());
+    // A single source could be the primary that has frozen, and would delay the news of its successor.
+    for parity in [0, 1] {
+        runtime.spawn(follow::follow(Arc::clone(shared), Some(parity)).boxed());
+    }
+    runtime.spawn(broadcast::carry(Arc::clone(shared)).boxed());
+    let handle = MetadataHandle { shared: Arc::clone(shared) };
+    let become_ready = async move {
+        handle.shared.until(|view| view.is_proxy_node().then_some(())).await;
+        // Members send messages only to the nodes that they know. Asking all proxy-only nodes too would be quadratic.
+        handle.await_nodes(false).await;
+        handle.shared.set_will_join(false);
+        handle.shared.wake_subscribers();
+    };
+    runtime.spawn(become_ready.boxed());
 }
 
 /// A seed is named by its port for clients; it is asked at the cluster port that usually goes with it, unless that is named too.
@@ -385,6 +414,7 @@ mod tests {
                     profile: Default::default(),
                     max_version: ClusterVersion::LATEST,
                     replicas: 0,
+                    is_proxy_only: false,
                 },
                 directory: self.directory.path().to_owned(),
                 sockets: vec![socket],

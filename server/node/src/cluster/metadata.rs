@@ -23,6 +23,7 @@ mod numbers;
 pub(crate) mod placement;
 pub(crate) mod presence;
 pub(crate) mod propose;
+pub(crate) mod proxy_only;
 pub(crate) mod raft_log;
 pub(crate) mod reattach;
 mod reclaim;

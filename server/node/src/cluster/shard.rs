@@ -3,6 +3,7 @@
 //! `cluster/replication` writes it. The data path reads it to decide whether a reply may be sent ([`reign`], [`waiting`]).
 
 mod alignment;
+pub(crate) mod floors;
 mod freshness;
 pub(crate) mod reign;
 pub(crate) mod waiting;

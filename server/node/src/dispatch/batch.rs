@@ -10,10 +10,10 @@ use nuthatch_proto::resp::ReplyWriter;
 use super::account::{Account, Tally};
 use super::env::Env;
 use super::refusal::Refusal;
-use super::reject;
 use super::status::Status;
 use super::thread::{EngineSide, Thread};
 use super::wait::wait_for_turn;
+use super::{receipt, reject};
 use crate::admin::{Flow, shared};
 use crate::clients::pushes;
 use crate::cluster::control::MetadataHandle;
@@ -60,6 +60,7 @@ impl<'a> Batch<'a> {
             Some(_) => batch.engine.ledger.open(None, false),
             None => batch.engine.ledger.open(stake, node.effects.disk.is_logging()),
         }
+        receipt::check_epoch(batch.session, &batch.engine.ledger);
         batch.env.status = Status::of(node, batch.env.view.as_deref(), settings, batch.session);
         batch.env.replies_max = pushes::most(&settings.output_limits, batch.session.client.class());
         batch.env.is_replica = node.engine.is_passive();
@@ -108,7 +109,7 @@ impl<'a> Batch<'a> {
     /// Whether the reply of a command on data may have attachments.
     #[inline]
     pub(super) fn may_attach(&self) -> bool {
-        self.attaches && self.session.replies == Replies::On
+        self.attaches && self.session.replies == Replies::On && !self.session.stamped.is_active()
     }
 
     /// Takes the one reading of the clock that TIME and expiry go by until the script or transaction ends.

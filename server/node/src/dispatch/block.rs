@@ -14,8 +14,8 @@ use nuthatch_proto::resp::args::OwnedArgs;
 
 use super::batch::Batch;
 use super::command::Command;
-use super::execute;
 use super::route::{self, Unserved};
+use super::{execute, receipt};
 use crate::admin::{Deferral, Flow};
 use crate::clients::{admit_registrations, annotations};
 use crate::state::blocked::{Blocked, Letterbox};
@@ -39,12 +39,23 @@ pub(super) fn run(
         route::keys_here(&batch.env, batch.session, command)?;
         let (session, engine) = (&mut *batch.session, &batch.env.thread.node.engine);
         let replication = batch.env.view.as_ref().map(|view| Arc::clone(&view.replication));
-        let letterbox =
-            Arc::new(Letterbox::new(Arc::clone(&session.client), replication, batch.env.status.insync, rank));
+        let letterbox = Arc::new(Letterbox::new(
+            Arc::clone(&session.client),
+            replication,
+            batch.env.status.insync,
+            rank,
+            &session.stamped,
+        ));
         let stake = batch.engine.ledger.basis();
+        let begin = reply.mark();
+        let end_receipt = |reply: &ReplyWriter<'_>| receipt::end(batch.env.thread, session, reply, begin);
         let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
+        if receipt::begin(batch.env.thread, session) {
+            cx.on_reply(&end_receipt);
+        }
         let wait =
             execute_or_wait(engine, &mut cx, session.db, (which, args, slot), letterbox.clone(), reply)
+                .inspect_err(|_| receipt::cancel(batch.env.thread, session))
                 .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))?;
         drop(cx);
         let Some(wait) = wait else { return Ok(Flow::Done) };

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::account;
 use super::admit::freshness;
+use super::forward::outcome;
 use super::job::Done;
 use super::ledger::Held;
 use super::migrate::migrate;
@@ -49,7 +50,7 @@ impl Deferred {
     /// Whether it has nothing to finish for a client that goes away.
     pub(crate) fn only_waits(&self) -> bool {
         // A conflict is over in a moment, and a client that closes its sending side still expects its commands to run.
-        matches!(self.command, Deferral::Wait | Deferral::WaitAof | Deferral::Paused)
+        matches!(self.command, Deferral::Wait | Deferral::WaitAof | Deferral::Paused | Deferral::Receipts)
     }
 
     /// Runs the command to its end. `held` is set if the reply has to wait for replicas.
@@ -73,6 +74,9 @@ impl Deferred {
         } else if self.command == Deferral::Position {
             freshness::wait(&thread.node, session).await;
             Flow::Done
+        } else if self.command == Deferral::Receipts {
+            *held = outcome::answer(&thread.node, args.at(2), replies).await;
+            Flow::Done
         } else if self.command == Deferral::Migrate {
             migrate(thread, session, args, &mut ReplyWriter::new(replies, session.protocol())).await;
             Flow::Done
@@ -93,7 +97,7 @@ impl Deferred {
 pub(crate) fn count_answer(thread: &Thread, client: &Client, deferred: &Deferred, reply: &[u8]) {
     let args = deferred.args.as_args();
     // A script's commands are counted where it runs.
-    if deferred.command != Deferral::Script {
+    if !matches!(deferred.command, Deferral::Script | Deferral::Receipts) {
         account::answered_apart(thread, args, reply);
     }
     if deferred.command.is_work() {

@@ -14,6 +14,7 @@ use super::admit::memory::memory_needed;
 use super::batch::Batch;
 use super::command::{Command, Origin};
 use super::env::Env;
+use super::receipt;
 use super::refusal::Refusal;
 use super::route::{self, Unserved};
 use super::thread::EngineSide;
@@ -54,7 +55,13 @@ pub(super) fn data(
     serve(batch, reply, |batch, reply| {
         route::keys_here(&batch.env, batch.session, command)?;
         let keep_expired = !batch.env.is_open && keeps_expired(&batch.env, command.spec);
+        let begin = reply.mark();
+        let end_receipt =
+            |reply: &ReplyWriter<'_>| receipt::end(batch.env.thread, batch.session, reply, begin);
         let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
+        if receipt::begin(batch.env.thread, batch.session) {
+            cx.on_reply(&end_receipt);
+        }
         cx.keep_expired = keep_expired;
         let ran = execute(
             &batch.env.thread.node.engine,
@@ -65,7 +72,9 @@ pub(super) fn data(
             command.slot,
             reply,
         );
-        ran.map(|()| Flow::Done).map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))
+        ran.map(|()| Flow::Done)
+            .inspect_err(|_| receipt::cancel(batch.env.thread, batch.session))
+            .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))
     })
 }
 

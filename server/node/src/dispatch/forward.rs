@@ -2,6 +2,7 @@
 //!
 //! [`target`] says where a command goes. [`owner`] is the other side: what differs for a forwarded client where its commands run.
 
+pub(super) mod outcome;
 pub(crate) mod owner;
 mod shared;
 pub(super) mod split;
@@ -19,7 +20,7 @@ use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;
 
 pub(super) use self::target::slot_of;
-use self::target::{Target, target, writes};
+use self::target::{Target, is_recoverable, target, writes};
 use super::command::Command;
 use super::env::Env;
 use super::refusal::{Refusal, busy_error};
@@ -64,6 +65,8 @@ pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, c
     }
     match target(env, session, settings, command) {
         Err(_) | Ok(Target::Queue) => false,
+        // A write cannot be sent again behind a later one that may have run.
+        _ if round.has_receipts && !is_recoverable(session.queue.as_deref(), command.spec) => true,
         Ok(Target::Slot(slot)) if round.is_ordered => round.attempts.iter().any(|part| part.slot != slot),
         Ok(Target::Ordered(slot)) => round.attempts.iter().any(|part| part.slot != slot),
         Ok(Target::Slot(_) | Target::Split) => round.is_ordered,
@@ -156,6 +159,9 @@ pub(super) fn add(
     }
     proxy.has_read_messages = false;
     let (round, is_silent) = (&mut proxy.round, session.replies != Replies::On);
+    if is_recoverable(queue.as_deref(), command.spec) {
+        round.expect_receipts(first, matches!(kind, Kind::Blocking));
+    }
     round.is_ordered |= is_ordered;
     round.needs_primary |= proxy.watch.is_some()
         || !matches!((&kind, command.spec.handler), (Kind::Plain | Kind::Split(..), Handler::Data(_)))

@@ -152,6 +152,7 @@ impl Batch<'_> {
                     }
                     _ => self.run_one(request, args, replies),
                 };
+            self.session.stamped.note_reply(replies, begin);
             if self.session.replies != Replies::On && !matches!(flow, Flow::Defer(_)) {
                 self.session.silence(replies, begin);
             }
@@ -205,6 +206,7 @@ impl Batch<'_> {
         match flow {
             Flow::Defer(command) => Turn::Wait(self.defer(command, args)),
             flow @ (Flow::Done | Flow::Close) => {
+                self.session.stamped.note_reply(replies, begin);
                 self.session.silence(replies, begin);
                 if self.engine.ledger.is_open() {
                     self.enter(&request, args, begin, replies);

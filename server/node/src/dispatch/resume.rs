@@ -16,6 +16,7 @@ use super::batch::Batch;
 use super::command::{Command, SUSPENDED, Scope};
 use super::job::{Done, Job, Work};
 use super::ledger::Held;
+use super::receipt;
 use super::reply::{bounded, forbid_retry};
 use super::request::Nested;
 use super::runner::Runner;
@@ -81,10 +82,12 @@ impl Job {
         batch.engine.ledger.open(None, false);
         thread.counters.publish(&batch.engine.stats);
         if flow == SUSPENDED {
+            receipt::release_messages(thread, batch.session);
             let gathered = thread.tap.set_aside();
             drop(batch);
             return Some(Self { runner, work, session, conditions, gathered, done, exempt });
         }
+        receipt::end_with(thread, batch.session, (!work.is_cut).then_some(&work.reply));
         drop(together);
         let (mut replies, protocol) = (work.reply, batch.session.protocol());
         if work.is_cut {

@@ -29,7 +29,7 @@ use super::job::Work;
 use super::reply::forbid_retry;
 use super::route::{self, Unserved};
 use super::runner::{Isolation, Runner};
-use super::{account, execute, track};
+use super::{account, execute, receipt, track};
 use crate::admin::{Deferral, Flow};
 use crate::clients::monitors::Sender;
 use crate::state::session::Session;
@@ -57,6 +57,8 @@ impl Batch<'_> {
             }
         };
         let mut together = Some(thread.tap.gather());
+        let begin = reply.mark();
+        receipt::begin(thread, self.session);
         let flow = if command == ScriptCommand::Load {
             self.run_isolated(&mut runner, command, args, reply)
         } else if self.engine.sees_expired {
@@ -83,6 +85,7 @@ impl Batch<'_> {
         if flow == SUSPENDED {
             return self.suspend(runner, Work::script(spec, args, self.tally.started));
         }
+        receipt::end(thread, self.session, reply, begin);
         drop(together);
         self.release(runner, flow)
     }

@@ -33,7 +33,7 @@ use super::route::queue::may_buffer;
 use super::route::{self, Unserved};
 use super::runner::Isolation;
 use super::thread::EngineSide;
-use super::{account, execute, reject, request};
+use super::{account, execute, receipt, reject, request};
 use crate::admin::{Deferral, Flow};
 use crate::clients::admit_registrations;
 use crate::state::queue::{NO_SLOT, Queue, Queued};
@@ -178,9 +178,11 @@ impl<'a> Batch<'a> {
     ) -> Result<Flow, Unserved> {
         let thread = self.env.thread;
         let Some(mut transaction) = self.begin(queue, watching, reply)? else { return Ok(Flow::Done) };
-        open_reply(self.session, queue.len(), reply);
+        let begin = open_reply(self.session, queue.len(), reply);
         let together = thread.tap.gather();
+        receipt::begin(thread, self.session);
         let (flow, _) = self.run_all(&queue.commands, queue.writes(), Scope::Locks(&mut transaction), reply);
+        receipt::end(thread, self.session, reply, begin);
         drop(together);
         transaction.end(&mut self.engine.context(self.env.thread, self.env.now));
         Ok(flow)
@@ -237,9 +239,11 @@ impl<'a> Batch<'a> {
                 return Ok(flow);
             }
             let held = HeldBack::default();
-            open_reply(self.session, queue.len(), reply);
+            let begin = open_reply(self.session, queue.len(), reply);
             let together = thread.tap.gather();
+            receipt::begin(thread, self.session);
             let (flow, _) = self.run_all(&queue.commands, queue.writes(), Scope::Alone(&held), reply);
+            receipt::end(thread, self.session, reply, begin);
             drop(together);
             // For its commands time stood still, however long they took; not for those who waited for them.
             self.env.now = clock::now();
@@ -266,9 +270,9 @@ impl<'a> Batch<'a> {
         let may_suspend =
             !self.engine.sees_expired && self.session.replies == Replies::On && queue.leaves_session_alone();
         runner.isolation = Isolation::GlobalLock { may_suspend };
-        let begin = reply.mark();
-        open_reply(self.session, queue.len(), reply);
+        let begin = open_reply(self.session, queue.len(), reply);
         let together = thread.tap.gather();
+        receipt::begin(thread, self.session);
         let (flow, left) = self.run_all(&queue.commands, queue.writes(), Scope::Scripts(&mut runner), reply);
         if flow == SUSPENDED {
             let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
@@ -276,6 +280,7 @@ impl<'a> Batch<'a> {
             reply.rewind(begin);
             return self.suspend(runner, work);
         }
+        receipt::end(thread, self.session, reply, begin);
         drop(together);
         self.env.now = clock::now();
         self.release(runner, flow)
@@ -356,11 +361,12 @@ fn watch_keys(
 }
 
 /// Begins the reply of EXEC. From here on each command decides whether what it writes is sent (`CLIENT REPLY`).
-fn open_reply(session: &mut Session, len: usize, reply: &mut ReplyWriter<'_>) {
+fn open_reply(session: &mut Session, len: usize, reply: &mut ReplyWriter<'_>) -> Mark {
     let begin = reply.mark();
     reply.array(len);
     session.decides_in_parts = true;
     silence_part(session, begin, reply);
+    begin
 }
 
 /// Takes back what was written since then, if the client does not want it.

@@ -19,6 +19,7 @@
 pub(crate) mod checkpoints;
 pub(crate) mod lane;
 pub(super) mod ring;
+pub(crate) mod search;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -55,6 +56,9 @@ pub(crate) struct EffectLog {
     pub(crate) staging: Mutex<()>,
     /// Locked after the ring.
     pub(crate) checkpoints: RwLock<Table>,
+    /// This process has logged a receipt.
+    pub(crate) has_receipts: AtomicBool,
+    searches: Mutex<search::Searches>,
 }
 
 /// A consumer that must not miss a record, as a reader of the bounded log can.
@@ -97,6 +101,8 @@ impl Default for EffectLog {
             grown: Notify::new(),
             staging: Mutex::new(()),
             checkpoints: RwLock::default(),
+            has_receipts: AtomicBool::new(false),
+            searches: Mutex::default(),
         }
     }
 }

@@ -8,6 +8,8 @@
 //! several they are gathered here, and appended under the locks of their slots when all of it has run ([`Tap::gather`],
 //! [`EffectSink::join`]). So a copy never has a part of it, neither for its readers nor when it takes over.
 
+mod receipts;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -16,9 +18,10 @@ use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 
+use self::receipts::Group;
 use super::Effects;
 use super::invalidator::Invalidator;
-use crate::effects::log::lane::{Lane, Records};
+use crate::effects::log::lane::Lane;
 use crate::sys::{headroom, memory};
 use crate::telemetry::counters::ThreadCounters;
 
@@ -26,7 +29,7 @@ use crate::telemetry::counters::ThreadCounters;
 const GATHERED_MAX: usize = 16 * 1024 * 1024;
 
 /// The same with groups, or with the append log, which must not store a part of a transaction. Beyond it the log takes a new base.
-const STORED_GATHERED_MAX: usize = 1 << 30;
+const STORED_GATHERED_MAX: usize = if cfg!(test) { GATHERED_MAX } else { 1 << 30 };
 
 /// A unit's buffer doubles as it grows, and is then copied into the stream and into a follower's queue.
 const UNIT_COPIES: usize = 4;
@@ -43,7 +46,7 @@ pub(crate) struct Tap {
     /// How many have said that records belong together, one within the other; only the thread itself does.
     joined: AtomicU32,
     /// Nor for this.
-    gathered: Mutex<Records>,
+    gathered: Mutex<Group>,
     /// There are some.
     has_gathered: AtomicBool,
     /// The thread applies a primary's stream.
@@ -59,7 +62,7 @@ pub(crate) struct Gathering<'a>(&'a Tap);
 
 /// What a suspended script has changed so far.
 #[derive(Debug)]
-pub(crate) struct Gathered(Records, Unit);
+pub(crate) struct Gathered(Group, Unit);
 
 impl Drop for Gathering<'_> {
     fn drop(&mut self) {
@@ -104,9 +107,9 @@ impl Tap {
     }
 
     /// Goes on gathering where [`Self::set_aside`] left off.
-    pub(crate) fn take_up(&self, Gathered(records, unit): Gathered) {
-        self.has_gathered.store(!records.is_empty(), Ordering::Relaxed);
-        (*self.gathered.lock(), *self.unit.lock()) = (records, unit);
+    pub(crate) fn take_up(&self, Gathered(group, unit): Gathered) {
+        self.has_gathered.store(!group.records.is_empty(), Ordering::Relaxed);
+        (*self.gathered.lock(), *self.unit.lock()) = (group, unit);
     }
 
     /// What the thread has changed goes to the end of the log. To be called when it has nothing more to do, before it answers.
@@ -139,21 +142,21 @@ impl Tap {
 
     /// Adds a change that takes the records beyond [`GATHERED_MAX`].
     #[cold]
-    fn gather_large(&self, gathered: &mut Records, db: usize, slot: Slot, effect: &Effect<'_>) {
-        let (disk, len) = (&self.effects.disk, gathered.len() + effect.weight());
+    fn gather_large(&self, gathered: &mut Group, db: usize, slot: Slot, effect: &Effect<'_>) {
+        let (disk, len) = (&self.effects.disk, gathered.records.len() + effect.weight());
         // The append log's queue takes a copy, with an eighth to spare.
-        let fits = (disk.is_logging() || self.effects.logs_groups())
-            && headroom::can_allocate(gathered.growth_for(effect).unwrap_or(0) + len + len / 8);
+        let fits = (disk.is_logging() || self.effects.logs_groups() || gathered.is_stamped())
+            && headroom::can_allocate(gathered.records.growth_for(effect).unwrap_or(0) + len + len / 8);
         if disk.is_logging() && !fits {
             disk.log.detach();
-            self.effects.log.push_all(&self.lane, gathered);
+            self.log_piece(gathered);
         }
-        gathered.push(db, slot, effect);
-        if gathered.len() > if fits { STORED_GATHERED_MAX } else { GATHERED_MAX } {
+        gathered.records.push(db, slot, effect);
+        if gathered.records.len() > if fits { STORED_GATHERED_MAX } else { GATHERED_MAX } {
             if fits && disk.is_logging() {
                 disk.log.detach();
             }
-            self.effects.log.push_all(&self.lane, gathered);
+            self.log_piece(gathered);
         }
     }
 
@@ -165,10 +168,10 @@ impl Tap {
         if self.effects.is_recorded() && self.joined.load(Ordering::Relaxed) > 0 {
             let mut gathered = self.gathered.lock();
             self.has_gathered.store(true, Ordering::Relaxed);
-            if gathered.len() + effect.weight() > GATHERED_MAX {
+            if gathered.records.len() + effect.weight() > GATHERED_MAX {
                 self.gather_large(&mut gathered, db, slot, effect);
             } else {
-                gathered.push(db, slot, effect);
+                gathered.records.push(db, slot, effect);
             }
         } else if self.effects.is_recorded() {
             self.effects.log.push(&self.lane, db, slot, effect);
@@ -243,15 +246,18 @@ impl EffectSink for Tap {
             self.has_gathered.store(false, Ordering::Relaxed);
             let mut gathered = self.gathered.lock();
             match self.effects.is_closed() {
-                true => *gathered = Records::default(),
-                false => {
-                    if self.effects.logs_groups() {
-                        gathered.group();
-                    }
-                    self.effects.log.push_all(&self.lane, &mut gathered);
-                }
+                true => *gathered = Group::default(),
+                false => self.log_group(&mut gathered, self.effects.logs_groups()),
             }
         }
+    }
+
+    fn begin_serving(&self, attempt: u128) {
+        self.gathered.lock().begin_serving(attempt);
+    }
+
+    fn end_serving(&self, reply: &[u8]) {
+        self.gathered.lock().end_serving(reply);
     }
 
     fn begin(&self, db: usize, running: Running<'_>) {

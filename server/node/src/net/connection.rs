@@ -41,6 +41,7 @@ use crate::dispatch::intake::let_others_read;
 use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Scratch, Thread};
 use crate::dispatch::{Batch, Turn};
+use crate::ops::proxy_only;
 use crate::state::outwait_scripts;
 use crate::state::session::Session;
 use crate::sys::clock;
@@ -61,8 +62,14 @@ struct Connection<'a> {
 pub(super) async fn run(stream: Accepted, thread: &Thread, links: Option<&Rc<Links>>) {
     let Ok(stream) = Stream::open(stream, &thread.node.tls).await else { return };
     let names = stream.certificate_users(thread.node.config.settings().tls.user_field);
+    let has_joined = proxy_only::await_first_join(&thread.node, &stream).await;
     let Ok(mut connection) = Connection::new(stream, thread) else { return };
     let _ = match connection.log_in_by_certificate(names) {
+        Ok(()) if !has_joined => {
+            let sent = connection.socket.send(&mut proxy_only::NOT_JOINED.to_vec());
+            Box::pin(connection.socket.linger()).await;
+            sent
+        }
         Ok(()) => connection.serve(links).await,
         Err(error) => connection.socket.send(&mut format!("-{error}\r\n").into_bytes()),
     };
@@ -355,6 +362,7 @@ impl<'a> Connection<'a> {
         self.hold_apart(held, &mut replies).await?;
         self.save_flush().await?;
         client.insert_annotations(&mut replies, 0);
+        self.session.stamped.note_reply(&replies, 0);
         self.send_apart(&mut replies).await?;
         match flow {
             Flow::Done | Flow::Defer(_) => Ok(Turn::Done { drained: true }),

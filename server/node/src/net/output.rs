@@ -48,6 +48,15 @@ impl Output {
         self.borrowed
     }
 
+    /// Keeps the replies without sending any yet.
+    #[cold]
+    pub(crate) fn withhold(&mut self, replies: &mut Vec<u8>, attached: Attachments) {
+        self.borrowed = attached.bytes();
+        self.attached = attached.into_iter().collect();
+        self.keep(replies, 0);
+        replies.clear();
+    }
+
     /// Like [`Self::send`], for replies with attachments.
     pub(crate) fn send_with(
         &mut self,

@@ -15,6 +15,7 @@ mod merge;
 mod messages;
 mod query;
 mod reattach;
+mod recovery;
 mod redirect;
 mod replicas;
 mod scan;
@@ -66,9 +67,15 @@ pub(super) struct Replies {
     kept: Buffer,
     /// Those that are ready for the socket.
     ready: Vec<u8>,
+    /// After so many bytes of them, the connection closes (`proxy-uncertain close`).
+    close_at: Option<usize>,
     /// While present, it takes the reply in place of the client.
     withheld: Option<Vec<u8>>,
     exempt: Exempt,
+}
+
+fn is_uncertain(reply: &[u8]) -> bool {
+    reply.starts_with(b"-UNCERTAIN ")
 }
 
 /// What became of a request on a channel.
@@ -113,7 +120,7 @@ pub(super) async fn forward(
     }
     let mut round = session.proxy.as_mut().map(|proxy| std::mem::take(&mut proxy.round)).unwrap_or_default();
     session.client.begin_wait(round.bytes.len());
-    Exchange {
+    let ended = Exchange {
         thread,
         socket,
         session,
@@ -125,7 +132,12 @@ pub(super) async fn forward(
         refused_since: None,
     }
     .run(&mut round, is_postponed)
-    .await?;
+    .await;
+    if replies.close_at.is_some() {
+        socket.flush().await?;
+        Box::pin(socket.linger()).await;
+    }
+    ended?;
     session.client.end_wait(clock::now());
     round.clear();
     if let Some(proxy) = &mut session.proxy {
@@ -273,7 +285,7 @@ impl Exchange<'_, '_> {
     /// Whether this reply to a write means that the whole in-sync set has it.
     fn is_replicated(&self, reply: &Range<usize>) -> bool {
         self.channels.links.cluster.replication().reign.is_insync(self.session.durability)
-            && !self.replies.kept[reply.clone()].starts_with(b"-UNCERTAIN")
+            && !is_uncertain(&self.replies.kept[reply.clone()])
     }
 
     /// Whether requests have been refused for `proxy-timeout`.
@@ -315,12 +327,18 @@ impl Exchange<'_, '_> {
             self.session.client.take_all_pushes(&mut self.replies.ready);
         }
         self.pass_own(request.position);
-        let Replies { kept, ready, exempt, .. } = &mut *self.replies;
+        let Replies { kept, ready, exempt, close_at, .. } = &mut *self.replies;
         if size > REPLIES_MAX {
             exempt.resize(2 * (ready.len() + size));
         }
         if !request.is_silent {
+            let start = ready.len();
             write(kept, &mut ReplyWriter::new(ready, self.session.protocol()));
+            if is_uncertain(&ready[start..])
+                && self.thread.node.config.settings().service.proxy.closes_if_uncertain
+            {
+                close_at.get_or_insert(start);
+            }
         }
     }
 
@@ -364,6 +382,10 @@ impl Exchange<'_, '_> {
 
     fn send_ready(&mut self) -> Result<(), Closed> {
         const CAPACITY_KEPT: usize = 16 * 1024;
+        if let Some(len) = self.replies.close_at {
+            self.replies.ready.truncate(len);
+            return self.socket.send(&mut self.replies.ready).and(Err(Closed));
+        }
         // One server runs a short pipeline before it can notice that the client has left.
         if self.socket.send(&mut self.replies.ready).is_err() && self.socket.input.len() > READ_LEN {
             return Err(Closed);

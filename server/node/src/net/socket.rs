@@ -6,23 +6,26 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use nuthatch_cluster::replication::answer::{Stake, Verdict};
 use nuthatch_proto::resp::Attachments;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::{sleep, timeout};
 
 use super::input::Input;
 use super::output::Output;
+use crate::clients::pubsub::commit::Uncommitted;
 use crate::clients::{Client, Limit};
 use crate::dispatch::forward::owner;
 use crate::dispatch::thread::Thread;
 use crate::sys::clock;
 use crate::sys::headroom;
 use crate::telemetry::totals::Total;
+use crate::transport::pipe::End;
 use crate::transport::stream::Stream;
 
 /// Beyond this backlog, a connection reads ahead only after it has waited for [`READ_AHEAD_DELAY`]. Short waits thus still
@@ -63,6 +66,8 @@ pub(super) struct Socket<'a> {
     stream: Stream,
     pub(super) input: Input,
     output: Output,
+    /// What that output must wait for.
+    uncommitted: Option<Box<Uncommitted>>,
     /// Bytes that the decoder holds for an incomplete request.
     decoded: usize,
     /// How many reads have brought bytes.
@@ -79,6 +84,7 @@ impl<'a> Socket<'a> {
             stream,
             input: Input::default(),
             output: Output::default(),
+            uncommitted: None,
             decoded: 0,
             reads: 0,
             eof: None,
@@ -152,13 +158,52 @@ impl<'a> Socket<'a> {
             return Ok(());
         }
         self.admit(replies, 0)?;
+        if let Some(uncommitted) = self.client.take_uncommitted() {
+            self.withhold(uncommitted, replies, Attachments::default());
+            return Ok(());
+        }
         Ok(self.output.send(&mut self.stream, replies)?)
     }
 
     /// The same for replies with attachments.
     pub(super) fn send_with(&mut self, replies: &mut Vec<u8>, attached: Attachments) -> Result<(), Closed> {
         self.admit(replies, attached.bytes())?;
+        if let Some(uncommitted) = self.client.take_uncommitted() {
+            self.withhold(uncommitted, replies, attached);
+            return Ok(());
+        }
         Ok(self.output.send_with(&mut self.stream, replies, attached)?)
+    }
+
+    #[cold]
+    fn withhold(&mut self, uncommitted: Box<Uncommitted>, replies: &mut Vec<u8>, attached: Attachments) {
+        self.uncommitted = Some(uncommitted);
+        self.output.withhold(replies, attached);
+    }
+
+    /// Waits until the publishers of the withheld messages are committed.
+    async fn await_commit(&mut self, mut uncommitted: Uncommitted) -> Result<(), Closed> {
+        let Thread { node, waiting, .. } = self.thread;
+        let reign = &node.cluster.as_ref().ok_or(Closed)?.replication().reign;
+        let id = self.client.id;
+        let mut verdict = pin!(async {
+            uncommitted.logged().await;
+            let offset = node.effects.log.end();
+            let condition = Stake { reign: uncommitted.epoch_number, insync: true, wrote: false, offset };
+            poll_fn(|cx| waiting.poll(reign, id, &condition, cx.waker())).await
+        });
+        match self.wait(OnEof::Continue, |cx| verdict.as_mut().poll(cx)).await? {
+            Verdict::Send => Ok(()),
+            Verdict::Wait | Verdict::Doubt => Err(self.reset()),
+        }
+    }
+
+    /// Ends a forwarded client's channel as if its link had failed.
+    pub(super) fn reset(&self) -> Closed {
+        if let Stream::Forwarded(pipe) = &self.stream {
+            pipe.end(End::Broken);
+        }
+        Closed
     }
 
     /// Counts replies with so many bytes attached, or drops them if they may not be sent.
@@ -198,6 +243,9 @@ impl<'a> Socket<'a> {
         }
         self.client.set_borrowed_output(self.output.borrowed());
         self.client.end_if_over_limit();
+        if let Some(uncommitted) = self.uncommitted.take() {
+            Box::pin(self.await_commit(*uncommitted)).await?;
+        }
         while !self.is_flushed() {
             self.wait_with(OnEof::Continue, |socket, cx| socket.output.poll_write(&mut socket.stream, cx))
                 .await??;

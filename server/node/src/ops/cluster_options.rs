@@ -87,7 +87,7 @@ pub(crate) fn overridden(node: &Node, topology: &Topology) -> Vec<Overridden> {
         })?;
         Some(Overridden { option, configured, agreed })
     });
-    let databases = is_formed.then(|| Overridden {
+    let databases = (is_formed && !node.config.settings().service.proxy.only).then(|| Overridden {
         option: databases_option(node.config.is_sharded()),
         configured: node.engine.databases().to_string(),
         agreed: topology.databases().to_string(),
@@ -113,6 +113,9 @@ pub(crate) fn for_rewrite(node: &Node) -> Vec<(&'static str, String)> {
 
 /// Runs for as long as the node does.
 pub(crate) async fn watch(node: Arc<Node>, cluster: MetadataHandle) {
+    if cluster.is_proxy_only() {
+        return;
+    }
     let (mut views, at_startup, mut logged) = (cluster.subscribe(), configured(&node), Vec::new());
     loop {
         let view = cluster.view();

@@ -57,6 +57,9 @@ impl Readiness {
 
     fn of_member(cluster: &MetadataHandle) -> Self {
         let view = cluster.view();
+        if view.is_proxy_node() && !cluster.will_join() {
+            return Self::Ready;
+        }
         let has_no_cluster = view.is_alone() && (cluster.will_join() || view.topology.assigned() == 0);
         let is_joining = view.joining || has_no_cluster;
         let member = view.standing.grant().zip(view.topology.shard_of(view.me));

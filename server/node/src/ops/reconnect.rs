@@ -25,13 +25,14 @@ enum Role {
     Primary,
     PrimaryWithoutLease,
     Replica,
-    /// The shard has not formed, or this process has not registered.
+    /// The shard has not formed, this process has not registered, or it is a proxy-only node.
     None,
 }
 
 fn role(node: &Node, cluster: &MetadataHandle) -> Role {
     let (view, reign) = (cluster.view(), &cluster.replication().reign);
     match view.serves_single_shard() {
+        _ if cluster.is_proxy_only() => Role::None,
         _ if node.is_sharded() => Role::Sharded,
         // A new primary holds its clients until it has its first lease.
         true if reign.has_lost_lease(reign.is_insync(None)) && !node.pause.is_switching(clock::now()) => {

@@ -78,6 +78,13 @@ fn panicked() -> StartError {
 
 fn load(node: &Node) -> Result<(), StartError> {
     let (settings, began) = (Arc::clone(&node.config.settings()), clock::monotonic());
+    if settings.service.proxy.only {
+        // The files in its directory are another server's.
+        *node.persistence.unloaded_dump.lock() = settings.dump_path().canonicalize().ok();
+        node.effects.disk.set_loaded(None);
+        node.role.set_loading(false);
+        return Ok(());
+    }
     let shared = |SharedFile { option, path, source }| StartError::File { option, path, source };
     node.effects.disk.files.check_start(&settings).map_err(shared)?;
     remove_unfinished(&settings.dir);

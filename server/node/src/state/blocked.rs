@@ -15,6 +15,7 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
 
+use super::stamped::Stamped;
 use crate::clients::Client;
 use crate::clients::users::Login;
 use crate::cluster::shard::Replication;
@@ -88,6 +89,8 @@ pub(crate) struct Letterbox {
     replication: Option<Arc<Replication>>,
     insync: bool,
     resumed_rank: Option<u64>,
+    /// For a stamped command, its attempt and this node's number for its epoch.
+    stamp: Option<(u128, u64)>,
     /// The waiting request, to check again if its user changes.
     request: OnceLock<(Login, usize, &'static CommandSpec, OwnedArgs)>,
     outcome: Mutex<Option<(Outcome, Option<Stake>)>>,
@@ -100,12 +103,14 @@ impl Letterbox {
         replication: Option<Arc<Replication>>,
         insync: bool,
         resumed_rank: Option<u64>,
+        stamped: &Stamped,
     ) -> Self {
         Self {
             client,
             replication,
             insync,
             resumed_rank,
+            stamp: stamped.active().map(|attempt| (attempt.recorder.started().attempt, attempt.epoch_number)),
             request: OnceLock::new(),
             outcome: Mutex::new(None),
         }
@@ -141,7 +146,14 @@ impl Mailbox for Letterbox {
         self.resumed_rank
     }
 
+    fn attempt(&self) -> Option<u128> {
+        self.stamp.map(|(attempt, _)| attempt)
+    }
+
     fn is_refused(&self) -> bool {
-        self.insync && self.replication.as_ref().is_some_and(|replication| replication.reign.is_short())
+        self.replication.as_ref().is_some_and(|replication| {
+            (self.insync && replication.reign.is_short())
+                || self.stamp.is_some_and(|(_, number)| replication.reign.commit(number).is_none())
+        })
     }
 }

@@ -44,6 +44,7 @@ pub(crate) struct Round {
     /// One of the requests must keep its order with all others, so they all go to one slot.
     pub(crate) is_ordered: bool,
     pub(crate) runs_scripts: bool,
+    pub(crate) has_receipts: bool,
     /// One of the requests is more than a plain read.
     pub(crate) needs_primary: bool,
     /// The commands whose effect the cluster stores, each with its place in the transaction, if any. Their request is alone.
@@ -55,6 +56,14 @@ impl Round {
         self.requests.first().is_some_and(|request| matches!(request.kind, Kind::Clients(_)))
     }
 
+    /// For the parts from `first` on.
+    pub(crate) fn expect_receipts(&mut self, first: usize, is_blocking: bool) {
+        for (part, attempt) in self.parts[first..].iter_mut().zip(&self.attempts[first..]) {
+            part.has_receipt = attempt.writes || is_blocking;
+            self.has_receipts |= part.has_receipt;
+        }
+    }
+
     pub(crate) fn clear(&mut self) {
         const PARTS_KEPT: usize = 128;
         if self.parts.len() > PARTS_KEPT {
@@ -64,6 +73,7 @@ impl Round {
         self.parts.clear();
         self.attempts.clear();
         self.bytes.clear();
+        self.has_receipts = false;
         (self.is_ordered, self.runs_scripts, self.needs_primary) = (false, false, false);
     }
 }
@@ -92,6 +102,10 @@ pub(crate) struct Part {
     pub(crate) stamp: pubsub::Stamp,
     /// A channel has failed after it was sent.
     pub(crate) was_lost: bool,
+    /// It writes or blocks. If it is stamped, a log without its receipt proves that it has had no effect.
+    pub(crate) has_receipt: bool,
+    /// The position of its last request in the stamped attempt.
+    pub(crate) position: u32,
 }
 
 /// How a request is forwarded. Only the first three share a round with others.

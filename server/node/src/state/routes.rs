@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nuthatch_cluster::internal::property::lossless_since;
-use nuthatch_cluster::topology::{Shard, Topology};
+pub(crate) use nuthatch_cluster::internal::receipts::ShardEpoch;
+use nuthatch_cluster::topology::{GroupId, RaftId, Shard, Topology};
 use nuthatch_engine::Engine;
-use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ShardId};
+use nuthatch_proto::ids::{Epoch, NodeId};
 use nuthatch_proto::slot::Slot;
 
 use crate::cluster::metadata::reattach::sole_shard;
@@ -16,15 +17,11 @@ use crate::cluster::metadata::shared::View;
 /// Its owner counts the subscribers of all proxy ports. In the single layout it stands for every slot.
 pub(crate) const FIRST_SLOT: Slot = Slot::new(0).expect("0 is a slot");
 
-/// One primary's time in a shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ShardEpoch {
-    pub(crate) shard: ShardId,
-    history: LogIndex,
-    pub(crate) epoch: Epoch,
-}
+/// It changes when the node is removed from its cluster, and when it joins again.
+pub(crate) type Membership = (GroupId, Option<RaftId>);
 
 pub(crate) struct Routes {
+    pub(crate) membership: Membership,
     pub(crate) me: NodeId,
     pub(crate) topology: Arc<Topology>,
     /// The primaries that own slots, each with a fingerprint of its slots.
@@ -49,6 +46,7 @@ impl Routes {
         let home = topology.shard_of(me).and_then(|shard| topology.slots_of(shard.id).next());
         let sole_primary = sole_shard(&topology).map(|shard| (shard.primary.node, shard.epoch));
         Self {
+            membership: (topology.origin(), view.raft_id()),
             me,
             topology,
             primaries,
@@ -61,7 +59,7 @@ impl Routes {
     /// None unless the node is a primary with slots.
     pub(crate) fn epoch_of(&self, node: NodeId) -> Option<ShardEpoch> {
         let shard = self.topology.shard_of(node).filter(|_| self.primaries.contains_key(&node))?;
-        Some(ShardEpoch { shard: shard.id, history: shard.history, epoch: shard.epoch })
+        Some(ShardEpoch::of(shard))
     }
 
     /// The shard, unless it was dissolved or has started empty since then.

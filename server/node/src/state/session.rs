@@ -18,6 +18,7 @@ use super::blocked::{Blocked, Resumption};
 use super::freshness::{LastWrite, ReadConditions};
 use super::proxy::Proxy;
 use super::queue::Queue;
+use super::stamped::Stamped;
 use crate::clients::pubsub::{Kind, Stamp};
 use crate::clients::tracking::{Tracker, Tracking};
 use crate::clients::users::{Credential, Login, LoginError, Users};
@@ -111,6 +112,7 @@ pub(crate) struct Session {
     pub(crate) resumption: Option<Box<Resumption>>,
     /// For a forwarded client's next PUBLISH.
     pub(crate) next_stamp: Option<Box<Stamp>>,
+    pub(crate) stamped: Stamped,
     /// Present for a client of this node's proxy port.
     pub(crate) proxy: Option<Box<Proxy>>,
     /// The client is forwarded, and its requests are refused (`dispatch/forward/owner`).
@@ -186,6 +188,7 @@ impl Session {
             blocked: None,
             resumption: None,
             next_stamp: None,
+            stamped: Stamped::default(),
             proxy: None,
             is_fenced: false,
         }

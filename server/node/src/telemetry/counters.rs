@@ -73,6 +73,8 @@ pub(crate) struct ThreadCounters {
     pub(crate) proxy_retries: Counter,
     pub(crate) proxy_failed: Counter,
     pub(crate) proxy_uncertain: Counter,
+    pub(crate) proxy_recovered: Counter,
+    pub(crate) proxy_resent: Counter,
     /// Replies that were errors.
     pub(crate) error_replies: Counter,
     /// Requests that only the single layout accepts.
@@ -105,6 +107,8 @@ impl Default for ThreadCounters {
             proxy_retries: Counter::default(),
             proxy_failed: Counter::default(),
             proxy_uncertain: Counter::default(),
+            proxy_recovered: Counter::default(),
+            proxy_resent: Counter::default(),
             error_replies: Counter::default(),
             cross_slot: Counter::default(),
             sampler: Sampler::default(),
@@ -173,6 +177,8 @@ impl ThreadCounters {
         sums.proxy_retries += self.proxy_retries.get();
         sums.proxy_failed += self.proxy_failed.get();
         sums.proxy_uncertain += self.proxy_uncertain.get();
+        sums.proxy_recovered += self.proxy_recovered.get();
+        sums.proxy_resent += self.proxy_resent.get();
         sums.error_replies += self.error_replies.get();
         sums.cross_slot += self.cross_slot.get();
         sums.keyspace_hits += self.keyspace_hits.get();
@@ -214,6 +220,8 @@ pub(crate) struct Sums {
     pub(crate) proxy_retries: u64,
     pub(crate) proxy_failed: u64,
     pub(crate) proxy_uncertain: u64,
+    pub(crate) proxy_recovered: u64,
+    pub(crate) proxy_resent: u64,
     pub(crate) error_replies: u64,
     pub(crate) cross_slot: u64,
     pub(crate) keyspace_hits: u64,
@@ -244,6 +252,8 @@ impl Default for Sums {
             proxy_retries: 0,
             proxy_failed: 0,
             proxy_uncertain: 0,
+            proxy_recovered: 0,
+            proxy_resent: 0,
             error_replies: 0,
             cross_slot: 0,
             keyspace_hits: 0,
@@ -285,6 +295,8 @@ impl Sums {
         less(&mut self.proxy_retries, earlier.proxy_retries);
         less(&mut self.proxy_failed, earlier.proxy_failed);
         less(&mut self.proxy_uncertain, earlier.proxy_uncertain);
+        less(&mut self.proxy_recovered, earlier.proxy_recovered);
+        less(&mut self.proxy_resent, earlier.proxy_resent);
         less(&mut self.error_replies, earlier.error_replies);
         less(&mut self.cross_slot, earlier.cross_slot);
         less(&mut self.keyspace_hits, earlier.keyspace_hits);

@@ -119,10 +119,11 @@ impl Credentials {
         self.0.write().options = Arc::new(options);
     }
 
-    pub(crate) fn set_membership(&self, topology: &Topology) {
+    pub(crate) fn set_membership(&self, topology: &Topology, is_proxy_only: bool) {
         let mut current = self.0.write();
         current.member_key = Bytes::copy_from_slice(&topology.member_key().0);
-        current.has_peers = topology.nodes().len() > 1;
+        // A proxy-only node that outlives its cluster must not keep the seeds from founding another.
+        current.has_peers = topology.nodes().len() > 1 && !is_proxy_only;
     }
 
     /// What members are shown.

@@ -6,11 +6,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::BytesMut;
 use nuthatch_cluster::forwarding::frame::WINDOW;
+use nuthatch_cluster::internal::receipts::Floor;
 use nuthatch_proto::internal::forwarding::Frame;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -62,7 +64,7 @@ impl Channel {
         match self.pipe.poll_read(&cx, 0, |_| {}) {
             Poll::Ready(Ok(())) if self.credit > 0 => self.waker.wake_by_ref(),
             Poll::Ready(Ok(())) | Poll::Pending => {}
-            Poll::Ready(Err(_)) => frame.close = true,
+            Poll::Ready(Err(end)) => (frame.close, frame.reset) = (true, end == End::Broken),
         }
         if self.owed >= WINDOW / 2
             && let Poll::Ready(unread) = self.pipe.poll_drained(&cx, WINDOW / 4)
@@ -80,11 +82,27 @@ impl Channel {
             return Err(io::Error::other("a channel exceeded its window"));
         }
         self.pipe.write(&frame.data);
+        if frame.reset {
+            self.pipe.end(End::Broken);
+        }
         if (was_stalled && self.credit > 0) || (!was_owing && self.owed >= WINDOW / 2) {
             self.waker.wake_by_ref();
         }
         Ok(())
     }
+}
+
+/// What the owner has reported on a link.
+#[derive(Default)]
+pub(crate) struct Floors {
+    /// Before it read any request.
+    pub(crate) first: Cell<Option<Floor>>,
+    pub(crate) last: Cell<Option<Floor>>,
+}
+
+/// A frame with nothing but a floor, if there is one.
+pub(crate) fn heartbeat(floor: Option<Floor>) -> Frame {
+    Frame { floor: floor.map(|floor| floor.encode().to_vec().into()).unwrap_or_default(), ..Frame::default() }
 }
 
 /// One end of a link. Channels can be opened and written to before it is connected.
@@ -97,6 +115,8 @@ pub(crate) struct Mux {
     /// Ticks since the last frame in each direction.
     since_received: Cell<u32>,
     since_sent: Cell<u32>,
+    pub(crate) floors: Rc<Floors>,
+    unsent_floor: Cell<Option<Floor>>,
 }
 
 impl Mux {
@@ -126,6 +146,13 @@ impl Mux {
         self.since_received.get()
     }
 
+    pub(crate) fn report(&self, floor: Option<Floor>) {
+        if self.floors.last.replace(floor) != floor {
+            self.unsent_floor.set(floor);
+            self.ready.added.notify_one();
+        }
+    }
+
     /// Runs until the connection ends. `accept` gets each channel that the peer opens.
     pub(crate) async fn run(
         &self,
@@ -145,6 +172,9 @@ impl Mux {
     async fn receive(&self, mut reader: Reader, accept: impl Fn(&Frame, Pipe)) -> io::Result<()> {
         while let Some(frame) = reader.next::<Frame>().await? {
             self.since_received.set(0);
+            if !frame.floor.is_empty() {
+                self.floors.last.set(Floor::decode(&frame.floor));
+            }
             if frame.client != 0 {
                 if self.channels.borrow().len() >= CHANNELS_MAX {
                     return Err(io::Error::other("too many channels"));
@@ -171,8 +201,8 @@ impl Mux {
                     writer.flush().await?;
                 }
             }
-            if self.since_sent.replace(0) > 0 {
-                writer.put(Frame::default());
+            if self.since_sent.replace(0) > 0 || self.unsent_floor.get().is_some() {
+                writer.put(heartbeat(self.unsent_floor.take()));
             }
             writer.flush().await?;
             self.ready.added.notified().await;

@@ -79,6 +79,22 @@ fn a_key_that_expires_during_a_rewrite_is_in_the_base() {
     }
 }
 
+/// The second and the last of the five groups have no records.
+#[test]
+fn groups_with_receipts_are_applied_and_loaded_whole() {
+    let groups = include_bytes!("../fixtures/receipts-v1");
+    let replica = Store::off();
+    assert_eq!(replica.with_context(|cx| replica.engine.apply(cx, groups)), Ok(groups.len()));
+    let store = Store::logging();
+    store.log.append(groups, groups.len() as u64);
+    store.log.try_write();
+    let store = store.restarted();
+    assert_eq!((store.position.offset, store.digests()), (groups.len() as u64, replica.digests()));
+    assert_eq!([store.run("GET a"), store.run("INCR b")], ["3", ":5"]);
+    store.log.try_write();
+    assert_eq!(store.restarted().run("GET b"), "5");
+}
+
 #[test]
 fn a_torn_tail_is_cut_and_the_log_continues() {
     let store = Store::logging();

@@ -660,3 +660,18 @@ fn a_voter_with_entries_that_the_group_has_lost_notices_and_starts_from_a_snapsh
         assert_eq!(group.at(old).topology(), Some(&agreed), "{lost} {later}");
     }
 }
+
+#[test]
+fn a_new_leader_knows_whether_its_predecessor_is_silent() {
+    let (mut group, [first, second, _]) = Group::of_three();
+    group.at(first).transfer_leader(RaftId(second)).expect("it leads");
+    group.tick(1);
+    assert_eq!((group.leader(), group.at(second).silent_leader()), (second, None));
+    group.cut.insert(second);
+    group.await_leader();
+    let leader = group.leader();
+    assert_eq!(group.at(leader).silent_leader(), Some(RaftId(second)));
+    group.cut.clear();
+    group.tick(HEARTBEAT_TICKS as u64);
+    assert_eq!(group.at(leader).silent_leader(), None);
+}

@@ -244,3 +244,23 @@ fn a_replica_of_priority_zero_is_promoted_only_by_name() {
     leader.at(420, FailoverInput::Order { to: Some(grant(2).node) });
     assert_eq!(promoted(&leader.answer(430, 2, fenced(1, 91))), Some((grant(2), vec![grant(2)])));
 }
+
+#[test]
+fn a_primary_whose_silence_caused_the_election_is_not_awaited_again() {
+    let elected = || {
+        let failover = Failover::new(Time(9_000), Timings::default(), shard(1, 1, &[1, 2], 4), true);
+        Leader { failover, ..Leader::new() }
+    };
+    let suspected_at = |ms| {
+        let mut leader = elected();
+        let suspect = Suspect { member: grant(2), epoch: Epoch(1), silence_ms: 400 };
+        leader.failover.note_silent_primary(Some((Time(ms), suspect)));
+        leader
+    };
+    assert_eq!(elected().suspect(9_010, 2), [], "any other primary needs time to find the new leader");
+    assert_eq!(suspected_at(8_950).at(9_000, FailoverInput::Tick), [fence(2)]);
+    assert_eq!(suspected_at(8_950).at(9_000, FailoverInput::Heard), []);
+    let mut leader = suspected_at(8_000);
+    assert_eq!(leader.at(9_000, FailoverInput::Tick), [], "that suspicion has passed");
+    assert_eq!(leader.suspect(9_010, 2), [fence(2)]);
+}

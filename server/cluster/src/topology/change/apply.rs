@@ -31,6 +31,7 @@ impl Topology {
                 self.register(index, *node, *storage, *process, address, Some(*copy))
             }
             TopologyChange::Join { joiner, role } => self.join(index, joiner, *role),
+            TopologyChange::JoinProxy { joiner } => self.join_proxy(index, joiner),
             TopologyChange::Forget { node, by } => self.forget(index, *node, *by),
             TopologyChange::Leave { node } => self.leave(index, *node),
             TopologyChange::AddSlots { node, ranges } => self.add_slots(index, *node, ranges),
@@ -93,6 +94,7 @@ impl Topology {
 
     pub(crate) fn looks_like(&self, other: &Self) -> bool {
         self.nodes == other.nodes
+            && self.proxy_nodes == other.proxy_nodes
             && self.version == other.version
             && self.shards == other.shards
             && self.slots == other.slots

@@ -46,6 +46,11 @@ pub enum TopologyChange {
         /// Its part in the metadata group to begin with, as the leader decided.
         role: Role,
     },
+    /// A proxy-only node joins, in place of any other at its address. `Leave` removes it.
+    JoinProxy {
+        /// The node. It gets neither its shard nor its slots.
+        joiner: Joiner,
+    },
     /// A member is removed and remembered as forgotten (CLUSTER FORGET).
     Forget {
         /// Who is removed.

@@ -55,6 +55,9 @@ impl Topology {
             member.address.clone_from(&joiner.address);
             return Ok(());
         }
+        if self.is_proxy_node(joiner.id) {
+            return Err(Rejected::OtherStorage(joiner.id));
+        }
         if self.nodes.len() >= MAX_NODES {
             return Err(Rejected::TooManyNodes(MAX_NODES));
         }
@@ -71,16 +74,24 @@ impl Topology {
 
     /// Makes a node a member that is none, with its shard and slots, none of which may be here yet.
     pub(in crate::topology) fn admit(&mut self, index: LogIndex, joiner: Joiner, role: Role) {
-        let Joiner { id, shard, storage, process, address, slots } = joiner;
-        let incarnation = Incarnation(index.0);
+        let node = self.new_node(index, &joiner, role);
+        let primary = Grant { node: node.id, incarnation: node.incarnation };
+        self.nodes.insert(node.id, node);
+        let slot_epoch = self.next_epoch(index);
+        self.insert_shard(Shard::found(joiner.shard, primary, index, slot_epoch));
+        self.give(joiner.slots.into_iter().flat_map(|range| range.slots()), joiner.shard);
+    }
+
+    pub(in crate::topology) fn new_node(&mut self, index: LogIndex, joiner: &Joiner, role: Role) -> Node {
+        let Joiner { id, shard, storage, process, .. } = *joiner;
         self.tombstones.remove(&id);
         // The index, unless one entry admits several: what counts is that no number is ever used twice.
         let raft_id = RaftId(index.0.max(self.last_raft_id.0 + 1));
         self.last_raft_id = raft_id;
-        let node = Node {
+        Node {
             id,
-            address,
-            incarnation,
+            address: joiner.address.clone(),
+            incarnation: Incarnation(index.0),
             storage,
             process,
             raft_id,
@@ -89,12 +100,7 @@ impl Topology {
             state: NodeState::Active,
             witness: false,
             profile: Profile::default(),
-        };
-        self.nodes.insert(id, node);
-        let primary = Grant { node: id, incarnation };
-        let slot_epoch = self.next_epoch(index);
-        self.insert_shard(Shard::found(shard, primary, index, slot_epoch));
-        self.give(slots.iter().flat_map(|range| range.slots()), shard);
+        }
     }
 
     pub(super) fn forget(&mut self, index: LogIndex, id: NodeId, by: NodeId) -> Result<(), Rejected> {
@@ -117,6 +123,10 @@ impl Topology {
     }
 
     pub(super) fn leave(&mut self, index: LogIndex, id: NodeId) -> Result<(), Rejected> {
+        if self.is_proxy_node(id) {
+            self.remove_proxy(id);
+            return Ok(());
+        }
         let Some(node) = self.nodes.get(&id) else {
             return if self.is_forgotten(id) { Ok(()) } else { Err(Rejected::UnknownNode(id)) };
         };
@@ -146,8 +156,10 @@ impl Topology {
                 self.tombstones.remove(id);
             });
         }
-        let Self { nodes, tombstones, outcomes, .. } = self;
-        outcomes.0.retain(|id, _| nodes.contains_key(id) || tombstones.contains_key(id));
+        let Self { nodes, proxy_nodes, tombstones, outcomes, .. } = self;
+        outcomes.0.retain(|id, _| {
+            nodes.contains_key(id) || proxy_nodes.contains_key(id) || tombstones.contains_key(id)
+        });
     }
 }
 

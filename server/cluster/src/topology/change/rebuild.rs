@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use nuthatch_proto::ids::{Incarnation, LogIndex, NodeId, ShardId};
+use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ShardId};
 
 use super::super::{
     ClusterVersion, Grant, GroupId, NodeState, ProcessId, Rejected, Role, Shard, ShardState, StorageId,
@@ -93,6 +93,10 @@ impl Topology {
         for (shard, outcome) in &shards {
             next.carry_out(index, *shard, *outcome, survivors)?;
         }
+        // Whichever way such a shard gets its next primary, the old group may have removed that from the in-sync set.
+        for shard in self.shards.iter().filter(|shard| !self.primary_survives(shard, survivors)) {
+            next.set_recovered(shard.id, Epoch(shard.epoch.0 + 1));
+        }
         // Only now is it known which shards can take slots.
         next.review_migrations();
         for (shard, _) in shards.iter().filter(|(_, outcome)| **outcome == ShardOutcome::Dissolved) {
@@ -119,13 +123,19 @@ impl Topology {
         }
     }
 
+    fn primary_survives(&self, shard: &Shard, survivors: &Survivors) -> bool {
+        let id = shard.primary.node;
+        self.registered(id) == Some(shard.primary)
+            && self
+                .node(id)
+                .zip(survivors.get(&id))
+                .is_some_and(|(node, survivor)| node.process == survivor.process)
+    }
+
     fn outcome_for(&self, shard: &Shard, survivors: &Survivors) -> ShardOutcome {
         let present = || shard.members().filter_map(|id| Some((self.node(id)?, survivors.get(&id)?)));
         let Some((first, _)) = present().next() else { return ShardOutcome::Dissolved };
-        let primary_runs = present().any(|(node, survivor)| {
-            node.process == survivor.process && self.registered(node.id) == Some(shard.primary)
-        });
-        if primary_runs || present().count() == shard.members().count() {
+        if self.primary_survives(shard, survivors) || present().count() == shard.members().count() {
             return ShardOutcome::Kept;
         }
         let copies = present().filter(|(_, survivor)| {
@@ -200,6 +210,7 @@ mod tests {
     use super::super::super::{ClusterVersion, CopyReport};
     use super::*;
     use crate::internal::TopologyChange;
+    use crate::topology::property::codec::read::recovered_in;
 
     const NEW: GroupId = GroupId([7; 16]);
 
@@ -238,6 +249,17 @@ mod tests {
         let all_in_sync = after(&copied(), &grow(&copied(), 3)).unwrap();
         let furthest = rebuild(&all_in_sync, &[(2, false, 9), (3, false, 5)]);
         assert_eq!(furthest.shards[&shard_id(1)], ShardOutcome::Promoted(node_id(2)));
+    }
+
+    #[test]
+    fn the_next_epoch_is_a_barrier_unless_the_primary_still_runs() {
+        let old = copied().at_version(ClusterVersion::V5);
+        let barrier = |left: &[_]| recovered_in(&rebuild(&old, left).topology, shard_id(1));
+        assert_eq!(barrier(&[(1, false, 9)]), Epoch(0));
+        assert_eq!(barrier(&[(1, true, 0), (2, false, 5), (3, false, 5)]), Epoch(2));
+        for survivor in [(2, false, 5), (2, true, 5), (3, false, 5), (3, true, 5)] {
+            assert_eq!(barrier(&[survivor]), Epoch(2), "{survivor:?}");
+        }
     }
 
     #[test]

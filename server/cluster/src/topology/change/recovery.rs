@@ -42,10 +42,18 @@ impl Topology {
     pub(super) fn review_recoveries(&mut self, index: LogIndex) {
         for place in 0..self.shards.len() {
             if let Some(primary) = self.copy_to_recover_from(&self.shards[place]) {
-                let slot_epoch = self.next_epoch(index);
-                self.shards[place].grant(primary, &[], slot_epoch);
+                self.grant_recovered(index, self.shards[place].id, primary);
             }
         }
+    }
+
+    /// Begins an epoch that may lack committed writes, so that a missing receipt from before it proves nothing.
+    fn grant_recovered(&mut self, index: LogIndex, id: ShardId, primary: Grant) {
+        let slot_epoch = self.next_epoch(index);
+        let Ok(shard) = self.shard_mut(id) else { return };
+        shard.grant(primary, &[], slot_epoch);
+        let epoch = shard.epoch;
+        self.set_recovered(id, epoch);
     }
 
     fn copy_to_recover_from(&self, shard: &Shard) -> Option<Grant> {
@@ -103,8 +111,7 @@ impl Topology {
         if self.registered(member.node) != Some(member) {
             return Err(Rejected::OtherIncarnation(member.node));
         }
-        let slot_epoch = self.next_epoch(index);
-        self.shard_mut(id)?.grant(member, &[], slot_epoch);
+        self.grant_recovered(index, id, member);
         Ok(())
     }
 }
@@ -115,9 +122,11 @@ mod tests {
 
     use super::super::super::arbitrary::{address, after, copied, life, node_id, restart, shard_id};
     use super::super::super::{NodeState, ProcessId, Profile, ProposalId, StorageId};
+    use super::super::settings::MAX_MEMBER_SETTINGS;
     use super::*;
     use crate::internal::{Proposal, TopologyChange};
     use crate::replication::durability::DURABILITY;
+    use crate::topology::property::codec::read::recovered_in;
 
     /// Node 1 is the primary, node 2 is in sync, node 3 is not.
     fn cluster() -> Topology {
@@ -219,5 +228,33 @@ mod tests {
         assert_eq!(serving(&back(&offline, 1, copy(1, 5, false))), Some(1));
         let accepted = apply(&offline, accept(&offline));
         assert_eq!((serving(&accepted), shard(&accepted).history), (Some(3), shard(&offline).history));
+    }
+
+    #[test]
+    fn from_version_5_an_epoch_from_disk_or_from_an_accepted_copy_is_a_barrier() {
+        for (version, barrier) in [(ClusterVersion::V4, Epoch(0)), (ClusterVersion::V5, Epoch(2))] {
+            let start = cluster().at_version(version);
+            let &Shard { id: shard, epoch, .. } = shard(&start);
+            let offline = restart(&restart(&start, 2), 1);
+            let accept = TopologyChange::AcceptCopy { shard, epoch, member: life(&offline, node_id(3)) };
+            assert_eq!(recovered_in(&apply(&offline, accept), shard), barrier);
+            assert_eq!(recovered_in(&back(&offline, 1, copy(1, 5, true)), shard), barrier);
+            let primary = life(&start, node_id(2));
+            let promote = TopologyChange::Promote { shard, epoch, primary, fenced: Vec::new() };
+            assert_eq!(recovered_in(&apply(&back(&start, 1, copy(1, 5, true)), promote), shard), Epoch(0));
+        }
+    }
+
+    #[test]
+    fn a_barrier_fits_beside_full_settings_and_ends_with_its_shard() {
+        let mut full = restart(&cluster().at_version(ClusterVersion::V5), 2);
+        full.settings.extend((0..MAX_MEMBER_SETTINGS).map(|number| (format!("shared {number}"), "1".into())));
+        let mut recovered = back(&full, 1, copy(1, 5, false));
+        assert_eq!(recovered_in(&recovered, shard_id(1)), Epoch(2));
+        assert!(recovered.set_config("shared more", Some("1")).is_err());
+        for number in [3, 2, 1] {
+            recovered.withdraw(LogIndex(99), node_id(number));
+        }
+        assert_eq!(recovered_in(&recovered, shard_id(1)), Epoch(0));
     }
 }

@@ -7,6 +7,7 @@ use nuthatch_proto::ids::{Incarnation, NodeId};
 
 use super::super::node::{Node, NodeState, Role};
 use super::super::property::codec::is_scoped;
+use super::super::property::codec::read::recovered_in;
 use super::super::{FAILOVER_TIMEOUT, MAX_NODES, MAX_SETTINGS, Rejected, Topology};
 
 /// The longest name of a setting.
@@ -14,13 +15,15 @@ const MAX_KEY: usize = 128;
 /// The longest value of a setting.
 pub(in crate::topology) const MAX_VALUE: usize = 4096;
 
-/// How many settings may describe single members and shards.
-const MAX_MEMBER_SETTINGS: usize = 24 * MAX_NODES;
+/// How many settings may describe single members and shards, besides each shard's `Property::Recovered`.
+pub(super) const MAX_MEMBER_SETTINGS: usize = 24 * MAX_NODES;
 
 impl Topology {
     pub(in crate::topology) fn settings_fit(&self) -> bool {
         let of_members = self.settings.keys().filter(|key| is_scoped(key)).count();
-        of_members <= MAX_MEMBER_SETTINGS && self.settings.len() - of_members <= MAX_SETTINGS
+        let exempt = || self.shards.iter().filter(|shard| recovered_in(self, shard.id).0 > 0).count();
+        (of_members <= MAX_MEMBER_SETTINGS || of_members <= MAX_MEMBER_SETTINGS + exempt())
+            && self.settings.len() - of_members <= MAX_SETTINGS
     }
 
     pub(super) fn set_role(&mut self, id: NodeId, role: Role) -> Result<(), Rejected> {

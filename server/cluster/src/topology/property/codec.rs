@@ -37,6 +37,7 @@ const SHARD: &str = "shard";
 const DISSOLVING: &str = "dissolving";
 const FORMER_WEIGHT: &str = "former-weight";
 const HANDOVERS: &str = "handovers";
+const RECOVERED: &str = "recovered";
 const IMPORTED: &str = "imported-replid";
 
 pub(crate) fn member_key(node: NodeId, name: &str) -> String {
@@ -97,6 +98,7 @@ pub(crate) fn encode(property: &Property) -> (String, Option<String>) {
         Property::Handovers(shard, from, to) => {
             (shard_key(*shard, HANDOVERS), Some(format!("{} {}", from.0, to.0)))
         }
+        Property::Recovered(shard, epoch) => (shard_key(*shard, RECOVERED), Some(epoch.0.to_string())),
         Property::Port(node, kind, port) => (member_key(*node, port_name(*kind)), text(port)),
         Property::Machine(node, machine) => (member_key(*node, MACHINE), machine.clone()),
         Property::MemberDatabases(node, count) => (member_key(*node, DATABASES), text(count)),
@@ -152,6 +154,7 @@ fn parse(key: &str, value: Option<&str>) -> Option<Property> {
             let (from, to) = epochs(value?)?;
             Property::Handovers(id.parse().ok()?, from, to)
         }
+        (SHARD, RECOVERED) => Property::Recovered(id.parse().ok()?, Epoch(number(value)?)),
         (MEMBER, _) => parse_of_member(id.parse().ok()?, name, value)?,
         _ => return None,
     })
@@ -223,7 +226,9 @@ fn order_text(order: Order) -> String {
 pub(crate) fn min_version(key: &str) -> ClusterVersion {
     match key {
         HISTORY => ClusterVersion::V5,
-        _ if after(SHARD, key).is_some_and(|rest| rest.ends_with(HANDOVERS)) => ClusterVersion::V5,
+        _ if after(SHARD, key).is_some_and(|rest| rest.ends_with(HANDOVERS) || rest.ends_with(RECOVERED)) => {
+            ClusterVersion::V5
+        }
         _ if after(SHARED, key).is_some() => ClusterVersion::V5,
         PAIR | SEEDS => ClusterVersion::V4,
         _ if is_scoped(key) => ClusterVersion::V4,
@@ -256,6 +261,16 @@ impl Topology {
     pub(in crate::topology) fn set_property(&mut self, property: &Property) -> Result<(), Rejected> {
         let (key, value) = encode(property);
         self.set_config(&key, value.as_deref())
+    }
+
+    /// Stores [`Property::Recovered`]. It cannot be refused, because it does not count against the limit of settings.
+    pub(in crate::topology) fn set_recovered(&mut self, shard: ShardId, epoch: Epoch) {
+        let property = Property::Recovered(shard, epoch);
+        if self.version() >= property.min_version()
+            && let (key, Some(value)) = encode(&property)
+        {
+            self.settings.insert(key, value);
+        }
     }
 
     pub(in crate::topology) fn remove_member_settings(&mut self, node: NodeId) {

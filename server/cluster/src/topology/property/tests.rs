@@ -33,6 +33,7 @@ fn fixtures() -> Vec<(Property, String, Option<String>)> {
         (Property::PartialImport(SHARD, LogIndex(4), true), "import-part ID 4=yes"),
         (Property::ImportedReplid(SHARD, Some("r".into())), "shard ID imported-replid=r"),
         (Property::Handovers(SHARD, Epoch(2), Epoch(4)), "shard ID handovers=2 4"),
+        (Property::Recovered(SHARD, Epoch(3)), "shard ID recovered=3"),
         (port(PortKind::Sentinel), "member ID sentinel-port=9"),
         (port(PortKind::TlsSentinel), "member ID tls-sentinel-port=9"),
         (port(PortKind::Proxy), "member ID proxy-port=9"),

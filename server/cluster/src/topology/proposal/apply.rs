@@ -31,7 +31,7 @@ impl Topology {
             Ok(next) => (next, Outcome::Applied(index)),
             Err(refusal) => (self.advanced(index), Outcome::Rejected { index, error: refusal.to_string() }),
         };
-        if next.nodes.contains_key(&proposal.id.node) || next.is_forgotten(proposal.id.node) {
+        if next.node(proposal.id.node).is_some() || next.is_forgotten(proposal.id.node) {
             next.outcomes.remember(proposal.id, outcome.clone());
         }
         (next, outcome)

@@ -43,6 +43,7 @@ fn to_kind(change: &TopologyChange) -> kinds::Kind {
         }
         &TopologyChange::AcceptCopy { shard, epoch, member } => recovery::to_accept(shard, epoch, member),
         TopologyChange::Join { joiner, role } => kinds::Kind::Join(to_join(joiner, *role)),
+        TopologyChange::JoinProxy { joiner } => kinds::Kind::JoinProxy(to_join(joiner, Role::Watcher)),
         TopologyChange::Forget { node, by } => {
             kinds::Kind::Forget(kinds::Forget { node: node.0.to_vec().into(), by: by.0.to_vec().into() })
         }
@@ -148,7 +149,10 @@ fn from_kind(kind: kinds::Kind) -> Result<TopologyChange, DecodeError> {
     Ok(match kind {
         kinds::Kind::Register(message) => recovery::from_register(message)?,
         kinds::Kind::AcceptCopy(message) => recovery::from_accept(&message)?,
-        kinds::Kind::Join(message) => from_join(message)?,
+        kinds::Kind::Join(message) => {
+            TopologyChange::Join { role: super::role(message.role)?, joiner: from_join(message)? }
+        }
+        kinds::Kind::JoinProxy(message) => TopologyChange::JoinProxy { joiner: from_join(message)? },
         kinds::Kind::Forget(message) => {
             TopologyChange::Forget { node: super::node_id(&message.node)?, by: super::node_id(&message.by)? }
         }
@@ -219,15 +223,13 @@ fn from_kind(kind: kinds::Kind) -> Result<TopologyChange, DecodeError> {
     })
 }
 
-fn from_join(message: kinds::Join) -> Result<TopologyChange, DecodeError> {
-    let role = super::role(message.role)?;
-    let joiner = Joiner {
+fn from_join(message: kinds::Join) -> Result<Joiner, DecodeError> {
+    Ok(Joiner {
         id: super::node_id(&message.node)?,
         shard: super::shard_id(&message.shard)?,
         storage: super::storage_id(&message.storage)?,
         process: super::process_id(&message.process)?,
         address: super::address(message.address)?,
         slots: super::ranges(&message.slots)?,
-    };
-    Ok(TopologyChange::Join { joiner, role })
+    })
 }

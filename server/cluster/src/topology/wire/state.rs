@@ -53,6 +53,7 @@ impl Topology {
             changed: self.changed.0,
             last_raft_id: self.last_raft_id.0,
             nodes: self.nodes.values().map(node_message).collect(),
+            proxy_nodes: self.proxy_nodes.values().map(node_message).collect(),
             shards: self
                 .shards
                 .iter()
@@ -79,7 +80,8 @@ impl Topology {
             return Err(DecodeError::Inconsistent("shards are bounded"));
         }
         let nodes = message.nodes.into_iter().map(node).collect::<Result<Vec<_>, _>>()?;
-        let members = nodes.len();
+        let proxy_nodes = message.proxy_nodes.into_iter().map(node).collect::<Result<Vec<_>, _>>()?;
+        let members = nodes.len() + proxy_nodes.len();
         let tombstone =
             |message: &rpc::TopologyTombstone| Ok((super::node_id(&message.node)?, LogIndex(message.index)));
         let topology = Self {
@@ -95,6 +97,7 @@ impl Topology {
             changed: LogIndex(message.changed),
             last_raft_id: RaftId(super::counter(message.last_raft_id, "a Raft id")?),
             nodes: nodes.into_iter().map(|node| (node.id, node)).collect(),
+            proxy_nodes: Arc::new(proxy_nodes.into_iter().map(|node| (node.id, node)).collect()),
             shards: message.shards.iter().map(shard).collect::<Result<_, _>>()?,
             slots: Arc::new(slot_table(&message.shards)?),
             tombstones: message.tombstones.iter().map(tombstone).collect::<Result<_, DecodeError>>()?,
@@ -107,7 +110,7 @@ impl Topology {
             migrations: message.migrations.iter().map(migration::migration).collect::<Result<_, _>>()?,
             rules: Rules::default(),
         };
-        if topology.nodes.len() != members {
+        if topology.all_nodes().count() != members {
             return Err(DecodeError::Inconsistent("node ids are unique"));
         }
         topology.broken_invariant().map_or(Ok(topology), |broken| Err(DecodeError::Inconsistent(broken)))

@@ -96,11 +96,17 @@ impl<'a, 'e> Coming<'a, 'e> {
     fn look_ahead(&mut self, held: HeldSlot<'_>) {
         self.window.clear();
         self.done = 0;
-        while self.window.len() < WINDOW && self.bad.is_none() && !Group::starts(&self.bytes[self.read..]) {
-            match Record::read(&self.bytes[self.read..]) {
+        while self.window.len() < WINDOW && self.bad.is_none() {
+            let rest = &self.bytes[self.read..];
+            // Most forwarded writes have such a header. It counts as a part of the first record, so it interrupts no prefetching.
+            let header = Group::skipped_len(rest);
+            if header == 0 && Group::starts(rest) {
+                break;
+            }
+            match Record::read(&rest[header..]) {
                 Ok(Some((record, length))) => {
-                    self.window.push((record, length));
-                    self.read += length;
+                    self.window.push((record, header + length));
+                    self.read += header + length;
                 }
                 Ok(None) => break,
                 Err(why) => self.bad = Some(why),

@@ -4,6 +4,7 @@
 //! shard's slots: a copy that is on its way, or is kept for a while, is nobody's to see.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nuthatch_cluster::internal::TopologyChange;
@@ -12,7 +13,7 @@ use nuthatch_cluster::topology::{AbortReason, Migration, SlotRange, Topology};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::words::{self, SlotAction, text};
 use super::{Call, Refusal, make, shares};
@@ -23,6 +24,9 @@ use crate::sys::mutation::is_broken;
 
 /// How much later than another node this one may hear of a change.
 const HEARSAY: Duration = Duration::from_secs(1);
+
+/// How long an empty slot waits for replicas before it is given away. By default, a dead one has left the in-sync set by then.
+const RECEIPTS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The most keys that GETKEYSINSLOT is asked for at once; more are as many.
 const KEYS_MAX: usize = 1 << 20;
@@ -161,7 +165,23 @@ async fn give_empty(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), GiveE
     let _gift = call.handle.replication().pause.hold_gift(slot);
     // Whoever looked before has run when this is over.
     crate::state::outwait_scripts(|| call.node.engine.try_stand_still(|| {})).await;
+    // A replica may still have keys. If it took over, the request that removed them would run again at the new owner.
+    timeout(RECEIPTS_TIMEOUT, await_receipts(call, slot)).await.map_err(|_| GiveError::HasKeys(slot))?;
     shares::by_hand(call, |halt| call.handle.give_empty_slot(slot, to, halt)).await
+}
+
+/// Waits until the in-sync set has the slot's last write, if that may have a receipt.
+async fn await_receipts(call: &Call<'_>, slot: Slot) {
+    let log = &call.node.effects.log;
+    let reign = &call.handle.replication().reign;
+    let Some(condition) = reign.stake(true).filter(|_| log.has_receipts.load(Ordering::Relaxed)) else {
+        return;
+    };
+    let written = log.end().min(log.written(slot));
+    while reign.commit(condition.reign).is_none_or(|commit| commit < written) {
+        reign.hurry();
+        sleep(Duration::from_millis(1)).await;
+    }
 }
 
 /// SETSLOT STABLE: the slot does not go after all. One that moves with others does.

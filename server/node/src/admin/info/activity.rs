@@ -51,6 +51,8 @@ pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
         ("proxy_retries", &sums.proxy_retries),
         ("proxy_failed", &sums.proxy_failed),
         ("proxy_uncertain", &sums.proxy_uncertain),
+        ("proxy_recovered", &sums.proxy_recovered),
+        ("proxy_resent", &sums.proxy_resent),
         ("sync_bytes", &source.node.effects.feed.resent()),
         ("expired_keys", &sums.expired_keys),
         ("expired_keys_active", &Total::ActivelyExpiredKeys.get()),

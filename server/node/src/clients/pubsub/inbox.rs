@@ -32,7 +32,7 @@ const COPY_AGE_MAX_MS: u64 = 10_000;
 pub(crate) struct Stamp {
     /// Unless 0, the primary of this epoch sends the message through the subscribers' channels.
     pub(crate) epoch: u64,
-    /// Random, one for each connection. 0 for a message of a transaction or script, which is never sent again.
+    /// Random, one for each connection or stamped attempt. 0 for a transaction or script that is never sent again.
     pub(crate) publisher: u64,
     /// From 1.
     pub(crate) number: u64,

@@ -17,8 +17,12 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(2);
 
 impl MetadataHandle {
-    /// Waits until every member that answers has the changes that this node has.
+    /// Waits until every member and proxy-only node that answers has the changes that this node has.
     pub(crate) async fn await_members(&self) {
+        self.await_nodes(true).await;
+    }
+
+    pub(super) async fn await_nodes(&self, with_proxy_nodes: bool) {
         let view = self.view();
         let changed = view.topology.changed().0;
         let libraries = view.topology.libraries().revision.0;
@@ -26,8 +30,8 @@ impl MetadataHandle {
             answer.changed.map_or(answer.libraries_revision < libraries, |theirs| theirs < changed)
         };
         let mut probes = JoinSet::new();
-        for node in view.topology.nodes().filter(|node| node.id != view.me && node.state != NodeState::Failed)
-        {
+        let nodes = view.topology.nodes().chain(view.topology.proxy_nodes().filter(|_| with_proxy_nodes));
+        for node in nodes.filter(|node| node.id != view.me && node.state != NodeState::Failed) {
             let shared = Arc::clone(&self.shared);
             let address = shared.address_of(node);
             let caught_up = async move {

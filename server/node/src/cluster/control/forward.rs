@@ -59,7 +59,7 @@ impl MetadataHandle {
     }
 
     /// Opens a link. When this returns, the owner runs nothing more from the thread's previous one.
-    pub(crate) async fn open_link(&self, link: LinkId, to: NodeId) -> io::Result<(Reader, Writer)> {
+    pub(crate) async fn open_link(&self, link: LinkId, to: NodeId) -> io::Result<((Reader, Writer), Frame)> {
         let address = (&self.topology().node(to).ok_or(io::ErrorKind::NotFound)?.address).into();
         self.shared.open_link((link.entry, link.thread.into()), to, &address).await
     }

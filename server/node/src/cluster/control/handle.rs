@@ -23,6 +23,7 @@ use crate::cluster::metadata::migration::moving::MoveError;
 use crate::cluster::metadata::migration::progress::Migrations;
 use crate::cluster::metadata::presence::ask;
 use crate::cluster::metadata::propose::{GiveError, ProposeError};
+use crate::cluster::metadata::proxy_only;
 use crate::cluster::metadata::reattach::{Attached, Attachment};
 use crate::cluster::metadata::shared::{MemberOptions, Rules, Shared, View};
 use crate::cluster::replication::switch::{self, SwitchError};
@@ -67,8 +68,12 @@ impl MetadataHandle {
                 peer.links.push(buffers);
             }
         }
+        let leader = match shared.is_proxy_only {
+            true => shared.presumed_leader(view).filter(|_| shared.contact(view) == MetadataContact::Valid),
+            false => view.leader.and_then(|leader| view.topology.node_by_raft_id(leader)),
+        };
         LocalView {
-            leader: view.leader.and_then(|leader| view.topology.node_by_raft_id(leader)).map(|node| node.id),
+            leader: leader.map(|node| node.id),
             peers,
             messages_sent: shared.counts.sent.load(Ordering::Relaxed),
             messages_received: shared.counts.received.load(Ordering::Relaxed),
@@ -92,6 +97,10 @@ impl MetadataHandle {
     /// Whether this node is still looking for a cluster to join.
     pub(crate) fn will_join(&self) -> bool {
         self.shared.will_join()
+    }
+
+    pub(crate) fn is_proxy_only(&self) -> bool {
+        self.shared.is_proxy_only
     }
 
     /// How replication stands.
@@ -262,8 +271,11 @@ impl MetadataHandle {
     /// Lets others take over what this node does, because it is about to end.
     pub(crate) async fn leave(&self) {
         let shared = Arc::clone(&self.shared);
+        let leaving = async move {
+            if shared.is_proxy_only { proxy_only::leave(&shared).await } else { switch::leave(&shared).await }
+        };
         // It is given up when the node ends.
-        let _ = self.shared.runtime.spawn(async move { switch::leave(&shared).await }).await;
+        let _ = self.shared.runtime.spawn(leaving).await;
     }
 
     /// Leaves the cluster and begins anew, alone and without slots; if `hard`, under a new id.

@@ -92,6 +92,7 @@ pub(crate) fn member_options(config: &Config) -> MemberOptions {
         ports: announced_ports(settings),
         machine: Some(config.value(MACHINE)).filter(|name| !name.is_empty()),
         replicas: cluster.replicas,
+        is_proxy_only: settings.service.proxy.only,
         max_version: match cluster.max_version {
             0 => ClusterVersion::LATEST,
             limit => ClusterVersion(limit).min(ClusterVersion::LATEST),

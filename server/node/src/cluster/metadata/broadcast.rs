@@ -234,6 +234,7 @@ pub(crate) async fn carry(shared: Arc<Shared>) {
         let is_other = |id: NodeId| id != view.me && view.topology.node(id).is_some();
         shared.broadcast.may_split.store(view.topology.version() >= ClusterVersion::V5, Ordering::Relaxed);
         shared.broadcast.joiners.lock().retain(|&id, _| is_other(id));
+        shared.broadcast.arrived.lock().retain(|&id, _| is_other(id));
         tasks.retain(|&id, (_, task)| {
             let stays = is_other(id);
             if !stays {
@@ -241,7 +242,7 @@ pub(crate) async fn carry(shared: Arc<Shared>) {
             }
             stays
         });
-        for node in view.topology.nodes().filter(|node| node.id != view.me) {
+        for node in view.topology.all_nodes().filter(|node| node.id != view.me) {
             tasks.entry(node.id).or_insert_with(|| {
                 let queue = Arc::new(Queue::default());
                 let task = tokio::spawn(deliver(Arc::clone(&shared), node.id, Arc::clone(&queue)));
@@ -269,6 +270,10 @@ async fn deliver(shared: Arc<Shared>, receiver: NodeId, queue: Arc<Queue>) {
         let _encoded = Exempt::new(2 * messages.iter().map(cost).sum::<usize>());
         let view = shared.view();
         let Some(node) = view.topology.node(receiver) else { return };
+        // The member's queue delivers them there.
+        if view.topology.shares_member_address(node) {
+            continue;
+        }
         let group_id = view.topology.group().0.to_vec().into();
         let request = PublishRequest {
             group_id,

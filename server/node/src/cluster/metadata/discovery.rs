@@ -27,7 +27,7 @@ impl Shared {
     pub(super) fn probe_request(&self, target: &PeerAddress) -> ProbeRequest {
         let view = self.view();
         let mut request = ProbeRequest { node_id: view.me.0.to_vec().into(), ..ProbeRequest::default() };
-        if !view.is_registered() || self.contact(&view) == MetadataContact::Lost {
+        if !self.is_proxy_only && (!view.is_registered() || self.contact(&view) == MetadataContact::Lost) {
             let missing = view.topology.nodes().filter(|node| self.presence.is_missing(node.id));
             request.missing = missing.map(|node| node.id.0.to_vec().into()).collect();
             request.address = Some(PeerAddress::from(&self.own_address(target.host.parse().ok())).into());

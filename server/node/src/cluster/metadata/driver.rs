@@ -28,8 +28,8 @@ use nuthatch_cluster::internal::property;
 use nuthatch_cluster::metadata::{self, Machine, MetadataConfig, Persisted, ProposeError};
 use nuthatch_cluster::routing::{Served, Standing};
 use nuthatch_cluster::topology::{
-    Address, GroupId, Joiner, Migration, Node, Outcome, ProcessId, ProposalId, Role, Shard, SlotRange,
-    Topology,
+    Address, GroupId, Joiner, Migration, Node, Outcome, ProcessId, ProposalId, RaftId, Role, Shard,
+    SlotRange, Topology,
 };
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::internal::rpc::{RaftMessage, RaftMessageKind};
@@ -153,7 +153,11 @@ impl Driver {
             if self.machine.take_majority() && std::mem::take(&mut self.confirms_majority) {
                 self.shared.replication.answered();
             }
-            let save_at = checkpoint.update(&self.log, &self.shared.view())?;
+            let save_at = if self.shared.is_proxy_only {
+                None
+            } else {
+                checkpoint.update(&self.log, &self.shared.view())?
+            };
             let tick_at = ticker.plan(self.machine.ticks_until_due(), self.machine.is_leader());
             let (heartbeats, events) =
                 self.receive(queue, save_at.map_or(tick_at, |at| at.min(tick_at))).await;
@@ -244,6 +248,10 @@ impl Driver {
                 if self.pending_join.is_some() {
                     self.change_group(&topology)?;
                 }
+                let _ = done.send(());
+            }
+            Event::Adopt(topology, done) => {
+                self.adopt(*topology)?;
                 let _ = done.send(());
             }
             Event::Hold(slot, answer) => {
@@ -418,6 +426,7 @@ impl Driver {
             leader: status.leader,
             term: status.term,
             leaderless_since: leaderless_since.filter(|_| status.leader.is_none()),
+            silent_leader: self.machine.silent_leader(),
             leads,
             part: status.role,
             joining,
@@ -442,7 +451,9 @@ impl Driver {
             super::reattach::begin(&before, &view);
         }
         self.shared.publish(view);
-        transitions::log(&before, &self.shared.view());
+        if !(self.shared.is_proxy_only && before.is_alone()) {
+            transitions::log(&before, &self.shared.view());
+        }
         if !same_topology {
             self.remember_forgotten(&before.topology, &topology);
             tell_losses(&before.topology, &topology);
@@ -554,6 +565,17 @@ impl Driver {
         let Some(node) = topology.node(self.identity.node) else { return Ok(()) };
         self.log.join(topology.group(), node.raft_id, topology)?;
         tracing::info!(nodes = topology.nodes().len(), "This node is now a cluster member");
+        self.start_over()
+    }
+
+    /// Follows a group that need not list this proxy-only node.
+    fn adopt(&mut self, topology: Topology) -> Result<(), Fatal> {
+        // No member gets this number, so no Raft message is ever meant for this node.
+        const NO_MEMBER: RaftId = RaftId(u64::MAX / 2);
+        if topology.group() == self.machine.status().group {
+            return self.follow(topology);
+        }
+        self.log.join(topology.group(), NO_MEMBER, &topology)?;
         self.start_over()
     }
 

@@ -62,6 +62,7 @@ pub(crate) fn lead(
 ) -> ReceiverStream<Result<WatchResponse, Status>> {
     let (sender, stream) = mpsc::channel(1);
     let (mut views, current) = (shared.subscribe(), Arc::clone(shared));
+    let group = shared.view().topology.group();
     shared.runtime.spawn(async move {
         let (mut sent, mut buffer) = (after, StreamBuffer::default());
         let (mut pacer, mut delay_ms) = (Pacer::default(), 0);
@@ -78,6 +79,10 @@ pub(crate) fn lead(
                     view = &mut next => break view,
                     () = sender.closed() => return,
                     () = sleep(Duration::from_millis(STREAM_HEARTBEAT_MS - now_ms() % STREAM_HEARTBEAT_MS)) => {
+                        // A node that was removed leads a group of its own, and has no more news of this one.
+                        if current.view().topology.group() != group {
+                            return;
+                        }
                         // Where there is no room, what is under way says as much.
                         let leader = leader_out(&current.view());
                         let _ = sender.try_send(Ok(WatchResponse { index: sent, leader, ..Default::default() }));
@@ -150,7 +155,9 @@ async fn next_view(views: &mut watch::Receiver<Arc<View>>, after: u64) -> Option
 }
 
 /// Follows the group for as long as the process lives, whenever this node does not apply the log itself.
-pub(crate) async fn follow(shared: Arc<Shared>) {
+///
+/// With `parity`, it asks only the voters at even or at odd places. Two such streams never share a source.
+pub(crate) async fn follow(shared: Arc<Shared>, parity: Option<usize>) {
     let mut views = shared.subscribe();
     let note_leader = |response: Result<WatchResponse, Status>| {
         response.inspect(|said| {
@@ -166,7 +173,7 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
             return;
         }
         let view = Arc::clone(&views.borrow());
-        let Some(source) = source(&shared, &view, turn) else {
+        let Some(source) = source(&shared, &view, turn, parity) else {
             let _ = timeout(LEADERLESS_MAX, views.changed()).await;
             continue;
         };
@@ -177,7 +184,9 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
             Ok(stream) => take_all(&shared, view.topology.group(), stream.map(note_leader)).await,
             Err(status) => Err(status),
         };
-        if shared.said_to_lead.lock().take().is_some() && began.elapsed() > STABLE {
+        // Of two streams, the other may still hear that leader.
+        let had_leader = parity.is_some() || shared.said_to_lead.lock().take().is_some();
+        if had_leader && began.elapsed() > STABLE {
             backoff.reset();
         }
         shared.probes.hurry();
@@ -239,8 +248,8 @@ async fn must_follow(views: &mut watch::Receiver<Arc<View>>) -> bool {
 }
 
 /// Whom to follow at this turn: the voters, one after the other; each follower begins with another.
-fn source(shared: &Shared, view: &View, turn: usize) -> Option<PeerAddress> {
-    let voters = view.other_voters();
+fn source(shared: &Shared, view: &View, turn: usize, parity: Option<usize>) -> Option<PeerAddress> {
+    let voters = view.other_voters().skip(parity.unwrap_or(0)).step_by(if parity.is_some() { 2 } else { 1 });
     let count = voters.clone().count();
     let offset = usize::from(view.me.0[0]);
     let chosen = voters.clone().nth((turn + offset).checked_rem(count)?)?;

@@ -3,7 +3,7 @@
 //! A node that has been silent for `cluster-node-timeout` is `fail?` to whoever misses it (`presence`). When that is the leader
 //! for two turns in a row, a majority agrees to call it `fail`. It decides little: clients are not sent to a replica that is
 //! declared dead, and a shard of which only such nodes have the data may be given up by an operator. Who takes over from a
-//! primary is decided elsewhere (`replication/failover`), and much earlier.
+//! primary is decided elsewhere (`replication/failover`), and much earlier. A proxy-only node is forgotten instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) async fn declare(shared: Arc<Shared>) {
             shared.until_leader().await;
             continue;
         }
-        let others = view.topology.nodes().filter(|node| node.id != view.me);
+        let others = view.topology.all_nodes().filter(|node| node.id != view.me);
         // A pause that causes no failover must not cost a node its place either.
         let tolerated = Duration::from_millis(view.topology.timings().extra_wait_ms());
         let seen =
@@ -45,7 +45,16 @@ pub(crate) async fn declare(shared: Arc<Shared>) {
                 doubted.insert(node.id);
                 continue;
             }
-            changes.push(TopologyChange::SetState { node: node.id, incarnation: node.incarnation, state });
+            if view.topology.is_proxy_node(node.id) {
+                tracing::info!(node = %node.id, address = %node.address, "Forgetting a proxy-only node: silent for cluster-node-timeout");
+                changes.push(TopologyChange::Leave { node: node.id });
+            } else {
+                changes.push(TopologyChange::SetState {
+                    node: node.id,
+                    incarnation: node.incarnation,
+                    state,
+                });
+            }
         }
         if !changes.is_empty()
             && let Err(error) = shared.propose(changes).await

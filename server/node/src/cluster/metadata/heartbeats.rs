@@ -107,7 +107,8 @@ async fn dial(shared: Arc<Shared>, member: RaftId) -> Option<()> {
     let view = shared.view();
     let node =
         view.topology.node_by_raft_id(member).filter(|_| view.topology.version() >= ClusterVersion::V4)?;
-    let link = shared.open_link((view.me, METADATA_THREAD), node.id, &shared.address_of(node)).await.ok()?;
+    let (link, _) =
+        shared.open_link((view.me, METADATA_THREAD), node.id, &shared.address_of(node)).await.ok()?;
     shared.tell(Event::HeartbeatLink(member, Box::new(link))).ok()
 }
 
@@ -118,7 +119,7 @@ impl Shared {
         (from, thread): (NodeId, u32),
         to: NodeId,
         address: &PeerAddress,
-    ) -> io::Result<(Reader, Writer)> {
+    ) -> io::Result<((Reader, Writer), Frame)> {
         let (mut reader, mut writer) = self.peers.call_owner(address).await?;
         let presented = self.peers.credentials.presented();
         writer.put(Hello {
@@ -129,7 +130,8 @@ impl Shared {
             credentials: Some(presented.rest),
         });
         writer.flush().await?;
-        timeout(HANDSHAKE_TIMEOUT, reader.next::<Frame>()).await??.ok_or(io::ErrorKind::PermissionDenied)?;
-        Ok((reader, writer))
+        let first =
+            timeout(HANDSHAKE_TIMEOUT, reader.next()).await??.ok_or(io::ErrorKind::PermissionDenied)?;
+        Ok(((reader, writer), first))
     }
 }

@@ -101,7 +101,7 @@ impl MeetError {
 }
 
 /// An error for a client without its code.
-fn without_code(text: &str) -> &str {
+pub(super) fn without_code(text: &str) -> &str {
     let is_code = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_uppercase());
     text.split_once(' ').filter(|(code, _)| is_code(code)).map_or(text, |(_, sentence)| sentence)
 }
@@ -298,6 +298,9 @@ let mut backoff = shared.backoff(RESUME_PAUSE);
         group: GroupId,
         inviter: PeerAddress,
     ) -> Result<LogIndex, JoinError> {
+        if self.is_proxy_only {
+            return Err(JoinError::Refused(super::proxy_only::REFUSAL.to_owned()));
+        }
         let _turn = self.membership.lock().await;
         let view = self.view();
         if view.topology.group() != group {
@@ -376,7 +379,7 @@ fn patience(me: NodeId, other: &[u8]) -> Duration {
     Duration::from_millis(if me.0[..] < *other { 300 } else { 20 })
 }
 
-async fn resolve(peer: &PeerAddress) -> Option<IpAddr> {
+pub(super) async fn resolve(peer: &PeerAddress) -> Option<IpAddr> {
     if let Ok(ip) = peer.host.parse() {
         return Some(ip);
     }

@@ -56,6 +56,11 @@ impl NodeLayout {
         }
     }
 
+    /// Whether this node has as many databases as that cluster.
+    pub(super) fn check_capacity(&self, topology: &Topology) -> Result<(), String> {
+        check_databases(self.engine.databases(), self.in_effect(topology))
+    }
+
     /// Makes commands go by that topology. Exits if the node could not hold all its databases.
     pub(super) fn follow(&self, topology: &Topology) {
         let (engine, (layout, databases)) = (&self.engine, self.in_effect(topology));

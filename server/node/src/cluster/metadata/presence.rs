@@ -200,6 +200,10 @@ impl Presence {
         chosen.map(|(_, node)| node).take(most).collect()
     }
 
+    pub(super) fn forget(&self, node: NodeId) {
+        self.0.lock().remove(&node);
+    }
+
     fn retain(&self, mut is_member: impl FnMut(NodeId) -> bool) {
         self.0.lock().retain(|node, _| is_member(*node));
     }
@@ -246,7 +250,10 @@ pub(crate) async fn look(shared: Arc<Shared>) {
     let mut searches: HashMap<NodeId, JoinHandle<()>> = HashMap::new();
     loop {
         let view = shared.view();
-        shared.presence.retain(|id| view.topology.node(id).is_some());
+        // Only the leader probes proxy-only nodes, and must not go by notes from an earlier term.
+        shared.presence.retain(|id| {
+            view.topology.node(id).is_some() && (view.leads || !view.topology.is_proxy_node(id))
+        });
         let chosen = Turns::targets(&shared, &view, &mut next);
         let began = Instant::now();
         for (place, node) in (0..).zip(chosen.iter().filter_map(|id| view.topology.node(*id))) {
@@ -297,7 +304,7 @@ pub(crate) async fn ask(shared: Arc<Shared>, node: Node) -> bool {
     if offset.is_none() && !schedule::is_sparse(&shared.view()) {
         shared.probes.hurry();
     }
-    if offset.is_some() && shared.view().leads {
+    if offset.is_some() && shared.view().leads && topology.shard_of(node.id).is_some() {
         // A full queue drops the news; the next turn brings it again.
         let _ = shared.tell(Event::HeardFrom(node.raft_id));
     }

@@ -320,7 +320,9 @@ impl Shared {
     async fn attempt(&self, view: &View, proposal: &Proposal, hops: u32) -> Result<Outcome, Unanswered> {
         let group = view.topology.group();
         if view.leads {
-            if let Some(error) = self.refuse_duplicate(proposal).await? {
+            if let Some(error) =
+                self.refuse_duplicate(proposal).await?.or(self.refuse_proxy_node(proposal).await)
+            {
                 return Ok(Outcome::Rejected { index: LogIndex(0), error });
             }
             let _permit = self.proposal_permits.acquire().await;
@@ -356,7 +358,7 @@ impl Shared {
         let voters = first.into_iter().chain(view.other_voters().filter(is_further));
         let voters: Vec<PeerAddress> = voters.map(|node| self.address_of(node)).collect();
         // A slow leader of a large cluster must not get each proposal through every voter.
-        let first_delay = if view.is_large() { ATTEMPT / 3 } else { NEXT_VOTER };
+        let first_delay = if view.is_large() || self.is_proxy_only { ATTEMPT / 3 } else { NEXT_VOTER };
         let (mut asked, mut backoff) = (JoinSet::new(), self.backoff(first_delay));
         for voter in voters.iter().cycle() {
             asked.spawn(hand(Arc::clone(&self.peers), voter.clone(), request.clone()));

@@ -175,6 +175,14 @@ impl RaftLog {
         Err(RaftLogError::PutAside { path, aside })
     }
 
+    /// An empty log that ends with the process.
+    pub(crate) fn in_memory() -> Result<Self, RaftLogError> {
+        let path = PathBuf::from(FILE_NAME);
+        let database =
+            Database::builder().set_cache_size(0).create_with_backend(redb::backends::InMemoryBackend::new());
+        Ok(Self { database: database.map_err(|error| fault(&path, error))?, path })
+    }
+
     /// Reads everything. `None`: the file is new, and [`RaftLog::found`] makes the node's identity.
     ///
     /// # Errors

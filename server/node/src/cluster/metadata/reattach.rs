@@ -81,15 +81,16 @@ impl Drop for Excused<'_> {
     }
 }
 
-/// The members to wait for. After a failure, those outside the in-sync set are probably down.
+/// The nodes to wait for. After a failure, members outside the in-sync set are probably down.
 fn entry_nodes<'a>(topology: &'a Topology, shard: &'a Shard) -> impl Iterator<Item = &'a Node> {
     let is_planned = lossless_since(topology, shard.id, shard.epoch) < shard.epoch;
-    topology.nodes().filter(move |node| {
+    let members = topology.nodes().filter(move |node| {
         let ports = topology.ports(node.id);
         ports.proxy.or(ports.tls_proxy).is_some()
             && node.state == NodeState::Active
             && (is_planned || shard.isr.iter().any(|member| member.node == node.id))
-    })
+    });
+    members.chain(topology.proxy_nodes())
 }
 
 /// Starts to hold writes if this view makes the node the primary. Call it before the view is published.

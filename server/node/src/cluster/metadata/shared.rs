@@ -68,6 +68,9 @@ const RAFT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How long a group may be without a leader before this node says that it has lost contact: longer than an election.
 const LEADERLESS_PATIENCE: Duration = Duration::from_secs(3);
 
+/// How many others a proxy-only node expects to be retrying with it. Those that have yet to join are not listed.
+const PRESUMED_PROXY_NODES: usize = 128;
+
 /// How many addresses are remembered that the topology does not have (yet).
 const HINTS_MAX: usize = 2 * MAX_NODES;
 
@@ -94,6 +97,8 @@ pub struct View {
     pub term: u64,
     /// Since when it has known of none; always, for a node outside the Raft group.
     pub leaderless_since: Option<Instant>,
+    /// The previous leader, if it fell silent.
+    pub(crate) silent_leader: Option<RaftId>,
     /// This node leads it.
     pub leads: bool,
     /// This node's part in it by its own log: until it is told otherwise it keeps what it promised.
@@ -111,7 +116,12 @@ impl View {
     /// may be their only voter still.
     #[must_use]
     pub fn is_alone(&self) -> bool {
-        self.topology.nodes().len() == 1 && self.topology.node(self.me).is_some()
+        self.topology.nodes().len() == 1 && self.topology.shard_of(self.me).is_some()
+    }
+
+    /// Whether the cluster lists this node as a proxy-only node.
+    pub(crate) fn is_proxy_node(&self) -> bool {
+        self.topology.is_proxy_node(self.me)
     }
 
     /// Whether the group knows of this run of the process: before that it may serve nothing, because the group may
@@ -233,6 +243,8 @@ pub(crate) enum Event {
     AbandonJoin(oneshot::Sender<()>),
     /// It has been admitted, and this is the topology of its new group.
     Joined(Box<Topology>, oneshot::Sender<()>),
+    /// This proxy-only node is to follow the group that has this topology.
+    Adopt(Box<Topology>, oneshot::Sender<()>),
     /// Shut that slot's gate, and say whether the slot is empty.
     Hold(Slot, oneshot::Sender<bool>),
     /// Let that slot's gate follow the topology again.
@@ -274,6 +286,7 @@ pub(crate) struct MemberOptions {
     pub(crate) max_version: ClusterVersion,
     /// The wanted replicas per shard, unless the cluster has agreed on a number.
     pub(crate) replicas: usize,
+    pub(crate) is_proxy_only: bool,
 }
 
 /// What does not change while the process lives.
@@ -336,6 +349,7 @@ pub(crate) struct Shared {
     pub(crate) peers: Arc<Peers>,
     pub(crate) runtime: Handle,
     pub(crate) announce: Announced,
+    pub(crate) is_proxy_only: bool,
     rules: Mutex<Rules>,
     pub(crate) options: Mutex<MemberOptions>,
     /// What the thread that replicates is told, and says.
@@ -405,6 +419,7 @@ impl Shared {
             peers,
             runtime,
             announce,
+            is_proxy_only: options.is_proxy_only,
             rules: Mutex::new(rules),
             options: Mutex::new(options),
             replication,
@@ -491,7 +506,7 @@ impl Shared {
     }
 
     /// Lets tasks wait for a condition on the view and the configuration together, instead of polling.
-    fn wake_subscribers(&self) {
+    pub(crate) fn wake_subscribers(&self) {
         self.published.send_modify(|_| ());
     }
 
@@ -516,7 +531,13 @@ impl Shared {
 
     /// The next delay of a retry that all members may be making.
     pub(super) fn retry_delay(&self, backoff: &mut Backoff) -> Duration {
-        Duration::from_millis(backoff.next_ms(self.view().topology.nodes().len()))
+        let topology = &self.view().topology;
+        let nodes = if self.is_proxy_only {
+            topology.proxy_nodes().len().max(PRESUMED_PROXY_NODES)
+        } else {
+            topology.nodes().len()
+        };
+        Duration::from_millis(backoff.next_ms(nodes))
     }
 
     /// Waits until this node is the metadata leader.
@@ -526,7 +547,7 @@ impl Shared {
 
     /// For the metadata thread only.
     pub(crate) fn publish(&self, view: View) {
-        self.peers.credentials.set_membership(&view.topology);
+        self.peers.credentials.set_membership(&view.topology, self.is_proxy_only);
         self.users.follow(&view.topology);
         self.layout.follow(&view.topology);
         self.layout.follow_pair(&view);

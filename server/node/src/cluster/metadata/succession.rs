@@ -11,7 +11,7 @@ use nuthatch_proto::internal::rpc::{ProbeResponse, SurveyRequest, SurveyResponse
 use super::shared::{Event, Shared};
 use crate::transport::peers::{CallError, Client, PeerAddress};
 
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Shared {
     /// Asks a node for its topology and the state of its copy.

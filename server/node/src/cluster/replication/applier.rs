@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_engine::internal::record::Record;
+use nuthatch_engine::internal::record::{Group, Record};
 use nuthatch_engine::{Context, Engine, NoEffects, Rng, Seat, Stats, Unapplied};
 use nuthatch_proto::ids::ReplicationOffset;
 use parking_lot::{Condvar, Mutex};
@@ -201,7 +201,7 @@ pub(super) fn has_long_runs(mut records: &[u8]) -> bool {
     }
     let (mut last, mut count) = (None, 0);
     while let Ok(Some((slot, length))) = Record::slot_of(records) {
-        count += usize::from(last.replace(slot) == Some(slot));
+        count += usize::from(!Group::starts(records) && last.replace(slot) == Some(slot));
         records = &records[length..];
     }
     count > RUN_AT_ONCE

@@ -330,7 +330,7 @@ fn hear(core: &Shares, event: Event) {
             let _ = answer.send(fenced.map(|fenced| fenced.answer));
         }
         Event::Fenced(shard, fenced) => failover::step(core, shard, FailoverInput::Fenced(fenced)),
-        Event::Suspected(shard, suspect) => failover::step(core, shard, FailoverInput::Suspect(suspect)),
+        Event::Suspected(shard, suspect) => failover::suspected(core, shard, suspect),
         Event::Heard(node) => failover::heard(core, node),
         Event::Answered => step(core, Input::Answered),
         Event::PromotionDecided(shard, number, outcome) => {
@@ -584,11 +584,19 @@ impl Core {
     /// Says how this node stands as a primary, to the threads that run commands.
     fn rule(&self) {
         let member = self.member.as_ref();
+        let rules = self.shared.rules();
         let rule = member.and_then(|(place, member)| {
             let has_replicas = self.effects.is_logged() && !self.migrations.owns_log;
-            member.standing().map(|standing| Rule { shard: place.shard, standing, has_replicas })
+            let history = member.shard().history;
+            member.standing().map(|standing| Rule {
+                shard: place.shard,
+                history,
+                backlog: rules.backlog,
+                standing,
+                has_replicas,
+            })
         });
-        let serves_on = self.shared.rules().writes_when_cut_off;
+        let serves_on = rules.writes_when_cut_off;
         self.shared.replication.reign.publish(rule, self.policy, serves_on, now());
     }
 

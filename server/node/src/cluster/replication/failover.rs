@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::replication::message::{Fence, Fenced, Proposed, Suspect};
+use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::replication::{Failover, FailoverInput, FailoverOutput, Outcome};
 use nuthatch_cluster::topology::{Node, Role as NodeRole};
 use nuthatch_proto::ids::{NodeId, ShardId};
@@ -42,27 +43,40 @@ const DEADLINE: Duration = Duration::from_secs(1);
 
 /// The machines of a leader.
 #[derive(Debug, Default)]
-pub(super) struct Failovers(BTreeMap<ShardId, Failover>);
+pub(super) struct Failovers {
+    machines: BTreeMap<ShardId, Failover>,
+    /// The last suspicion of each shard that came while this node did not lead. It may be about to win an election.
+    early: BTreeMap<ShardId, (Time, Suspect)>,
+}
 
 /// Takes the newest topology in.
 pub(super) fn see(core: &Shares, view: &View) {
+    core.borrow_mut().failovers.early.retain(|id, _| view.topology.shard(*id).is_some());
     if !view.leads {
-        core.borrow_mut().failovers.0.clear();
+        core.borrow_mut().failovers.machines.clear();
         return;
     }
     let copied = |id: &ShardId| view.topology.shard(*id).is_some_and(|shard| !shard.replicas.is_empty());
-    core.borrow_mut().failovers.0.retain(|id, _| copied(id));
+    core.borrow_mut().failovers.machines.retain(|id, _| copied(id));
     let timings = view.topology.timings();
-    core.borrow_mut().failovers.0.values_mut().for_each(|failover| failover.set_timings(timings));
+    core.borrow_mut().failovers.machines.values_mut().for_each(|failover| failover.set_timings(timings));
+    let silent = view.silent_leader.and_then(|id| view.topology.node_by_raft_id(id)).map(|node| node.id);
+    let mut early = std::mem::take(&mut core.borrow_mut().failovers.early);
     for shard in view.topology.shards().iter().filter(|shard| copied(&shard.id)) {
         let registered = view.topology.node(shard.primary.node).map(|node| node.incarnation);
         let primary_lives = registered == Some(shard.primary.incarnation);
         let (id, shard) = (shard.id, shard.clone());
         core.borrow_mut()
             .failovers
-            .0
+            .machines
             .entry(id)
-            .or_insert_with(|| Failover::new(now(), timings, shard.clone(), primary_lives))
+            .or_insert_with(|| {
+                let mut machine = Failover::new(now(), timings, shard.clone(), primary_lives);
+                if silent == Some(shard.primary.node) {
+                    machine.note_silent_primary(early.remove(&id));
+                }
+                machine
+            })
             .set_priorities(view.topology.priorities(&shard));
         step(core, id, FailoverInput::View { shard, primary_lives });
     }
@@ -75,7 +89,7 @@ pub(super) fn tick(core: &Shares) {
     }
     let view = core.borrow().shared.view();
     heard(core, view.me);
-    let ids: Vec<ShardId> = core.borrow().failovers.0.keys().copied().collect();
+    let ids: Vec<ShardId> = core.borrow().failovers.machines.keys().copied().collect();
     ids.into_iter().for_each(|id| step(core, id, FailoverInput::Tick));
 }
 
@@ -86,10 +100,19 @@ pub(super) fn heard(core: &Shares, node: NodeId) {
     step(core, shard.id, FailoverInput::Heard);
 }
 
+/// A replica suspects its primary.
+pub(super) fn suspected(core: &Shares, shard: ShardId, suspect: Suspect) {
+    if core.borrow().failovers.machines.contains_key(&shard) {
+        step(core, shard, FailoverInput::Suspect(suspect));
+    } else if core.borrow().shared.view().topology.shard(shard).is_some() {
+        core.borrow_mut().failovers.early.insert(shard, (now(), suspect));
+    }
+}
+
 /// One step of a shard's machine, if there is one.
 pub(super) fn step(core: &Shares, shard: ShardId, input: FailoverInput) {
     let mut out = Vec::new();
-    if let Some(machine) = core.borrow_mut().failovers.0.get_mut(&shard) {
+    if let Some(machine) = core.borrow_mut().failovers.machines.get_mut(&shard) {
         machine.step(now(), input, &mut out);
     }
     for output in out {
@@ -165,11 +188,12 @@ impl Drop for Turn {
     }
 }
 
-/// Tells the leader whom this node suspects.
+/// Tells the leader whom this node suspects. If that is the leader itself, it tells every voter, because any may be the next.
 pub(super) async fn suspect(shared: Arc<Shared>, shard: ShardId, suspect: Suspect) {
     let view = shared.view();
+    shared.replication.tell(Event::Suspected(shard, suspect)).await;
     if view.leads {
-        return shared.replication.tell(Event::Suspected(shard, suspect)).await;
+        return;
     }
     let request = SuspectRequest {
         group_id: view.topology.group().0.to_vec().into(),
@@ -182,7 +206,9 @@ pub(super) async fn suspect(shared: Arc<Shared>, shard: ShardId, suspect: Suspec
     // Most suspicions in an overloaded cluster pass quickly, and must not add to the load of all voters.
     let is_recent = suspect.silence_ms < view.topology.timings().promise_ms();
     let presumed = shared.presumed_leader(&view).filter(|_| is_recent && view.is_large());
-    for node in presumed.map_or_else(|| who_may_lead(&view), |leader| vec![leader]) {
+    let primary = view.topology.shard(shard).map(|shard| shard.primary.node);
+    let leader = presumed.or(view.other_leader()).filter(|leader| Some(leader.id) != primary);
+    for node in leader.map_or_else(|| view.other_voters().collect(), |leader| vec![leader]) {
         let Some(turn) = Turn::take(&shared, node.id) else { continue };
         let (shared, request, address) = (Arc::clone(&shared), request.clone(), shared.address_of(node));
         shared.runtime.clone().spawn(async move {

@@ -12,15 +12,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use nuthatch_cluster::internal::receipts::{Floor, ShardEpoch};
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::replication::Standing;
 use nuthatch_cluster::replication::answer::{Patience, Seen, Stake, UNKNOWN, Verdict};
 use nuthatch_cluster::replication::durability::{Durability, Policy};
 use nuthatch_cluster::replication::timing::Time;
-use nuthatch_proto::ids::{Epoch, ReplicationOffset, ShardId};
+use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::floors::{Floors, Report};
 use crate::sys::clock;
 use crate::sys::mutation::is_broken;
 
@@ -65,6 +67,7 @@ pub(crate) struct Reign {
     haste: Notify,
     bells: Mutex<Vec<Arc<Bell>>>,
     publisher: Mutex<Publisher>,
+    pub(crate) floors: Floors,
 }
 
 /// What the thread that publishes remembers.
@@ -108,6 +111,9 @@ impl Bell {
 /// What is published of a shard's primary.
 pub(in crate::cluster) struct Rule {
     pub(in crate::cluster) shard: ShardId,
+    pub(in crate::cluster) history: LogIndex,
+    /// `repl-backlog-size`.
+    pub(in crate::cluster) backlog: usize,
     pub(in crate::cluster) standing: Standing,
     /// It keeps a log for replicas.
     pub(in crate::cluster) has_replicas: bool,
@@ -132,6 +138,7 @@ impl Default for Reign {
             haste: Notify::new(),
             bells: Mutex::default(),
             publisher: Mutex::default(),
+            floors: Floors::default(),
         }
     }
 }
@@ -287,6 +294,12 @@ impl Reign {
             self.number.fetch_or(1, Ordering::SeqCst);
         }
         publisher.ruled = ruled;
+        let report = rule.as_ref().filter(|rule| rule.has_replicas).map(|rule| {
+            let primary = ShardEpoch { shard: rule.shard, history: rule.history, epoch: rule.standing.epoch };
+            let floor = Floor { primary, offset: rule.standing.commit };
+            Report { floor, epoch_number: self.number.load(Ordering::SeqCst), in_sync: rule.standing.in_sync }
+        });
+        self.floors.publish(report, rule.as_ref().map_or(0, |rule| rule.backlog));
         drop(publisher);
         self.ring(alarm, rule.map_or(0, |rule| rule.standing.commit.0));
     }

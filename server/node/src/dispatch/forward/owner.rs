@@ -9,6 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BufMut;
+use nuthatch_cluster::internal::receipts;
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_lua::{Digest, Retention, Source};
 use nuthatch_proto::ids::Epoch;
@@ -18,13 +20,14 @@ use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter, encode_request};
 
 use super::watch;
-use crate::admin::{Call, Flow, queries};
+use crate::admin::{Call, Deferral, Flow, queries};
 use crate::clients::annotations::number;
 use crate::clients::pubsub::{Kind, Stamp};
 use crate::clients::tracking::{Mode, Options};
 use crate::clients::users::Credential;
 use crate::dispatch::env::Env;
 use crate::dispatch::ledger::ELSEWHERE;
+use crate::dispatch::receipt;
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::thread::{EngineSide, Thread};
 use crate::state::Node;
@@ -56,6 +59,10 @@ pub(super) const CACHING: &[u8] = b"caching";
 pub(crate) const RESUME: &[u8] = b"resume";
 /// `EPOCH PUBLISHER NUMBER` for the next PUBLISH. Later ones count up from there.
 pub(crate) const STAMP: &[u8] = b"stamp";
+/// `STAMP` of the requests that follow.
+const ATTEMPT: &[u8] = b"attempt";
+/// `STAMP`: answers with what the log says of that attempt. Needs no session.
+pub(crate) const OUTCOME: &[u8] = b"outcome";
 /// Answers with the watched keys, after the last message.
 pub(crate) const DETACH: &[u8] = b"detach";
 /// `EPOCH [DB KEY]...`: answers OK once this node serves.
@@ -74,6 +81,16 @@ const TRACKING: [(u8, Mode); 4] =
 pub(crate) fn message(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_request(&mut bytes, &[&[NAME], words].concat());
+    bytes
+}
+
+const ATTEMPT_START: &[u8] = b"*3\r\n$5\r\nPROXY\r\n$7\r\nattempt\r\n$64\r\n";
+
+/// The message with a stamp. Most rounds have one, so it is made without allocating.
+pub(crate) fn attempt(stamp: &receipts::Stamp) -> [u8; ATTEMPT_START.len() + 64 + 2] {
+    let mut bytes = [0; _];
+    let mut out = &mut bytes[..];
+    [ATTEMPT_START, &stamp.encode(), b"\r\n"].into_iter().for_each(|piece| out.put_slice(piece));
     bytes
 }
 
@@ -201,6 +218,8 @@ pub(in crate::dispatch) fn apply(
             };
             session.next_stamp = Some(Box::new(Stamp { epoch, publisher, number }));
         }
+        (ATTEMPT, 3, _) => return begin_attempt(env, session, side, args.at(2)),
+        (OUTCOME, 3, _) => return Flow::Defer(Deferral::Receipts),
         (DETACH, ..) => {
             let mut reply = ReplyWriter::new(replies, session.protocol());
             node.pubsub.forget(client);
@@ -222,6 +241,15 @@ pub(in crate::dispatch) fn apply(
         (b"cancel" | b"finish", ..) => {}
         _ => return Flow::Close,
     }
+    Flow::Done
+}
+
+fn begin_attempt(env: &Env<'_>, session: &mut Session, side: &EngineSide, stamp: &[u8]) -> Flow {
+    let Some((stamp, view)) = receipts::Stamp::decode(stamp).zip(env.view.as_ref()) else {
+        return Flow::Close;
+    };
+    session.stamped.begin(&stamp, view.replication.reign.floors.epoch_number(&stamp.floor.primary));
+    receipt::check_epoch(session, &side.ledger);
     Flow::Done
 }
 

@@ -180,3 +180,13 @@ pub(super) fn writes(spec: &CommandSpec) -> bool {
     };
     may_write && !spec.flags.contains(Flags::READONLY)
 }
+
+/// Whether all writes of the command, or of the transaction that it runs, are logged with a receipt.
+#[inline]
+pub(super) fn is_recoverable(queue: Option<&Queue>, spec: &CommandSpec) -> bool {
+    let has_receipt = |spec: &CommandSpec| {
+        matches!(spec.handler, Handler::Data(_) | Handler::Script(_) | Handler::Node(NodeCommand::Publish))
+            || !writes(spec)
+    };
+    has_receipt(spec) && queue.is_none_or(|queue| queue.specs().all(has_receipt))
+}

@@ -23,6 +23,7 @@ impl Batch<'_> {
         let mut session = Session::lent(self.session.lend());
         (session.executing, session.caching, session.tracker) =
             (true, self.session.caching, self.session.tracker.clone());
+        session.stamped = self.session.stamped.clone();
         self.session.db = runner.rules.db;
         let (done, outcome) = oneshot::channel();
         self.env.thread.suspended.outcome.set(Some(outcome));

@@ -204,6 +204,20 @@ impl EffectLog {
         }
     }
 
+    /// The same with receipts, for which there need be no changes.
+    pub(crate) fn push_with_receipts(&self, lane: &Lane, changes: &mut Records, receipts: &[u8]) {
+        if !self.has_receipts.load(Ordering::Relaxed) {
+            self.has_receipts.store(true, Ordering::Relaxed);
+        }
+        record::Group::wrap_with_receipts(&mut changes.bytes, receipts);
+        if !changes.is_empty() {
+            return self.push_all(lane, changes);
+        }
+        self.bring_in_from(lane);
+        self.add(changes);
+        changes.clear();
+    }
+
     /// Locks the lane with claims on those slots. The caller must add a record for each.
     #[inline]
     fn lock_to_write<'l>(&self, lane: &'l Lane, slots: &[Slot]) -> MutexGuard<'l, Records> {

@@ -98,6 +98,9 @@ fn clustered(cluster: &MetadataHandle, reports: &Reports<'_>) -> Value {
     let planned = planned.map(
         |unit| json!({ "from": unit.from.to_string(), "to": unit.to.to_string(), "slot_count": unit.len() }),
     );
+    let proxy_nodes = topology
+        .proxy_nodes()
+        .map(|node| json!({ "id": node.id.to_string(), "address": node.address.to_string() }));
     json!({
         "mode": "cluster",
         "layout": topology.layout().name(),
@@ -111,6 +114,7 @@ fn clustered(cluster: &MetadataHandle, reports: &Reports<'_>) -> Value {
         },
         "shards": shards.into_iter().map(|one| shard(topology, one, reports)).collect::<Value>(),
         "migrations": topology.migrations().iter().map(|one| migration(cluster, one, reports)).collect::<Value>(),
+        "proxy_only_nodes": proxy_nodes.collect::<Value>(),
         "planned_moves": planned.collect::<Value>(),
         "failovers": failovers(reports),
     })

@@ -32,6 +32,7 @@ export function showCluster(cluster, history) {
     cluster.layout === 'single' && 'Single layout',
     cluster.layout === 'sharded' && plural(cluster.shards.filter((shard) => shard.slot_count > 0).length, 'shard'),
     cluster.raft && plural(nodes.length, 'node'),
+    cluster.proxy_only_nodes?.length > 0 && plural(cluster.proxy_only_nodes.length, 'proxy-only node'),
     zones.size > 0 && plural(zones.size, 'zone'),
     plural(sum(cluster.shards.map(keysOf)), 'key'),
     plural(sum(nodes.map((node) => node.status?.clients ?? 0)), 'client'),

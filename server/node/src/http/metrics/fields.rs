@@ -133,6 +133,8 @@ const METRICS: &[(&str, &str)] = &[
     ("nuthatch_proxy_retries_total", "proxy_retries"),
     ("nuthatch_proxy_failed_total", "proxy_failed"),
     ("nuthatch_proxy_uncertain_total", "proxy_uncertain"),
+    ("nuthatch_proxy_recovered_total", "proxy_recovered"),
+    ("nuthatch_proxy_resent_total", "proxy_resent"),
     ("nuthatch_stale_reads_redirected_total", "stale_reads_redirected"),
     ("nuthatch_cpu_queued_batches_total", "cpu_queued_batches"),
     ("nuthatch_shards_offline", "cluster_shards_offline"),

@@ -62,7 +62,12 @@ fn membership(out: &mut Exposition, cluster: &MetadataHandle, view: &View) {
     out.gauge("nuthatch_raft_has_leader", "Whether this node hears of a Raft leader.", u8::from(has_leader));
     out.gauge("nuthatch_raft_is_leader", "Whether this node is the Raft leader.", u8::from(view.leads));
     out.gauge("nuthatch_nodes_failed", "Members that the cluster has declared failed.", failed);
-    let Some(me) = view.topology.node(view.me) else { return };
+    out.gauge(
+        "nuthatch_proxy_only_nodes",
+        "Proxy-only nodes in the cluster.",
+        view.topology.proxy_nodes().len(),
+    );
+    let Some(me) = view.topology.node(view.me).filter(|_| !cluster.is_proxy_only()) else { return };
     let labels =
         [("node", &*me.id.to_string()), ("shard", &*me.shard.to_string()), ("zone", &*me.profile.zone)];
     out.family(Kind::Gauge, "nuthatch_node_info", "The node's place in the cluster.").sample(&labels, 1);

@@ -19,6 +19,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
+use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::{Closed, Connection};
@@ -26,7 +27,7 @@ use crate::clients::annotations;
 use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::{Turn, account};
 use crate::net::socket::OnEof;
-use crate::state::blocked::{Blocked, DEMOTED, UNBLOCKED};
+use crate::state::blocked::{Blocked, DEMOTED, Resumption, UNBLOCKED};
 use crate::sys::clock;
 
 /// How often XREADGROUP with CLAIM looks for entries that have become idle enough.
@@ -38,6 +39,11 @@ impl Connection<'_> {
     pub(super) async fn blocked(&mut self, args: OwnedArgs) -> Result<Turn, Closed> {
         let Some(blocked) = self.session.blocked.take() else { return Ok(Turn::Done { drained: true }) };
         self.session.client.begin_wait(args.as_args().bytes());
+        if self.session.stamped.is_active() && !blocked.wait.waiter().writes() {
+            // Should this node fail, XREAD resumes with the IDs that `$` stands for now.
+            // A failure shows in the wait, which must be left properly.
+            let _ = self.send_apart(&mut suspended(&blocked.resumption(args.as_args()))).await;
+        }
         let outcome = self.outcome(&blocked).await;
         let (before, took) = (blocked.stake, blocked.took);
         self.session.client.end_wait(clock::now());
@@ -51,11 +57,7 @@ impl Connection<'_> {
         if let Some(resumption) =
             resumption.as_ref().filter(|_| self.thread.node.annotates(&self.session.client))
         {
-            let rank = waiter.rank().to_be_bytes();
-            let words =
-                [annotations::SUSPENDED, &rank].into_iter().chain(resumption.stream_ids.as_args().iter());
-            annotations::encode(&mut replies, &Vec::from_iter(words));
-            self.send_apart(&mut replies).await?;
+            self.send_apart(&mut suspended(resumption)).await?;
         }
         let mut reply = ReplyWriter::new(&mut replies, self.session.protocol());
         let (outcome, stake) = outcome?;
@@ -87,6 +89,7 @@ impl Connection<'_> {
             }
         }
         account::answered_apart(self.thread, args.as_args(), &replies);
+        self.session.stamped.note_reply(&replies, 0);
         self.session.silence(&mut replies, 0);
         if let Some(deed) = deed {
             // The client's next write may depend on the one that served it.
@@ -107,7 +110,23 @@ impl Connection<'_> {
         let node = &self.thread.node;
         let mut claims = blocked.wait.claims().then(|| interval(CLAIM_INTERVAL));
         claims.iter_mut().for_each(|ticks| ticks.set_missed_tick_behavior(MissedTickBehavior::Delay));
+        let floor = self.session.stamped.active().map(|attempt| attempt.floor);
+        let mut floors =
+            floor.and(node.cluster.as_ref()).map(|cluster| cluster.replication().reign.floors.subscribe());
+        // The entry node needs one report to know that a resent command has not crashed this node.
+        let mut reported = floor.filter(|_| blocked.waited.is_zero());
         loop {
+            // In this order: a pop that follows the check is logged beyond the floor.
+            if let Some(report) = floors.as_mut().and_then(|floors| *floors.borrow_and_update())
+                && reported < Some(report.floor.offset)
+                && blocked.wait.waiter().is_waiting()
+            {
+                reported = Some(report.floor.offset);
+                let mut annotation = Vec::new();
+                annotations::encode(&mut annotation, &[annotations::FLOOR, &report.floor.encode()]);
+                self.send_apart(&mut annotation).await?;
+            }
+            let mut raised = pin!(floors.as_mut().map(watch::Receiver::changed));
             let heard = self.socket.wait(OnEof::Close, |cx| {
                 if !rung && alarm.as_mut().poll(cx).is_ready() {
                     rung = true;
@@ -121,7 +140,8 @@ impl Connection<'_> {
                 if let Some(outcome) = blocked.letterbox.take() {
                     return Poll::Ready(Some(outcome));
                 }
-                if self.session.client.is_pushed() { Poll::Ready(None) } else { Poll::Pending }
+                let is_raised = raised.as_mut().as_pin_mut().is_some_and(|raised| raised.poll(cx).is_ready());
+                if is_raised || self.session.client.is_pushed() { Poll::Ready(None) } else { Poll::Pending }
             });
             match heard.await {
                 Ok(Some(outcome)) => return Ok(outcome),
@@ -135,6 +155,14 @@ impl Connection<'_> {
             self.send_apart(&mut Vec::new()).await?;
         }
     }
+}
+
+fn suspended(resumption: &Resumption) -> Vec<u8> {
+    let rank = resumption.rank.unwrap_or_default().to_be_bytes();
+    let words = [annotations::SUSPENDED, &rank].into_iter().chain(resumption.stream_ids.as_args().iter());
+    let mut annotation = Vec::new();
+    annotations::encode(&mut annotation, &Vec::from_iter(words));
+    annotation
 }
 
 /// Waits until then; for ever, if there is no such time.

@@ -157,6 +157,14 @@ impl<'a> Connection<'a> {
         });
         let mut both = pin!(async { tokio::join!(confirmed, store(&thread.node.effects.disk, held)) });
         let doubts = match self.socket.wait(OnEof::Continue, |cx| both.as_mut().poll(cx)).await? {
+            // The next primary's log will tell. With too few replicas, there will be none.
+            (Verdict::Doubt, _)
+                if self.session.stamped.is_supported()
+                    && held.has_write()
+                    && replicated.is_some_and(|(reign, stake)| stake.insync && !reign.is_short()) =>
+            {
+                return Err(self.socket.reset());
+            }
             (Verdict::Doubt, _) => Some(held.doubt(replies, attached, thread.node.is_plain(client))),
             (_, is_stored) => (!is_stored).then(|| held.doubt_writes(replies, attached)),
         };

@@ -4,21 +4,26 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use nuthatch_cluster::forwarding::replies::{Scanner, elements, string};
+use nuthatch_cluster::internal::receipts::Floor;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::Protocol;
 
 use super::Links;
+use super::recovery::Attempt;
 use crate::clients::pubsub::{Kind, Stamp, inbox};
 use crate::clients::tracking::invalidated_keys;
 use crate::clients::{Client, Limit, annotations};
 use crate::state::routes::ShardEpoch;
 use crate::sys::{clock, headroom};
+use crate::transport::mux::Floors;
 use crate::transport::pipe::{Buffer, End, Pipe};
 
 pub(super) struct Channel {
     links: Rc<Links>,
     pub(super) node: NodeId,
     pub(super) pipe: Pipe,
+    /// Those of its link. None if it leads to this node.
+    pub(super) floors: Option<Rc<Floors>>,
     received: Buffer,
     scanner: Scanner,
     /// How many replies are still to come.
@@ -41,6 +46,10 @@ pub(super) struct State {
     pub(super) must_pace: bool,
     pub(super) suspended: Option<Vec<u8>>,
     incoming_stamp: Option<Stamp>,
+    pub(super) published: u32,
+    pub(super) attempt: Option<Attempt>,
+    /// Its replies now come from receipts.
+    pub(super) is_replayed: bool,
     /// The stamp that it gives the client's next PUBLISH.
     pub(super) next_stamp: Stamp,
     /// It carries only queries, so its end does not affect the client.
@@ -75,10 +84,12 @@ impl State {
 
 impl Channel {
     pub(super) fn open(links: &Rc<Links>, node: NodeId, client: &Client) -> Self {
+        let (pipe, floors) = links.open(node, client);
         Self {
             links: Rc::clone(links),
             node,
-            pipe: links.open(node, client),
+            pipe,
+            floors,
             received: Buffer::default(),
             scanner: Scanner::default(),
             outstanding: 0,
@@ -122,6 +133,7 @@ impl Channel {
                     take(&self.received[..len]);
                     self.received.consume(len);
                     self.outstanding -= 1;
+                    self.state.published = 0;
                     return Poll::Ready(Ok(()));
                 }
                 Ok(None) if may_hold(client, self.received.len()) => {
@@ -155,6 +167,19 @@ impl Channel {
         }
     }
 
+    /// Has a broken channel yield these replies and then break again, which invalidates the keys that they have read.
+    pub(super) fn replay(&mut self, replies: &[u8]) {
+        let [ours, theirs] = Pipe::pair();
+        theirs.write(replies);
+        theirs.end(End::Broken);
+        self.pipe = ours;
+        self.received.clear();
+        self.scanner = Scanner::default();
+        self.end = None;
+        self.state.is_attached = false;
+        self.state.is_replayed = true;
+    }
+
     /// It is the next `len` bytes.
     fn apply_annotation(&mut self, len: usize) {
         let mut words = elements(&self.received[..len]).skip(1).map(string);
@@ -163,9 +188,17 @@ impl Channel {
             annotations::RESULT => self.state.is_result = true,
             annotations::RESUMED => self.state.is_resumed = true,
             annotations::SUSPENDED => self.state.suspended = Some(self.received[..len].to_vec()),
+            annotations::FLOOR => {
+                if let Some(attempt) = &mut self.state.attempt {
+                    attempt.stamp.floor.raise(Floor::decode(next()));
+                    attempt.was_blocked = true;
+                }
+            }
             annotations::PUBLISHED => {
-                let epoch = annotations::number(next()).unwrap_or_default();
-                self.links.broadcast(Stamp { epoch, ..Stamp::default() }, [next(), next()]);
+                let [epoch, publisher, number] =
+                    [(); 3].map(|()| annotations::number(next()).unwrap_or_default());
+                self.links.broadcast(Stamp { epoch, publisher, number }, [next(), next()]);
+                self.state.published = self.state.published.saturating_add(1);
                 self.state.must_pace |= epoch == 0;
             }
             _ => {}

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::GroupId;
 use nuthatch_lua::Digest;
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
 use tokio::time::timeout;
@@ -24,8 +23,9 @@ use crate::clients::pubsub::Kind;
 use crate::clients::tracking::Mode;
 use crate::cluster::metadata::reattach::{Attached, Attachment};
 use crate::dispatch::forward::owner;
-use crate::state::routes::{FIRST_SLOT, Routes};
+use crate::state::routes::{FIRST_SLOT, Membership, Routes};
 use crate::state::session::Session;
+use crate::sys::clock;
 use crate::transport::pipe::End;
 
 /// How soon a client that only listens replaces a lost channel.
@@ -47,14 +47,16 @@ pub(in crate::net) struct Channels {
     pub(super) former_writes: FormerWrites,
     /// Present while it has state that follows the primary of the single layout.
     pub(super) attachment: Option<Attachment>,
-    /// Identifies its messages.
-    pub(super) publisher: Option<u64>,
+    id: Option<u64>,
+    /// How many stamped attempts it has made, and whether the last attempt was one.
+    pub(super) attempts: u64,
+    pub(super) has_stamps: bool,
     /// The topology or a channel has changed since the last [`Self::refresh`].
     pub(super) is_stale: bool,
     /// The topology of that refresh.
     refreshed: LogIndex,
-    /// Its cluster, if that had slots.
-    cluster: Option<GroupId>,
+    /// This node's membership in it, if it had slots and the client listened.
+    cluster: Option<Membership>,
     pub(super) reads: Reads,
     /// When a listening client next looks at the topology, and whether that is because a channel has failed.
     wakeup: Option<(Wakeup, bool)>,
@@ -75,7 +77,9 @@ impl Channels {
             has_watched,
             former_writes: FormerWrites::default(),
             attachment: None,
-            publisher: None,
+            id: None,
+            attempts: 0,
+            has_stamps: false,
             is_stale: false,
             refreshed: LogIndex::default(),
             cluster: None,
@@ -134,6 +138,11 @@ impl Channels {
         has_changes || (is_new && self.is_listening())
     }
 
+    /// A random number that identifies the client's messages and attempts.
+    pub(super) fn id(&mut self) -> u64 {
+        *self.id.get_or_insert_with(|| clock::seed().unwrap_or(self.client.id).max(1))
+    }
+
     pub(super) fn close_replicas(&mut self) {
         self.open.retain(|channel| !channel.state.is_replica);
     }
@@ -175,11 +184,11 @@ impl Channels {
     pub(super) fn refresh(&mut self, cx: &Context<'_>, routes: &Routes) {
         let is_new = std::mem::replace(&mut self.refreshed, routes.topology.applied()) != self.refreshed;
         self.is_stale = false;
-        if self.is_listening() && self.cluster.is_some_and(|cluster| cluster != routes.topology.origin()) {
+        if self.is_listening() && self.cluster.is_some_and(|cluster| cluster != routes.membership) {
             // This node was removed. Nothing else would tell the client that it misses messages.
             self.client.kill();
         }
-        self.cluster = (!routes.primaries.is_empty()).then(|| routes.topology.origin());
+        self.cluster = (self.is_listening() && !routes.primaries.is_empty()).then_some(routes.membership);
         self.relay_pushes(cx);
         self.open.retain_mut(|channel| {
             let is_replaced = is_new && routes.epoch_of(channel.node) != channel.state.epoch;

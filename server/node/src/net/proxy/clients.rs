@@ -68,7 +68,7 @@ impl Exchange<'_, '_> {
     /// Sends one query to all members, or to the primaries.
     async fn query_all(&mut self, targets: Targets, words: &[&[u8]]) -> Result<Answers, Closed> {
         let routes = self.thread.routes();
-        let mut nodes: Vec<_> = routes.topology.nodes().map(|node| node.id).collect();
+        let mut nodes: Vec<_> = routes.topology.all_nodes().map(|node| node.id).collect();
         nodes.retain(|node| targets == Targets::Members || routes.primaries.contains_key(node));
         let message = query::message(words);
         self.query(nodes.into_iter().map(|node| (node, &message[..])), TIMEOUT).await

@@ -138,7 +138,7 @@ impl Exchange<'_, '_> {
     async fn tell_other_members(&mut self, routes: &Routes, command: &[u8]) -> Result<(), Closed> {
         let others = routes
             .topology
-            .nodes()
+            .all_nodes()
             .filter(|node| node.state == NodeState::Active && !routes.primaries.contains_key(&node.id));
         self.channels.close_replicas();
         let first = self.channels.open.len();

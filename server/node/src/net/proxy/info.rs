@@ -41,7 +41,7 @@ impl Exchange<'_, '_> {
             let names = share::sections_for(role, sections);
             (!names.is_empty()).then(|| query::message(&[&[queries::INFO, role], &names[..]].concat()))
         });
-        let messages = routes.topology.nodes().filter_map(|node| {
+        let messages = routes.topology.all_nodes().filter_map(|node| {
             let has_shard = node.id != home && routes.primaries.contains_key(&node.id);
             Some((node.id, if has_shard { to_shards.as_deref()? } else { to_others.as_deref()? }))
         });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use nuthatch_cluster::forwarding::retry::{self, Status};
 
 use super::split::join;
-use super::{Exchange, Outcome, messages};
+use super::{Exchange, Outcome, is_uncertain, messages};
 use crate::dispatch::forward::owner;
 use crate::dispatch::thread::REPLIES_MAX;
 use crate::net::socket::Closed;
@@ -26,6 +26,7 @@ impl Exchange<'_, '_> {
             let (routes, began) = (self.routes().await, self.blocking.is_some().then(clock::monotonic));
             let to_replicas =
                 self.refused_since.is_none() && self.suits_replicas(round) && self.knows_position();
+            self.send_stamps(round, &routes, is_watched);
             self.send(round, &routes, is_watched, to_replicas);
             for index in 0..round.parts.len() {
                 self.receive_part(round, index).await?;
@@ -54,8 +55,11 @@ impl Exchange<'_, '_> {
                 self.answer(request, 0, |_, out| out.null_array());
                 return Ok(());
             }
-            if self.blocking.is_some() && first.status == Status::Lost {
-                // Workers expect a lost connection here, not an error.
+            if first.status == Status::Lost
+                && self.blocking.as_ref().is_some_and(|blocking| first.writes || !blocking.was_blocked())
+            {
+                // Workers expect a lost connection here, not an error. A reader whose IDs are known can resume.
+                self.thread.counters.proxy_uncertain.add(first.writes.into());
                 return Err(Closed);
             }
             let is_connected =
@@ -98,16 +102,20 @@ impl Exchange<'_, '_> {
         let (part, attempt) = (&mut round.parts[index], &mut round.attempts[index]);
         let Some(channel) = part.channel else { return Ok(()) };
         let mut cause = None;
-        for _ in 0..part.skipped {
-            if let Outcome::Answered(reply) = self.receive(channel).await?
+        let mut outcome = Outcome::NotRun;
+        for arrived in 0..=part.skipped {
+            if let Outcome::Answered(reply) = outcome
                 && let [b'-', error @ ..] = &self.replies.kept[reply]
             {
                 cause.get_or_insert_with(|| {
                     [b"-EXECABORT Transaction discarded because of: ", error].concat()
                 });
             }
+            outcome = match self.receive(channel).await? {
+                Outcome::Lost => Box::pin(self.recover(channel, part, arrived)).await?,
+                outcome @ (Outcome::Answered(_) | Outcome::NotRun) => outcome,
+            };
         }
-        let outcome = self.receive(channel).await?;
         if part.message.is_some()
             && !matches!(&outcome, Outcome::Answered(reply) if self.replies.kept[reply.start] == b':')
         {
@@ -116,10 +124,15 @@ impl Exchange<'_, '_> {
         }
         match outcome {
             Outcome::NotRun => {}
-            Outcome::Lost => (attempt.status, part.was_lost) = (Status::Lost, true),
+            Outcome::Lost => (attempt.status, part.was_lost) = (self.status_of_lost(channel, part), true),
             Outcome::Answered(reply) => {
                 let is_replicated = attempt.writes && self.is_replicated(&reply);
                 let (kept, state) = (&mut self.replies.kept, &mut self.channels.open[channel].state);
+                if state.is_replayed {
+                    self.thread.counters.proxy_recovered.add(1);
+                } else if is_uncertain(&kept[reply.clone()]) {
+                    self.thread.counters.proxy_uncertain.add(1);
+                }
                 (attempt.status, part.reply) = (Status::Answered, reply);
                 state.note_reply(attempt.writes, is_replicated);
                 // The client was told QUEUED for the command that the owner has refused.

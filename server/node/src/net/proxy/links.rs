@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
+use nuthatch_cluster::internal::receipts::Floor;
 use nuthatch_cluster::replication::timing::Timings;
-use nuthatch_cluster::topology::{Grant, NodeState, Topology};
+use nuthatch_cluster::topology::{ClusterVersion, Grant, NodeState, Topology};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::forwarding::Frame;
 use tokio::task::{JoinHandle, spawn_local};
@@ -18,7 +19,7 @@ use crate::cluster::control::MetadataHandle;
 use crate::dispatch::thread::Thread;
 use crate::sys::clock;
 use crate::transport::direct::{Line, LinkId};
-use crate::transport::mux::Mux;
+use crate::transport::mux::{Floors, Mux, heartbeat};
 use crate::transport::pipe::Pipe;
 use crate::transport::stream::Address;
 
@@ -68,7 +69,7 @@ impl Links {
     }
 
     /// Opens a channel for the client. Failures show when it is read.
-    pub(super) fn open(self: &Rc<Self>, to: NodeId, client: &Client) -> Pipe {
+    pub(super) fn open(self: &Rc<Self>, to: NodeId, client: &Client) -> (Pipe, Option<Rc<Floors>>) {
         let link = LinkId { entry: self.cluster.view().me, thread: self.index };
         if to == link.entry {
             let [ours, theirs] = Pipe::pair();
@@ -78,7 +79,7 @@ impl Links {
                 client.laddr.clone(),
                 theirs,
             );
-            return ours;
+            return (ours, None);
         }
         let mut outbound = self.outbound.borrow_mut();
         let mux = outbound.get(&to).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -88,7 +89,28 @@ impl Links {
             spawn_local(Rc::clone(self).run_outbound(link, to, Rc::clone(&mux)));
             mux
         });
-        mux.open(client.id, client.addr.to_string())
+        (mux.open(client.id, client.addr.to_string()), Some(Rc::clone(&mux.floors)))
+    }
+
+    pub(super) fn own_floor(&self) -> Option<Floor> {
+        self.cluster.replication().reign.floors.get().map(|report| report.floor)
+    }
+
+    fn reported_floor(&self) -> Option<Floor> {
+        self.own_floor().filter(|_| self.cluster.topology().version() >= ClusterVersion::V5)
+    }
+
+    async fn report_floors(&self, mux: &Mux) {
+        let mut floors = self.cluster.replication().reign.floors.subscribe();
+        let mut views = self.cluster.subscribe();
+        loop {
+            mux.report(self.reported_floor());
+            tokio::select! {
+                Ok(()) = floors.changed() => {}
+                Ok(()) = views.changed() => {}
+                else => return,
+            }
+        }
     }
 
     /// `proxy-timeout`, plus the time by which the cluster has lengthened its failovers.
@@ -114,7 +136,10 @@ impl Links {
     async fn run_outbound(self: Rc<Self>, link: LinkId, to: NodeId, mux: Rc<Mux>) {
         let run = async {
             match self.cluster.open_link(link, to).await {
-                Ok((reader, writer)) => mux.run(reader, writer, |_, _| {}).await,
+                Ok(((reader, writer), first)) => {
+                    mux.floors.first.set(Floor::decode(&first.floor));
+                    mux.run(reader, writer, |_, _| {}).await
+                }
                 Err(error) => {
                     sleep(REDIAL_DELAY).await;
                     Err(error)
@@ -166,7 +191,7 @@ impl Links {
 
     async fn run_inbound(self: Rc<Self>, link: LinkId, line: Line) {
         let Ok((reader, mut writer, local)) = line.move_to_current_runtime() else { return };
-        writer.put(Frame::default());
+        writer.put(heartbeat(self.reported_floor()));
         let accept = |frame: &Frame, pipe| {
             if let Ok(addr) = frame.address.parse::<SocketAddr>() {
                 self.adopt(
@@ -181,6 +206,7 @@ impl Links {
         tokio::select! {
             ended = mux.run(reader, writer, accept) => tracing::debug!(node = %link.entry, ?ended, "A forwarding link has ended"),
             () = self.supervise(&mux, link.entry, false) => {}
+            () = self.report_floors(&mux) => {}
         }
         self.thread.node.clients.kill_forwarded(link);
     }

@@ -17,7 +17,6 @@ use crate::cluster::metadata::broadcast::Sender;
 use crate::dispatch::forward::owner;
 use crate::net::socket::{Closed, OnEof};
 use crate::state::routes::Routes;
-use crate::sys::clock;
 
 /// The channel and the message of an encoded PUBLISH, given their lengths.
 pub(super) fn arguments(request: &[u8], [channel, message]: [usize; 2]) -> [&[u8]; 2] {
@@ -38,10 +37,10 @@ impl Links {
 impl Channels {
     /// Precedes the connection's PUBLISH with that number. The owner counts along, so it rarely needs telling.
     pub(super) fn stamp(&mut self, index: usize, routes: &Routes, number: u64) -> Stamp {
-        let stamp = routes.sole_primary.map_or_else(Stamp::default, |(_, epoch)| {
-            let publisher =
-                *self.publisher.get_or_insert_with(|| clock::seed().unwrap_or(self.client.id).max(1));
-            Stamp { epoch: epoch.0, publisher, number }
+        let stamp = routes.sole_primary.map_or_else(Stamp::default, |(_, epoch)| Stamp {
+            epoch: epoch.0,
+            publisher: self.id(),
+            number,
         });
         let Channel { pipe, state, .. } = &mut self.open[index];
         if state.next_stamp != stamp {

@@ -82,6 +82,11 @@ pub fn lossless_since(topology: &Topology, shard: ShardId, epoch: Epoch) -> Epoc
     handovers.filter(|&(_, to)| to == epoch).map_or(epoch, |(from, _)| from)
 }
 
+/// The shard's last epoch that began from disk or by force, or 0.
+pub(crate) fn recovered_in(topology: &Topology, shard: ShardId) -> Epoch {
+    Epoch(number(topology.setting(&shard_key(shard, super::RECOVERED))).unwrap_or(0))
+}
+
 pub(crate) fn port(topology: &Topology, node: NodeId, kind: PortKind) -> Option<NonZeroU16> {
     number(topology.setting(&member_key(node, port_name(kind))))
 }

@@ -74,7 +74,8 @@ impl Turns {
 
     /// The members to probe in this turn.
     pub(super) fn targets(shared: &Shared, view: &View, next: &mut usize) -> Vec<NodeId> {
-        let others = view.topology.nodes().filter(|node| node.id != view.me);
+        let proxy_nodes = view.topology.proxy_nodes().filter(|_| view.leads);
+        let others = view.topology.nodes().chain(proxy_nodes).filter(|node| node.id != view.me);
         if shared.probes.is_observed.swap(false, Ordering::Relaxed) || !is_sparse(view) {
             return shared.presence.choose(&others.map(|node| node.id).collect::<Vec<_>>(), next, view.leads);
         }
@@ -95,7 +96,8 @@ impl Turns {
 
     /// Waits for the end of the turn that `began` then.
     pub(super) async fn finish(&mut self, shared: &Shared, view: Arc<View>, began: Instant) {
-        let (is_sparse, is_alone) = (is_sparse(&view), view.is_alone());
+        let is_sparse = is_sparse(&view);
+        let is_alone = view.is_alone() && view.topology.proxy_nodes().len() == 0;
         let is_lost = shared.contact(&view) == MetadataContact::Lost;
         let has_writes = std::mem::replace(&mut self.offset, shared.replication.offset()) != self.offset;
         let has_failed = || view.topology.nodes().any(|node| node.state == NodeState::Failed);
@@ -107,7 +109,7 @@ impl Turns {
             false => is_lost || has_writes || has_failed(),
         };
         let round = IDLE_ROUND.min(shared.rules().node_timeout / 5);
-        let others = view.topology.nodes().len().saturating_sub(1).max(1);
+        let others = view.topology.all_nodes().count().saturating_sub(1).max(1);
         let length = match () {
             () if is_active || (self.fast > 0 && !is_sparse) => INTERVAL,
             () if view.leads => round / others.div_ceil(leader_probes(others)) as u32,

@@ -9,6 +9,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -360,6 +361,12 @@ async fn shut(core: &Shares, id: MigrationId) {
     if let Some(outgoing) = core.migrations.outgoing.get_mut(&id) {
         outgoing.shut = Some(end);
     }
+    // With `appendfsync always` the commit needs a sync, and no client may be waiting for the last records.
+    if core.effects.log.has_receipts.load(Ordering::Relaxed)
+        && core.member.as_ref().is_some_and(|(_, member)| member.disk().strict)
+    {
+        core.effects.disk.request_sync();
+    }
     core.migrations.failpoints.reach(Place::SourceShut);
 }
 
@@ -410,7 +417,10 @@ impl Core {
         outgoing.report(&facts, keys);
         let brakes = outgoing.machine.brakes(now(), &facts);
         outgoing.brake(brakes);
-        match outgoing.machine.step(now(), &facts) {
+        // Inherited receipts were committed before this primary began to serve.
+        let are_committed = !self.effects.log.has_receipts.load(Ordering::Relaxed)
+            || self.member.as_ref().is_some_and(|(_, member)| member.commit() >= end);
+        match outgoing.machine.step_with_receipts(now(), &facts, are_committed) {
             Step::Wait => Next::Nothing,
             Step::Read => self.read_for(id, Job::Read, end).unwrap_or(Next::Nothing),
             Step::MakeUp => self.read_for(id, Job::MakeUp, end).unwrap_or(Next::Nothing),

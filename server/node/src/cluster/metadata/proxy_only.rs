@@ -1,0 +1,192 @@
+//! How a proxy-only node finds its cluster, stays in it and leaves it.
+//!
+//! It stores nothing, so each process is a new node. It first adopts a member's topology, which holds the member key and the
+//! users, and then proposes itself. It repeats both steps whenever it is forgotten or hears no leader. That covers a pause,
+//! a partition, a forced recovery and members with new addresses, and its clients stay connected.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nuthatch_cluster::internal::{Proposal, TopologyChange};
+use nuthatch_cluster::routing::MetadataContact;
+use nuthatch_cluster::topology::{ClusterVersion, Joiner, Role, Topology};
+use nuthatch_proto::internal::rpc::{ProbeResponse, SurveyRequest};
+use nuthatch_proto::slot::SLOT_COUNT;
+use tokio::time::{sleep, timeout};
+
+use super::identity;
+use super::join::{resolve, without_code};
+use super::shared::{Event, Shared, View};
+use super::succession::SURVEY_TIMEOUT;
+use crate::transport::credentials::with_logins;
+use crate::transport::peers::{Client, PeerAddress};
+
+/// The error for a command that would give this node a role, or another cluster.
+pub(crate) const REFUSAL: &str =
+    "ERR This is a proxy-only node: it has no data or vote, and finds its cluster by 'join'";
+
+/// The first delay between two attempts.
+const RETRY: Duration = Duration::from_millis(400);
+
+/// How often the node checks that it still hears a leader.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How many members are asked besides the seeds.
+const MEMBERS_ASKED: usize = 8;
+
+/// Shorter than one attempt at a proposal, which includes it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A node that cannot leave in this time is forgotten later.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Keeps this node in its cluster until it leaves.
+pub(crate) async fn stay_joined(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
+    let mut backoff = shared.backoff(RETRY);
+    shared.founding.begin();
+    loop {
+        let view = shared.view();
+        if view.is_proxy_node() && shared.contact(&view) == MetadataContact::Valid {
+            backoff.reset();
+            shared.founding.set_error(None);
+            let is_forgotten = |view: &View| (!view.is_proxy_node()).then_some(());
+            let _ = timeout(CHECK_INTERVAL, shared.until(is_forgotten)).await;
+            continue;
+        }
+        let error = join(&shared, &seeds).await.err();
+        if error.is_some() && error != shared.founding.error() {
+            tracing::warn!(error, "Cannot join the cluster yet; retrying");
+        }
+        shared.founding.set_error(error);
+        sleep(shared.retry_delay(&mut backoff)).await;
+    }
+}
+
+async fn join(shared: &Shared, seeds: &[PeerAddress]) -> Result<(), String> {
+    let (member, answer) = find_member(shared, seeds).await?;
+    let own = Arc::clone(&shared.view().topology);
+    if answer.group_id[..] != own.group().0 || answer.changed > Some(own.changed().0) {
+        let topology = fetch(shared, &member).await.map_err(|reason| format!("{member}: {reason}"))?;
+        shared.ask(|done| Event::Adopt(Box::new(topology), done)).await.map_err(|error| error.to_string())?;
+    }
+    let _turn = shared.membership.lock().await;
+    let view = shared.view();
+    if view.is_proxy_node() {
+        return Ok(());
+    }
+    let joiner = Joiner {
+        id: view.me,
+        shard: identity::shard_id().map_err(|error| error.to_string())?,
+        storage: view.storage,
+        process: view.process,
+        address: shared.own_address(resolve(&member).await),
+        slots: Vec::new(),
+    };
+    let joined = shared.propose(vec![TopologyChange::JoinProxy { joiner }]).await;
+    joined.map_err(|error| without_code(&error.to_string()).to_owned())?;
+    tracing::info!(via = %member, "Joined the cluster as a proxy-only node");
+    Ok(())
+}
+
+/// The best informed node of this node's cluster. Only if none answers, a seed of another cluster will do.
+async fn find_member(shared: &Shared, seeds: &[PeerAddress]) -> Result<(PeerAddress, ProbeResponse), String> {
+    let view = shared.view();
+    let own = &view.topology;
+    let is_of_own_cluster = |answer: &ProbeResponse| {
+        answer.group_id[..] == own.group().0
+            || (answer.generation > own.generation()
+                && own.nodes().any(|node| answer.node_id[..] == node.id.0))
+    };
+    let mut members: Vec<_> = own.nodes().filter(|node| node.id != view.me).collect();
+    members.sort_by_key(|node| node.role != Role::Voter);
+    let members = members.into_iter().take(MEMBERS_ASKED).map(|node| PeerAddress::from(&node.address));
+    let addresses: Vec<_> =
+        members.filter(|address| !seeds.contains(address)).chain(seeds.iter().cloned()).collect();
+    // Another program may have a member's address by now, so only seeds are sent passwords.
+    let probes = addresses.into_iter().map(|address| async move {
+        let is_seed = seeds.contains(&address);
+        let answer = if is_seed { shared.probe(&address).await } else { shared.probe_member(&address).await };
+        (address, is_seed, answer)
+    });
+    let mut answers = Vec::new();
+    let mut errors = Vec::new();
+    for (address, is_seed, answer) in join_all(probes).await {
+        match answer {
+            Ok(answer) if answer.node_id[..] == view.me.0 => errors.push(format!("{address} is this node")),
+            Ok(answer) if is_seed || is_of_own_cluster(&answer) => answers.push((address, answer)),
+            Err(error) if is_seed => errors.push(error.to_string()),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    let best = answers.into_iter().max_by_key(|(_, answer)| {
+        (is_of_own_cluster(answer), answer.generation, answer.known_nodes > 1, answer.changed)
+    });
+    best.ok_or_else(|| errors.join("; "))
+}
+
+/// A member's topology, if this node can serve that cluster.
+async fn fetch(shared: &Shared, member: &PeerAddress) -> Result<Topology, String> {
+    let call = |mut client: Client| async move { client.survey(with_logins(SurveyRequest::default())).await };
+    let report = shared.peers.call(member, SURVEY_TIMEOUT, call).await.map_err(|error| error.cause())?;
+    let topology = Topology::decode(&report.topology).map_err(|error| error.to_string())?;
+    let own = &shared.view().topology;
+    if topology.origin() == own.origin() {
+        let is_current = topology.generation() >= own.generation();
+        return is_current
+            .then_some(topology)
+            .ok_or_else(|| "it was left out of a forced recovery".to_owned());
+    }
+    if topology.version() < ClusterVersion::V5 {
+        return Err(format!(
+            "proxy-only needs cluster version 5, and the cluster is at version {}. Upgrade all members first",
+            topology.version()
+        ));
+    }
+    // Tools give each node its slots before the nodes meet.
+    let slots_needed = if topology.nodes().len() == 1 { usize::from(SLOT_COUNT) } else { 1 };
+    if topology.assigned() < slots_needed {
+        return Err("the cluster has not formed yet".to_owned());
+    }
+    shared.layout.check_capacity(&topology)?;
+    Ok(topology)
+}
+
+/// Takes this node out of the topology for good.
+pub(crate) async fn leave(shared: &Shared) {
+    let leaving = async {
+        // Never unlocked, so that the node does not join again.
+        std::mem::forget(shared.membership.lock().await);
+        let view = shared.view();
+        !view.is_proxy_node()
+            || shared.propose_and_leave(vec![TopologyChange::Leave { node: view.me }]).await.is_ok()
+    };
+    if timeout(LEAVE_TIMEOUT, leaving).await != Ok(true) {
+        tracing::warn!("Cannot leave the cluster; it forgets this node after cluster-node-timeout");
+    }
+}
+
+impl Shared {
+    /// On the leader: why a proxy-only node may not join. It retries for ever, so a refusal must cost no log entry.
+    pub(super) async fn refuse_proxy_node(&self, proposal: &Proposal) -> Option<String> {
+        let [change @ TopologyChange::JoinProxy { joiner }] = &proposal.changes[..] else { return None };
+        if let Some(Err(rejected)) = self.view().topology.rehearse_changes([change]).pop() {
+            return Some(rejected.to_string());
+        }
+        // Its subscribers would miss messages, and it could displace the node that is at this address.
+        let address = PeerAddress::from(&joiner.address);
+        let cause = match timeout(PROBE_TIMEOUT, self.probe_member(&address)).await {
+            Ok(Ok(answer)) if answer.node_id[..] == joiner.id.0 => {
+                // Its earlier silence must not count again.
+                self.presence.forget(joiner.id);
+                return None;
+            }
+            Ok(Ok(_)) => "another node answers".to_owned(),
+            Ok(Err(error)) => error.cause(),
+            Err(_) => "timed out".to_owned(),
+        };
+        Some(format!(
+            "ERR The cluster cannot reach this node at {address}: {cause}. Check bind, cluster-announce-ip and firewalls"
+        ))
+    }
+}
