@@ -7,6 +7,8 @@
 //! servers on loopback ports, [`partition`] breaks clusters of them while clients watch. [`tidy`] holds the rules that `tests/tidy.rs` runs over the repository.
 
 pub mod conformance;
+#[doc(hidden)]
+pub mod entry_sim;
 pub mod handover_sim;
 pub mod partition;
 pub mod shard_sim;

@@ -2,6 +2,8 @@
 //!
 //! Nodes 0 and 1 are of the first shard, 2 and 3 of the second.
 
+use std::sync::Arc;
+
 use nuthatch_cluster::mutation::{Mutation, Rules};
 use nuthatch_cluster::topology::{
     Grant, GroupId, MigrationId, Role, Shard, SlotRange, Topology, TopologyChange,
@@ -12,7 +14,7 @@ use nuthatch_proto::slot::Slot;
 use crate::shard_sim::metadata::{joiner, node_id, place_of, registration};
 
 /// The one that moves: what is so of it is so of any number.
-const SLOT: Slot = Slot::new(7).expect("it is below the count");
+pub(crate) const SLOT: Slot = Slot::new(7).expect("it is below the count");
 
 /// Slots on their way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +41,7 @@ pub(super) struct Agreed {
 /// The group.
 #[derive(Debug)]
 pub(super) struct Group {
-    topology: Topology,
+    pub(super) topology: Arc<Topology>,
 }
 
 impl Group {
@@ -47,7 +49,7 @@ impl Group {
     pub(super) fn new(broken: Option<Mutation>) -> Self {
         let slots = vec![SlotRange::single(SLOT)];
         let topology = Topology::singleton(GroupId([9; 16]), LogIndex(1), joiner(0, slots));
-        let mut group = Self { topology: topology.ruled_by(Rules::without(broken)) };
+        let mut group = Self { topology: topology.ruled_by(Rules::without(broken)).into() };
         for place in 1..4 {
             let join = TopologyChange::Join { joiner: joiner(place, Vec::new()), role: Role::Watcher };
             assert!(group.apply(&join), "a cluster is set up");
@@ -65,7 +67,7 @@ impl Group {
         let index = LogIndex(self.topology.applied().0 + 1);
         let applied = self.topology.apply(index, change);
         let done = applied.is_ok();
-        self.topology = applied.unwrap_or_else(|_| self.topology.advanced(index));
+        self.topology = applied.unwrap_or_else(|_| self.topology.advanced(index)).into();
         done
     }
 

@@ -155,8 +155,9 @@ impl World {
             others_wait: false,
             rests,
         };
-        let (moving, step) = (outgoing.moving, outgoing.machine.step(now, &facts));
-        match step {
+        let moving = outgoing.moving;
+        match outgoing.machine.step_with_receipts(now, &facts, !self.awaits_receipts || one.committed >= end)
+        {
             Step::Wait => {}
             Step::Read | Step::MakeUp | Step::Follow => self.read_on(node, end),
             Step::Ping => {

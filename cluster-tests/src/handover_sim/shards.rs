@@ -4,9 +4,12 @@
 //! as it may count on that. Changes of the in-sync set happen at once for all who take part.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use nuthatch_cluster::mutation::Mutation;
+use nuthatch_cluster::replication::position::EpochStart;
 use nuthatch_cluster::topology::{MigrationId, TopologyChange};
+use nuthatch_proto::ids::ReplicationOffset;
 
 use super::group::Agreed;
 use super::moves::{Incoming, Outgoing};
@@ -121,6 +124,11 @@ impl World {
         }
         self.note(|| format!("agreed: {next:?}"));
         self.agreed.push(next);
+        self.topologies.push(Arc::clone(&self.group.topology));
+        for shard in (0..2).filter(|&shard| next.epochs[shard] != before.epochs[shard]) {
+            let start = ReplicationOffset(self.nodes[next.primaries[shard]].log.len() as u64);
+            self.epochs[shard].push(EpochStart { epoch: next.epochs[shard], start });
+        }
         if before.moving.is_some() && next.moving != before.moving {
             let is_commit = next.owner != before.owner;
             self.report.commits += u64::from(is_commit);

@@ -1,10 +1,14 @@
 //! Time, messages, clients and faults.
 
+pub(crate) mod entries;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use nuthatch_cluster::mutation::Mutation;
-use nuthatch_cluster::topology::{AbortReason, MigrationId, TopologyChange};
-use nuthatch_proto::ids::Epoch;
+use nuthatch_cluster::replication::position::EpochStart;
+use nuthatch_cluster::topology::{AbortReason, MigrationId, Topology, TopologyChange};
+use nuthatch_proto::ids::{Epoch, ReplicationOffset};
 
 use super::Report;
 use super::group::{Agreed, Group};
@@ -65,6 +69,14 @@ pub(super) struct World {
     pub(super) group: Group,
     /// What came of each entry of its log that changed something.
     pub(super) agreed: Vec<Agreed>,
+    /// The topology of each.
+    pub(super) topologies: Vec<Arc<Topology>>,
+    /// Where each shard's epochs began.
+    pub(super) epochs: [Vec<EpochStart>; 2],
+    /// Whether a source concludes only when its log is committed.
+    pub(super) awaits_receipts: bool,
+    /// The writes that were acknowledged or read, and that entry nodes have not checked yet.
+    newly_committed: Vec<u32>,
     /// A rule of the topology that does not hold.
     pub(super) flaw: Option<&'static str>,
     pub(super) nodes: [Node; 4],
@@ -91,18 +103,28 @@ pub const RUNS: Runs<Options, Report> =
 /// Runs a seed.
 pub fn run(seed: u64, options: Options) -> Result<Report, Violation> {
     let mut world = World::new(seed, options);
-    loop {
-        let what = match world.step() {
-            Ok(true) => return Ok(world.report),
-            Ok(false) => continue,
-            Err(what) => what,
-        };
-        let trace = world.trace.split_off(world.trace.len().saturating_sub(TRACE));
-        return Err(Violation { seed, test: "handover", at_ms: world.now, what, trace });
-    }
+    world.run_to_rest(seed, RUNS.test, &mut |_| Ok(()))?;
+    Ok(world.report)
 }
 
 impl World {
+    fn run_to_rest(
+        &mut self,
+        seed: u64,
+        test: &'static str,
+        after_step: &mut dyn FnMut(&mut Self) -> Result<(), String>,
+    ) -> Result<(), Violation> {
+        loop {
+            let what = match self.step().and_then(|is_over| after_step(self).map(|()| is_over)) {
+                Ok(true) => return Ok(()),
+                Ok(false) => continue,
+                Err(what) => what,
+            };
+            let trace = self.trace.split_off(self.trace.len().saturating_sub(TRACE));
+            return Err(Violation { seed, test, at_ms: self.now, what, trace });
+        }
+    }
+
     fn new(seed: u64, options: Options) -> Self {
         let group = Group::new(options.broken);
         Self {
@@ -110,6 +132,13 @@ impl World {
             random: Random::new(seed),
             options,
             agreed: vec![group.agreed()],
+            topologies: vec![Arc::clone(&group.topology)],
+            epochs: group
+                .agreed()
+                .epochs
+                .map(|epoch| vec![EpochStart { epoch, start: ReplicationOffset(0) }]),
+            awaits_receipts: false,
+            newly_committed: Vec::new(),
             group,
             flaw: None,
             nodes: Default::default(),
@@ -223,13 +252,7 @@ impl World {
         let what = self.random.below(9);
         self.note(|| format!("strike {what} at {node} until {until}"));
         match what {
-            // A shard is not to lose its last copy.
-            0 if !self.nodes[node ^ 1].dead && self.top().in_sync[node / 2] => {
-                let life = self.nodes[node].life + 1;
-                self.nodes[node] = Node { dead: true, life, heard: self.now, ..Node::default() };
-                self.part();
-            }
-            0 => {}
+            0 => self.crash(node),
             1 => self.nodes[node].stopped = until,
             2 => self.nodes[node].cut = until,
             3 => self.part(),
@@ -245,6 +268,15 @@ impl World {
             6 => self.wire.clear(),
             7 => self.flush(node),
             _ => self.silent = until,
+        }
+    }
+
+    /// A shard is not to lose its last copy.
+    fn crash(&mut self, node: usize) {
+        if !self.nodes[node ^ 1].dead && self.top().in_sync[node / 2] {
+            let life = self.nodes[node].life + 1;
+            self.nodes[node] = Node { dead: true, life, heard: self.now, ..Node::default() };
+            self.part();
         }
     }
 
@@ -323,6 +355,7 @@ impl World {
                 && self.view(node).epochs[node / 2] == pending.epoch;
             if is_same && self.runs(node) && self.nodes[node].committed >= pending.end {
                 self.report.writes += 1;
+                self.newly_committed.push(pending.write);
                 let last = match pending.is_flush {
                     true => &mut self.flushed.1,
                     false => self.acked.entry(key(pending.write)).or_default(),
@@ -341,6 +374,7 @@ impl World {
         }
         self.report.reads += 1;
         let shown = content(&self.nodes[node].log);
+        self.newly_committed.extend(shown.values());
         let (flush_run, flush_acked) = self.flushed;
         if let Some(old) = shown.values().find(|write| **write < flush_acked) {
             return Err(format!("node {node} shows write {old}, which FLUSHALL has removed"));

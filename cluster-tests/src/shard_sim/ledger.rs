@@ -45,12 +45,16 @@ pub struct Ledger {
     committers: BTreeMap<u64, Grant>,
     /// The number of the committed log up to each place.
     committed: Vec<u64>,
+    /// The values that entry nodes have not checked yet.
+    pub(super) newly_committed: Vec<Value>,
     /// When each place was committed.
     committed_ms: Vec<u64>,
     /// Up to where a primary has said that the log survives any power failure.
     pub durable: u64,
     /// Committed writes were lost within the fsync window, so clients' histories are no register's from then on.
     rolled_back: bool,
+    /// The last epoch that began from a disk which may lack unsynced writes.
+    pub(super) recovered_in: u64,
     /// Where each key's last committed write is.
     pub last: [u64; KEYS],
     /// The last epoch of each node's life.
@@ -152,6 +156,10 @@ impl Ledger {
         if committer != member.me() {
             return Err(format!("I-a: {committer:?} and {:?} commit at epoch {epoch}", member.me()));
         }
+        // A paused primary can still find acknowledgements of what its successors have since lost with their power.
+        if epoch < self.recovered_in {
+            return Ok(());
+        }
         let known = self.end().min(end);
         let number =
             |end: u64| end.checked_sub(1).map_or(Some(0), |last| self.committed.get(last as usize).copied());
@@ -164,6 +172,7 @@ impl Ledger {
             let effect = process.data.log.get(offset as usize).ok_or("it commits what it does not hold")?;
             self.last[effect.key] = offset + 1;
             self.committed_ms.push(at_ms);
+            self.newly_committed.push(effect.value);
             self.committed.push(process.data.hash_at(offset + 1).ok_or("it commits what it does not hold")?);
         }
         self.loose.retain(|loose| loose.offset > end || loose.epoch > epoch);

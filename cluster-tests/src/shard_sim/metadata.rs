@@ -164,9 +164,13 @@ impl Metadata {
         self.apply(&TopologyChange::Config { key: DURABILITY.to_owned(), value: Some("insync".to_owned()) });
     }
 
+    pub(super) fn set_version(&mut self, version: ClusterVersion) {
+        self.topology = self.topology.clone().at_version(version);
+    }
+
     /// Sets `cluster-failover-timeout`.
     pub fn set_timeout(&mut self, ms: u64) {
-        self.topology = self.topology.clone().at_version(ClusterVersion::V4);
+        self.set_version(ClusterVersion::V4);
         assert!(self.apply(&TopologyChange::Config {
             key: FAILOVER_TIMEOUT.to_owned(),
             value: Some(ms.to_string())

@@ -8,6 +8,7 @@
 //! primary inherited looks settled. That is right because it serves only when it is (R7).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use nuthatch_cluster::mutation::{Mutation, Rules};
 use nuthatch_cluster::replication::answer::{Patience, Seen, Stake, Verdict};
@@ -17,7 +18,7 @@ use nuthatch_cluster::replication::message::{
 };
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::replication::{Input, Member, Outcome, Output, Role, Settings};
-use nuthatch_cluster::topology::{Grant, TopologyChange};
+use nuthatch_cluster::topology::{Grant, Topology, TopologyChange};
 use nuthatch_proto::ids::ReplicationOffset;
 
 use super::clients::{Answer, Ask, Asker, KEYS};
@@ -226,6 +227,11 @@ pub struct Process {
     pub data: Data,
     /// Its files, unless it is memory-only.
     pub disk: Option<Disk>,
+    pub(super) topology: Option<Arc<Topology>>,
+    /// Where its log ended when it last started or resynced: no backlog reaches further back.
+    pub(super) log_start: u64,
+    /// What its replies were last checked against.
+    pub(super) seen: Option<Seen>,
     manner: Manner,
     streams: BTreeMap<Grant, (Session, u64)>,
     serves: BTreeMap<Grant, Session>,
@@ -270,6 +276,9 @@ impl Process {
             view: 0,
             member: None,
             data: disk.as_ref().map(|disk| disk.data.clone()).unwrap_or_default(),
+            topology: None,
+            log_start: disk.as_ref().map_or(0, |disk| disk.data.end()),
+            seen: None,
             disk,
             manner,
             streams: BTreeMap::new(),
@@ -292,6 +301,7 @@ impl Process {
             return;
         }
         self.view = view.index;
+        self.topology = Some(Arc::clone(&view.topology));
         let (current, longest) = (view.topology.timings(), view.topology.longest_timings(node_id(place)));
         if let Some(member) = &mut self.member {
             member.set_timings(current);
@@ -438,6 +448,7 @@ impl Process {
             Output::Clear => {
                 self.disk.iter_mut().for_each(Disk::begin_resync);
                 self.data = Data::default();
+                self.log_start = 0;
             }
             Output::Label(label) => {
                 if let Some(disk) = &mut self.disk {
@@ -514,6 +525,7 @@ impl Process {
             state[key] = data.state[key];
         }
         self.data = Data { state, ..data };
+        self.log_start = self.data.end();
         done.push(Effected::Replaced);
         let end = ReplicationOffset(self.data.end());
         self.step(world_ms, now, Input::Copied { session, end }, &[], done);
@@ -636,6 +648,7 @@ impl Process {
             is_enough: standing.in_sync >= self.manner.min_insync,
             is_cut_off: self.patience.is_over(now, standing.lease_until),
         });
+        self.seen = seen;
         let looked = if self.manner.broken == Some(Mutation::NoLook) { Time(0) } else { now };
         self.held.retain(|reply| {
             let as_replica =

@@ -4,6 +4,7 @@
 //! within [`REST_MS_MAX`] all must be at rest; then everything is read once more.
 
 mod disks;
+pub(crate) mod entries;
 mod events;
 mod rest;
 mod timeouts;
@@ -175,7 +176,7 @@ pub const RUNS: Runs<Options, Report> =
 /// Runs a seed.
 pub fn run(seed: u64, options: Options) -> Result<Report, Violation> {
     let mut world = World::new(seed, options);
-    let what = match world.run_to_rest() {
+    let what = match world.run_to_rest(&mut |_| Ok(())) {
         Ok(()) => return Ok(world.report),
         Err(what) => what,
     };
@@ -253,7 +254,10 @@ impl World {
         }
     }
 
-    fn run_to_rest(&mut self) -> Result<(), String> {
+    fn run_to_rest(
+        &mut self,
+        after_step: &mut dyn FnMut(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
         self.set_first_timeout();
         let view = self.metadata.now.clone();
         for place in 0..NODES {
@@ -274,6 +278,7 @@ impl World {
             self.moment += 1;
             self.report.steps += 1;
             self.happen(happening)?;
+            after_step(self)?;
             // Comparing all copies takes longer than an event.
             let look = self.healed_at.is_some() && self.report.steps.is_multiple_of(64);
             if look && self.is_over()? {

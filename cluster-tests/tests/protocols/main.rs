@@ -3,6 +3,7 @@
 mod handover;
 mod handover_model;
 mod metadata;
+mod receipts;
 mod replication;
 mod scenarios;
 mod shard_model;

@@ -77,6 +77,9 @@ impl World {
         let Some(chosen) = self.disk(place_of(shard.primary.node)) else { return Ok(()) };
         let data = chosen.data.clone();
         self.report.recoveries += 1;
+        if self.options.disks != Some(Fsync::Always) {
+            self.ledger.recovered_in = shard.epoch.0;
+        }
         let kept = self.ledger.committed_in(&data);
         let Some(lost_at_ms) = self.ledger.committed_at_ms(kept) else { return Ok(()) };
         let lost = format!("recovery: {kept} of {} committed effects are left", self.ledger.end());
