@@ -38,6 +38,9 @@ pub trait Shaper: Send + Sync + 'static {
         MAX_CHUNK
     }
 
+    /// Sees each chunk when it has been read.
+    fn inspect(&self, _chunk: &[u8]) {}
+
     /// Waits until a chunk is due; an empty one is the end of the stream. False ends this direction.
     fn hold(&self, _len: usize, _read_at: Instant) -> impl Future<Output = bool> + Send {
         async { true }
@@ -141,6 +144,7 @@ async fn pump<S: Shaper>(from: ReadHalf<'_>, mut to: WriteHalf<'_>, shaper: S) -
         let mut buffer = vec![0; MAX_CHUNK];
         while let Ok(permit) = window.acquire().await {
             let len = from.read(&mut buffer[..shaper.chunk_size().clamp(1, MAX_CHUNK)]).await.unwrap_or(0);
+            shaper.inspect(&buffer[..len]);
             let _ = queue.send((buffer[..len].to_vec(), Instant::now(), permit));
         }
     };

@@ -62,6 +62,18 @@ impl Server {
         server.started()
     }
 
+    /// A proxy-only node that looks for the cluster of these seeds. [`await_ready`](Self::await_ready) waits until it has joined.
+    pub fn proxy_only(binary: &str, seeds: &[Self], options: &[&str]) -> Self {
+        let seeds = Vec::from_iter(seeds.iter().map(|seed| seed.address().to_string())).join(",");
+        Self::start_with_listeners(binary, &[&["--proxy-only", "yes", "--join", &seeds], options].concat())
+    }
+
+    /// Waits until the readiness probe of this cluster node would succeed.
+    #[track_caller]
+    pub fn await_ready(&self) {
+        eventually("the node is ready", || self.find_info("node_readiness").as_deref() == Some("ready"));
+    }
+
     /// Gives it a Sentinel port and a proxy port from its next start on.
     pub fn add_listeners(&mut self) {
         self.listeners = Some([free_port(), free_port()]);

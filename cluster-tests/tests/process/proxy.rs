@@ -4,10 +4,13 @@
 
 mod clients;
 mod config;
+mod entry;
 mod faults;
 mod leaving;
 mod messages;
 mod moving;
+mod receipts;
+mod resharding;
 mod split;
 
 use std::collections::BTreeSet;
