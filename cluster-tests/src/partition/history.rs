@@ -302,6 +302,10 @@ impl Measure {
     pub const MEMORY_OVER: &str = "peak of memory over maxmemory, %";
     /// For how long a side of a migration stood still at a step, until links were cut.
     pub const STOPPED_BEFORE_CUT: &str = "stood still before the cut, ms";
+    /// The rise of `proxy_recovered` at one entry node during a kill.
+    pub(super) const RECOVERED: &str = "requests that an entry node recovered";
+    /// The same of `proxy_resent`.
+    pub(super) const RESENT: &str = "requests that an entry node resent";
 }
 
 /// What a run was.

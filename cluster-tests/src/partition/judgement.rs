@@ -91,7 +91,7 @@ impl Judgement {
             verdicts.of_owners();
         }
         let (transactions, lists, suspects) = verdicts.of_transactions(transactions);
-        verdicts.of_proxy(&transactions);
+        verdicts.of_proxy(&transactions, &outages);
         verdicts.of_messages();
         verdicts.of_metadata();
         verdicts.of_caches();

@@ -26,6 +26,7 @@ mod churn;
 mod disks;
 mod groups;
 mod growth;
+mod in_flight;
 mod leader;
 mod moves;
 mod operator;
@@ -138,7 +139,10 @@ impl<'run> Nemesis<'run> {
             Victims { shard, primary: *primary, replica: self.random.pick(replicas).unwrap_or(*primary) };
         let Victims { primary, replica, .. } = victims;
         match act {
-            Act::Kill => self.kill(&[primary], shard),
+            Act::Kill => match self.entry_node(victims) {
+                Some(entry) => self.kill_in_flight(victims, entry),
+                None => self.kill(&[primary], shard),
+            },
             Act::KillTwo => self.kill_two(victims, replicas.len() == 2, hold),
             Act::LoseAll => self.lose(shard, &holders[shard], hold),
             Act::Blackout(kind) => self.black_out(kind),

@@ -92,7 +92,7 @@ impl Verdicts<'_> {
         self.promise("the metadata group elects fewer than six leaders a minute", is_kept, evidence);
     }
 
-    fn measured(&self, figure: &str) -> impl Iterator<Item = u64> {
+    pub(super) fn measured(&self, figure: &str) -> impl Iterator<Item = u64> {
         let of_figure = self.history.measures.iter().filter(move |measure| measure.figure == figure);
         of_figure.map(|measure| measure.amount)
     }

@@ -150,12 +150,29 @@ impl Deployment {
 
     /// Starts a server on a new machine. It joins or replicates `seed`.
     pub(super) fn start_node(&self, clock_error: i64, is_old: bool, seed: Option<&Node>) -> Node {
+        let mut node = self.stopped_node(clock_error, is_old);
+        self.command_line(&node, seed).start(&mut node.server);
+        node
+    }
+
+    /// Starts a proxy-only node with only the options that it cannot learn, and tells the clients.
+    pub(super) fn start_sidecar(&self) -> Node {
+        let mut node = self.stopped_node(0, false);
+        let CommandLine { binary, flags } = self.command_line(&node, Some(self.primary(0)));
+        let needed = ["--join", "--cluster-port", "--proxy-", "--tls-"];
+        let pairs = flags.chunks(2).filter(|pair| needed.iter().any(|prefix| pair[0].starts_with(prefix)));
+        let flags = pairs.flatten().cloned().chain(["--proxy-only", "yes"].map(str::to_owned)).collect();
+        CommandLine { binary, flags }.start(&mut node.server);
+        node.server.await_text("INFO", "node_readiness:ready");
+        self.directory.sidecar.get_or_init(|| node.endpoint.clone());
+        node
+    }
+
+    fn stopped_node(&self, clock_error: i64, is_old: bool) -> Node {
         let machine = Machine::new(clock_error);
         let server = machine.stopped(if self.is_cluster() { Kind::Node } else { Kind::Standalone }, "", &[]);
         let endpoint = Endpoint::of(&server, self.is_cluster(), self.has(Tls).then(|| free_ports(3)));
-        let mut node = Node { server, machine, endpoint, is_old, saved: 0 };
-        self.command_line(&node, seed).start(&mut node.server);
-        node
+        Node { server, machine, endpoint, is_old, saved: 0 }
     }
 
     pub(super) fn start_again(&mut self, index: usize) {
@@ -178,6 +195,9 @@ impl Deployment {
         }
         if node.is_old && self.has(Held) {
             options.insert("cluster-max-version", LAST_RELEASE_CLUSTER_VERSION.to_owned());
+        }
+        if self.has(Closes) && !node.is_old {
+            options.insert("proxy-uncertain", "close".to_owned());
         }
         options.extend(seed.map(|seed| match self.is_cluster() {
             true => ("join", seed.server.address().to_string()),

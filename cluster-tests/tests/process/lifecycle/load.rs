@@ -95,6 +95,11 @@ impl Load {
         self.writers.iter().for_each(|writer| writer.thread().unpark());
     }
 
+    /// The hash tag of the proxy clients' keys.
+    pub(super) fn proxied_tag(&self) -> char {
+        self.groups.iter().find(|group| group.port == Port::Proxy).expect("it is a cluster").tag
+    }
+
     fn enter(&self, phase: Phase) {
         self.groups.iter().for_each(|group| *group.phase.lock() = phase);
     }
@@ -137,8 +142,14 @@ impl Load {
             group.wait_for(|history| {
                 history.check(&items(&stored[0]), &items(&stored[1]), allowance, is_proxied)
             });
-            for error in &group.history.lock().errors {
-                assert!(allowance.permits(error, is_proxied), "{} {error}", group.prefix);
+            for (entry, error) in &group.history.lock().errors {
+                let is_spared =
+                    group.port == Port::Proxy && allowance.only_entry.is_some_and(|only| only != *entry);
+                assert!(
+                    allowance.permits(error, is_proxied) && !is_spared,
+                    "{} {error} at node {entry}",
+                    group.prefix
+                );
             }
         }
     }
@@ -198,7 +209,7 @@ impl Group {
 
     fn connect(&self, client: &mut Client) -> bool {
         let unexpected = client.connect();
-        self.history.lock().errors.extend(unexpected);
+        self.history.lock().errors.extend(unexpected.map(|error| (client.entry, error)));
         client.is_connected()
     }
 
@@ -212,7 +223,8 @@ impl Group {
             if client.is_connected() && client.rng.below(4) == 0 {
                 let lines = memory::pressure(&self.features, self.tag, &mut client.rng);
                 let replies = client.send(&Form::Plain.requests(&lines));
-                self.history.lock().errors.extend(first_error(&replies).map(str::to_owned));
+                let error = first_error(&replies).map(|error| (client.entry, error.to_owned()));
+                self.history.lock().errors.extend(error);
             }
             if begun > burst_end {
                 // A slow build gets less load.
@@ -242,7 +254,7 @@ impl Group {
         history.items[item].outcomes = errors.map(Outcome::of);
         let cause =
             |error: &str| error.trim_start_matches("EXECABORT Transaction discarded because of: ").to_owned();
-        history.errors.extend(errors.into_iter().flatten().map(cause));
+        history.errors.extend(errors.into_iter().flatten().map(|error| (client.entry, cause(error))));
     }
 
     fn consume(&self, mut client: Client, sink: Sink) {
@@ -266,7 +278,7 @@ impl Group {
             if let Some(error) = reply.as_error() {
                 history.unanswered_pops +=
                     usize::from(sink == Sink::Queue && Outcome::of(Some(error)) == Outcome::Unknown);
-                history.errors.insert(error.to_owned());
+                history.errors.insert((client.entry, error.to_owned()));
             } else if sink == Sink::Channel && is_new {
                 // A message can reach the next node after the subscriber has.
                 heard_before.clone_from(&history.received[sink as usize]);
@@ -275,7 +287,7 @@ impl Group {
                 history.received[sink as usize]
                     .extend(received.iter().filter(|item| !heard_before.contains(item)));
             } else {
-                history.errors.insert(format!("MALFORMED {reply:?} from the {sink:?}"));
+                history.errors.insert((client.entry, format!("MALFORMED {reply:?} from the {sink:?}")));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use nuthatch_harness::{Server, eventually};
 
-use super::deployment::Deployment;
+use super::deployment::{Deployment, Node};
 use crate::proxy::run;
 
 /// What a proxy port has acknowledged before the step.
@@ -19,8 +19,8 @@ impl Shared {
         Self { step, script: run(&mut client, &format!("SCRIPT LOAD 'return {step}'")) }
     }
 
-    pub(super) fn check(&self, deployment: &Deployment) {
-        let members: Vec<&Server> = deployment.nodes.iter().map(|node| &node.server).collect();
+    pub(super) fn check(&self, deployment: &Deployment, sidecar: Option<&Node>) {
+        let members: Vec<&Server> = deployment.nodes.iter().chain(sidecar).map(|node| &node.server).collect();
         let mut clients = Vec::from_iter(members.iter().map(|member| member.connect_proxy()));
         for (member, client) in members.iter().zip(&mut clients) {
             member.await_text("CONFIG GET acllog-max-len", &(200 + self.step).to_string());

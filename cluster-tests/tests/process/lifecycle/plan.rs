@@ -41,11 +41,15 @@ pub(super) enum Feature {
     Mixed,
     /// Without a binary of that release, they are only held at its cluster version.
     Held,
+    /// `proxy-uncertain close`.
+    Closes,
+    /// A proxy-only node, once the cluster version allows it.
+    Sidecar,
 }
 
-const FEATURES: [Feature; 16] = [
+const FEATURES: [Feature; 18] = [
     Lone, Pair, Sharded, Single, Async, Insync, Log, Saves, Full, Quotas, Tls, Large, Functions, Standby,
-    Mixed, Held,
+    Mixed, Held, Closes, Sidecar,
 ];
 
 pub(super) type Features = BTreeSet<Feature>;
@@ -69,9 +73,13 @@ impl Plan {
         features.extend(draw_persistence(is_cluster, rng));
         features.extend([Full, Quotas, Tls, Large, Functions, Standby].iter().filter(|_| rng.below(2) == 0));
         features.extend((rng.below(3) == 0).then_some(Mixed));
-        features.retain(|feature| is_cluster || !matches!(feature, Async | Insync | Standby));
+        // A second generator, so that a new feature changes no other draw of a seed.
+        let mut second = Rng::new(rng.clone().next_u64());
+        features.extend([Closes, Sidecar].iter().filter(|_| second.below(2) == 0));
+        features
+            .retain(|feature| is_cluster || !matches!(feature, Async | Insync | Standby | Closes | Sidecar));
 
-        let [write, restart, others @ ..] = &STEPS;
+        let [write, restart, lose_primary, others @ ..] = &STEPS;
         let applies =
             |step: &&Step| step.needs.is_empty() || step.needs.iter().any(|one| features.contains(one));
         let mut steps: Vec<_> = others.iter().filter(applies).collect();
@@ -85,6 +93,8 @@ impl Plan {
         if let Some(swap) = swap.filter(|_| features.contains(&Mixed)) {
             steps.splice(swap..swap, others.iter().filter(|step| step.needs == [Mixed]));
         }
+        // Last, so that it follows any upgrade.
+        steps.extend(Some(lose_primary).filter(applies));
 
         if setting("OLD_BINARY").is_none() && features.remove(&Mixed) && is_cluster {
             features.insert(Held);

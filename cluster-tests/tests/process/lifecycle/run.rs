@@ -10,7 +10,7 @@ use nuthatch_engine::Rng;
 use nuthatch_harness::{Server, eventually, wait_for};
 
 use super::application::Application;
-use super::deployment::Deployment;
+use super::deployment::{Deployment, Node};
 use super::load::{Allowance, Disruption, Load};
 use super::model::{Data, Observation, compare_copies};
 use super::one_server::Shared;
@@ -25,9 +25,12 @@ pub(super) struct Run<'a> {
     pub(super) application: Application,
     pub(super) deployment: Deployment,
     pub(super) standby: Option<Standby>,
+    sidecar: Option<Node>,
     pub(super) rng: Rng,
     /// Set by the current step.
     pub(super) allowance: Allowance,
+    /// Set if the step has killed or paused one primary and nothing else.
+    pub(super) failed_primary: Option<usize>,
     pub(super) versions: Vec<Data>,
     /// The version of the function library, unless the step may have taken it back.
     pub(super) library: Option<usize>,
@@ -48,9 +51,11 @@ impl<'a> Run<'a> {
             load: None,
             application: Application::start(&deployment, rng.below(2) == 0),
             standby: deployment.has(Feature::Standby).then(|| Standby::start(&deployment)),
+            sidecar: None,
             deployment,
             rng,
             allowance: Allowance::default(),
+            failed_primary: None,
             versions: vec![Data::new()],
             library: None,
             backup: None,
@@ -70,6 +75,9 @@ impl<'a> Run<'a> {
         self.allowance = Allowance { is_upgrading: self.deployment.is_upgrading(), ..Allowance::default() };
         let is_mixed = self.deployment.has(Feature::Mixed) && self.deployment.is_cluster();
         let is_current = self.deployment.is_cluster() && !self.deployment.is_upgrading();
+        if is_current && self.deployment.has(Feature::Sidecar) {
+            self.sidecar.get_or_insert_with(|| self.deployment.start_sidecar());
+        }
         let shared = is_current.then(|| Shared::change(&self.deployment, self.steps_taken()));
         memory::fill(&self.deployment, self.rng.next_u64());
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
@@ -87,10 +95,17 @@ impl<'a> Run<'a> {
             self.allowance.errors.extend(self.deployment.has(Feature::Single).then_some("CROSSSLOT"));
         }
         self.deployment.settle();
+        let replaced =
+            self.failed_primary.take().filter(|index| !self.deployment.primaries().contains(index));
+        if let Some(index) = replaced.filter(|_| is_current && self.deployment.has(Feature::Insync)) {
+            self.note("hidden from the other proxy ports");
+            self.allowance.only_entry = Some(self.server(index).port);
+        }
+        self.allowance.closes_if_uncertain = is_current && self.deployment.has(Feature::Closes);
         let mut load = self.load.take().expect("it was started");
         load.finish(&self.deployment, &self.allowance);
         self.check();
-        shared.iter().for_each(|shared| shared.check(&self.deployment));
+        shared.iter().for_each(|shared| shared.check(&self.deployment, self.sidecar.as_ref()));
         load.clean_up(&self.deployment);
         self.note(format!("{:.1?}", begun.elapsed()));
     }

@@ -25,10 +25,11 @@ macro_rules! steps {
     };
 }
 
-/// Every seed takes the first two.
-pub(super) static STEPS: [Step; 34] = steps![
+/// Every seed takes the first three, if they apply.
+pub(super) static STEPS: [Step; 35] = steps![
     data::write [],
     faults::restart [],
+    faults::lose_primary [Insync],
     data::flush [],
     data::change_option [],
     data::change_eviction [Full, Quotas],

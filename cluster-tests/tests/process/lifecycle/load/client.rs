@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -53,12 +53,14 @@ impl Endpoint {
 /// The nodes that clients know, as from DNS.
 pub(crate) struct Directory {
     endpoints: Mutex<Vec<Endpoint>>,
+    /// It gets half of the connections to proxy ports.
+    pub(crate) sidecar: OnceLock<Endpoint>,
     connector: Connector,
 }
 
 impl Directory {
     pub(crate) fn new(connector: Connector) -> Self {
-        Self { endpoints: Mutex::default(), connector }
+        Self { endpoints: Mutex::default(), sidecar: OnceLock::new(), connector }
     }
 
     pub(crate) fn add(&self, endpoint: &Endpoint) {
@@ -78,6 +80,8 @@ pub(super) struct Client {
     pub(super) rng: Rng,
     /// Messages do not cross to a standby, so a subscriber waits for the switch back.
     pub(super) avoids_standby: bool,
+    /// The data port of the node that it has dialled last.
+    pub(super) entry: u16,
     directory: Arc<Directory>,
     port: Port,
     tag: char,
@@ -93,6 +97,7 @@ impl Client {
         Self {
             rng,
             avoids_standby: false,
+            entry: 0,
             directory: Arc::clone(directory),
             port,
             tag,
@@ -123,7 +128,10 @@ impl Client {
         let mut endpoints = self.directory.endpoints.lock().clone();
         endpoints.retain(|endpoint| !(endpoint.is_standby && self.avoids_standby));
         self.node += 1;
-        let endpoint = &endpoints[self.node % endpoints.len()];
+        let sidecar =
+            self.directory.sidecar.get().filter(|_| self.port == Port::Proxy && self.rng.below(2) == 0);
+        let endpoint = sidecar.unwrap_or(&endpoints[self.node % endpoints.len()]);
+        self.entry = endpoint.ports[0];
         let tls_port = endpoint.first_tls_port.filter(|_| self.rng.below(3) == 0);
         let dial = |port: u16| -> io::Result<Box<dyn Stream>> {
             let socket = TcpStream::connect(("127.0.0.1", port))?;

@@ -28,6 +28,10 @@ pub(crate) struct Allowance {
     pub(crate) loses_writes: bool,
     /// Whether a write may be lost that was read, but not yet stored and acknowledged.
     pub(crate) loses_unstored: bool,
+    /// The data port of the only node whose proxy clients may see an error, and with it lose a job.
+    pub(crate) only_entry: Option<u16>,
+    /// Whether every node has `proxy-uncertain close`.
+    pub(crate) closes_if_uncertain: bool,
     /// The beginnings of further errors.
     pub(crate) errors: Vec<&'static str>,
 }
@@ -35,6 +39,7 @@ pub(crate) struct Allowance {
 impl Allowance {
     pub(super) fn permits(&self, error: &str, is_proxied: bool) -> bool {
         let least = match error.split(' ').next() {
+            Some("UNCERTAIN") if is_proxied && self.closes_if_uncertain => return false,
             _ if self.errors.iter().any(|allowed| error.starts_with(allowed)) => Disruption::None,
             Some("MOVED" | "READONLY" | "MASTERDOWN" | "UNBLOCKED" | CLOSED) if !is_proxied => {
                 Disruption::Handover
@@ -87,7 +92,8 @@ pub(super) struct History {
     /// By [`Sink`].
     pub(super) received: [Vec<usize>; 4],
     pub(super) unanswered_pops: usize,
-    pub(super) errors: BTreeSet<String>,
+    /// Each with the data port of the node that the client had dialled.
+    pub(super) errors: BTreeSet<(u16, String)>,
     /// The first item of the step.
     pub(super) began_at: usize,
     /// The first item that was sent after the servers had recovered.

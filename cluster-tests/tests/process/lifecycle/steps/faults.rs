@@ -13,6 +13,7 @@ impl Run<'_> {
         self.allow(Disruption::Crash);
         let fails_over = matches!(nodes, [node] if self.deployment.primaries().contains(node));
         self.allowance.loses_writes |= fails_over && self.deployment.has(Async);
+        self.failed_primary = fails_over.then(|| nodes[0]);
     }
 
     /// Stops a process until its shard has gone on without it.
@@ -71,6 +72,29 @@ pub(super) fn restart(run: &mut Run<'_>) {
         "clock step" => node.machine.set_clock_error(clock_error),
         _ => {}
     });
+}
+
+/// Pauses the primary of the proxy clients, or kills it and restarts it before or after a replica has taken over.
+pub(super) fn lose_primary(run: &mut Run<'_>) {
+    let tag = run.load.as_ref().expect("steps run under load").proxied_tag();
+    let members = run.deployment.shards[run.deployment.shard_of(tag)].members.clone();
+    let primary = members[0];
+    let fault = run.choose(&["pause", "kill", "quick restart"]);
+    run.note(format!("node {primary}"));
+    run.allow_crash(&[primary]);
+    match fault {
+        "pause" => run.server(primary).signal("STOP"),
+        "kill" => run.deployment.nodes[primary].server.kill(),
+        _ => return run.restart_nodes(&[primary], "KILL", |_| {}),
+    }
+    eventually("a replica takes over", || {
+        members[1..].iter().any(|&index| run.server(index).info("role") == "master")
+    });
+    if fault == "pause" {
+        run.server(primary).signal("CONT");
+    } else {
+        run.deployment.start_again(primary);
+    }
 }
 
 /// A rolling restart with this release.
