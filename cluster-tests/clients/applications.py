@@ -1,10 +1,13 @@
 """Runs unmodified Celery, RQ, BullMQ, Sidekiq and ioredis while nodes stop: every acknowledged job must finish.
 
-Each application runs against three `insync` nodes in the single layout, through Sentinel and through a proxy port.
-The primary is killed twice: while jobs arrive and one is running, and while the worker waits for a job.
+The applications run against three `insync` nodes in the single layout.
 
-No kill interrupts a pop, unless --anytime is given. Celery and Sidekiq take jobs with BRPOP, so on any server they
-lose a job whose reply is lost.
+Through the proxy port, they run together with default settings at a proxy-only node, while the primary is killed
+at random moments. No producer may get an error, no worker may exit, and every job must run once.
+
+Through Sentinel, each runs alone. The primary is killed twice: while jobs arrive and one is running, and while the
+worker waits for a job. No kill interrupts a pop, unless --anytime is given. Celery and Sidekiq take jobs with BRPOP, so
+on any server they lose a job whose reply is lost.
 
 With --restarts, nothing is killed. The applications run together behind HAProxy with deploy/haproxy.cfg, while the
 members get SIGTERM and restart in turn, at random moments.
@@ -22,6 +25,8 @@ import sys
 import tempfile
 import threading
 import time
+from collections import Counter
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
@@ -31,20 +36,22 @@ SOURCES = Path(__file__).resolve().parent / "applications"
 TOOLS = SOURCES.parents[2] / "target/tools/applications"
 HAPROXY_CONFIG = SOURCES.parents[2] / "deploy/haproxy.cfg"
 HAPROXY_OFFSET = 6
+ENTRY_OFFSET = 7
 TIMEOUT = 120
 JOBS_PER_PHASE = 20
 # Under steady load, a producer pauses while so many of its jobs have not finished.
-BACKLOG_MAX = 100
+BACKLOG_MAX = 20
 
 # Each producer and worker. A producer reads job numbers, and answers each with `ok` or an error.
 PYTHON = [sys.executable, "-u", "-m"]
 APPLICATIONS = {
-    "celery": ([*PYTHON, "celery_app"], [*PYTHON, "celery", "-A", "celery_app", "worker", "--concurrency", "1"]),
+    "celery": ([*PYTHON, "celery_app"], [*PYTHON, "celery", "-A", "celery_app", "worker"]),
     "rq": ([*PYTHON, "rq_app"], [*PYTHON, "rq.cli", "worker", "--config", "rq_app"]),
     "bullmq": (["node", SOURCES / "bullmq_app.js"], ["node", SOURCES / "bullmq_app.js", "worker"]),
-    "sidekiq": (["ruby", SOURCES / "sidekiq_app.rb"], ["sidekiq", "-r", SOURCES / "sidekiq_app.rb", "-c", "1"]),
+    "sidekiq": (["ruby", SOURCES / "sidekiq_app.rb"], ["sidekiq", "-r", SOURCES / "sidekiq_app.rb"]),
     "ioredis": (["node", SOURCES / "ioredis_app.js"], None),
 }
+ONE_JOB_AT_A_TIME = {"celery": ["--concurrency", "1"], "sidekiq": ["-c", "1"]}
 
 
 def install(name):
@@ -82,7 +89,8 @@ class Application:
         (work / "finished").touch()
         producer, worker = APPLICATIONS[name]
         self.producer = start(producer, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        self.worker = worker and start(worker, stdout=log)
+        flags = [] if "DEFAULT_SETTINGS" in variables else ONE_JOB_AT_A_TIME.get(name, [])
+        self.worker = worker and start([*worker, *flags], stdout=log)
 
     @staticmethod
     def stop(process):
@@ -128,8 +136,8 @@ class Application:
         goal = len(self.acknowledged) + count
         self.wait("jobs are acknowledged", lambda: len(self.acknowledged) >= goal)
 
-    def await_progress(self) -> None:
-        goal = len(self.finished()) + JOBS_PER_PHASE
+    def await_progress(self, count: int = 2) -> None:
+        goal = len(self.finished()) + count
         self.wait("jobs finish", lambda: not self.worker or len(self.finished()) >= goal)
         self.await_acknowledgements(1)
 
@@ -153,17 +161,14 @@ class Application:
         assert self.acknowledged <= first, f"lost writes: {self.acknowledged - first}"
 
 
-def run(cluster, name, route, work, anytime):
+def run_sentinel(cluster: list[Node], name: str, root: str, anytime: bool) -> None:
+    work = Path(root, f"{name}-sentinel")
+    work.mkdir()
     primary = settled_primary(cluster)
     call(primary.port, "FLUSHALL")
-    entry, other = (node for node in cluster if node is not primary)
-    if route == "sentinel":
-        # The first Sentinel dies with the primary.
-        variables = {"SENTINEL_PORTS": " ".join(str(node.port + SENTINEL_OFFSET) for node in (primary, other, entry))}
-    else:
-        variables = {"PROXY_PORT": str(entry.port + PROXY_OFFSET)}
-    # The entry node stays a replica in the first failover, and is preferred in the second.
-    call(entry.port, "CONFIG", "SET", "replica-priority", 0)
+    # The first Sentinel dies with the primary.
+    sentinels = sorted(cluster, key=lambda node: node is not primary)
+    variables = {"SENTINEL_PORTS": " ".join(str(node.port + SENTINEL_OFFSET) for node in sentinels)}
     with ExitStack() as stack:
         application = Application(name, work, variables, stack)
         with application.producing():
@@ -187,7 +192,6 @@ def run(cluster, name, route, work, anytime):
         application.check(cluster)
 
         primary = settled_primary(cluster)
-        call(entry.port, "CONFIG", "SET", "replica-priority", 1)
         if application.worker:
             application.wait("the worker waits for a job", lambda: info(primary.port)["blocked_clients"] != "0")
         primary.kill()
@@ -195,9 +199,55 @@ def run(cluster, name, route, work, anytime):
             application.await_acknowledgements()
         primary.start()
         application.check(cluster)
-    settle(cluster)
-    call(entry.port, "CONFIG", "SET", "replica-priority", 100)
-    application.report(f"{name} through {route}", f"writes resumed after {outage:.2f} s")
+    application.report(f"{name} through sentinel", f"writes resumed after {outage:.2f} s")
+
+
+@contextmanager
+def steady_load(
+    cluster: list[Node], names: list[str], root: str, variables: dict[str, str]
+) -> Iterator[list[Application]]:
+    """Runs the applications together. Afterwards, waits until every acknowledged job has finished."""
+    with ExitStack() as stack:
+        applications = []
+        for name in names:
+            Path(root, name).mkdir()
+            applications.append(Application(name, Path(root, name), variables, stack))
+        with ExitStack() as load:
+            for application in applications:
+                load.enter_context(application.producing(is_steady=True))
+            for application in applications:
+                application.await_progress()
+            yield applications
+        for application in applications:
+            application.check(cluster)
+
+
+def run_kills(cluster: list[Node], names: list[str], root: str, count: int) -> None:
+    call(settled_primary(cluster).port, "FLUSHALL")
+    port = cluster[0].port + ENTRY_OFFSET
+    options = f"--proxy-only yes --join 127.0.0.1:{cluster[0].port} --proxy-port {port + 1}"
+    entry = Node(cluster[0].binary, root, port, options.split())
+    wait("the entry node serves", lambda: call(port + 1, "DBSIZE") == 0)
+    with steady_load(cluster, names, root, {"PROXY_PORT": str(port + 1), "DEFAULT_SETTINGS": "1"}) as applications:
+        for _ in range(count):
+            primary = settled_primary(cluster)
+            time.sleep(random.random())
+            primary.kill()
+            for application in applications:
+                # The first reply may be from before the kill.
+                application.await_acknowledgements(2)
+            primary.start()
+            for application in applications:
+                application.await_progress()
+    counts = {name: int(info(port)[f"proxy_{name}"]) for name in ("recovered", "resent", "uncertain", "failed")}
+    entry.kill()
+    print(f"requests at the entry node: {counts}")
+    for name, application in zip(names, applications, strict=True):
+        repeated = [job for job, runs in Counter(application.finished()).items() if runs > 1]
+        application.report(f"{name} through {count} kills", f"{len(repeated)} ran again")
+        assert not repeated, f"{name} ran these jobs twice: {repeated}"
+        assert not application.errors, f"the producer of {name} got errors"
+    assert counts["uncertain"] == counts["failed"] == 0, "a library has hidden a failed request"
 
 
 def start_haproxy(cluster: list[Node], root: str, stack: ExitStack) -> int:
@@ -221,15 +271,7 @@ def start_haproxy(cluster: list[Node], root: str, stack: ExitStack) -> int:
 def run_restarts(cluster: list[Node], names: list[str], root: str, count: int) -> None:
     with ExitStack() as stack:
         variables = {"PROXY_PORT": str(start_haproxy(cluster, root, stack))}
-        applications = []
-        for name in names:
-            Path(root, name).mkdir()
-            applications.append(Application(name, Path(root, name), variables, stack))
-        with ExitStack() as load:
-            for application in applications:
-                load.enter_context(application.producing(is_steady=True))
-            for application in applications:
-                application.await_progress()
+        with steady_load(cluster, names, root, variables) as applications:
             for _ in range(count):
                 for node in random.sample(cluster, len(cluster)):
                     time.sleep(random.random())
@@ -237,9 +279,8 @@ def run_restarts(cluster: list[Node], names: list[str], root: str, count: int) -
                     node.start()
                     settle(cluster)
                 for application in applications:
-                    application.await_progress()
+                    application.await_progress(JOBS_PER_PHASE)
         for name, application in zip(names, applications, strict=True):
-            application.check(cluster)
             runs = application.finished()
             application.report(f"{name} through {count} rolling restarts", f"{len(runs) - len(set(runs))} ran again")
 
@@ -250,11 +291,15 @@ def main():
     parser.add_argument("applications", nargs="*", default=list(APPLICATIONS), help=", ".join(APPLICATIONS))
     parser.add_argument("--through", nargs="+", choices=["sentinel", "proxy"], default=["sentinel", "proxy"])
     parser.add_argument("--port", type=int, default=9440, help="the first of 23 ports")
-    parser.add_argument("--anytime", action="store_true", help="kill the primary while the worker takes jobs")
+    parser.add_argument("--anytime", action="store_true", help="through Sentinel too, kill while the worker takes jobs")
+    parser.add_argument("--kills", type=int, default=3, metavar="N", help="how many kills, through the proxy port")
     parser.add_argument("--restarts", type=int, metavar="N", help="instead of kills, N rolling restarts behind HAProxy")
     arguments = parser.parse_args()
     if arguments.restarts is not None and arguments.restarts < 1:
         parser.error("--restarts must be at least 1")
+    if arguments.kills < 1:
+        parser.error("--kills must be at least 1")
+    arguments.applications = list(dict.fromkeys(arguments.applications))
     for name in arguments.applications:
         if name not in APPLICATIONS:
             parser.error(f"unknown application {name}")
@@ -269,11 +314,11 @@ def main():
         run_restarts(cluster, arguments.applications, root, arguments.restarts)
     else:
         cluster = start_single(arguments.binary, root, arguments.port, options)
-        for name in arguments.applications:
-            for route in arguments.through:
-                work = Path(root, f"{name}-{route}")
-                work.mkdir()
-                run(cluster, name, route, work, arguments.anytime)
+        if "sentinel" in arguments.through:
+            for name in arguments.applications:
+                run_sentinel(cluster, name, root, arguments.anytime)
+        if "proxy" in arguments.through:
+            run_kills(cluster, arguments.applications, root, arguments.kills)
     for node in cluster:
         node.kill()
     shutil.rmtree(root)

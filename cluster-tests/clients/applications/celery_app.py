@@ -20,22 +20,23 @@ def url(database: int) -> str:
 
 
 app = Celery(broker=url(1), backend=url(2))
-app.conf.update(
-    broker_transport=None if jobs.SENTINEL_PORTS else f"{__name__}:Transport",
-    broker_transport_options={
-        "master_name": "mymaster",
-        # A worker that reconnects may leave the jobs that it had reserved to this timeout.
-        "visibility_timeout": 5,
-        "unacked_restore_interval": 1,
-        "unacked_restore_throttle": 1,
-    },
-    result_backend_transport_options={"master_name": "mymaster"},
-    # Otherwise a worker exits on an error reply, such as NOREPLICAS or UNCERTAIN.
-    broker_channel_error_retry=True,
-    result_backend_always_retry=True,
-    task_acks_late=True,
-    worker_prefetch_multiplier=1,
-)
+if not jobs.HAS_DEFAULT_SETTINGS:
+    app.conf.update(
+        broker_transport=None if jobs.SENTINEL_PORTS else f"{__name__}:Transport",
+        broker_transport_options={
+            "master_name": "mymaster",
+            # A worker that reconnects may leave the jobs that it had reserved to this timeout.
+            "visibility_timeout": 5,
+            "unacked_restore_interval": 1,
+            "unacked_restore_throttle": 1,
+        },
+        result_backend_transport_options={"master_name": "mymaster"},
+        # Otherwise a worker exits on an error reply, such as NOREPLICAS or UNCERTAIN.
+        broker_channel_error_retry=True,
+        result_backend_always_retry=True,
+        task_acks_late=True,
+        worker_prefetch_multiplier=1,
+    )
 perform = app.task(jobs.perform)
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ from pathlib import Path
 
 SENTINEL_PORTS = [int(port) for port in os.environ.get("SENTINEL_PORTS", "").split()]
 PROXY_URL = f"redis://127.0.0.1:{os.environ.get('PROXY_PORT')}"
+HAS_DEFAULT_SETTINGS = "DEFAULT_SETTINGS" in os.environ
 
 
 def perform(number: int) -> int:

@@ -15,6 +15,8 @@ if jobs.SENTINEL_PORTS:
         # By default redis-py retries a dead Sentinel for seconds before it asks the next.
         "SENTINEL_KWARGS": {"retry": None},
     }
+elif jobs.HAS_DEFAULT_SETTINGS:
+    REDIS_URL = f"{jobs.PROXY_URL}/1"
 else:
     # Also retries after a closed connection. Otherwise a worker exits, or abandons the job that it has taken.
     REDIS_URL = f"{jobs.PROXY_URL}/1?retry_on_timeout=true"
