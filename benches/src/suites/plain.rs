@@ -1,14 +1,17 @@
 //! What a client without cluster support gets: its outage in a failover, and the cost of forwarding its requests.
 
-use std::time::Instant;
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use nuthatch_harness::{Peer, Shape, wait_until};
+use nuthatch_harness::{Cluster, Peer, Shape, wait_until};
 
 use super::requests::get16;
 use super::{Bench, peer};
 use crate::cluster;
-use crate::load::Target;
+use crate::load::{SET, Target, scenario};
 use crate::server::{Server, ServerSpec, connect};
 
 /// Sentinel detects a failure about as quickly as Nuthatch does by default; its own default is 30 s.
@@ -16,7 +19,30 @@ const SENTINEL_TIMEOUTS: &str =
     "sentinel down-after-milliseconds mymaster 500\nsentinel failover-timeout mymaster 2000\n";
 
 pub(super) fn failover(bench: &Bench) -> io::Result<()> {
-    bench.measure(["kill-sentinel", "kill-proxy"], "ms", &[kill_valkey, kill_nuthatch], |kill| kill(bench))
+    let single = Shape::Single(3);
+    let sharded = Shape::Sharded { shards: 3, replicas: 3 };
+    let errors = Cell::new(None);
+    let kill = |shape, leads_raft| -> io::Result<[f64; 2]> {
+        let (outages, count) = kill_nuthatch(bench, shape, leads_raft)?;
+        errors.set(Some(errors.get().unwrap_or(0) + count));
+        Ok(outages)
+    };
+    bench.measure(["kill-sentinel", "kill-proxy"], "ms", &[true, false], |&is_peer| {
+        if is_peer { kill_valkey(bench) } else { kill(single, true) }
+    })?;
+    for (name, shape, leads_raft) in [
+        ("kill-proxy-nonleader", single, false),
+        ("kill-sharded", sharded, true),
+        ("kill-sharded-nonleader", sharded, false),
+    ] {
+        bench.measure([name], "ms", &[true, false], |&is_peer| {
+            Ok([if is_peer { f64::NAN } else { kill(shape, leads_raft)?[1] }])
+        })?;
+    }
+    if let Some(count) = errors.get() {
+        bench.row("proxy-errors", "errors", vec![f64::NAN, f64::from(count)]);
+    }
+    Ok(())
 }
 
 fn kill_valkey(bench: &Bench) -> io::Result<[f64; 2]> {
@@ -34,35 +60,82 @@ fn kill_valkey(bench: &Bench) -> io::Result<[f64; 2]> {
         sentinel.wait_for("INFO sentinel", |info| info.contains("slaves=2,sentinels=3"))?;
     }
     let find = || primary_port(sentinels[0].port);
-    time_to_write(Instant::now(), find)?;
+    time_to_write(Instant::now(), "INCR writes", find)?;
     let killed = Instant::now();
     primary.kill()?;
-    Ok([time_to_write(killed, find)?; 2])
+    Ok([time_to_write(killed, "INCR writes", find)?; 2])
 }
 
-fn kill_nuthatch(bench: &Bench) -> io::Result<[f64; 2]> {
-    let spec = bench
-        .subject()
-        .with("--cluster-enabled yes --cluster-layout single --proxy-port {port1} --sentinel-port {port2}");
+fn start_nuthatch(bench: &Bench, shape: Shape) -> io::Result<Vec<Server>> {
+    let spec =
+        bench.subject().with("--cluster-durability insync --proxy-port {port1} --sentinel-port {port2}");
+    if let Shape::Sharded { shards, replicas } = shape {
+        return cluster::start(&spec, &bench.both_cpus, shards, replicas / shards);
+    }
+    let spec = spec.with("--cluster-enabled yes --cluster-layout single");
     let first = Server::start(&spec, &bench.both_cpus)?;
     let seed = format!("127.0.0.1:{}", first.port);
     let join = || Server::start(&spec.with(&format!("--join {seed}")), &bench.both_cpus);
-    let mut nodes = [first, join()?, join()?];
-    cluster::form(&nodes, Shape::Single(nodes.len()))?;
-    let port = primary_port(nodes[0].port + 2);
-    let primary = nodes.iter().position(|node| Some(node.port) == port);
-    let primary = primary.ok_or_else(|| nodes[0].error("the nodes did not form a replicated shard"))?;
-    let survivor = nodes[(primary + 1) % nodes.len()].port;
-    let (by_sentinel, by_proxy) = (move || primary_port(survivor + 2), move || Some(survivor + 1));
-    time_to_write(Instant::now(), by_sentinel)?;
-    time_to_write(Instant::now(), by_proxy)?;
-    let killed = Instant::now();
-    nodes[primary].kill()?;
-    let proxied = thread::spawn(move || time_to_write(killed, by_proxy));
-    Ok([
-        time_to_write(killed, by_sentinel)?,
-        proxied.join().map_err(|_| io::Error::other("a client panicked"))??,
-    ])
+    let nodes = vec![first, join()?, join()?];
+    cluster::form(&nodes, shape)?;
+    Ok(nodes)
+}
+
+/// Returns the index of a primary that leads Raft, or of one that does not.
+fn choose_victim(nodes: &[Server], leads_raft: bool) -> io::Result<usize> {
+    let fits = |node: &Server| {
+        connect(node.port).is_ok_and(|mut connection| {
+            connection.run("CLIENT CAPA cluster");
+            let field = format!("cluster_metadata_leader:{}", connection.query("CLUSTER MYID"));
+            connection.run("CLUSTER INFO").as_text().is_some_and(|info| info.contains(&field)) == leads_raft
+        })
+    };
+    let victim = nodes.iter().position(fits).ok_or_else(|| nodes[0].error("Raft has no leader"))?;
+    if !nodes[victim].ask("INFO replication")?.contains("role:master") {
+        let addresses = nodes.iter().map(|node| SocketAddr::from(([127, 0, 0, 1], node.port)));
+        let cluster = Cluster::new(addresses.collect());
+        cluster.fail_over(victim);
+        cluster.settle();
+    }
+    fits(&nodes[victim]).then_some(victim).ok_or_else(|| nodes[0].error("the Raft leader has changed"))
+}
+
+/// Returns the outages through Sentinel and a proxy port, and the errors of a client that stays on that port.
+fn kill_nuthatch(bench: &Bench, shape: Shape, leads_raft: bool) -> io::Result<([f64; 2], u32)> {
+    let mut nodes = start_nuthatch(bench, shape)?;
+    let victim = choose_victim(&nodes, leads_raft)?;
+    let write = (0..100).map(|key| format!("INCR {key}")).find(|write| nodes[victim].ask(write).is_ok());
+    let write = &write.ok_or_else(|| nodes[victim].error("the primary takes no write"))?;
+    let survivor = nodes[(victim + 1) % nodes.len()].port;
+    let is_done = AtomicBool::new(false);
+    let panicked = |_| io::Error::other("a client panicked");
+    thread::scope(|scope| {
+        let errors = scope.spawn(|| count_errors(survivor + 1, write, &is_done));
+        thread::sleep(Duration::from_secs(1));
+        let killed = Instant::now();
+        let outages = nodes[victim].kill().and_then(|()| {
+            let proxied = scope.spawn(move || time_to_write(killed, write, || Some(survivor + 1)));
+            Ok([
+                time_to_write(killed, write, || primary_port(survivor + 2))?,
+                proxied.join().map_err(panicked)??,
+            ])
+        });
+        is_done.store(true, Ordering::Relaxed);
+        Ok((outages?, errors.join().map_err(panicked)??))
+    })
+}
+
+/// Writes without a pause, and counts error replies and lost connections.
+fn count_errors(port: u16, write: &str, is_done: &AtomicBool) -> io::Result<u32> {
+    let mut connection = connect(port)?;
+    let mut errors = 0;
+    while !is_done.load(Ordering::Relaxed) {
+        if !connection.ask(write).is_ok_and(|reply| reply.as_integer().is_some()) {
+            errors += 1;
+            connection = connect(port)?;
+        }
+    }
+    Ok(errors)
 }
 
 fn primary_port(sentinel: u16) -> Option<u16> {
@@ -71,8 +144,8 @@ fn primary_port(sentinel: u16) -> Option<u16> {
 }
 
 /// Finds the server, connects and writes, until a write is acknowledged. Returns the milliseconds since `began`.
-fn time_to_write(began: Instant, find: impl Fn() -> Option<u16>) -> io::Result<f64> {
-    let write = || connect(find()?).ok()?.ask("INCR writes").ok()?.as_integer();
+fn time_to_write(began: Instant, line: &str, find: impl Fn() -> Option<u16>) -> io::Result<f64> {
+    let write = || connect(find()?).ok()?.ask(line).ok()?.as_integer();
     let in_time = wait_until(|| write().is_some());
     in_time
         .then(|| began.elapsed().as_secs_f64() * 1e3)
@@ -95,6 +168,28 @@ pub(super) fn proxy(bench: &Bench) -> io::Result<()> {
             None => Target { nodes: &nodes, ..Target::direct(&nodes[..shards]) },
         };
         bench.load(&[baseline, forwarded], &get16(name))?;
+    }
+    forwarded_writes(bench)
+}
+
+/// Beside direct writes, or beside the forwarded ones of `--baseline`.
+fn forwarded_writes(bench: &Bench) -> io::Result<()> {
+    let scenarios = [
+        scenario("forward-set16", SET, 16, 8.0),
+        scenario("forward-insync-set1", SET, 1, 1.0).with("--cluster-durability insync"),
+        scenario("forward-insync-set16", SET, 16, 8.0).with("--cluster-durability insync"),
+    ];
+    for scenario in scenarios.iter().filter(|scenario| bench.wants(&[scenario.name])) {
+        let start = |spec: &ServerSpec| {
+            cluster::start(&spec.with("--proxy-port {port1}").with(scenario.options), &bench.one_cpu, 1, 1)
+        };
+        let nodes = start(bench.subject())?;
+        let others = bench.options.baseline.is_some().then(|| start(&bench.specs[0])).transpose()?;
+        let baseline = match &others {
+            Some(nodes) => Target { nodes, port: nodes[1].port + 1, flags: "" },
+            None => Target { nodes: &nodes, port: nodes[0].port, flags: "" },
+        };
+        bench.load(&[baseline, Target { nodes: &nodes, port: nodes[1].port + 1, flags: "" }], scenario)?;
     }
     Ok(())
 }
