@@ -2,7 +2,7 @@
 //!
 //! Every request is a GET, and a SET where that finds nothing. The limit is a number of keys, as a share of those in the trace, so
 //! that policies are compared and not sizes. Time passes evenly, an hour for a trace, because the stamps of keys are coarse.
-//! Beside them stand an exact LRU and S3-FIFO with real queues.
+//! Beside them stand an exact LRU and S3-FIFO with real queues. For a trace with sizes, the limit is a share of its bytes.
 //!
 //! ```sh
 //! xz -dc web07.trace.xz | target/release/compare hit-ratio --format int32
@@ -33,6 +33,8 @@ enum Format {
     Int64,
     /// Lines of text, each the first of some keys and their number.
     Ranges,
+    /// Lines of text, each a key and the size of its value.
+    Sizes,
 }
 
 /// Replays a trace from the standard input.
@@ -53,28 +55,37 @@ pub struct Options {
 
 const HOUR: u64 = 3_600_000;
 
+/// In a trace with sizes, these low bits of a key are its size. So a value of another size has another key.
+const SIZE_BITS: u32 = 28;
+
+fn size_of_value(key: u64) -> usize {
+    (key % (1 << SIZE_BITS)) as usize
+}
+
 /// Prints the hit ratios.
 pub fn run(options: Options) -> io::Result<()> {
     let mut bytes = Vec::new();
     io::stdin().lock().read_to_end(&mut bytes)?;
     let mut trace = keys(options.format, &bytes);
     trace.truncate(options.requests);
-    let distinct = trace.iter().collect::<BTreeSet<_>>().len();
-    println!("{} requests for {distinct} keys", trace.len());
+    let distinct: BTreeSet<_> = trace.iter().copied().collect();
+    println!("{} requests for {} keys", trace.len(), distinct.len());
+    let has_sizes = matches!(options.format, Format::Sizes);
+    let total: usize = if has_sizes { distinct.into_iter().map(size_of_value).sum() } else { distinct.len() };
     println!(
         "| room for | LRU | S3-FIFO | allkeys-lru | allkeys-lfu | allkeys-random | allkeys-s3fifo | allkeys-adaptive |"
     );
     println!("|---|---|---|---|---|---|---|---|");
     for percent in options.percent {
-        let room = (distinct * percent / 100).max(1);
-        let mut row = vec![lru(&trace, room), s3_fifo(&trace, room)];
+        let room = (total * percent / 100).max(1);
+        let mut row = if has_sizes { Vec::new() } else { vec![lru(&trace, room), s3_fifo(&trace, room)] };
         let eviction = |first| Eviction { among: Among::All, first, samples: options.samples };
         for first in [First::LeastRecent, First::LeastFrequent, First::Any, First::Unpromising] {
-            row.push(ours(&trace, room, eviction(first), false));
+            row.push(ours(&trace, room, has_sizes, eviction(first), false));
         }
-        row.push(ours(&trace, room, eviction(First::Unpromising), true));
+        row.push(ours(&trace, room, has_sizes, eviction(First::Unpromising), true));
         let row = row.iter().map(|&hits| format!(" {:.1} % |", hits as f64 * 100.0 / trace.len() as f64));
-        println!("| {percent} % |{}", row.collect::<String>());
+        println!("| {percent} % |{}{}", if has_sizes { " | |" } else { "" }, row.collect::<String>());
     }
     Ok(())
 }
@@ -85,25 +96,31 @@ fn keys(format: Format, bytes: &[u8]) -> Vec<u64> {
             bytes.as_chunks::<4>().0.iter().map(|&key| u64::from(u32::from_be_bytes(key))).collect()
         }
         Format::Int64 => bytes.as_chunks::<8>().0.iter().map(|&key| u64::from_be_bytes(key)).collect(),
-        Format::Ranges => {
-            let text = String::from_utf8_lossy(bytes);
-            let ranges = text.lines().filter_map(|line| {
-                let mut words = line.split_whitespace().map(str::parse::<u64>);
-                Some((words.next()?.ok()?, words.next()?.ok()?))
-            });
-            ranges.flat_map(|(first, count)| first..first + count).collect()
+        Format::Ranges => pairs(bytes).flat_map(|(first, count)| first..first + count).collect(),
+        Format::Sizes => {
+            pairs(bytes).map(|(key, size)| key << SIZE_BITS | size.min((1 << SIZE_BITS) - 1)).collect()
         }
     }
 }
 
+/// The first two numbers of each line.
+fn pairs(text: &[u8]) -> impl Iterator<Item = (u64, u64)> {
+    text.split(|&byte| byte == b'\n').filter_map(|line| {
+        let mut words = str::from_utf8(line).ok()?.split_whitespace().map(str::parse::<u64>);
+        Some((words.next()?.ok()?, words.next()?.ok()?))
+    })
+}
+
 /// How many requests our engine answers from its data.
-fn ours(trace: &[u64], room: usize, eviction: Eviction, is_adaptive: bool) -> u64 {
+fn ours(trace: &[u64], room: usize, has_sizes: bool, eviction: Eviction, is_adaptive: bool) -> u64 {
     let engine = local::engine();
     let uses = match eviction.first {
         First::LeastFrequent => Uses::Count(Counting { log_factor: 10, decay_minutes: 1 }),
         First::Unpromising => Uses::Queue,
         First::LeastRecent | First::Soonest | First::Any => Uses::Time,
     };
+    engine.set_accounting(has_sizes);
+    engine.count_memory(usize::MAX);
     engine.set_adaptive(0, is_adaptive);
     engine.tune(Tuning { uses, ..Tuning::default() });
     let (mut stats, mut rng, mut chart) = (Stats::default(), Rng::new(1), Chart::default());
@@ -111,6 +128,7 @@ fn ours(trace: &[u64], room: usize, eviction: Eviction, is_adaptive: bool) -> u6
     for (number, key) in trace.iter().enumerate() {
         let now = Timestamp(HOUR + HOUR * number as u64 / trace.len() as u64);
         let mut cx = Context::new(now, &NoEffects, &mut stats, &mut rng);
+        let size = if has_sizes { size_of_value(*key) } else { 1 };
         let (key, hits) = (key.to_string(), cx.stats.keyspace_hits);
         let slot = Slot::of_key(key.as_bytes());
         let mut run = |cx: &mut Context<'_>, command, words: &[&str]| {
@@ -121,11 +139,12 @@ fn ours(trace: &[u64], room: usize, eviction: Eviction, is_adaptive: bool) -> u6
             let _ = execute(&engine, cx, 0, command, args.as_args(), slot, &mut reply);
         };
         run(&mut cx, DataCommand::Get, &["GET", &key]);
-        if cx.stats.keyspace_hits == hits {
-            if len == room && engine.evict(&mut cx, eviction, &mut chart) == Evicted::Key {
+        if cx.stats.keyspace_hits == hits && size <= room {
+            let used = |len| if has_sizes { engine.estimate_memory(0) as usize } else { len };
+            while used(len) + size > room && engine.evict(&mut cx, eviction, &mut chart) == Evicted::Key {
                 len -= 1;
             }
-            run(&mut cx, DataCommand::Set, &["SET", &key, "1"]);
+            run(&mut cx, DataCommand::Set, &["SET", &key, &"1".repeat(size)]);
             len += 1;
         }
     }
@@ -195,6 +214,6 @@ mod tests {
         assert_eq!((lru(&trace, 4), s3_fifo(&trace, 4)), (3, 3));
         assert_eq!((lru(&trace, 2), s3_fifo(&trace, 2)), (2, 2));
         let eviction = Eviction { among: Among::All, first: First::Unpromising, samples: 5 };
-        assert_eq!([false, true].map(|is_adaptive| ours(&trace, 4, eviction, is_adaptive)), [3, 3]);
+        assert_eq!([false, true].map(|is_adaptive| ours(&trace, 4, false, eviction, is_adaptive)), [3, 3]);
     }
 }

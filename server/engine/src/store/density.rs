@@ -119,9 +119,8 @@ impl Model {
         }
     }
 
-    /// Higher for a lower density. Positive floats order like their bits.
-    pub(crate) fn staleness(&self, frequency: u32, age: u32) -> u32 {
-        !self.density[frequency as usize][age_class(age)].get().to_bits()
+    pub(crate) fn density(&self, frequency: u32, age: u32) -> f32 {
+        self.density[frequency as usize][age_class(age)].get()
     }
 
     fn fit(&self) {

@@ -19,10 +19,7 @@ mod segment;
 pub(crate) use parts::{Part, Position};
 use segment::{Fingerprint, Segment};
 
-use smallvec::SmallVec;
-
 use super::entry::Entry;
-use crate::base::prefetch;
 use crate::base::rng::Rng;
 use crate::store::shared::KeyHash;
 
@@ -181,7 +178,7 @@ impl Table {
         if let Form::Many(directory) = &mut self.0 {
             directory.len -= 1;
             if directory.len < SMALL {
-                let mut small = Segment::default();
+                let mut small = Segment::with_capacity(0, directory.len);
                 for entry in directory.segments.iter_mut().flat_map(Segment::drain) {
                     small.insert(fingerprint(hasher.of(entry.key()), 0), entry);
                 }
@@ -282,7 +279,7 @@ impl Table {
         chosen
     }
 
-    /// Shows those of about `count` entries that are `wanted`: of a bucket the dice choose, and of as many next ones as
+    /// Shows those of about `count` entries that are `wanted`: of the bucket that a hash `dice` has, and of as many next ones as
     /// it takes. If none is wanted it goes on until one is.
     pub(crate) fn sample<'a>(
         &'a self,
@@ -291,29 +288,28 @@ impl Table {
         wanted: impl Fn(&Entry) -> bool,
         mut visit: impl FnMut(&'a Entry),
     ) {
-        let start = dice >> (64 - CURSOR_BITS);
-        let (mut cursor, mut wrapped, mut is_over) = (start, false, false);
-        let mut entries: SmallVec<[&Entry; 32]> = SmallVec::new();
+        let (index, segment) = self.segment_of(dice);
+        let segments = self.segments();
+        let (before, from) = segment.split_at_home(fingerprint(dice, segment.depth).mark);
+        let mut seen = 0;
         let mut found = false;
-        while !found && !is_over {
-            entries.clear();
-            while entries.len() < count && !is_over {
-                let before = entries.len();
-                cursor = self.scan(cursor, |entry| {
-                    // All are on their way while the first is looked at.
-                    prefetch::line(entry.address());
-                    entries.push(entry);
-                });
-                is_over = wrapped && (cursor > start || cursor == 0);
-                if is_over {
-                    // This is the bucket that it began with.
-                    entries.truncate(before);
+        for step in 0..=segments.len() {
+            let buckets = match step {
+                0 => from,
+                _ if step == segments.len() => before,
+                _ => segments[(index as usize + step) % segments.len()].split_at_home(0).1,
+            };
+            for bucket in buckets {
+                for entry in bucket.iter() {
+                    seen += 1;
+                    if wanted(entry) {
+                        found = true;
+                        visit(entry);
+                    }
                 }
-                wrapped |= cursor == 0;
-            }
-            for entry in entries.iter().filter(|entry| wanted(entry)) {
-                found = true;
-                visit(entry);
+                if found && seen >= count {
+                    return;
+                }
             }
         }
     }
@@ -345,8 +341,10 @@ impl Directory {
         }
         let Ok(new) = u32::try_from(self.segments.len()) else { return false };
         let entries: Vec<Entry> = self.segments[old as usize].drain().collect();
-        self.segments[old as usize] = Segment::new(depth + 1);
-        self.segments.push(Segment::new(depth + 1));
+        // The entries come in hash order, so in a growing segment they would all collide in its first buckets.
+        let half = || Segment::with_capacity(depth + 1, entries.len() * 9 / 16);
+        self.segments[old as usize] = half();
+        self.segments.push(half());
         // Of the run of index entries that the segment had, the second half is the new one's.
         let run = self.index.iter().filter(|&&segment| segment == old).count();
         let half = self.index.iter_mut().filter(|segment| **segment == old).skip(run / 2);

@@ -5,30 +5,34 @@
 use super::slot::Place;
 use crate::base::rng::Rng;
 
-/// Slots with the cumulative number of keys up to and including each.
 #[derive(Debug, Default)]
-pub(crate) struct Weights(Vec<(u64, Place)>);
+pub(crate) struct Weights {
+    places: Vec<Place>,
+    /// The number of keys up to and including each place. Kept apart, so that a search touches little memory.
+    totals: Vec<u64>,
+}
 
 impl Weights {
     pub(crate) fn clear(&mut self) {
-        self.0.clear();
+        self.places.clear();
+        self.totals.clear();
     }
 
     pub(crate) fn push(&mut self, place: Place, keys: usize) {
         if keys > 0 {
-            self.0.push((self.keys() + keys as u64, place));
+            self.totals.push(self.keys() + keys as u64);
+            self.places.push(place);
         }
     }
 
     pub(crate) fn keys(&self) -> u64 {
-        self.0.last().map_or(0, |(up_to, _)| *up_to)
+        self.totals.last().copied().unwrap_or(0)
     }
 
     /// A slot, with a probability proportional to its keys.
     pub(crate) fn draw(&self, rng: &mut Rng) -> Option<Place> {
         let drawn = rng.below(usize::try_from(self.keys()).unwrap_or(usize::MAX)) as u64;
-        let index = self.0.partition_point(|(up_to, _)| *up_to <= drawn);
-        self.0.get(index).map(|(_, place)| *place)
+        self.places.get(self.totals.partition_point(|total| *total <= drawn)).copied()
     }
 }
 

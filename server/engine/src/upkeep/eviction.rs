@@ -2,9 +2,7 @@
 //!
 //! There is no list of keys in the order of their use: each key bears a [`Stamp`] of when or how often it was used, and
 //! whoever needs room looks at some keys, drawn so that each has the same chance ([`chart`]), and removes the one that is
-//! worth least. They are neighbours in the table of one slot, if it has enough: that is one lock, and all of them can be on
-//! their way from memory at once. That is fair only for keys without hash tags, whose slot says nothing about them. Keys that
-//! share a tag tend to be used alike, so while tagged keys turn up, each key of a sample is drawn independently.
+//! worth least ([`sample`]).
 //!
 //! A key whose time has come goes first, and as one that expired. The others are told of as deleted: to copies, which
 //! never evict anything themselves, and to who follows or watches. Whether there is need, and who pays for it, is the
@@ -14,17 +12,16 @@
 //! it was used: then it goes on in the main queue, and the next is looked for. Over five traces that comes within a
 //! point of real queues (`hit-ratio` in benches), for no memory but that of who left lately.
 //!
-//! The adaptive policy evicts the sampled key with the lowest hit [`density`](crate::store::density).
+//! The adaptive policy evicts the sampled key with the lowest hit [`density`](crate::store::density) per byte.
 //!
 //! Source: Redis documentation, "Key eviction", for the policies of that name; for S3-FIFO see
 //! [`standing`](crate::store::standing).
 
 mod chart;
+mod sample;
 
 pub use chart::Chart;
-
-use nuthatch_proto::ids::Timestamp;
-use smallvec::SmallVec;
+use sample::{Candidate, EXPIRED};
 
 use crate::base::notice::Classes;
 use crate::engine::Engine;
@@ -32,27 +29,11 @@ use crate::engine::locked::LockedSlots;
 use crate::execute::settle;
 use crate::store::account::Event;
 use crate::store::context::Context;
-use crate::store::entry::Entry;
-use crate::store::slot::{Gate, Place};
-use crate::store::stamp::Stamp;
+use crate::store::slot::Place;
 use crate::store::standing::{Queues, Standing};
-use crate::store::tuning::Uses;
 
-/// How many keys S3-FIFO looks at, at least: with fewer it finds the front of a queue too rarely.
-const QUEUE_SAMPLES: usize = 16;
-/// The share of keys that S3-FIFO lets be newcomers.
-const NEWCOMERS: f32 = 0.2;
 /// How many keys that were used go on before one goes that was used too.
 const CHANCES_MAX: usize = 32;
-
-/// How many places may turn out to be empty before the chart is drawn anew.
-const MISSES_MAX: usize = 8;
-
-/// For how many samples keys are drawn independently after a tagged key was chosen.
-const INDEPENDENT_SAMPLES: u32 = 256;
-
-/// Neighbours are sampled in whole buckets, about this many more than asked for. Independent samples are as large.
-const BUCKET_SURPLUS: usize = 3;
 
 /// Which keys may be evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,32 +84,6 @@ pub enum Evicted {
     Nothing,
 }
 
-/// A key that may go.
-struct Candidate {
-    place: Place,
-    key: SmallVec<[u8; 64]>,
-    stamp: Stamp,
-    /// The higher, the sooner it goes.
-    staleness: u64,
-}
-
-/// An entry whose time has come is as stale as can be.
-const EXPIRED: u64 = u64::MAX;
-
-impl Eviction {
-    fn may_go(self, entry: &Entry) -> bool {
-        self.among == Among::All || entry.deadline().is_some()
-    }
-
-    /// How many keys are looked at for one to go.
-    fn samples(self) -> usize {
-        match self.first {
-            First::LeastRecent | First::LeastFrequent | First::Soonest | First::Any => self.samples,
-            First::Unpromising | First::LeastDense => self.samples.max(QUEUE_SAMPLES),
-        }
-    }
-}
-
 /// Removes one key to make room. To be called between commands. `chart` is the caller's, and always the same. A key's
 /// memory may come back only by [`Engine::reclaim`], if it is much.
 /// [`Stats::evicted_keys`](crate::Stats) counts what was evicted.
@@ -139,30 +94,22 @@ pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &
     let _no_swap = engine.swapping.read();
     let mut chances = CHANCES_MAX;
     loop {
-        let Some(candidate) = engine.stalest(cx, eviction, chart) else {
+        let Some((candidate, key)) = engine.stalest(cx, eviction, chart) else {
             return if chart.is_waiting() { Evicted::Later } else { Evicted::Nothing };
         };
         if let Some(queues) = engine.adaptive(eviction, chart) {
             queues.advance(chart.keys());
-            queues.model().remember(
-                engine.hash().of(&candidate.key),
-                Standing::of(candidate.stamp).frequency(),
-                cx.rng,
-            );
+            queues.model().remember(candidate.hash, Standing::of(candidate.stamp).frequency(), cx.rng);
         } else if eviction.first == First::Unpromising && candidate.staleness != EXPIRED {
             let standing = Standing::of(candidate.stamp);
             if standing.uses > 0 && chances > 0 {
                 chances -= 1;
-                engine.let_go_on(&candidate, standing);
+                engine.let_go_on(&candidate, &key, standing);
                 continue;
             }
-            engine.hash().queues(candidate.place.db).leave(
-                standing,
-                engine.hash().of(&candidate.key),
-                chart.keys(),
-            );
+            engine.hash().queues(candidate.place.db).leave(standing, candidate.hash, chart.keys());
         }
-        engine.evict_key(cx, candidate.place, &candidate.key);
+        engine.evict_key(cx, candidate.place, &key);
         return Evicted::Key;
     }
 }
@@ -174,102 +121,10 @@ impl Engine {
         (eviction.first == First::LeastDense).then(|| self.hash().queues(db))
     }
 
-    /// The key that is to go first, of some.
-    fn stalest(&self, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) -> Option<Candidate> {
-        let was_independent = chart.independent > 0;
-        let candidate = self.stalest_of_sample(cx, eviction, chart)?;
-        if !candidate.key.contains(&b'{') {
-            chart.independent = chart.independent.saturating_sub(1);
-            return Some(candidate);
-        }
-        chart.independent = INDEPENDENT_SAMPLES;
-        if was_independent { Some(candidate) } else { self.stalest_of_sample(cx, eviction, chart) }
-    }
-
-    fn stalest_of_sample(
-        &self,
-        cx: &mut Context<'_>,
-        eviction: Eviction,
-        chart: &mut Chart,
-    ) -> Option<Candidate> {
-        let mut stalest: Option<Candidate> = None;
-        let (mut seen, mut newcomers, mut misses) = (0, 0, 0);
-        let (is_independent, wants_newcomer) = (chart.independent > 0, chart.newcomers > NEWCOMERS);
-        let samples = eviction.samples().saturating_add(if is_independent { BUCKET_SURPLUS } else { 0 });
-        let adaptive = self.adaptive(eviction, chart).map(|queues| (queues, queues.model()));
-        let recorder = adaptive.map(|(_, model)| model).filter(|model| model.records(cx.rng));
-        while seen < samples {
-            if misses == MISSES_MAX {
-                chart.discard();
-                misses = 0;
-            }
-            let Some(place) = chart.draw(self, eviction.among, cx.rng) else { break };
-            let (before, dice) = (seen, cx.rng.next_u64());
-            let slot = self.slot(place).lock();
-            let is_open = slot.gate == Gate::Open;
-            let mut first: Option<(u64, &Entry)> = None;
-            let may_go = |entry: &Entry| is_open && eviction.may_go(entry);
-            let visit = |entry| {
-                let entry: &Entry = entry;
-                seen += 1;
-                let standing = Standing::of(entry.stamp());
-                newcomers += usize::from(standing.is_newcomer);
-                let staleness = if entry.deadline().is_some_and(|deadline| deadline <= cx.now) {
-                    EXPIRED
-                } else if let Some((queues, model)) = adaptive {
-                    let (frequency, age) = (standing.frequency(), queues.age(standing));
-                    recorder.into_iter().for_each(|model| model.record_sample(frequency, age));
-                    model.staleness(frequency, age).into()
-                } else {
-                    self.staleness(eviction.first, place.db, entry, cx.now, wants_newcomer)
-                };
-                if first.is_none_or(|(before, _)| staleness > before) {
-                    first = Some((staleness, entry));
-                }
-            };
-            if is_independent {
-                slot.random(dice, may_go).into_iter().for_each(visit);
-            } else {
-                slot.sample(dice, samples - before, may_go, visit);
-            }
-            if let Some((staleness, entry)) = first
-                && stalest.as_ref().is_none_or(|stalest| staleness > stalest.staleness)
-            {
-                stalest = Some(Candidate { place, key: entry.key().into(), stamp: entry.stamp(), staleness });
-            }
-            misses += usize::from(seen == before);
-        }
-        recorder.filter(|_| seen > 0).into_iter().for_each(|model| model.record_eviction());
-        chart.note_newcomers(newcomers, seen);
-        stalest
-    }
-
-    /// How soon the entry is to go, as a number that is higher the sooner. `wants_newcomer`: the queue of newcomers is too
-    /// long.
-    fn staleness(&self, first: First, db: usize, entry: &Entry, now: Timestamp, wants_newcomer: bool) -> u64 {
-        match first {
-            First::LeastRecent => entry.stamp().idle(now),
-            First::LeastFrequent => match self.hash().uses(db) {
-                Uses::Count(law) => u64::from(u32::MAX - entry.stamp().count(now, law)),
-                // The policy has just changed.
-                Uses::Time | Uses::Queue | Uses::Density => 0,
-            },
-            First::Unpromising => {
-                let standing = Standing::of(entry.stamp());
-                let is_wanted = standing.is_newcomer == wants_newcomer;
-                u64::from(is_wanted) << 32 | u64::from(self.hash().queues(db).age(standing))
-            }
-            First::Soonest => entry.deadline().map_or(0, |deadline| EXPIRED - 1 - deadline.0),
-            First::Any => 0,
-            // The caller ranks these with the model.
-            First::LeastDense => 0,
-        }
-    }
-
     /// Puts a key that was used behind the others in the main queue.
-    fn let_go_on(&self, candidate: &Candidate, standing: Standing) {
+    fn let_go_on(&self, candidate: &Candidate, key: &[u8], standing: Standing) {
         let stamp = self.hash().queues(candidate.place.db).go_on(standing);
-        self.slot(candidate.place).lock().set_stamp(self.hash(), &candidate.key, stamp);
+        self.slot(candidate.place).lock().set_stamp(self.hash(), key, stamp);
     }
 
     /// Removes a key, if it is still there and served here.
@@ -310,6 +165,8 @@ mod tests {
     use nuthatch_proto::slot::Slot;
 
     use super::*;
+    use crate::store::slot::Gate;
+    use crate::store::tuning::Uses;
     use crate::testing::Bench;
 
     /// Evicts up to so many keys; which are left.
@@ -421,6 +278,42 @@ mod tests {
         // Each key is used once more, soon. The frequent keys of the loop must make way.
         let hits = (1000..6000).flat_map(|n| [n, n - 50]).filter(&mut is_hit).count();
         assert!(hits > 4000, "{hits} hits of 4950");
+    }
+
+    fn evict_with(bench: &mut Bench, chart: &mut Chart, among: Among, first: First) -> Evicted {
+        let (engine, mut cx) = bench.parts();
+        super::evict(engine, &mut cx, Eviction { among, first, samples: 5 }, chart)
+    }
+
+    #[test]
+    fn a_candidate_that_lost_its_expiry_time_after_the_sample_stays() {
+        let mut bench = Bench::new();
+        let mut chart = Chart::default();
+        (0..5_000).for_each(|n| bench.check(&format!("SET {n} 1 EX 100"), "+OK"));
+        for _ in 0..2 {
+            assert_eq!(evict_with(&mut bench, &mut chart, Among::Expiring, First::Soonest), Evicted::Key);
+        }
+        assert!(!chart.candidates.is_empty());
+        (0..5_000).for_each(|n| _ = bench.run(&format!("PERSIST {n}")));
+        assert_eq!(evict_with(&mut bench, &mut chart, Among::Expiring, First::Soonest), Evicted::Nothing);
+    }
+
+    #[test]
+    fn the_adaptive_policy_evicts_large_values_first_unless_they_are_in_use() {
+        let mut bench = Bench::new();
+        bench.engine.track_uses(0, Uses::Density);
+        let mut chart = Chart::default();
+        bench.run("SETRANGE busy 1000000 x");
+        let large = "x".repeat(4000);
+        for n in 0..5_000 {
+            bench.run(&format!("MSET small:{n} 1 large:{n} {large}"));
+            bench.check("STRLEN busy", ":1000001");
+            for _ in (0..2).filter(|_| n >= 1_000) {
+                evict_with(&mut bench, &mut chart, Among::All, First::LeastDense);
+            }
+        }
+        let large = bench.run("KEYS large:*").matches("large").count();
+        assert!(large < 500, "{large} of 2000 keys are large");
     }
 
     #[test]

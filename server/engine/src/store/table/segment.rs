@@ -66,8 +66,10 @@ fn fitting(len: usize) -> usize {
 }
 
 impl Segment {
-    pub(crate) fn new(depth: u8) -> Self {
-        Self { buckets: Box::default(), len: 0, depth }
+    pub(crate) fn with_capacity(depth: u8, entries: usize) -> Self {
+        let mut segment = Self { buckets: Box::default(), len: 0, depth };
+        segment.lay_out(fitting(entries));
+        segment
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -108,6 +110,12 @@ impl Segment {
     #[inline]
     fn home(&self, mark: u16) -> usize {
         (usize::from(mark) * self.buckets.len()) >> 16
+    }
+
+    /// The buckets before a mark's home, and those from there on.
+    #[inline]
+    pub(super) fn split_at_home(&self, mark: u16) -> (&[Bucket], &[Bucket]) {
+        self.buckets.split_at(self.home(mark))
     }
 
     /// The bucket after this one; behind the last comes the first.
@@ -270,7 +278,7 @@ mod tests {
     #[test]
     fn a_scan_passes_every_bucket_once() {
         for buckets in [1, 2, 3, 7, 10, 448, 512] {
-            let mut segment = Segment::new(0);
+            let mut segment = Segment::default();
             segment.lay_out(buckets);
             let mut mark = Some(0);
             let mut homes = Vec::new();

@@ -4,7 +4,7 @@
 //! of the keys it knows of, and is then drawn anew. That costs a few nanoseconds for each key that it serves for, and
 //! at most a lock for each slot that has any. A chart belongs to one thread.
 
-use super::Among;
+use super::{Among, Candidate, Eviction};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::store::slot::{Gate, Place, SlotCell};
@@ -32,8 +32,13 @@ pub struct Chart {
     left: u64,
     /// The share of newcomers among the keys that were looked at lately.
     pub(super) newcomers: f32,
-    /// For how many more samples each key is drawn independently.
+    /// For how many more evictions each key is drawn independently.
     pub(super) independent: u32,
+    /// What the last sample chose, the stalest last, and for which policy.
+    pub(super) candidates: Vec<Candidate>,
+    pub(super) sampled_for: Option<Eviction>,
+    /// The harmonic mean of the sizes in the last adaptive sample, which one huge key cannot raise.
+    pub(super) mean_size: f32,
 }
 
 impl Chart {
