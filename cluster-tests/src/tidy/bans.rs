@@ -63,11 +63,13 @@ const FROZEN: [Ban; 4] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 10] = [
+const UNSAFE_FILES: [&str; 11] = [
     // Pointers of six bytes, for small collections.
     "server/engine/src/value/narrow.rs",
     // One allocation per key, with its value and its deadline.
     "server/engine/src/store/entry.rs",
+    // One call of zstd that has no safe wrapper.
+    "server/engine/src/store/codec.rs",
     // Hints to the processor.
     "server/engine/src/base/prefetch.rs",
     // Lua's C API, for calls and for their values.

@@ -67,6 +67,7 @@ const ROOMS: &[Room] = &[
             "smallvec",
             "thiserror",
             "twox-hash",
+            "zstd",
         ]),
         why: "the engine is synchronous: no cluster, runtime, clock, entropy or logging",
     },

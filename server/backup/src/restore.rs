@@ -119,6 +119,7 @@ impl Restore {
         let libraries = Mutex::new(Libraries::default());
         // A named user may be limited to some keys.
         let is_restricted = target.check_writable()? || self.options.login.user.is_some();
+        let compresses = target.compressing_slots()?;
         let slot_bytes = Vec::from_iter(Slot::all().map(|_| AtomicU64::new(0)));
         workers::try_for_each(self.options.jobs, files, |file| {
             let (mut probe, mut types) = (Batch::probe(target), BTreeSet::new());
@@ -130,7 +131,8 @@ impl Restore {
                 }
                 keys.fetch_add(1, Ordering::Relaxed);
                 let memory = key.validate().map_err(|error| file.unreadable(error))?;
-                bytes[Slot::of_key(key.key).index()] += memory as u64;
+                let slot = Slot::of_key(key.key).index();
+                bytes[slot] += if compresses[slot] { key.least_compressed(memory) } else { memory } as u64;
                 target.check_fits(key)?;
                 if is_restricted {
                     probe.push(key)?;

@@ -44,6 +44,7 @@ pub struct MemoryRules {
     /// The sum of the reservations.
     pub reserved: u64,
     pub(crate) default: DatabaseRules,
+    compresses: bool,
 }
 
 impl MemoryRules {
@@ -63,6 +64,7 @@ impl MemoryRules {
             let rules = self.databases.get(db).unwrap_or(&self.default);
             engine.track_uses(db, rules.uses);
         }
+        engine.set_compression(self.compresses);
         engine.set_accounting(!self.databases.is_empty());
         engine.count_memory(FIRST_COUNT);
     }
@@ -135,7 +137,7 @@ impl Values {
                 format!("{reserved} bytes in all exceed 'maxmemory', which is {maxmemory}"),
             );
         }
-        Ok(MemoryRules { databases, reserved, default })
+        Ok(MemoryRules { databases, reserved, default, compresses: self.yes("value-compression") })
     }
 
     fn with_policy(&self, policy: &str) -> DatabaseRules {

@@ -3,6 +3,7 @@
 //! A check is a pure function of the survey. One finding lists all nodes that have the same problem.
 
 mod cluster;
+mod compression;
 mod node;
 mod options;
 mod replicas;
@@ -83,7 +84,8 @@ struct Report {
 
 pub(crate) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
     let session = arguments.target.connect().await?;
-    let cluster = Cluster::inspect(&session).await?;
+    let mut cluster = Cluster::inspect(&session).await?;
+    compression::estimate(&session, &mut cluster).await;
     let mut report = examine(&cluster);
     if cluster.standby_role().is_some() {
         report.findings.extend(standby::of_peer(arguments, session, &cluster).await);
@@ -123,6 +125,7 @@ fn examine(cluster: &Cluster) -> Report {
     findings.extend(of_nodes(node::NODE, cluster));
     findings.extend(of_nodes(standby::NODE, cluster).chain(standby::lag(cluster)));
     findings.extend(options::findings(cluster).chain(replicas::findings(cluster)));
+    findings.extend(compression::findings(cluster));
     findings.sort_by_key(|finding| finding.risk.severity);
     Report { findings }
 }

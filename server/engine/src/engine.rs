@@ -124,6 +124,11 @@ impl Engine {
         &self.hash
     }
 
+    pub(crate) fn with_compression_of(mut self, other: &Self) -> Self {
+        self.hash.compression = Arc::clone(&other.hash.compression);
+        self
+    }
+
     /// Has the commands from now on go by these figures. Values that are there stay as they are.
     pub fn tune(&self, tuning: Tuning) {
         self.hash.tuned.set(tuning);
@@ -329,6 +334,7 @@ impl Engine {
             let remove = |(slot, guard)| flush_locked(cx, &self.hash, Place { db, slot }, guard);
             let tables = self.slots(db).filter_map(remove).map(|removed| removed.table).collect();
             self.hash.reclaim.tables(tables);
+            self.hash.compression.reset(db);
         }
         cx.sink().part();
         self.tell_observer(|observer| observer.all_changed());

@@ -20,6 +20,7 @@ pub use crate::store::effect::{Effect, EffectSink, Running};
 pub use crate::store::tuning::Uses;
 pub use crate::transfer::apply::apply_record;
 pub use crate::upkeep::accounting::destination_database;
+pub use crate::upkeep::compression::{CompressionStats, Compressor, Demand, Pressure};
 pub use crate::upkeep::eviction::{Eviction, First, evict};
 
 #[doc(hidden)]

@@ -10,6 +10,8 @@
 
 pub(crate) mod account;
 pub(crate) mod attention;
+pub(crate) mod codec;
+pub(crate) mod compression;
 pub(crate) mod context;
 pub(crate) mod database;
 pub(crate) mod density;

@@ -142,11 +142,10 @@ impl Node {
         // What replicates holds commands back as well.
         let pause = cluster.as_ref().map(|cluster| Arc::clone(&cluster.replication().pause));
         let pause = pause.unwrap_or_default();
-        let defrag = config.settings().defrag;
         let stopping = watch::Sender::new(false);
         let snapshots = Snapshots::new(Arc::clone(&engine), stopping.subscribe());
         Ok(Self {
-            freeing: Freeing::start(Arc::clone(&engine), defrag)?,
+            freeing: Freeing::start(Arc::clone(&engine), &config)?,
             activity: Activity::default(),
             config,
             engine,

@@ -6,6 +6,7 @@ pub(crate) mod activity;
 pub(crate) mod allocator;
 mod before_main;
 pub(crate) mod clock;
+pub(crate) mod compression;
 pub(crate) mod daemon;
 pub(crate) mod data_clock;
 pub(crate) mod defrag;

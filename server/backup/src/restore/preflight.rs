@@ -55,6 +55,16 @@ impl Target<'_> {
         }
     }
 
+    /// For each slot, whether its owner has `value-compression`.
+    pub(super) fn compressing_slots(&self) -> Result<Vec<bool>, Error> {
+        let client = self.client(0)?;
+        let infos = BTreeMap::from_iter(self.on_primaries(&["INFO", "memory"])?);
+        let is_on = |info: &Frame| info.as_text().is_some_and(|text| text.contains("value_compression:yes"));
+        Ok(Slot::all()
+            .map(|slot| infos.get(&client.owner(slot).unwrap_or_default()).is_some_and(is_on))
+            .collect())
+    }
+
     /// Compares the bytes that each slot needs with the `maxmemory` of its owner.
     pub(super) fn check_capacity(&self, bytes: &[u64]) -> Result<(), Error> {
         let (client, mut by_node) = (self.client(0)?, BTreeMap::<_, u64>::new());

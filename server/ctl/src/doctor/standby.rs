@@ -74,6 +74,8 @@ struct Profile {
     /// Of all primaries; `None` if one has no limit or does not answer.
     maxmemory: Option<u64>,
     used_memory: u64,
+    compresses: bool,
+    lacks_compression: bool,
     /// The rules without passwords, which may differ; `None` if the user may not list them.
     users: Option<BTreeSet<String>>,
     time: u64,
@@ -103,6 +105,13 @@ const PAIR: &[Check<[Profile; 2]>] = &[
         |[active, standby]| {
             standby.maxmemory.is_some_and(|limit| limit < active.maxmemory.unwrap_or(active.used_memory))
         },
+    ),
+    check(
+        "standby-compression",
+        Warning,
+        "The active cluster compresses its values, but a node of the standby lacks `value-compression`, so the data may not fit.",
+        "Set `value-compression yes` on every node of the standby.",
+        |[active, standby]| active.compresses && standby.lacks_compression,
     ),
     check(
         "standby-databases",
@@ -140,6 +149,8 @@ impl Profile {
             is_standby: cluster.standby_role() == Some("standby"),
             is_single: cluster.is_single(),
             databases: cluster.databases(),
+            compresses: super::compression::is_used(cluster),
+            lacks_compression: super::compression::lacking(cluster).next().is_some(),
             maxmemory: total("maxmemory"),
             used_memory: total("used_memory").unwrap_or(0),
             users: lines.map(|lines| lines.iter().filter_map(Frame::as_text).map(rules).collect()),

@@ -1,4 +1,4 @@
-//! Counts the memory that a running snapshot holds, so that the node evicts no keys for it.
+//! Counts the memory that a running snapshot or the training of a dictionary holds, so that the node evicts no keys for it.
 //!
 //! Evicting a key that the snapshot still needs only moves its bytes there, so eviction would otherwise feed itself.
 

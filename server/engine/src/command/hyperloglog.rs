@@ -24,7 +24,7 @@ use super::{CommandError, Handled};
 use crate::base::notice::Classes;
 use crate::engine::locked::{LockedSlots, NewDeadline, StringMut};
 use crate::store::context::Context;
-use crate::store::entry::Origin;
+use crate::store::entry::{Origin, Plain};
 use draft::Draft;
 use hash::place;
 use sketch::{CACHE, Registers, Run, Sketch, cached, is_cached};
@@ -119,7 +119,7 @@ pub(super) fn pfcount(
     } else {
         let mut registers = Registers::default();
         for key in args.iter().skip(1) {
-            if let Some(string) = slots.string(cx, key)? {
+            if let Some(string) = slots.string(cx, key)?.as_deref() {
                 Sketch::of(string)?.merge_into(&mut registers)?;
             }
         }
@@ -132,13 +132,17 @@ pub(super) fn pfcount(
 /// Counts one, and puts the count down in it, unless it is the copy of one in which the primary will do so.
 fn count_one(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key: &[u8]) -> Result<i64, CommandError> {
     let Some(string) = slots.string(cx, key)? else { return Ok(0) };
-    let sketch = Sketch::of(string)?;
-    let known = is_cached(string).then(|| cached(string));
+    let sketch = Sketch::of(&string)?;
+    let known = is_cached(&string).then(|| cached(&string));
     let count = match known {
         Some(count) => count,
         None => estimate::cardinality(&sketch.histogram()?),
     };
-    if !slots.is_passive()
+    // A cached count is no reason to keep the value plain.
+    let is_done = known.is_some() && matches!(string, Plain::Decompressed(_));
+    drop(string);
+    if !is_done
+        && !slots.is_passive()
         && !cx.keep_expired
         && let Some(mut string) = slots.string_mut(cx, key)?
     {
@@ -159,7 +163,7 @@ pub(super) fn pfmerge(
     let (key, sparse_max) = (args.at(1), slots.tuned().hll_sparse_max());
     let (mut registers, mut dense) = (Registers::default(), false);
     for source in args.iter().skip(1) {
-        if let Some(string) = slots.string(cx, source)? {
+        if let Some(string) = slots.string(cx, source)?.as_deref() {
             let sketch = Sketch::of(string)?;
             dense |= matches!(sketch, Sketch::Dense(_));
             sketch.merge_into(&mut registers)?;

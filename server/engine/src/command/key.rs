@@ -190,7 +190,7 @@ pub(super) fn copy(
     if db == slots.db() && from == to {
         return Err(CommandError::SameObject);
     }
-    let size = slots.read_entry(cx, from).map(Entry::memory_bytes);
+    let size = slots.read_entry(cx, from).map(Entry::plain_bytes);
     let copied = size.is_some() && (options.replace || slots.entry_in(cx, db, to).is_none());
     if copied {
         admit(cx, size.unwrap_or(0))?;

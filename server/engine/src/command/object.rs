@@ -61,7 +61,11 @@ fn older_name(object: &Object) -> &'static str {
 
 /// The integer that Redis would keep instead of the string.
 fn as_integer(entry: &Entry) -> Option<i64> {
-    parse_integer(entry.string_bytes()).filter(|_| matches!(entry.origin(), Origin::Given | Origin::Copied))
+    entry
+        .encoding()
+        .is_none()
+        .then(|| parse_integer(entry.string_bytes()))?
+        .filter(|_| matches!(entry.origin(), Origin::Given | Origin::Copied))
 }
 
 pub(super) fn freq(

@@ -38,7 +38,7 @@ pub(super) fn dump(
     };
     match slots.read_entry(cx, args.at(1)) {
         Some(entry) => {
-            admit(cx, entry.memory_bytes())?;
+            admit(cx, entry.plain_bytes())?;
             reply.bulk(&rdb::dump(entry.value(), version, cx.wall_offset));
         }
         None => reply.null(),

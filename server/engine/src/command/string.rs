@@ -11,7 +11,6 @@ use super::{CommandError, Handled};
 use crate::base::notice::Classes;
 use crate::engine::locked::{LockedSlots, NewDeadline};
 use crate::store::context::Context;
-use crate::store::entry::ValueRef;
 use crate::store::text::SHARED_MIN;
 
 /// Answers with a part of the string at a key, unless the key is missing; whether it is there. A large one is lent to the reply.
@@ -23,9 +22,8 @@ fn answer_part(
     part: impl FnOnce(&[u8]) -> &[u8],
     reply: &mut ReplyWriter<'_>,
 ) -> Result<bool, CommandError> {
-    let Some(entry) = slots.read_entry(cx, key) else { return Ok(false) };
-    let ValueRef::String(value) = entry.value() else { return Err(CommandError::WrongType) };
-    match part(value) {
+    let Some(entry) = slots.string_entry(cx, key)? else { return Ok(false) };
+    match part(&entry.as_string().bytes()) {
         short if short.len() < SHARED_MIN => reply.bulk(short),
         long => reply.bulk_lent(long, || entry.lend(long)),
     }
@@ -183,7 +181,7 @@ pub(super) fn strlen(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    reply.count(slots.string(cx, args.at(1))?.map_or(0, <[u8]>::len));
+    reply.count(slots.string_entry(cx, args.at(1))?.map_or(0, |entry| entry.as_string().len()));
     Ok(())
 }
 

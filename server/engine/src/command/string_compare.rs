@@ -59,7 +59,7 @@ pub(super) fn digest(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    match slots.string(cx, args.at(1))? {
+    match slots.string(cx, args.at(1))?.as_deref() {
         Some(value) => reply.bulk(&hex_digest(value)),
         None => reply.null(),
     }

@@ -7,6 +7,9 @@
 //! collection that became empty is removed, and counts of hits and misses are kept.
 
 mod module;
+mod string;
+
+pub(crate) use string::StringMut;
 
 use std::cell::RefCell;
 
@@ -29,7 +32,7 @@ pub(crate) use crate::store::slot::NewDeadline;
 use crate::store::slot::{Gate, Hashed, Place, SlotData};
 use crate::store::stamp::Used;
 use crate::store::tuning::Tuned;
-use crate::value::{Collection, Hash, Kind, Limits};
+use crate::value::{Collection, Hash, Limits};
 
 pub(crate) type Guard<'a> = MutexGuard<'a, SlotData>;
 
@@ -131,45 +134,6 @@ impl Emitter<'_, '_> {
             None => self.cx.notify(self.place.db, class, event, self.key),
             Some(held) => held.borrow_mut().push((class, event)),
         }
-    }
-}
-
-/// A string that is in the store, to change it.
-pub(crate) struct StringMut<'s> {
-    key: &'s [u8],
-    entry: &'s mut Entry,
-    meter: Meter<'s>,
-    place: Place,
-}
-
-impl StringMut<'_> {
-    #[inline]
-    pub(crate) fn bytes(&self) -> &[u8] {
-        self.entry.string_bytes()
-    }
-
-    /// How long a large string can become without being reallocated.
-    pub(crate) fn capacity(&self) -> usize {
-        self.entry.capacity()
-    }
-
-    /// Replaces the string; it keeps its deadline.
-    #[inline]
-    pub(crate) fn replace(&mut self, cx: &Context<'_>, value: &[u8]) {
-        let deadline = self.entry.deadline();
-        self.meter.change(self.entry, |entry| entry.set_string(value, deadline));
-        self.place.emit(cx, Effect::Set { key: self.key, value, deadline });
-    }
-
-    /// Says how the string came to be, if it was not given whole.
-    pub(crate) fn set_origin(&mut self, origin: Origin) {
-        self.entry.set_origin(origin);
-    }
-
-    /// Writes over a part of the string, which grows as needed, with zeros before `offset`.
-    pub(crate) fn write_at(&mut self, cx: &Context<'_>, offset: usize, bytes: &[u8]) {
-        self.meter.change(self.entry, |entry| entry.write_at(offset, bytes));
-        self.place.emit(cx, Effect::SetRange { key: self.key, offset, bytes });
     }
 }
 
@@ -415,16 +379,6 @@ impl<'a> LockedSlots<'a> {
         &self.hash.tuned
     }
 
-    /// The string at a key, for a read.
-    #[inline]
-    pub(crate) fn string(&mut self, cx: &mut Context<'_>, key: &[u8]) -> Result<Option<&[u8]>, CommandError> {
-        match self.read_entry(cx, key).map(Entry::value) {
-            None => Ok(None),
-            Some(ValueRef::String(bytes)) => Ok(Some(bytes)),
-            Some(ValueRef::Object(_) | ValueRef::Module(_)) => Err(CommandError::WrongType),
-        }
-    }
-
     /// The collection at a key, for a read.
     #[inline]
     pub(crate) fn read<C: Collection>(
@@ -593,25 +547,6 @@ impl<'a> LockedSlots<'a> {
         true
     }
 
-    /// The string at a key, to change it.
-    #[inline]
-    pub(crate) fn string_mut<'s>(
-        &'s mut self,
-        cx: &mut Context<'_>,
-        key: &'s [u8],
-    ) -> Result<Option<StringMut<'s>>, CommandError> {
-        let hashed = self.hashed(key);
-        let (place, slot) = self.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, place);
-        match slot.live(cx, hashed, place) {
-            None => Ok(None),
-            Some(entry) if entry.kind() == Some(Kind::String) => {
-                Ok(Some(StringMut { key, entry, meter, place }))
-            }
-            Some(_) => Err(CommandError::WrongType),
-        }
-    }
-
     /// Sets or clears the deadline of a key that is there; whether it is.
     pub(crate) fn set_deadline(
         &mut self,
@@ -635,8 +570,12 @@ impl<'a> LockedSlots<'a> {
     pub(crate) fn move_key(&mut self, cx: &mut Context<'_>, from: &[u8], db: usize, to: &[u8]) {
         let hashed = self.hashed(from);
         let (place, slot) = self.at(self.db, from);
-        if let Some(entry) = slot.remove(hashed, place) {
-            if entry.memory_bytes() > RETOLD_MAX && place == (Place { db, slot: Slot::of_key(to) }) {
+        if let Some(mut entry) = slot.remove(hashed, place) {
+            if db != place.db {
+                // A dictionary stays within its database.
+                entry.decompress();
+            }
+            if entry.plain_bytes() > RETOLD_MAX && place == (Place { db, slot: Slot::of_key(to) }) {
                 return self.put(cx, db, to, entry.renamed(to), Replacing::Renamed(from));
             }
             place.emit(cx, Effect::Delete { key: from });
@@ -695,7 +634,9 @@ impl<'a> LockedSlots<'a> {
         let emit = |effect| place.emit_change(cx, effect, is_new);
         match replacing {
             Replacing::Key | Replacing::Value => match entry.value() {
-                ValueRef::String(value) => emit(Effect::Set { key, value, deadline }),
+                ValueRef::String(value) => {
+                    place.emit_change(cx, Effect::Set { key, value: &value.bytes(), deadline }, is_new)
+                }
                 ValueRef::Object(object) => emit(Effect::SetObject { key, object, deadline }),
                 ValueRef::Module(value) => module::emit_whole(cx, place, key, value, deadline),
             },

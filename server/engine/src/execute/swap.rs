@@ -47,7 +47,8 @@ impl Engine {
     /// Lets `load` fill an empty engine whose keys [`Self::replace_with`] can take over. Commands go on meanwhile.
     pub fn load_aside<T, E>(&self, load: impl FnOnce(&Self) -> Result<T, E>) -> Result<(Self, T), E> {
         let hash_seed = self.hash().tuned.limits().hash_seed;
-        let other = Self::new(EngineOptions { databases: self.databases(), in_cluster: false, hash_seed });
+        let other = Self::new(EngineOptions { databases: self.databases(), in_cluster: false, hash_seed })
+            .with_compression_of(self);
         other.hash().align_queues_with(self.hash());
         other.enable_module_types(self.hash().tuned.modules.is_enabled());
         load(&other).map(|loaded| (other, loaded))
@@ -67,6 +68,7 @@ impl Engine {
                 self.hash().occupied.note(slot);
             }
             self.wheels(db).into_iter().for_each(|wheels| wheels.swap(&loaded.wheels));
+            self.hash().compression.reset(db);
         }
         self.hash().had_streams.fetch_or(other.hash().had_streams.load(Ordering::Relaxed), Ordering::Relaxed);
         self.hash().occupied.from(0).for_each(|slot| self.serve_anew(cx, slot));
@@ -102,6 +104,7 @@ impl Engine {
             }
         }
         cx.sink().part();
+        [one, other].into_iter().for_each(|db| self.hash().compression.reset(db));
         self.tell_observer(|observer| observer.all_changed());
         if let (Some(left), Some(right)) = (self.databases.existing(one), self.databases.existing(other)) {
             left.wheels.swap(&right.wheels);

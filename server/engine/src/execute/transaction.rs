@@ -106,7 +106,7 @@ impl Transaction<'_> {
     /// The memory that a key takes; 0 if it is absent.
     pub(crate) fn memory_bytes(&mut self, cx: &mut Context<'_>, db: usize, key: &[u8]) -> usize {
         self.slots.preserve_expired(cx.now, db, key);
-        self.slots.entry_in(cx, db, key).map_or(0, |entry| entry.memory_bytes())
+        self.slots.entry_in(cx, db, key).map_or(0, |entry| entry.plain_bytes())
     }
 
     /// A key's value as a payload, and its deadline; nothing if it is not there.

@@ -174,6 +174,7 @@ mod tests {
 
     use super::*;
     use crate::base::End;
+    use crate::store::entry::StringRef;
     use crate::value::{Collection, Hash, List, Set, SortedSet};
 
     fn contents(value: &Value) -> Vec<String> {
@@ -198,7 +199,7 @@ mod tests {
 
     fn as_ref(value: &Value) -> ValueRef<'_> {
         match value {
-            Value::String(bytes) => ValueRef::String(bytes),
+            Value::String(bytes) => ValueRef::String(StringRef::plain(bytes)),
             Value::Object(object) => ValueRef::Object(object),
             Value::Module(module) => ValueRef::Module(module),
         }
@@ -247,7 +248,7 @@ mod tests {
 
         #[test]
         fn a_changed_payload_is_refused(at in any::<prop::sample::Index>(), bit in 0_u8..8) {
-            let mut payload = dump(ValueRef::String(b"some words, some words, some words"), Version::Current, TimeShift::ZERO);
+            let mut payload = dump(ValueRef::String(StringRef::plain(b"some words, some words, some words")), Version::Current, TimeShift::ZERO);
             let at = at.index(payload.len());
             payload[at] ^= 1 << bit;
             prop_assert_eq!(restore(&payload, &Limits::default()).err(), Some(BadPayload::Footer));

@@ -2,19 +2,24 @@
 //!
 //! ```text
 //! word        mark 16 | address 48          the mark belongs to the table, which keeps bits of the key's hash in it
-//! allocation  header 8 | deadline 8? | key length 8? | body | key | value
-//! header      form 1 | use 1 | key length 2 | value length 2 | used 2
+//! allocation  header 8 | deadline 8? | key length 8? | encoding 16? | body | key | value
+//! header      form 1 | use 1 | key length 2 | heat and value length 2 | used 2
 //! ```
 //!
 //! The body is empty for a string of up to [`INLINE_MAX`] bytes, whose bytes then stand behind the key; a [`Text`] for a
 //! longer one; an [`Object`] or a [`Module`] for everything else. A key of 64 KiB or more has its
 //! length in a word of its own. So a string of 64 bytes under a key of 16 takes 88 bytes, and 96 with a deadline.
+//! A compressed string has an [`Encoding`], and its frame takes the place of its bytes.
 //!
 //! Allocations are rounded up to size classes (those of the allocator), and a value is overwritten in place while the
 //! class stays the same. So the layout of an allocation follows from its header alone, which is the invariant all
 //! `unsafe` here rests on: [`Shape::layout`] of the header as it stands is the layout the allocation was made with.
 //!
 //! `unsafe` because of that layout.
+
+mod string;
+
+pub(crate) use string::{Encoding, Heat, Plain, Streak, StringRef};
 
 use std::alloc::{self, Layout};
 use std::ptr::NonNull;
@@ -48,9 +53,9 @@ const _: () = assert!(size_of::<Option<Entry>>() == 8, "a bucket's word is eight
 const _: () = assert!(size_of::<usize>() == 8, "a word has room for an address and a mark");
 
 // SAFETY: an entry owns what it points to, as a box does, and what it may hold (bytes and objects) may be sent.
-unsafe impl Send for Entry where (Object, Module): Send {}
+unsafe impl Send for Entry where (Object, Module, Encoding): Send {}
 // SAFETY: a shared entry only reads; there is no interior mutability.
-unsafe impl Sync for Entry where (Object, Module): Sync {}
+unsafe impl Sync for Entry where (Object, Module, Encoding): Sync {}
 
 /// What every allocation begins with.
 #[derive(Clone, Copy)]
@@ -61,7 +66,7 @@ struct Header {
     stamp_low: u8,
     /// The key's length, unless the form says that it has a word of its own.
     key_len: u16,
-    /// The length of an inline string; 0 otherwise.
+    /// The length of an inline string, or 0. Above it, the [`Heat`].
     value_len: u16,
     /// The high sixteen bits of the stamp.
     stamp_high: u16,
@@ -86,6 +91,15 @@ const EDITED: u8 = 1 << 4;
 const COMPUTED: u8 = 1 << 6;
 /// A hash of which fields have deadlines.
 const FIELD_DEADLINES: u8 = 1 << 5;
+const COMPRESSED: u8 = 1 << 7;
+
+/// The parts of [`Header::value_len`].
+const HEAT_SHIFT: u32 = 13;
+const LENGTH: u16 = (1 << HEAT_SHIFT) - 1;
+const COOLING: u16 = (Heat::Cooling as u16 ^ Heat::Hot as u16) << HEAT_SHIFT;
+
+const _: () =
+    assert!(INLINE_MAX <= LENGTH as usize && size_of::<Encoding>() == 16 && align_of::<Encoding>() <= 8);
 
 /// Where everything is in an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,6 +130,11 @@ impl Shape {
     /// A multiple of eight.
     #[inline]
     fn body_at(self) -> usize {
+        self.encoding_at() + if self.form & COMPRESSED != 0 { size_of::<Encoding>() } else { 0 }
+    }
+
+    #[inline]
+    fn encoding_at(self) -> usize {
         self.long_key_at() + if self.form & LONG_KEY != 0 { 8 } else { 0 }
     }
 
@@ -144,7 +163,7 @@ impl Shape {
 /// A value, borrowed.
 pub(crate) enum ValueRef<'a> {
     /// A string.
-    String(&'a [u8]),
+    String(StringRef<'a>),
     /// A collection.
     Object(&'a Object),
     /// A JSON document or a Bloom filter.
@@ -216,6 +235,16 @@ impl Entry {
 
     #[inline]
     fn build(key: &[u8], body: Body<'_>, deadline: Option<Timestamp>) -> Self {
+        Self::build_encoded(key, body, deadline, None)
+    }
+
+    #[inline]
+    fn build_encoded(
+        key: &[u8],
+        body: Body<'_>,
+        deadline: Option<Timestamp>,
+        encoding: Option<Encoding>,
+    ) -> Self {
         let (body_form, value_len) = match &body {
             Body::Inline(value) => (INLINE, value.len()),
             Body::Outline(_) => (OUTLINE, 0),
@@ -226,7 +255,8 @@ impl Entry {
         let short_key_len = u16::try_from(key.len());
         let deadline_form = if deadline.is_some() { DEADLINE } else { 0 };
         let key_form = if short_key_len.is_err() { LONG_KEY } else { 0 };
-        let shape = Shape { form: body_form | deadline_form | key_form, key_len: key.len(), value_len };
+        let form = body_form | deadline_form | key_form | if encoding.is_some() { COMPRESSED } else { 0 };
+        let shape = Shape { form, key_len: key.len(), value_len };
         let header = Header {
             form: shape.form,
             stamp_low: 0,
@@ -253,6 +283,9 @@ impl Entry {
             }
             if shape.form & LONG_KEY != 0 {
                 entry.at::<usize>(shape.long_key_at()).write(key.len());
+            }
+            if let Some(encoding) = encoding {
+                entry.at::<Encoding>(shape.encoding_at()).write(encoding);
             }
             entry.at::<u8>(shape.key_at()).copy_from_nonoverlapping(key.as_ptr(), key.len());
             match body {
@@ -311,7 +344,7 @@ impl Entry {
         let mut shape = Shape {
             form: header.form,
             key_len: usize::from(header.key_len),
-            value_len: usize::from(header.value_len),
+            value_len: usize::from(header.value_len & LENGTH),
         };
         if shape.form & LONG_KEY != 0 {
             // SAFETY: the form says that the length is there, and it is never changed.
@@ -330,11 +363,12 @@ impl Entry {
     #[inline]
     pub(crate) fn value(&self) -> ValueRef<'_> {
         let shape = self.shape();
+        let string = |stored| ValueRef::String(StringRef { stored, encoding: self.encoding() });
         // SAFETY: the form says which body was written there; it is initialised, and borrowed from the entry.
         unsafe {
             match shape.body() {
-                INLINE => ValueRef::String(slice::from_raw_parts(self.at(shape.value_at()), shape.value_len)),
-                OUTLINE => ValueRef::String(&*self.at::<Text>(shape.body_at())),
+                INLINE => string(slice::from_raw_parts(self.at(shape.value_at()), shape.value_len)),
+                OUTLINE => string(&*self.at::<Text>(shape.body_at())),
                 MODULE => ValueRef::Module(&*self.at::<Module>(shape.body_at())),
                 _ => ValueRef::Object(&*self.at::<Object>(shape.body_at())),
             }
@@ -346,7 +380,7 @@ impl Entry {
         let shape = self.shape();
         let own = shape.layout().size();
         match self.value() {
-            ValueRef::String(text) if shape.body() == OUTLINE => own + text.len(),
+            ValueRef::String(text) if shape.body() == OUTLINE => own + text.stored.len(),
             ValueRef::String(_) => own,
             ValueRef::Object(object) => own + object.memory_bytes(),
             ValueRef::Module(module) => own + module.memory_bytes(),
@@ -366,13 +400,18 @@ impl Entry {
         (shape.body() == MODULE).then(|| unsafe { &mut *self.at::<Module>(shape.body_at()) })
     }
 
-    /// The string, empty if the value is not one.
+    /// Present if the value is a compressed string.
     #[inline]
-    pub(crate) fn string_bytes(&self) -> &[u8] {
-        match self.value() {
-            ValueRef::String(bytes) => bytes,
-            ValueRef::Module(_) | ValueRef::Object(_) => b"",
-        }
+    pub(crate) fn encoding(&self) -> Option<&Encoding> {
+        // SAFETY: the form says that an encoding was written there; it is borrowed from the entry.
+        (self.header().form & COMPRESSED != 0).then(|| unsafe { &*self.at(self.shape().encoding_at()) })
+    }
+
+    #[inline]
+    pub(crate) fn streak_mut(&mut self) -> Option<&mut Streak> {
+        self.encoding()?;
+        // SAFETY: there is an encoding; it is borrowed from the entry, mutably.
+        Some(unsafe { &mut (*self.at::<Encoding>(self.shape().encoding_at())).streak })
     }
 
     /// `None` for a module type.
@@ -423,7 +462,7 @@ impl Entry {
     #[inline]
     pub(crate) fn free_effort(&self) -> usize {
         match self.value() {
-            ValueRef::String(text) => 1 + text.len() / LIKE_AN_ALLOCATION,
+            ValueRef::String(text) => 1 + text.stored.len() / LIKE_AN_ALLOCATION,
             ValueRef::Object(object) => 1 + object.free_effort(),
             ValueRef::Module(module) => 1 + module.free_effort(),
         }
@@ -450,7 +489,7 @@ impl Entry {
     ) -> Option<Self> {
         let shape = self.shape();
         let new = Shape { value_len: value.len(), ..shape };
-        let same_words = shape.has_deadline() == deadline.is_some();
+        let same_words = shape.has_deadline() == deadline.is_some() && shape.form & COMPRESSED == 0;
         if same_words && value.len() <= INLINE_MAX && shape.body() == INLINE && new.layout() == shape.layout()
         {
             self.set_inline_len(value.len());
@@ -489,6 +528,14 @@ impl Entry {
     pub(crate) fn set_stamp(&mut self, Stamp(stamp): Stamp) {
         let header = Header { stamp_low: stamp as u8, stamp_high: (stamp >> 8) as u16, ..self.header() };
         self.write_header(header);
+    }
+
+    /// Records a use.
+    #[inline]
+    pub(crate) fn set_used(&mut self, stamp: Stamp) {
+        self.set_stamp(stamp);
+        let header = self.header();
+        self.write_header(Header { value_len: header.value_len & !COOLING, ..header });
     }
 
     /// Whether it is a hash of which fields had deadlines when it was last noted.
@@ -530,11 +577,12 @@ impl Entry {
 
     /// How long a string that is kept apart from its key can become without being copied; 0 for other values.
     pub(crate) fn capacity(&self) -> usize {
-        self.text().map_or(0, Text::capacity)
+        self.text().map_or(self.as_string().buffer_len(), Text::capacity)
     }
 
     /// Lets such a string become so long without being copied. The pages are not touched before it does.
     pub(crate) fn reserve(&mut self, capacity: usize) {
+        self.decompress();
         if let Some(text) = self.text_mut() {
             text.edit(|bytes, head| bytes.reserve_exact((head + capacity).saturating_sub(bytes.len())));
         }
@@ -545,10 +593,11 @@ impl Entry {
         self.text()?.lend(part)
     }
 
+    /// The text of a long plain string.
     fn text(&self) -> Option<&Text> {
         let shape = self.shape();
         // SAFETY: the form says that a text was written there; it is borrowed from the entry.
-        (shape.body() == OUTLINE).then(|| unsafe { &*self.at::<Text>(shape.body_at()) })
+        (shape.form & (BODY | COMPRESSED) == OUTLINE).then(|| unsafe { &*self.at::<Text>(shape.body_at()) })
     }
 
     fn text_mut(&mut self) -> Option<&mut Text> {
@@ -559,6 +608,7 @@ impl Entry {
 
     /// Writes over a part of the string, which grows as needed, with zeros before `offset`. Does nothing to an object.
     pub(crate) fn write_at(&mut self, offset: usize, bytes: &[u8]) {
+        self.decompress();
         self.overwrite_at(offset, bytes);
         self.set_origin(Origin::Edited);
     }
@@ -603,7 +653,7 @@ impl Entry {
     /// A copy of value and deadline under another key.
     pub(crate) fn copied(&self, key: &[u8]) -> Self {
         let mut copy = match self.value() {
-            ValueRef::String(value) => Self::string(key, value, self.deadline()),
+            ValueRef::String(value) => Self::string(key, &value.bytes(), self.deadline()),
             ValueRef::Object(object) => Self::object(key, object.clone(), self.deadline()),
             ValueRef::Module(module) => Self::module(key, module.clone(), self.deadline()),
         };
@@ -641,14 +691,17 @@ impl Entry {
         // the old entry is forgotten below, and nothing until then unwinds.
         let body = unsafe {
             match shape.body() {
-                INLINE => Body::Inline(self.string_bytes()),
+                INLINE => Body::Inline(self.as_string().stored),
                 OUTLINE => Body::Outline(self.at::<Text>(shape.body_at()).read()),
                 MODULE => Body::Module(self.at::<Module>(shape.body_at()).read()),
                 _ => Body::Object(self.at::<Object>(shape.body_at()).read()),
             }
         };
         let origin = self.origin();
-        let new = Self::build(key.unwrap_or(self.key()), body, deadline);
+        // SAFETY: as with the body.
+        let encoding = self.encoding().map(|encoding| unsafe { std::ptr::read(encoding) });
+        let mut new = Self::build_encoded(key.unwrap_or(self.key()), body, deadline, encoding);
+        new.set_heat(self.heat());
         let old = self.replace_keeping_mark(new);
         self.set_origin(origin);
         let layout = shape.layout();
@@ -686,6 +739,10 @@ impl Drop for Entry {
         // SAFETY: the form says which body was written there, and it is dropped once, here. The allocation was made
         // with the layout that follows from its header.
         unsafe {
+            if let Some(encoding) = self.encoding() {
+                encoding.count(self.as_string().stored, -1);
+                self.at::<Encoding>(shape.encoding_at()).drop_in_place();
+            }
             match shape.body() {
                 INLINE => {}
                 OUTLINE => self.at::<Text>(shape.body_at()).drop_in_place(),

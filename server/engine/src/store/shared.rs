@@ -9,6 +9,7 @@ use nuthatch_proto::ids::Timestamp;
 use parking_lot::Mutex;
 
 use crate::store::account::Account;
+use crate::store::compression::Compression;
 use crate::store::entry::Entry;
 use crate::store::occupied::Occupied;
 use crate::store::reclaim::Reclaim;
@@ -26,6 +27,8 @@ pub(crate) const SLICE: usize = if cfg!(test) { 64 } else { 256 * 1024 };
 pub(crate) struct KeyHash {
     function: HashFunction,
     pub(crate) tuned: Tuned,
+    /// Shared with engines that load data for this one.
+    pub(crate) compression: Arc<Compression>,
     pub(crate) reclaim: Reclaim,
     pub(crate) adopter: Mutex<Option<Arc<dyn Adopter>>>,
     pub(crate) occupied: Occupied,
@@ -56,6 +59,7 @@ impl KeyHash {
         Self {
             function: HashFunction(FixedState::with_seed(seed)),
             tuned: Tuned::new(seed),
+            compression: Arc::new(Compression::new(databases)),
             reclaim: Reclaim::default(),
             adopter: Mutex::new(None),
             occupied: Occupied::default(),

@@ -189,7 +189,7 @@ fn renew(cx: &mut Context<'_>, hasher: &KeyHash, db: usize, entry: &mut Entry) {
         Uses::Density => hasher.queues(db).use_adaptive(entry.stamp(), cx.rng),
         Uses::Queue => Standing::used(entry.stamp()),
     };
-    entry.set_stamp(stamp);
+    entry.set_used(stamp);
 }
 
 fn show_hidden_fields(hasher: &KeyHash, entry: &mut Entry) {
@@ -553,7 +553,10 @@ impl SlotData {
             NewDeadline::Keep => before,
             NewDeadline::At(time) => Some(time),
         };
-        if let Some(old) = meter.change(entry, |entry| entry.set_string_in(request, value, after)) {
+        let set = |entry: &mut Entry| entry.set_string_in(request, value, after);
+        if let Some(old) =
+            meter.change(entry, |entry| key.hasher.compression.overwrite(at.db, cx.now, entry, set))
+        {
             key.hasher.reclaim.entry(old);
         }
         self.count_deadline(before, after);
@@ -576,7 +579,10 @@ impl SlotData {
             return;
         };
         let (before, had_fields) = (entry.deadline(), entry.has_field_deadlines());
-        if let Some(old) = meter.change(entry, |entry| entry.set_string(value, deadline)) {
+        let set = |entry: &mut Entry| entry.set_string(value, deadline);
+        if let Some(old) =
+            meter.change(entry, |entry| key.hasher.compression.overwrite(at.db, cx.now, entry, set))
+        {
             key.hasher.reclaim.entry(old);
         }
         self.count_deadline(before, deadline);
@@ -592,6 +598,7 @@ impl SlotData {
         mut entry: Entry,
     ) -> Option<&Entry> {
         let meter = self.meter(key.hasher, at);
+        key.hasher.compression.insert(at.db, &mut entry);
         meter.add(meter.size(&entry));
         entry.set_stamp(match key.hasher.uses(at.db) {
             Uses::Time => Stamp::time(cx.now),
@@ -656,6 +663,20 @@ impl SlotData {
         true
     }
 
+    /// Lets `change` compress or decompress an entry.
+    pub(crate) fn change_encoding(
+        &mut self,
+        hasher: &KeyHash,
+        at: Place,
+        place: table::Place,
+        change: impl FnOnce(&mut Entry),
+    ) {
+        let meter = self.meter(hasher, at);
+        if let Some(entry) = self.table.get_mut(place) {
+            meter.change(entry, change);
+        }
+    }
+
     /// See [`Table::part`].
     pub(crate) fn part(&mut self, at: &mut table::Position) -> Option<table::Part<'_>> {
         self.table.part(at)
@@ -713,6 +734,9 @@ impl SlotData {
     /// Removes everything.
     pub(crate) fn clear(&mut self, hasher: &KeyHash, at: Place) -> Table {
         self.meter(hasher, at).take();
+        if self.gate == Gate::Open && self.len() > 0 {
+            hasher.compression.note_cleared_slot(at.db);
+        }
         if let Some(attention) = &self.attention {
             attention.awaited().for_each(|key| attention.recall(key));
         }

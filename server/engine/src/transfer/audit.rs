@@ -120,7 +120,7 @@ impl Audit {
 
     fn is_small(&self, slots: &Slots<'_>) -> bool {
         let mut entries = slots.iter().flat_map(|(_, slot)| slot.iter());
-        entries.try_fold(self.effort, |left, entry| left.checked_sub(STEP + entry.memory_bytes())).is_some()
+        entries.try_fold(self.effort, |left, entry| left.checked_sub(STEP + entry.plain_bytes())).is_some()
     }
 }
 
@@ -207,7 +207,7 @@ impl Engine {
             None => slots.iter().find(|(place, _)| place.db == db).is_some_and(|(_, slot)| {
                 choice.scan(&mut task, |choice, cursor| {
                     slot.scan(cursor, |entry| {
-                        let (key, bytes) = (entry.key(), entry.memory_bytes());
+                        let (key, bytes) = (entry.key(), entry.plain_bytes());
                         if bytes > audit.effort && key.len() <= NAME_MAX {
                             large.push(Task {
                                 db,

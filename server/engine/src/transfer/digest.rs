@@ -211,7 +211,7 @@ pub(crate) fn of_part(
     let (after, names) = (Position::of_words(names), names.iter().map(Vec::as_slice));
     match entry.value() {
         ValueRef::String(bytes) => {
-            append(bytes.get(first..bytes.len().min(first.saturating_add(count))).map(Digest::of))
+            append(bytes.bytes().get(first..bytes.len().min(first.saturating_add(count))).map(Digest::of))
         }
         ValueRef::Module(module) if module.divisible_bytes() == 0 => append(Some(of_module(module))),
         ValueRef::Module(module) => {
@@ -261,7 +261,7 @@ fn value(entry: &Entry, seen: Seen) -> Option<Digest> {
     }
     let mut digest = Digest::of(entry.type_name().as_bytes());
     match entry.value() {
-        ValueRef::String(bytes) => digest.append(Digest::of(bytes)),
+        ValueRef::String(bytes) => digest.append(Digest::of(&bytes.bytes())),
         ValueRef::Module(module) => digest.append(of_module(module)),
         ValueRef::Object(Object::List(list)) => {
             list.iter().for_each(|element| digest.append(seen.item(element)))

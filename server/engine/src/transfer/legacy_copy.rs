@@ -72,7 +72,7 @@ impl Engine {
         for (place, slot) in &slots {
             let mut piece = Vec::new();
             for entry in slot.iter() {
-                left = left.checked_sub(entry.memory_bytes())?;
+                left = left.checked_sub(entry.plain_bytes())?;
                 file::entry(&mut piece, entry, Default::default(), Version::Ours, TimeShift::ZERO);
                 if piece.len() >= PIECE {
                     take(place.db, std::mem::take(&mut piece));

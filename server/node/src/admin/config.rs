@@ -156,6 +156,8 @@ pub(super) fn apply(node: &Node) {
     node.engine.tune_modules(settings.service.modules);
     node.update_history_time();
     node.freeing.defrag.configure(settings.defrag);
+    node.freeing.compression.configure(&node.config);
+    node.freeing.wake();
     node.pubsub.set_classes(settings.notice_classes);
     if let Some(cluster) = &node.cluster {
         cluster.set_announce(cluster_announce(&settings));

@@ -54,10 +54,11 @@ enum Section {
     Standby,
     Keyspace,
     KeySizes,
+    Compressibility,
 }
 
 /// All sections with their names, in the order they are printed, and whether INFO alone prints them.
-const SECTIONS: [(Section, &str, bool); 19] = [
+const SECTIONS: [(Section, &str, bool); 20] = [
     (Section::Server, "server", true),
     (Section::Tls, "tls", true),
     (Section::Clients, "clients", true),
@@ -77,6 +78,7 @@ const SECTIONS: [(Section, &str, bool); 19] = [
     (Section::Standby, "standby", true),
     (Section::Keyspace, "keyspace", true),
     (Section::KeySizes, "keysizes", false),
+    (Section::Compressibility, "compressibility", false),
 ];
 
 /// The sections that the arguments name, in the order of printing.
@@ -84,8 +86,10 @@ fn wanted(names: Args<'_>) -> Vec<Section> {
     let asked = |wanted: &str| names.iter().any(|name| name.eq_ignore_ascii_case(wanted.as_bytes()));
     let all = asked("all") || asked("everything");
     let usual = names.is_empty() || asked("default");
-    let is_wanted =
-        |&(_, name, by_default): &(Section, &str, bool)| all || (usual && by_default) || asked(name);
+    // An estimate trains a dictionary, which is too much work for every scrape.
+    let is_wanted = |&(section, name, by_default): &(Section, &str, bool)| {
+        (all && section != Section::Compressibility) || (usual && by_default) || asked(name)
+    };
     SECTIONS.iter().filter(|row| is_wanted(row)).map(|&(section, ..)| section).collect()
 }
 
@@ -155,6 +159,7 @@ fn page(source: &Source<'_>, sections: impl IntoIterator<Item = Section>) -> Pag
             Section::Cluster => state::cluster(&mut page, source),
             Section::Standby => standby::standby(&mut page, source),
             Section::Keyspace => state::keyspace(&mut page, source),
+            Section::Compressibility => memory::compressibility(&mut page, source),
             Section::KeySizes => memory::key_sizes(&mut page, source),
         }
     }

@@ -10,11 +10,13 @@
 //! With rules per database, a writer first keeps its own database within its limit. A full node then evicts from the database
 //! that is furthest above its reservation. Unused reservations are lent only to databases that evict, which can give them back.
 //!
+//! Nothing is evicted or refused while [compression](crate::sys::compression) can free memory.
+//!
 //! Not here: which keys go ([`nuthatch_engine::Eviction`]), and what is used ([`memory`]).
 
 use std::mem;
 
-use nuthatch_engine::internal::{destination_database, evict};
+use nuthatch_engine::internal::{Demand, destination_database, evict};
 use nuthatch_engine::{Chart, Engine, Evicted};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
@@ -60,12 +62,40 @@ pub(super) fn make_room(
         if !may_evict(env, session) {
             return check_room(&env.thread.node, side, db);
         }
-        side.trim_database(env.thread, env.now, db, share(args))?;
-        if !side.trim_node(env.thread, env.now, share(args)) && !side.is_within_reservation(engine, db) {
+        let node = &env.thread.node;
+        if side.is_above_limit(engine, db) && !defers_to_compression(node, side, Some(db), args) {
+            side.trim_database(env.thread, env.now, db, share(args))?;
+        }
+        if memory::is_over_limit(&side.settings)
+            && !defers_to_compression(node, side, None, args)
+            && !side.trim_node(env.thread, env.now, share(args))
+            && !side.is_within_reservation(engine, db)
+        {
             return Err(Full::Node);
         }
     }
     side.check_reservations(engine, db)
+}
+
+/// Whether a write may exceed the limit of a database or the node, because compression is about to free memory.
+fn defers_to_compression(node: &Node, side: &EngineSide, db: Option<usize>, args: Args<'_>) -> bool {
+    if !node.engine.compresses() {
+        return false;
+    }
+    let restores = args.at(0).get(..7).is_some_and(|name| name.eq_ignore_ascii_case(b"RESTORE"));
+    let is_pending = || {
+        let is_pending = node.engine.can_compress(db, if restores { Demand::Load } else { Demand::Write });
+        if is_pending {
+            node.freeing.wake();
+        }
+        is_pending
+    };
+    let defers = is_pending();
+    if defers {
+        let limit = db.map_or(side.settings.maxmemory, |db| side.memory_rules.databases[db].limit);
+        node.freeing.compression.throttle(limit, is_pending);
+    }
+    defers
 }
 
 /// What a replica has is its primary's to decide; and nothing else may change beside a script or within a transaction.
@@ -85,12 +115,16 @@ pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<()
     let may_grow = match side.memory_rules.databases.get(db) {
         None => side.memory_rules.policy(None).is_some(),
         Some(_) if side.sees_expired || engine.is_passive() || engine.is_frozen() => return Ok(()),
-        Some(_) if side.memory_rules.policy(Some(db)).is_none() && side.is_above_limit(engine, db) => {
+        Some(_)
+            if side.memory_rules.policy(Some(db)).is_none()
+                && side.is_above_limit(engine, db)
+                && !engine.can_compress(Some(db), Demand::Write) =>
+        {
             return Err(Full::Database(db));
         }
         Some(_) => side.is_within_reservation(engine, db) || side.borrowers(engine).next().is_some(),
     };
-    if !may_grow && memory::is_over_limit(&side.settings) {
+    if !may_grow && memory::is_over_limit(&side.settings) && !engine.can_compress(None, Demand::Write) {
         return Err(Full::Node);
     }
     side.check_reservations(engine, db)

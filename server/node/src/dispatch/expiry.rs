@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nuthatch_engine::internal::Demand;
 use nuthatch_proto::ids::Timestamp;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -138,8 +139,10 @@ fn evict_some(thread: &Thread) -> bool {
         rules.policy(Some(*db)).is_some()
             && own.limit > 0
             && thread.node.engine.memory_exceeds(*db, own.limit)
+            && !thread.node.engine.can_compress(Some(*db), Demand::Load)
     });
-    let is_due = || memory::is_over_limit(&settings) || over_limit.clone().next().is_some();
+    let is_over = || memory::is_over_limit(&settings) && !thread.node.engine.can_compress(None, Demand::Load);
+    let is_due = || is_over() || over_limit.clone().next().is_some();
     if !settings.service.evicts || !is_due() || thread.node.role.is_replica() {
         memory::note_exhausted(false);
         return false;
@@ -148,10 +151,11 @@ fn evict_some(thread: &Thread) -> bool {
         let removed = |side: &EngineSide| side.stats.evicted_keys + side.stats.expired_keys;
         let before = removed(side);
         over_limit.clone().for_each(|(db, _)| _ = side.trim_database(thread, clock::now(), db, EVICT_BUDGET));
-        side.trim_node(thread, clock::now(), EVICT_BUDGET);
+        if is_over() {
+            side.trim_node(thread, clock::now(), EVICT_BUDGET);
+        }
         removed(side) > before
     });
-    let is_over = memory::is_over_limit(&settings);
-    memory::note_exhausted(is_over && removed == Some(false) && thread.node.engine.lazyfree().pending == 0);
+    memory::note_exhausted(is_over() && removed == Some(false) && thread.node.engine.lazyfree().pending == 0);
     is_due() && removed == Some(true)
 }

@@ -138,6 +138,7 @@ impl Inspector {
             keys: census.as_ref().map(|census| census.databases.iter().map(|db| db.keys as u64).sum()),
             memory: memory::used(),
             max_memory: node.config.settings().maxmemory,
+            compression_saved: node.engine.compression_stats().saved_bytes(),
             failovers: self.failovers.recent(),
             ..NodeReport::default()
         };

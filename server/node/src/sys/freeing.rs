@@ -6,7 +6,7 @@
 //! needs the same queue for a moment, and then has the allocator give the memory back to the kernel here, and not on the
 //! thread that happens to ask for memory next.
 //!
-//! It also runs [defragmentation](super::defrag).
+//! It also runs [defragmentation](super::defrag) and [`compression`].
 //!
 //! The thread lives as long as its handle, and ends after the piece at hand.
 
@@ -16,12 +16,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, Builder, Thread};
 use std::time::Duration;
 
-use nuthatch_config::DefragSettings;
+use nuthatch_config::Config;
 use nuthatch_engine::Engine;
+use nuthatch_engine::internal::Compressor;
 
 use super::defrag::{Control, Scheduler};
 use super::full_memory::FullMemory;
-use super::{allocator, clock};
+use super::{allocator, clock, compression};
 
 /// How many allocations it frees at once.
 const PIECE: usize = 512;
@@ -45,14 +46,18 @@ pub(crate) struct Freeing {
     ended: Arc<AtomicBool>,
     slots_move: Arc<AtomicBool>,
     pub(crate) defrag: Control,
+    pub(crate) compression: Arc<compression::Control>,
 }
 
 impl Freeing {
     /// Starts the thread.
-    pub(crate) fn start(engine: Arc<Engine>, defrag: DefragSettings) -> io::Result<Self> {
+    pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> io::Result<Self> {
         allocator::give_back_only_when_told();
         allocator::share_sparse_pages();
-        let defrag = Control::new(defrag);
+        let defrag = Control::new(config.settings().defrag);
+        let compression = Arc::new(compression::Control::new(config));
+        let compressing = Arc::clone(&compression);
+        let mut compressor = Compressor::default();
         let mut scheduler = Scheduler::new(defrag.clone());
         let ended = Arc::new(AtomicBool::new(false));
         let slots_move = Arc::new(AtomicBool::new(false));
@@ -73,10 +78,11 @@ impl Freeing {
                     }
                     looked = clock::monotonic();
                 }
-                thread::park_timeout(scheduler.run(&engine).unwrap_or(LOOK_EVERY));
+                let pauses = [compressing.run(&engine, &mut compressor), scheduler.run(&engine)];
+                thread::park_timeout(pauses.into_iter().flatten().min().unwrap_or(LOOK_EVERY));
             }
         })?;
-        Ok(Self { thread: handle.thread().clone(), ended, slots_move, defrag })
+        Ok(Self { thread: handle.thread().clone(), ended, slots_move, defrag, compression })
     }
 
     /// While slots move no huge pages are made: all threads may wait for that, and clients of other nodes for this one's vote.

@@ -7,6 +7,7 @@
 //! Source: Redis documentation, "BITOP"; the last four operations are those of Redis 8.2.
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
+use smallvec::SmallVec;
 
 use crate::base::notice::Classes;
 use crate::command::allocation::admit;
@@ -14,7 +15,7 @@ use crate::command::args::is;
 use crate::command::{CommandError, Handled};
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
-use crate::store::entry::ValueRef;
+use crate::store::entry::{StringRef, ValueRef};
 
 /// How much of the result is made at once.
 const BLOCK: usize = 4096;
@@ -138,9 +139,9 @@ pub(crate) fn is_old_operation(word: &[u8]) -> bool {
 }
 
 /// The string that a value must be; an empty one if there is no value.
-fn string(value: Option<ValueRef<'_>>) -> Result<&[u8], CommandError> {
+fn string(value: Option<ValueRef<'_>>) -> Result<StringRef<'_>, CommandError> {
     match value {
-        None => Ok(&[]),
+        None => Ok(StringRef::default()),
         Some(ValueRef::String(string)) => Ok(string),
         Some(ValueRef::Object(_) | ValueRef::Module(_)) => Err(CommandError::WrongType),
     }
@@ -156,8 +157,10 @@ pub(in crate::command) fn bitop(
     operation.check(sources.len())?;
     let result = {
         let strings = slots.read_many(cx, sources.iter(), string)?;
-        admit(cx, strings.iter().map(|string| string.len()).max().unwrap_or(0))?;
-        operation.result(&strings)
+        let buffers: usize = strings.iter().map(|string| string.buffer_len()).sum();
+        admit(cx, buffers + strings.iter().map(|string| string.len()).max().unwrap_or(0))?;
+        let plain: SmallVec<[_; 8]> = strings.iter().map(|string| string.bytes()).collect();
+        operation.result(&plain.iter().map(|bytes| &**bytes).collect::<SmallVec<[_; 8]>>())
     };
     reply.count(result.len());
     if !result.is_empty() {

@@ -17,7 +17,7 @@ pub(in crate::command) fn bitcount(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     // As in Redis, nobody reads the range of a string that is not there.
-    let count = match slots.string(cx, args.at(1))? {
+    let count = match slots.string(cx, args.at(1))?.as_deref() {
         None => 0,
         Some(string) => counted(string, args.skip(2))?,
     };

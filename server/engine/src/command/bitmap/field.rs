@@ -139,7 +139,7 @@ fn look(
     operations: &[Operation],
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let string = slots.string(cx, key)?.unwrap_or_default();
+    let string = &*slots.string(cx, key)?.unwrap_or_default();
     reply.array(operations.len());
     operations.iter().for_each(|one| reply.integer(one.form.read(string, one.offset)));
     Ok(())

@@ -24,7 +24,7 @@ pub(in crate::command) fn bitpos(
         1 => true,
         _ => return Err(CommandError::Other("ERR The bit argument must be 1 or 0.")),
     };
-    let position = match slots.string(cx, args.at(1))? {
+    let position = match slots.string(cx, args.at(1))?.as_deref() {
         // Zeros without end, of which nobody reads a range.
         None => (!wanted).then_some(0),
         Some(string) => position(string, wanted, args.skip(3))?,

@@ -61,7 +61,7 @@ impl<'a> Pattern<'a> {
         let (before, behind) = self.around?;
         let key = [before, element, behind].concat();
         match (slots.read_entry(cx, &key).map(Entry::value)?, self.field) {
-            (ValueRef::String(text), None) => Some(text.to_vec()),
+            (ValueRef::String(text), None) => Some(text.bytes().to_vec()),
             (ValueRef::Object(Object::Hash(hash)), Some(field)) => hash.get(field).map(Item::to_vec),
             (ValueRef::String(_), Some(_)) | (ValueRef::Object(_) | ValueRef::Module(_), _) => None,
         }

@@ -196,7 +196,7 @@ fn restored(version: Version) -> String {
     let mut primary = Primary::new();
     let (engine, mut cx) = primary.bench.parts();
     let payload = crate::format::rdb::dump(
-        crate::store::entry::ValueRef::String(b"some text"),
+        crate::store::entry::ValueRef::String(crate::store::entry::StringRef::plain(b"some text")),
         version,
         crate::TimeShift::ZERO,
     );

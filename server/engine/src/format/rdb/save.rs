@@ -68,7 +68,7 @@ pub(super) fn value(
     match value {
         ValueRef::String(bytes) => {
             begin(out, kind::STRING);
-            string(out, bytes);
+            string(out, &bytes.bytes());
         }
         ValueRef::Module(value) => {
             begin(out, kind::MODULE);

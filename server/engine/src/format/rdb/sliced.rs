@@ -182,6 +182,7 @@ impl Sliced {
         let enough = out.len() + slice;
         match (entry.value(), position) {
             (ValueRef::String(bytes), Position::String { offset }) => {
+                let bytes = bytes.bytes();
                 let part = bytes.get(*offset..*offset + slice.min(*left)).unwrap_or_default();
                 out.extend_from_slice(part);
                 (*offset, *left, is_at_end) = (*offset + part.len(), *left - part.len(), part.is_empty());

@@ -140,19 +140,20 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
 
     pub(super) fn write_at(&mut self, key: &[u8], offset: usize, bytes: &[u8]) -> Applied {
         let longest = self.longest_string();
-        let meter = self.slot.meter(self.engine.hash(), self.place);
-        let entry = self.string(key)?;
-        if offset.checked_add(bytes.len()).is_none_or(|end| end > longest) {
-            return Err(Divergence::BadValue);
-        }
-        meter.change(entry, |entry| entry.write_at(offset, bytes));
+        let fits = offset.checked_add(bytes.len()).is_some_and(|end| end <= longest);
+        self.edit_string(key, |entry| {
+            fits.then(|| entry.write_at(offset, bytes)).ok_or(Divergence::BadValue)
+        })?;
         self.touch(key);
         Ok(())
     }
 
     pub(super) fn reserve(&mut self, key: &[u8], capacity: usize) -> Applied {
         let capacity = capacity.min(self.longest_string());
-        self.string(key).map(|entry| entry.reserve(capacity))
+        self.edit_string(key, |entry| {
+            entry.reserve(capacity);
+            Ok(())
+        })
     }
 
     pub(super) fn set_used(&mut self, key: &[u8], used: Used) {
@@ -169,10 +170,14 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         self.engine.hash().tuned.string_max().max(Tuning::default().string_max)
     }
 
-    fn string(&mut self, key: &[u8]) -> Result<&mut Entry, Divergence> {
+    fn edit_string(&mut self, key: &[u8], change: impl FnOnce(&mut Entry) -> Applied) -> Applied {
         let hashed = self.hashed(key);
+        let meter = self.slot.meter(hashed.hasher, self.place);
         let entry = self.slot.stored(self.cx, hashed, self.place).ok_or(Divergence::NoKey)?;
-        if entry.kind() == Some(Kind::String) { Ok(entry) } else { Err(Divergence::OtherType) }
+        if entry.kind() != Some(Kind::String) {
+            return Err(Divergence::OtherType);
+        }
+        meter.change(entry, |entry| hashed.hasher.compression.edit(self.place.db, entry, change))
     }
 
     pub(super) fn put(&mut self, key: &[u8], object: Object, deadline: Option<Timestamp>) -> Applied {
@@ -353,6 +358,7 @@ pub(super) fn swap_locked(
     for (place, slot) in [(here, left), (there, right)] {
         slot.touch_live(engine.hash(), cx.now);
         engine.push_hints(cx, place, slot);
+        engine.hash().compression.reset(place.db);
     }
     engine.tell_observer(|observer| observer.slot_changed(here.slot));
     Ok(())

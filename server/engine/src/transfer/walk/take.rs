@@ -117,7 +117,7 @@ impl Engine {
         let mut taken =
             Taken { place, key, enough, records: out, order: &walk.order, begin: 0, long: Vec::new() };
         let to = match entry.value() {
-            ValueRef::String(bytes) => taken.bytes(bytes, entry.capacity(), large.sent),
+            ValueRef::String(bytes) => taken.bytes(&bytes.bytes(), entry.capacity(), large.sent),
             ValueRef::Object(object) => taken.part(object, large.sent, &mut large.position),
             ValueRef::Module(module) => Some(taken.module(module, large.sent)),
         };
@@ -130,6 +130,8 @@ impl Engine {
 /// Whether a value is sent in pieces. A collection in a compact form is not, since it has no order to go by.
 fn is_large(entry: &Entry, piece: usize) -> bool {
     match entry.value() {
+        // Each piece would decompress all of it, and the receiver would keep it plain.
+        ValueRef::String(_) if entry.encoding().is_some() => false,
         ValueRef::String(bytes) => bytes.len() > piece,
         ValueRef::Module(module) => module.divisible_bytes() > piece,
         ValueRef::Object(object) => {
@@ -142,8 +144,9 @@ fn is_large(entry: &Entry, piece: usize) -> bool {
 /// Appends all of a key; whether that is no longer than a record may be.
 fn whole(records: &mut Vec<u8>, place: Place, entry: &Entry, used: Used) -> bool {
     let (key, deadline) = (entry.key(), entry.deadline());
+    let string = entry.as_string().bytes();
     let effect = match entry.value() {
-        ValueRef::String(value) => Effect::Set { key, value, deadline },
+        ValueRef::String(_) => Effect::Set { key, value: &string, deadline },
         ValueRef::Object(object) => Effect::SetObject { key, object, deadline },
         ValueRef::Module(module) => {
             let bytes = rdb::module::encode(module);

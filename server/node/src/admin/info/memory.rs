@@ -79,6 +79,22 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
         ("lazyfree_pending_objects", &lazyfree.pending),
         ("lazyfreed_objects", &lazyfree.freed),
     ]);
+    let compressed = source.node.engine.compression_stats();
+    page.fields(&[
+        ("value_compression", &if source.node.engine.compresses() { "yes" } else { "no" }),
+        ("compressed_values", &compressed.values),
+        ("compressed_plain_bytes", &compressed.plain_bytes),
+        ("compression_saved_bytes", &compressed.saved_bytes()),
+        ("compression_dictionaries", &compressed.dictionaries),
+    ]);
+}
+
+pub(super) fn compressibility(page: &mut Page, source: &Source<'_>) {
+    page.section("Compressibility");
+    let estimate = source.node.freeing.compression.estimate();
+    source.node.freeing.wake();
+    page.field("compression_estimate_pending", u8::from(estimate.is_none()));
+    page.field("compression_estimated_saving_bytes", estimate.unwrap_or(0));
 }
 
 /// What scripts take, and functions, which share their interpreters.

@@ -19,7 +19,7 @@ use crate::clients::channel_state::{self, ChannelState};
 pub(crate) const SHARD: &[u8] = b"shard";
 pub(crate) const ENTRY: &[u8] = b"entry";
 
-const OF_SHARDS: [Section; 10] = [
+const OF_SHARDS: [Section; 11] = [
     Section::Clients,
     Section::Memory,
     Section::Stats,
@@ -30,6 +30,7 @@ const OF_SHARDS: [Section; 10] = [
     Section::DatabaseStats,
     Section::Keyspace,
     Section::KeySizes,
+    Section::Compressibility,
 ];
 const OF_ENTRY_NODES: [Section; 3] = [Section::Clients, Section::Stats, Section::UserStats];
 

@@ -178,6 +178,7 @@ fn status(report: &NodeReport) -> Value {
         "keys": report.keys,
         "memory_bytes": report.memory,
         "max_memory_bytes": report.max_memory,
+        "compression_saved_bytes": report.compression_saved,
     })
 }
 

@@ -77,6 +77,8 @@ export function showPlots(cluster, history) {
   const ratio = hits.map((hit, index) => hit / (hit + misses[index]));
   const limits = cluster.shards.flatMap((shard) => shard.nodes).map((node) => node.status?.max_memory_bytes);
   const limit = limits.every(Boolean) ? `of ${bytes(sum(limits))}` : 'with replicas';
+  const saved = sum(cluster.shards.flatMap((shard) => shard.nodes).map((node) => node.status?.compression_saved_bytes ?? 0));
+  const saving = saved > 0 ? `, ${bytes(saved)} saved by compression` : '';
   const plots = {
     throughput: { series: stacked('commands'), format: count, headline: (at) => [count(commands[at]), 'commands/s'] },
     latency: {
@@ -90,7 +92,7 @@ export function showPlots(cluster, history) {
       top: 1,
       headline: (at) => (Number.isNaN(ratio[at]) ? ['–', 'no lookups'] : [percent(ratio[at]), `${count(misses[at])} misses/s`]),
     },
-    memory: { series: stacked('memory_bytes'), format: bytes, base: 1024, headline: (at) => [bytes(memory[at]), limit] },
+    memory: { series: stacked('memory_bytes'), format: bytes, base: 1024, headline: (at) => [bytes(memory[at]), limit + saving] },
   };
   const times = seconds.map(({ time }) => time);
   redraw = () => Object.entries(plots).forEach(([id, plot]) => draw(document.getElementById(id), plot, times, cluster.failovers));

@@ -31,6 +31,13 @@ pub(super) fn write(out: &mut Exposition, inspector: &Inspector) {
     for (role, certificate) in node.tls.certificates() {
         certificate.iter().for_each(|one| certificates.sample(&[("role", role)], one.expires_in()));
     }
+    let compressed = node.engine.compression_stats();
+    out.gauge("nuthatch_compressed_values", "Strings that are compressed in memory.", compressed.values);
+    out.gauge(
+        "nuthatch_compression_saved_bytes",
+        "The memory that compression saves.",
+        compressed.saved_bytes(),
+    );
     databases(out, &inspect::databases(node));
     let Some(cluster) = &node.cluster else { return };
     let view = cluster.view();

@@ -41,11 +41,14 @@ use crate::cluster::replication::driver::{Core, Shares, grown, now, step};
 use crate::cluster::replication::{recovery, wire};
 use crate::sys::failpoints::Place;
 use crate::sys::mutation::is_broken;
-use crate::sys::{clock, memory};
+use crate::sys::{clock, compression, memory};
 use crate::telemetry::totals::Total;
 
 /// How long to wait before slots are emptied that cannot be now.
 const PAUSE: Duration = Duration::from_millis(2);
+
+/// How long records wait for compression to free memory, in milliseconds. The source must see progress.
+const COMPRESSION_WAIT_MS: u64 = 1_000;
 
 /// How often the source hears from a target that waits for its disks, and for how long at most, in milliseconds.
 const KEEPALIVE_MS: u64 = 1_000;
@@ -197,6 +200,12 @@ fn sync_log(core: &Shares) {
 async fn take(core: &Shares, id: MigrationId, frame: Frame) {
     match frame {
         Frame::Records(records) => {
+            let began = now();
+            while core.borrow().awaits_compression(records.records.len())
+                && now().since(began) < COMPRESSION_WAIT_MS
+            {
+                sleep(PAUSE).await;
+            }
             let takes = {
                 let core = &mut *core.borrow_mut();
                 let Some(incoming) = core.migrations.incoming.get_mut(&id) else { return };
@@ -274,7 +283,11 @@ impl Core {
     }
 
     fn lacks_room(&self, bytes: usize) -> bool {
-        self.excess(bytes) > 0 || memory::is_exhausted()
+        self.excess(bytes) > 0 && !compression::free_for_migration(&self.engine) || memory::is_exhausted()
+    }
+
+    fn awaits_compression(&self, bytes: usize) -> bool {
+        self.excess(bytes) > 0 && compression::free_for_migration(&self.engine)
     }
 
     /// Keeps clients from paying for what is about to be applied. Answers how much is used now.

@@ -117,7 +117,8 @@ impl Staging {
             }
             let sizes = self.sizes.entry(slot).or_default();
             sizes.new += part.map_or(0, |part| part.values);
-            let least = sizes.new / ESTIMATE_SLACK;
+            // Records say nothing about the size of compressed values.
+            let least = if primary.engine.compresses() { 0 } else { sizes.new / ESTIMATE_SLACK };
             let mut old = || *sizes.old.get_or_insert_with(|| primary.engine.slot_memory(slot));
             if least > limit.0 && least > old() {
                 return Admission::Pause;

@@ -84,6 +84,17 @@ impl RdbKey<'_> {
         Ok(KEY_OVERHEAD + self.key.len() + value)
     }
 
+    /// The result of [`Self::validate`] for a node that compresses values, where a string may shrink to almost nothing.
+    #[doc(hidden)]
+    pub fn least_compressed(&self, memory: usize) -> usize {
+        const COMPRESSED_MIN: usize = 40;
+        if self.type_code() == rdb::kind::STRING {
+            memory.min(self.key.len() + COMPRESSED_MIN)
+        } else {
+            memory
+        }
+    }
+
     pub(crate) fn decode(&self, limits: &Limits) -> Result<Value, LoadError> {
         rdb::load::value(self.value, limits).map_err(|Malformed| match TypeId::of_value(self.value) {
             // Its fields were well-formed, so reading the file again would not help.

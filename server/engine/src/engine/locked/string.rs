@@ -1,0 +1,113 @@
+//! How commands read and edit strings, which may be compressed.
+
+use super::{LockedSlots, count_lookup, tell_miss};
+use crate::base::error::CommandError;
+use crate::store::account::Meter;
+use crate::store::compression::Compression;
+use crate::store::context::Context;
+use crate::store::effect::Effect;
+use crate::store::entry::{Entry, Origin, Plain};
+use crate::store::slot::Place;
+use crate::value::Kind;
+
+/// A string that is in the store, to change it.
+pub(crate) struct StringMut<'s> {
+    key: &'s [u8],
+    entry: &'s mut Entry,
+    meter: Meter<'s>,
+    compression: &'s Compression,
+    place: Place,
+}
+
+impl StringMut<'_> {
+    #[inline]
+    fn edit<R>(&mut self, change: impl FnOnce(&mut Entry) -> R) -> R {
+        self.meter.change(self.entry, |entry| self.compression.edit(self.place.db, entry, change))
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&self) -> &[u8] {
+        self.entry.string_bytes()
+    }
+
+    /// How long a large string can become without being reallocated.
+    pub(crate) fn capacity(&self) -> usize {
+        self.entry.capacity()
+    }
+
+    /// Replaces the string; it keeps its deadline.
+    #[inline]
+    pub(crate) fn replace(&mut self, cx: &Context<'_>, value: &[u8]) {
+        let deadline = self.entry.deadline();
+        self.edit(|entry| entry.set_string(value, deadline));
+        self.place.emit(cx, Effect::Set { key: self.key, value, deadline });
+    }
+
+    /// Says how the string came to be, if it was not given whole.
+    pub(crate) fn set_origin(&mut self, origin: Origin) {
+        self.entry.set_origin(origin);
+    }
+
+    /// Writes over a part of the string, which grows as needed, with zeros before `offset`.
+    pub(crate) fn write_at(&mut self, cx: &Context<'_>, offset: usize, bytes: &[u8]) {
+        self.edit(|entry| entry.write_at(offset, bytes));
+        self.place.emit(cx, Effect::SetRange { key: self.key, offset, bytes });
+    }
+}
+
+impl LockedSlots<'_> {
+    /// The entry of the string at a key, to read its bytes.
+    #[inline]
+    pub(crate) fn string_entry(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: &[u8],
+    ) -> Result<Option<&Entry>, CommandError> {
+        let hashed = self.hashed(key);
+        let (at, slot) = self.at(self.db, key);
+        let meter = slot.meter(hashed.hasher, at);
+        let Some(entry) = slot.live(cx, hashed, at) else {
+            tell_miss(cx, meter, at, key);
+            return Ok(None);
+        };
+        count_lookup(cx, meter, true);
+        if entry.encoding().is_some() && !cx.no_touch {
+            meter.change(entry, |entry| hashed.hasher.compression.read(at.db, cx.now, entry));
+        }
+        if entry.kind() == Some(Kind::String) { Ok(Some(entry)) } else { Err(CommandError::WrongType) }
+    }
+
+    /// The string at a key, for a read.
+    #[inline]
+    pub(crate) fn string(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: &[u8],
+    ) -> Result<Option<Plain<'_>>, CommandError> {
+        Ok(self.string_entry(cx, key)?.map(|entry| entry.as_string().bytes()))
+    }
+
+    /// The string at a key, to change it.
+    #[inline]
+    pub(crate) fn string_mut<'s>(
+        &'s mut self,
+        cx: &mut Context<'_>,
+        key: &'s [u8],
+    ) -> Result<Option<StringMut<'s>>, CommandError> {
+        let hashed = self.hashed(key);
+        let (place, slot) = self.at(self.db, key);
+        let meter = slot.meter(hashed.hasher, place);
+        match slot.live(cx, hashed, place) {
+            None => Ok(None),
+            Some(entry) if entry.kind() == Some(Kind::String) => {
+                let mut string =
+                    StringMut { key, entry, meter, compression: &hashed.hasher.compression, place };
+                if string.entry.encoding().is_some() {
+                    string.edit(Entry::decompress);
+                }
+                Ok(Some(string))
+            }
+            Some(_) => Err(CommandError::WrongType),
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Which strings commands and records compress, and the state that they share with the background sweep.
+//!
+//! A new value is compressed as it is stored, so every way of loading data compresses it. A value turns plain when it is edited, or
+//! when it is hot and the sweep has granted memory for that. The sweep compresses it again once it has cooled.
+//!
+//! The counters are estimates that decide only when work is done, so relaxed updates suffice.
+
+use std::cell::Cell;
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+
+use nuthatch_proto::ids::Timestamp;
+use parking_lot::RwLock;
+
+use super::codec::{Encoder, Totals};
+use super::entry::{Entry, Heat, Streak};
+
+/// Shorter strings gain nothing, and longer ones would hold their slot's lock for milliseconds on each read.
+pub(crate) const LENGTHS: RangeInclusive<usize> = 64..=1 << 20;
+
+/// After so many values of a similar length did not shrink, only one in [`PROBE_EVERY`] is tried.
+const FAILURES_MAX: u8 = 64;
+const PROBE_EVERY: u64 = 127;
+
+/// As [`Signals::written`], makes training due whatever the size of the database.
+pub(crate) const UNKNOWN: u64 = 1 << 62;
+
+pub(crate) struct Compression {
+    pub(crate) is_on: AtomicBool,
+    databases: Box<[OnceLock<Box<Database>>]>,
+}
+
+/// The compression state of one database. Sizes are plain bytes.
+pub(crate) struct Database {
+    pub(crate) totals: Arc<Totals>,
+    pub(crate) untrained: Arc<Encoder>,
+    /// Locked after any slot.
+    pub(crate) encoder: RwLock<Arc<Encoder>>,
+    pub(crate) signals: Signals,
+    /// By the logarithm of the length.
+    failures: [AtomicU8; 32],
+}
+
+/// What writers and the sweep tell each other.
+#[derive(Default)]
+pub(crate) struct Signals {
+    /// Rises with each [`Database::reset`], which voids training and sweeps in progress.
+    pub(crate) epoch: AtomicU64,
+    /// All strings at the last training, and those written since.
+    pub(crate) size: AtomicU64,
+    pub(crate) written: AtomicU64,
+    /// Plain strings that may shrink, and how much of them does not delay eviction.
+    pub(crate) backlog: AtomicU64,
+    pub(crate) tolerance: AtomicU64,
+    /// How much may be decompressed for being hot.
+    pub(crate) credit: AtomicU64,
+    /// A slot was emptied, as a replica's flush does, so the dictionary must be replaced.
+    pub(crate) is_stale: AtomicBool,
+    /// The sweep is applying a much better dictionary, or has yet to see the values.
+    pub(crate) is_converting: AtomicBool,
+    /// The slower level has not been tried since the last training.
+    pub(crate) can_squeeze: AtomicBool,
+    /// A writer found memory short and nothing to compress.
+    pub(crate) is_full: AtomicBool,
+}
+
+impl Compression {
+    pub(crate) fn new(databases: usize) -> Self {
+        Self { is_on: AtomicBool::new(false), databases: (0..databases).map(|_| OnceLock::new()).collect() }
+    }
+
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Relaxed)
+    }
+
+    pub(crate) fn database(&self, db: usize) -> &Database {
+        self.databases[db].get_or_init(|| {
+            let totals = Arc::default();
+            let untrained = Arc::new(Encoder::untrained(Arc::clone(&totals)));
+            let encoder = RwLock::new(Arc::clone(&untrained));
+            Box::new(Database {
+                totals,
+                untrained,
+                encoder,
+                signals: Signals::default(),
+                failures: Default::default(),
+            })
+        })
+    }
+
+    pub(crate) fn databases(&self) -> impl Iterator<Item = (usize, &Database)> {
+        self.databases.iter().enumerate().filter_map(|(db, state)| Some((db, &**state.get()?)))
+    }
+
+    /// Drops the dictionary of a database whose keys were removed or replaced.
+    pub(crate) fn reset(&self, db: usize) {
+        if self.is_on() {
+            self.database(db).reset();
+        }
+    }
+
+    pub(super) fn note_cleared_slot(&self, db: usize) {
+        if self.is_on() {
+            self.database(db).signals.is_stale.store(true, Relaxed);
+        }
+    }
+
+    /// Encodes the value of a new key.
+    #[inline]
+    pub(super) fn insert(&self, db: usize, entry: &mut Entry) {
+        if self.is_on() {
+            self.store(db, entry, Streak::default());
+        }
+    }
+
+    fn store(&self, db: usize, entry: &mut Entry, streak: Streak) {
+        let len = entry.as_string().len();
+        if LENGTHS.contains(&len) {
+            let database = self.database(db);
+            let values = database.compress(entry, streak);
+            if values > 0 {
+                database.signals.written.fetch_add(values * len as u64, Relaxed);
+            }
+        }
+    }
+
+    /// Counts a read of a compressed string, and decompresses it if it is hot.
+    #[cold]
+    pub(crate) fn read(&self, db: usize, now: Timestamp, entry: &mut Entry) {
+        if entry.streak_mut().is_some_and(|streak| streak.count(now)) && self.take_credit(db, entry) {
+            self.edit(db, entry, Entry::decompress);
+        }
+    }
+
+    /// Lets `set` store a new plain string, and compresses it unless the key is hot.
+    #[inline]
+    pub(super) fn overwrite<R>(
+        &self,
+        db: usize,
+        now: Timestamp,
+        entry: &mut Entry,
+        set: impl FnOnce(&mut Entry) -> R,
+    ) -> R {
+        let before = self.is_on().then(|| (hot_len(entry), entry.streak_mut().copied()));
+        let result = set(entry);
+        if let Some((hot_len, streak)) = before {
+            let mut streak = streak.unwrap_or_default();
+            if hot_len > 0 || streak.count(now) && self.take_credit(db, entry) {
+                self.keep_plain(db, entry, hot_len);
+            } else {
+                self.store(db, entry, streak);
+            }
+        }
+        result
+    }
+
+    /// Lets `change` edit a string. It stays plain, because more edits tend to follow.
+    #[inline]
+    pub(crate) fn edit<R>(&self, db: usize, entry: &mut Entry, change: impl FnOnce(&mut Entry) -> R) -> R {
+        let before = self.is_on().then(|| hot_len(entry));
+        let result = change(entry);
+        if let Some(hot_len) = before {
+            self.keep_plain(db, entry, hot_len);
+        }
+        result
+    }
+
+    /// `counted` bytes of the value are in the backlog already.
+    fn keep_plain(&self, db: usize, entry: &mut Entry, counted: usize) {
+        let len = entry.as_string().len();
+        entry.set_heat(if LENGTHS.contains(&len) { Heat::Hot } else { Heat::Untried });
+        if len > counted && LENGTHS.contains(&len) {
+            self.database(db).signals.backlog.fetch_add((len - counted) as u64, Relaxed);
+        }
+    }
+
+    fn take_credit(&self, db: usize, entry: &Entry) -> bool {
+        let len = entry.as_string().len() as u64;
+        self.database(db).signals.credit.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(len)).is_ok()
+    }
+}
+
+#[inline]
+fn hot_len(entry: &Entry) -> usize {
+    if matches!(entry.heat(), Heat::Hot | Heat::Cooling) { entry.as_string().len() } else { 0 }
+}
+
+impl Database {
+    pub(crate) fn reset(&self) {
+        let mut encoder = self.encoder.write();
+        *encoder = Arc::clone(&self.untrained);
+        self.signals.epoch.fetch_add(1, Relaxed);
+        self.signals.written.store(UNKNOWN, Relaxed);
+        self.signals.is_full.store(false, Relaxed);
+        self.end_backoff();
+    }
+
+    pub(crate) fn end_backoff(&self) {
+        self.failures.iter().for_each(|failures| failures.store(0, Relaxed));
+    }
+
+    /// Each dictionary refers to the totals, as do this state and the untrained encoder.
+    pub(crate) fn dictionaries(&self) -> usize {
+        Arc::strong_count(&self.totals) - 2
+    }
+
+    /// Compresses a string with the current dictionary. Returns for how many values the attempt stands, or 0 without one.
+    pub(crate) fn compress(&self, entry: &mut Entry, streak: Streak) -> u64 {
+        thread_local!(static SKIPPED: Cell<u64> = const { Cell::new(0) });
+        let len = entry.as_string().len();
+        let failures = &self.failures[len.ilog2() as usize];
+        let failed = failures.load(Relaxed);
+        let is_probe = failed >= FAILURES_MAX && entry.encoding().is_none();
+        if is_probe && !SKIPPED.replace(SKIPPED.get() + 1).is_multiple_of(PROBE_EVERY) {
+            entry.set_heat(Heat::Untried);
+            return 0;
+        }
+        let encoder = self.encoder.read();
+        if entry.is_compressed_by(&encoder) {
+            return 0;
+        }
+        if !entry.compress(&encoder, streak) {
+            entry.decompress();
+            entry.set_heat(Heat::Incompressible);
+            failures.store(failed.saturating_add(1), Relaxed);
+        } else if failed > 0 {
+            failures.store(0, Relaxed);
+            // The values that were skipped last may shrink too.
+            self.signals.backlog.fetch_add(u64::from(is_probe) * PROBE_EVERY * len as u64, Relaxed);
+        }
+        if is_probe { PROBE_EVERY } else { 1 }
+    }
+}

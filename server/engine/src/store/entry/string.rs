@@ -1,0 +1,194 @@
+//! Strings in either encoding, plain or compressed, and the changes between the two.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use nuthatch_proto::ids::Timestamp;
+
+use super::{Body, Entry, HEAT_SHIFT, Header, LENGTH, ValueRef};
+use crate::store::codec::{Buffer, Dictionary, Encoder};
+
+/// A compressed value is hot after so many uses, each within [`USE_GAP`] units of 1,024 ms of the last.
+const HOT_USES: u8 = 4;
+const USE_GAP: u16 = 2;
+
+/// Why a plain string is not compressed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Heat {
+    Untried = 0,
+    Incompressible = 1,
+    Hot = 2,
+    /// Hot, but unused since the last sweep. A use clears the highest bit.
+    Cooling = 6,
+}
+
+/// The recent uses of a compressed value.
+#[derive(Default, Clone, Copy)]
+pub(crate) struct Streak {
+    last: u16,
+    uses: u8,
+}
+
+impl Streak {
+    /// Counts a use. Returns whether the value is hot.
+    pub(crate) fn count(&mut self, now: Timestamp) -> bool {
+        let now = (now.0 >> 10) as u16;
+        // Another thread's batch may have a later time.
+        let goes_on = now.wrapping_sub(self.last).cast_signed().unsigned_abs() <= USE_GAP;
+        *self = Self { last: now, uses: if goes_on { self.uses.saturating_add(1) } else { 1 } };
+        self.uses >= HOT_USES
+    }
+}
+
+/// What a compressed string has beside its frame.
+pub(crate) struct Encoding {
+    pub(crate) dictionary: Arc<Dictionary>,
+    len: u32,
+    pub(crate) streak: Streak,
+}
+
+impl Encoding {
+    /// Adds a value to its database's totals, or with a `sign` of -1 removes it.
+    pub(super) fn count(&self, frame: &[u8], sign: i64) {
+        let totals = &self.dictionary.totals;
+        let stored = (frame.len() + size_of::<Self>()) as i64;
+        for (total, amount) in
+            [(&totals.values, 1), (&totals.plain_bytes, self.len.into()), (&totals.stored_bytes, stored)]
+        {
+            total.fetch_add((sign * amount).cast_unsigned(), Relaxed);
+        }
+    }
+}
+
+/// A stored string. Its length is free, but its bytes may have to be decompressed.
+#[derive(Default, Clone, Copy)]
+pub(crate) struct StringRef<'a> {
+    pub(super) stored: &'a [u8],
+    pub(super) encoding: Option<&'a Encoding>,
+}
+
+impl<'a> StringRef<'a> {
+    #[cfg(test)]
+    pub(crate) fn plain(stored: &'a [u8]) -> Self {
+        Self { stored, encoding: None }
+    }
+
+    #[inline]
+    pub(crate) fn len(self) -> usize {
+        self.encoding.map_or(self.stored.len(), |encoding| encoding.len as usize)
+    }
+
+    /// How much memory [`Self::bytes`] takes.
+    pub(crate) fn buffer_len(self) -> usize {
+        self.encoding.map_or(0, |_| self.len())
+    }
+
+    #[inline]
+    pub(crate) fn bytes(self) -> Plain<'a> {
+        match self.encoding {
+            None => Plain::Stored(self.stored),
+            Some(encoding) => Plain::Decompressed(encoding.dictionary.decompress(self.stored, self.len())),
+        }
+    }
+}
+
+/// The bytes of a string.
+pub(crate) enum Plain<'a> {
+    Stored(&'a [u8]),
+    Decompressed(Buffer),
+}
+
+impl Default for Plain<'_> {
+    fn default() -> Self {
+        Self::Stored(&[])
+    }
+}
+
+impl Deref for Plain<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Stored(bytes) => bytes,
+            Self::Decompressed(buffer) => buffer,
+        }
+    }
+}
+
+impl Entry {
+    /// The string, empty if the value is not one.
+    #[inline]
+    pub(crate) fn as_string(&self) -> StringRef<'_> {
+        match self.value() {
+            ValueRef::String(string) => string,
+            ValueRef::Module(_) | ValueRef::Object(_) => StringRef::default(),
+        }
+    }
+
+    /// The same for a string that is known to be plain.
+    #[inline]
+    pub(crate) fn string_bytes(&self) -> &[u8] {
+        assert!(self.encoding().is_none(), "a string is decompressed before it is edited");
+        self.as_string().stored
+    }
+
+    /// About the size of a copy that is not compressed.
+    pub(crate) fn plain_bytes(&self) -> usize {
+        self.memory_bytes().max(self.as_string().len())
+    }
+
+    #[inline]
+    pub(crate) fn heat(&self) -> Heat {
+        match self.header().value_len >> HEAT_SHIFT {
+            0 => Heat::Untried,
+            1 => Heat::Incompressible,
+            2 => Heat::Hot,
+            _ => Heat::Cooling,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn set_heat(&mut self, heat: Heat) {
+        let header = self.header();
+        self.write_header(Header {
+            value_len: header.value_len & LENGTH | (heat as u16) << HEAT_SHIFT,
+            ..header
+        });
+    }
+
+    /// Compresses a string, or compresses it again. Changes nothing and returns false if it does not shrink.
+    pub(crate) fn compress(&mut self, encoder: &Encoder, streak: Streak) -> bool {
+        let string = self.as_string();
+        let Ok(len) = u32::try_from(string.len()) else { return false };
+        let Some(frame) = encoder.compress(&string.bytes(), size_of::<Encoding>()) else { return false };
+        if !self.is_compressed_by(encoder) || frame.len() < string.stored.len() {
+            let encoding = Encoding { dictionary: Arc::clone(&encoder.dictionary), len, streak };
+            encoding.count(&frame, 1);
+            self.reencode(Self::build_encoded(
+                self.key(),
+                Body::string(&frame, None),
+                self.deadline(),
+                Some(encoding),
+            ));
+        }
+        true
+    }
+
+    pub(crate) fn is_compressed_by(&self, encoder: &Encoder) -> bool {
+        self.encoding().is_some_and(|encoding| Arc::ptr_eq(&encoding.dictionary, &encoder.dictionary))
+    }
+
+    pub(crate) fn decompress(&mut self) {
+        if self.encoding().is_some() {
+            let plain = Self::string(self.key(), &self.as_string().bytes(), self.deadline());
+            self.reencode(plain);
+        }
+    }
+
+    fn reencode(&mut self, mut new: Self) {
+        new.set_origin(self.origin());
+        self.replace(new);
+    }
+}

@@ -1,0 +1,123 @@
+//! One pass over a database that compresses cold strings and moves values to the current dictionary.
+//!
+//! It follows SCAN's order, so it meets every key that stays throughout. It includes slots that are still arriving.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use smallvec::SmallVec;
+
+use crate::engine::Engine;
+use crate::store::codec::Encoder;
+use crate::store::compression::{LENGTHS, Signals};
+use crate::store::entry::{Entry, Heat, Streak};
+use crate::store::slot::Place;
+
+/// The effort of a step in bytes to compress, and what a look at a bucket or a key counts as.
+const STEP: usize = 64 * 1024;
+const LOOK: usize = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// Compresses the hot values that were not used since the last such sweep.
+    Cool,
+    /// Also tries the values that did not shrink with an earlier dictionary.
+    Convert,
+    Free,
+}
+
+pub(super) struct Sweep {
+    goal: Goal,
+    slot: usize,
+    cursor: u64,
+    /// The backlog at the start, and the bytes that were left plain for being hot.
+    backlog: u64,
+    kept: u64,
+    /// The bytes of formerly hot values. They count towards the next training, since edits may have made them.
+    compressed: u64,
+    pub(super) keys: u64,
+}
+
+impl Sweep {
+    pub(super) fn new(goal: Goal, signals: &Signals) -> Self {
+        Self {
+            goal,
+            slot: 0,
+            cursor: 0,
+            backlog: signals.backlog.load(Relaxed),
+            kept: 0,
+            compressed: 0,
+            keys: 0,
+        }
+    }
+
+    /// Returns whether more is left. With `dense`, compresses every string again with that.
+    pub(super) fn step(&mut self, engine: &Engine, db: usize, hot_max: u64, dense: Option<&Encoder>) -> bool {
+        let hash = engine.hash();
+        let database = hash.compression.database(db);
+        let current = Arc::clone(&database.encoder.read());
+        let retries = self.goal == Goal::Convert;
+        let is_due = |entry: &Entry| {
+            let is_done =
+                entry.is_compressed_by(&current) || entry.heat() == Heat::Incompressible && !retries;
+            (dense.is_some() || !is_done) && LENGTHS.contains(&entry.as_string().len())
+        };
+        let mut effort = 0;
+        while effort < STEP {
+            let Some(slot) = hash.occupied.from(self.slot).next() else { return false };
+            let place = Place { db, slot };
+            let Some(cell) = engine.existing_slot(place) else { return false };
+            let mut data = cell.lock();
+            let mut due = SmallVec::<[_; 16]>::new();
+            self.cursor = data.scan(if slot.index() == self.slot { self.cursor } else { 0 }, |entry| {
+                self.keys += 1;
+                effort += LOOK;
+                if is_due(entry) {
+                    due.extend(data.locate(hash.of(entry.key()), entry.key()));
+                }
+            });
+            self.slot = slot.index() + usize::from(self.cursor == 0);
+            effort += LOOK;
+            for position in due {
+                data.change_encoding(hash, place, position, |entry| {
+                    let len = entry.as_string().len();
+                    if self.keeps(entry, hot_max) {
+                        return;
+                    }
+                    self.compressed += if entry.heat() == Heat::Cooling || entry.heat() == Heat::Hot {
+                        len as u64
+                    } else {
+                        0
+                    };
+                    match dense {
+                        Some(dense) => _ = entry.compress(dense, Streak::default()),
+                        None if database.compress(entry, Streak::default()) == 0 => return,
+                        None => {}
+                    }
+                    effort += len;
+                });
+            }
+        }
+        true
+    }
+
+    /// Whether a value stays plain for being hot.
+    fn keeps(&mut self, entry: &mut Entry, hot_max: u64) -> bool {
+        let cools = self.goal == Goal::Cool;
+        let kept = self.kept + entry.as_string().len() as u64;
+        let keeps = kept <= hot_max && (entry.heat() == Heat::Hot || entry.heat() == Heat::Cooling && !cools);
+        if keeps {
+            self.kept = kept;
+            if cools {
+                entry.set_heat(Heat::Cooling);
+            }
+        }
+        keeps
+    }
+
+    pub(super) fn finish(&self, signals: &Signals) {
+        signals.written.fetch_add(self.compressed, Relaxed);
+        signals.backlog.fetch_add(self.kept.wrapping_sub(self.backlog), Relaxed);
+        signals.is_converting.store(false, Relaxed);
+    }
+}

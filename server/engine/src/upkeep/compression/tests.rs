@@ -1,0 +1,142 @@
+//! Compression where it meets commands, copies and memory limits.
+
+use super::*;
+use crate::testing::Bench;
+
+const AMPLE: Pressure = Pressure { used: 0, limit: 1 << 30, evicts: true, is_short: false };
+const FULL: Pressure = Pressure { used: 1 << 30, ..AMPLE };
+
+/// Values of one schema share their field names, which only a dictionary can exploit.
+fn record(schema: u64, n: u64) -> String {
+    let mut names = Rng::new(schema);
+    (0..40).map(|field| format!("{:x}={};", names.next_u64(), n * field % 97)).collect()
+}
+
+struct Cache {
+    bench: Bench,
+    compressor: Compressor,
+}
+
+impl Cache {
+    fn new() -> Self {
+        let bench = Bench::new();
+        bench.engine.set_compression(true);
+        Self { bench, compressor: Compressor::default() }
+    }
+
+    fn fill(&mut self, schema: u64) -> CompressionStats {
+        (0..3000).for_each(|n| self.bench.check(&format!("SET {n} {}", record(schema, n)), "+OK"));
+        self.settle(AMPLE)
+    }
+
+    fn settle(&mut self, pressure: Pressure) -> CompressionStats {
+        self.bench.now += 10_000;
+        self.bench.engine.reclaim(usize::MAX);
+        while self.compressor.step(&self.bench.engine, Timestamp(self.bench.now), |_| pressure) {}
+        self.bench.engine.compression_stats()
+    }
+
+    fn read_often(&mut self) -> u64 {
+        (0..5).for_each(|_| self.bench.check("GET 7", &record(1, 7)));
+        self.bench.engine.compression_stats().values
+    }
+}
+
+#[test]
+fn commands_reply_and_replicate_as_without_compression() {
+    let commands = "GET a,STRLEN a,GETRANGE a 5 70,APPEND a x,SETRANGE a 9 y,SETBIT a 77 1,GETBIT a 9,BITCOUNT a,BITPOS a 1,\
+        BITOP XOR b a b,BITFIELD a INCRBY u8 8 1,BITFIELD_RO a GET u8 16,INCR a,INCRBYFLOAT a 1,EXPIRE a 99,PERSIST a,GETEX a EX 99,\
+        RENAME a b,COPY b a REPLACE,MOVE a 1,SWAPDB 0 1,DUMP a,OBJECT ENCODING a,MGET a b,GETDEL b,DIGEST a,SET a 1 IFEQ 2,\
+        PFADD h 1,PFDEBUG TODENSE h,PFCOUNT h,PFMERGE i h,SADD s a,SORT s BY nosort GET *";
+    let commands: Vec<_> = commands.split(',').collect();
+    let mut cache = Cache::new();
+    let mut plain = Bench::new();
+    let mut rng = Rng::new(1);
+    let mut compressed = 0;
+    for n in 0..1500 {
+        let records = [1, 1, 8, 60][rng.below(4)];
+        let command = match rng.below(5) {
+            0 => format!("SET a {} GET", (0..records).map(|schema| record(schema, n)).collect::<String>()),
+            _ => commands[rng.below(commands.len())].to_owned(),
+        };
+        assert_eq!(cache.bench.run(&command), plain.run(&command), "{command}");
+        assert_eq!(cache.bench.effects(), plain.effects(), "{command}");
+        if n % 5 == 0 {
+            compressed += cache.settle(if n % 2 == 0 { AMPLE } else { FULL }).values;
+            plain.now = cache.bench.now;
+        }
+    }
+    assert!(compressed > 300, "{compressed}");
+}
+
+#[test]
+fn the_dictionary_follows_the_workload_and_goes_with_a_flush() {
+    let mut cache = Cache::new();
+    for schema in 1..=3 {
+        let stats = cache.fill(schema);
+        assert_eq!((stats.values, stats.dictionaries), (3000, 1));
+        assert!(stats.stored_bytes * 4 < stats.plain_bytes, "{stats:?}");
+    }
+    cache.bench.check_all(&[("MOVE 1 2", ":1"), ("COPY 2 2 DB 2", ":1"), ("SWAPDB 0 1", "+OK")]);
+    cache.bench.db = 1;
+    cache.bench.check("FLUSHDB", "+OK");
+    cache.bench.engine.reclaim(usize::MAX);
+    let stats = cache.bench.engine.compression_stats();
+    assert_eq!((stats.values, stats.dictionaries), (2, 0));
+}
+
+#[test]
+fn a_flush_slot_by_slot_drops_the_dictionary_too() {
+    let mut cache = Cache::new();
+    assert_eq!(cache.fill(1).dictionaries, 1);
+    nuthatch_proto::slot::Slot::all().for_each(|slot| _ = cache.bench.flush_slot(slot));
+    cache.bench.run(&format!("SET later {}", record(1, 1)));
+    assert_eq!(cache.settle(AMPLE).dictionaries, 0);
+}
+
+#[test]
+fn a_hot_value_is_plain_until_it_cools_and_causes_no_first_eviction() {
+    let mut cache = Cache::new();
+    cache.fill(1);
+    for _ in 0..3 {
+        assert_eq!((cache.read_often(), cache.settle(AMPLE).values), (2999, 2999));
+    }
+    assert_eq!(cache.settle(AMPLE).values, 3000);
+    cache.settle(FULL);
+    assert_eq!(cache.read_often(), 3000);
+    assert!(!cache.bench.engine.can_compress(None, Demand::Write));
+    cache.settle(FULL);
+    assert_eq!(cache.read_often(), 2999);
+}
+
+#[test]
+fn eviction_waits_for_existing_and_edited_values_and_loaded_data_for_a_squeeze() {
+    let mut cache = Cache::new();
+    cache.bench.engine.set_compression(false);
+    assert_eq!(cache.fill(1).values, 0);
+    let estimate = cache.bench.engine.estimate_compression();
+    cache.bench.engine.set_compression(true);
+    assert!(cache.bench.engine.can_compress(None, Demand::Write));
+    let stats = cache.settle(FULL);
+    assert!(estimate.abs_diff(stats.saved_bytes()) < estimate / 4, "{estimate} {stats:?}");
+    (0..3000).for_each(|n| _ = cache.bench.run(&format!("APPEND {n} x")));
+    assert!(cache.bench.engine.can_compress(Some(0), Demand::Write));
+    let stats = cache.settle(FULL);
+    assert_eq!(stats.values, 3000);
+    assert!(cache.bench.engine.can_compress(None, Demand::Load));
+    assert!(cache.settle(Pressure { is_short: true, ..FULL }).stored_bytes < stats.stored_bytes);
+    assert!(!cache.bench.engine.can_compress(None, Demand::Load));
+}
+
+#[test]
+fn random_values_get_no_dictionary_and_hide_no_later_ones() {
+    let mut cache = Cache::new();
+    let mut rng = Rng::new(1);
+    for n in 0..2000 {
+        let value: Vec<u8> = (0..100).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+        cache.bench.run_words(&[b"SET", n.to_string().as_bytes(), &value]);
+    }
+    assert_eq!(cache.settle(AMPLE), CompressionStats::default());
+    assert_eq!(cache.bench.engine.estimate_compression(), 0);
+    assert_eq!(cache.fill(1).values, 3000);
+}
