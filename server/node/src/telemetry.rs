@@ -169,7 +169,10 @@ impl Telemetry {
 
     /// All threads' counters since the start.
     pub(crate) fn total(&self) -> Sums {
-        let mut sums = Sums::default();
+        self.add_to(Sums::default())
+    }
+
+    fn add_to(&self, mut sums: Sums) -> Sums {
         self.threads.lock().iter().for_each(|thread| thread.add_to(&mut sums));
         for runtime in &*self.runtimes.lock() {
             let busy = runtime.worker_total_busy_duration(0).as_micros();
@@ -238,7 +241,7 @@ impl Telemetry {
 
     /// Takes a sample for the momentary rates; called several times a second.
     pub(crate) fn sample(&self, milliseconds: u64) {
-        let sums = self.total();
+        let sums = self.add_to(Sums::without_commands());
         let mut samples = self.samples.lock();
         samples.retain(|sample| milliseconds.saturating_sub(sample.milliseconds) <= RATE_WINDOW_MS);
         samples.push(Sample {

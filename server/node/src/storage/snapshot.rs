@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Engine, Outline, SnapshotSink, TimeShift, snapshot_bytes};
@@ -28,6 +29,18 @@ use crate::sys::{clock, headroom};
 /// Files are synced in steps of about this size: one huge sync at the end would stall those of the append log.
 const SYNC_STEP: u64 = 32 << 20;
 const SLOTS_PER_SIZE_CHECK: usize = 64;
+
+/// The kernel lets a waking IO thread wait milliseconds for a busy core, so the copying thread yields this often.
+const YIELD_EVERY: Duration = Duration::from_micros(150);
+
+/// Yields if that is `due`. It then works as long as it was away, so that a saturated core still gives it about half.
+fn yield_core(due: &mut Instant) {
+    let now = clock::monotonic();
+    if now >= *due {
+        std::thread::yield_now();
+        *due = now + 2 * now.elapsed() + YIELD_EVERY;
+    }
+}
 
 /// What a snapshot holds, as decided at its moment.
 #[derive(Debug, Default)]
@@ -221,9 +234,12 @@ impl Snapshots {
         })?;
         let busy = || io::Error::other("another snapshot is being taken");
         let sink = sink.ok_or_else(busy)?;
+        let mut yield_at = clock::monotonic();
         let copied = Slot::all().take_while(|_| sink.writer.lock().is_ok()).try_for_each(|slot| {
-            self.engine
-                .copy_slot_paced(slot, || self.still_wanted().and_then(|()| pace(slot, &sink.contents)))?;
+            self.engine.copy_slot_paced(slot, || {
+                yield_core(&mut yield_at);
+                self.still_wanted().and_then(|()| pace(slot, &sink.contents))
+            })?;
             let keys: usize = databases.iter().map(|&db| self.engine.count_keys_in_slot(db, slot)).sum();
             let mut progress = self.progress.lock();
             progress.saved = progress.keys.min(progress.saved + keys);

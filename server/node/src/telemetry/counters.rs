@@ -243,6 +243,16 @@ pub(crate) struct Sums {
 impl Default for Sums {
     fn default() -> Self {
         Self {
+            by_command: vec![CommandSums::default(); usize::from(COMMANDS_MAX)],
+            ..Self::without_commands()
+        }
+    }
+}
+
+impl Sums {
+    /// Skips the counters of each command, which take most of the time to add up.
+    pub(super) fn without_commands() -> Self {
+        Self {
             commands: 0,
             reads: 0,
             writes: 0,
@@ -267,12 +277,10 @@ impl Default for Sums {
             prefetched_keys: 0,
             cycles: 0,
             busy: 0,
-            by_command: vec![CommandSums::default(); usize::from(COMMANDS_MAX)],
+            by_command: Vec::new(),
         }
     }
-}
 
-impl Sums {
     /// One command's sums.
     pub(crate) fn command(&self, spec: &CommandSpec) -> CommandSums {
         self.by_command[usize::from(place(spec))]
