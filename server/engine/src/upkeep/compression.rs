@@ -31,7 +31,7 @@ const SWEEP_PAUSE: u64 = 5_000;
 /// So many swept keys lengthen the pause by a millisecond, which keeps sweeps near 1% of a core.
 const KEYS_PER_PAUSE: u64 = 50;
 /// In a cache that evicts, hot values stay plain in this part of the limit.
-const HOT_SHARE: u64 = 6;
+const HOT_SHARE: u64 = 12;
 
 /// What is short of memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

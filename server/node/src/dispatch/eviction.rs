@@ -47,6 +47,12 @@ fn share(args: Args<'_>) -> usize {
     SHARE + args.iter().map(<[u8]>::len).sum::<usize>() / BYTES_PER_KEY
 }
 
+/// Used memory is counted in steps of hundreds of small keys. Evicting a step within a few writes would delay the requests behind them.
+fn share_of_node(side: &EngineSide, args: Args<'_>) -> usize {
+    let share = share(args);
+    if memory::is_barely_over_limit(&side.settings) { (share / 4).max(SHARE / 2) } else { share }
+}
+
 /// Makes room for a request that adds data to a database.
 #[inline]
 pub(super) fn make_room(
@@ -68,7 +74,7 @@ pub(super) fn make_room(
         }
         if memory::is_over_limit(&side.settings)
             && !defers_to_compression(node, side, None, args)
-            && !side.trim_node(env.thread, env.now, share(args))
+            && !side.trim_node(env.thread, env.now, share_of_node(side, args))
             && !side.is_within_reservation(engine, db)
         {
             return Err(Full::Node);

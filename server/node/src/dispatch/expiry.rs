@@ -25,7 +25,7 @@ const EXPIRE_EVERY: Duration = Duration::from_millis(50);
 const EXPIRE_BUDGET: usize = 256;
 
 /// How many keys it evicts before it lets the connections run again.
-const EVICT_BUDGET: usize = 256;
+const EVICT_BUDGET: usize = 64;
 
 /// The same for counting keys after accounting per database was turned on.
 const COUNT_BUDGET: usize = 4096;

@@ -43,7 +43,7 @@ pub struct Allocator;
 const PLAIN_ALIGN: usize = 8;
 
 /// From how many bytes on, more or fewer, a thread tells.
-const TELL_FROM: usize = 64 * 1024;
+pub(super) const TELL_FROM: usize = 64 * 1024;
 
 /// What the threads have told.
 static TOLD: AtomicIsize = AtomicIsize::new(0);

@@ -213,3 +213,8 @@ pub(crate) fn is_exhausted() -> bool {
 pub(crate) fn is_over_limit(settings: &Settings) -> bool {
     settings.maxmemory > 0 && counted().saturating_sub(ARRIVING.load(Relaxed)) > settings.maxmemory
 }
+
+/// Whether the excess is within one step of the allocator's count.
+pub(crate) fn is_barely_over_limit(settings: &Settings) -> bool {
+    counted().saturating_sub(settings.maxmemory) <= super::allocator::TELL_FROM as u64
+}

@@ -49,6 +49,9 @@ const BUCKET_SURPLUS: usize = 3;
 
 /// The model counts one hit per tick, and so underrates busy keys. Up to this age, a key's size does not count against it.
 const BUSY_AGE: u32 = 1;
+/// Sizes within this factor of the mean count as equal. Preferring among them gains few hits, and leaves holes in the pages of
+/// the larger size classes.
+const SIMILAR_SIZE: f32 = 2.0;
 
 /// An entry whose time has come is as stale as can be.
 pub(super) const EXPIRED: u64 = u64::MAX;
@@ -98,6 +101,12 @@ impl Draw {
             Gate::Open => slot.sample(self.dice, 1, may_go, visit),
         }
     }
+}
+
+/// What a key's hit density is divided by, for a size relative to the mean.
+fn weight(size: f32, age: u32) -> f32 {
+    let weight = size / size.clamp(SIMILAR_SIZE.recip(), SIMILAR_SIZE);
+    if age <= BUSY_AGE { weight.min(1.0) } else { weight }
 }
 
 /// Keeps the `count` stalest, the stalest last.
@@ -181,7 +190,7 @@ impl Engine {
                         recorder.into_iter().for_each(|model| model.record_sample(standing.frequency(), age));
                         let size = cost(entry) as f32;
                         inverse_sizes += size.recip();
-                        let size = if age <= BUSY_AGE { size.min(chart.mean_size.max(1.0)) } else { size };
+                        let size = weight(size / chart.mean_size.max(1.0), age);
                         // Positive floats order like their bits.
                         (!(model.density(standing.frequency(), age) / size).to_bits()).into()
                     } else {
