@@ -49,6 +49,8 @@ pub(in super::super) fn zrangestore(
     if let Some(set) = slots.read::<SortedSet>(cx, args.at(2))? {
         let (mut room, ranks) = (IntegerText::new(), query.ranks(set));
         let mut meter = Meter::default();
+        // A compact set would drop the sign of a score of -0.
+        stored.prepare(ranks.len(), 0, &limits);
         for (member, score) in set.range(ranks) {
             let member = member.bytes(&mut room);
             meter.add(cx, member.len() + PER_ELEMENT)?;
@@ -116,6 +118,13 @@ mod tests {
         bench.check("ZADD z 1 a 2 b 3 c 4 d 5 e", ":5");
         bench.check("ZADD l 0 a 0 b 0 c 0 d 0 e", ":5");
         bench
+    }
+
+    #[test]
+    fn a_large_stored_range_keeps_negative_zero() {
+        let mut bench = crate::testing::Bench::new();
+        bench.run(&format!("ZADD a{}", String::from_iter((0..200).map(|n| format!(" -0 {n}")))));
+        bench.check_all(&[("ZRANGESTORE b a 0 -1", ":200"), ("ZSCORE b 0", "-0")]);
     }
 
     #[test]
