@@ -9,6 +9,7 @@ use crate::engine::Engine;
 use crate::store::account::cost;
 use crate::store::context::{Context, Stats};
 
+pub use crate::base::charge::codec_bytes;
 pub use crate::base::json_dialect::JsonDialect;
 pub use crate::execute::propagation::Unit;
 pub use crate::execute::reservation::reserve_for;

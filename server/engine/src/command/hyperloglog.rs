@@ -24,7 +24,7 @@ use super::{CommandError, Handled};
 use crate::base::notice::Classes;
 use crate::engine::locked::{LockedSlots, NewDeadline, StringMut};
 use crate::store::context::Context;
-use crate::store::entry::{Origin, Plain};
+use crate::store::entry::Origin;
 use draft::Draft;
 use hash::place;
 use sketch::{CACHE, Registers, Run, Sketch, cached, is_cached};
@@ -138,11 +138,8 @@ fn count_one(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key: &[u8]) -> R
         Some(count) => count,
         None => estimate::cardinality(&sketch.histogram()?),
     };
-    // A cached count is no reason to keep the value plain.
-    let is_done = known.is_some() && matches!(string, Plain::Decompressed(_));
     drop(string);
-    if !is_done
-        && !slots.is_passive()
+    if !slots.is_passive()
         && !cx.keep_expired
         && let Some(mut string) = slots.string_mut(cx, key)?
     {

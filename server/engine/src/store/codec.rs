@@ -8,9 +8,11 @@
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use zstd::zstd_safe::{CCtx, CDict, CParameter, DCtx, DDict, DParameter, FrameFormat, zstd_sys};
+
+use crate::base::charge::CodecCharge;
 
 /// The level for writes, and the slower one for data that almost fits.
 pub(crate) const FAST: i32 = 1;
@@ -30,44 +32,48 @@ pub(crate) struct Totals {
 /// Aligned, so that readers share no cache line with the reference count.
 #[repr(align(64))]
 pub(crate) struct Dictionary {
+    content: Arc<[u8]>,
     decoder: Option<DDict<'static>>,
+    /// It may hold bytes of flushed keys.
+    pub(crate) is_stale: AtomicBool,
     pub(super) totals: Arc<Totals>,
 }
 
 /// Compresses with one dictionary at one level.
 pub(crate) struct Encoder {
     pub(crate) dictionary: Arc<Dictionary>,
-    content: Arc<[u8]>,
     tables: Option<CDict<'static>>,
     level: i32,
 }
 
 thread_local! {
-    static COMPRESSOR: RefCell<CCtx<'static>> = RefCell::new({
+    static COMPRESSOR: RefCell<(CCtx<'static>, CodecCharge)> = RefCell::new({
         let mut context = CCtx::create();
         let format = CParameter::Format(FrameFormat::Magicless);
         for parameter in [format, CParameter::ContentSizeFlag(false), CParameter::DictIdFlag(false)] {
             context.set_parameter(parameter).expect("a valid parameter");
         }
-        context
+        (context, CodecCharge::default())
     });
-    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new({
+    static DECOMPRESSOR: RefCell<(DCtx<'static>, CodecCharge)> = RefCell::new({
         let mut context = DCtx::create();
         context.set_parameter(DParameter::Format(FrameFormat::Magicless)).expect("a valid parameter");
-        context
+        let charge = CodecCharge::new(context.sizeof());
+        (context, charge)
     });
-    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static SPARE: Cell<(Vec<u8>, CodecCharge)> = Cell::default();
 }
 
 /// Bytes whose allocation the thread reuses.
-pub(crate) struct Buffer(Vec<u8>);
+pub(crate) struct Buffer(Vec<u8>, CodecCharge);
 
 impl Buffer {
     fn with_capacity(capacity: usize) -> Self {
-        let mut bytes = SPARE.take();
+        let (mut bytes, mut charge) = SPARE.take();
+        charge.set(bytes.capacity().max(capacity));
         bytes.clear();
         bytes.reserve_exact(capacity);
-        Self(bytes)
+        Self(bytes, charge)
     }
 }
 
@@ -81,14 +87,18 @@ impl Deref for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        SPARE.set(std::mem::take(&mut self.0));
+        SPARE.set((std::mem::take(&mut self.0), std::mem::take(&mut self.1)));
     }
 }
 
 impl Dictionary {
+    pub(crate) fn is_trained(&self) -> bool {
+        self.decoder.is_some()
+    }
+
     pub(super) fn decompress(&self, frame: &[u8], len: usize) -> Buffer {
         let mut out = Buffer::with_capacity(len);
-        let written = DECOMPRESSOR.with_borrow_mut(|context| match &self.decoder {
+        let written = DECOMPRESSOR.with_borrow_mut(|(context, _)| match &self.decoder {
             Some(decoder) => context.decompress_using_ddict(&mut out.0, frame, decoder),
             None => context.decompress(&mut out.0, frame),
         });
@@ -99,8 +109,9 @@ impl Dictionary {
 
 impl Encoder {
     pub(crate) fn untrained(totals: Arc<Totals>) -> Self {
-        let dictionary = Arc::new(Dictionary { decoder: None, totals });
-        Self { dictionary, content: Arc::default(), tables: None, level: FAST }
+        let dictionary =
+            Arc::new(Dictionary { content: Arc::default(), decoder: None, is_stale: false.into(), totals });
+        Self { dictionary, tables: None, level: FAST }
     }
 
     /// Trains a dictionary on values that lie one after another. `None` if they are too few.
@@ -126,21 +137,20 @@ impl Encoder {
         };
         // Error codes lie far beyond any length.
         let content: Arc<[u8]> = content.get(..len)?.into();
-        let dictionary = Arc::new(Dictionary { decoder: Some(DDict::try_create(&content)?), totals });
-        Self { dictionary, content, tables: None, level: FAST }.at_level(FAST)
+        let decoder = Some(DDict::try_create(&content)?);
+        Self::new(&Arc::new(Dictionary { content, decoder, is_stale: false.into(), totals }), FAST)
     }
 
-    pub(crate) fn at_level(&self, level: i32) -> Option<Self> {
-        let content = Arc::clone(&self.content);
-        let tables = match self.dictionary.decoder {
-            Some(_) => Some(CDict::try_create_by_reference_owned(Arc::clone(&content), level)?),
+    pub(crate) fn new(dictionary: &Arc<Dictionary>, level: i32) -> Option<Self> {
+        let tables = match dictionary.decoder {
+            Some(_) => Some(CDict::try_create_by_reference_owned(Arc::clone(&dictionary.content), level)?),
             None => None,
         };
-        Some(Self { dictionary: Arc::clone(&self.dictionary), content, tables, level })
+        Some(Self { dictionary: Arc::clone(dictionary), tables, level })
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.content.len()
+        self.dictionary.content.len()
             + self.tables.as_ref().map_or(0, CDict::sizeof)
             + self.dictionary.decoder.as_ref().map_or(0, DDict::sizeof)
     }
@@ -148,12 +158,14 @@ impl Encoder {
     /// `None` unless that saves an eighth, after `overhead` more bytes.
     pub(crate) fn compress(&self, value: &[u8], overhead: usize) -> Option<Buffer> {
         let mut out = Buffer::with_capacity(zstd::zstd_safe::compress_bound(value.len()));
-        let len = COMPRESSOR.with_borrow_mut(|context| match &self.tables {
-            Some(tables) => context.compress_with_cdict(&mut out.0, value, tables),
-            None => {
-                context.set_parameter(CParameter::CompressionLevel(self.level))?;
-                context.compress2(&mut out.0, value)
-            }
+        let len = COMPRESSOR.with_borrow_mut(|(context, charge)| {
+            context.set_parameter(CParameter::CompressionLevel(self.level))?;
+            let len = match &self.tables {
+                Some(tables) => context.compress_with_cdict(&mut out.0, value, tables),
+                None => context.compress2(&mut out.0, value),
+            };
+            charge.set(context.sizeof());
+            len
         });
         (len.ok()? + overhead <= value.len() - value.len() / 8).then_some(out)
     }

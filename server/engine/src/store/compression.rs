@@ -50,8 +50,10 @@ pub(crate) struct Signals {
     /// All strings at the last training, and those written since.
     pub(crate) size: AtomicU64,
     pub(crate) written: AtomicU64,
-    /// Plain strings that may shrink, and how much of them does not delay eviction.
+    /// Plain strings that may shrink, and how much of them does not delay eviction: a part of the limit, and more for values
+    /// that keep turning plain.
     pub(crate) backlog: AtomicU64,
+    pub(crate) allowance: AtomicU64,
     pub(crate) tolerance: AtomicU64,
     /// How much may be decompressed for being hot.
     pub(crate) credit: AtomicU64,
@@ -63,6 +65,7 @@ pub(crate) struct Signals {
     pub(crate) can_squeeze: AtomicBool,
     /// A writer found memory short and nothing to compress.
     pub(crate) is_full: AtomicBool,
+    pub(crate) has_evicted: AtomicBool,
 }
 
 impl Compression {
@@ -103,8 +106,25 @@ impl Compression {
 
     pub(super) fn note_cleared_slot(&self, db: usize) {
         if self.is_on() {
-            self.database(db).signals.is_stale.store(true, Relaxed);
+            let database = self.database(db);
+            database.encoder.read().dictionary.is_stale.store(true, Relaxed);
+            database.signals.is_stale.store(true, Relaxed);
         }
+    }
+
+    /// Records whether eviction found a key, in one database or in all.
+    #[inline]
+    pub(crate) fn note_eviction(&self, db: Option<usize>, has_evicted: bool) {
+        if self.is_on() {
+            let changed = self.signals(db).filter(|signals| signals.has_evicted.load(Relaxed) != has_evicted);
+            changed.for_each(|signals| signals.has_evicted.store(has_evicted, Relaxed));
+        }
+    }
+
+    /// Of one database, or of all.
+    pub(crate) fn signals(&self, db: Option<usize>) -> impl Iterator<Item = &Signals> {
+        let chosen = db.map_or(&*self.databases, |db| self.databases.get(db..=db).unwrap_or_default());
+        chosen.iter().filter_map(|state| Some(&state.get()?.signals))
     }
 
     /// Encodes the value of a new key.

@@ -11,12 +11,13 @@ mod sweep;
 mod training;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use nuthatch_proto::ids::Timestamp;
 
 use self::sweep::{Goal, Sweep};
-use crate::base::charge::Charge;
+use crate::base::charge::CodecCharge;
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::store::codec::{DENSE, Encoder};
@@ -80,16 +81,17 @@ impl Signals {
         self.written.load(Relaxed) >= TRAINING_MIN.max(self.size.load(Relaxed) / 8)
     }
 
-    fn has_backlog(&self) -> bool {
-        self.backlog.load(Relaxed) > self.tolerance.load(Relaxed) + self.size.load(Relaxed) / 256
+    /// Whether clearly more is plain than `hot_max`.
+    fn has_backlog(&self, hot_max: u64) -> bool {
+        let allowed = self.allowance.load(Relaxed).max(hot_max.saturating_add(hot_max / 2));
+        self.backlog.load(Relaxed).saturating_sub(allowed) > self.tolerance.load(Relaxed)
     }
 
     fn can_free(&self, demand: Demand) -> bool {
-        !self.is_full.load(Relaxed)
-            && (self.is_training_due()
-                || self.is_converting.load(Relaxed)
-                || self.has_backlog()
-                || demand == Demand::Load && self.can_squeeze.load(Relaxed))
+        let can_squeeze = || demand == Demand::Load && self.can_squeeze.load(Relaxed);
+        self.has_backlog(0)
+            || !self.is_full.load(Relaxed)
+                && (self.is_training_due() || self.is_converting.load(Relaxed) || can_squeeze())
     }
 }
 
@@ -110,17 +112,13 @@ impl Engine {
         self.hash().compression.is_on()
     }
 
-    /// Whether the [`Compressor`] may still free memory, in one database or in any. Once a write has heard no, the answer stays no
-    /// until memory is free again: a cache that evicts does not wait for its hot values.
+    /// Whether the [`Compressor`] may still free memory, in one database or in any. Once a write has heard no, only edited
+    /// values change the answer until memory is free again: a cache that evicts does not wait for better dictionaries.
     pub fn can_compress(&self, db: Option<usize>, demand: Demand) -> bool {
         if !self.compresses() {
             return false;
         }
-        let all = || {
-            let chosen =
-                self.hash().compression.databases().filter(|(own, _)| db.is_none_or(|db| db == *own));
-            chosen.map(|(_, database)| &database.signals)
-        };
+        let all = || self.hash().compression.signals(db);
         let can_free = all().any(|signals| signals.can_free(demand));
         if !can_free && demand == Demand::Write {
             all()
@@ -161,7 +159,7 @@ struct Schedule {
     next_sweep: u64,
     /// Goes on where it stopped whenever memory is short again.
     squeeze: Option<Sweep>,
-    dense: Option<(Encoder, Charge)>,
+    dense: Option<(Encoder, CodecCharge)>,
     squeezed_at: u64,
 }
 
@@ -196,12 +194,30 @@ fn grant(engine: &Engine, signals: &Signals, pressure: Pressure, databases: u64)
     if free > 0 || engine.hash().is_passive() {
         signals.is_full.store(false, Relaxed);
     }
+    let backlog = signals.backlog.load(Relaxed);
     // Reads must not cause the first eviction, nor have writes refused.
-    let share = if evicts && signals.is_full.load(Relaxed) { limit / HOT_SHARE / databases } else { 0 };
-    let step = limit.saturating_add(limit / 64).saturating_sub(used) / databases;
-    let displacing = share.saturating_sub(signals.backlog.load(Relaxed)).min(step);
-    signals.credit.store((free / databases).max(displacing), Relaxed);
+    let displaces = evicts && signals.is_full.load(Relaxed) && signals.has_evicted.load(Relaxed);
+    let (share, step) = match displaces {
+        true => (limit / HOT_SHARE / databases, limit.saturating_add(limit / 64).saturating_sub(used)),
+        false if is_short => (0, 0),
+        false => (limit.saturating_sub(used) / databases, limit.saturating_sub(used) / 2),
+    };
+    let slack = limit / 128 / databases;
+    signals.allowance.store(slack + if displaces { share + share / 2 } else { 0 }, Relaxed);
+    signals
+        .credit
+        .store((free / databases).max(share.saturating_sub(backlog).min(step / databases)), Relaxed);
     if is_short || used > limit - limit / 16 { share } else { u64::MAX }
+}
+
+/// The flush of an empty database sends no record, so a replica could not drop its dictionary then.
+fn drop_unused_dictionary(database: &Database) {
+    let is_unused =
+        |encoder: &Encoder| encoder.dictionary.is_trained() && Arc::strong_count(&encoder.dictionary) == 1;
+    if is_unused(&database.encoder.read()) {
+        *database.encoder.write() = Arc::clone(&database.untrained);
+        database.signals.size.store(0, Relaxed);
+    }
 }
 
 impl Schedule {
@@ -223,16 +239,23 @@ impl Schedule {
             }
         } else if self.is_training_due(signals, now, is_awaited) {
             self.train(engine, db, now);
-        } else if hot_max < u64::MAX && !is_full && signals.has_backlog() {
+        } else if signals.has_backlog(hot_max) {
             // Values that keep turning plain are hot. The growing tolerance ends the cycle of compressing them.
-            signals.tolerance.fetch_add(signals.backlog.load(Relaxed).div_ceil(16), Relaxed);
+            signals
+                .tolerance
+                .fetch_add(signals.backlog.load(Relaxed).saturating_sub(hot_max).div_ceil(16), Relaxed);
             self.sweep = Some(Sweep::new(Goal::Free, signals));
         } else if now >= self.next_sweep && signals.backlog.load(Relaxed) > 0 {
+            signals.tolerance.fetch_min(2 * signals.backlog.load(Relaxed), Relaxed);
             self.sweep = Some(Sweep::new(Goal::Cool, signals));
         } else if is_awaited && signals.can_squeeze.load(Relaxed) {
             self.squeezed_at = now;
             self.squeeze(engine, db, database);
         } else {
+            if now >= self.next_sweep {
+                signals.tolerance.store(0, Relaxed);
+            }
+            drop_unused_dictionary(database);
             return false;
         }
         true
@@ -272,8 +295,8 @@ impl Schedule {
 
     fn squeeze(&mut self, engine: &Engine, db: usize, database: &Database) {
         if self.dense.is_none() {
-            let dense = database.encoder.read().at_level(DENSE);
-            let charge = Charge::new(dense.as_ref().map_or(0, Encoder::memory_bytes));
+            let dense = Encoder::new(&database.encoder.read().dictionary, DENSE);
+            let charge = CodecCharge::new(dense.as_ref().map_or(0, Encoder::memory_bytes));
             self.dense = dense.zip(Some(charge));
         }
         let sweep = self.squeeze.get_or_insert_with(|| Sweep::new(Goal::Free, &database.signals));

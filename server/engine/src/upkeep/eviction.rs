@@ -95,6 +95,7 @@ pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &
     let mut chances = CHANCES_MAX;
     loop {
         let Some((candidate, key)) = engine.stalest(cx, eviction, chart) else {
+            engine.hash().compression.note_eviction(chart.db, false);
             return if chart.is_waiting() { Evicted::Later } else { Evicted::Nothing };
         };
         if let Some(queues) = engine.adaptive(eviction, chart) {
@@ -110,6 +111,7 @@ pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &
             engine.hash().queues(candidate.place.db).leave(standing, candidate.hash, chart.keys());
         }
         engine.evict_key(cx, candidate.place, &key);
+        engine.hash().compression.note_eviction(Some(candidate.place.db), true);
         return Evicted::Key;
     }
 }

@@ -180,6 +180,7 @@ pub(crate) fn exempted() -> u64 {
         + WORKING.load(Relaxed)
         + nuthatch_engine::orphaned_bytes() as u64
         + nuthatch_engine::snapshot_bytes() as u64
+        + nuthatch_engine::internal::codec_bytes() as u64
         + super::allocator::exempt_bytes()
 }
 

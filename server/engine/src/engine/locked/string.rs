@@ -3,6 +3,7 @@
 use super::{LockedSlots, count_lookup, tell_miss};
 use crate::base::error::CommandError;
 use crate::store::account::Meter;
+use crate::store::codec::Buffer;
 use crate::store::compression::Compression;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
@@ -14,6 +15,8 @@ use crate::value::Kind;
 pub(crate) struct StringMut<'s> {
     key: &'s [u8],
     entry: &'s mut Entry,
+    /// A compressed string stays so until it is edited.
+    decompressed: Option<Buffer>,
     meter: Meter<'s>,
     compression: &'s Compression,
     place: Place,
@@ -22,12 +25,13 @@ pub(crate) struct StringMut<'s> {
 impl StringMut<'_> {
     #[inline]
     fn edit<R>(&mut self, change: impl FnOnce(&mut Entry) -> R) -> R {
+        self.decompressed = None;
         self.meter.change(self.entry, |entry| self.compression.edit(self.place.db, entry, change))
     }
 
     #[inline]
     pub(crate) fn bytes(&self) -> &[u8] {
-        self.entry.string_bytes()
+        self.decompressed.as_deref().unwrap_or_else(|| self.entry.string_bytes())
     }
 
     /// How long a large string can become without being reallocated.
@@ -100,12 +104,12 @@ impl LockedSlots<'_> {
         match slot.live(cx, hashed, place) {
             None => Ok(None),
             Some(entry) if entry.kind() == Some(Kind::String) => {
-                let mut string =
-                    StringMut { key, entry, meter, compression: &hashed.hasher.compression, place };
-                if string.entry.encoding().is_some() {
-                    string.edit(Entry::decompress);
+                let compression = &hashed.hasher.compression;
+                if entry.encoding().is_some() {
+                    meter.change(entry, |entry| compression.read(place.db, cx.now, entry));
                 }
-                Ok(Some(string))
+                let decompressed = entry.as_string().decompressed();
+                Ok(Some(StringMut { key, entry, decompressed, meter, compression, place }))
             }
             Some(_) => Err(CommandError::WrongType),
         }

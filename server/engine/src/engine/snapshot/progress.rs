@@ -180,9 +180,10 @@ impl Progress {
     }
 
     fn save(&mut self, source: &Source<'_>, entry: &Entry, keys: &mut Vec<u8>) {
+        let size = entry.plain_bytes();
         // A large value without slices is encoded at once, into a buffer that doubles.
-        let large = (entry.memory_bytes() > source.slice).then(|| Charge::new(2 * entry.memory_bytes()));
-        if large.is_some() && !(source.admit)(2 * entry.memory_bytes()) {
+        let large = (size > source.slice).then(|| Charge::new(2 * size));
+        if large.is_some() && !(source.admit)(2 * size) {
             return;
         }
         let used = source.hash.history(source.db, entry, source.history_time);

@@ -86,10 +86,13 @@ impl<'a> StringRef<'a> {
 
     #[inline]
     pub(crate) fn bytes(self) -> Plain<'a> {
-        match self.encoding {
-            None => Plain::Stored(self.stored),
-            Some(encoding) => Plain::Decompressed(encoding.dictionary.decompress(self.stored, self.len())),
-        }
+        self.decompressed().map_or(Plain::Stored(self.stored), Plain::Decompressed)
+    }
+
+    /// `None` for a plain string.
+    #[inline]
+    pub(crate) fn decompressed(self) -> Option<Buffer> {
+        Some(self.encoding?.dictionary.decompress(self.stored, self.len()))
     }
 }
 

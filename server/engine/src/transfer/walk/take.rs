@@ -110,7 +110,9 @@ impl Engine {
         let entry =
             slot.whole(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() }, place)?;
         let used = self.hash().history(place.db, entry, self.history_time());
-        if large.sent == Sent::Nothing && !is_large(entry, walk.piece) && whole(out, place, entry, used) {
+        // Each piece of a compressed value would decompress all of it, and the receiver would keep it plain.
+        let is_one_piece = entry.encoding().is_some() || !is_large(entry, walk.piece);
+        if large.sent == Sent::Nothing && is_one_piece && whole(out, place, entry, used) {
             return Some(Sent::All);
         }
         let enough = out.len() + walk.piece;
@@ -130,8 +132,6 @@ impl Engine {
 /// Whether a value is sent in pieces. A collection in a compact form is not, since it has no order to go by.
 fn is_large(entry: &Entry, piece: usize) -> bool {
     match entry.value() {
-        // Each piece would decompress all of it, and the receiver would keep it plain.
-        ValueRef::String(_) if entry.encoding().is_some() => false,
         ValueRef::String(bytes) => bytes.len() > piece,
         ValueRef::Module(module) => module.divisible_bytes() > piece,
         ValueRef::Object(object) => {

@@ -4,7 +4,7 @@ use super::*;
 use crate::testing::Bench;
 
 const AMPLE: Pressure = Pressure { used: 0, limit: 1 << 30, evicts: true, is_short: false };
-const FULL: Pressure = Pressure { used: 1 << 30, ..AMPLE };
+const FULL: Pressure = Pressure { used: 1 << 20, limit: 1 << 20, ..AMPLE };
 
 /// Values of one schema share their field names, which only a dictionary can exploit.
 fn record(schema: u64, n: u64) -> String {
@@ -106,7 +106,41 @@ fn a_hot_value_is_plain_until_it_cools_and_causes_no_first_eviction() {
     assert_eq!(cache.read_often(), 3000);
     assert!(!cache.bench.engine.can_compress(None, Demand::Write));
     cache.settle(FULL);
+    assert_eq!(cache.read_often(), 3000, "the policy may have nothing to evict");
+    cache.bench.engine.hash().compression.note_eviction(None, true);
+    cache.settle(FULL);
     assert_eq!(cache.read_often(), 2999);
+}
+
+#[test]
+fn swaps_and_toggles_keep_the_dictionary_until_no_value_uses_it() {
+    let mut cache = Cache::new();
+    let before = cache.fill(1);
+    for _ in 0..6 {
+        cache.bench.check("SWAPDB 0 1", "+OK");
+        [false, true].into_iter().for_each(|is_on| cache.bench.engine.set_compression(is_on));
+        (0..2).for_each(|_| {
+            _ = cache.compressor.step(&cache.bench.engine, Timestamp(cache.bench.now), |_| AMPLE)
+        });
+        assert_eq!(cache.bench.engine.compression_stats(), before);
+    }
+    (0..3000).for_each(|n| cache.bench.check(&format!("DEL {n}"), ":1"));
+    assert_eq!(cache.settle(AMPLE).dictionaries, 0);
+}
+
+#[test]
+fn a_full_cache_decompresses_only_for_real_edits_and_evicts_nothing_for_them() {
+    let mut cache = Cache::new();
+    cache.fill(1);
+    cache.settle(FULL);
+    assert!(!cache.bench.engine.can_compress(None, Demand::Write));
+    for command in ["DELIFEQ 1 no", "SET 2 x IFEQ no", "INCR 3", "SETBIT 4 0 0", "PFADD 5 x"] {
+        cache.bench.run(command);
+        assert_eq!(cache.bench.engine.compression_stats().values, 3000, "{command}");
+    }
+    (0..1000).for_each(|n| _ = cache.bench.run(&format!("APPEND {n} x")));
+    assert!(cache.bench.engine.can_compress(None, Demand::Write));
+    assert_eq!(cache.settle(FULL).values, 3000);
 }
 
 #[test]

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use crate::base::charge::Charge;
+use crate::base::charge::CodecCharge;
 use crate::base::rng::Rng;
 use crate::engine::Engine;
-use crate::store::codec::{Encoder, Totals};
+use crate::store::codec::{Dictionary, Encoder, FAST, Totals};
 use crate::store::compression::LENGTHS;
 use crate::store::entry::Encoding;
 use crate::store::slot::Place;
@@ -18,7 +19,7 @@ const VALUE_MAX: usize = 8 * 1024;
 const DRAWS_MAX: u64 = 8 * 1024;
 const READ_MAX: u64 = 32 << 20;
 
-/// A sweep retires the previous dictionary before the next training, so only SWAPDB or resets in quick succession reach this.
+/// For each database. A sweep retires the previous dictionary before the next training, so there are rarely more than two.
 const DICTIONARIES_MAX: usize = 4;
 
 pub(super) struct Outcome {
@@ -37,18 +38,26 @@ struct Sample {
     /// Estimates for the database: the plain bytes of all strings, and of those that are not compressed.
     size: u64,
     uncompressed: u64,
-    charge: Charge,
+    /// One that the values use. The database takes it over after SWAPDB, or when compression is turned on again.
+    dictionary: Option<Arc<Dictionary>>,
+    charge: CodecCharge,
 }
 
 /// With `is_stale`, the current dictionary is replaced even by a worse one.
 pub(super) fn train(engine: &Engine, db: usize, is_stale: bool, rng: &mut Rng) -> Outcome {
     let database = engine.hash().compression.database(db);
     let sample = Sample::of(engine, db, rng);
-    let fallback = is_stale.then(|| Arc::clone(&database.untrained));
+    let inherited = sample.dictionary.as_ref().filter(|_| !database.encoder.read().dictionary.is_trained());
+    let fallback = match is_stale {
+        true => Some(Arc::clone(&database.untrained)),
+        false => inherited.and_then(|dictionary| Encoder::new(dictionary, FAST)).map(Arc::new),
+    };
     let current = fallback.clone().unwrap_or_else(|| Arc::clone(&database.encoder.read()));
     let before = sample.stored_with(&current);
+    // Counted over all databases, because SWAPDB moves dictionaries between them.
+    let most = DICTIONARIES_MAX * engine.hash().compression.databases().count();
     let trained =
-        (database.dictionaries() < DICTIONARIES_MAX).then(|| sample.train(&database.totals)).flatten();
+        (engine.compression_stats().dictionaries < most).then(|| sample.train(&database.totals)).flatten();
     let after = trained.as_ref().map_or(before, |trained| sample.stored_with(trained));
     // A small gain is not worth compressing every value again.
     let better = trained.filter(|_| after < before - before / 16);
@@ -92,6 +101,12 @@ impl Sample {
             let Some(place) = weights.draw(rng).filter(|_| has_space) else { break };
             let slot = slots[place.slot.index()].lock();
             let Some(entry) = slot.random(rng.next_u64(), |_| true) else { continue };
+            if let Some(Encoding { dictionary, .. }) = entry.encoding()
+                && dictionary.is_trained()
+                && !dictionary.is_stale.load(Relaxed)
+            {
+                sample.dictionary.get_or_insert_with(|| Arc::clone(dictionary));
+            }
             let string = entry.as_string();
             if seen.insert(engine.hash().of(entry.key())) && LENGTHS.contains(&string.len()) {
                 let len = string.len().min(VALUE_MAX);

@@ -14,6 +14,7 @@ use nuthatch_proto::ids::ReplicationOffset;
 
 use crate::cluster::replication::walker::{Observer, Stop, Walker};
 use crate::effects::log::EffectLog;
+use crate::sys::allocator;
 use crate::sys::memory::Exempt;
 
 /// So many bytes of the log are copied at a time without having been given room.
@@ -103,6 +104,8 @@ impl Reader {
         let room = lacked.map_or(0, |bytes| 2 * bytes);
         let is_piece = job != Job::Follow && !self.walk.is_whole();
         let mut exempt = Exempt::new(room);
+        // A compressed value outgrows the buffer.
+        let _growth = lacked.is_none().then(allocator::exempt_growth);
         let mut records = Vec::with_capacity(if is_piece { room.max(self.guess) } else { room });
         let mut sum = self.fill(job, origin, &mut records);
         if self.shift != TimeShift::ZERO {

@@ -14,7 +14,7 @@ use nuthatch_cluster::standby::receiver::{Receiver, Update};
 use nuthatch_config::Settings;
 use nuthatch_engine::internal::Effect;
 use nuthatch_engine::internal::record::{self, Record};
-use nuthatch_engine::{Engine, NoEffects};
+use nuthatch_engine::{Engine, Gate, NoEffects};
 use nuthatch_proto::slot::Slot;
 
 use super::LocalPrimary;
@@ -141,6 +141,8 @@ impl Staging {
 impl LocalPrimary<'_> {
     /// Builds a slot in `scratch` and returns its memory, which for collections can be many times the size of its records.
     fn measure<'r>(&self, scratch: &Engine, slot: Slot, mut copy: impl Iterator<Item = &'r Vec<u8>>) -> u64 {
+        // Flushing an open slot would retire the dictionaries, which the two engines share.
+        scratch.set_gate(slot, Gate::Shut);
         self.effects.clock.with_context(&NoEffects, |cx| {
             let is_built = copy.all(|records| scratch.apply(cx, records).is_ok());
             let memory = if is_built { scratch.slot_memory(slot) } else { u64::MAX };
