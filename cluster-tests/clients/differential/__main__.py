@@ -11,12 +11,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
+import harness
+
 from .accepted import TARGETS, Accepted
 from .differences import is_excluded, select
 from .grammar import Call, read_table
 from .programs import Event, Generator, Program, Step
 from .runner import Mismatch, Run
 from .servers import start
+from .values import TEXTS
 
 Item = TypeVar("Item")
 
@@ -96,6 +99,7 @@ def main() -> int:
     parser.add_argument("--shrink", type=float, default=60, help="seconds to shrink a failure")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
     parser.add_argument("--all-commands", action="store_true", help="fail unless every command ran")
+    parser.add_argument("--compress", action="store_true", help="use value-compression, and more long values")
     parser.add_argument("--port", type=int, default=21701, help="the first port to listen on")
     options = parser.parse_args()
     accepted = Accepted(select(options.target, options.without))
@@ -103,15 +107,21 @@ def main() -> int:
     succeeded: Counter[str] = Counter()
     failures = 0
     diverged = 0
+    compressed = 0
     with tempfile.TemporaryDirectory(prefix="nuthatch-differential-", ignore_cleanup_errors=True) as root:
         peer, ours = start(options.binary, options.target, root, options.port)
         table = read_table(peer.ports[0], ours.ports[0], options.target == "7.0", is_excluded)
+        if options.compress:
+            harness.call(ours.ports[0], "CONFIG", "SET", "value-compression", "yes")
+            TEXTS.extend(f"{size}," * size for size in range(40, 2000, 50))
         for seed in range(options.seed, options.seed + options.seeds):
             program = Generator(table, seed, options.target).program(options.size)
             peer.timeout = ours.timeout = options.timeout
             run = Run(peer, ours, accepted)
             mismatch = run.check(program)
             diverged += run.has_diverged
+            if options.compress:
+                compressed += "compressed_values:0" not in harness.call(ours.ports[0], "INFO", "memory")
             ran += run.ran
             succeeded += run.succeeded
             if mismatch:
@@ -124,6 +134,9 @@ def main() -> int:
     print(f"{options.target}: {failures} of {options.seeds} seeds from {options.seed} failed, {diverged} ended early")
     print(f"  {ran.total()} replies compared, {succeeded.total()} of them not errors")
     print(f"  of {len(table)} commands, {len(ran)} ran and {len(succeeded)} succeeded")
+    if options.compress:
+        print(f"  {compressed} programs ended with compressed values")
+        failures += compressed == 0
     if options.all_commands:
         print(f"  never ran: {sorted(table.keys() - ran)}; never succeeded: {sorted(ran.keys() - succeeded)}")
     return int(failures > 0 or (options.all_commands and len(ran) < len(table)))

@@ -10,6 +10,7 @@ mod clocks;
 mod cluster;
 mod cluster_options;
 mod compatibility;
+mod compression;
 mod connections;
 mod copies;
 mod cpu_weights;

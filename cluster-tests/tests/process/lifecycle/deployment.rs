@@ -118,6 +118,7 @@ impl Deployment {
             // A busy machine must cause no failover or timeout that the step does not expect.
             (self.is_cluster(), ("cluster-failover-timeout", "2000")),
             (self.is_cluster(), ("proxy-timeout", "30000")),
+            (self.has(Compressed), ("value-compression", "yes")),
             (self.has(Insync), ("cluster-durability", "insync")),
             (self.has(Sharded), ("cluster-databases", "4")),
             (self.has(Sharded) && self.has(Full), ("cluster-migration-evicts", "yes")),

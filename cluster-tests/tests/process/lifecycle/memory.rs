@@ -9,9 +9,10 @@ use nuthatch_harness::{Server, eventually, wait_for};
 use super::deployment::Deployment;
 use super::model::TAGS;
 use super::pick;
-use super::plan::Feature::{Full, Large, Quotas};
+use super::plan::Feature::{Compressed, Full, Large, Quotas};
 use super::plan::Features;
 use super::workload::{Form, padded};
+use crate::compression::hex;
 use crate::database_memory::check_counters;
 
 const MB: usize = 1 << 20;
@@ -42,15 +43,23 @@ pub(super) fn draw_policy(deployment: &Deployment, rng: &mut Rng) -> [(&'static 
     }
 }
 
-fn cache_write(tag: &str, rng: &mut Rng) -> String {
-    format!("SET {tag}cached:{} {} EX 100000000", rng.next_u64(), padded(0, 2000 << rng.below(5)))
+fn cache_write(features: &Features, tag: &str, rng: &mut Rng) -> String {
+    let number = rng.next_u64();
+    let len = 2000 << rng.below(5);
+    // Padding would shrink to nothing, and never fill the cache.
+    let value = if features.contains(&Compressed) { hex(number, len) } else { padded(0, len) };
+    format!("SET {tag}cached:{number} {value} EX 100000000")
 }
 
 /// Commands that a writer sends between its items.
 pub(super) fn pressure(features: &Features, tag: char, rng: &mut Rng) -> Vec<String> {
     let mut lines = Vec::new();
     if features.contains(&Full) || features.contains(&Quotas) {
-        lines.extend(["SELECT 2".to_owned(), cache_write(&format!("{{{tag}}}"), rng), "SELECT 0".to_owned()]);
+        lines.extend([
+            "SELECT 2".to_owned(),
+            cache_write(features, &format!("{{{tag}}}"), rng),
+            "SELECT 0".to_owned(),
+        ]);
     }
     if features.contains(&Large) && tag == TAGS[0] {
         lines.push(hash_write(rng.below(HASH_FIELDS), rng));
@@ -62,7 +71,7 @@ fn hash_write(field: usize, rng: &mut Rng) -> String {
     format!("HSET {{{}}}large {field} {}", TAGS[0], padded(rng.next_u64(), 1000))
 }
 
-/// Makes sure that the limits are reached, and the hash is large.
+/// Makes sure that the limits are reached, the hash is large, and values are compressed.
 pub(super) fn fill(deployment: &Deployment, seed: u64) {
     let rng = &mut Rng::new(seed);
     let owner = &deployment.owner(TAGS[0]).server;
@@ -83,8 +92,16 @@ pub(super) fn fill(deployment: &Deployment, seed: u64) {
         for primary in deployment.primaries().into_iter().map(|index| &deployment.nodes[index].server) {
             let evicted = primary.info("evicted_keys");
             eventually("the cache evicts", || {
-                Form::Plain.run(&mut client, &[(); 32].map(|()| cache_write("", rng)));
+                Form::Plain.run(&mut client, &[(); 32].map(|()| cache_write(&deployment.features, "", rng)));
                 primary.info("evicted_keys") != evicted
+            });
+        }
+    }
+    if deployment.has(Compressed) {
+        owner.run_all(&["SELECT 2", &cache_write(&deployment.features, &format!("{{{}}}", TAGS[0]), rng)]);
+        for &member in &deployment.shards[deployment.shard_of(TAGS[0])].members {
+            eventually("values are compressed", || {
+                deployment.nodes[member].server.number("compressed_values") > 0
             });
         }
     }

@@ -45,11 +45,13 @@ pub(super) enum Feature {
     Closes,
     /// A proxy-only node, once the cluster version allows it.
     Sidecar,
+    /// `value-compression yes`.
+    Compressed,
 }
 
-const FEATURES: [Feature; 18] = [
+const FEATURES: [Feature; 19] = [
     Lone, Pair, Sharded, Single, Async, Insync, Log, Saves, Full, Quotas, Tls, Large, Functions, Standby,
-    Mixed, Held, Closes, Sidecar,
+    Mixed, Held, Closes, Sidecar, Compressed,
 ];
 
 pub(super) type Features = BTreeSet<Feature>;
@@ -75,7 +77,7 @@ impl Plan {
         features.extend((rng.below(3) == 0).then_some(Mixed));
         // A second generator, so that a new feature changes no other draw of a seed.
         let mut second = Rng::new(rng.clone().next_u64());
-        features.extend([Closes, Sidecar].iter().filter(|_| second.below(2) == 0));
+        features.extend([Closes, Sidecar, Compressed].iter().filter(|_| second.below(2) == 0));
         features
             .retain(|feature| is_cluster || !matches!(feature, Async | Insync | Standby | Closes | Sidecar));
 
@@ -98,6 +100,10 @@ impl Plan {
 
         if setting("OLD_BINARY").is_none() && features.remove(&Mixed) && is_cluster {
             features.insert(Held);
+        }
+        if features.contains(&Mixed) {
+            // The last release could not hold the same data.
+            features.remove(&Compressed);
         }
         Self { features, steps }
     }

@@ -1,0 +1,134 @@
+//! Data that fits only when compressed, through every way of copying it.
+
+use std::ops::Range;
+
+use nuthatch_engine::Rng;
+use nuthatch_harness::{Cluster, Server, Shape, eventually};
+
+use crate::SERVER;
+use crate::subcommands::{nuthatch, succeed};
+
+const LIMIT: u64 = 16 << 20;
+/// Twice the limit in plain bytes.
+const KEYS: u64 = 2 * LIMIT / 2048;
+#[rustfmt::skip]
+const OPTIONS: [&str; 8] =
+    ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru", "--value-compression", "yes", "--enable-debug-command", "yes"];
+
+/// Random digits, which shrink to about half.
+pub(crate) fn hex(seed: u64, len: usize) -> String {
+    let mut rng = Rng::new(seed);
+    (0..len / 16).map(|_| format!("{:016x}", rng.next_u64())).collect()
+}
+
+/// Runs the command for each key, whose number replaces `#`. Most of a value `$` is shared, which only a dictionary exploits.
+fn for_keys(server: &Server, command: &str, keys: Range<u64>) {
+    let mut client = server.connect();
+    let command = command.replace('$', &(hex(u64::MAX, 1792) + "$"));
+    let request = |key: &u64| {
+        let line = command.replace('#', &key.to_string()).replace('$', &hex(*key, 256));
+        Vec::from_iter(line.split(' ').map(str::to_owned))
+    };
+    for batch in Vec::from_iter(keys).chunks(100) {
+        client.run_pipeline(&Vec::from_iter(batch.iter().map(request)));
+    }
+}
+
+/// Returns the digest.
+fn fill(server: &Server) -> String {
+    for_keys(server, "SET # $", 0..KEYS);
+    assert_eq!(server.run("DBSIZE"), KEYS.to_string());
+    server.run("DEBUG DIGEST")
+}
+
+#[track_caller]
+fn check(server: &Server, digest: &str) {
+    eventually("it has the data", || server.try_run("DEBUG DIGEST").is_ok_and(|own| own == digest));
+    eventually("the data fits", || {
+        server.number("used_memory") <= LIMIT + server.number("mem_not_counted_for_evict")
+    });
+    assert_eq!(server.number("evicted_keys"), 0);
+    assert!(server.number("compression_saved_bytes") > LIMIT);
+}
+
+#[test]
+fn twice_the_limit_survives_restarts_a_resync_and_a_restore() {
+    let mut primary = Server::standalone(SERVER, &OPTIONS);
+    let digest = fill(&primary);
+    primary.ok("SAVE");
+    primary.restart();
+    check(&primary, &digest);
+
+    let mut other = Server::standalone(
+        SERVER,
+        &[&OPTIONS[..], &["--appendonly", "yes", "--appendfsync", "always"]].concat(),
+    );
+    succeed(&format!("restore {} {}/dump.rdb", other.address(), primary.dir().display()));
+    other.restart();
+    check(&other, &digest);
+
+    primary.ok("CONFIG SET repl-diskless-sync-delay 0");
+    for load in ["disabled", "swapdb"] {
+        other.run_all(&["FLUSHALL", "SET old 1", &format!("CONFIG SET repl-diskless-load {load}")]);
+        other.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
+        eventually("it has resynced", || other.is_linked());
+        other.ok("REPLICAOF NO ONE");
+        check(&other, &digest);
+    }
+}
+
+#[test]
+fn twice_the_limit_survives_a_resync_a_failover_a_migration_and_a_standby() {
+    let options = [&OPTIONS[..], &["--cluster-failover-timeout", "5000"]].concat();
+    let cluster = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 0 }, &options);
+    let [primary] = cluster.into_array();
+    let digest = fill(&primary);
+    let cluster =
+        Cluster::new(vec![primary, Server::start(SERVER, &options), Server::start(SERVER, &options)]);
+    cluster[1..].iter().for_each(|node| node.meet(&cluster[0]));
+    cluster[1].replicate(&cluster[0]);
+    cluster.settle();
+    cluster.fail_over(1);
+    check(&cluster[1], &digest);
+    cluster.settle();
+    cluster.migrate(0..=16383, 2);
+    check(&cluster[2], &digest);
+
+    let [standby] = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 0 }, &options).into_array();
+    succeed(&format!("standby follow {} {}", standby.address(), cluster[2].address()));
+    check(&standby, &digest);
+    [&standby, &cluster[0]].iter().for_each(|node| node.ok("CONFIG SET value-compression no"));
+    assert!(nuthatch(&format!("doctor {}", standby.address())).1.contains("standby-compression"));
+    assert!(nuthatch(&format!("doctor {}", cluster[2].address())).1.contains("compression-missing"));
+}
+
+#[test]
+fn turning_it_on_editing_and_turning_it_off_evict_nothing() {
+    let server = Server::standalone(SERVER, &OPTIONS);
+    server.ok("CONFIG SET value-compression no maxmemory 0");
+    let digest = fill(&server);
+    assert!(nuthatch(&format!("doctor {}", server.address())).1.contains("compression would save about 2"));
+    server.ok("CONFIG SET value-compression yes maxmemory 16mb");
+    check(&server, &digest);
+    for_keys(&server, &format!("SETRANGE # 0 {}", hex(u64::MAX, 16)), 0..KEYS);
+    check(&server, &digest);
+    server.ok("CONFIG SET value-compression no");
+    (0..5).for_each(|_| for_keys(&server, "STRLEN #", 0..KEYS));
+    check(&server, &digest);
+    server.ok("FLUSHALL");
+    eventually("the dictionary is gone", || server.number("compression_dictionaries") == 0);
+}
+
+#[test]
+fn a_database_compresses_before_it_evicts_at_its_own_limit() {
+    let server = Server::standalone(SERVER, &OPTIONS);
+    server.run_all(&["CONFIG SET maxmemory 0"]);
+    server
+        .connect()
+        .run_pipeline(&[["CONFIG", "SET", "database-maxmemory", "0 2mb"].map(str::to_owned).to_vec()]);
+    for_keys(&server, "SET # $", 0..4000);
+    assert_eq!(server.number("evicted_keys"), 0);
+    for_keys(&server, "SET # $", 4000..KEYS);
+    assert!(server.number("evicted_keys") > 0);
+    crate::database_memory::check_counters(&server);
+}
