@@ -69,6 +69,13 @@ pub struct Server {
 impl Server {
     /// Starts a server on these CPUs and waits until it answers.
     pub fn start(spec: &ServerSpec, cpus: &str) -> io::Result<Self> {
+        let mut server = Self::spawn(spec, cpus)?;
+        server.process.wait_until_ready(([127, 0, 0, 1], server.port).into())?;
+        Ok(server)
+    }
+
+    /// The same without waiting, for a server that does not speak RESP.
+    pub(crate) fn spawn(spec: &ServerSpec, cpus: &str) -> io::Result<Self> {
         let port = free_ports(3);
         let dir = TempDir::with_prefix("nuthatch-compare-")?;
         let fill = |word: &String| {
@@ -79,8 +86,7 @@ impl Server {
         fs::write(dir.path().join("config"), fill(&spec.config))?;
         let mut command = Command::new("taskset");
         command.args(["-c", cpus]).args(spec.command.iter().map(fill));
-        let mut process = Process::spawn(command, &dir.path().join("log"))?;
-        process.wait_until_ready(([127, 0, 0, 1], port).into())?;
+        let process = Process::spawn(command, &dir.path().join("log"))?;
         Ok(Self { name: spec.name.clone(), port, process, dir })
     }
 

@@ -2,6 +2,7 @@
 //!
 //! The servers take turns, round after round, so that drift of the machine meets all alike.
 
+mod capacity;
 mod latency;
 mod memory;
 mod migration;
@@ -41,6 +42,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite { name: "floor", columns: &["Floor", SERVERS], run: requests::floor },
     Suite { name: "size", columns: &[SERVERS], run: requests::size },
     Suite { name: "latency", columns: &[SERVERS], run: latency::run },
+    Suite { name: "capacity", columns: &["memcached", SERVERS, "With compression"], run: capacity::run },
     Suite { name: "collections", columns: &[SERVERS], run: memory::collections },
     Suite { name: "freeing", columns: &[SERVERS], run: memory::freeing },
     Suite { name: "features", columns: &[SERVERS], run: requests::features },
