@@ -102,7 +102,7 @@ impl Engine {
         let compression = &self.hash().compression;
         if compression.is_on.swap(is_on, Relaxed) != is_on {
             (0..self.databases())
-                .filter(|&db| self.has_database(db))
+                .filter(|&db| self.existing_slots(db).is_some())
                 .for_each(|db| compression.database(db).reset());
         }
     }

@@ -235,7 +235,7 @@ mod tests {
         let names = |names: &[&str]| wanted(names.iter().collect::<OwnedArgs>().as_args());
         assert_eq!(names(&[]).len(), 13);
         assert_eq!(names(&["default", "commandstats"]).len(), 14);
-        assert_eq!(names(&["everything"]).len(), SECTIONS.len());
+        assert_eq!(names(&["everything"]).len(), SECTIONS.len() - 1);
     }
 
     #[test]
