@@ -109,11 +109,13 @@ impl FullMemory {
 
     /// Whether each small page there is in memory.
     fn is_full(&self, at: usize) -> bool {
-        let mut notes = [0; HUGE / SMALL * NOTE];
-        let read =
-            self.pages.as_ref().map(|pages| pages.read_exact_at(&mut notes, (at / SMALL * NOTE) as u64));
-        read.is_some_and(|read| read.is_ok())
-            && notes.chunks_exact(NOTE).all(|note| note[NOTE - 1] & 0x80 != 0)
+        let Some(pages) = &self.pages else { return false };
+        let are_present = |notes: &mut [u8]| {
+            pages.read_exact_at(notes, (at / SMALL * NOTE) as u64).is_ok()
+                && notes.chunks_exact(NOTE).all(|note| note[NOTE - 1] & 0x80 != 0)
+        };
+        // Most of the allocator's address space is untouched, which the first page shows.
+        are_present(&mut [0; NOTE]) && are_present(&mut [0; HUGE / SMALL * NOTE])
     }
 }
 
