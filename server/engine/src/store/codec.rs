@@ -3,13 +3,17 @@
 //! Frames never leave the process, so they have no magic number, size or checksum. Each compressed value holds a reference to its
 //! dictionary, which is therefore freed with the last of them.
 //!
+//! A hot value stays compressed if there is no memory for it. A small cache keeps the plain bytes of long ones, or each `GETBIT`
+//! would decompress a megabyte.
+//!
 //! `unsafe` for training: the safe wrapper searches for parameters, and takes over ten times as long for an equal dictionary.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+use parking_lot::Mutex;
 use zstd::zstd_safe::{CCtx, CDict, CParameter, DCtx, DDict, DParameter, FrameFormat, zstd_sys};
 
 use crate::base::charge::CodecCharge;
@@ -19,6 +23,19 @@ pub(crate) const FAST: i32 = 1;
 pub(crate) const DENSE: i32 = 6;
 
 const DICTIONARY_MAX: usize = 64 * 1024;
+
+/// From this length, a value's frame ends in a unique ID, which is its key in the cache.
+const LONG: usize = 16 * 1024;
+type FrameId = [u8; 8];
+static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+
+/// The most recently used comes last. A reader takes its value out, so it holds no lock.
+static CACHE: Mutex<Vec<(FrameId, Storage)>> = Mutex::new(Vec::new());
+const CACHED_MAX: usize = 8;
+
+pub(crate) fn clear_cache() {
+    CACHE.lock().clear();
+}
 
 /// What the dictionaries of one database share.
 #[derive(Default)]
@@ -61,19 +78,34 @@ thread_local! {
         let charge = CodecCharge::new(context.sizeof());
         (context, charge)
     });
-    static SPARE: Cell<(Vec<u8>, CodecCharge)> = Cell::default();
+    static SPARE: Cell<Storage> = Cell::default();
 }
 
-/// Bytes whose allocation the thread reuses.
-pub(crate) struct Buffer(Vec<u8>, CodecCharge);
+#[derive(Default)]
+struct Storage {
+    bytes: Vec<u8>,
+    charge: CodecCharge,
+}
+
+/// Bytes whose allocation the thread reuses, or which return to the cache.
+pub(crate) struct Buffer {
+    storage: Storage,
+    cached_as: Option<FrameId>,
+}
 
 impl Buffer {
     fn with_capacity(capacity: usize) -> Self {
-        let (mut bytes, mut charge) = SPARE.take();
-        charge.set(bytes.capacity().max(capacity));
-        bytes.clear();
-        bytes.reserve_exact(capacity);
-        Self(bytes, charge)
+        let mut storage = SPARE.take();
+        storage.charge.set(storage.bytes.capacity().max(capacity));
+        storage.bytes.clear();
+        storage.bytes.reserve_exact(capacity);
+        Self { storage, cached_as: None }
+    }
+
+    fn from_cache(id: FrameId) -> Option<Self> {
+        let mut cache = CACHE.lock();
+        let index = cache.iter().position(|(cached, _)| *cached == id)?;
+        Some(Self { storage: cache.remove(index).1, cached_as: Some(id) })
     }
 }
 
@@ -81,13 +113,19 @@ impl Deref for Buffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.0
+        &self.storage.bytes
     }
 }
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        SPARE.set((std::mem::take(&mut self.0), std::mem::take(&mut self.1)));
+        let storage = std::mem::take(&mut self.storage);
+        let Some(id) = self.cached_as else { return SPARE.set(storage) };
+        let mut cache = CACHE.lock();
+        if cache.len() == CACHED_MAX {
+            SPARE.set(cache.remove(0).1);
+        }
+        cache.push((id, storage));
     }
 }
 
@@ -96,13 +134,21 @@ impl Dictionary {
         self.decoder.is_some()
     }
 
-    pub(super) fn decompress(&self, frame: &[u8], len: usize) -> Buffer {
+    pub(super) fn decompress(&self, frame: &[u8], len: usize, is_hot: bool) -> Buffer {
+        let (frame, cached_as) = match frame.split_last_chunk().filter(|_| len >= LONG) {
+            Some((frame, id)) => (frame, is_hot.then_some(*id)),
+            None => (frame, None),
+        };
+        if let Some(cached) = cached_as.and_then(Buffer::from_cache) {
+            return cached;
+        }
         let mut out = Buffer::with_capacity(len);
         let written = DECOMPRESSOR.with_borrow_mut(|(context, _)| match &self.decoder {
-            Some(decoder) => context.decompress_using_ddict(&mut out.0, frame, decoder),
-            None => context.decompress(&mut out.0, frame),
+            Some(decoder) => context.decompress_using_ddict(&mut out.storage.bytes, frame, decoder),
+            None => context.decompress(&mut out.storage.bytes, frame),
         });
         assert_eq!(written, Ok(len), "this process made the frame, with this dictionary");
+        out.cached_as = cached_as;
         out
     }
 }
@@ -149,9 +195,14 @@ impl Encoder {
         Some(Self { dictionary: Arc::clone(dictionary), tables, level })
     }
 
+    /// The memory that it does not share with its dictionary.
+    pub(crate) fn table_bytes(&self) -> usize {
+        self.tables.as_ref().map_or(0, CDict::sizeof)
+    }
+
     pub(crate) fn memory_bytes(&self) -> usize {
         self.dictionary.content.len()
-            + self.tables.as_ref().map_or(0, CDict::sizeof)
+            + self.table_bytes()
             + self.dictionary.decoder.as_ref().map_or(0, DDict::sizeof)
     }
 
@@ -161,12 +212,18 @@ impl Encoder {
         let len = COMPRESSOR.with_borrow_mut(|(context, charge)| {
             context.set_parameter(CParameter::CompressionLevel(self.level))?;
             let len = match &self.tables {
-                Some(tables) => context.compress_with_cdict(&mut out.0, value, tables),
-                None => context.compress2(&mut out.0, value),
+                Some(tables) => context.compress_with_cdict(&mut out.storage.bytes, value, tables),
+                None => context.compress2(&mut out.storage.bytes, value),
             };
             charge.set(context.sizeof());
             len
         });
-        (len.ok()? + overhead <= value.len() - value.len() / 8).then_some(out)
+        if len.ok()? + overhead > value.len() - value.len() / 8 {
+            return None;
+        }
+        if value.len() >= LONG {
+            out.storage.bytes.extend(NEXT_ID.fetch_add(1, Relaxed).to_ne_bytes());
+        }
+        Some(out)
     }
 }

@@ -4,8 +4,8 @@
 //! encodings change, so the work has no effects and needs no execution guard.
 //!
 //! A replica or a restarted node trains another dictionary than its primary did, and may need slightly more memory. If loaded data
-//! exceeds the limit, the sweep *squeezes* values at a slower level until it fits. Ordinary writes never wait for that, so a
-//! primary leaves this margin unused.
+//! exceeds the limit, the sweep *squeezes* values at a slower level until it fits. A cache that clients fill evicts
+//! instead, so a primary leaves this margin unused.
 
 mod sweep;
 mod training;
@@ -20,7 +20,7 @@ use self::sweep::{Goal, Sweep};
 use crate::base::charge::CodecCharge;
 use crate::base::rng::Rng;
 use crate::engine::Engine;
-use crate::store::codec::{DENSE, Encoder};
+use crate::store::codec::{self, DENSE, Encoder};
 use crate::store::compression::{Database, Signals, UNKNOWN};
 
 /// Fewer new bytes are not worth training for.
@@ -147,7 +147,10 @@ impl Engine {
 
 /// The state of the background work.
 #[derive(Default)]
-pub struct Compressor(BTreeMap<usize, Schedule>);
+pub struct Compressor {
+    schedules: BTreeMap<usize, Schedule>,
+    cache_expiry: u64,
+}
 
 #[derive(Default)]
 struct Schedule {
@@ -166,6 +169,10 @@ struct Schedule {
 impl Compressor {
     /// Does one step for each database, of about a millisecond unless it trains. Returns whether there was work. `now` is monotonic.
     pub fn step(&mut self, engine: &Engine, now: Timestamp, pressure: impl Fn(usize) -> Pressure) -> bool {
+        if now.0 >= self.cache_expiry {
+            codec::clear_cache();
+            self.cache_expiry = now.0 + SWEEP_PAUSE;
+        }
         let databases = || engine.hash().compression.databases();
         let count =
             databases().filter(|(_, database)| database.totals.values.load(Relaxed) > 0).count().max(1)
@@ -175,9 +182,10 @@ impl Compressor {
             let pressure = pressure(db);
             let hot_max = grant(engine, &database.signals, pressure, count);
             if engine.compresses() {
-                has_worked |= self.0.entry(db).or_default().step(engine, db, now.0, pressure, hot_max);
+                has_worked |=
+                    self.schedules.entry(db).or_default().step(engine, db, now.0, pressure, hot_max);
             } else {
-                self.0.remove(&db);
+                self.schedules.remove(&db);
             }
         }
         has_worked
@@ -296,7 +304,7 @@ impl Schedule {
     fn squeeze(&mut self, engine: &Engine, db: usize, database: &Database) {
         if self.dense.is_none() {
             let dense = Encoder::new(&database.encoder.read().dictionary, DENSE);
-            let charge = CodecCharge::new(dense.as_ref().map_or(0, Encoder::memory_bytes));
+            let charge = CodecCharge::new(dense.as_ref().map_or(0, Encoder::table_bytes));
             self.dense = dense.zip(Some(charge));
         }
         let sweep = self.squeeze.get_or_insert_with(|| Sweep::new(Goal::Free, &database.signals));

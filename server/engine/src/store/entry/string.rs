@@ -37,6 +37,10 @@ impl Streak {
         // Another thread's batch may have a later time.
         let goes_on = now.wrapping_sub(self.last).cast_signed().unsigned_abs() <= USE_GAP;
         *self = Self { last: now, uses: if goes_on { self.uses.saturating_add(1) } else { 1 } };
+        self.is_hot()
+    }
+
+    fn is_hot(self) -> bool {
         self.uses >= HOT_USES
     }
 }
@@ -92,7 +96,8 @@ impl<'a> StringRef<'a> {
     /// `None` for a plain string.
     #[inline]
     pub(crate) fn decompressed(self) -> Option<Buffer> {
-        Some(self.encoding?.dictionary.decompress(self.stored, self.len()))
+        let Encoding { dictionary, streak, .. } = self.encoding?;
+        Some(dictionary.decompress(self.stored, self.len(), streak.is_hot()))
     }
 }
 
@@ -184,7 +189,9 @@ impl Entry {
     }
 
     pub(crate) fn decompress(&mut self) {
-        if self.encoding().is_some() {
+        if let Some(streak) = self.streak_mut() {
+            // Keeps it out of the codec's cache.
+            *streak = Streak::default();
             let plain = Self::string(self.key(), &self.as_string().bytes(), self.deadline());
             self.reencode(plain);
         }

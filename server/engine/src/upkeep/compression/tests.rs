@@ -113,6 +113,23 @@ fn a_hot_value_is_plain_until_it_cools_and_causes_no_first_eviction() {
 }
 
 #[test]
+fn hot_long_values_without_memory_never_read_as_an_older_or_another_value() {
+    let mut cache = Cache::new();
+    cache.settle(FULL);
+    let mut rng = Rng::new(1);
+    let mut values = vec![String::new(); 12];
+    for n in 1000..2000 {
+        let key = rng.below(values.len());
+        if values[key].is_empty() || rng.below(4) == 0 {
+            values[key] = n.to_string();
+            cache.bench.check(&format!("SET {key} {}", values[key].repeat(5000)), "+OK");
+        }
+        cache.bench.check(&format!("GETRANGE {key} -4 -1"), &values[key]);
+    }
+    assert_eq!(cache.bench.engine.compression_stats().values, 12);
+}
+
+#[test]
 fn swaps_and_toggles_keep_the_dictionary_until_no_value_uses_it() {
     let mut cache = Cache::new();
     let before = cache.fill(1);
