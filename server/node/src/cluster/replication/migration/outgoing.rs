@@ -27,8 +27,8 @@ use prost::Message;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
-use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 
 use super::reader::{Job, Origin, Reader, Reading};
 use super::{BURST, PART, clocks, give_up};
@@ -40,6 +40,7 @@ use crate::cluster::replication::wire;
 use crate::cluster::shard::Replication;
 use crate::sys::clock;
 use crate::sys::failpoints::Place;
+use crate::sys::memory::Exempt;
 use crate::sys::mutation::is_broken;
 use crate::telemetry::totals::Total;
 use crate::transport::peers::PeerAddress;
@@ -217,6 +218,19 @@ async fn converse(core: Shares, id: MigrationId, address: PeerAddress, greeting:
     tokio::join!(hearing, tell(&core, id, &out));
 }
 
+/// gRPC copies frames into a buffer that grows by doubling, while its last one is still being sent. No key is evicted for them.
+fn with_exempt_buffers(
+    frames: mpsc::UnboundedReceiver<MigrationFrame>,
+) -> impl Stream<Item = MigrationFrame> {
+    let mut exempt = Exempt::default();
+    let mut longest = 0;
+    UnboundedReceiverStream::new(frames).map(move |frame| {
+        longest = frame.encoded_len().max(longest);
+        exempt.resize(3 * longest);
+        frame
+    })
+}
+
 /// Hears what the target says, until it says no more.
 async fn hear(
     core: &Shares,
@@ -228,7 +242,7 @@ async fn hear(
     let mut client = client.map_err(|error| error.to_string())?;
     let data_clock = Arc::clone(&core.borrow().effects.clock);
     let asked = data_clock.now();
-    let begun = timeout(BEGIN_DEADLINE, client.migrate(UnboundedReceiverStream::new(frames))).await;
+    let begun = timeout(BEGIN_DEADLINE, client.migrate(with_exempt_buffers(frames))).await;
     let begun = begun.map_err(|_| "timed out".to_owned())?;
     let (headers, mut answers, _) = begun.map_err(|status| status.message().to_owned())?.into_parts();
     // Nothing is read before the target's first answer.
