@@ -41,12 +41,22 @@ fn fill(server: &Server) -> String {
     server.run("DEBUG DIGEST")
 }
 
+/// The memory that counts towards the limit, from one reply.
+fn counted(server: &Server) -> u64 {
+    let info = server.run("INFO memory");
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).unwrap();
+    field("used_memory:").saturating_sub(field("mem_not_counted_for_evict:"))
+}
+
+/// Makes [`counted`] steady. The purge runs on the thread that compresses, and so waits for a training in progress.
+fn stop_compressing(server: &Server) {
+    server.run_all(&["CONFIG SET value-compression no", "MEMORY PURGE"]);
+}
+
 #[track_caller]
 fn check(server: &Server, digest: &str) {
     eventually("it has the data", || server.try_run("DEBUG DIGEST").is_ok_and(|own| own == digest));
-    eventually("the data fits", || {
-        server.number("used_memory") <= LIMIT + server.number("mem_not_counted_for_evict")
-    });
+    eventually("the data fits", || counted(server) <= LIMIT);
     assert_eq!(server.number("evicted_keys"), 0);
     assert!(server.number("compression_saved_bytes") > LIMIT);
 }
@@ -131,4 +141,64 @@ fn a_database_compresses_before_it_evicts_at_its_own_limit() {
     for_keys(&server, "SET # $", 4000..KEYS);
     assert!(server.number("evicted_keys") > 0);
     crate::database_memory::check_counters(&server);
+}
+
+#[test]
+fn a_database_compresses_before_the_reservations_of_others_refuse_its_writes() {
+    let server = Server::standalone(
+        SERVER,
+        &[&OPTIONS[..], &["--maxmemory", "64mb", "--database-reserved-memory", "1 48mb"]].concat(),
+    );
+    server.ok("CONFIG SET maxmemory-policy noeviction");
+    let digest = fill(&server);
+    // Both would make every value plain if the reserved memory counted as free.
+    (0..5).for_each(|_| for_keys(&server, "GETRANGE # 0 0", 0..KEYS));
+    for_keys(&server, &format!("SETRANGE # 0 {}", hex(u64::MAX, 16)), 0..KEYS);
+    check(&server, &digest);
+}
+
+#[test]
+fn a_restart_that_needs_the_slower_level_evicts_nothing_beside_a_writer() {
+    let source = Server::standalone(SERVER, &OPTIONS);
+    source.ok("CONFIG SET maxmemory 0");
+    // Short words, of which the slower level matches many more.
+    let words = hex(0, 64);
+    let mut rng = Rng::new(1);
+    let mut client = source.connect();
+    for key in 0..12_000 {
+        let text: String = (0..500 + key % 1000).map(|_| &words[rng.below(16) * 4..][..4]).collect();
+        client.run(&format!("SET {key} {text}"));
+    }
+    source.ok("SAVE");
+    eventually("it has a dictionary", || source.number("compression_dictionaries") == 1);
+    stop_compressing(&source);
+    let saved = source.number("compression_saved_bytes");
+    let stored = source.number("compressed_plain_bytes") - saved;
+    let limit = counted(&source) - stored / 25;
+
+    let mut server =
+        Server::standalone(SERVER, &[&OPTIONS[..], &["--maxmemory", &limit.to_string()]].concat());
+    std::fs::copy(source.dir().join("dump.rdb"), server.dir().join("dump.rdb")).unwrap();
+    server.restart();
+    eventually("the data fits", || {
+        server.ok("SET writer 1");
+        assert_eq!(server.number("evicted_keys"), 0);
+        server.number("compression_saved_bytes") > saved + stored / 100 && counted(&server) <= limit
+    });
+    assert_eq!(server.run("DBSIZE"), "12001");
+}
+
+#[test]
+fn a_full_node_saves_and_migrates_long_values_without_evicting() {
+    let [source] = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 0 }, &OPTIONS).into_array();
+    let cluster = Cluster::new(vec![source, Server::start(SERVER, &OPTIONS)]);
+    cluster[1].meet(&cluster[0]);
+    cluster.settle();
+    for_keys(&cluster[0], &format!("SET {{b}}# {}", hex(1, 10_000).repeat(100)), 0..60);
+    stop_compressing(&cluster[0]);
+    cluster[0].ok(&format!("CONFIG SET maxmemory {}", counted(&cluster[0]) + 700_000));
+    cluster[0].run("BGSAVE");
+    eventually("it has saved", || cluster[0].number("rdb_bgsave_in_progress") == 0);
+    cluster.migrate(3300..=3300, 1);
+    assert_eq!(cluster[1].run("DBSIZE"), "60");
 }

@@ -47,12 +47,6 @@ fn share(args: Args<'_>) -> usize {
     SHARE + args.iter().map(<[u8]>::len).sum::<usize>() / BYTES_PER_KEY
 }
 
-/// Used memory is counted in steps of hundreds of small keys. Evicting a step within a few writes would delay the requests behind them.
-fn share_of_node(side: &EngineSide, args: Args<'_>) -> usize {
-    let share = share(args);
-    if memory::is_barely_over_limit(&side.settings) { (share / 4).max(SHARE / 2) } else { share }
-}
-
 /// Makes room for a request that adds data to a database.
 #[inline]
 pub(super) fn make_room(
@@ -64,7 +58,7 @@ pub(super) fn make_room(
 ) -> Result<(), Full> {
     memory::release_working();
     let engine = &env.thread.node.engine;
-    if side.is_above_limit(engine, db) || memory::is_over_limit(&side.settings) {
+    if side.is_above_limit(engine, db) || memory::is_eviction_due(&side.settings) {
         if !may_evict(env, session) {
             return check_room(&env.thread.node, side, db);
         }
@@ -72,15 +66,19 @@ pub(super) fn make_room(
         if side.is_above_limit(engine, db) && !defers_to_compression(node, side, Some(db), args) {
             side.trim_database(env.thread, env.now, db, share(args))?;
         }
-        if memory::is_over_limit(&side.settings)
+        if memory::is_eviction_due(&side.settings)
             && !defers_to_compression(node, side, None, args)
-            && !side.trim_node(env.thread, env.now, share_of_node(side, args))
+            && !side.trim_node(env.thread, env.now, share(args))
+            && memory::is_over_limit(&side.settings)
             && !side.is_within_reservation(engine, db)
         {
             return Err(Full::Node);
         }
     }
-    side.check_reservations(engine, db)
+    if side.takes_reserved(engine, db) && !defers_to_compression(&env.thread.node, side, None, args) {
+        return Err(Full::Reserved);
+    }
+    Ok(())
 }
 
 /// Whether a write may exceed the limit of a database or the node, because compression is about to free memory.
@@ -89,15 +87,16 @@ fn defers_to_compression(node: &Node, side: &EngineSide, db: Option<usize>, args
         return false;
     }
     let restores = args.at(0).get(..7).is_some_and(|name| name.eq_ignore_ascii_case(b"RESTORE"));
+    let demand = if restores { Demand::Load } else { node.freeing.compression.write_demand() };
     let is_pending = || {
-        let is_pending = node.engine.can_compress(db, if restores { Demand::Load } else { Demand::Write });
+        let is_pending = node.engine.can_compress(db, demand);
         if is_pending {
             node.freeing.wake();
         }
         is_pending
     };
     let defers = is_pending();
-    if defers {
+    if defers && (restores || demand == Demand::Write) {
         let limit = db.map_or(side.settings.maxmemory, |db| side.memory_rules.databases[db].limit);
         node.freeing.compression.throttle(limit, is_pending);
     }
@@ -118,22 +117,26 @@ fn may_evict(env: &Env<'_>, session: &Session) -> bool {
 /// Whether there is room in a database, or eviction can make it later.
 pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<(), Full> {
     let engine = &node.engine;
+    let can_compress = |db| engine.can_compress(db, node.freeing.compression.write_demand());
     let may_grow = match side.memory_rules.databases.get(db) {
         None => side.memory_rules.policy(None).is_some(),
         Some(_) if side.sees_expired || engine.is_passive() || engine.is_frozen() => return Ok(()),
         Some(_)
             if side.memory_rules.policy(Some(db)).is_none()
                 && side.is_above_limit(engine, db)
-                && !engine.can_compress(Some(db), Demand::Write) =>
+                && !can_compress(Some(db)) =>
         {
             return Err(Full::Database(db));
         }
-        Some(_) => side.is_within_reservation(engine, db) || side.borrowers(engine).next().is_some(),
+        Some(_) => {
+            side.is_within_reservation(engine, db)
+                || memory::borrowers(&side.memory_rules, engine).next().is_some()
+        }
     };
-    if !may_grow && memory::is_over_limit(&side.settings) && !engine.can_compress(None, Demand::Write) {
+    if !may_grow && memory::is_over_limit(&side.settings) && !can_compress(None) {
         return Err(Full::Node);
     }
-    side.check_reservations(engine, db)
+    if side.takes_reserved(engine, db) && !can_compress(None) { Err(Full::Reserved) } else { Ok(()) }
 }
 
 /// The database to which a command that runs in `db` may add data.
@@ -195,36 +198,16 @@ impl EngineSide {
             .is_some_and(|rules| rules.reserved > 0 && !engine.memory_exceeds(db, rules.reserved))
     }
 
-    /// The databases that evict and are above their reservation, and by how much.
-    fn borrowers(&self, engine: &Engine) -> impl Iterator<Item = (usize, u64)> {
-        let all = self.memory_rules.databases.iter().enumerate();
-        all.filter(|(db, rules)| {
-            self.memory_rules.policy(Some(*db)).is_some() && engine.memory_exceeds(*db, rules.reserved)
-        })
-        .map(|(db, rules)| (db, engine.estimate_memory(db).saturating_sub(rules.reserved)))
-    }
-
-    /// Keeps a database that evicts nothing out of the others' unused reservations.
+    /// Whether a database that evicts nothing would grow into the others' unused reservations.
     #[inline]
-    fn check_reservations(&self, engine: &Engine, db: usize) -> Result<(), Full> {
-        let (rules, maxmemory) = (&*self.memory_rules, self.settings.maxmemory);
-        let could_take = rules
-            .databases
-            .get(db)
-            .is_some_and(|own| rules.policy(Some(db)).is_none() && rules.reserved > own.reserved);
-        if !could_take
-            || maxmemory == 0
-            || self.sees_expired
-            || self.is_within_reservation(engine, db)
-            || memory::counted() <= maxmemory.saturating_sub(rules.reserved)
-        {
-            return Ok(());
-        }
-        let all = rules.databases.iter().enumerate();
-        let unused: u64 =
-            all.map(|(db, rules)| rules.reserved.saturating_sub(engine.estimate_memory(db))).sum();
-        let kept = memory::counted().saturating_sub(self.borrowers(engine).map(|(_, bytes)| bytes).sum());
-        if unused > 0 && kept > maxmemory.saturating_sub(unused) { Err(Full::Reserved) } else { Ok(()) }
+    fn takes_reserved(&self, engine: &Engine, db: usize) -> bool {
+        let rules = &*self.memory_rules;
+        let maxmemory = self.settings.maxmemory;
+        rules.reserved > 0
+            && !self.sees_expired
+            && memory::counted() > maxmemory.saturating_sub(rules.reserved)
+            && memory::unreserved_usage(rules, maxmemory, engine, db)
+                .is_some_and(|(used, limit)| used > limit)
     }
 
     /// Evicts up to `share` keys of a database that is above its limit. The thread holds its execution guard.
@@ -253,7 +236,7 @@ impl EngineSide {
     pub(super) fn trim_node(&mut self, thread: &Thread, now: Timestamp, share: usize) -> bool {
         let engine = &thread.node.engine;
         for _ in 0..share {
-            if !memory::is_over_limit(&self.settings) {
+            if !memory::is_eviction_due(&self.settings) {
                 break;
             }
             if self.settings.service.evicts && engine.lazyfree().pending > 0 {
@@ -285,7 +268,8 @@ impl EngineSide {
         let (mut outcome, mut tried) = (Evicted::Nothing, Vec::new());
         loop {
             let is_due = |db| self.charts.retry_at.get(&db).is_none_or(|&time| time <= now.0);
-            let untried = self.borrowers(&thread.node.engine).filter(|(db, _)| !tried.contains(db));
+            let untried = memory::borrowers(&self.memory_rules, &thread.node.engine)
+                .filter(|(db, _)| !tried.contains(db));
             let Some((db, _)) = untried.max_by_key(|&(db, bytes)| (is_due(db), bytes)) else {
                 return outcome;
             };

@@ -28,6 +28,15 @@ const FEW_PER_SECOND: u64 = 100;
 /// How often clients are checked for timeouts and limits.
 const CLIENT_CHECK_MS: u64 = 950;
 
+/// Whether the node's data comes from a file or another node.
+fn is_loading(node: &Node) -> bool {
+    !node.effects.disk.is_loaded()
+        || node.role.is_loading()
+        || node.role.is_replica()
+        || node.engine.is_passive()
+        || node.engine.is_frozen()
+}
+
 /// Samples the counters; ends idle clients and those that do not take what they are sent. Runs on the main thread.
 pub(crate) async fn watch(node: &Arc<Node>) {
     let mut ticks = interval(SAMPLE_EVERY);
@@ -59,6 +68,7 @@ pub(crate) async fn watch(node: &Arc<Node>) {
         } else {
             Total::CurrentOverLimit.clear();
         }
+        node.freeing.compression.set_loading(is_loading(node));
         node.update_history_time();
         node.effects.feed.note_memory();
         if let Some(cluster) = &node.cluster {

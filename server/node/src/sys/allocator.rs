@@ -43,7 +43,7 @@ pub struct Allocator;
 const PLAIN_ALIGN: usize = 8;
 
 /// From how many bytes on, more or fewer, a thread tells.
-pub(super) const TELL_FROM: usize = 64 * 1024;
+const TELL_FROM: usize = 64 * 1024;
 
 /// What the threads have told.
 static TOLD: AtomicIsize = AtomicIsize::new(0);
@@ -119,6 +119,11 @@ pub(super) fn set_own_reserved(bytes: usize) {
 pub(crate) fn allocated() -> u64 {
     // A sum below zero is one whose parts are not all told.
     u64::try_from(TOLD.load(Relaxed)).unwrap_or(0)
+}
+
+/// What this thread has allocated beyond [`allocated`].
+pub(super) fn unpublished() -> u64 {
+    u64::try_from(UNTOLD.get()).unwrap_or(0)
 }
 
 /// Whether a block of that size can be had now. It is neither touched nor counted.

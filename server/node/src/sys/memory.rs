@@ -12,9 +12,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
-use nuthatch_config::Settings;
+use nuthatch_config::{MemoryRules, Settings};
+use nuthatch_engine::Engine;
 
-use super::allocator::allocated;
+use super::allocator::{allocated, unpublished};
 use super::headroom;
 
 /// The most memory that was used.
@@ -215,7 +216,37 @@ pub(crate) fn is_over_limit(settings: &Settings) -> bool {
     settings.maxmemory > 0 && counted().saturating_sub(ARRIVING.load(Relaxed)) > settings.maxmemory
 }
 
-/// Whether the excess is within one step of the allocator's count.
-pub(crate) fn is_barely_over_limit(settings: &Settings) -> bool {
-    counted().saturating_sub(settings.maxmemory) <= super::allocator::TELL_FROM as u64
+/// Like [`is_over_limit`], but with what this thread has yet to add to the count. That rises in steps of hundreds of small
+/// keys, and evicting a whole step at once would delay requests.
+#[inline]
+pub(crate) fn is_eviction_due(settings: &Settings) -> bool {
+    settings.maxmemory > 0
+        && (counted() + unpublished()).saturating_sub(ARRIVING.load(Relaxed)) > settings.maxmemory
+}
+
+/// The databases that evict and are above their reservation, and by how much.
+pub(crate) fn borrowers(rules: &MemoryRules, engine: &Engine) -> impl Iterator<Item = (usize, u64)> {
+    let all = rules.databases.iter().enumerate();
+    all.filter(|(db, own)| rules.policy(Some(*db)).is_some() && engine.memory_exceeds(*db, own.reserved))
+        .map(|(db, own)| (db, engine.estimate_memory(db).saturating_sub(own.reserved)))
+}
+
+/// For a database that cannot give borrowed memory back: what eviction cannot free, and `maxmemory` less the unused reservations.
+pub(crate) fn unreserved_usage(
+    rules: &MemoryRules,
+    maxmemory: u64,
+    engine: &Engine,
+    db: usize,
+) -> Option<(u64, u64)> {
+    let own = rules.databases.get(db).filter(|own| rules.reserved > own.reserved)?;
+    if maxmemory == 0
+        || rules.policy(Some(db)).is_some()
+        || own.reserved > 0 && !engine.memory_exceeds(db, own.reserved)
+    {
+        return None;
+    }
+    let all = rules.databases.iter().enumerate();
+    let unused: u64 = all.map(|(db, own)| own.reserved.saturating_sub(engine.estimate_memory(db))).sum();
+    let kept = counted().saturating_sub(borrowers(rules, engine).map(|(_, bytes)| bytes).sum());
+    (unused > 0).then_some((kept, maxmemory.saturating_sub(unused)))
 }
