@@ -44,7 +44,8 @@ fn fill(server: &Server) -> String {
 /// The memory that counts towards the limit, from one reply.
 fn counted(server: &Server) -> u64 {
     let info = server.run("INFO memory");
-    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).unwrap();
+    let field =
+        |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).expect(name);
     field("used_memory:").saturating_sub(field("mem_not_counted_for_evict:"))
 }
 
@@ -201,4 +202,11 @@ fn a_full_node_saves_and_migrates_long_values_without_evicting() {
     eventually("it has saved", || cluster[0].number("rdb_bgsave_in_progress") == 0);
     cluster.migrate(3300..=3300, 1);
     assert_eq!(cluster[1].run("DBSIZE"), "60");
+}
+
+#[test]
+fn a_tracking_client_reads_from_a_node_over_its_limit() {
+    let server = Server::standalone(SERVER, &OPTIONS);
+    server.run_all(&["SET key 1", "CONFIG SET maxmemory-policy volatile-lru maxmemory 1"]);
+    server.connect().talk(&[("CLIENT TRACKING ON", "+OK"), ("STRLEN key", ":1")]);
 }

@@ -86,7 +86,8 @@ fn defers_to_compression(node: &Node, side: &EngineSide, db: Option<usize>, args
     if !node.engine.compresses() {
         return false;
     }
-    let restores = args.at(0).get(..7).is_some_and(|name| name.eq_ignore_ascii_case(b"RESTORE"));
+    let restores =
+        args.get(0).and_then(|name| name.get(..7)).is_some_and(|name| name.eq_ignore_ascii_case(b"RESTORE"));
     let demand = if restores { Demand::Load } else { node.freeing.compression.write_demand() };
     let is_pending = || {
         let is_pending = node.engine.can_compress(db, demand);
