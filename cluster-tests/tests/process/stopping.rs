@@ -55,6 +55,24 @@ fn nothing_is_answered_that_the_last_save_does_not_have() {
     });
 }
 
+#[test]
+fn every_logged_write_is_answered_before_the_exit() {
+    let mut server =
+        Server::standalone(SERVER, &["--save", "", "--appendonly", "yes", "--appendfsync", "always"]);
+    for key in 0..5 {
+        let counting = [(); 8].map(|()| {
+            let client = server.connect();
+            thread::spawn(move || count(client, &format!("INCR {key}")))
+        });
+        eventually("they write", || server.answers(&format!("EXISTS {key}"), "1"));
+        server.signal("TERM");
+        server.wait();
+        let answered = counting.map(|thread| thread.join().expect("it counts")).into_iter().max();
+        server.restart();
+        assert_eq!(server.run(&format!("GET {key}")).parse().ok(), answered);
+    }
+}
+
 /// A client that tells the server to end may be gone before that has saved.
 #[test]
 fn a_server_ends_though_nobody_waits_for_it() {

@@ -242,6 +242,12 @@ impl Client {
         *self.blocked.lock() = waiter;
     }
 
+    /// Whether a command has run, or a blocked one was served, and its reply is not sent yet.
+    pub(crate) fn has_unsent_reply(&self) -> bool {
+        self.blocked.lock().as_ref().is_some_and(|waiter| !waiter.is_waiting())
+            || !self.is_follower() && self.account.lock().get(Buffer::Output) > 0
+    }
+
     /// Charges the registrations of a blocked command.
     pub(crate) fn set_awaited_keys(&self, bytes: usize) {
         self.charge(Buffer::AwaitedKeys, bytes);

@@ -412,6 +412,7 @@ async fn serve(
     }
     accepting.shutdown().await;
     tasks.shutdown().await;
+    shutdown::stop_writes(node);
     node.role.end();
     Ok(())
 }

@@ -33,6 +33,9 @@ use crate::transport::stream::Accepted;
 /// How long the end of the node waits for a script that was told to end.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long it waits for the replies of commands that have run.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// The listener's end of an IO thread.
 pub(crate) struct IoThread {
     /// Bounded by the listener, which counts the connections.
@@ -118,6 +121,14 @@ async fn serve(
         });
     }
     resume::abort_all(&thread);
+    // An element that was popped is lost unless its reply goes out.
+    let timeout = clock::monotonic() + REPLY_TIMEOUT;
+    while clock::monotonic() < timeout
+        && thread.node.clients.all().iter().any(|client| client.has_unsent_reply())
+    {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        resume::abort_all(&thread);
+    }
 }
 
 /// Waits for threads that were told to end. `false` if a script is within one call of Lua's own, which nothing interrupts: its thread

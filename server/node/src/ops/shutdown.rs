@@ -153,6 +153,13 @@ fn have_caught_up(node: &Node, wish: Wish) -> bool {
     node.effects.feed.have_all(node.effects.feed.request_acks())
 }
 
+/// Lets no further write run, so that the IO threads can answer all that did.
+pub(crate) fn stop_writes(node: &Node) {
+    const TIMEOUT: Duration = Duration::from_millis(100);
+    node.pause.hold(Switch::CatchingUp, clock::now());
+    node.engine.turns_have_ended(TIMEOUT);
+}
+
 /// Gives the load balancer time to see that readiness fails, and then waits until the proxy port's connections have closed.
 async fn drain(node: &Node, cluster: &MetadataHandle) {
     let proxy = node.config.settings().service.proxy;
