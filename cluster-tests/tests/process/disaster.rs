@@ -109,9 +109,47 @@ fn a_chain_of_meets_heals_a_cluster_whose_addresses_all_changed() {
     }
     nodes.windows(2).for_each(|pair| pair[0].meet(&pair[1]));
     await_everywhere(&nodes, "cluster_state", "ok");
-    eventually("all addresses are registered", || {
-        nodes.iter().all(|node| nodes[0].run("CLUSTER NODES").contains(&node.address().to_string()))
+    await_addresses(&nodes);
+}
+
+/// Stops three voters and a watcher, and heals only the voters, at new addresses.
+fn leave_a_watcher_behind() -> [Server; 4] {
+    let mut nodes = shard(&["--cluster-restart-empty", "yes"]);
+    nodes.iter_mut().for_each(Server::kill);
+    let voters = &mut nodes[..3];
+    for voter in voters.iter_mut() {
+        voter.move_to_another_port();
+        voter.restart();
+    }
+    voters[1..].iter().for_each(|voter| voters[0].meet(voter));
+    await_everywhere(voters, "cluster_state", "ok");
+    await_addresses(voters);
+    nodes
+}
+
+fn await_addresses(nodes: &[Server]) {
+    eventually("all nodes know all addresses", || {
+        let mut views = nodes.iter().map(|node| node.run("CLUSTER NODES"));
+        views.all(|view| nodes.iter().all(|node| view.contains(&node.address().to_string())))
     });
+}
+
+#[test]
+fn a_meet_after_the_majority_has_healed_brings_back_a_moved_watcher() {
+    let mut nodes = leave_a_watcher_behind();
+    nodes[3].move_to_another_port();
+    nodes[3].restart();
+    nodes[2].meet(&nodes[3]);
+    await_addresses(&nodes);
+    await_everywhere(&nodes, "cluster_state", "ok");
+}
+
+#[test]
+fn a_watcher_that_was_down_while_all_voters_moved_finds_them() {
+    let mut nodes = leave_a_watcher_behind();
+    nodes[3].restart();
+    await_addresses(&nodes);
+    await_everywhere(&nodes, "cluster_state", "ok");
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Finds members that no longer answer at the address in the topology.
 //!
 //! A node normally registers its new address through the log. When most voters have moved at once there is no leader
-//! to register with, so probes carry addresses too: a node without a leader says where it is and which members it
-//! misses, and the receiver answers with those that it reaches. One `CLUSTER MEET` per node is therefore enough.
+//! to register with, so probes carry addresses too. Every member says where it is, because the receiver may have been
+//! left behind. A node without a leader also says which members it misses, and the receiver answers with those that it
+//! reaches. One `CLUSTER MEET` per node is therefore enough, before or after the majority has found each other.
 //!
 //! Such an address, or an announced host name, is used only after the member has answered a probe there.
 
@@ -27,7 +28,12 @@ impl Shared {
     pub(super) fn probe_request(&self, target: &PeerAddress) -> ProbeRequest {
         let view = self.view();
         let mut request = ProbeRequest { node_id: view.me.0.to_vec().into(), ..ProbeRequest::default() };
-        if !self.is_proxy_only && (!view.is_registered() || self.contact(&view) == MetadataContact::Lost) {
+        if self.is_proxy_only {
+            return request;
+        }
+        if view.is_registered() && self.contact(&view) != MetadataContact::Lost {
+            request.address = view.topology.node(view.me).map(|me| PeerAddress::from(&me.address).into());
+        } else {
             let missing = view.topology.nodes().filter(|node| self.presence.is_missing(node.id));
             request.missing = missing.map(|node| node.id.0.to_vec().into()).collect();
             request.address = Some(PeerAddress::from(&self.own_address(target.host.parse().ok())).into());
@@ -48,8 +54,12 @@ impl Shared {
     }
 
     pub(super) fn note_candidate(&self, node: &[u8], address: Option<NodeAddress>) {
-        if let (Ok(node), Some(address)) = (node.try_into(), address.and_then(PeerAddress::from_message)) {
-            self.presence.suggest(NodeId(node), address);
+        // `search` tries the registered address anyway, so it must not displace another candidate.
+        if let Some(node) = member(&self.view().topology, node)
+            && let Some(address) = address.and_then(PeerAddress::from_message)
+            && address != PeerAddress::from(&node.address)
+        {
+            self.presence.suggest(node.id, address);
         }
     }
 

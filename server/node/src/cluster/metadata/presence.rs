@@ -169,8 +169,10 @@ impl Presence {
         (process == node.process).then(|| at.elapsed().min(unanswered + INTERVAL))
     }
 
+    /// Keeps an address for the next search. A member that was never probed counts as unanswered, so that it is probed next.
     pub(super) fn suggest(&self, node: NodeId, address: PeerAddress) {
-        self.0.lock().entry(node).and_modify(|note| note.suggested = Some(address));
+        let now = clock::now();
+        self.0.lock().entry(node).or_insert(Note { asked: now, ..Note::new(now) }).suggested = Some(address);
     }
 
     pub(super) fn take_suggestion(&self, node: NodeId) -> Option<PeerAddress> {
@@ -364,6 +366,16 @@ mod tests {
         presence.ask(others[0], Timestamp(60_000));
         let suspected = |now: u64| presence.0.lock()[&others[0]].is_suspected(Timestamp(now), 5000);
         assert!(!suspected(64_000) && suspected(65_000));
+    }
+
+    #[test]
+    fn an_address_is_kept_for_a_member_that_was_never_probed() {
+        let presence = Presence::default();
+        let id = NodeId([1; 20]);
+        let address = PeerAddress::new("127.0.0.1".to_owned(), 17_000);
+        presence.suggest(id, address.clone());
+        assert!(presence.unanswered().contains(&id));
+        assert_eq!(presence.take_suggestion(id), Some(address));
     }
 
     /// So many members, who have all answered.
