@@ -95,7 +95,7 @@ enum Next {
     Frame(Frame),
     /// Nothing before something happens.
     Nothing,
-    /// Nothing yet: what was read of the log was about other slots.
+    /// Nothing yet: the last read made progress, but yielded no records.
     Again,
     /// Have another thread do that job up to there in the log, with room for so many bytes.
     Aside(Job, ReplicationOffset, usize),
@@ -459,10 +459,12 @@ impl Core {
     /// Does a job as far as that is quick; what comes of it, if anything.
     fn read_for(&mut self, id: MigrationId, job: Job, end: ReplicationOffset) -> Option<Next> {
         let origin = Origin { engine: &self.engine, seat: &self.seat, log: &self.effects.log, end };
-        let reading = self.migrations.outgoing.get_mut(&id)?.reader.as_mut()?.read(job, origin, None);
+        let reader = self.migrations.outgoing.get_mut(&id)?.reader.as_mut()?;
+        let reading = reader.read(job, origin, None);
+        let again = reader.has_advanced().then_some(Next::Again);
         match self.note_read(id, job, reading) {
             Some(lacks) => Some(Next::Aside(job, end, lacks)),
-            None => self.migrations.outgoing.get_mut(&id)?.ready.pop_front().map(Next::Frame),
+            None => self.migrations.outgoing.get_mut(&id)?.ready.pop_front().map(Next::Frame).or(again),
         }
     }
 

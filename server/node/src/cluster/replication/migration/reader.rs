@@ -63,6 +63,7 @@ pub(super) struct Reader {
     guess: usize,
     /// To the data clock of the target.
     shift: TimeShift,
+    has_advanced: bool,
 }
 
 impl Reader {
@@ -75,6 +76,7 @@ impl Reader {
             sum: None,
             guess: 0,
             shift: TimeShift::ZERO,
+            has_advanced: false,
         }
     }
 
@@ -98,8 +100,14 @@ impl Reader {
         self.walk.progress().keys
     }
 
+    /// Whether the last job moved the walk on. That yields no records at an empty slot or just before a large value.
+    pub(super) fn has_advanced(&self) -> bool {
+        self.has_advanced
+    }
+
     /// Does a job, with the room that it lacked before, if any.
     pub(super) fn read(&mut self, job: Job, origin: Origin<'_>, lacked: Option<usize>) -> Reading {
+        self.has_advanced = false;
         // As much again is for what is written meanwhile.
         let room = lacked.map_or(0, |bytes| 2 * bytes);
         let is_piece = job != Job::Follow && !self.walk.is_whole();
@@ -161,7 +169,9 @@ impl Reader {
             self.sum = engine.audit_on(&mut self.audit, || log.end());
             return Ok(0);
         }
-        Ok(walker(origin, &mut self.cursor).piece(engine, &mut self.walk, out)?.unwrap_or(0))
+        let bytes = walker(origin, &mut self.cursor).piece(engine, &mut self.walk, out)?;
+        self.has_advanced = bytes.is_some();
+        Ok(bytes.unwrap_or(0))
     }
 }
 
