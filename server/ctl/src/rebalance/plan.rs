@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 
 use crate::Error;
 use crate::progress::{Pending, Wait};
@@ -15,6 +17,9 @@ use crate::survey::Cluster;
 
 /// Room for a move per slot.
 const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// How far the surveyed node may lag behind the source of a move.
+const SURVEY_LAG: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Plan {
@@ -125,7 +130,8 @@ impl Plan {
             while let Some(one) = unstarted.last() {
                 if one.start(session, &cluster).await.is_err() {
                     // Another run of the same plan may have started it since the survey.
-                    one.start(session, &Cluster::fetch(session).await?).await?;
+                    retry_stale(|| async { one.start(session, &Cluster::fetch(session).await?).await })
+                        .await?;
                 }
                 unstarted.pop();
             }
@@ -158,6 +164,21 @@ impl Move {
         command.extend(["NODE".to_owned(), target.primary.id.clone()]);
         session.changes.command_at(&source.primary.address, &command).await?;
         Ok(())
+    }
+}
+
+/// Repeats an attempt for as long as a stale survey can explain its refusal.
+async fn retry_stale<F: Future<Output = Result<(), Error>>>(
+    mut attempt: impl FnMut() -> F,
+) -> Result<(), Error> {
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Err(error) if !error.is_transient() && began.elapsed() < SURVEY_LAG => {
+                sleep(SURVEY_LAG / 20).await
+            }
+            outcome => return outcome,
+        }
     }
 }
 
@@ -195,6 +216,14 @@ mod tests {
             "abcd00 abcd10 4090-4095"
         );
         assert_eq!(remaining("abcd00", "abcd10", "[[4096, 4100]]").unwrap(), "");
+    }
+
+    #[tokio::test]
+    async fn only_a_refusal_that_outlasts_the_lag_is_final() {
+        let refusal = || Err(Error::Refused("busy".to_owned()));
+        let mut outcomes = vec![Ok(()), refusal()];
+        retry_stale(|| std::future::ready(outcomes.pop().unwrap())).await.unwrap();
+        assert!(matches!(retry_stale(|| async { refusal() }).await, Err(Error::Refused(_))));
     }
 
     #[test]
