@@ -1,7 +1,7 @@
 //! When the copying of slots pauses: to keep a rate (`cluster-migration-max-rate`, `replica-copy-max-rate`), and for clients.
 //!
 //! A migration runs at full speed until requests queue for longer than `cluster-migration-max-latency`. While they do, it runs in
-//! short slices for a quarter of the time: slots often move because the node is overloaded, so they must not stop (decision 17).
+//! short slices for a quarter of the time: slots often move because the node is overloaded, so they must not stop.
 //!
 //! Only the copying pauses. What changes meanwhile is passed on as it comes, or slots that are written to would never be done.
 
