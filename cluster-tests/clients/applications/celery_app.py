@@ -1,17 +1,24 @@
 """A Celery application with its broker in database 1 and its results in database 2."""
 
+import re
+from pathlib import Path
+
 import jobs
 from celery import Celery
-from kombu.transport import redis
+
+GUIDE = Path(__file__).resolve().parents[3] / "docs/guides/CONNECTING.md"
 
 
-class Transport(redis.Transport):
-    """Retries after a closed connection. Otherwise a worker drops a job that it has popped but cannot record."""
+def add_transport_of_guide(app: Celery) -> None:
+    """Runs the guide's code, which retries after a closed connection. Otherwise a worker can drop a popped job."""
+    (code,) = re.findall(r"```python\n(from kombu.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
+    exec(code, globals() | {"app": app})
 
-    class Channel(redis.Channel):
-        def _connparams(self, asynchronous: bool = False) -> dict[str, object]:
-            # A subscriber that retries does not subscribe again, and blocks its worker for good.
-            return super()._connparams(asynchronous) | {"retry_on_timeout": not asynchronous}
+
+def check_that_transport_keeps_tls() -> None:
+    app = Celery(broker="rediss://127.0.0.1/0", set_as_current=False)
+    add_transport_of_guide(app)
+    assert app.connection_for_write().ssl, "the guide's transport turns TLS off for rediss://"
 
 
 def url(database: int) -> str:
@@ -21,8 +28,10 @@ def url(database: int) -> str:
 
 app = Celery(broker=url(1), backend=url(2))
 if not jobs.HAS_DEFAULT_SETTINGS:
+    if not jobs.SENTINEL_PORTS:
+        check_that_transport_keeps_tls()
+        add_transport_of_guide(app)
     app.conf.update(
-        broker_transport=None if jobs.SENTINEL_PORTS else f"{__name__}:Transport",
         broker_transport_options={
             "master_name": "mymaster",
             # A worker that reconnects may leave the jobs that it had reserved to this timeout.
