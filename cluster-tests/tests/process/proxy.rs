@@ -4,6 +4,7 @@
 
 mod clients;
 mod config;
+mod edits;
 mod entry;
 mod faults;
 mod leaving;

@@ -311,6 +311,15 @@ fn change_output_limits(value: &str, current: &str) -> Result<String, String> {
     Ok(texts.collect::<Vec<_>>().join(" "))
 }
 
+/// The normalised limits of only those classes that a value of `client-output-buffer-limit` names.
+pub(crate) fn named_output_limits(value: &str) -> Result<String, String> {
+    let all = change_output_limits(value, "")?;
+    let words: Vec<_> = all.split(' ').collect();
+    let named = value.to_ascii_lowercase().replace("replica", "slave");
+    let parts = words.chunks_exact(4).filter(|part| named.split_whitespace().any(|word| word == part[0]));
+    Ok(parts.map(|part| part.join(" ")).collect::<Vec<_>>().join(" "))
+}
+
 /// The parts of a normalised `client-output-buffer-limit`: ordinary clients, replicas, subscribers.
 pub(crate) fn output_limits(value: &str) -> [OutputLimit; 3] {
     let words: Vec<_> = value.split_whitespace().collect();

@@ -1,7 +1,7 @@
 //! The options that CONFIG SET on a proxy port stores for all members.
 
 use crate::Config;
-use crate::kind::Kind;
+use crate::kind::{Kind, named_output_limits};
 use crate::options::{self, Change, OptionSpec};
 
 /// Options that describe one member, although neither their kind nor their name shows it.
@@ -54,5 +54,25 @@ impl Config {
     /// What CONFIG SET makes of an option that has the value `current`. It may change only a part.
     pub fn value_after(name: &str, current: &str, value: &str) -> Option<String> {
         options::find(name)?.spec().kind.normalize(value, current).ok()
+    }
+
+    /// Whether setting the option to `value` would change nothing.
+    pub fn is_in_effect(&self, name: &str, value: &str) -> bool {
+        self.own_value(name)
+            .is_some_and(|own| own == value || Self::value_after(name, &own, value) == Some(own))
+    }
+
+    /// Whether CONFIG SET keeps the parts of the option that its value does not name.
+    pub fn has_parts(name: &str) -> bool {
+        options::find(name).is_some_and(|id| matches!(id.spec().kind, Kind::OutputLimits))
+    }
+
+    /// The value that has the effect of setting `earlier`, which may be empty, and then `later`. It names no further parts.
+    pub fn combined_change(name: &str, earlier: &str, later: &str) -> Option<String> {
+        if Self::has_parts(name) {
+            named_output_limits(&format!("{earlier} {later}")).ok()
+        } else {
+            Self::value_after(name, "", later)
+        }
     }
 }

@@ -38,6 +38,7 @@ pub(crate) mod wait;
 
 use std::sync::Arc;
 
+use nuthatch_acl::User;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -297,6 +298,7 @@ pub(crate) async fn wait(
     session: &mut Session,
     command: Deferral,
     args: Args<'_>,
+    definitions: &[Option<User>],
     replies: &mut Vec<u8>,
 ) -> Flow {
     if command == Deferral::ClusterExec {
@@ -307,7 +309,7 @@ pub(crate) async fn wait(
     match command {
         Deferral::Paused => pause::wait(&node.pause, &node.scripts, session, args).await,
         Deferral::Users(command) => {
-            return edit::run_in_cluster(command, node, &session.client, args, &mut reply).await;
+            return edit::run_in_cluster(command, node, &session.client, args, definitions, &mut reply).await;
         }
         Deferral::Libraries => function::edit_in_cluster(node, args, &mut reply).await,
         Deferral::Promotion => {

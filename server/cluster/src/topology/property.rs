@@ -26,7 +26,7 @@ pub enum Property {
     StandbySeeds(Option<Seeds>),
     /// The ID of the history that read tokens must name.
     StandbyHistory(u64),
-    /// Orders drains and removals. Refused unless it is the next number.
+    /// Orders drains, removals and changes to a part of a shared option. Refused unless it is the next number.
     IntentRevision(u64),
     /// Whether a member is to be forgotten once its shard can do without it.
     Removing(NodeId, bool),

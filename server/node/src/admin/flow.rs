@@ -73,6 +73,9 @@ pub(crate) enum Deferral {
 }
 
 impl Deferral {
+    /// ACL SETUSER in a cluster.
+    pub(crate) const SET_USER: Self = Self::Users(edit::Command::SetUser);
+
     /// Whether the request has done nothing yet, and starts over after the wait.
     pub(crate) fn is_retry(self) -> bool {
         matches!(

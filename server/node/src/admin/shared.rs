@@ -8,6 +8,8 @@ pub(crate) mod follow;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use nuthatch_acl::User;
+use nuthatch_cluster::intent::CONFLICT;
 use nuthatch_cluster::internal::{Property, ScriptRecords, TopologyChange, property};
 use nuthatch_cluster::topology::Topology;
 use nuthatch_config::Config;
@@ -17,7 +19,11 @@ use nuthatch_proto::resp::Args;
 use super::acl::edit;
 use super::text;
 use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
+
+/// How often a change is proposed before the client is told of the conflict.
+const ATTEMPTS_MAX: usize = 32;
 
 #[inline]
 pub(crate) fn is_change(spec: &CommandSpec) -> bool {
@@ -31,6 +37,7 @@ pub(crate) fn is_change(spec: &CommandSpec) -> bool {
 /// The net effect of a request.
 #[derive(Default)]
 pub(crate) struct Changes<'a> {
+    /// Of an option with parts, only those that the request names.
     pub(crate) options: BTreeMap<&'static str, String>,
     pub(crate) flush: bool,
     /// Those after the last flush.
@@ -39,13 +46,13 @@ pub(crate) struct Changes<'a> {
 
 impl<'a> Changes<'a> {
     /// Adds a command that has succeeded.
-    pub(crate) fn add(&mut self, config: &Config, spec: &CommandSpec, args: Args<'a>) {
+    pub(crate) fn add(&mut self, spec: &CommandSpec, args: Args<'a>) {
         if spec.handler == Handler::Node(NodeCommand::ConfigSet) {
             for (name, value) in args.iter().skip(2).step_by(2).zip(args.iter().skip(3).step_by(2)) {
                 let Some(name) = Config::canonical_name(&text(name)) else { continue };
-                let current = self.options.entry(name).or_insert_with(|| config.value(name));
+                let earlier = self.options.entry(name).or_default();
                 let value = text(value);
-                *current = Config::value_after(name, current, &value).unwrap_or(value);
+                *earlier = Config::combined_change(name, earlier, &value).unwrap_or(value);
             }
         } else if spec.handler == Handler::Node(NodeCommand::ScriptFlush) {
             self.flush = true;
@@ -56,39 +63,66 @@ impl<'a> Changes<'a> {
     }
 
     /// Commits what is new, and waits until the members have it. Unless this node's topology `is_current`, everything counts
-    /// as new. An error is the reply.
+    /// as new. `definitions` are the other members' default users. An error is the reply.
     pub(crate) async fn store(
         &self,
         node: &Node,
         cluster: &MetadataHandle,
+        definitions: &[Option<User>],
         is_current: bool,
     ) -> Result<(), String> {
-        let topology = cluster.topology();
-        let mut changes = Vec::new();
-        for (&name, value) in self.options.iter().filter(|(name, _)| Config::shared_name(name).is_some()) {
-            if !is_current || property::shared_option(&topology, name) != Some(value) {
-                changes.push(
-                    Property::SharedOption(name.to_owned(), Some((topology.applied(), value.clone()))).into(),
-                );
-            }
-        }
-        changes.extend(self.script_change(node, &topology, is_current));
-        let mut has_changed = !changes.is_empty();
-        if has_changed {
-            // The leader would drop an oversized proposal without an answer.
-            topology
-                .rehearse_changes(&changes)
-                .into_iter()
-                .try_for_each(|outcome| outcome.map_err(not_stored))?;
-            cluster.commit(changes).await.map_err(not_stored)?;
-        }
+        let mut has_changed = self.commit(node, cluster, is_current).await?;
         if let Some(password) = self.options.get("requirepass") {
-            has_changed |= edit::share_password(node, password, is_current).await.map_err(not_stored)?;
+            has_changed |=
+                edit::share_password(node, password, definitions, is_current).await.map_err(not_stored)?;
         }
         if has_changed {
             cluster.await_members().await;
         }
         Ok(())
+    }
+
+    /// Commits the options and scripts. Returns whether any was new.
+    async fn commit(&self, node: &Node, cluster: &MetadataHandle, is_current: bool) -> Result<bool, String> {
+        let scripts = self.script_change(node, &cluster.topology(), is_current);
+        for _ in 0..ATTEMPTS_MAX {
+            let topology = cluster.topology();
+            let mut changes = self.option_changes(&topology, is_current);
+            changes.extend(scripts.clone());
+            if changes.is_empty() {
+                return Ok(false);
+            }
+            // The leader would drop an oversized proposal without an answer.
+            for outcome in topology.rehearse_changes(&changes) {
+                outcome.map_err(not_stored)?;
+            }
+            match cluster.commit(changes).await {
+                Err(ProposeError::Rejected(reason)) if reason == CONFLICT => {}
+                outcome => return outcome.map(|_| true).map_err(not_stored),
+            }
+        }
+        Err(not_stored("other nodes keep changing the same option"))
+    }
+
+    fn option_changes(&self, topology: &Topology, is_current: bool) -> Vec<TopologyChange> {
+        let mut changes = Vec::new();
+        for (&name, value) in self.options.iter().filter(|(name, _)| Config::shared_name(name).is_some()) {
+            let stored = property::shared_option(topology, name);
+            // A part that was never set on a proxy port is not stored, so each member keeps its own.
+            let value = Config::combined_change(name, stored.unwrap_or_default(), value)
+                .unwrap_or_else(|| value.clone());
+            if is_current && stored == Some(value.as_str()) {
+                continue;
+            }
+            if Config::has_parts(name) {
+                // Options have no revision of their own. This one rejects the proposal if another node stores a part first.
+                changes.push(
+                    Property::IntentRevision(property::intent_revision(topology).wrapping_add(1)).into(),
+                );
+            }
+            changes.push(Property::SharedOption(name.to_owned(), Some((topology.applied(), value))).into());
+        }
+        changes
     }
 
     fn script_change(&self, node: &Node, topology: &Topology, is_current: bool) -> Option<TopologyChange> {

@@ -188,7 +188,7 @@ impl Users {
 
     /// Whether the cluster's metadata defines the user.
     pub(crate) fn is_agreed(&self, name: &str) -> bool {
-        self.table.lock().agreed.contains_key(name)
+        self.table.lock().is_agreed(name)
     }
 
     /// Whether a connection needs no password.
@@ -276,6 +276,10 @@ impl Table {
 
     pub(crate) fn all(&self) -> acl::Users {
         self.in_force.iter().map(|(name, state)| (name.clone(), state.user())).collect()
+    }
+
+    pub(crate) fn is_agreed(&self, name: &str) -> bool {
+        self.agreed.contains_key(name)
     }
 
     fn set_local(&mut self, name: &str, user: Option<Arc<User>>) {

@@ -5,6 +5,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
+use nuthatch_acl::User;
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::ReplyWriter;
@@ -53,11 +54,18 @@ impl Deferred {
         matches!(self.command, Deferral::Wait | Deferral::WaitAof | Deferral::Paused | Deferral::Receipts)
     }
 
-    /// Runs the command to its end. `held` is set if the reply has to wait for replicas.
+    /// The user whose new rules depend on its present ones.
+    pub(crate) fn edited_user(&self) -> Option<&[u8]> {
+        self.args.as_args().get(2).filter(|_| self.command == Deferral::SET_USER)
+    }
+
+    /// Runs the command to its end. `held` is set if the reply has to wait for replicas. `definitions` are those that other
+    /// members have of the [edited user](Self::edited_user).
     pub(crate) async fn run(
         &self,
         thread: &Thread,
         session: &mut Session,
+        definitions: &[Option<User>],
         replies: &mut Vec<u8>,
         held: &mut Option<Held>,
     ) -> Flow {
@@ -81,7 +89,8 @@ impl Deferred {
             migrate(thread, session, args, &mut ReplyWriter::new(replies, session.protocol())).await;
             Flow::Done
         } else {
-            admin::wait(&thread.node, &thread.waiting, session, self.command, args, replies).await
+            admin::wait(&thread.node, &thread.waiting, session, self.command, args, definitions, replies)
+                .await
         };
         if thread.node.users.audit.is_some()
             && !self.command.is_retry()

@@ -52,6 +52,8 @@ use crate::transport::stream::{Accepted, Stream};
 
 struct Connection<'a> {
     thread: &'a Thread,
+    /// Absent outside a cluster, and for a forwarded client.
+    links: Option<&'a Rc<Links>>,
     socket: Socket<'a>,
     session: Session,
     decoder: Decoder,
@@ -63,14 +65,14 @@ pub(super) async fn run(stream: Accepted, thread: &Thread, links: Option<&Rc<Lin
     let Ok(stream) = Stream::open(stream, &thread.node.tls).await else { return };
     let names = stream.certificate_users(thread.node.config.settings().tls.user_field);
     let has_joined = proxy_only::await_first_join(&thread.node, &stream).await;
-    let Ok(mut connection) = Connection::new(stream, thread) else { return };
+    let Ok(mut connection) = Connection::new(stream, thread, links) else { return };
     let _ = match connection.log_in_by_certificate(names) {
         Ok(()) if !has_joined => {
             let sent = connection.socket.send(&mut proxy_only::NOT_JOINED.to_vec());
             Box::pin(connection.socket.linger()).await;
             sent
         }
-        Ok(()) => connection.serve(links).await,
+        Ok(()) => connection.serve().await,
         Err(error) => connection.socket.send(&mut format!("-{error}\r\n").into_bytes()),
     };
     end(&mut connection).await;
@@ -83,7 +85,7 @@ pub(super) fn spawn_forwarded(thread: Rc<Thread>, client: Arc<Client>, pipe: Pip
         // It runs nothing until the entry node has named its user.
         session.is_fenced = true;
         let mut connection = Connection::with_session(Stream::Forwarded(pipe), &thread, session);
-        let _ = connection.serve(None).await;
+        let _ = connection.serve().await;
         end(&mut connection).await;
     });
 }
@@ -102,15 +104,22 @@ async fn end(connection: &mut Connection<'_>) {
 }
 
 impl<'a> Connection<'a> {
-    fn new(stream: Stream, thread: &'a Thread) -> io::Result<Self> {
+    fn new(stream: Stream, thread: &'a Thread, links: Option<&'a Rc<Links>>) -> io::Result<Self> {
         let (addr, laddr) = stream.addresses()?;
         let client = thread.node.clients.register(addr, laddr, stream.as_raw_fd(), clock::now());
-        Ok(Self::with_session(stream, thread, Session::new(client, &thread.node.users)))
+        Ok(Self { links, ..Self::with_session(stream, thread, Session::new(client, &thread.node.users)) })
     }
 
     fn with_session(stream: Stream, thread: &'a Thread, session: Session) -> Self {
         let socket = Socket::new(thread, Arc::clone(&session.client), stream);
-        Self { thread, socket, session, decoder: Decoder::default(), last_round: LastRound::default() }
+        Self {
+            thread,
+            links: None,
+            socket,
+            session,
+            decoder: Decoder::default(),
+            last_round: LastRound::default(),
+        }
     }
 
     /// Logs in as the first name that is an enabled user. A user at its limit must not fall back to the default user.
@@ -125,13 +134,13 @@ impl<'a> Connection<'a> {
         outcome.unwrap_or(Ok(()))
     }
 
-    async fn serve(&mut self, links: Option<&Rc<Links>>) -> Result<(), Closed> {
+    async fn serve(&mut self) -> Result<(), Closed> {
         poll_fn(|cx| {
             self.session.client.set_waker(cx.waker());
             Poll::Ready(())
         })
         .await;
-        if let Some(links) = links.filter(|_| self.session.client.is_proxied()) {
+        if let Some(links) = self.links.filter(|_| self.session.client.is_proxied()) {
             return Box::pin(self.serve_proxy(links)).await;
         }
         loop {
@@ -326,15 +335,19 @@ impl<'a> Connection<'a> {
         }
         let writes = matches!(deferred.command, Deferral::Flush | Deferral::Migrate);
         let stake = deferred.stake.or_else(|| self.stake()).filter(|_| writes);
-        let Self { thread, socket, session, .. } = self;
+        let Self { thread, links, socket, session, .. } = self;
         let client = Arc::clone(&session.client);
         let on_eof = if deferred.only_waits() { OnEof::Close } else { OnEof::Continue };
         // What a script publishes comes behind its reply, also to its own client, who is told of nothing else meanwhile.
         let may_push = deferred.command != Deferral::Script;
         let (mut replies, mut held) = (Vec::new(), None);
         client.begin_wait(deferred.args.as_args().bytes());
+        let definitions = match links.zip(deferred.edited_user()) {
+            Some((links, name)) => Box::pin(links.user_definitions(session, name)).await,
+            None => Vec::new(),
+        };
         let flow = {
-            let mut wait = pin!(deferred.run(thread, session, &mut replies, &mut held));
+            let mut wait = pin!(deferred.run(thread, session, &definitions, &mut replies, &mut held));
             loop {
                 let waited = socket.wait(on_eof, |cx| match wait.as_mut().poll(cx) {
                     Poll::Pending if may_push && client.is_pushed() => Poll::Ready(None),

@@ -21,6 +21,7 @@ mod replicas;
 mod scan;
 mod shared;
 mod split;
+mod users;
 mod writes;
 
 use std::ops::Range;

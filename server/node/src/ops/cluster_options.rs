@@ -94,7 +94,8 @@ pub(crate) fn overridden(node: &Node, topology: &Topology) -> Vec<Overridden> {
     });
     let shared = property::shared_options(topology).filter_map(|(option, (_, agreed))| {
         let configured = node.config.configured_value(option)?;
-        Some(Overridden { option: Config::shared_name(option)?, configured, agreed: agreed.to_owned() })
+        let agreed = Config::value_after(option, &configured, agreed).unwrap_or_else(|| agreed.to_owned());
+        Some(Overridden { option: Config::shared_name(option)?, configured, agreed })
     });
     common.chain(databases).chain(shared).filter(|one| one.configured != one.agreed).collect()
 }

@@ -2,6 +2,9 @@
 //!
 //! A standalone node applies an edit at once. A cluster node proposes its result, and computes it again if another node
 //! has changed the same user first.
+//!
+//! The result replaces the user on every node. So the first edit of a user starts from the members' `definitions` of it
+//! (`net/proxy/users`), and is refused if its result depends on which of them it starts from.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use crate::admin::{Call, Deferral, Flow, NO_CLUSTER, config, text};
 use crate::clients::Client;
 use crate::clients::users::{Edits, Table};
+use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
 
@@ -69,12 +73,16 @@ impl<'a> Edit<'a> {
         })
     }
 
-    fn plan(&mut self, table: &Table) -> Result<Edits, String> {
-        let one = |name: &str, user| Edits::from([(name.to_owned(), Some(Arc::new(user)))]);
+    fn plan(&mut self, node: &Node, table: &Table, definitions: &[Option<User>]) -> Result<Edits, String> {
         Ok(match self {
             Self::Set { name, rules, options } => {
-                let old = table.get(name.as_bytes()).unwrap_or_else(|| Arc::new(User::new(*options)));
-                one(name, old.apply(rules.iter(), *options).map_err(|error| format!("ERR {error}"))?)
+                let mut present = present_users(node, table, name, definitions)?;
+                if present.is_empty() {
+                    present.push(User::new(*options));
+                }
+                let edited: Result<Vec<_>, _> =
+                    present.iter().map(|user| user.apply(rules.iter(), *options)).collect();
+                common_result(name, edited.map_err(|error| format!("ERR {error}"))?)?
             }
             Self::Delete { names, existed } => {
                 *existed = names.iter().filter(|name| table.get(name.as_bytes()).is_some()).count();
@@ -90,17 +98,21 @@ impl<'a> Edit<'a> {
             }
             Self::DefaultPassword(password) => {
                 let password = Some(password.as_str()).filter(|password| !password.is_empty());
-                let old = table.get(DEFAULT_USER.as_bytes());
-                old.map(|old| one(DEFAULT_USER, old.with_password(password))).unwrap_or_default()
+                let present = present_users(node, table, DEFAULT_USER, definitions)?;
+                common_result(
+                    DEFAULT_USER,
+                    present.iter().map(|user| user.with_password(password)).collect(),
+                )?
             }
         })
     }
 
-    async fn propose(&mut self, node: &Node) -> Result<(), String> {
+    async fn propose(&mut self, node: &Node, definitions: &[Option<User>]) -> Result<(), String> {
         let cluster = node.cluster.as_ref().ok_or(NO_CLUSTER)?;
         let conflict = Rejected::UserChanged.to_string();
         for _ in 0..ATTEMPTS_MAX {
-            let change = TopologyChange::SetUsers { updates: node.users.updates(|table| self.plan(table))? };
+            let updates = node.users.updates(|table| self.plan(node, table, definitions))?;
+            let change = TopologyChange::SetUsers { updates };
             // The leader would drop these without an answer.
             if let [Err(rejected @ (Rejected::VersionTooLow { .. } | Rejected::UsersTooLarge(_)))] =
                 &cluster.topology().rehearse_changes([&change])[..]
@@ -116,13 +128,57 @@ impl<'a> Edit<'a> {
     }
 }
 
+/// What an edit of a user starts from: the shared user, or else that of each member that configures it.
+fn present_users(
+    node: &Node,
+    table: &Table,
+    name: &str,
+    definitions: &[Option<User>],
+) -> Result<Vec<User>, String> {
+    let own = table.get(name.as_bytes()).map(Arc::unwrap_or_clone);
+    if table.is_agreed(name) {
+        return Ok(Vec::from_iter(own));
+    }
+    let is_member = !node.cluster.as_ref().is_some_and(MetadataHandle::is_proxy_only);
+    if !is_member && definitions.is_empty() {
+        return Err(format!("TRYAGAIN No member has reported its rules for user '{name}'"));
+    }
+    // The built-in default user means that a node's configuration says nothing, so it never replaces a password.
+    let is_configured = |user: &User| {
+        !(name == DEFAULT_USER && user.is_enabled() && user.is_nopass() && user.is_unrestricted())
+    };
+    let mut users: Vec<_> =
+        definitions.iter().flatten().filter(|user| is_configured(user)).cloned().collect();
+    // A proxy-only node need not have the members' configuration, so its own counts only for a user that they lack.
+    if users.is_empty() || (is_member && own.as_ref().is_some_and(is_configured)) {
+        users.extend(own);
+    }
+    Ok(users)
+}
+
+/// The edit that sets a user to these results, provided that they are all the same.
+fn common_result(name: &str, mut results: Vec<User>) -> Result<Edits, String> {
+    let Some(user) = results.pop() else { return Ok(Edits::new()) };
+    // Members may list the same user in different dialects.
+    let canonical = |user: &User| {
+        User::parse(user.to_string().as_bytes(), Options::default()).ok().map(|user| user.to_string())
+    };
+    if results.iter().any(|other| canonical(other) != canonical(&user)) {
+        return Err(format!(
+            "ERR The members' configurations define user '{name}' differently. \
+             Give all its rules with ACL SETUSER {name} reset ..."
+        ));
+    }
+    Ok(Edits::from([(name.to_owned(), Some(Arc::new(user)))]))
+}
+
 pub(in crate::admin) fn run(command: Command, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     if call.node.in_cluster() {
         return Flow::Defer(Deferral::Users(command));
     }
     call.session.client.begin_changing_users();
     let applied = Edit::parse(command, call.node, call.args).and_then(|mut edit| {
-        call.node.users.edit(|table| edit.plan(table))?;
+        call.node.users.edit(|table| edit.plan(call.node, table, &[]))?;
         Ok(edit)
     });
     finish(applied, call.node, &call.session.client, reply)
@@ -133,11 +189,12 @@ pub(in crate::admin) async fn run_in_cluster(
     node: &Node,
     client: &Client,
     args: Args<'_>,
+    definitions: &[Option<User>],
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
     client.begin_changing_users();
     let applied = match Edit::parse(command, node, args) {
-        Ok(mut edit) => edit.propose(node).await.map(|()| edit),
+        Ok(mut edit) => edit.propose(node, definitions).await.map(|()| edit),
         Err(error) => Err(error),
     };
     // The client's next connection may reach any member.
@@ -151,6 +208,7 @@ pub(in crate::admin) async fn run_in_cluster(
 pub(in crate::admin) async fn share_password(
     node: &Node,
     password: &str,
+    definitions: &[Option<User>],
     is_current: bool,
 ) -> Result<bool, String> {
     let has_it =
@@ -161,7 +219,7 @@ pub(in crate::admin) async fn share_password(
     {
         return Ok(false);
     }
-    Edit::DefaultPassword(password.to_owned()).propose(node).await.map(|()| true)
+    Edit::DefaultPassword(password.to_owned()).propose(node, definitions).await.map(|()| true)
 }
 
 fn finish(

@@ -171,7 +171,7 @@ pub(super) fn cluster(page: &mut Page, source: &Source<'_>) {
             page.field(&format!("overridden_{}", one.option), values);
         }
         for (option, (_, value)) in property::shared_options(&view.topology) {
-            let in_effect = u8::from(source.node.config.own_value(option).as_deref() == Some(value));
+            let in_effect = u8::from(source.node.config.is_in_effect(option, value));
             page.field(&format!("shared_option_{option}"), format!("value={value},in_effect={in_effect}"));
         }
         page.field("shared_scripts", view.topology.scripts().texts.len());

@@ -14,7 +14,7 @@ use nuthatch_cluster::internal::receipts;
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_lua::{Digest, Retention, Source};
 use nuthatch_proto::ids::Epoch;
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, Routing, Targets};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, Routing, Targets};
 use nuthatch_proto::position::Token;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter, encode_request};
@@ -119,6 +119,11 @@ pub(crate) fn session(session: &Session) -> Vec<u8> {
     message(&words)
 }
 
+/// The message that gives a channel this user, and no other state.
+pub(crate) fn login(user: &str) -> Vec<u8> {
+    message(&[SESSION, user.as_bytes(), b"0", b""])
+}
+
 /// The message that sets the conditions for a channel's reads.
 pub(crate) fn reads(staleness: Option<u32>, token: Option<&Token>) -> Vec<u8> {
     let staleness = staleness.map(u32::to_be_bytes);
@@ -137,6 +142,10 @@ pub(in crate::dispatch) fn admit(
     session: &Session,
     spec: &CommandSpec,
 ) -> Result<(), Refusal> {
+    // A client's ACL LIST is never forwarded. This one is the entry node's own, so it needs no session (`net/proxy/users`).
+    if spec.handler == Handler::Node(NodeCommand::AclList) {
+        return Ok(());
+    }
     let may_run = matches!(spec.handler, Handler::Data(_))
         || matches!(spec.routing, Routing::FanOut(Targets::Members, _))
         || thread.routes().served(&thread.node.engine).is_some();

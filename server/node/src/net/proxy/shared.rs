@@ -3,6 +3,7 @@
 //! A transaction, or a change that includes an option of one member, runs on one primary. Its net effect on the others
 //! is sent to them afterwards.
 
+use nuthatch_acl::DEFAULT_USER;
 use nuthatch_cluster::forwarding::replies::elements;
 use nuthatch_cluster::forwarding::retry::Attempt;
 use nuthatch_config::Config;
@@ -62,11 +63,16 @@ impl Exchange<'_, '_> {
         }
         follow::refresh(node);
         let mut changes = Changes::default();
-        commands
-            .iter()
-            .for_each(|(_, command)| changes.add(&node.config, command.spec, command.args.as_args()));
+        for (_, command) in commands {
+            changes.add(command.spec, command.args.as_args());
+        }
+        let definitions = if changes.options.contains_key("requirepass") {
+            self.channels.links.user_definitions(self.session, DEFAULT_USER.as_bytes()).await
+        } else {
+            Vec::new()
+        };
         if has_reached_all {
-            return Ok(changes.store(node, &cluster, is_current).await.err());
+            return Ok(changes.store(node, &cluster, &definitions, is_current).await.err());
         }
         // Cluster-wide options need a command of their own.
         for is_common in [false, true] {
@@ -81,7 +87,7 @@ impl Exchange<'_, '_> {
                 return Ok(Some(error));
             }
         }
-        if let Err(error) = changes.store(node, &cluster, is_current).await {
+        if let Err(error) = changes.store(node, &cluster, &definitions, is_current).await {
             return Ok(Some(error));
         }
         // After the flush, which would remove those that were too large to store.

@@ -1,0 +1,89 @@
+//! Asks the other members how they define a user that the cluster does not share yet, before an edit shares it.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_acl::{User, user_name};
+use nuthatch_cluster::forwarding::replies::{elements, string};
+use nuthatch_cluster::topology::{ClusterVersion, NodeState};
+use nuthatch_proto::ids::NodeId;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::channel::Channel;
+use super::{Links, query};
+use crate::clients::Client;
+use crate::dispatch::forward::owner;
+use crate::state::session::Session;
+
+/// How long a member has to answer. A member that hangs must not prevent a change of users.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+const ACL_LIST: &[u8] = b"*2\r\n$3\r\nacl\r\n$4\r\nlist\r\n";
+
+impl Links {
+    /// One entry for each other member that answers: its user of that name, if it has one. Empty for a shared user.
+    pub(in crate::net) async fn user_definitions(
+        self: &Rc<Self>,
+        session: &Session,
+        name: &[u8],
+    ) -> Vec<Option<User>> {
+        let node = &self.thread.node;
+        let view = self.cluster.view();
+        let Ok(name) = user_name(name) else { return Vec::new() };
+        // Members accept channels from version 4.
+        if node.users.is_agreed(name) || view.topology.version() < ClusterVersion::V4 {
+            return Vec::new();
+        }
+        let mut requests = JoinSet::new();
+        for member in view.topology.nodes() {
+            if member.id != view.me && member.state != NodeState::Failed {
+                let login = owner::login(session.user_name());
+                let list = list_users(Rc::clone(self), member.id, Arc::clone(&session.client), login);
+                requests.spawn_local(timeout(TIMEOUT, list));
+            }
+        }
+        let options = node.config.settings().acl.options;
+        let prefix = format!("user {name} ");
+        let mut definitions = Vec::new();
+        while let Some(answer) = requests.join_next().await {
+            let Ok(Ok(Some(list))) = answer else { continue };
+            let rules = elements(&list).find_map(|line| string(line).strip_prefix(prefix.as_bytes()));
+            // Rules that only a newer release can read count as no answer.
+            if let Ok(user) = rules.map(|rules| User::parse(rules, options)).transpose() {
+                definitions.push(user);
+            }
+        }
+        // A concurrent edit may have shared the user, and reached only some of the members when they answered.
+        if !definitions.is_empty() {
+            self.cluster.catch_up().await;
+        }
+        definitions
+    }
+}
+
+/// The member's reply to ACL LIST.
+async fn list_users(
+    links: Rc<Links>,
+    member: NodeId,
+    client: Arc<Client>,
+    login: Vec<u8>,
+) -> Option<Vec<u8>> {
+    let mut channel = query::open(&links, member, &client);
+    let mut reply = ask(&mut channel, &client, ACL_LIST).await?;
+    // Release 0.1.3 answers only as a primary, and only to a user who may run the command.
+    if reply.starts_with(b"-") {
+        channel.send(&login, 0);
+        reply = ask(&mut channel, &client, ACL_LIST).await?;
+    }
+    reply.starts_with(b"*").then_some(reply)
+}
+
+async fn ask(channel: &mut Channel, client: &Client, request: &[u8]) -> Option<Vec<u8>> {
+    let mut reply = Vec::new();
+    channel.send(request, 1);
+    poll_fn(|cx| channel.poll_reply(cx, client, |bytes| reply.extend_from_slice(bytes))).await.ok()?;
+    Some(reply)
+}
