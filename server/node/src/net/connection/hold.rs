@@ -265,7 +265,7 @@ mod tests {
             let (stream, _) = listener.accept().expect("a client");
             stream.set_nonblocking(true).expect("a socket");
             let stream = Stream::Tcp(tokio::net::TcpStream::from_std(stream).expect("a runtime"));
-            let connection = Connection::new(stream, thread).expect("a connection");
+            let connection = Connection::new(stream, thread, None).expect("a connection");
             Self { connection, client: BufReader::new(client) }
         }
 
