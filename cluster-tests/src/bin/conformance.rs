@@ -1,4 +1,4 @@
-//! Runs other people's suites against this server and redis-server, and updates docs/reference/COMPATIBILITY.md.
+//! Runs other people's suites against this server and redis-server, and updates docs/internals/CONFORMANCE.md.
 //!
 //! ```text
 //! cargo build --release
@@ -212,10 +212,10 @@ fn write_report(setup: &Setup, root: &Path) -> Result<bool, Trouble> {
     let (text, shares) = report::write(&cases, &reasons, "# Results by unit\n", &before);
     std::fs::write(&details, text).map_err(Trouble::when("writing report.md"))?;
     say(&format!("Results by unit: {}", details.display()));
-    let page = root.join("docs/reference/COMPATIBILITY.md");
+    let page = root.join("docs/internals/CONFORMANCE.md");
     std::fs::read_to_string(&page)
         .and_then(|before| std::fs::write(&page, report::manual_page(&before, &shares, &reasons)))
-        .map_err(Trouble::when("updating docs/reference/COMPATIBILITY.md"))?;
+        .map_err(Trouble::when("updating docs/internals/CONFORMANCE.md"))?;
     let mut good = true;
     for (suite, share) in shares {
         let target =

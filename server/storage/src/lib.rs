@@ -2,7 +2,7 @@
 //!
 //! [`SnapshotWriter`] and [`AppendLog`] write them; [`Loader`] reads them back into an engine on several threads.
 //! The crate knows no sockets, runtime or cluster: the caller decides when to take a snapshot, and describes its
-//! shard in an opaque label. `docs/guides/PERSISTENCE.md` specifies the formats.
+//! shard in an opaque label. `docs/internals/FORMATS.md` specifies the formats.
 
 mod clock;
 mod directory;
