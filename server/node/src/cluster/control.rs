@@ -506,6 +506,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_subscriber_never_gets_an_older_view_than_it_has_seen() {
+        const CHANGES: u16 = 100;
+        let node = Member::start();
+        let handle = node.handle();
+        let reader = std::thread::spawn(move || {
+            let views = handle.subscribe();
+            let mut assigned = 0;
+            while assigned < usize::from(CHANGES) {
+                assigned = handle.view().topology.assigned();
+                assert!(views.borrow().topology.assigned() >= assigned);
+            }
+        });
+        for slot in 0..CHANGES {
+            node.add_slots(slot, slot).await.expect("it leads itself");
+        }
+        reader.join().expect("no view was older");
+    }
+
+    #[tokio::test]
     async fn nodes_meet_agree_and_survive_the_leader() {
         let mut nodes = Member::several::<3>();
         for (place, node) in nodes.iter().enumerate() {

@@ -552,8 +552,11 @@ impl Shared {
         self.layout.follow(&view.topology);
         self.layout.follow_pair(&view);
         let view = Arc::new(view);
-        self.current.store(Arc::clone(&view));
-        self.published.send_replace(view);
+        // Under the channel's lock: a task that has seen this view must not get an older one from `subscribe`.
+        self.published.send_modify(|published| {
+            self.current.store(Arc::clone(&view));
+            *published = view;
+        });
     }
 
     pub(crate) fn will_join(&self) -> bool {
