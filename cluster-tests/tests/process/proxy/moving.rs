@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use nuthatch_harness::{Server, eventually};
+
 use super::{await_blocked, next, run, run_all, trio, two_shards};
+use crate::SERVER;
 
 #[test]
 fn blocked_clients_keep_their_order_and_their_place_in_a_stream() {
@@ -47,6 +50,24 @@ fn failovers_restart_no_timeout() {
         nodes.fail_over(round % 2);
     }
     assert!(waiters.into_iter().all(|waiter| waiter.join().unwrap() >= Duration::from_millis(3900)));
+}
+
+#[test]
+fn a_new_primary_runs_the_writes_that_it_held_before_it_hands_over() {
+    let nodes = trio(&["--cluster-failover-timeout", "2000"]);
+    let entry = Server::proxy_only(SERVER, &nodes, &[]);
+    entry.await_ready();
+    // The next primary holds writes for the failover timeout, because this entry node does not answer.
+    entry.signal("STOP");
+    let mut writer = nodes[1].connect();
+    run_all(&mut writer, "CLIENT CAPA cluster");
+    writer.send("CLUSTER FAILOVER\r\nSET a 1\r\n");
+    assert_eq!(next(&mut writer), "OK");
+    eventually("the write is held or has run", || {
+        nodes[1].number("blocked_clients") == 1 || nodes[1].answers("GET a", "1")
+    });
+    nodes[0].take_over();
+    assert_eq!(next(&mut writer), "OK");
 }
 
 #[test]

@@ -170,6 +170,12 @@ impl Pause {
         self.pauses.lock().reattachment > now.0
     }
 
+    /// Whether this new primary still holds commands, or has released commands that have not run yet.
+    pub(crate) fn has_delayed_commands(&self, now: Timestamp) -> bool {
+        let pauses = *self.pauses.lock();
+        pauses.arriving.max(pauses.reattachment) > now.0 || (!self.is_on(now) && self.waiting() > 0)
+    }
+
     /// Whether CLIENT PAUSE is in effect.
     pub(crate) fn is_requested(&self, now: Timestamp) -> bool {
         self.pauses.lock().clients > now.0

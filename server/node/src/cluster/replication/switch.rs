@@ -309,6 +309,14 @@ async fn lead_handover(core: &Shares, shard: ShardId, to: NodeId) -> Result<(), 
         Some((place, member)) if place.shard == shard => member.handover_blocker(now(), to),
         Some(_) | None => Some(HandoverBlocker::NotPrimary),
     };
+    // The commands that the last failover delayed run first. Otherwise a series of failovers would starve them.
+    let end = clock::monotonic() + RETRY_WINDOW;
+    while matches!(blocker(), None | Some(HandoverBlocker::NoMajority))
+        && core.borrow().shared.replication.pause.has_delayed_commands(clock::now())
+        && clock::monotonic() < end
+    {
+        sleep(PAUSE).await;
+    }
     let asked = clock::monotonic();
     while blocker() == Some(HandoverBlocker::NoMajority) && asked.elapsed() < super::failover::BEAT_WITHIN {
         core.borrow().shared.heartbeat_due.notify_one();
