@@ -27,7 +27,7 @@ pub use cluster::{Cluster, Node, Shape};
 pub use connection::{AsyncConnection, Connection};
 pub use machine::Machine;
 pub use peer::Peer;
-pub use ports::{free_port, free_ports};
+pub use ports::{free_dev_ports, free_port, free_ports, lock_released_ports};
 pub use process::Process;
 pub use relay::{Relay, Shaper};
 pub use reply::first_error;

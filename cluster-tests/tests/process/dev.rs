@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use nuthatch_harness::{Connection, Process, TIMEOUT, eventually, free_ports};
+use nuthatch_harness::{Connection, Process, TIMEOUT, eventually, free_dev_ports};
 use nuthatch_proto::resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -28,7 +28,7 @@ struct LocalCluster {
 impl LocalCluster {
     #[track_caller]
     fn start(arguments: &[&str]) -> Self {
-        let port = free_ports(MOST_NODES);
+        let port = free_dev_ports(MOST_NODES);
         let dir = TempDir::with_prefix(format!("nuthatch-dev-{port}-"));
         let dir = dir.expect("the temporary directory is writable");
         let (dev, first_line) = Self::run(port, dir.path(), arguments);
