@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Upgrades 3 primaries and 3 replicas to a higher cluster version under load. Then the old release must be shut out.
+"""Upgrades 3 primaries and 3 replicas under load.
+
+If the cluster version rises, the old release must then be shut out. Otherwise all nodes must be able to go back to it.
 
 usage: rolling_upgrade.py OLD_BINARY NEW_BINARY [BASE_PORT]      (pip install redis)
 
@@ -59,6 +61,14 @@ def version(node: Node) -> int:
     return int(fields.get("cluster_version", 1))
 
 
+def latest_version(binary: str, root: str, port: int) -> int:
+    node = Node(binary, root, port)
+    harness.form([node], 1)
+    latest = version(node)
+    node.stop()
+    return latest
+
+
 def restart(nodes: list[Node], node: Node, binary: str) -> None:
     node.stop()
     node.binary = binary
@@ -66,7 +76,7 @@ def restart(nodes: list[Node], node: Node, binary: str) -> None:
     harness.settle(nodes)
 
 
-def roll(nodes: list[Node], old: str, new: str, old_version: int) -> None:
+def roll(nodes: list[Node], old: str, new: str, old_version: int, new_version: int) -> None:
     """Upgrades every node. The first one is also rolled back once, and its old metadata file is kept."""
     first = nodes[0]
     restart(nodes, first, new)
@@ -77,8 +87,11 @@ def roll(nodes: list[Node], old: str, new: str, old_version: int) -> None:
     for node in nodes:
         assert set(map(version, nodes[1:])) == {old_version}, "the version rose while an old node was a member"
         restart(nodes, node, new)
-    wait("the version rises", lambda: min(map(version, nodes)) > old_version)
+    wait("all nodes have the new version", lambda: set(map(version, nodes)) == {new_version})
     assert not doctor_sees_mixed_releases(new, first)
+    if new_version == old_version:
+        for node in nodes:
+            restart(nodes, node, old)
 
 
 def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str, old_version: int) -> None:
@@ -110,12 +123,14 @@ def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str, old_ver
 def main(old: str, new: str, base_port: str = "21801") -> None:
     nodes = harness.start(old, int(base_port))
     old_version = version(nodes[0])
+    new_version = latest_version(new, str(Path(nodes[0].dir).parent), nodes[-1].port + 2)
+    assert new_version >= old_version
     with_modules = old_version >= 4
     done = threading.Event()
     with ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, node.port, with_modules, done) for node in nodes[3:]]
         try:
-            roll(nodes, old, new, old_version)
+            roll(nodes, old, new, old_version, new_version)
         finally:
             done.set()
     keys = [key for writer in writers for key in writer.result()]
@@ -123,8 +138,9 @@ def main(old: str, new: str, base_port: str = "21801") -> None:
     lost = [key for key in keys if not is_whole(client, key, with_modules)]
     print(f"{len(keys)} writes acknowledged, {len(lost)} lost")
     assert keys and not lost, lost[:10]
-    check_old_release_is_shut_out(nodes, old, new, old_version)
-    print("the old release is shut out")
+    if new_version > old_version:
+        check_old_release_is_shut_out(nodes, old, new, old_version)
+        print("the old release is shut out")
 
 
 if __name__ == "__main__":
