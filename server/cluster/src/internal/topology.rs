@@ -13,6 +13,7 @@ impl Topology {
         let mut draft = self.advanced(index);
         draft.perform(index, change)?;
         draft.note_changes(self, index);
+        draft.debug_assert_follows(self, index, std::slice::from_ref(change));
         Ok(draft)
     }
 

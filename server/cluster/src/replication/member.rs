@@ -281,6 +281,41 @@ impl Own {
     }
 }
 
+/// The numbers that no step may lower.
+#[cfg(debug_assertions)]
+#[derive(Clone, Copy)]
+struct Progress {
+    epoch: Epoch,
+    history: Option<History>,
+    end: ReplicationOffset,
+    commit: ReplicationOffset,
+}
+
+#[cfg(debug_assertions)]
+impl Own {
+    fn progress(&self) -> Progress {
+        Progress {
+            epoch: self.shard.epoch,
+            history: self.log.history(),
+            end: self.log.end(),
+            commit: self.commit,
+        }
+    }
+
+    fn assert_follows(&self, before: Progress) {
+        assert!(self.shard.epoch >= before.epoch, "a member's epoch never falls");
+        assert!(self.fence >= self.shard.epoch, "a member follows no primary of an earlier epoch");
+        assert!(
+            self.commit <= self.log.end() || self.rules().broken(Mutation::Majority),
+            "a member's log holds all that it counts as committed"
+        );
+        if before.history.is_some() && before.history == self.log.history() {
+            assert!(self.log.end() >= before.end, "a log never shrinks within a history");
+            assert!(self.commit >= before.commit, "the commit offset never falls within a history");
+        }
+    }
+}
+
 #[derive(Debug)]
 enum Part {
     Primary(Box<Primary>),
@@ -346,6 +381,8 @@ impl Member {
 
     /// One step. Outputs are added to `out`, which a driver empties and hands in again.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Output>) {
+        #[cfg(debug_assertions)]
+        let before = self.own.progress();
         match input {
             Input::View(shard) => self.view(now, shard, out),
             Input::MinInsync(members) => {
@@ -367,14 +404,20 @@ impl Member {
             // The next tick makes use of it.
             Input::Answered => self.own.answered = now,
         }
+        #[cfg(debug_assertions)]
+        self.own.assert_follows(before);
     }
 
     /// The step for an acknowledgement whose sender had a lease of `lease_ms` in its [`Self::timings`]. [`Self::step`] assumes this
     /// member's own, which is safe only if the timers never change.
     pub fn step_ack(&mut self, now: Time, ack: Ack, lease_ms: u64, out: &mut Vec<Output>) {
+        #[cfg(debug_assertions)]
+        let before = self.own.progress();
         if let Part::Primary(part) = &mut self.part {
             part.ack(&mut self.own, now, ack, lease_ms, out);
         }
+        #[cfg(debug_assertions)]
+        self.own.assert_follows(before);
     }
 
     /// Its timers.

@@ -10,6 +10,7 @@
 
 mod apply;
 mod drain;
+mod invariants;
 pub(crate) mod kinds;
 mod membership;
 mod migration;

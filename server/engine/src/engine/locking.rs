@@ -29,6 +29,7 @@ pub(crate) struct ScriptLock(pub(crate) Mutex<Mark>);
 impl Engine {
     /// Locks places that are in ascending order, each once.
     pub(crate) fn lock(&self, db: usize, places: &[Place]) -> LockedSlots<'_> {
+        debug_assert!(places.is_sorted_by(|a, b| a < b), "slot locks are taken in ascending order");
         if let [first, .., last] = places
             && first.db != last.db
         {
@@ -149,5 +150,19 @@ impl Context<'_> {
     /// The conflict for which the engine refused the last command, if that was the reason.
     pub fn take_conflict(&mut self) -> Option<Conflict> {
         self.conflict.take()
+    }
+}
+
+#[cfg(test)]
+#[cfg(debug_assertions)]
+mod tests {
+    use super::*;
+    use crate::testing::Bench;
+
+    #[test]
+    #[should_panic(expected = "ascending order")]
+    fn slot_locks_out_of_order_are_caught() {
+        let places = [1, 0].map(|db| Place { db, slot: Slot::of_key(b"a") });
+        Bench::new().engine.lock(0, &places);
     }
 }

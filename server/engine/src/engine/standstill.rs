@@ -15,6 +15,9 @@
 //!
 //! A suspended script counts as a guard that is held. It needs its thread's guard to end, so nothing waits for it while holding one.
 
+#[cfg(debug_assertions)]
+mod held;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -57,6 +60,19 @@ pub struct Seat(Arc<Mutex<()>>);
 #[derive(Debug)]
 pub struct Turn<'a> {
     _own: MutexGuard<'a, ()>,
+    #[cfg(debug_assertions)]
+    _held: held::Entry,
+}
+
+impl<'a> Turn<'a> {
+    #[inline]
+    fn new(own: MutexGuard<'a, ()>) -> Self {
+        Self {
+            #[cfg(debug_assertions)]
+            _held: held::Entry::new(MutexGuard::mutex(&own)),
+            _own: own,
+        }
+    }
 }
 
 impl Turns {
@@ -74,6 +90,11 @@ impl Turns {
     pub(crate) fn stand_still<R>(&self, work: impl FnOnce() -> R) -> R {
         loop {
             let seats = self.seats.lock();
+            #[cfg(debug_assertions)]
+            assert!(
+                !seats.iter().any(|(_, seat)| held::contains(seat)),
+                "a thread never waits for the global lock under its execution guard"
+            );
             let all = self.lock_all(seats.iter().map(|(_, seat)| &**seat), usize::MAX);
             if all.is_some() {
                 return work();
@@ -167,18 +188,20 @@ impl Seat {
     /// Takes a turn. A thread takes one at a time.
     #[inline]
     pub fn turn(&self) -> Turn<'_> {
-        Turn { _own: self.0.lock() }
+        #[cfg(debug_assertions)]
+        assert!(!held::contains(&self.0), "a thread never waits for an execution guard that it holds");
+        Turn::new(self.0.lock())
     }
 
     /// Takes a turn, unless somebody has all others stand still.
     #[inline]
     pub fn try_turn(&self) -> Option<Turn<'_>> {
-        self.0.try_lock().map(|own| Turn { _own: own })
+        self.0.try_lock().map(Turn::new)
     }
 
     /// Takes a turn if it is to be had within that time.
     pub fn turn_within(&self, time: Duration) -> Option<Turn<'_>> {
-        self.0.try_lock_for(time).map(|own| Turn { _own: own })
+        self.0.try_lock_for(time).map(Turn::new)
     }
 }
 
@@ -252,6 +275,25 @@ mod tests {
         assert!(turns.have_ended(Duration::ZERO));
         turns.stand_still(|| assert!(!turns.have_ended(Duration::ZERO)));
         assert!(seat.try_turn().is_some(), "nothing is kept");
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "never waits for the global lock")]
+    fn a_wait_for_the_global_lock_under_a_guard_is_caught() {
+        let turns = Turns::default();
+        let seat = turns.seat(Reach::All);
+        let _guard = seat.turn();
+        turns.stand_still(|| ());
+    }
+
+    #[test]
+    fn a_guard_does_not_exclude_the_global_lock_of_another_engine() {
+        let seat = Turns::default().seat(Reach::All);
+        let _guard = seat.turn();
+        let other = Turns::default();
+        let _other_seat = other.seat(Reach::All);
+        other.stand_still(|| ());
     }
 
     #[test]

@@ -43,6 +43,7 @@ impl Mark {
     /// Must not exclude that holder.
     #[inline]
     pub(crate) fn take(&mut self, holder: Holder) {
+        debug_assert!(!self.excludes(holder), "one script at a time reserves a slot");
         self.0 |= holder.0;
     }
 

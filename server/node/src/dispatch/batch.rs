@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use nuthatch_proto::internal::command_table::CommandSpec;
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::account::{Account, Tally};
@@ -110,6 +110,19 @@ impl<'a> Batch<'a> {
     #[inline]
     pub(super) fn may_attach(&self) -> bool {
         self.attaches && self.session.replies == Replies::On && !self.session.stamped.is_active()
+    }
+
+    /// Asserts what the admit phase must have ensured before a command reaches the engine.
+    #[inline]
+    pub(super) fn debug_assert_admitted(&self, spec: &CommandSpec) {
+        debug_assert!(self.env.guard.is_some(), "a thread runs commands only under its execution guard");
+        // Only the commands of a Redis primary see expired keys, and no role refuses them.
+        debug_assert!(
+            !spec.flags.contains(Flags::WRITE)
+                || self.engine.sees_expired
+                || !self.env.thread.node.engine.is_frozen(),
+            "a cluster with a standby role takes writes only while it is the active one"
+        );
     }
 
     /// Takes the one reading of the clock that TIME and expiry go by until the script or transaction ends.

@@ -30,6 +30,7 @@ pub(super) fn run(
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
     let Command { spec, args, slot } = command;
+    batch.debug_assert_admitted(spec);
     let Ok(cost) = admit_registrations(args).map_err(|error| reply.error(error)) else { return Flow::Done };
     let began = clock::monotonic();
     let resolved = batch.session.resumption.as_ref().and_then(|resumption| resumption.resolve(args));

@@ -52,6 +52,7 @@ pub(super) fn data(
     which: DataCommand,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
+    batch.debug_assert_admitted(command.spec);
     serve(batch, reply, |batch, reply| {
         route::keys_here(&batch.env, batch.session, command)?;
         let keep_expired = !batch.env.is_open && keeps_expired(&batch.env, command.spec);
@@ -86,6 +87,7 @@ pub(super) fn keyspace(
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
     let Command { spec, args, .. } = command;
+    batch.debug_assert_admitted(spec);
     let begin = reply.mark();
     serve(batch, reply, |batch, reply| {
         if which == KeyspaceCommand::ClusterScan {
@@ -146,6 +148,7 @@ pub(super) fn nested(
     origin: &mut Origin<'_, '_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
+    batch.debug_assert_admitted(spec);
     let sender = origin.sender();
     let (transaction, held) = origin.locks();
     let (node, db, begin) = (&*batch.env.thread.node, batch.session.db, reply.mark());

@@ -129,7 +129,8 @@ impl Letterbox {
 impl Mailbox for Letterbox {
     fn deliver(&self, outcome: Outcome) {
         let stake = self.replication.as_ref().and_then(|replication| replication.reign.stake(self.insync));
-        *self.outcome.lock() = Some((outcome, stake));
+        let earlier = self.outcome.lock().replace((outcome, stake));
+        debug_assert!(earlier.is_none(), "exactly one party ends a blocked client's wait");
         self.client.wake();
     }
 

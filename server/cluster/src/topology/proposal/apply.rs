@@ -67,6 +67,7 @@ impl Topology {
         changes.iter().try_for_each(|change| draft.perform(index, change))?;
         draft.adopt_configured_options();
         draft.note_changes(self, index);
+        draft.debug_assert_follows(self, index, changes);
         Ok(draft)
     }
 }

@@ -23,6 +23,7 @@ mod moving;
 use std::io;
 use std::sync::Arc;
 
+use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::routing::Standing;
 use nuthatch_cluster::topology::{Holding, Layout, MigrationId, Shard, SlotRange, Topology};
 use nuthatch_engine::{Context, Engine, Gate, Removed, Rng, Seat, Stats};
@@ -33,6 +34,7 @@ use super::reclaim::Reclaimer;
 use crate::cluster::shard::Replication;
 use crate::effects::{Departures, Effects};
 use crate::sys::clock;
+use crate::sys::mutation::is_broken;
 
 /// One slot's gate.
 #[derive(Debug, Default, Clone, Copy)]
@@ -215,6 +217,20 @@ impl Gates {
                 };
             }
         }
+        debug_assert!(
+            self.are_only_own_open(topology, standing) || is_broken(Mutation::OwnTimer),
+            "a gate is open only on the owner's current incarnation and its replicas"
+        );
+    }
+
+    /// Whether all open gates are of slots that this incarnation serves or copies. It checks the slots that are not due, too.
+    fn are_only_own_open(&self, topology: &Topology, standing: &Standing) -> bool {
+        let own = standing.grant().and_then(|grant| {
+            let shard = topology.shard_of(grant.node)?;
+            (shard.is_served_by(grant) || shard.has_replica(grant.node)).then_some(shard.id)
+        });
+        let is_own = |slot| topology.owner(slot).is_some_and(|shard| Some(shard.id) == own);
+        Slot::all().all(|slot| !self.states[slot.index()].open || is_own(slot))
     }
 
     /// Opens the gates of slots that are this node's in that topology, and sends away the clients that wait in slots
@@ -287,6 +303,7 @@ impl Gates {
 
 /// Removes the keys of a slot whose gate is shut.
 fn sweep(engine: &Engine, departures: &Departures, reclaimer: &Reclaimer<Removed>, slot: Slot) {
+    debug_assert!(!engine.is_open(slot), "a slot is discarded only behind a shut gate");
     departures.begin(slot);
     let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
     let mut context = Context::with_sink(clock::now(), departures, &mut stats, &mut rng);
@@ -385,6 +402,23 @@ pub(super) mod tests {
         topology = after(&topology, give(one, [2; 20]));
         publish(&mut gates, &topology);
         assert_eq!(count(), 0, "what another node may have changed meanwhile");
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "a gate is open only")]
+    fn an_open_gate_of_another_shards_slot_is_caught() {
+        let engine = Arc::new(Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 }));
+        let mut gates = Gates::new(engine, Arc::default(), Arc::new(Replication::new().0)).expect("a thread");
+        let slot = Slot::of_key(b"{t}");
+        let give =
+            TopologyChange::SetSlotNode { slot, node: NodeId([2; 20]), expected: Some(ShardId([1; 20])) };
+        let topology = after(&two_nodes(), give);
+        publish(&mut gates, &topology);
+        // The first pass made the node ready, so the second still visits every slot.
+        publish(&mut gates, &topology);
+        gates.states[slot.index()].open = true;
+        publish(&mut gates, &topology);
     }
 
     #[test]

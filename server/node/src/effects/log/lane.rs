@@ -227,6 +227,10 @@ impl EffectLog {
             drop(records);
             records = self.force_claims(lane, slots);
         }
+        debug_assert!(
+            slots.iter().all(|slot| self.slots[slot.index()].claim.load(Ordering::Relaxed) == lane.id),
+            "a lane takes records only of slots that it claims, so the log keeps their order"
+        );
         lane.has_records.store(true, Ordering::Relaxed);
         slots.iter().for_each(|slot| self.slots[slot.index()].written.store(WAITS, Ordering::Release));
         records

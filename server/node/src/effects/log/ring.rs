@@ -85,6 +85,10 @@ impl Ring {
         if self.held > self.capacity {
             self.trim();
         }
+        debug_assert!(
+            self.held <= self.capacity.saturating_add(self.longest.1) || self.chunks.len() <= 1,
+            "the backlog keeps to its capacity, apart from its longest and newest records"
+        );
     }
 
     /// Puts long records at the end, which take so much memory.

@@ -169,6 +169,7 @@ impl Channel {
 
     /// Has a broken channel yield these replies and then break again, which invalidates the keys that they have read.
     pub(super) fn replay(&mut self, replies: &[u8]) {
+        debug_assert!(self.end.is_some(), "recovered replies replace only those of a channel that has ended");
         let [ours, theirs] = Pipe::pair();
         theirs.write(replies);
         theirs.end(End::Broken);

@@ -182,6 +182,11 @@ impl Channels {
     /// Drops the channels that have ended or whose primary was replaced, and opens those that the client listens on.
     /// No reply may be outstanding.
     pub(super) fn refresh(&mut self, cx: &Context<'_>, routes: &Routes) {
+        debug_assert!(
+            self.client.is_killed()
+                || self.open.iter().all(|channel| channel.outstanding == 0 || channel.end.is_some()),
+            "every reply is read before the next attempt, or it would answer another request"
+        );
         let is_new = std::mem::replace(&mut self.refreshed, routes.topology.applied()) != self.refreshed;
         self.is_stale = false;
         if self.is_listening() && self.cluster.is_some_and(|cluster| cluster != routes.membership) {

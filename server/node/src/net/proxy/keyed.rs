@@ -84,6 +84,10 @@ impl Exchange<'_, '_> {
             part.channel =
                 channel.filter(|&index| !is_watched || self.channels.open[index].state.is_watching);
             let Some(index) = part.channel else { continue };
+            debug_assert!(
+                !(attempt.writes && part.was_lost) || part.has_receipt,
+                "a write whose reply was lost is sent again only if it has receipts"
+            );
             if let Some(proxy) = self.session.proxy.as_ref().filter(|_| round.runs_scripts) {
                 self.channels.send_scripts(index, &proxy.scripts);
             }
