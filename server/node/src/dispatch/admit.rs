@@ -108,8 +108,9 @@ fn from_client(
         return Ok(None);
     }
     let is_paused = node.pause.is_on(env.now);
+    let skips_role = env.status.limited && is_paused && node.pause.is_switching(env.now);
     if env.status.limited
-        && !(is_paused && node.pause.is_switching(env.now))
+        && !skips_role
         && let Some(refusal) = by_role(env, session, &side.settings, command)
     {
         return refuse_here(env, session, command, refusal);
@@ -124,7 +125,9 @@ fn from_client(
     if env.busy && (lacks_guard || !spec.flags.contains(Flags::ALLOW_BUSY)) {
         return Err(Refusal::Busy(busy_error(node)));
     }
-    if is_paused && pause::is_held(&node.pause, env.now, (spec, args), session, &node.scripts) {
+    let is_held = is_paused && pause::is_held(&node.pause, env.now, (spec, args), session, &node.scripts);
+    // If the failover has just ended, the command starts over, so that the new role is checked.
+    if is_held || (skips_role && !node.pause.is_switching(env.now)) {
         session.last_command = counters::place(spec);
         return Ok(Some(Flow::Defer(Deferral::Paused)));
     }
