@@ -218,7 +218,8 @@ async fn converse(core: Shares, id: MigrationId, address: PeerAddress, greeting:
     tokio::join!(hearing, tell(&core, id, &out));
 }
 
-/// gRPC copies frames into a buffer that grows by doubling, while its last one is still being sent. No key is evicted for them.
+/// gRPC copies frames into buffers that grow by doubling. With a slow target it holds three: one partly sent, one that waits for
+/// the flow-control window, and one being filled. No key is evicted for them.
 fn with_exempt_buffers(
     frames: mpsc::UnboundedReceiver<MigrationFrame>,
 ) -> impl Stream<Item = MigrationFrame> {
@@ -226,7 +227,7 @@ fn with_exempt_buffers(
     let mut longest = 0;
     UnboundedReceiverStream::new(frames).map(move |frame| {
         longest = frame.encoded_len().max(longest);
-        exempt.resize(3 * longest);
+        exempt.resize(3 * 2 * longest);
         frame
     })
 }
