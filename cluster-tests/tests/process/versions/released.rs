@@ -1,11 +1,12 @@
 //! What past releases stored and offered still works. `cluster-tests/released` holds their files.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-use nuthatch_harness::{Kind, Server, eventually, wait_for};
+use nuthatch_harness::{Kind, Server, eventually, lock_released_ports, wait_for};
 use nuthatch_proto::resp::Frame;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use crate::subcommands::succeed;
@@ -13,14 +14,22 @@ use crate::{SERVER, blank, copy_directory};
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/released");
 const LOGGED: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
+const SINGLE: &[&str] = &["--cluster-layout", "single", "--cluster-durability", "insync"];
 
 /// The commands whose replies are in `expected.json`.
 const READS: &str = "DBSIZE, GET text, PEXPIRETIME text, GET number, LRANGE list 0 -1, SORT ints, SORT words ALPHA, \
     ZRANGE board 0 -1 WITHSCORES, HMGET hash a b, HPEXPIRETIME hash FIELDS 2 a b, PFCOUNT seen, GEOHASH places x, \
     XRANGE events - +, XPENDING events g, SELECT 9, GET other";
 
-/// The stored metadata names these ports, so one cluster runs at a time.
-static PORTS: Mutex<[u16; 3]> = Mutex::new([17_601, 17_602, 17_603]);
+/// The stored metadata names these ports.
+const PORTS: [u16; 3] = [17_601, 17_602, 17_603];
+
+/// One cluster runs at a time. The tests of this process queue without a timeout.
+fn lock_ports() -> (TcpListener, MutexGuard<'static, ()>) {
+    static QUEUE: Mutex<()> = Mutex::new(());
+    let turn = QUEUE.lock();
+    (lock_released_ports(), turn)
+}
 
 fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> {
     fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("a readable entry"))
@@ -55,6 +64,11 @@ fn start_cluster<const N: usize>(fixture: &Path, ports: [u16; N], options: &[&st
 fn routed(nodes: &[Server], line: &str) -> String {
     wait_for(|| nodes.iter().find_map(|node| node.poll(line).ok()).ok_or(line))
         .expect("a node serves the key")
+}
+
+fn await_primary(nodes: &[Server]) -> &Server {
+    let is_primary = |node: &&Server| matches!(node.try_command(&["DEL", "absent"]), Ok(Frame::Integer(0)));
+    wait_for(|| nodes.iter().find(is_primary).ok_or("no node takes writes")).unwrap()
 }
 
 fn to_json(frame: &Frame) -> Value {
@@ -102,9 +116,9 @@ fn a_backup_is_restored_whole() {
 
 #[test]
 fn a_cluster_keeps_its_ids_slots_and_settings() {
-    let ports = PORTS.lock();
+    let _lock = lock_ports();
     for (fixture, expected) in fixtures("cluster") {
-        let nodes = start_cluster(&fixture, *ports, &[]);
+        let nodes = start_cluster(&fixture, PORTS, &[]);
         assert_eq!(["SET a 1", "SET b 1", "SET c 1"].map(|line| routed(&nodes, line)), ["OK"; 3]);
         assert_eq!(Value::from_iter(nodes.iter().map(Server::id)), expected["ids"], "{fixture:?}");
         eventually("the slots have their former owners", || {
@@ -118,9 +132,9 @@ fn a_cluster_keeps_its_ids_slots_and_settings() {
 
 #[test]
 fn a_killed_cluster_keeps_its_keys_users_and_functions() {
-    let ports = PORTS.lock();
+    let _lock = lock_ports();
     for (fixture, _) in fixtures("logged-cluster") {
-        let nodes = start_cluster(&fixture, *ports, LOGGED);
+        let nodes = start_cluster(&fixture, PORTS, LOGGED);
         (0..100)
             .for_each(|number| assert_eq!(routed(&nodes, &format!("GET key{number}")), number.to_string()));
         assert_eq!(routed(&nodes, "FCALL stock 1 key7"), "7", "{fixture:?}");
@@ -130,19 +144,32 @@ fn a_killed_cluster_keeps_its_keys_users_and_functions() {
 
 #[test]
 fn a_killed_single_layout_keeps_its_databases_documents_and_filters() {
-    let ports = PORTS.lock();
-    let options = [LOGGED, &["--cluster-layout", "single", "--cluster-durability", "insync"]].concat();
+    let _lock = lock_ports();
     for (fixture, expected) in fixtures("single") {
-        let nodes = start_cluster(&fixture, *ports, &options);
-        let is_primary =
-            |node: &&Server| matches!(node.try_command(&["DEL", "absent"]), Ok(Frame::Integer(0)));
-        let primary = wait_for(|| nodes.iter().find(is_primary).ok_or("no node takes writes")).unwrap();
+        let nodes = start_cluster(&fixture, PORTS, &[LOGGED, SINGLE].concat());
+        let primary = await_primary(&nodes);
         assert_eq!(replies(primary), expected["replies"], "{fixture:?}");
         let mut client = primary.connect();
         let mut ask = |line: &str| to_json(&client.ask(line).unwrap());
         assert_eq!(ask("SELECT 9"), "OK");
         assert_eq!(ask("JSON.GET cart"), r#"{"items":[1,2.5,"é"],"total":3}"#, "{fixture:?}");
         assert!((0..600).all(|item| ask(&format!("BF.EXISTS filter {item}")) == 1), "{fixture:?}");
+    }
+}
+
+#[test]
+fn a_killed_cluster_keeps_what_its_proxy_port_took() {
+    let _lock = lock_ports();
+    for (fixture, _) in fixtures("proxied") {
+        let nodes = start_cluster(&fixture, PORTS, &[LOGGED, SINGLE].concat());
+        let primary = await_primary(&nodes);
+        assert_eq!(array(primary, "LRANGE jobs 0 -1"), ["b", "c", "d"], "{fixture:?}");
+        assert_eq!(array(primary, "CONFIG GET maxmemory-samples")[1], "7", "{fixture:?}");
+        assert_eq!(
+            primary.run("EVALSHA d3c21d0c2b9ca22f82737626a27bcaf5d288f99f 1 count"),
+            "3",
+            "{fixture:?}"
+        );
     }
 }
 
@@ -162,11 +189,11 @@ fn a_named_log_keeps_its_eviction_history_and_json_and_bloom_records() {
 
 #[test]
 fn a_standby_resumes_from_its_checkpoints() {
-    let ports = PORTS.lock();
+    let _lock = lock_ports();
     for (fixture, _) in fixtures("standby") {
-        let [standby] = start_cluster(&fixture, [ports[1]], LOGGED);
+        let [standby] = start_cluster(&fixture, [PORTS[1]], LOGGED);
         standby.await_reply("LLEN queue", "2");
-        let [active] = start_cluster(&fixture, [ports[0]], LOGGED);
+        let [active] = start_cluster(&fixture, [PORTS[0]], LOGGED);
         active.await_reply("SET ready 1", "OK");
         assert_eq!(active.run("RPUSH queue resumed"), "3", "{fixture:?}");
         eventually("the write arrives", || {
