@@ -31,14 +31,13 @@ jobs:
       # Raise it together with the version of cargo-semver-checks in .ci/semver.
       - name: toolchain
         run: rustup toolchain install 1.95 --profile minimal --component rustfmt,clippy && rustup default 1.95
-      - uses: Swatinem/rust-cache@v2
+      - uses: actions/cache@v4
         with:
-          key: ${{ matrix.mode }}
-      - if: matrix.mode == 'main'
-        uses: actions/cache@v4
-        with:
-          path: ~/.cache/nuthatch
-          key: semver-${{ hashFiles('.ci/semver', '.ci/last-release', '.github/workflows/ci.yml') }}
+          path: |
+            ~/.cache/nuthatch
+            ~/.cargo/registry
+          key: ${{ matrix.mode }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/**', '.github/workflows/ci.yml') }}
+          restore-keys: ${{ matrix.mode }}-
       - run: .ci/run ${{ matrix.mode }}
 
   msrv:

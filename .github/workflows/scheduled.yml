@@ -36,6 +36,8 @@ jobs:
         run: |
           rustup toolchain install 1.95 --profile minimal --component rustfmt,clippy
           rustup default 1.95
+          # In the clone, where the upload below finds the reports.
+          mkdir target
           .ci/run full
       - if: matrix.job != 'full'
         run: .ci/scheduled ${{ matrix.job }}

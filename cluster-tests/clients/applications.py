@@ -12,7 +12,8 @@ on any server they lose a job whose reply is lost.
 With --restarts, nothing is killed. The applications run together behind HAProxy with deploy/haproxy.cfg, while the
 members get SIGTERM and restart in turn, at random moments.
 
-Installs the applications with pip and npm under target/tools, and Sidekiq with apt-get. HAProxy must be installed.
+Installs the applications with pip and npm in the directory that .ci/cache prints, and Sidekiq with apt-get.
+HAProxy must be installed.
 """
 
 import argparse
@@ -25,6 +26,7 @@ import sys
 import tempfile
 import threading
 import time
+import zlib
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -33,7 +35,11 @@ from pathlib import Path
 from harness import HTTP_OFFSET, PROXY_OFFSET, SENTINEL_OFFSET, Connection, Node, call, info, settle, start_single, wait
 
 SOURCES = Path(__file__).resolve().parent / "applications"
-TOOLS = SOURCES.parents[2] / "target/tools/applications"
+NODE_PACKAGES = ["ioredis@5.11.1", "bullmq@6.9.0"]
+PYTHON_PACKAGES = ["celery==5.7.0", "kombu[redis]==5.7.0", "rq==3.1.0", "redis==8.2.1"]
+CACHE = Path(subprocess.check_output([SOURCES.parents[2] / ".ci/cache"], text=True).strip())
+# Other versions get another directory.
+TOOLS = CACHE / f"applications-{zlib.crc32(repr(NODE_PACKAGES + PYTHON_PACKAGES).encode()):08x}"
 HAPROXY_CONFIG = SOURCES.parents[2] / "deploy/haproxy.cfg"
 HAPROXY_OFFSET = 6
 ENTRY_OFFSET = 7
@@ -57,14 +63,13 @@ ONE_JOB_AT_A_TIME = {"celery": ["--concurrency", "1"], "sidekiq": ["-c", "1"]}
 def install(name):
     if name in ("ioredis", "bullmq") and not (TOOLS / "node_modules" / name).exists():
         options = ["--prefix", TOOLS, "--no-audit", "--no-fund", "--ignore-scripts", "--legacy-peer-deps"]
-        subprocess.run(["npm", "install", *options, "ioredis@5.11.1", "bullmq@6.9.0"], check=True)
+        subprocess.run(["npm", "install", *options, *NODE_PACKAGES], check=True)
     elif name == "sidekiq" and not shutil.which("sidekiq"):
         apt = ["apt-get", "-qq"] if os.geteuid() == 0 else ["sudo", "apt-get", "-qq"]
         subprocess.run([*apt, "update"], check=True)
         subprocess.run([*apt, "install", "-y", "--no-install-recommends", "ruby-sidekiq"], check=True)
     elif name in ("celery", "rq") and not (TOOLS / "python" / name).exists():
-        packages = ["celery==5.7.0", "kombu[redis]==5.7.0", "rq==3.1.0", "redis==8.2.1"]
-        subprocess.run([*PYTHON, "pip", "install", "-q", "--target", TOOLS / "python", *packages], check=True)
+        subprocess.run([*PYTHON, "pip", "install", "-q", "--target", TOOLS / "python", *PYTHON_PACKAGES], check=True)
 
 
 def settled_primary(nodes: list[Node]) -> Node:

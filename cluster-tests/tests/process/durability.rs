@@ -183,8 +183,6 @@ fn a_primary_that_was_stopped_tells_nothing_that_is_over() {
 #[test]
 fn neither_does_one_that_is_slow_to_go_on() {
     let mut nodes = blank::<3>(&[]);
-    // Only a debug build has this failpoint.
-    nodes[0].set_binary(crate::CARGO_SERVER);
     nodes[0].restart_with(LATE_TURNS, "60");
     tells_nothing_that_is_over(&form(nodes));
 }

@@ -59,14 +59,7 @@ use std::path::Path;
 
 use nuthatch_harness::{Cluster, Server, Shape};
 
-/// The server that cargo builds with the tests.
-const CARGO_SERVER: &str = env!("CARGO_BIN_EXE_nuthatch");
-
-/// The server under test. Most of a run's CPU time goes to it, so a release build is much faster.
-const SERVER: &str = match option_env!("NUTHATCH_TEST_SERVER") {
-    Some(path) => path,
-    None => CARGO_SERVER,
-};
+const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch");
 
 /// The error of a change while the metadata group elects a leader. The change may have been applied.
 const ELECTION: &[&str] = &["change may still be"];
