@@ -38,7 +38,6 @@ pub(crate) mod wait;
 
 use std::sync::Arc;
 
-use nuthatch_acl::User;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -48,6 +47,7 @@ use self::acl::edit;
 use self::cluster::{Change, Query};
 pub(crate) use self::flow::{Deferral, Flow};
 use crate::clients::pubsub::Kind;
+use crate::clients::users::Definition;
 use crate::cluster::shard::waiting::Waiting;
 use crate::state::Node;
 use crate::state::session::Session;
@@ -298,7 +298,7 @@ pub(crate) async fn wait(
     session: &mut Session,
     command: Deferral,
     args: Args<'_>,
-    definitions: &[Option<User>],
+    definitions: &[Definition],
     replies: &mut Vec<u8>,
 ) -> Flow {
     if command == Deferral::ClusterExec {

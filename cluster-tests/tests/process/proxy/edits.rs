@@ -98,6 +98,41 @@ fn an_edit_is_refused_if_its_result_differs_between_members() {
     }
 }
 
+#[test]
+fn an_open_member_shares_no_default_user_while_another_is_silent() {
+    let options = [&SECRET[..], &["--cluster-failover-timeout", "30000"]].concat();
+    let nodes = form([(); 3].map(|()| start(&options)), 3, 0);
+    require_password(&nodes[2]);
+    nodes[2].signal("STOP");
+    nodes[0]
+        .refuses("ACL SETUSER default -flushall", "has not reported whether user 'default' has a password");
+    nodes[2].signal("CONT");
+    assert_needs_password(&nodes[2]);
+}
+
+#[test]
+fn an_edit_at_a_proxy_only_node_keeps_its_own_password() {
+    let user = ["--user", "default", "on", "nopass", "~*", "&*", "+@all", "-flushall"];
+    let nodes = two_shards(&[&SECRET[..], &user].concat());
+    let entry = sidecar(&nodes);
+    let mut admin = require_password(&entry);
+    let reply = run(&mut admin, "ACL SETUSER default -keys");
+    assert!(reply.contains("has a password on this node"), "{reply}");
+    assert_needs_password(&entry);
+    run_all(&mut admin, "ACL SETUSER default nopass -keys");
+}
+
+#[test]
+fn a_password_that_cannot_be_shared_is_set_nowhere() {
+    let node = |rule| start(&["--user", "default", "on", "nopass", "~*", "&*", "+@all", rule]);
+    let nodes = form([node("-flushall"), node("-flushdb")], 2, 0);
+    let reply = run(&mut nodes[0].connect_proxy(), "CONFIG SET requirepass pw");
+    assert!(reply.starts_with("ERR") && reply.contains("define user 'default' differently"), "{reply}");
+    for node in &nodes {
+        assert_eq!(node.run("PING"), "PONG");
+    }
+}
+
 fn set_limit(client: &mut Connection, value: &str) {
     assert_eq!(run(client, &format!("CONFIG SET {LIMIT} \"{value}\"")), "OK");
 }

@@ -8,7 +8,6 @@ pub(crate) mod follow;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use nuthatch_acl::User;
 use nuthatch_cluster::intent::CONFLICT;
 use nuthatch_cluster::internal::{Property, ScriptRecords, TopologyChange, property};
 use nuthatch_cluster::topology::Topology;
@@ -18,6 +17,7 @@ use nuthatch_proto::resp::Args;
 
 use super::acl::edit;
 use super::text;
+use crate::clients::users::Definition;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
@@ -62,13 +62,21 @@ impl<'a> Changes<'a> {
         }
     }
 
+    /// Fails if the members' default users, `definitions`, rule out the new password.
+    pub(crate) fn check(&self, node: &Node, definitions: &[Definition]) -> Result<(), String> {
+        match self.options.get("requirepass") {
+            Some(password) => edit::check_password(node, password, definitions),
+            None => Ok(()),
+        }
+    }
+
     /// Commits what is new, and waits until the members have it. Unless this node's topology `is_current`, everything counts
     /// as new. `definitions` are the other members' default users. An error is the reply.
     pub(crate) async fn store(
         &self,
         node: &Node,
         cluster: &MetadataHandle,
-        definitions: &[Option<User>],
+        definitions: &[Definition],
         is_current: bool,
     ) -> Result<(), String> {
         let mut has_changed = self.commit(node, cluster, is_current).await?;

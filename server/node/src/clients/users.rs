@@ -25,6 +25,15 @@ use crate::telemetry::audit::AuditLog;
 /// New states by user name; none deletes the user.
 pub(crate) type Edits = BTreeMap<String, Option<Arc<User>>>;
 
+/// What another member says of a user that the cluster does not share yet.
+#[derive(Debug)]
+pub(crate) enum Definition {
+    Present(User),
+    Absent,
+    /// The member is down, or gave no answer that this release can read.
+    Unknown,
+}
+
 /// How a connection proves who it is.
 #[derive(Clone, Copy)]
 pub(crate) enum Credential {

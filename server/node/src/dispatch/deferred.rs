@@ -5,7 +5,6 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use nuthatch_acl::User;
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::ReplyWriter;
@@ -23,6 +22,7 @@ use super::wait::wait_for_scripts;
 use crate::admin::resolve::resolve;
 use crate::admin::{self, Deferral, Flow, audit};
 use crate::clients::Client;
+use crate::clients::users::Definition;
 use crate::state::session::Session;
 use crate::sys::memory::Exempt;
 
@@ -65,7 +65,7 @@ impl Deferred {
         &self,
         thread: &Thread,
         session: &mut Session,
-        definitions: &[Option<User>],
+        definitions: &[Definition],
         replies: &mut Vec<u8>,
         held: &mut Option<Held>,
     ) -> Flow {

@@ -17,7 +17,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use crate::admin::{Call, Deferral, Flow, NO_CLUSTER, config, text};
 use crate::clients::Client;
-use crate::clients::users::{Edits, Table};
+use crate::clients::users::{Definition, Edits, Table};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
@@ -73,7 +73,7 @@ impl<'a> Edit<'a> {
         })
     }
 
-    fn plan(&mut self, node: &Node, table: &Table, definitions: &[Option<User>]) -> Result<Edits, String> {
+    fn plan(&mut self, node: &Node, table: &Table, definitions: &[Definition]) -> Result<Edits, String> {
         Ok(match self {
             Self::Set { name, rules, options } => {
                 let mut present = present_users(node, table, name, definitions)?;
@@ -82,7 +82,12 @@ impl<'a> Edit<'a> {
                 }
                 let edited: Result<Vec<_>, _> =
                     present.iter().map(|user| user.apply(rules.iter(), *options)).collect();
-                common_result(name, edited.map_err(|error| format!("ERR {error}"))?)?
+                let edited = edited.map_err(|error| format!("ERR {error}"))?;
+                let asks_for_nopass = rules.iter().any(|rule| rule.eq_ignore_ascii_case(b"nopass"));
+                if !asks_for_nopass && edited.iter().any(User::is_nopass) {
+                    check_no_password_is_lost(table, name, definitions)?;
+                }
+                common_result(name, edited)?
             }
             Self::Delete { names, existed } => {
                 *existed = names.iter().filter(|name| table.get(name.as_bytes()).is_some()).count();
@@ -107,7 +112,7 @@ impl<'a> Edit<'a> {
         })
     }
 
-    async fn propose(&mut self, node: &Node, definitions: &[Option<User>]) -> Result<(), String> {
+    async fn propose(&mut self, node: &Node, definitions: &[Definition]) -> Result<(), String> {
         let cluster = node.cluster.as_ref().ok_or(NO_CLUSTER)?;
         let conflict = Rejected::UserChanged.to_string();
         for _ in 0..ATTEMPTS_MAX {
@@ -133,27 +138,52 @@ fn present_users(
     node: &Node,
     table: &Table,
     name: &str,
-    definitions: &[Option<User>],
+    definitions: &[Definition],
 ) -> Result<Vec<User>, String> {
     let own = table.get(name.as_bytes()).map(Arc::unwrap_or_clone);
     if table.is_agreed(name) {
         return Ok(Vec::from_iter(own));
     }
     let is_member = !node.cluster.as_ref().is_some_and(MetadataHandle::is_proxy_only);
-    if !is_member && definitions.is_empty() {
+    if !is_member && definitions.iter().all(|definition| matches!(definition, Definition::Unknown)) {
         return Err(format!("TRYAGAIN No member has reported its rules for user '{name}'"));
     }
     // The built-in default user means that a node's configuration says nothing, so it never replaces a password.
     let is_configured = |user: &User| {
         !(name == DEFAULT_USER && user.is_enabled() && user.is_nopass() && user.is_unrestricted())
     };
-    let mut users: Vec<_> =
-        definitions.iter().flatten().filter(|user| is_configured(user)).cloned().collect();
+    let mut users = Vec::new();
+    for definition in definitions {
+        if let Definition::Present(user) = definition
+            && is_configured(user)
+        {
+            users.push(user.clone());
+        }
+    }
     // A proxy-only node need not have the members' configuration, so its own counts only for a user that they lack.
     if users.is_empty() || (is_member && own.as_ref().is_some_and(is_configured)) {
         users.extend(own);
     }
     Ok(users)
+}
+
+/// Refuses a first edit that leaves a user without a password, if a node whose rules were not counted may have one.
+fn check_no_password_is_lost(table: &Table, name: &str, definitions: &[Definition]) -> Result<(), String> {
+    if table.is_agreed(name) {
+        return Ok(());
+    }
+    let remedy = "Give a password or the rule nopass";
+    if table.get(name.as_bytes()).is_some_and(|own| !own.is_nopass()) {
+        return Err(format!(
+            "ERR User '{name}' has a password on this node but not on all members. {remedy}"
+        ));
+    }
+    if definitions.iter().any(|definition| matches!(definition, Definition::Unknown)) {
+        return Err(format!(
+            "TRYAGAIN A member has not reported whether user '{name}' has a password. {remedy}, or try later"
+        ));
+    }
+    Ok(())
 }
 
 /// The edit that sets a user to these results, provided that they are all the same.
@@ -189,7 +219,7 @@ pub(in crate::admin) async fn run_in_cluster(
     node: &Node,
     client: &Client,
     args: Args<'_>,
-    definitions: &[Option<User>],
+    definitions: &[Definition],
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
     client.begin_changing_users();
@@ -204,11 +234,21 @@ pub(in crate::admin) async fn run_in_cluster(
     finish(applied, node, client, reply)
 }
 
+/// Fails if [`share_password`] would refuse.
+pub(in crate::admin) fn check_password(
+    node: &Node,
+    password: &str,
+    definitions: &[Definition],
+) -> Result<(), String> {
+    let mut edit = Edit::DefaultPassword(password.to_owned());
+    node.users.updates(|table| edit.plan(node, table, definitions)).map(drop)
+}
+
 /// Gives the cluster's default user this password. Returns whether that was a change.
 pub(in crate::admin) async fn share_password(
     node: &Node,
     password: &str,
-    definitions: &[Option<User>],
+    definitions: &[Definition],
     is_current: bool,
 ) -> Result<bool, String> {
     let has_it =

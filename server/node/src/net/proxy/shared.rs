@@ -12,6 +12,7 @@ use nuthatch_proto::resp::encode_request;
 
 use super::Exchange;
 use crate::admin::shared::{Changes, follow};
+use crate::clients::users::Definition;
 use crate::net::socket::Closed;
 use crate::state::proxy::{Kind, Request, Round};
 use crate::state::queue::Queued;
@@ -22,6 +23,14 @@ impl Exchange<'_, '_> {
         let mut commands = std::mem::take(&mut round.shared);
         let is_transaction = commands.iter().any(|(place, _)| place.is_some());
         let has_reached_all = matches!(round.requests[0].kind, Kind::FanOut(..));
+        // Before any member applies a password that could not be stored.
+        if !is_transaction && self.thread.node.shares_configuration() {
+            let (changes, definitions) = self.changes_of(&commands).await;
+            if let Err(error) = changes.check(&self.thread.node, &definitions) {
+                self.answer(&round.requests[0], error.len(), |_, out| out.error(&error));
+                return Ok(());
+            }
+        }
         let reply = self.ask_withheld(round).await?;
         let results: Vec<_> = if is_transaction { elements(&reply).collect() } else { vec![&reply[..]] };
         commands.retain(|(place, _)| {
@@ -62,15 +71,7 @@ impl Exchange<'_, '_> {
             return Ok(None);
         }
         follow::refresh(node);
-        let mut changes = Changes::default();
-        for (_, command) in commands {
-            changes.add(command.spec, command.args.as_args());
-        }
-        let definitions = if changes.options.contains_key("requirepass") {
-            self.channels.links.user_definitions(self.session, DEFAULT_USER.as_bytes()).await
-        } else {
-            Vec::new()
-        };
+        let (changes, definitions) = self.changes_of(commands).await;
         if has_reached_all {
             return Ok(changes.store(node, &cluster, &definitions, is_current).await.err());
         }
@@ -97,6 +98,23 @@ impl Exchange<'_, '_> {
             }
         }
         Ok(None)
+    }
+
+    /// What the commands change, and the members' default users if that includes the password.
+    async fn changes_of<'c>(
+        &self,
+        commands: &'c [(Option<usize>, Queued)],
+    ) -> (Changes<'c>, Vec<Definition>) {
+        let mut changes = Changes::default();
+        for (_, command) in commands {
+            changes.add(command.spec, command.args.as_args());
+        }
+        let definitions = if changes.options.contains_key("requirepass") {
+            self.channels.links.user_definitions(self.session, DEFAULT_USER.as_bytes()).await
+        } else {
+            Vec::new()
+        };
+        (changes, definitions)
     }
 
     /// Repeats a command of a transaction on all members. Returns the error, if any.

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::channel::Channel;
 use super::{Links, query};
 use crate::clients::Client;
+use crate::clients::users::Definition;
 use crate::dispatch::forward::owner;
 use crate::state::session::Session;
 
@@ -24,12 +25,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const ACL_LIST: &[u8] = b"*2\r\n$3\r\nacl\r\n$4\r\nlist\r\n";
 
 impl Links {
-    /// One entry for each other member that answers: its user of that name, if it has one. Empty for a shared user.
+    /// How each other member defines the user of that name. Empty for a shared user.
     pub(in crate::net) async fn user_definitions(
         self: &Rc<Self>,
         session: &Session,
         name: &[u8],
-    ) -> Vec<Option<User>> {
+    ) -> Vec<Definition> {
         let node = &self.thread.node;
         let view = self.cluster.view();
         let Ok(name) = user_name(name) else { return Vec::new() };
@@ -38,8 +39,11 @@ impl Links {
             return Vec::new();
         }
         let mut requests = JoinSet::new();
-        for member in view.topology.nodes() {
-            if member.id != view.me && member.state != NodeState::Failed {
+        let mut definitions = Vec::new();
+        for member in view.topology.nodes().filter(|member| member.id != view.me) {
+            if member.state == NodeState::Failed {
+                definitions.push(Definition::Unknown);
+            } else {
                 let login = owner::login(session.user_name());
                 let list = list_users(Rc::clone(self), member.id, Arc::clone(&session.client), login);
                 requests.spawn_local(timeout(TIMEOUT, list));
@@ -47,14 +51,17 @@ impl Links {
         }
         let options = node.config.settings().acl.options;
         let prefix = format!("user {name} ");
-        let mut definitions = Vec::new();
         while let Some(answer) = requests.join_next().await {
-            let Ok(Ok(Some(list))) = answer else { continue };
+            let Ok(Ok(Some(list))) = answer else {
+                definitions.push(Definition::Unknown);
+                continue;
+            };
             let rules = elements(&list).find_map(|line| string(line).strip_prefix(prefix.as_bytes()));
-            // Rules that only a newer release can read count as no answer.
-            if let Ok(user) = rules.map(|rules| User::parse(rules, options)).transpose() {
-                definitions.push(user);
-            }
+            definitions.push(match rules.map(|rules| User::parse(rules, options)) {
+                Some(Ok(user)) => Definition::Present(user),
+                Some(Err(_)) => Definition::Unknown,
+                None => Definition::Absent,
+            });
         }
         // A concurrent edit may have shared the user, and reached only some of the members when they answered.
         if !definitions.is_empty() {
