@@ -19,8 +19,6 @@ const TIMEOUT_SEEDS: u64 = 30;
 const WILD_SEEDS: u64 = 600;
 /// How many seeds a broken rule has to be noticed in.
 const BROKEN_SEEDS: u64 = 5_000;
-/// Seeds that notice the rules which few seeds do. Trying them first saves minutes; an outdated one only costs that time.
-const RARE_SEEDS: [u64; 3] = [333, 1692, 4171];
 
 #[test]
 fn promises_hold_under_faults() {
@@ -52,10 +50,7 @@ fn a_seed_is_a_run() {
 fn every_rule_is_missed_when_it_is_taken_away() {
     for (name, broken) in Mutation::OF_REPLICATION {
         let options = Options { broken: Some(broken), ..Options::default() };
-        match RARE_SEEDS.iter().find_map(|&seed| RUNS.try_seed(seed, options).err()) {
-            Some(violation) => say(&format!("{name}: {violation}")),
-            None => RUNS.check_noticed(BROKEN_SEEDS, name, options),
-        }
+        RUNS.check_noticed(BROKEN_SEEDS, name, options);
     }
 }
 
