@@ -298,7 +298,7 @@ fn a_node_leaves_and_begins_anew() {
 fn a_node_saves_when_it_is_asked_to_and_comes_back_with_its_data() {
     let [mut node] = join(blank(&["--cluster-restart-empty", "yes"]));
     node.await_reply("SET a 1", "OK");
-    node.ok("SAVE");
+    node.save();
     assert!(node.run("INFO persistence").contains("rdb_saves:1"));
     node.restart();
     node.await_text("CLUSTER INFO", "cluster_state:ok");

@@ -30,7 +30,7 @@ use self::run::Run;
 const DEFAULT_SEEDS: &str = "28,33,53,63,68,76";
 
 /// A seed mostly waits, so several run at a time.
-const DEFAULT_JOBS: usize = 3;
+const DEFAULT_JOBS: usize = 2;
 
 fn pick<T: Copy>(rng: &mut Rng, from: &[T]) -> T {
     from[rng.below(from.len())]
@@ -80,7 +80,9 @@ fn servers_keep_their_promises_under_load() {
     let coverage = Mutex::default();
     let failed = Mutex::new(Vec::new());
     thread::scope(|scope| {
-        for _ in 0..setting("JOBS").map_or(DEFAULT_JOBS, |jobs| jobs.parse().expect("a number of jobs")).max(1) {
+        for _ in
+            0..setting("JOBS").map_or(DEFAULT_JOBS, |jobs| jobs.parse().expect("a number of jobs")).max(1)
+        {
             scope.spawn(|| {
                 let seeds = std::iter::from_fn(|| seeds.lock().next());
                 seeds.filter(|&seed| !run_seed(seed, &coverage)).for_each(|seed| failed.lock().push(seed));

@@ -163,7 +163,7 @@ fn a_stream_of_redis_8_keeps_its_meaning_through_a_chain_and_a_restart() {
     stream_of_redis(&listener, true, link_last, &[&replica, &last]);
 
     last.ok("REPLICAOF NO ONE");
-    replica.ok("SAVE");
+    replica.save();
     replica.restart();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     follow(&replica, listener.local_addr().unwrap().port());

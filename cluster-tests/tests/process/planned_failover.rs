@@ -6,7 +6,7 @@ use crate::{SERVER, await_everywhere, blank, join, shard};
 
 #[test]
 fn a_healthy_shard_hands_over_at_once_and_back_again() {
-    let nodes = join(blank::<3>(&[]));
+    let nodes = join(blank::<3>(&["--cluster-failover-timeout", "10000"]));
     nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
     for next in [1, 0, 1, 0] {
         nodes[..2].iter().for_each(|node| node.await_in_sync(&nodes[next]));
@@ -41,7 +41,7 @@ fn a_refusal_names_the_missing_majority() {
 
 #[test]
 fn a_refusal_names_the_running_script() {
-    let nodes = shard::<3>(&["--busy-reply-threshold", "1"]);
+    let nodes = shard::<3>(&["--busy-reply-threshold", "1", "--cluster-failover-timeout", "10000"]);
     let mut script = nodes[0].connect();
     script.send_line("EVAL \"while true do end\" 0");
     nodes[0].await_error("PING", "BUSY ");

@@ -173,7 +173,7 @@ fn with_snapshots_alone_slots_are_on_every_disk_at_the_handover() {
 fn with_snapshots_alone_slots_that_return_do_not_revive_the_old_snapshot() {
     let [mut first, mut second] = join(blank(SNAPSHOTS));
     first.ok("MSET key old {key}deleted 1");
-    first.ok("SAVE");
+    first.save();
     first.start_migration(SLOTS, &second);
     await_migration(&second);
     assert!(has_temporary_log(&second) && !has_temporary_log(&first));

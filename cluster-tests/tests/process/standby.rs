@@ -142,7 +142,7 @@ fn both_sides_resume_from_their_files_and_an_empty_source_erases_nothing() {
     let mut standby = one_node(&["--save", "3600 1"]);
     let load = Load::start(&[&active]);
     standby.run("follow", &active.address());
-    standby.nodes[0].ok("SAVE");
+    standby.nodes[0].save();
     // From a snapshot, from the same into a new append log, and from that log.
     for options in [&[][..], &["--appendonly", "yes"], &[]] {
         load.advance();

@@ -58,7 +58,7 @@ fn no_more_comes_than_evicting_makes_room_for() {
 fn a_snapshot_has_only_the_keys_that_a_node_serves() {
     let [source, target] = all_and_nothing();
     let saved = |node: &Server| {
-        node.ok("SAVE");
+        node.save();
         let mut reader = Server::stopped(nuthatch_harness::Kind::Standalone, crate::SERVER, &[]);
         std::fs::copy(node.dir().join("dump.rdb"), reader.dir().join("dump.rdb")).expect("it was saved");
         reader.restart();

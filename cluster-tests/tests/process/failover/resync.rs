@@ -84,7 +84,7 @@ fn either_side_resumes_after_a_restart() {
 fn a_primary_that_has_lost_writes_resyncs_its_replica_fully() {
     let mut primary = ours(&[]);
     let replica = replica_of(&primary, &[]);
-    primary.ok("SAVE");
+    primary.save();
     primary.ok("SET lost 1");
     replica.await_reply("GET lost", "1");
     replica.signal("STOP");
@@ -197,7 +197,7 @@ fn a_stalled_diskless_transfer_holds_up_no_write_and_times_out() {
     stalled.write_all(b"REPLCONF capa eof\r\nPSYNC ? -1\r\n").expect("it reads");
     eventually("it is disconnected", || primary.log().contains("timedout replica (full sync)"));
     primary.ok("FLUSHALL");
-    primary.ok("SAVE");
+    primary.save();
 }
 
 /// A replica that reads nothing of a large snapshot.

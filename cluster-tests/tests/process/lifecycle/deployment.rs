@@ -116,7 +116,7 @@ impl Deployment {
         options.extend(self.persistence());
         let conditional = [
             // A busy machine must cause no failover or timeout that the step does not expect.
-            (self.is_cluster(), ("cluster-failover-timeout", "2000")),
+            (self.is_cluster(), ("cluster-failover-timeout", "3000")),
             (self.is_cluster(), ("proxy-timeout", "30000")),
             (self.has(Compressed), ("value-compression", "yes")),
             (self.has(Insync), ("cluster-durability", "insync")),
