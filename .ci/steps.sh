@@ -44,7 +44,11 @@ finish_job() { # function
 
 stop_jobs() {
   local job
-  for job in "${jobs[@]}"; do kill -- "-$job" 2>/dev/null || true; done
+  for job in "${!jobs[@]}"; do
+    kill -- "-${jobs[$job]}" 2>/dev/null || true
+    printf '\n=== output of %s so far\n' "$job"
+    cat "$logs/job-$job"
+  done
 }
 
 # Runs `cargo test`, and keeps the times for the report.
