@@ -8,6 +8,7 @@ mod coalesce;
 mod follower;
 mod link;
 mod peer_check;
+mod source_clock;
 pub(crate) mod status;
 
 use std::future::pending;

@@ -24,6 +24,7 @@ use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::coalesce::Coalescer;
+use super::source_clock::SourceClock;
 use super::{RETRY, link};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
@@ -59,6 +60,7 @@ struct Link {
     /// The same when it failed.
     failed: Option<u64>,
     behind: u64,
+    source_clock: SourceClock,
     staging: Staging,
 }
 
@@ -192,6 +194,7 @@ impl Follower {
                     batch.time = clock::to_wall(Timestamp(batch.time).min(clock::now())).0;
                 }
                 link.behind = batch.behind;
+                link.source_clock.advance(&mut batch, clock::now().0);
                 self.apply(source, &batch, records)
             }
             Ok((Body::Libraries(_), dump, _exempt)) => self.set_libraries(&dump).await,
@@ -353,6 +356,7 @@ impl Follower {
                 heard: None,
                 failed: None,
                 behind: 0,
+                source_clock: SourceClock::default(),
                 staging: Staging::new(source),
             },
         );
