@@ -28,7 +28,7 @@ pub(crate) type Edits = BTreeMap<String, Option<Arc<User>>>;
 /// What another member says of a user that the cluster does not share yet.
 #[derive(Debug)]
 pub(crate) enum Definition {
-    Present(User),
+    Present(Box<User>),
     Absent,
     /// The member is down, or gave no answer that this release can read.
     Unknown,

@@ -157,7 +157,7 @@ fn present_users(
         if let Definition::Present(user) = definition
             && is_configured(user)
         {
-            users.push(user.clone());
+            users.push(User::clone(user));
         }
     }
     // A proxy-only node need not have the members' configuration, so its own counts only for a user that they lack.

@@ -58,7 +58,7 @@ impl Links {
             };
             let rules = elements(&list).find_map(|line| string(line).strip_prefix(prefix.as_bytes()));
             definitions.push(match rules.map(|rules| User::parse(rules, options)) {
-                Some(Ok(user)) => Definition::Present(user),
+                Some(Ok(user)) => Definition::Present(Box::new(user)),
                 Some(Err(_)) => Definition::Unknown,
                 None => Definition::Absent,
             });
