@@ -68,7 +68,7 @@ fn routed(nodes: &[Server], line: &str) -> String {
 
 fn await_primary(nodes: &[Server]) -> &Server {
     let is_primary = |node: &&Server| matches!(node.try_command(&["DEL", "absent"]), Ok(Frame::Integer(0)));
-    wait_for(|| nodes.iter().find(is_primary).ok_or("no node takes writes")).unwrap()
+    wait_for(|| nodes.iter().find(is_primary).ok_or(())).expect("a node takes writes")
 }
 
 fn to_json(frame: &Frame) -> Value {
