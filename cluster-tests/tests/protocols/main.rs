@@ -7,3 +7,7 @@ mod receipts;
 mod replication;
 mod scenarios;
 mod shard_model;
+
+// With glibc's allocator, the simulations spend a third of their time allocating and waiting for its locks.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
