@@ -10,7 +10,7 @@ use nuthatch_harness::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 
 const HARNESS: &str = env!("CARGO_BIN_EXE_partition");
-const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch-under-test");
+const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch_under_test");
 
 /// The processes that one has started, whichever of its threads did.
 fn children(process: u32) -> Vec<String> {
