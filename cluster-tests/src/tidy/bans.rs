@@ -63,11 +63,12 @@ const FROZEN: [Ban; 4] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 11] = [
+const UNSAFE_FILES: [&str; 15] = [
     // Pointers of six bytes, for small collections.
     "server/engine/src/value/narrow.rs",
     // One allocation per key, with its value and its deadline.
     "server/engine/src/store/entry.rs",
+    "server/engine/src/store/entry/allocation.rs",
     // One call of zstd that has no safe wrapper.
     "server/engine/src/store/codec.rs",
     // Hints to the processor.
@@ -77,6 +78,10 @@ const UNSAFE_FILES: [&str; 11] = [
     "server/lua/src/stack.rs",
     // The allocator's interface is unsafe.
     "server/node/src/sys/allocator.rs",
+    "server/node/src/sys/slabs.rs",
+    // The slab allocator, and its tests.
+    "server/slab/src/slabs.rs",
+    "server/slab/src/slabs/tests.rs",
     // The kernel is asked to copy memory into huge pages.
     "server/node/src/sys/full_memory.rs",
     // And told which of the program's pages are not needed.

@@ -48,8 +48,14 @@ const ROOMS: &[Room] = &[
         why: "proto is codecs and values: nothing of ours, no runtime",
     },
     Room {
+        name: "nuthatch-slab",
+        ours: &[],
+        others: Some(&["parking_lot"]),
+        why: "the slab allocator calls no C code, so that Miri can run it",
+    },
+    Room {
         name: "nuthatch-engine",
-        ours: &["nuthatch-proto"],
+        ours: &["nuthatch-proto", "nuthatch-slab"],
         others: Some(&[
             "bitflags",
             "ciborium",
@@ -125,6 +131,7 @@ const ROOMS: &[Room] = &[
             "nuthatch-acl",
             "nuthatch-config",
             "nuthatch-lua",
+            "nuthatch-slab",
             "nuthatch-storage",
             "nuthatch-client",
         ],

@@ -286,13 +286,27 @@ impl<'a> ReplyWriter<'a> {
 
     /// A bulk string that is attached if the writer is [`Self::attaching`] and `lend` has a loan of those bytes.
     pub fn bulk_lent(&mut self, bytes: &[u8], lend: impl FnOnce() -> Option<Loan>) {
-        let attaches =
-            self.attaches && bytes.len() <= self.most && !self.is_cut() && self.reserve(HEADER_MAX + 2);
-        let Some(loan) = attaches.then(lend).flatten() else { return self.bulk(bytes) };
-        self.header(b'$', i64::try_from(loan.len()).unwrap_or(i64::MAX));
-        self.most -= loan.len();
+        if !self.try_attach(bytes.len(), lend) {
+            self.bulk(bytes);
+        }
+    }
+
+    /// Attaches a bulk string of `len` bytes if it can. Otherwise it writes nothing, and returns false.
+    #[doc(hidden)]
+    pub fn try_attach(&mut self, len: usize, lend: impl FnOnce() -> Option<Loan>) -> bool {
+        let attaches = self.attaches && len <= self.most && !self.is_cut() && self.reserve(HEADER_MAX + 2);
+        let Some(loan) = attaches.then(lend).flatten() else { return false };
+        self.header(b'$', i64::try_from(loan.size()).unwrap_or(i64::MAX));
+        self.most -= loan.size();
         self.attachments.push(Attachment { at: self.out.len(), bytes: loan });
         self.out.extend_from_slice(b"\r\n");
+        true
+    }
+
+    /// How many bytes the buffer holds, including earlier replies.
+    #[doc(hidden)]
+    pub fn buffered(&self) -> usize {
+        self.out.len()
     }
 
     /// A bulk string, or null.

@@ -24,6 +24,18 @@ impl Loan {
         Self { buffer: Arc::new(bytes.to_vec()), range: 0..bytes.len() }
     }
 
+    /// One of a buffer of `len` bytes that it makes when they are first read.
+    #[doc(hidden)]
+    pub fn lazy(buffer: impl AsRef<[u8]> + Send + Sync + 'static, len: usize) -> Self {
+        Self { buffer: Arc::new(buffer), range: 0..len }
+    }
+
+    /// Its length, without reading the buffer.
+    #[doc(hidden)]
+    pub fn size(&self) -> usize {
+        self.range.len()
+    }
+
     /// Drops so many bytes from its front, or all that it has.
     pub fn advance(&mut self, count: usize) {
         self.range.start += count.min(self.range.len());
@@ -75,12 +87,12 @@ impl Attachments {
 
     /// How many of those go behind an offset.
     pub fn bytes_after(&self, offset: usize) -> usize {
-        self.list.iter().rev().take_while(|one| one.at > offset).map(|one| one.bytes.len()).sum()
+        self.list.iter().rev().take_while(|one| one.at > offset).map(|one| one.bytes.size()).sum()
     }
 
     /// Adds one behind all others.
     pub fn push(&mut self, attachment: Attachment) {
-        self.bytes += attachment.bytes.len();
+        self.bytes += attachment.bytes.size();
         self.list.push(attachment);
     }
 
@@ -88,7 +100,7 @@ impl Attachments {
     pub fn replace(&mut self, range: Range<usize>, len: usize) {
         let [first, end] =
             [range.start, range.end].map(|offset| self.list.partition_point(|one| one.at <= offset));
-        self.bytes -= self.list.drain(first..end).map(|one| one.bytes.len()).sum::<usize>();
+        self.bytes -= self.list.drain(first..end).map(|one| one.bytes.size()).sum::<usize>();
         self.list[first..].iter_mut().for_each(|one| one.at = one.at - range.len() + len);
     }
 }

@@ -7,6 +7,7 @@ use nuthatch_engine::{Engine, Eviction};
 
 use crate::error::ConfigError;
 use crate::kind::Kind;
+use crate::memory::{ProcessMemory, SystemMemory};
 use crate::values::Values;
 
 const LIMIT: &str = "database-maxmemory";
@@ -45,6 +46,7 @@ pub struct MemoryRules {
     pub reserved: u64,
     pub(crate) default: DatabaseRules,
     compresses: bool,
+    pub(crate) process: ProcessMemory,
 }
 
 impl MemoryRules {
@@ -105,13 +107,18 @@ impl Values {
                     );
                 };
                 let bytes = match value.strip_suffix('%') {
-                    Some(_) if maxmemory == 0 => {
-                        return conflict(
-                            name,
-                            format!("database {db} has a percentage, but 'maxmemory' is not set"),
-                        );
+                    Some(percent) => {
+                        let process = || self.process_memory().limit.bytes(SystemMemory::read());
+                        let Some(whole) = Some(maxmemory).filter(|&bytes| bytes > 0).or_else(process) else {
+                            return conflict(
+                                name,
+                                format!(
+                                    "database {db} has a percentage, but neither 'maxmemory' nor 'memory-limit' is set"
+                                ),
+                            );
+                        };
+                        whole.saturating_mul(percent.parse().unwrap_or(0)) / 100
                     }
-                    Some(percent) => maxmemory.saturating_mul(percent.parse().unwrap_or(0)) / 100,
                     None => value.parse().unwrap_or(0),
                 };
                 for (other, bound) in [(LIMIT, rules.limit), ("maxmemory", maxmemory)] {
@@ -137,7 +144,13 @@ impl Values {
                 format!("{reserved} bytes in all exceed 'maxmemory', which is {maxmemory}"),
             );
         }
-        Ok(MemoryRules { databases, reserved, default, compresses: self.yes("value-compression") })
+        Ok(MemoryRules {
+            databases,
+            reserved,
+            default,
+            compresses: self.yes("value-compression"),
+            process: self.process_memory(),
+        })
     }
 
     fn with_policy(&self, policy: &str) -> DatabaseRules {

@@ -3,6 +3,7 @@
 use nuthatch_engine::internal::Eviction;
 
 use crate::databases::MemoryRules;
+pub use crate::memory::{MemoryLimit, ProcessMemory};
 
 #[doc(hidden)]
 impl MemoryRules {
@@ -10,6 +11,11 @@ impl MemoryRules {
     #[inline]
     pub fn policy(&self, db: Option<usize>) -> Option<Eviction> {
         db.and_then(|db| self.databases.get(db)).unwrap_or(&self.default).current_eviction
+    }
+
+    /// The options that concern the whole process.
+    pub fn process(&self) -> ProcessMemory {
+        self.process
     }
 
     /// The eviction policies in use.

@@ -50,6 +50,8 @@ pub(crate) enum Kind {
     MemoryOrPercent,
     /// A number of bytes, or a part of the system's memory (`75%`). Its errors are those of [`Self::Memory`].
     MemoryOrShare,
+    /// `auto`, 0, or a number of bytes and at least so many.
+    MemoryOrAuto(u64),
     /// Numbers from 0 to 100.
     Percentiles,
     /// Three whole numbers from -2000 to 2000.
@@ -91,7 +93,7 @@ impl Kind {
             Self::Bool | Self::Integer(..) | Self::Hertz | Self::Memory(_) | Self::MemoryOrPercent => false,
             Self::Word(_) | Self::Text | Self::Label | Self::FileName | Self::Directory => false,
             Self::MemoryWithin(..) | Self::Probability => false,
-            Self::NoticeClasses | Self::Title | Self::MemoryOrShare => false,
+            Self::NoticeClasses | Self::Title | Self::MemoryOrShare | Self::MemoryOrAuto(_) => false,
         }
     }
 
@@ -134,6 +136,9 @@ impl Kind {
             Self::Flags(words) => flags(value, words),
             Self::MemoryOrShare if !value.ends_with('%') => memory(value, 0),
             Self::MemoryOrPercent | Self::MemoryOrShare => memory_or_percent(value),
+            Self::MemoryOrAuto(_) if value.eq_ignore_ascii_case("auto") => Ok("auto".to_owned()),
+            Self::MemoryOrAuto(_) if parse_memory(value) == Some(0) => Ok("0".to_owned()),
+            Self::MemoryOrAuto(least) => memory(value, least),
             Self::Percentiles => percentiles(value),
             Self::OomScores => oom_scores(value),
             Self::NoticeClasses => {

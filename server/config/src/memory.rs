@@ -1,11 +1,52 @@
-//! The options that concern memory: `maxmemory` as a part of what the process may have, and defragmentation.
+//! The options that concern memory: `memory-limit`, `maxmemory` as a part of what the process may have, and defragmentation.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::error::ConfigError;
+use crate::options;
 use crate::values::Values;
+
+/// `memory-limit auto` leaves this part of the cgroup's limit to the kernel, for socket buffers, page tables and files being written.
+const KERNEL_SHARE: u64 = 32;
+
+/// `memory-limit`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemoryLimit {
+    /// That of the cgroup, as it changes.
+    Auto,
+    /// So many.
+    Bytes(u64),
+    /// No limit.
+    None,
+}
+
+impl MemoryLimit {
+    /// The limit in bytes, if there is one.
+    pub fn bytes(self, system: SystemMemory) -> Option<u64> {
+        match self {
+            Self::Auto => {
+                // Without a limit, cgroup v1 shows a huge number.
+                let cgroup = system.cgroup.filter(|&limit| limit < system.physical.unwrap_or(1 << 60))?;
+                Some(cgroup - cgroup / KERNEL_SHARE)
+            }
+            Self::Bytes(bytes) => Some(bytes),
+            Self::None => None,
+        }
+    }
+}
+
+/// The options that bound the process, and those whose default adapts to a limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProcessMemory {
+    /// `memory-limit`.
+    pub limit: MemoryLimit,
+    /// `repl-backlog-size` is not set.
+    pub has_default_backlog: bool,
+    /// `activedefrag`, if it is set.
+    pub defrag: Option<bool>,
+}
 
 /// When and how fast memory is defragmented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,12 +105,15 @@ impl SystemMemory {
 fn cgroup_limit_files(memberships: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in memberships.lines() {
-        let (root, group, file) = match line.split_once(':').and_then(|(_, rest)| rest.split_once(":/")) {
-            Some(("", group)) => ("/sys/fs/cgroup", group, "memory.max"),
-            Some(("memory", group)) => ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes"),
-            _ => continue,
-        };
-        files.extend(Path::new(group).ancestors().map(|group| Path::new(root).join(group).join(file)));
+        let (root, group, names): (_, _, &[_]) =
+            match line.split_once(':').and_then(|(_, rest)| rest.split_once(":/")) {
+                Some(("", group)) => ("/sys/fs/cgroup", group, &["memory.max", "memory.high"]),
+                Some(("memory", group)) => ("/sys/fs/cgroup/memory", group, &["memory.limit_in_bytes"]),
+                _ => continue,
+            };
+        for group in Path::new(group).ancestors() {
+            files.extend(names.iter().map(|name| Path::new(root).join(group).join(name)));
+        }
     }
     files
 }
@@ -85,6 +129,19 @@ impl Values {
             reason: "the size of this machine's memory cannot be read; give the limit in bytes".to_owned(),
         })?;
         Ok(limit.saturating_mul(percent.parse().unwrap_or(0)) / 100)
+    }
+
+    pub(crate) fn process_memory(&self) -> ProcessMemory {
+        let is_given = |name| options::find(name).is_some_and(|id| self.is_given(id));
+        ProcessMemory {
+            limit: match self.text("memory-limit") {
+                "auto" => MemoryLimit::Auto,
+                "0" => MemoryLimit::None,
+                _ => MemoryLimit::Bytes(self.number("memory-limit")),
+            },
+            has_default_backlog: !is_given("repl-backlog-size"),
+            defrag: is_given("activedefrag").then(|| self.yes("activedefrag")),
+        }
     }
 
     pub(crate) fn defrag(&self) -> DefragSettings {
@@ -111,6 +168,7 @@ mod tests {
                 "/proc/meminfo" => "MemTotal: 15728640 kB\nSwapTotal: 1048576 kB\n",
                 "/proc/self/cgroup" => memberships,
                 "/sys/fs/cgroup/pod/memory.max" => "1073741824\n",
+                "/sys/fs/cgroup/unit/memory.high" => "268435456\n",
                 "/sys/fs/cgroup/memory/docker/memory.limit_in_bytes" => "536870912\n",
                 "/sys/fs/cgroup/memory/memory.limit_in_bytes" => "9223372036854771712\n",
                 _ => "max\n",
@@ -120,6 +178,7 @@ mod tests {
         assert_eq!(megabytes("0::/\n"), Some(15 * 1024));
         assert_eq!(megabytes("4:memory:/\n"), Some(15 * 1024));
         assert_eq!(megabytes("0::/pod/server\n"), Some(1024));
+        assert_eq!(megabytes("0::/unit\n"), Some(256));
         assert_eq!(megabytes("5:cpu:/pod\n4:memory:/docker/1\n"), Some(512));
         assert_eq!(SystemMemory::from_files(|_| String::new()).limit(), None);
     }

@@ -42,6 +42,7 @@ pub(crate) fn values(kind: Kind) -> String {
         Kind::Addresses => "addresses".to_owned(),
         Kind::Flags(words) => format!("one or more of {}", in_quotes(words)),
         Kind::MemoryOrPercent | Kind::MemoryOrShare => "bytes, or a percentage".to_owned(),
+        Kind::MemoryOrAuto(least) => format!("`auto`, 0, or bytes, at least {least}"),
         Kind::Percentiles => "numbers, 0 to 100".to_owned(),
         Kind::OomScores => "three numbers, -2000 to 2000".to_owned(),
         Kind::PerDatabase(kind) => format!("`database value` ..., each value: {}", values(*kind)),

@@ -86,8 +86,11 @@ fn rewritten(text: &str, values: &Values, external: &[OptionId]) -> String {
         }
     }
     // An empty `save` turns off the save points that loading a snapshot would turn on.
+    // The other two adapt to a memory limit unless they are set.
     let matters = |id: OptionId| {
-        values.get(id) != id.spec().default || (id.spec().name == "save" && values.is_given(id))
+        values.get(id) != id.spec().default
+            || (["save", "activedefrag", "repl-backlog-size"].contains(&id.spec().name)
+                && values.is_given(id))
     };
     let added: Vec<_> = options::all()
         .filter(|id| !written.contains(id) && !is_untouched(*id) && matters(*id))

@@ -399,7 +399,10 @@ impl Vm {
 /// Adds the limit to an error about memory.
 fn explain(mut error: Vec<u8>, limit: usize) -> Vec<u8> {
     if error.ends_with(NO_MEMORY.as_bytes()) {
-        error.extend(format!(" (the Lua heap is limited to {limit} bytes; see lua-memory-limit)").bytes());
+        error.extend(
+            format!(" (the Lua heap is limited to {limit} bytes; see lua-memory-limit and memory-limit)")
+                .bytes(),
+        );
     }
     error
 }

@@ -166,7 +166,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
             call.node.clients.budget.reset_stats();
             call.node.engine.reset_freed();
             call.node.engine.reset_database_usage();
-            call.node.freeing.defrag.reset_stats();
+            call.node.freeing.control.defrag.reset_stats();
             call.node.cluster.iter().for_each(|cluster| cluster.replication().usage.reset(Slot::all()));
             reply.ok();
         }
@@ -331,6 +331,7 @@ pub(crate) async fn wait(
         | Deferral::Renamed
         | Deferral::Forwarding
         | Deferral::Position
+        | Deferral::Memory
         | Deferral::Receipts
         | Deferral::Element
         | Deferral::Conflict(_)

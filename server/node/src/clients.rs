@@ -36,6 +36,7 @@ pub(crate) use self::registry::Clients;
 use crate::sys::clock;
 use crate::sys::headroom;
 use crate::sys::memory::Exempt;
+use crate::sys::memory::plan;
 use crate::transport::stream::Address;
 
 /// What a client calls itself.
@@ -495,7 +496,9 @@ impl Client {
     pub(crate) fn end_if_holds(&self, bytes: usize) {
         if self.may_not_hold(bytes) {
             self.disconnect(Limit::OutputBuffer);
-        } else if bytes > headroom::LARGE && headroom::available() == 0 {
+        } else if bytes > headroom::LARGE
+            && (headroom::available_in_system() == 0 || plan::is_buffer_excessive(bytes))
+        {
             self.disconnect(Limit::ProcessMemory);
         }
     }

@@ -57,6 +57,7 @@ pub(crate) mod resume;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::admit::memory::logged_copies;
 pub(crate) use self::batch::Batch;
 pub(crate) use self::pipeline::Turn;
 pub(crate) use self::window::Window;

@@ -21,6 +21,8 @@ pub(crate) mod memory;
 pub(crate) mod mutation;
 pub(crate) mod os;
 pub(crate) mod panics;
+pub(crate) mod reclaim;
+pub(crate) mod slabs;
 pub(crate) mod start_pages;
 pub(crate) mod supervisor;
 pub(crate) mod timer;

@@ -96,6 +96,13 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
         "Memory limit, in bytes or as a percentage of the cgroup's limit or the machine's memory. Above it, the \
          node evicts keys by `maxmemory-policy` or refuses commands that need memory. 0: no limit.",
     ),
+    works(
+        "memory-limit",
+        Kind::MemoryOrAuto(32 << 20),
+        "auto",
+        "The most resident memory of the whole process. Near it, the node evicts keys by `maxmemory-policy` or refuses \
+         commands that need memory. `auto`: the cgroup's limit, less 1/32 for the kernel. 0: no limit.",
+    ),
     works("maxmemory-clients", Kind::MemoryOrPercent, "0", "The memory for the buffers of all clients, in bytes or as a percentage of `maxmemory`. Above it, the node disconnects the largest clients. 0: no limit."),
     works(
         "maxmemory-policy",

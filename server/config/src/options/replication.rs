@@ -30,7 +30,7 @@ pub(super) static OPTIONS: [OptionSpec; 28] = [
         "repl-backlog-size",
         Kind::Memory(1),
         "67108864",
-        "Size of the backlog for partial resyncs. At least 64 kB.",
+        "Size of the backlog for partial resyncs. At least 64 kB. Unless it is set, a node with a memory limit uses only as much as its replicas need.",
     ),
     works(
         "repl-backlog-ttl",

@@ -62,28 +62,25 @@ pub(super) fn setbit(
         b"1" => true,
         _ => return Err(BAD_BIT),
     };
-    let before = match slots.string_mut(cx, key)? {
-        Some(mut string) => {
-            let found = string.bytes().get(byte).copied();
-            let bits = found.unwrap_or(0);
-            let before = bits & mask != 0;
-            if found.is_some() && before == on {
-                // It is so already: no change for anybody, but a string that is edited is `raw` from then on.
-                string.set_origin(Origin::Edited);
-                reply.integer(i64::from(before));
-                return Ok(());
-            }
-            admit_growth(cx, &string, byte + 1)?;
-            string.write_at(cx, byte, &[if on { bits | mask } else { bits & !mask }]);
-            before
+    let before = if let Some(mut string) = slots.string_mut(cx, key)? {
+        let found = string.bytes().get(byte).copied();
+        let bits = found.unwrap_or(0);
+        let before = bits & mask != 0;
+        if found.is_some() && before == on {
+            // It is so already: no change for anybody, but a string that is edited is `raw` from then on.
+            string.set_origin(Origin::Edited);
+            reply.integer(i64::from(before));
+            return Ok(());
         }
-        None => {
-            admit(cx, byte + 1)?;
-            let mut bytes = vec![0; byte + 1];
-            bytes[byte] = if on { mask } else { 0 };
-            slots.put_string(cx, key, bytes);
-            false
-        }
+        admit_growth(cx, &string, byte + 1)?;
+        string.write_at(cx, byte, &[if on { bits | mask } else { bits & !mask }]);
+        before
+    } else {
+        admit(cx, byte + 1)?;
+        let mut bytes = vec![0; byte + 1];
+        bytes[byte] = if on { mask } else { 0 };
+        slots.put_string(cx, key, bytes);
+        false
     };
     slots.notify(cx, Classes::STRING, "setbit", key);
     reply.integer(i64::from(before));

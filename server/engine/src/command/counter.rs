@@ -62,16 +62,13 @@ fn add(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let mut digits = itoa::Buffer::new();
-    let sum = match slots.string_mut(cx, key)? {
-        Some(mut string) => {
-            let sum = integer(string.bytes())?.checked_add(delta).ok_or(CommandError::Overflow)?;
-            string.replace(cx, digits.format(sum).as_bytes());
-            sum
-        }
-        None => {
-            slots.set_string(cx, key, digits.format(delta).as_bytes(), NewDeadline::Clear);
-            delta
-        }
+    let sum = if let Some(mut string) = slots.string_mut(cx, key)? {
+        let sum = integer(string.bytes())?.checked_add(delta).ok_or(CommandError::Overflow)?;
+        string.replace(cx, digits.format(sum).as_bytes());
+        sum
+    } else {
+        slots.set_string(cx, key, digits.format(delta).as_bytes(), NewDeadline::Clear);
+        delta
     };
     slots.notify(cx, Classes::STRING, "incrby", key);
     reply.integer(sum);
@@ -85,21 +82,18 @@ pub(super) fn incrbyfloat(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let key = args.at(1);
-    let sum = match slots.string_mut(cx, key)? {
-        Some(mut string) => {
-            let sum = add_floats(string.bytes(), args.at(2))?;
-            string.replace(cx, sum.as_bytes());
+    let sum = if let Some(mut string) = slots.string_mut(cx, key)? {
+        let sum = add_floats(string.bytes(), args.at(2))?;
+        string.replace(cx, sum.as_bytes());
+        string.set_origin(Origin::Computed);
+        sum
+    } else {
+        let sum = add_floats(b"0", args.at(2))?;
+        slots.set_string(cx, key, sum.as_bytes(), NewDeadline::Clear);
+        if let Some(mut string) = slots.string_mut(cx, key)? {
             string.set_origin(Origin::Computed);
-            sum
         }
-        None => {
-            let sum = add_floats(b"0", args.at(2))?;
-            slots.set_string(cx, key, sum.as_bytes(), NewDeadline::Clear);
-            if let Some(mut string) = slots.string_mut(cx, key)? {
-                string.set_origin(Origin::Computed);
-            }
-            sum
-        }
+        sum
     };
     slots.notify(cx, Classes::STRING, "incrbyfloat", key);
     reply.bulk(sum.as_bytes());

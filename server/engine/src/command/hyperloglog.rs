@@ -36,23 +36,20 @@ pub(super) fn pfadd(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let (key, elements, sparse_max) = (args.at(1), args.skip(2), slots.tuned().hll_sparse_max());
-    let changed = match slots.string_mut(cx, key)? {
-        None => {
-            let mut draft = Draft::empty(sparse_max);
-            draft.add_all(elements)?;
-            draft.forget_estimate();
-            create(cx, slots, key, &draft)?;
-            true
+    let changed = if let Some(mut string) = slots.string_mut(cx, key)? {
+        let is_dense = matches!(Sketch::of(string.bytes())?, Sketch::Dense(_));
+        string.set_origin(Origin::Edited);
+        if is_dense {
+            add_to_dense(cx, &mut string, elements)
+        } else {
+            add_to_sparse(cx, &mut string, elements, sparse_max)?
         }
-        Some(mut string) => {
-            let is_dense = matches!(Sketch::of(string.bytes())?, Sketch::Dense(_));
-            string.set_origin(Origin::Edited);
-            if is_dense {
-                add_to_dense(cx, &mut string, elements)
-            } else {
-                add_to_sparse(cx, &mut string, elements, sparse_max)?
-            }
-        }
+    } else {
+        let mut draft = Draft::empty(sparse_max);
+        draft.add_all(elements)?;
+        draft.forget_estimate();
+        create(cx, slots, key, &draft)?;
+        true
     };
     if changed {
         slots.notify(cx, Classes::STRING, "pfadd", key);
@@ -177,9 +174,13 @@ pub(super) fn pfmerge(
     draft.raise_all(&registers)?;
     draft.forget_estimate();
     let draft = draft.into_owned();
-    match &mut string {
-        None => create(cx, slots, key, &draft)?,
-        Some(string) => put(cx, string, draft.bytes()),
+    let exists = string.is_some();
+    if let Some(string) = &mut string {
+        put(cx, string, draft.bytes());
+    }
+    drop(string);
+    if !exists {
+        create(cx, slots, key, &draft)?;
     }
     // To whoever hears of it this is an addition of many elements.
     slots.notify(cx, Classes::STRING, "pfadd", key);

@@ -74,15 +74,18 @@ pub(super) fn freq(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let (uses, now) = (slots.engine().hash().uses(slots.db()), cx.now);
+    let hash = slots.engine().hash();
+    let db = slots.db();
+    let uses = hash.uses(db);
     let Some(entry) = slots.inspected_entry(cx, args.at(2)) else {
         reply.null();
         return Ok(());
     };
+    let usage = hash.usage(db, entry, uses, cx.now);
     let count = match uses {
-        Uses::Count(law) => entry.stamp().count(now, law),
-        Uses::Density => Standing::of(entry.stamp()).frequency(),
-        Uses::Queue => Standing::of(entry.stamp()).uses,
+        Uses::Count(law) => usage.count(cx.now, law),
+        Uses::Density => Standing::of(usage).frequency(),
+        Uses::Queue => Standing::of(usage).uses,
         Uses::Time => {
             return Err(CommandError::Other(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
@@ -100,18 +103,20 @@ pub(super) fn idletime(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let (has_time, now) = (slots.engine().hash().uses(slots.db()) == Uses::Time, cx.now);
+    let hash = slots.engine().hash();
+    let db = slots.db();
     let Some(entry) = slots.inspected_entry(cx, args.at(2)) else {
         reply.null();
         return Ok(());
     };
-    if !has_time {
+    if hash.uses(db) != Uses::Time {
         return Err(CommandError::Other(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between \
              policies at runtime LRU and LFU data will take some time to adjust.",
         ));
     }
-    reply.integer(i64::try_from(entry.stamp().idle(now) / 1000).unwrap_or(i64::MAX));
+    let idle = hash.usage(db, entry, Uses::Time, cx.now).idle(cx.now);
+    reply.integer(i64::try_from(idle / 1000).unwrap_or(i64::MAX));
     Ok(())
 }
 

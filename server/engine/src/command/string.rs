@@ -11,23 +11,19 @@ use super::{CommandError, Handled};
 use crate::base::notice::Classes;
 use crate::engine::locked::{LockedSlots, NewDeadline};
 use crate::store::context::Context;
+use crate::store::entry::Entry;
 use crate::store::text::SHARED_MIN;
 
-/// Answers with a part of the string at a key, unless the key is missing; whether it is there. A large one is lent to the reply.
+/// In a reply that is this long already, a large compressed string is decompressed only when it is sent.
+const LAZY_FROM: usize = 256 * 1024;
+
+/// Answers with a part of a string. A large one is lent to the reply.
 #[inline]
-fn answer_part(
-    cx: &mut Context<'_>,
-    slots: &mut LockedSlots<'_>,
-    key: &[u8],
-    part: impl FnOnce(&[u8]) -> &[u8],
-    reply: &mut ReplyWriter<'_>,
-) -> Result<bool, CommandError> {
-    let Some(entry) = slots.string_entry(cx, key)? else { return Ok(false) };
+fn answer_part(entry: &Entry, part: impl FnOnce(&[u8]) -> &[u8], reply: &mut ReplyWriter<'_>) {
     match part(&entry.as_string().bytes()) {
         short if short.len() < SHARED_MIN => reply.bulk(short),
         long => reply.bulk_lent(long, || entry.lend(long)),
     }
-    Ok(true)
 }
 
 /// Answers with the string at a key, or null; whether there is one.
@@ -38,11 +34,15 @@ pub(super) fn answer(
     key: &[u8],
     reply: &mut ReplyWriter<'_>,
 ) -> Result<bool, CommandError> {
-    let is_there = answer_part(cx, slots, key, |value| value, reply)?;
-    if !is_there {
+    let Some(entry) = slots.string_entry(cx, key)? else {
         reply.null();
+        return Ok(false);
+    };
+    let is_lazy = reply.buffered() >= LAZY_FROM && entry.as_string().buffer_len() >= SHARED_MIN;
+    if !(is_lazy && reply.try_attach(entry.as_string().len(), || entry.as_string().lend_compressed())) {
+        answer_part(entry, |value| value, reply);
     }
-    Ok(is_there)
+    Ok(true)
 }
 
 #[inline]
@@ -202,6 +202,7 @@ pub(super) fn append(
     let after = checked_length(before, value.len(), string_max)?;
     admit_growth(cx, &string, after)?;
     string.write_at(cx, before, value);
+    drop(string);
     slots.notify(cx, Classes::STRING, "append", key);
     reply.count(after);
     Ok(())
@@ -236,6 +237,7 @@ pub(super) fn setrange(
     admit_growth(cx, &string, checked_length(offset, value.len(), string_max)?)?;
     string.write_at(cx, offset, value);
     reply.count(string.bytes().len());
+    drop(string);
     slots.notify(cx, Classes::STRING, "setrange", key);
     Ok(())
 }
@@ -251,8 +253,9 @@ pub(super) fn getrange(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let (start, end) = (integer(args.at(2))?, integer(args.at(3))?);
-    if !answer_part(cx, slots, args.at(1), |value| range(value, start, end), reply)? {
-        reply.bulk(b"");
+    match slots.string_entry(cx, args.at(1))? {
+        Some(entry) => answer_part(entry, |value| range(value, start, end), reply),
+        None => reply.bulk(b""),
     }
     Ok(())
 }

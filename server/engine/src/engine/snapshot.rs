@@ -74,6 +74,12 @@ pub trait SnapshotSink: Send + Sync {
     fn is_for_valkey(&self) -> bool {
         false
     }
+
+    /// How many bytes may wait for it, if that is less than usual. Asked once.
+    #[doc(hidden)]
+    fn backlog_max(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// A snapshot that is being taken.
@@ -86,6 +92,7 @@ pub(crate) struct Snapshot {
     history_time: OnceLock<Timestamp>,
     /// What waits for the sink, and how many bytes that is.
     backlog: Mutex<(VecDeque<(Place, Piece)>, usize)>,
+    backlog_max: usize,
     /// Held while the backlog is handed on, so that whoever finds it empty knows that the sink has all of it.
     handing_on: Mutex<()>,
     /// For `slots`, and for the buffer of the sink.
@@ -110,7 +117,7 @@ impl Snapshot {
         let mut state = slots[place.slot.index()].lock();
         let State::Pending(progress) = &mut *state else { return false };
         let out = |piece: Piece| {
-            if self.backlog.lock().1 > BACKLOG_MAX {
+            if self.backlog.lock().1 > self.backlog_max {
                 self.hand_on();
             }
             let (pieces, bytes) = &mut *self.backlog.lock();
@@ -248,6 +255,7 @@ impl Engine {
         );
         let sink = sink(&outline);
         let shift = sink.time_shift();
+        let backlog_max = sink.backlog_max().min(BACKLOG_MAX);
         let (order, (history_time, backlog, handing_on)) =
             (ScanOrder::new(self.hash().tuned.limits().hash_seed), Default::default());
         let snapshot = Arc::new(Snapshot {
@@ -257,6 +265,7 @@ impl Engine {
             shift,
             history_time,
             backlog,
+            backlog_max,
             handing_on,
             _charge,
         });

@@ -10,8 +10,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use zstd::zstd_safe::{CCtx, CDict, CParameter, DCtx, DDict, DParameter, FrameFormat, zstd_sys};
@@ -44,6 +44,8 @@ pub(crate) struct Totals {
     pub(crate) values: AtomicU64,
     pub(crate) plain_bytes: AtomicU64,
     pub(crate) stored_bytes: AtomicU64,
+    /// Trained ones that are in memory.
+    pub(crate) dictionaries: AtomicUsize,
 }
 
 /// Aligned, so that readers share no cache line with the reference count.
@@ -129,6 +131,36 @@ impl Drop for Buffer {
     }
 }
 
+impl Drop for Dictionary {
+    fn drop(&mut self) {
+        if self.is_trained() {
+            self.totals.dictionaries.fetch_sub(1, Relaxed);
+        }
+    }
+}
+
+/// A copy of a frame that is decompressed when its bytes are first read. A reply holds it in place of the much longer value.
+pub(super) struct LazyValue {
+    dictionary: Arc<Dictionary>,
+    frame: Box<[u8]>,
+    len: usize,
+    _charge: CodecCharge,
+    plain: OnceLock<Buffer>,
+}
+
+impl LazyValue {
+    pub(super) fn new(dictionary: &Arc<Dictionary>, frame: &[u8], len: usize) -> Self {
+        let _charge = CodecCharge::new(frame.len());
+        Self { dictionary: Arc::clone(dictionary), frame: frame.into(), len, _charge, plain: OnceLock::new() }
+    }
+}
+
+impl AsRef<[u8]> for LazyValue {
+    fn as_ref(&self) -> &[u8] {
+        self.plain.get_or_init(|| self.dictionary.decompress(&self.frame, self.len, false))
+    }
+}
+
 impl Dictionary {
     pub(crate) fn is_trained(&self) -> bool {
         self.decoder.is_some()
@@ -184,6 +216,7 @@ impl Encoder {
         // Error codes lie far beyond any length.
         let content: Arc<[u8]> = content.get(..len)?.into();
         let decoder = Some(DDict::try_create(&content)?);
+        totals.dictionaries.fetch_add(1, Relaxed);
         Self::new(&Arc::new(Dictionary { content, decoder, is_stale: false.into(), totals }), FAST)
     }
 

@@ -1,7 +1,7 @@
 //! Which strings commands and records compress, and the state that they share with the background sweep.
 //!
-//! A new value is compressed as it is stored, so every way of loading data compresses it. A value turns plain when it is edited, or
-//! when it is hot and the sweep has granted memory for that. The sweep compresses it again once it has cooled.
+//! A new value is compressed as it is stored, so every way of loading data compresses it. A value turns plain when it is edited or
+//! hot, but only within the memory that the background work has granted for that. A sweep compresses it again once it has cooled.
 //!
 //! The counters are estimates that decide only when work is done, so relaxed updates suffice.
 
@@ -42,30 +42,49 @@ pub(crate) struct Database {
     failures: [AtomicU8; 32],
 }
 
-/// What writers and the sweep tell each other.
+/// How far compression has got with a shortage of memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// Memory is not short, or the usual level can still free some.
+    Working = 0,
+    /// Only the slower level is left, which is not worth a client's wait.
+    Recompressing = 1,
+    /// Nothing is left, or a client's write has ended the wait. Eviction does not wait again until much memory is free.
+    Finished = 2,
+}
+
+/// What commands and the background work tell each other.
 #[derive(Default)]
 pub(crate) struct Signals {
     /// Rises with each [`Database::reset`], which voids training and sweeps in progress.
     pub(crate) epoch: AtomicU64,
-    /// All strings at the last training, and those written since.
-    pub(crate) size: AtomicU64,
+    /// The strings written since the last training.
     pub(crate) written: AtomicU64,
-    /// Plain strings that may shrink, and how much of them does not delay eviction: a part of the limit, and more for values
-    /// that keep turning plain.
-    pub(crate) backlog: AtomicU64,
-    pub(crate) allowance: AtomicU64,
-    pub(crate) tolerance: AtomicU64,
-    /// How much may be decompressed for being hot.
-    pub(crate) credit: AtomicU64,
+    /// Plain strings that may shrink.
+    pub(crate) uncompressed: AtomicU64,
     /// A slot was emptied, as a replica's flush does, so the dictionary must be replaced.
     pub(crate) is_stale: AtomicBool,
-    /// The sweep is applying a much better dictionary, or has yet to see the values.
-    pub(crate) is_converting: AtomicBool,
-    /// The slower level has not been tried since the last training.
-    pub(crate) can_squeeze: AtomicBool,
-    /// A writer found memory short and nothing to compress.
-    pub(crate) is_full: AtomicBool,
     pub(crate) has_evicted: AtomicBool,
+    /// How much more may be decompressed for any edit, or for a hot value.
+    pub(crate) credit: AtomicU64,
+    /// Without credit, a value that is edited often stays plain while less than this is uncompressed.
+    pub(crate) allowance: AtomicU64,
+    phase: AtomicU8,
+}
+
+impl Signals {
+    pub(crate) fn phase(&self) -> Phase {
+        match self.phase.load(Relaxed) {
+            0 => Phase::Working,
+            1 => Phase::Recompressing,
+            _ => Phase::Finished,
+        }
+    }
+
+    /// Does nothing if another thread has changed the phase meanwhile.
+    pub(crate) fn change_phase(&self, from: Phase, to: Phase) {
+        let _ = self.phase.compare_exchange(from as u8, to as u8, Relaxed, Relaxed);
+    }
 }
 
 impl Compression {
@@ -135,7 +154,7 @@ impl Compression {
         }
     }
 
-    fn store(&self, db: usize, entry: &mut Entry, streak: Streak) {
+    pub(crate) fn store(&self, db: usize, entry: &mut Entry, streak: Streak) {
         let len = entry.as_string().len();
         if LENGTHS.contains(&len) {
             let database = self.database(db);
@@ -176,6 +195,17 @@ impl Compression {
         result
     }
 
+    /// Before an edit: the streak of a compressed string for whose plain bytes there is no memory. The caller then changes it
+    /// without [`Self::edit`], and [stores](Self::store) it again.
+    #[inline]
+    pub(crate) fn must_recompress(&self, db: usize, entry: &mut Entry) -> Option<Streak> {
+        let streak = *entry.streak_mut().filter(|_| self.is_on())?;
+        let signals = &self.database(db).signals;
+        let is_allowed =
+            streak.is_hot() && signals.uncompressed.load(Relaxed) < signals.allowance.load(Relaxed);
+        if is_allowed || self.take_credit(db, entry) { None } else { Some(streak) }
+    }
+
     /// Lets `change` edit a string. It stays plain, because more edits tend to follow.
     #[inline]
     pub(crate) fn edit<R>(&self, db: usize, entry: &mut Entry, change: impl FnOnce(&mut Entry) -> R) -> R {
@@ -187,12 +217,12 @@ impl Compression {
         result
     }
 
-    /// `counted` bytes of the value are in the backlog already.
+    /// `counted` bytes of the value are counted as uncompressed already.
     fn keep_plain(&self, db: usize, entry: &mut Entry, counted: usize) {
         let len = entry.as_string().len();
         entry.set_heat(if LENGTHS.contains(&len) { Heat::Hot } else { Heat::Untried });
         if len > counted && LENGTHS.contains(&len) {
-            self.database(db).signals.backlog.fetch_add((len - counted) as u64, Relaxed);
+            self.database(db).signals.uncompressed.fetch_add((len - counted) as u64, Relaxed);
         }
     }
 
@@ -213,17 +243,12 @@ impl Database {
         *encoder = Arc::clone(&self.untrained);
         self.signals.epoch.fetch_add(1, Relaxed);
         self.signals.written.store(UNKNOWN, Relaxed);
-        self.signals.is_full.store(false, Relaxed);
+        self.signals.phase.store(Phase::Working as u8, Relaxed);
         self.end_backoff();
     }
 
     pub(crate) fn end_backoff(&self) {
         self.failures.iter().for_each(|failures| failures.store(0, Relaxed));
-    }
-
-    /// Each dictionary refers to the totals, as do this state and the untrained encoder.
-    pub(crate) fn dictionaries(&self) -> usize {
-        Arc::strong_count(&self.totals) - 2
     }
 
     /// Compresses a string with the current dictionary. Returns for how many values the attempt stands, or 0 without one.
@@ -248,7 +273,7 @@ impl Database {
         } else if failed > 0 {
             failures.store(0, Relaxed);
             // The values that were skipped last may shrink too.
-            self.signals.backlog.fetch_add(u64::from(is_probe) * PROBE_EVERY * len as u64, Relaxed);
+            self.signals.uncompressed.fetch_add(u64::from(is_probe) * PROBE_EVERY * len as u64, Relaxed);
         }
         if is_probe { PROBE_EVERY } else { 1 }
     }

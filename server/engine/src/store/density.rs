@@ -140,7 +140,9 @@ impl Model {
                 // Later classes count only if they are worth waiting for, as in a loop.
                 let later = if hits > rate * ticks { 1.0 - chance } else { 0.0 };
                 (hits, ticks) = (chance + later * hits, chance / rate + later * ticks);
-                density.set(hits / ticks);
+                // Keys that are read in bursts reach a class together, and its hits come only after its samples.
+                let is_busy = frequency > 0 && first_age(class) <= frequency as u32;
+                density.set((hits / ticks).max(if is_busy { prior } else { 0.0 }));
             }
         }
     }

@@ -3,22 +3,24 @@
 //! ```text
 //! word        mark 16 | address 48          the mark belongs to the table, which keeps bits of the key's hash in it
 //! allocation  header 8 | deadline 8? | key length 8? | encoding 16? | body | key | value
-//! header      form 1 | use 1 | key length 2 | heat and value length 2 | used 2
+//! header      form 1 | use 1 | kind of use and key length 2 | heat and value length 2 | used 2
 //! ```
 //!
 //! The body is empty for a string of up to [`INLINE_MAX`] bytes, whose bytes then stand behind the key; a [`Text`] for a
-//! longer one; an [`Object`] or a [`Module`] for everything else. A key of 64 KiB or more has its
+//! longer one; an [`Object`] or a [`Module`] for everything else. A key of 16 KiB or more has its
 //! length in a word of its own. So a string of 64 bytes under a key of 16 takes 88 bytes, and 96 with a deadline.
 //! A compressed string has an [`Encoding`], and its frame takes the place of its bytes.
 //!
-//! Allocations are rounded up to size classes (those of the allocator), and a value is overwritten in place while the
+//! Allocations are rounded up to size classes (those of the slabs), and a value is overwritten in place while the
 //! class stays the same. So the layout of an allocation follows from its header alone, which is the invariant all
 //! `unsafe` here rests on: [`Shape::layout`] of the header as it stands is the layout the allocation was made with.
 //!
 //! `unsafe` because of that layout.
 
+mod allocation;
 mod string;
 
+pub use allocation::use_slabs;
 pub(crate) use string::{Encoding, Heat, Plain, Streak, StringRef};
 
 use std::alloc::{self, Layout};
@@ -27,16 +29,20 @@ use std::{mem, slice};
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Loan;
+use nuthatch_slab::block_size;
 
+use self::allocation::{allocate, deallocate, slabs_for};
 use super::stamp::Stamp;
 use super::text::{SharedRequest, Text};
 use crate::base::defrag_pass::Pass;
-use crate::base::size_class::size_class;
 use crate::value::module::Module;
 use crate::value::{Kind, Object};
 
 /// The longest string that is kept inside the entry's allocation.
-const INLINE_MAX: usize = 4096;
+const INLINE_MAX: usize = 16_000;
+
+/// A string that grows beyond this by edits gets a buffer of its own, which can grow without a copy.
+const EDITED_INLINE_MAX: usize = 4096;
 
 /// How many bytes of a string take as long to free as an allocation of a collection.
 const LIKE_AN_ALLOCATION: usize = 32 * 1024;
@@ -64,7 +70,7 @@ struct Header {
     form: u8,
     /// The low eight bits of the [`Stamp`].
     stamp_low: u8,
-    /// The key's length, unless the form says that it has a word of its own.
+    /// The key's length, unless the form says that it has a word of its own. Above it, the highest two bits of the stamp.
     key_len: u16,
     /// The length of an inline string, or 0. Above it, the [`Heat`].
     value_len: u16,
@@ -93,10 +99,9 @@ const COMPUTED: u8 = 1 << 6;
 const FIELD_DEADLINES: u8 = 1 << 5;
 const COMPRESSED: u8 = 1 << 7;
 
-/// The parts of [`Header::value_len`].
-const HEAT_SHIFT: u32 = 13;
-const LENGTH: u16 = (1 << HEAT_SHIFT) - 1;
-const COOLING: u16 = (Heat::Cooling as u16 ^ Heat::Hot as u16) << HEAT_SHIFT;
+/// [`Header::key_len`] and [`Header::value_len`] each have a length of so many bits, and two other bits.
+const LENGTH_BITS: u32 = 14;
+const LENGTH: u16 = (1 << LENGTH_BITS) - 1;
 
 const _: () =
     assert!(INLINE_MAX <= LENGTH as usize && size_of::<Encoding>() == 16 && align_of::<Encoding>() <= 8);
@@ -155,7 +160,7 @@ impl Shape {
 
     #[inline]
     fn layout(self) -> Layout {
-        let size = size_class(self.value_at() + self.value_len);
+        let size = block_size(self.value_at() + self.value_len);
         Layout::from_size_align(size, 8).expect("keys and inline strings are far below isize::MAX")
     }
 }
@@ -252,9 +257,9 @@ impl Entry {
             Body::Object(_) => (OBJECT, 0),
             Body::Module(_) => (MODULE, 0),
         };
-        let short_key_len = u16::try_from(key.len());
+        let short_key_len = u16::try_from(key.len()).ok().filter(|&len| len <= LENGTH);
         let deadline_form = if deadline.is_some() { DEADLINE } else { 0 };
-        let key_form = if short_key_len.is_err() { LONG_KEY } else { 0 };
+        let key_form = if short_key_len.is_none() { LONG_KEY } else { 0 };
         let form = body_form | deadline_form | key_form | if encoding.is_some() { COMPRESSED } else { 0 };
         let shape = Shape { form, key_len: key.len(), value_len };
         let header = Header {
@@ -266,7 +271,7 @@ impl Entry {
         };
         let layout = shape.layout();
         // SAFETY: the layout is not empty: there is always a header.
-        let word = NonNull::new(unsafe { alloc::alloc(layout) });
+        let word = NonNull::new(unsafe { allocate(layout) });
         // An address of more than 48 bits is as useless as none. This ends the process and so never unwinds, which
         // `rebuild` relies on.
         let Some(word) = word.filter(|word| word.addr().get() & !ADDRESS == 0) else {
@@ -343,7 +348,7 @@ impl Entry {
         let header = self.header();
         let mut shape = Shape {
             form: header.form,
-            key_len: usize::from(header.key_len),
+            key_len: usize::from(header.key_len & LENGTH),
             value_len: usize::from(header.value_len & LENGTH),
         };
         if shape.form & LONG_KEY != 0 {
@@ -521,21 +526,29 @@ impl Entry {
     #[inline]
     pub(crate) fn stamp(&self) -> Stamp {
         let header = self.header();
-        Stamp(u32::from(header.stamp_high) << 8 | u32::from(header.stamp_low))
+        let kind = u32::from(header.key_len >> LENGTH_BITS);
+        Stamp(kind << 24 | u32::from(header.stamp_high) << 8 | u32::from(header.stamp_low))
     }
 
     #[inline]
     pub(crate) fn set_stamp(&mut self, Stamp(stamp): Stamp) {
-        let header = Header { stamp_low: stamp as u8, stamp_high: (stamp >> 8) as u16, ..self.header() };
-        self.write_header(header);
+        let header = self.header();
+        let key_len = header.key_len & LENGTH | ((stamp >> 24) as u16) << LENGTH_BITS;
+        self.write_header(Header {
+            stamp_low: stamp as u8,
+            stamp_high: (stamp >> 8) as u16,
+            key_len,
+            ..header
+        });
     }
 
     /// Records a use.
     #[inline]
     pub(crate) fn set_used(&mut self, stamp: Stamp) {
         self.set_stamp(stamp);
-        let header = self.header();
-        self.write_header(Header { value_len: header.value_len & !COOLING, ..header });
+        if self.heat() == Heat::Cooling {
+            self.set_heat(Heat::Hot);
+        }
     }
 
     /// Whether it is a hash of which fields had deadlines when it was last noted.
@@ -628,7 +641,7 @@ impl Entry {
                 let mut value = Vec::with_capacity(end);
                 value.extend_from_slice(self.string_bytes());
                 write_into(&mut value, offset, bytes);
-                if end <= INLINE_MAX {
+                if end <= EDITED_INLINE_MAX {
                     drop(self.set_string(&value, self.deadline()));
                 } else {
                     let new = Self::build(self.key(), Body::Outline(value.into()), self.deadline());
@@ -664,17 +677,23 @@ impl Entry {
         copy
     }
 
-    /// Offers its allocation and those of its value to a pass of defragmentation.
+    /// Moves the entry to a new allocation, and returns that.
+    pub(crate) fn relocate(&mut self) -> *const u8 {
+        let had_fields = self.header().form & FIELD_DEADLINES;
+        self.rebuild(None, self.deadline());
+        // The slot has counted the flag as it was noted.
+        let header = self.header();
+        self.write_header(Header { form: header.form & !FIELD_DEADLINES | had_fields, ..header });
+        self.address()
+    }
+
+    /// Offers its allocations outside the slabs to a pass of defragmentation.
     pub(crate) fn defrag(&mut self, pass: &mut Pass) {
-        let shape = self.shape();
-        pass.block(self.address(), shape.layout().size(), || {
-            let had_fields = self.header().form & FIELD_DEADLINES;
-            self.rebuild(None, self.deadline());
-            // The slot has counted the flag as it was noted.
-            let header = self.header();
-            self.write_header(Header { form: header.form & !FIELD_DEADLINES | had_fields, ..header });
-            self.address()
-        });
+        let layout = self.shape().layout();
+        match slabs_for(layout) {
+            Some(_) => pass.no_block(),
+            None => pass.block(self.address(), layout.size(), || self.relocate()),
+        }
         if let Some(object) = self.object_mut() {
             object.defrag(pass);
         } else if let Some(module) = self.module_mut() {
@@ -709,7 +728,7 @@ impl Entry {
         mem::forget(old);
         // SAFETY: the allocation was made with this layout. Its body, if it needs dropping, has moved to the new one,
         // and the old entry was forgotten, so that nothing refers to it.
-        unsafe { alloc::dealloc(address, layout) };
+        unsafe { deallocate(address, layout) };
     }
 
     fn replace(&mut self, new: Self) {
@@ -749,7 +768,7 @@ impl Drop for Entry {
                 MODULE => self.at::<Module>(shape.body_at()).drop_in_place(),
                 _ => self.at::<Object>(shape.body_at()).drop_in_place(),
             }
-            alloc::dealloc(self.at(0), shape.layout());
+            deallocate(self.at(0), shape.layout());
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::store::entry::Entry;
 use crate::store::occupied::Occupied;
 use crate::store::reclaim::Reclaim;
 use crate::store::slot::Place;
-use crate::store::stamp::Used;
+use crate::store::stamp::{Kind, PolicyChange, Stamp, Used};
 use crate::store::standing::Queues;
 use crate::store::tuning::{Tuned, Uses};
 
@@ -47,6 +47,8 @@ struct PerDatabase {
     /// 0 for the engine's [`Uses`], or one of the constants below.
     uses: AtomicU8,
     is_adaptive: AtomicBool,
+    /// Set by the first conversion of usage bits, because the engine has no clock when the policy is changed.
+    policy_change: Mutex<Option<PolicyChange>>,
     account: OnceLock<Box<Account>>,
 }
 
@@ -95,6 +97,24 @@ impl KeyHash {
         }
     }
 
+    /// An entry's usage bits, in the form that `uses` gives them.
+    #[inline]
+    pub(crate) fn usage(&self, db: usize, entry: &Entry, uses: Uses, now: Timestamp) -> Stamp {
+        let stamp = entry.stamp();
+        if stamp.kind() == Kind::of(uses) { stamp } else { self.convert(db, stamp, Kind::of(uses), now) }
+    }
+
+    #[cold]
+    fn convert(&self, db: usize, stamp: Stamp, to: Kind, now: Timestamp) -> Stamp {
+        let queues = self.queues(db);
+        let mut last = self.databases[db].policy_change.lock();
+        let change = match *last {
+            Some(change) if change.to == to => change,
+            Some(_) | None => *last.insert(PolicyChange { to, time: now, tick: queues.now() }),
+        };
+        stamp.convert(change, self.tuned.counting(), queues)
+    }
+
     /// Tells [`Uses::Density`] from [`Uses::Queue`]. It is stored apart because the released API sets it apart.
     #[inline]
     pub(crate) fn is_adaptive(&self, db: usize) -> bool {
@@ -116,7 +136,9 @@ impl KeyHash {
             }
             Some(Uses::Queue | Uses::Density) => QUEUE,
         };
-        self.databases[db].uses.store(code, Ordering::Relaxed);
+        if self.databases[db].uses.swap(code, Ordering::Relaxed) != code {
+            *self.databases[db].policy_change.lock() = None;
+        }
     }
 
     #[inline]
@@ -144,7 +166,9 @@ impl KeyHash {
 
     /// The history of an entry at `now`; empty without a time.
     pub(crate) fn history(&self, db: usize, entry: &Entry, now: Option<Timestamp>) -> Used {
-        now.map_or_else(Used::default, |now| Used::of(entry.stamp(), now, self.uses(db), self.queues(db)))
+        let Some(now) = now else { return Used::default() };
+        let uses = self.uses(db);
+        Used::of(self.usage(db, entry, uses, now), now, uses, self.queues(db))
     }
 
     /// Disposes of an entry that was removed whole from a slot, which is still locked.

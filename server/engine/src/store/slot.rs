@@ -177,17 +177,25 @@ pub(crate) enum NewDeadline {
     At(Timestamp),
 }
 
+/// Whether another use would leave the usage bits as they are. After a change of policy, a current time must still be converted.
+#[inline]
+fn is_use_recorded(cx: &Context<'_>, hasher: &KeyHash, db: usize, entry: &Entry) -> bool {
+    entry.stamp() == Stamp::time(cx.now) && hasher.uses(db) == Uses::Time
+}
+
 /// Puts down that the key is used now.
 #[inline(never)]
 fn renew(cx: &mut Context<'_>, hasher: &KeyHash, db: usize, entry: &mut Entry) {
     if cx.no_touch {
         return;
     }
-    let stamp = match hasher.uses(db) {
+    let uses = hasher.uses(db);
+    let before = || hasher.usage(db, entry, uses, cx.now);
+    let stamp = match uses {
         Uses::Time => Stamp::time(cx.now),
-        Uses::Count(law) => entry.stamp().counted(cx.now, law, cx.rng),
-        Uses::Density => hasher.queues(db).use_adaptive(entry.stamp(), cx.rng),
-        Uses::Queue => Standing::used(entry.stamp()),
+        Uses::Count(law) => before().counted(cx.now, law, cx.rng),
+        Uses::Density => hasher.queues(db).use_adaptive(before(), cx.rng),
+        Uses::Queue => Standing::used(before()),
     };
     entry.set_used(stamp);
 }
@@ -330,7 +338,7 @@ impl SlotData {
     pub(crate) fn live(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) -> Option<&mut Entry> {
         let place = self.locate_live(cx, key, at)?;
         let entry = self.table.get_mut(place)?;
-        if entry.stamp() != Stamp::time(cx.now) {
+        if !is_use_recorded(cx, key.hasher, at.db, entry) {
             renew(cx, key.hasher, at.db, entry);
         }
         Some(entry)
@@ -354,7 +362,7 @@ impl SlotData {
         let meter = self.meter(key.hasher, at);
         let place = self.table.locate(key.hash, key.bytes)?;
         let entry = self.table.get_mut(place)?;
-        if entry.stamp() != Stamp::time(cx.now) {
+        if !is_use_recorded(cx, key.hasher, at.db, entry) {
             renew(cx, key.hasher, at.db, entry);
         }
         if entry.has_field_deadlines() {
@@ -675,6 +683,11 @@ impl SlotData {
         if let Some(entry) = self.table.get_mut(place) {
             meter.change(entry, change);
         }
+    }
+
+    /// See [`Table::visit_segment`].
+    pub(crate) fn visit_segment(&mut self, index: usize, visit: impl FnMut(&mut Entry)) -> bool {
+        self.table.visit_segment(index, visit)
     }
 
     /// See [`Table::part`].

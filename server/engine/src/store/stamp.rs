@@ -2,8 +2,8 @@
 //!
 //! Under most policies of `maxmemory` they are a time, in units of 1,024 ms, which comes round after 198 days. Under an
 //! LFU policy they are a logarithmic counter of 8 bits and, above it, the minute in which the counter last faded. Under
-//! S3-FIFO they are a place in a queue ([`standing`](super::standing)). Which of them they are is not written beside them:
-//! after a change of policy it takes a while until they are right.
+//! S3-FIFO they are a place in a queue ([`standing`](super::standing)). Two more bits say which of them
+//! they are. After a change of policy, a key's bits are [converted](Stamp::convert) whenever they are read, until its next use.
 //!
 //! A time costs a comparison per use and a store per second of use, because the unit is so coarse. A counter costs a
 //! roll of the dice per use.
@@ -12,13 +12,40 @@
 
 use nuthatch_proto::ids::Timestamp;
 
-use super::standing::Queues;
+use super::standing::{Queues, Standing};
 use crate::base::rng::Rng;
 use crate::store::tuning::Uses;
 
-/// The bits. Only the lower 24 are kept.
+/// The 24 bits, and above them their [`Kind`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stamp(pub(crate) u32);
+
+/// What the bits of a [`Stamp`] mean.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Time = 0,
+    Count = 1,
+    Queue = 2,
+}
+
+impl Kind {
+    #[inline]
+    pub(crate) fn of(uses: Uses) -> Self {
+        match uses {
+            Uses::Time => Self::Time,
+            Uses::Count(_) => Self::Count,
+            Uses::Queue | Uses::Density => Self::Queue,
+        }
+    }
+}
+
+/// When the policy of a database changed, on both clocks. Converted bits age from then on, as if all had been converted at once.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PolicyChange {
+    pub(crate) to: Kind,
+    pub(crate) time: Timestamp,
+    pub(crate) tick: u32,
+}
 
 /// How a counter grows and fades.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,10 +106,53 @@ const MINUTE: u64 = 60_000;
 /// No snapshot takes longer than this.
 const COPY_TIME_MAX: u64 = 6 * 60 * MINUTE;
 const COUNTER_MAX: u32 = 255;
+const RECENT_SECONDS: u64 = 4;
 
 impl Stamp {
     /// What a new key's counter begins with, so that it is not the first to go.
     pub(super) const COUNTER_START: u32 = 5;
+
+    #[inline]
+    pub(crate) fn new(kind: Kind, bits: u32) -> Self {
+        Self((kind as u32) << BITS | bits)
+    }
+
+    #[inline]
+    pub(crate) fn kind(self) -> Kind {
+        match self.0 >> BITS {
+            0 => Kind::Time,
+            1 => Kind::Count,
+            _ => Kind::Queue,
+        }
+    }
+
+    /// The bits of the new policy that keep the old one's order of keys, roughly.
+    pub(super) fn convert(self, change: PolicyChange, law: Counting, queues: &Queues) -> Self {
+        let PolicyChange { to, time, tick } = change;
+        let (idle_seconds, frequency) = match self.kind() {
+            Kind::Time => {
+                let idle = Used::of(self, time, Uses::Time, queues).idle.unwrap_or(0) / 1000;
+                // A time says nothing of frequency, but a recent one suggests a key in use.
+                (idle, u32::from(idle < RECENT_SECONDS))
+            }
+            Kind::Count => {
+                let minutes = Self::minute(time).wrapping_sub(self.0 >> 8) & 0xFFFF;
+                (u64::from(minutes) * 60, self.count(time, law).saturating_sub(Self::COUNTER_START))
+            }
+            Kind::Queue => (queues.age(Standing::of(self)).into(), Standing::of(self).frequency()),
+        };
+        let doublings = (idle_seconds + 1).ilog2();
+        match to {
+            // The added seconds let the frequency order keys that were used in the same minute or tick.
+            Kind::Time => Self::idle_since(time, (idle_seconds + 8) * 1000 / u64::from(frequency + 1)),
+            Kind::Count => {
+                let count = (Self::COUNTER_START + 1 + frequency).saturating_sub(doublings.div_ceil(2));
+                Self::counting_from(count.min(COUNTER_MAX), time)
+            }
+            // No key has age 0, at which a use would not count.
+            Kind::Queue => Standing::with_frequency(frequency, tick.wrapping_sub(1 + 4 * doublings)).stamp(),
+        }
+    }
 
     /// That time.
     #[inline]
@@ -107,7 +177,7 @@ impl Stamp {
     }
 
     fn counting_from(counter: u32, now: Timestamp) -> Self {
-        Self(Self::minute(now) << 8 | counter)
+        Self::new(Kind::Count, Self::minute(now) << 8 | counter)
     }
 
     /// The counter of a new key.

@@ -22,7 +22,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use super::density::{FREQUENCY_MAX, Model};
-use super::stamp::{Stamp, Used};
+use super::stamp::{Kind, Stamp, Used};
 use crate::base::rng::Rng;
 
 const SINCE_BITS: u32 = 21;
@@ -57,7 +57,7 @@ impl Standing {
 
     pub(crate) fn stamp(self) -> Stamp {
         let queue = if self.is_newcomer { NEWCOMER } else { 0 };
-        Stamp(queue | (self.uses << SINCE_BITS) | self.since)
+        Stamp::new(Kind::Queue, queue | (self.uses << SINCE_BITS) | self.since & SINCE)
     }
 
     /// The queue and the uses as one number, up to [`FREQUENCY_MAX`].
@@ -65,7 +65,7 @@ impl Standing {
         self.uses + if self.is_newcomer { 0 } else { USES_MAX + 1 }
     }
 
-    fn with_frequency(frequency: u32, since: u32) -> Self {
+    pub(super) fn with_frequency(frequency: u32, since: u32) -> Self {
         Self { is_newcomer: frequency <= USES_MAX, uses: frequency.min(FREQUENCY_MAX) & USES_MAX, since }
     }
 
@@ -89,7 +89,7 @@ pub(crate) struct Queues {
 }
 
 impl Queues {
-    fn now(&self) -> u32 {
+    pub(super) fn now(&self) -> u32 {
         (self.time.load(Relaxed) >> FRACTION_BITS) as u32 & SINCE
     }
 

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::format::record::{self, Record};
     use crate::store::effect::Effect;
-    use crate::store::stamp::{Counting, Stamp, Used};
+    use crate::store::stamp::{Counting, Kind, Stamp, Used};
     use crate::store::standing::Queues;
     use crate::store::tuning::Uses;
     use crate::testing::Bench;
@@ -98,8 +98,9 @@ mod tests {
         #[test]
         fn a_place_in_the_queues_round_trips(bits in 0_u32..1 << 24) {
             let (now, queues) = (Timestamp(1), Queues::default());
-            let used = Used::of(Stamp(bits), now, Uses::Queue, &queues);
-            prop_assert_eq!(used.stamp(now, Uses::Queue, &queues), Some(Stamp(bits)));
+            let stamp = Stamp::new(Kind::Queue, bits);
+            let used = Used::of(stamp, now, Uses::Queue, &queues);
+            prop_assert_eq!(used.stamp(now, Uses::Queue, &queues), Some(stamp));
         }
 
         #[test]

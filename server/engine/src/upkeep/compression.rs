@@ -4,7 +4,7 @@
 //! encodings change, so the work has no effects and needs no execution guard.
 //!
 //! A replica or a restarted node trains another dictionary than its primary did, and may need slightly more memory. If loaded data
-//! exceeds the limit, the sweep *squeezes* values at a slower level until it fits. A cache that clients fill evicts
+//! exceeds the limit, the sweep *recompresses* values at a slower level until it fits. A cache that clients fill evicts
 //! instead, so a primary leaves this margin unused.
 
 mod sweep;
@@ -21,7 +21,7 @@ use crate::base::charge::CodecCharge;
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::store::codec::{self, DENSE, Encoder};
-use crate::store::compression::{Database, Signals, UNKNOWN};
+use crate::store::compression::{Database, Phase, Signals, UNKNOWN};
 
 /// Fewer new bytes are not worth training for.
 const TRAINING_MIN: u64 = 1 << 20;
@@ -31,15 +31,28 @@ const STALE_PAUSE: u64 = 1_000;
 const SWEEP_PAUSE: u64 = 5_000;
 /// So many swept keys lengthen the pause by a millisecond, which keeps sweeps near 1% of a core.
 const KEYS_PER_PAUSE: u64 = 50;
-/// In a cache that evicts, hot values stay plain in this part of the limit.
+/// A wait for compression ends after so many steps in a row that saved nothing.
+const FUTILE_STEPS: u32 = 256;
+
+// Parts of a database's limit.
+/// Memory counts as free below the limit less this part, so that a cache at its limit stays in one phase.
+const HYSTERESIS: u64 = 8;
+/// In a cache that evicts, hot values may be plain in this part, and values that are edited often in a larger one.
 const HOT_SHARE: u64 = 12;
+const EDITED_SHARE: u64 = 8;
+/// Hot values may take this part between two steps, so that the eviction for them is spread out.
+const HOT_STEP: u64 = 64;
+/// Elsewhere, a sweep for less than this part would free too little to be worth a wait.
+const UNCOMPRESSED_SHARE: u64 = 192;
+/// Within this part of the limit, sweeps compress the hot values that exceed their share.
+const NEARLY_FULL: u64 = 16;
 
 /// What is short of memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Demand {
     /// A client's write.
     Write,
-    /// Data that fitted elsewhere, and so is worth squeezing.
+    /// Data that fitted elsewhere, and so is worth recompressing.
     Load,
 }
 
@@ -77,21 +90,17 @@ impl CompressionStats {
 }
 
 impl Signals {
-    fn is_training_due(&self) -> bool {
-        self.written.load(Relaxed) >= TRAINING_MIN.max(self.size.load(Relaxed) / 8)
+    /// Whether clearly more is plain than the allowance and `hot_max`.
+    fn has_excess(&self, hot_max: u64) -> bool {
+        let allowed = self.allowance.load(Relaxed).max(hot_max);
+        self.uncompressed.load(Relaxed) > allowed.saturating_add(allowed / 2)
     }
+}
 
-    /// Whether clearly more is plain than `hot_max`.
-    fn has_backlog(&self, hot_max: u64) -> bool {
-        let allowed = self.allowance.load(Relaxed).max(hot_max.saturating_add(hot_max / 2));
-        self.backlog.load(Relaxed).saturating_sub(allowed) > self.tolerance.load(Relaxed)
-    }
-
-    fn can_free(&self, demand: Demand) -> bool {
-        let can_squeeze = || demand == Demand::Load && self.can_squeeze.load(Relaxed);
-        self.has_backlog(0)
-            || !self.is_full.load(Relaxed)
-                && (self.is_training_due() || self.is_converting.load(Relaxed) || can_squeeze())
+impl Pressure {
+    /// The memory that hot values may take without bringing the database near its limit.
+    fn free(self) -> u64 {
+        if self.is_short { 0 } else { (self.limit - self.limit / HYSTERESIS).saturating_sub(self.used) }
     }
 }
 
@@ -112,20 +121,25 @@ impl Engine {
         self.hash().compression.is_on()
     }
 
-    /// Whether the [`Compressor`] may still free memory, in one database or in any. Once a write has heard no, only edited
-    /// values change the answer until memory is free again: a cache that evicts does not wait for better dictionaries.
+    /// Whether the [`Compressor`] may still free memory, in one database or in any, or has yet to see the shortage. Once a write
+    /// has heard no, only edited values change the answer until memory is free again: a cache that evicts does not wait for
+    /// better dictionaries.
     pub fn can_compress(&self, db: Option<usize>, demand: Demand) -> bool {
         if !self.compresses() {
             return false;
         }
-        let all = || self.hash().compression.signals(db);
-        let can_free = all().any(|signals| signals.can_free(demand));
-        if !can_free && demand == Demand::Write {
-            all()
-                .filter(|signals| !signals.is_full.load(Relaxed))
-                .for_each(|signals| signals.is_full.store(true, Relaxed));
+        let mut can_compress = false;
+        for signals in self.hash().compression.signals(db) {
+            can_compress |= match (signals.phase(), demand) {
+                (Phase::Working, _) | (Phase::Recompressing, Demand::Load) => true,
+                (Phase::Recompressing, Demand::Write) => {
+                    signals.change_phase(Phase::Recompressing, Phase::Finished);
+                    signals.has_excess(0)
+                }
+                (Phase::Finished, _) => signals.has_excess(0),
+            };
         }
-        can_free
+        can_compress
     }
 
     pub fn compression_stats(&self) -> CompressionStats {
@@ -134,7 +148,7 @@ impl Engine {
             stats.values += database.totals.values.load(Relaxed);
             stats.plain_bytes += database.totals.plain_bytes.load(Relaxed);
             stats.stored_bytes += database.totals.stored_bytes.load(Relaxed);
-            stats.dictionaries += database.dictionaries();
+            stats.dictionaries += database.totals.dictionaries.load(Relaxed);
         }
         stats
     }
@@ -156,14 +170,24 @@ pub struct Compressor {
 struct Schedule {
     epoch: u64,
     trained_at: u64,
+    /// All strings at the last training.
+    size: u64,
     /// The last training found much more data than the one before.
     is_growing: bool,
-    sweep: Option<Sweep>,
+    sweep: Option<(Sweep, Urgency)>,
     next_sweep: u64,
-    /// Goes on where it stopped whenever memory is short again.
-    squeeze: Option<Sweep>,
+    /// The pass at the slower level, until it has been made since the last training. It goes on whenever memory is short again.
+    recompression: Option<Sweep>,
     dense: Option<(Encoder, CodecCharge)>,
-    squeezed_at: u64,
+    recompressed_at: u64,
+    futile_steps: u32,
+}
+
+/// Whether eviction waits for a sweep.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Urgency {
+    Awaited,
+    Routine,
 }
 
 impl Compressor {
@@ -192,40 +216,23 @@ impl Compressor {
     }
 }
 
-/// Sets the credit of one of `databases` for hot values. Returns how many bytes of them a sweep leaves plain.
+/// Grants one of `databases` its memory for plain values. Returns how many bytes of hot values a sweep leaves plain.
 fn grant(engine: &Engine, signals: &Signals, pressure: Pressure, databases: u64) -> u64 {
     let Pressure { used, limit, evicts, is_short } = pressure;
-    let free = if is_short { 0 } else { (limit - limit / 8).saturating_sub(used) };
-    if free > 0 {
-        signals.tolerance.store(0, Relaxed);
-    }
-    if free > 0 || engine.hash().is_passive() {
-        signals.is_full.store(false, Relaxed);
-    }
-    let backlog = signals.backlog.load(Relaxed);
     // Reads must not cause the first eviction, nor have writes refused.
-    let displaces = evicts && signals.is_full.load(Relaxed) && signals.has_evicted.load(Relaxed);
+    let displaces = evicts && signals.phase() == Phase::Finished && signals.has_evicted.load(Relaxed);
     let (share, step) = match displaces {
-        true => (limit / HOT_SHARE / databases, limit.saturating_add(limit / 64).saturating_sub(used)),
+        true => (limit / HOT_SHARE / databases, limit.saturating_add(limit / HOT_STEP).saturating_sub(used)),
         false if is_short => (0, 0),
         false => (limit.saturating_sub(used) / databases, limit.saturating_sub(used) / 2),
     };
-    let slack = limit / 128 / databases;
-    signals.allowance.store(slack + if displaces { share + share / 2 } else { 0 }, Relaxed);
-    signals
-        .credit
-        .store((free / databases).max(share.saturating_sub(backlog).min(step / databases)), Relaxed);
-    if is_short || used > limit - limit / 16 { share } else { u64::MAX }
-}
-
-/// The flush of an empty database sends no record, so a replica could not drop its dictionary then.
-fn drop_unused_dictionary(database: &Database) {
-    let is_unused =
-        |encoder: &Encoder| encoder.dictionary.is_trained() && Arc::strong_count(&encoder.dictionary) == 1;
-    if is_unused(&database.encoder.read()) {
-        *database.encoder.write() = Arc::clone(&database.untrained);
-        database.signals.size.store(0, Relaxed);
-    }
+    // A replica must apply edits as fast as its primary, which has evicted for them.
+    let part = if displaces || engine.hash().is_passive() { EDITED_SHARE } else { UNCOMPRESSED_SHARE };
+    signals.allowance.store(limit / part / databases, Relaxed);
+    let within_share = share.saturating_sub(signals.uncompressed.load(Relaxed)).min(step / databases);
+    // An edit that lengthens a value doubles its buffer.
+    signals.credit.store(within_share.max(pressure.free() / databases) / 2, Relaxed);
+    if is_short || used > limit - limit / NEARLY_FULL { share } else { u64::MAX }
 }
 
 impl Schedule {
@@ -236,52 +243,80 @@ impl Schedule {
         if epoch != self.epoch {
             *self = Self { epoch, ..Self::default() };
         }
-        let is_full = signals.is_full.load(Relaxed);
-        let is_awaited = pressure.is_short && !is_full;
-        self.dense.take_if(|_| now >= self.squeezed_at + STALE_PAUSE);
-        if let Some(sweep) = &mut self.sweep {
-            if !sweep.step(engine, db, hot_max, None) {
-                self.next_sweep = now + SWEEP_PAUSE + sweep.keys / KEYS_PER_PAUSE;
-                sweep.finish(signals);
-                self.sweep = None;
-            }
-        } else if self.is_training_due(signals, now, is_awaited) {
+        let phase = signals.phase();
+        let next = self.next_phase(phase, signals, pressure, engine.hash().is_passive());
+        signals.change_phase(phase, next);
+        if now >= self.recompressed_at + STALE_PAUSE {
+            self.dense = None;
+        }
+        let is_awaited = pressure.is_short && next != Phase::Finished;
+        if self.sweep.is_some() {
+            self.continue_sweep(engine, db, now, hot_max);
+        } else if self.may_train(signals, now, is_awaited) {
             self.train(engine, db, now);
-        } else if signals.has_backlog(hot_max) {
-            // Values that keep turning plain are hot. The growing tolerance ends the cycle of compressing them.
-            signals
-                .tolerance
-                .fetch_add(signals.backlog.load(Relaxed).saturating_sub(hot_max).div_ceil(16), Relaxed);
-            self.sweep = Some(Sweep::new(Goal::Free, signals));
-        } else if now >= self.next_sweep && signals.backlog.load(Relaxed) > 0 {
-            signals.tolerance.fetch_min(2 * signals.backlog.load(Relaxed), Relaxed);
-            self.sweep = Some(Sweep::new(Goal::Cool, signals));
-        } else if is_awaited && signals.can_squeeze.load(Relaxed) {
-            self.squeezed_at = now;
-            self.squeeze(engine, db, database);
+        } else if signals.has_excess(hot_max) {
+            self.sweep = Some((Sweep::new(Goal::Free, signals), Urgency::Awaited));
+        } else if now >= self.next_sweep && signals.uncompressed.load(Relaxed) > 0 {
+            self.sweep = Some((Sweep::new(Goal::Cool, signals), Urgency::Routine));
+        } else if is_awaited && self.recompression.is_some() {
+            self.recompressed_at = now;
+            self.recompress(engine, db, database);
         } else {
-            if now >= self.next_sweep {
-                signals.tolerance.store(0, Relaxed);
-            }
-            drop_unused_dictionary(database);
-            return false;
+            self.drop_unused_dictionary(database);
+            return next != phase;
         }
         true
     }
 
-    fn is_training_due(&self, signals: &Signals, now: u64, is_awaited: bool) -> bool {
+    /// A replica never evicts, so it returns to any work that is left.
+    fn next_phase(&self, phase: Phase, signals: &Signals, pressure: Pressure, is_replica: bool) -> Phase {
+        if pressure.free() > 0 {
+            return Phase::Working;
+        }
+        if !pressure.is_short || (phase == Phase::Finished && !is_replica) {
+            return phase;
+        }
+        let is_sweeping =
+            matches!(self.sweep, Some((_, Urgency::Awaited))) && self.futile_steps < FUTILE_STEPS;
+        if is_sweeping || self.is_training_due(signals) || signals.has_excess(0) {
+            Phase::Working
+        } else if self.recompression.is_some() {
+            Phase::Recompressing
+        } else {
+            Phase::Finished
+        }
+    }
+
+    fn continue_sweep(&mut self, engine: &Engine, db: usize, now: u64, hot_max: u64) {
+        let Some((sweep, _)) = &mut self.sweep else { return };
+        let saved = engine.compression_stats().saved_bytes();
+        let has_more = sweep.step(engine, db, hot_max, None);
+        let has_saved = engine.compression_stats().saved_bytes() > saved;
+        self.futile_steps = if has_saved || !has_more { 0 } else { self.futile_steps.saturating_add(1) };
+        if !has_more {
+            self.next_sweep = now + SWEEP_PAUSE + sweep.keys / KEYS_PER_PAUSE;
+            sweep.finish(&engine.hash().compression.database(db).signals);
+            self.sweep = None;
+        }
+    }
+
+    fn is_training_due(&self, signals: &Signals) -> bool {
+        signals.written.load(Relaxed) >= TRAINING_MIN.max(self.size / 8)
+    }
+
+    fn may_train(&self, signals: &Signals, now: u64, is_awaited: bool) -> bool {
         let written = signals.written.load(Relaxed);
-        let size = signals.size.load(Relaxed);
-        let has_doubled = written >= size && (self.is_growing || size == 0);
+        let has_doubled = written >= self.size && (self.is_growing || self.size == 0);
         let is_allowed =
             is_awaited || has_doubled || written >= UNKNOWN || now >= self.trained_at + TRAINING_PAUSE;
-        is_allowed && signals.is_training_due()
+        is_allowed && self.is_training_due(signals)
             || signals.is_stale.load(Relaxed) && now >= self.trained_at + STALE_PAUSE
     }
 
     fn train(&mut self, engine: &Engine, db: usize, now: u64) {
         let database = engine.hash().compression.database(db);
         let signals = &database.signals;
+        let size = self.size;
         *self = Self { epoch: self.epoch, trained_at: now, next_sweep: self.next_sweep, ..Self::default() };
         let written = signals.written.load(Relaxed);
         let is_stale = signals.is_stale.swap(false, Relaxed);
@@ -291,25 +326,44 @@ impl Schedule {
             return;
         }
         if outcome.encoder.is_some() || written >= UNKNOWN {
-            outcome.encoder.into_iter().for_each(|new| *encoder = new);
+            if let Some(new) = outcome.encoder {
+                *encoder = new;
+            }
             database.end_backoff();
-            signals.is_converting.store(outcome.is_much_better || written >= UNKNOWN, Relaxed);
-            self.sweep = Some(Sweep::new(Goal::Convert, signals));
+            let urgency = if outcome.is_much_better || written >= UNKNOWN {
+                Urgency::Awaited
+            } else {
+                Urgency::Routine
+            };
+            self.sweep = Some((Sweep::new(Goal::Convert, signals), urgency));
         }
-        self.is_growing = outcome.size > signals.size.swap(outcome.size, Relaxed) / 4 * 5;
-        signals.can_squeeze.store(outcome.shrinks, Relaxed);
+        self.size = outcome.size;
+        self.is_growing = outcome.size > size / 4 * 5;
+        self.recompression = outcome.shrinks.then(|| Sweep::new(Goal::Free, signals));
         signals.written.fetch_sub(written, Relaxed);
     }
 
-    fn squeeze(&mut self, engine: &Engine, db: usize, database: &Database) {
+    fn recompress(&mut self, engine: &Engine, db: usize, database: &Database) {
         if self.dense.is_none() {
             let dense = Encoder::new(&database.encoder.read().dictionary, DENSE);
             let charge = CodecCharge::new(dense.as_ref().map_or(0, Encoder::table_bytes));
             self.dense = dense.zip(Some(charge));
         }
-        let sweep = self.squeeze.get_or_insert_with(|| Sweep::new(Goal::Free, &database.signals));
-        if !sweep.step(engine, db, 0, self.dense.as_ref().map(|(dense, _)| dense)) {
-            database.signals.can_squeeze.store(false, Relaxed);
+        if let Some(sweep) = &mut self.recompression
+            && !sweep.step(engine, db, 0, self.dense.as_ref().map(|(dense, _)| dense))
+        {
+            self.recompression = None;
+        }
+    }
+
+    /// The flush of an empty database sends no record, so a replica could not drop its dictionary then.
+    fn drop_unused_dictionary(&mut self, database: &Database) {
+        let is_unused = |encoder: &Encoder| {
+            encoder.dictionary.is_trained() && Arc::strong_count(&encoder.dictionary) == 1
+        };
+        if is_unused(&database.encoder.read()) {
+            *database.encoder.write() = Arc::clone(&database.untrained);
+            self.size = 0;
         }
     }
 }

@@ -8,20 +8,17 @@
 //! never evict anything themselves, and to who follows or watches. Whether there is need, and who pays for it, is the
 //! caller's to decide.
 //!
-//! Under S3-FIFO the stamp is a key's place in one of two queues. The key that stands first among those looked at goes, unless
-//! it was used: then it goes on in the main queue, and the next is looked for. Over five traces that comes within a
-//! point of real queues (`hit-ratio` in benches), for no memory but that of who left lately.
-//!
-//! The adaptive policy evicts the sampled key with the lowest hit [`density`](crate::store::density) per byte.
+//! Each [`policy`] has a file of its own.
 //!
 //! Source: Redis documentation, "Key eviction", for the policies of that name; for S3-FIFO see
 //! [`standing`](crate::store::standing).
 
 mod chart;
+mod policy;
 mod sample;
 
 pub use chart::Chart;
-use sample::{Candidate, EXPIRED};
+use sample::Candidate;
 
 use crate::base::notice::Classes;
 use crate::engine::Engine;
@@ -30,7 +27,6 @@ use crate::execute::settle;
 use crate::store::account::Event;
 use crate::store::context::Context;
 use crate::store::slot::Place;
-use crate::store::standing::{Queues, Standing};
 
 /// How many keys that were used go on before one goes that was used too.
 const CHANCES_MAX: usize = 32;
@@ -98,17 +94,9 @@ pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &
             engine.hash().compression.note_eviction(chart.db, false);
             return if chart.is_waiting() { Evicted::Later } else { Evicted::Nothing };
         };
-        if let Some(queues) = engine.adaptive(eviction, chart) {
-            queues.advance(chart.keys());
-            queues.model().remember(candidate.hash, Standing::of(candidate.stamp).frequency(), cx.rng);
-        } else if eviction.first == First::Unpromising && candidate.staleness != EXPIRED {
-            let standing = Standing::of(candidate.stamp);
-            if standing.uses > 0 && chances > 0 {
-                chances -= 1;
-                engine.let_go_on(&candidate, &key, standing);
-                continue;
-            }
-            engine.hash().queues(candidate.place.db).leave(standing, candidate.hash, chart.keys());
+        if !eviction.first.confirm(engine, chart, (&candidate, &key), chances > 0, cx.rng) {
+            chances -= 1;
+            continue;
         }
         engine.evict_key(cx, candidate.place, &key);
         engine.hash().compression.note_eviction(Some(candidate.place.db), true);
@@ -117,18 +105,6 @@ pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &
 }
 
 impl Engine {
-    /// The state of the adaptive policy, if that is in use.
-    fn adaptive(&self, eviction: Eviction, chart: &Chart) -> Option<&Queues> {
-        let db = chart.db.unwrap_or(0);
-        (eviction.first == First::LeastDense).then(|| self.hash().queues(db))
-    }
-
-    /// Puts a key that was used behind the others in the main queue.
-    fn let_go_on(&self, candidate: &Candidate, key: &[u8], standing: Standing) {
-        let stamp = self.hash().queues(candidate.place.db).go_on(standing);
-        self.slot(candidate.place).lock().set_stamp(self.hash(), key, stamp);
-    }
-
     /// Removes a key, if it is still there and served here.
     fn evict_key(&self, cx: &mut Context<'_>, place: Place, key: &[u8]) {
         let guard = self.slot(place).lock();
@@ -316,6 +292,86 @@ mod tests {
         }
         let large = bench.run("KEYS large:*").matches("large").count();
         assert!(large < 500, "{large} of 2000 keys are large");
+    }
+
+    #[test]
+    fn the_adaptive_policy_keeps_large_collections_in_use_from_its_first_eviction() {
+        let mut bench = Bench::new();
+        bench.engine.track_uses(0, Uses::Density);
+        let mut chart = Chart::default();
+        let members: String = (0..300).map(|n| format!(" {n} player{n}")).collect();
+        for board in 0..30 {
+            bench.run(&format!("ZADD board{board}{members}"));
+        }
+        // The clock ticks every 31 evictions, so a set is up to seven ticks old when it is read.
+        for n in 0..8000 {
+            bench.run(&format!("SET {n} 1"));
+            if n % 7 == 0 {
+                bench.check(&format!("ZCARD board{}", n / 7 % 30), ":300");
+            }
+            if n >= 2000 {
+                evict_with(&mut bench, &mut chart, Among::All, First::LeastDense);
+            }
+        }
+    }
+
+    #[test]
+    fn uses_count_from_the_moment_of_a_change_of_policy() {
+        let mut bench = Bench::new();
+        bench.run("SET a 1");
+        bench.engine.track_uses(0, Uses::Density);
+        bench.check("OBJECT FREQ a", ":1");
+        bench.run("GET a");
+        bench.check("OBJECT FREQ a", ":2");
+    }
+
+    #[test]
+    fn keys_in_use_outlive_the_others_after_every_change_of_policy() {
+        let lfu = Uses::Count(crate::Counting { log_factor: 10, decay_minutes: 1 });
+        let policies = [
+            (Uses::Time, First::LeastRecent),
+            (lfu, First::LeastFrequent),
+            (Uses::Queue, First::Unpromising),
+            (Uses::Density, First::LeastDense),
+        ];
+        let mut failures = Vec::new();
+        for (old, _) in policies {
+            for (new, first) in policies {
+                let mut bench = Bench::new();
+                let mut chart = Chart::default();
+                bench.engine.track_uses(0, old);
+                for n in 0..2000 {
+                    bench.run(&format!("SET {}:{n} 1", if n < 100 { "hot" } else { "old" }));
+                }
+                bench.now += 20_000;
+                for n in 0..300 {
+                    bench.run(&format!("GET hot:{}", n % 100));
+                }
+                bench.engine.track_uses(0, new);
+                let mut replace = |bench: &mut Bench, keys: std::ops::Range<usize>| {
+                    for n in keys {
+                        bench.now += 100;
+                        bench.run(&format!("SET new:{n} 1"));
+                        // Without any hits, the adaptive policy would have no reason to prefer new keys.
+                        for stride in [37, 101, 211] {
+                            bench.run(&format!("GET new:{}", n.saturating_sub(n * stride % 3000)));
+                        }
+                        evict_with(bench, &mut chart, Among::All, first);
+                    }
+                };
+                let count = |bench: &mut Bench, name: &str| bench.run("KEYS *").matches(name).count();
+                replace(&mut bench, 0..600);
+                let hot = count(&mut bench, "hot");
+                replace(&mut bench, 600..8000);
+                let cold = count(&mut bench, "old");
+                if hot < 98 || cold > 1900 / 3 {
+                    failures.push(format!(
+                        "{old:?} to {new:?}: {hot} keys in use and {cold} unused ones are left"
+                    ));
+                }
+            }
+        }
+        assert_eq!(failures, [""; 0]);
     }
 
     #[test]

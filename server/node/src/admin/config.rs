@@ -155,8 +155,7 @@ pub(super) fn apply(node: &Node) {
     node.engine.set_idempotency_window(settings.service.idempotency_window);
     node.engine.tune_modules(settings.service.modules);
     node.update_history_time();
-    node.freeing.defrag.configure(settings.defrag);
-    node.freeing.compression.configure(&node.config);
+    node.freeing.control.configure(&node.config);
     node.freeing.wake();
     node.pubsub.set_classes(settings.notice_classes);
     if let Some(cluster) = &node.cluster {

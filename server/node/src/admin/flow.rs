@@ -58,6 +58,8 @@ pub(crate) enum Deferral {
     Receipts,
     /// The writes of the connection's token, at a replica.
     Position,
+    /// The memory controller's next step.
+    Memory,
     /// An element for a blocking command. The session has the registration.
     Element,
     /// Its own script, which is suspended.
@@ -87,6 +89,7 @@ impl Deferral {
                 | Self::Renamed
                 | Self::Forwarding
                 | Self::Position
+                | Self::Memory
         )
     }
 
@@ -118,6 +121,7 @@ impl Deferral {
             | Self::Renamed
             | Self::Forwarding
             | Self::Position
+            | Self::Memory
             | Self::Script
             | Self::Receipts
             | Self::ClusterExec => false,

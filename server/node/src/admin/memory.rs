@@ -125,7 +125,7 @@ pub(super) fn purge(freeing: &Freeing) -> Flow {
 }
 
 pub(super) async fn purged(freeing: &Freeing, reply: &mut ReplyWriter<'_>) {
-    let is_done = freeing.defrag.purged();
+    let is_done = freeing.control.defrag.purged();
     let done = async {
         while !is_done() {
             sleep(Duration::from_millis(5)).await;
@@ -137,7 +137,9 @@ pub(super) async fn purged(freeing: &Freeing, reply: &mut ReplyWriter<'_>) {
 
 pub(super) fn doctor(reply: &mut ReplyWriter<'_>) {
     let (used, resident) = (memory::used(), memory::resident());
-    reply.verbatim("txt", diagnosis(used, resident, system::total_memory()).as_bytes());
+    // Under `memory-limit`, a full machine is as intended.
+    let total = if memory::plan::process_limit().is_some() { 0 } else { system::total_memory() };
+    reply.verbatim("txt", diagnosis(used, resident, total).as_bytes());
 }
 
 fn diagnosis(used: u64, resident: u64, total: u64) -> &'static str {

@@ -175,7 +175,7 @@ pub(super) fn publish(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let mut attempt = call.session.stamped.active().filter(|_| call.session.executing);
     if call.session.executing {
         let bytes = client.with_annotations(<[u8]>::len) + channel.len() + message.len();
-        if bytes as u64 > BYTES_MAX || 4 * bytes > headroom::available().max(headroom::LARGE) {
+        if bytes as u64 > BYTES_MAX || !headroom::can_buffer(4 * bytes) {
             return reply.error("OOM The messages of this transaction or script need too much memory");
         }
         stamp.epoch = sole_shard(&cluster.topology()).map_or(0, |shard| shard.epoch.0);

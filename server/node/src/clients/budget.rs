@@ -1,7 +1,7 @@
 //! The memory held for clients, and the limits for which a client is disconnected.
 //!
 //! Query buffers, replies, transactions and pushed messages are exempt from `maxmemory`, so they never evict keys.
-//! `maxmemory-clients` bounds their sum instead, by disconnecting the largest clients.
+//! `maxmemory-clients` bounds their sum instead, by disconnecting the largest clients. So does their share of `memory-limit`.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -12,7 +12,7 @@ use nuthatch_proto::resp::Args;
 use parking_lot::Mutex;
 
 use super::Client;
-use crate::sys::memory::{self, Exempt};
+use crate::sys::memory::{self, Exempt, plan};
 
 /// Usage is published in steps of this size, so that small requests write to no shared counter.
 const STEP: usize = 1024;
@@ -73,8 +73,18 @@ impl Budget {
 
     #[inline]
     pub(super) fn may_be_exceeded(&self) -> bool {
-        let limit = self.limit.load(Relaxed);
-        limit != 0 && self.used.load(Relaxed).saturating_sub(self.unevictable.load(Relaxed)) > limit
+        let used = self.used.load(Relaxed).saturating_sub(self.unevictable.load(Relaxed));
+        used > 0 && used > self.limit().0
+    }
+
+    /// The lower of the two limits, and which that is.
+    #[inline]
+    fn limit(&self) -> (usize, Limit) {
+        let share = usize::try_from(plan::buffer_limit()).unwrap_or(usize::MAX);
+        match self.limit.load(Relaxed) {
+            configured if configured != 0 && configured <= share => (configured, Limit::ClientMemory),
+            _ => (share, Limit::ProcessMemory),
+        }
     }
 
     /// Forgets the result of the last scan.
@@ -98,12 +108,12 @@ impl Budget {
         }
         self.unevictable.store(unevictable, Relaxed);
         candidates.sort_unstable_by_key(|&(bytes, _)| Reverse(bytes));
-        let limit = self.limit.load(Relaxed);
+        let (limit, cause) = self.limit();
         for (bytes, client) in candidates {
-            if limit == 0 || used <= limit {
+            if used <= limit {
                 break;
             }
-            client.disconnect(Limit::ClientMemory);
+            client.disconnect(cause);
             used -= bytes;
         }
     }

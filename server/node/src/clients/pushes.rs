@@ -77,14 +77,22 @@ pub(crate) enum Take {
 
 /// Bytes in the order in which they came.
 #[derive(Debug, Default)]
-struct Chain {
+pub(crate) struct Chain {
     closed: VecDeque<Vec<u8>>,
     open: Vec<u8>,
     len: usize,
 }
 
 impl Chain {
-    fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn into_chunks(self) -> impl Iterator<Item = Vec<u8>> {
+        self.closed.into_iter().chain([self.open]).filter(|chunk| !chunk.is_empty())
+    }
+
+    pub(crate) fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let before = self.open.len();
         write(&mut self.open);
         self.len += self.open.len() - before;

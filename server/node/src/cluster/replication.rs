@@ -10,6 +10,7 @@
 //! What it is not: the feed, which speaks Redis' protocol with servers that are not ours.
 
 mod applier;
+mod backlog;
 pub(crate) mod driver;
 pub(crate) mod failover;
 pub(crate) mod lease;

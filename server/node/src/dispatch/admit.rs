@@ -32,6 +32,7 @@ use crate::state::Node;
 use crate::state::role::{LOADING, Primary, READ_ONLY};
 use crate::state::session::Session;
 use crate::sys::headroom;
+use crate::sys::memory::plan;
 use crate::telemetry::counters;
 
 /// `Some` if the command has to wait, or the connection ends.
@@ -102,6 +103,11 @@ fn from_client(
         return Err(Refusal::Role(LOADING));
     }
     if has_limits(env, &side.settings) {
+        // A large request has waited before it was read, and a deferral would copy it.
+        if args.bytes() < headroom::LARGE && memory::must_wait(env, session, side, command) {
+            session.last_command = counters::place(spec);
+            return Ok(Some(Flow::Defer(Deferral::Memory)));
+        }
         check_limits(env, session, side, command)?;
     }
     if env.is_open {
@@ -216,7 +222,7 @@ fn refuse_here<T>(
 /// Whether [`check_limits`] has anything to check.
 #[inline]
 pub(super) fn has_limits(env: &Env<'_>, settings: &Settings) -> bool {
-    settings.is_guarded || env.status.unwritable.is_some()
+    settings.is_guarded || env.status.unwritable.is_some() || plan::process_limit().is_some()
 }
 
 /// Checks memory, the disk and the number of replicas. Queueing a command needs memory too.

@@ -10,7 +10,8 @@
 //! With rules per database, a writer first keeps its own database within its limit. A full node then evicts from the database
 //! that is furthest above its reservation. Unused reservations are lent only to databases that evict, which can give them back.
 //!
-//! Nothing is evicted or refused while [compression](crate::sys::compression) can free memory.
+//! Nothing is evicted or refused while [compression](crate::sys::compression) can free memory. A writer that outruns it, or finds
+//! the process near `memory-limit`, [waits](must_wait) first.
 //!
 //! Not here: which keys go ([`nuthatch_engine::Eviction`]), and what is used ([`memory`]).
 
@@ -28,7 +29,9 @@ use super::refusal::Full;
 use super::thread::{EngineSide, Thread};
 use crate::state::Node;
 use crate::state::session::Session;
-use crate::sys::memory;
+use crate::sys::memory::controller::Admission;
+use crate::sys::memory::plan;
+use crate::sys::{compression, memory};
 
 /// For how many milliseconds a database that had nothing to evict is tried last. Finding that out can lock every slot.
 const RETRY_AFTER: u64 = 100;
@@ -58,50 +61,54 @@ pub(super) fn make_room(
 ) -> Result<(), Full> {
     memory::release_working();
     let engine = &env.thread.node.engine;
+    if !side.sees_expired && plan::is_exhausted() {
+        return Err(Full::Process);
+    }
     if side.is_above_limit(engine, db) || memory::is_eviction_due(&side.settings) {
         if !may_evict(env, session) {
             return check_room(&env.thread.node, side, db);
         }
-        let node = &env.thread.node;
-        if side.is_above_limit(engine, db) && !defers_to_compression(node, side, Some(db), args) {
+        if side.is_above_limit(engine, db) && !can_compress(engine, Some(db), args) {
             side.trim_database(env.thread, env.now, db, share(args))?;
         }
         if memory::is_eviction_due(&side.settings)
-            && !defers_to_compression(node, side, None, args)
+            && !can_compress(engine, None, args)
             && !side.trim_node(env.thread, env.now, share(args))
-            && memory::is_over_limit(&side.settings)
+            && memory::is_full(&side.settings)
             && !side.is_within_reservation(engine, db)
         {
-            return Err(Full::Node);
+            return Err(side.node_limit());
         }
     }
-    if side.takes_reserved(engine, db) && !defers_to_compression(&env.thread.node, side, None, args) {
+    if side.takes_reserved(engine, db) && !can_compress(engine, None, args) {
         return Err(Full::Reserved);
     }
     Ok(())
 }
 
 /// Whether a write may exceed the limit of a database or the node, because compression is about to free memory.
-fn defers_to_compression(node: &Node, side: &EngineSide, db: Option<usize>, args: Args<'_>) -> bool {
-    if !node.engine.compresses() {
+fn can_compress(engine: &Engine, db: Option<usize>, args: Args<'_>) -> bool {
+    if !engine.compresses() {
         return false;
     }
     let restores =
         args.get(0).and_then(|name| name.get(..7)).is_some_and(|name| name.eq_ignore_ascii_case(b"RESTORE"));
-    let demand = if restores { Demand::Load } else { node.freeing.compression.write_demand() };
-    let is_pending = || {
-        let is_pending = node.engine.can_compress(db, demand);
-        if is_pending {
-            node.freeing.wake();
-        }
-        is_pending
-    };
-    let defers = is_pending();
-    if defers && (restores || demand == Demand::Write) {
-        let limit = db.map_or(side.settings.maxmemory, |db| side.memory_rules.databases[db].limit);
-        node.freeing.compression.throttle(limit, is_pending);
+    engine.can_compress(db, if restores { Demand::Load } else { compression::write_demand() })
+}
+
+/// Whether a write to a database must wait for the memory controller before it [makes room](make_room).
+#[inline]
+pub(super) fn must_wait(engine: &Engine, side: &EngineSide, db: usize, args: Args<'_>) -> bool {
+    if plan::admit(true) == Admission::Wait {
+        return true;
     }
-    defers
+    if !engine.compresses() {
+        return false;
+    }
+    let is_node_short = memory::is_over_limit(&side.settings) || side.takes_reserved(engine, db);
+    let is_compressing = is_node_short && can_compress(engine, None, args)
+        || side.is_above_limit(engine, db) && can_compress(engine, Some(db), args);
+    is_compressing && plan::controller().data.admit(memory::counted()) == Admission::Wait
 }
 
 /// What a replica has is its primary's to decide; and nothing else may change beside a script or within a transaction.
@@ -118,7 +125,7 @@ fn may_evict(env: &Env<'_>, session: &Session) -> bool {
 /// Whether there is room in a database, or eviction can make it later.
 pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<(), Full> {
     let engine = &node.engine;
-    let can_compress = |db| engine.can_compress(db, node.freeing.compression.write_demand());
+    let can_compress = |db| engine.compresses() && engine.can_compress(db, compression::write_demand());
     let may_grow = match side.memory_rules.databases.get(db) {
         None => side.memory_rules.policy(None).is_some(),
         Some(_) if side.sees_expired || engine.is_passive() || engine.is_frozen() => return Ok(()),
@@ -134,8 +141,8 @@ pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<()
                 || memory::borrowers(&side.memory_rules, engine).next().is_some()
         }
     };
-    if !may_grow && memory::is_over_limit(&side.settings) && !can_compress(None) {
-        return Err(Full::Node);
+    if !may_grow && memory::is_full(&side.settings) && !can_compress(None) {
+        return Err(side.node_limit());
     }
     if side.takes_reserved(engine, db) && !can_compress(None) { Err(Full::Reserved) } else { Ok(()) }
 }
@@ -186,6 +193,15 @@ impl EngineSide {
         !self.memory_rules.databases.is_empty()
     }
 
+    /// The lower of the node's two limits.
+    fn node_limit(&self) -> Full {
+        if memory::limit(self.settings.maxmemory) == self.settings.maxmemory {
+            Full::Node
+        } else {
+            Full::Process
+        }
+    }
+
     #[inline]
     fn is_above_limit(&self, engine: &Engine, db: usize) -> bool {
         let limit = self.memory_rules.databases.get(db).map_or(0, |rules| rules.limit);
@@ -206,7 +222,7 @@ impl EngineSide {
         let maxmemory = self.settings.maxmemory;
         rules.reserved > 0
             && !self.sees_expired
-            && memory::counted() > maxmemory.saturating_sub(rules.reserved)
+            && memory::counted() > memory::limit(maxmemory).saturating_sub(rules.reserved)
             && memory::unreserved_usage(rules, maxmemory, engine, db)
                 .is_some_and(|(used, limit)| used > limit)
     }

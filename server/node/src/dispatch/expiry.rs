@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use nuthatch_engine::internal::Demand;
 use nuthatch_proto::ids::Timestamp;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::thread::{EngineSide, Thread};
 use crate::state::Node;
 use crate::sys::activity::IDLE_PERIOD;
+use crate::sys::memory::plan;
 use crate::sys::{allocator, clock, memory};
 use crate::telemetry::events::{Event, Sample};
 use crate::telemetry::totals::Total;
@@ -58,6 +59,16 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
             thread.node.freeing.wake();
         }
     }
+}
+
+/// Evicts what is due, and then waits for the memory controller's next step.
+pub(crate) async fn wait_for_memory(thread: &Thread) {
+    while evict_some(thread) {
+        tokio::task::yield_now().await;
+    }
+    allocator::collect();
+    // A step that trains a dictionary takes long, and deletions may free the memory meanwhile.
+    let _ = timeout(EXPIRE_EVERY, plan::next_step()).await;
 }
 
 /// Whether nothing is due before the next request, or the end of an idle period.
@@ -145,6 +156,9 @@ fn evict_some(thread: &Thread) -> bool {
     let is_due = || is_over() || over_limit.clone().next().is_some();
     if !settings.service.evicts || !is_due() || thread.node.role.is_replica() {
         memory::note_exhausted(false);
+        return false;
+    }
+    if !plan::may_evict() {
         return false;
     }
     let removed = between_commands(thread, |side| {

@@ -17,6 +17,8 @@ pub(super) enum Refusal {
     Denied(String),
     #[error("OOM command not allowed when used memory > 'maxmemory'.")]
     MaxMemory,
+    #[error("OOM command not allowed when the process is near its 'memory-limit'.")]
+    MemoryLimit,
     #[error("OOM command not allowed when used memory of database {0} > 'database-maxmemory'.")]
     DatabaseMemory(usize),
     #[error(
@@ -113,6 +115,7 @@ impl From<Refusal> for Vec<u8> {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Full {
     Node,
+    Process,
     Database(usize),
     Reserved,
 }
@@ -121,6 +124,7 @@ impl From<Full> for Refusal {
     fn from(full: Full) -> Self {
         match full {
             Full::Node => Self::MaxMemory,
+            Full::Process => Self::MemoryLimit,
             Full::Database(db) => Self::DatabaseMemory(db),
             Full::Reserved => Self::ReservedMemory,
         }

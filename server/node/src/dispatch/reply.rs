@@ -1,16 +1,18 @@
 //! Replies that cannot be sent as they are: those that are too large, and invitations to retry what has already written.
 
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler};
 use nuthatch_proto::resp::{Attachments, Mark, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
+use super::command::Command;
 use super::env::Env;
 use super::ledger::ELSEWHERE;
 use super::thread::{EngineSide, REPLIES_MAX};
-use crate::admin::Flow;
+use crate::admin::{Deferral, Flow};
 use crate::clients::{Limit, pushes};
 use crate::state::Node;
 use crate::state::session::Session;
-use crate::sys::memory;
+use crate::sys::{headroom, memory};
 use crate::telemetry::slot_usage::Cost;
 
 /// A writer for one reply of at most `most` bytes.
@@ -39,16 +41,31 @@ pub(super) fn complete(
     env: &Env<'_>,
     session: &Session,
     side: &mut EngineSide,
-    slot: Slot,
+    command: Command<'_>,
     flow: Flow,
     begin: Mark,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
+    if headroom::take_pending() && flow == Flow::Done && can_run_again(session, command.spec, reply, begin) {
+        reply.rewind(begin);
+        return Flow::Defer(Deferral::Memory);
+    }
     let flow = if reply.is_cut() { refuse_reply(env, session, reply, begin, flow) } else { flow };
     if reply.has_attachments() {
-        keep_attachments(&env.thread.node, side, slot, reply.take_attachments());
+        keep_attachments(&env.thread.node, side, command.slot, reply.take_attachments());
     }
     flow
+}
+
+/// Whether a command lacked the memory that the node is now freeing, and has changed nothing.
+#[cold]
+fn can_run_again(session: &Session, spec: &CommandSpec, reply: &ReplyWriter<'_>, begin: Mark) -> bool {
+    let has_failed = if reply.is_cut() {
+        spec.flags.contains(Flags::READONLY)
+    } else {
+        reply.since(begin).starts_with(b"-OOM")
+    };
+    has_failed && matches!(spec.handler, Handler::Data(_)) && session.may_wait_for_memory()
 }
 
 /// Drops a reply that was cut. A client that is over a configured limit is disconnected; any other gets an error.

@@ -21,7 +21,7 @@ use super::command::{Command, Origin};
 use super::refusal::Refusal;
 use super::thread::Thread;
 use super::{admit, authorize, execute, reply, route, track};
-use crate::admin::{Flow, audit};
+use crate::admin::{Deferral, Flow, audit};
 use crate::clients::monitors::Sender;
 use crate::sys::clock;
 
@@ -45,7 +45,7 @@ pub(super) fn run(
     {
         return Ok(flow);
     }
-    let Command { spec, args, slot } = command;
+    let Command { spec, args, .. } = command;
     let begin = reply.mark();
     let nested = origin.is_nested().then(|| Nested::at(batch.env.thread, clock::since_epoch()));
     let is_tracked = batch.session.tracker.is_some();
@@ -60,7 +60,7 @@ pub(super) fn run(
     if let Some(nested) = nested {
         nested.end(batch, command, origin.sender(), flow, reply.since(begin));
     } else {
-        flow = reply::complete(&batch.env, batch.session, batch.engine, slot, flow, begin, reply);
+        flow = reply::complete(&batch.env, batch.session, batch.engine, command, flow, begin, reply);
         batch.account().finish(command, flow, reply.since(begin));
     }
     Ok(flow)
@@ -74,17 +74,19 @@ pub(super) fn run_fast(
     data: DataCommand,
     replies: &mut Vec<u8>,
 ) -> Flow {
-    if admit::has_limits(&batch.env, &batch.engine.settings)
-        && let Err(refusal) = admit::check_limits(&batch.env, batch.session, batch.engine, command)
-    {
-        return batch.refuse(refusal, Some(command.spec), replies);
+    if admit::has_limits(&batch.env, &batch.engine.settings) {
+        if admit::memory::must_wait(&batch.env, batch.session, batch.engine, command) {
+            return Flow::Defer(Deferral::Memory);
+        }
+        if let Err(refusal) = admit::check_limits(&batch.env, batch.session, batch.engine, command) {
+            return batch.refuse(refusal, Some(command.spec), replies);
+        }
     }
     let mut reply = reply::bounded(replies, batch.session.protocol(), batch.env.replies_max)
         .attaching(batch.may_attach());
     let begin = reply.mark();
     let flow = execute::data(batch, command, data, &mut reply);
-    let flow =
-        reply::complete(&batch.env, batch.session, batch.engine, command.slot, flow, begin, &mut reply);
+    let flow = reply::complete(&batch.env, batch.session, batch.engine, command, flow, begin, &mut reply);
     batch.account().finish(command, flow, reply.since(begin));
     flow
 }

@@ -113,9 +113,10 @@ impl Runner {
 
     pub(super) fn limit_heap(&mut self, settings: &Settings) {
         // The interpreter aborts if the allocator fails. Its buffers and the reply each need as much again as the heap.
-        let affordable = headroom::available().saturating_add(self.vm.memory()) / 3;
+        let available = headroom::available().saturating_add(self.vm.memory());
+        let least = HEAP_MIN.min(available / 3 * 2).max(HEAP_MIN / 4);
         // In steps, so that it seldom changes.
-        self.vm.set_limit(settings.lua_memory_limit.min((affordable & !((1 << 20) - 1)).max(HEAP_MIN)));
+        self.vm.set_limit(settings.lua_memory_limit.min((available / 3).max(least) & !((1 << 20) - 1)));
     }
 
     #[cold]

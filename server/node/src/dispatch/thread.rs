@@ -163,6 +163,7 @@ impl EngineSide {
             .context(now, &thread.tap, &mut self.stats, &mut self.rng)
             .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
         cx.can_allocate = match thread.node.effects.disk.is_logging() {
+            _ if sees_expired => headroom::can_apply,
             // The engine asks for a result and one copy. The append log makes another.
             true => |bytes| {
                 headroom::can_allocate(bytes.saturating_add(bytes / 8 * 5)) && memory::admit_working(bytes)

@@ -32,7 +32,9 @@ use parking_lot::Mutex;
 
 use self::backlog::{Backlog, Position};
 use self::local_expiry::LocalExpiry;
+use super::log::retention::Retention;
 use crate::clients::Client;
+use crate::clients::pushes::Chain;
 use crate::sys::data_clock::DataClock;
 use crate::sys::{clock, memory};
 
@@ -133,7 +135,7 @@ impl Follower {
 #[derive(Debug)]
 struct Place {
     follower: Arc<Follower>,
-    kept: Option<Vec<u8>>,
+    kept: Option<Chain>,
 }
 
 /// The stream.
@@ -141,6 +143,9 @@ struct Place {
 struct Stream {
     backlog: Backlog,
     followers: Vec<Place>,
+    retention: Retention,
+    /// How many followers there were, including absent ones that the backlog can still serve.
+    expected: usize,
     room: Vec<u8>,
     /// The offset of the last clock correction.
     last_clock_step: Option<u64>,
@@ -165,9 +170,9 @@ impl Stream {
         for Place { follower, kept } in &mut self.followers {
             match kept {
                 None => follower.client.push(bytes),
-                Some(kept) if follower.client.is_killed() => *kept = Vec::new(),
+                Some(kept) if follower.client.is_killed() => *kept = Chain::default(),
                 Some(kept) => {
-                    kept.extend_from_slice(bytes);
+                    kept.append(|chunk| chunk.extend_from_slice(bytes));
                     follower.client.end_if_holds(kept.len());
                 }
             }
@@ -175,9 +180,13 @@ impl Stream {
         self.note_memory();
     }
 
+    /// The bytes that wait for the end of a snapshot.
+    fn unsent(&self) -> usize {
+        self.followers.iter().map(|place| place.kept.as_ref().map_or(0, Chain::len)).sum()
+    }
+
     fn note_memory(&self) {
-        let kept = self.followers.iter().map(|place| place.kept.as_ref().map_or(0, Vec::capacity));
-        memory::note_followers(kept.sum::<usize>() + self.backlog.memory());
+        memory::note_followers(self.backlog.memory(), self.unsent());
     }
 
     fn disconnect(&self) {
@@ -251,7 +260,7 @@ impl Feed {
             }
             // The newcomer has not been told which database is selected. Of a relayed stream its snapshot tells it.
             stream.backlog.selected.take_if(|_| !self.is_relaying());
-            stream.followers.push(Place { follower, kept: Some(Vec::new()) });
+            stream.followers.push(Place { follower, kept: Some(Chain::default()) });
             self.update_rendering(engine, &stream);
         }
         stream.backlog.share()
@@ -261,8 +270,13 @@ impl Feed {
     pub(crate) fn start_streaming(&self, follower: &Follower) {
         let mut stream = self.stream.lock();
         let place = stream.followers.iter_mut().find(|place| place.follower.client.id == follower.client.id);
-        if let Some(kept) = place.and_then(|place| place.kept.take()).filter(|kept| !kept.is_empty()) {
-            follower.client.push(&kept);
+        let Some(kept) = place.and_then(|place| place.kept.take()) else { return };
+        let backlog = stream.backlog.memory();
+        let mut unsent = kept.len() + stream.unsent();
+        for chunk in kept.into_chunks() {
+            follower.client.push(&chunk);
+            unsent -= chunk.len();
+            memory::note_followers(backlog, unsent);
         }
     }
 

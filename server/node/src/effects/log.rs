@@ -18,6 +18,7 @@
 
 pub(crate) mod checkpoints;
 pub(crate) mod lane;
+pub(crate) mod retention;
 pub(super) mod ring;
 pub(crate) mod search;
 
@@ -124,7 +125,14 @@ impl EffectLog {
         self.note(&ring);
     }
 
-    /// How many bytes are kept.
+    /// Gives up the records before that offset, a chunk at a time.
+    pub(crate) fn release_before(&self, offset: ReplicationOffset) {
+        let mut ring = self.ring.lock();
+        ring.release_before(offset.0);
+        self.note(&ring);
+    }
+
+    /// How many bytes are kept at most.
     pub(crate) fn capacity(&self) -> usize {
         self.ring.lock().capacity
     }
@@ -181,6 +189,9 @@ impl EffectLog {
             has_flush |= Record::is_flush(&records[at..at + taken]);
             // A group stays in one chunk, so that this node sends it whole if it is promoted.
             let group = Group::read(&records[at..]).ok().flatten();
+            if group.is_some_and(|group| !group.receipts.is_empty()) {
+                self.has_receipts.store(true, Ordering::Relaxed);
+            }
             let end = added.max(at + group.map_or(taken, Group::encoded_len));
             match &records[std::mem::replace(&mut added, end)..end] {
                 [] => {}

@@ -386,6 +386,9 @@ impl<'a> Connection<'a> {
     /// Runs a command that was held back, or that has to be routed again; it may have to wait once more.
     async fn run_again(&mut self, args: &OwnedArgs) -> Result<Turn, Closed> {
         let turn = self.turn_of_request(args);
+        if !matches!(turn, Turn::Wait(_)) {
+            self.session.memory_wait = None;
+        }
         if !self.may_send() {
             self.hold().await?;
         }

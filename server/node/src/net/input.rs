@@ -118,6 +118,15 @@ impl Input {
         }
     }
 
+    /// The size of the new buffer that the next read needs, if it needs one.
+    pub(super) fn next_buffer(&self) -> Option<usize> {
+        let len = self.bytes.len();
+        match self.large.filter(|&size| self.len() < size && size <= ARRIVED_PART * self.len()) {
+            Some(size) => (self.start > 0 || self.bytes.capacity() != size).then_some(size),
+            None => (self.bytes.capacity() - len < READ_LEN / 4).then_some(2 * len),
+        }
+    }
+
     /// Makes room for a read. The buffer stays in proportion to what has arrived, whatever a request announces.
     ///
     /// The result exempts the growth from `maxmemory` until the caller has charged it. `None`: memory is exhausted.

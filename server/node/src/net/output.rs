@@ -19,6 +19,9 @@ const COPIED_MAX: usize = 64 * 1024;
 /// How many attachments one write is offered.
 const ATTACHMENTS_PER_WRITE: usize = 32;
 
+/// A write is offered no further attachment after so many bytes of them. Offering a compressed value decompresses it.
+const ATTACHED_BYTES_PER_WRITE: usize = 512 * 1024;
+
 /// Bytes that the socket has not taken yet.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
@@ -139,11 +142,16 @@ fn write(
 ) -> io::Result<()> {
     let mut slices = [IoSlice::new(&[]); 2 * ATTACHMENTS_PER_WRITE + 1];
     let (mut count, mut from) = (0, *sent);
+    let mut offered = 0;
     for Attachment { at, bytes } in attached.iter().take(ATTACHMENTS_PER_WRITE) {
+        if offered >= ATTACHED_BYTES_PER_WRITE {
+            break;
+        }
+        offered += bytes.size();
         (slices[count], slices[count + 1]) = (IoSlice::new(&buffer[from..*at]), IoSlice::new(bytes));
         (count, from) = (count + 2, *at);
     }
-    let end = attached.get(ATTACHMENTS_PER_WRITE).map_or(buffer.len(), |next| next.at);
+    let end = attached.get(count / 2).map_or(buffer.len(), |next| next.at);
     slices[count] = IoSlice::new(&buffer[from..end]);
 
     let mut taken = stream.try_write_vectored(&slices[..=count])?;
@@ -151,9 +159,9 @@ fn write(
         && let Some(within) = taken.checked_sub(next.at - *sent)
     {
         *sent = next.at;
-        taken = within.saturating_sub(next.bytes.len());
+        taken = within.saturating_sub(next.bytes.size());
         next.bytes.advance(within);
-        if !next.bytes.is_empty() {
+        if next.bytes.size() > 0 {
             break;
         }
         attached.pop_front();

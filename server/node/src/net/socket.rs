@@ -20,10 +20,13 @@ use super::input::Input;
 use super::output::Output;
 use crate::clients::pubsub::commit::Uncommitted;
 use crate::clients::{Client, Limit};
+use crate::dispatch::expiry::wait_for_memory;
 use crate::dispatch::forward::owner;
+use crate::dispatch::logged_copies;
 use crate::dispatch::thread::Thread;
 use crate::sys::clock;
 use crate::sys::headroom;
+use crate::sys::memory::plan;
 use crate::telemetry::totals::Total;
 use crate::transport::pipe::End;
 use crate::transport::stream::Stream;
@@ -128,6 +131,15 @@ impl<'a> Socket<'a> {
     /// Waits for more bytes of an incomplete request; `false` if there are none but pushes.
     #[cold]
     pub(super) async fn read_more(&mut self) -> Result<bool, Closed> {
+        // The request is also copied into the store and the log, and has no chance to wait for that memory later.
+        if let Some(size) = self.input.next_buffer().filter(|&size| size >= headroom::LARGE / 4) {
+            let began = clock::monotonic();
+            let needed = (2 * size + logged_copies(&self.thread.node) * (size + size / 8)) as u64;
+            while began.elapsed() < plan::DEMAND_TIMEOUT && plan::ask_for_request(needed, needed) {
+                self.check_open()?;
+                Box::pin(wait_for_memory(self.thread)).await;
+            }
+        }
         poll_fn(|cx| {
             self.check_open()?;
             match self.poll_fill(cx)? {
@@ -146,7 +158,7 @@ impl<'a> Socket<'a> {
         self.decoded = decoded;
         self.charge_input();
         // Running the request copies its arguments and their index, and those allocations cannot fail gracefully.
-        if self.input.incomplete() + 3 * decoded > headroom::available().max(headroom::LARGE) {
+        if !headroom::can_buffer(self.input.incomplete() + 3 * decoded) {
             self.client.disconnect(Limit::ProcessMemory);
         }
     }

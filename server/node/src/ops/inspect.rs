@@ -17,7 +17,7 @@ use nuthatch_cluster::topology::{Migration, MigrationId};
 use nuthatch_engine::{DatabaseStats, DatabaseUsage};
 use nuthatch_proto::internal::rpc::{
     DatabaseReport, DatabaseReports, HotKey, InspectRequest, InspectResponse, MigrationReport, NodeReport,
-    ReplicaLag, SlowCommandReport,
+    ReplicaLag, ResidentMemory, SlowCommandReport,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -63,6 +63,13 @@ impl Census {
             leaving: node.cluster.iter().flat_map(outgoing).map(|migration| keys(&migration)).collect(),
         }
     }
+}
+
+fn resident_memory() -> ResidentMemory {
+    let memory::Parts { data, backlog, buffers, reclaimable, overhead } =
+        memory::Parts::of(memory::used(), memory::resident());
+    let limit = memory::plan::process_limit().unwrap_or(0);
+    ResidentMemory { limit, data, backlog, buffers, reclaimable, overhead }
 }
 
 /// The migrations that this node is sending.
@@ -139,6 +146,7 @@ impl Inspector {
             memory: memory::used(),
             max_memory: node.config.settings().maxmemory,
             compression_saved: node.engine.compression_stats().saved_bytes(),
+            resident: Some(resident_memory()),
             failovers: self.failovers.recent(),
             ..NodeReport::default()
         };

@@ -30,6 +30,7 @@ use crate::ops::libraries::{self, EditError};
 use crate::state::Node;
 use crate::state::role::Phase;
 use crate::state::session::Session;
+use crate::sys::memory::plan;
 use crate::sys::{clock, headroom};
 use crate::transport::outgoing;
 
@@ -132,8 +133,7 @@ impl Open {
         let is_buffered = effects.feed.is_relaying() && (db.is_none() || self.len > 0);
         let needed = self.bytes.len() + bytes.len();
         let _reserved = headroom::scope();
-        if is_inline || (is_buffered && needed > self.bytes.capacity() && !headroom::can_allocate(2 * needed))
-        {
+        if is_inline || (is_buffered && needed > self.bytes.capacity() && !headroom::can_apply(2 * needed)) {
             effects.feed.stop_relaying();
         } else if is_buffered {
             self.bytes.extend_from_slice(bytes);
@@ -171,6 +171,7 @@ impl Reading<'_, '_, '_> {
             if self.session.client.is_killed() {
                 return Err(Broken::Killed.into());
             }
+            plan::pause_applying();
             self.apply(&mut pulse)?;
             let patience = self.patience();
             match pulse.beat(clock::monotonic(), patience) {

@@ -11,8 +11,10 @@
 //!
 //! The primary hears of us each second meanwhile, or it would take us for gone while we are at work.
 
+use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, BufReader, Read};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -162,7 +164,7 @@ impl<R: Read> Read for WithinMemory<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let is_due = self.unchecked >= READ_LEN;
         self.unchecked %= READ_LEN;
-        if is_due && headroom::is_exhausted(0) {
+        if is_due && headroom::is_system_exhausted(0) {
             return Err(io::Error::other(
                 "it does not fit in memory beside the old data; set repl-diskless-load disabled",
             ));
@@ -252,13 +254,13 @@ fn swap(
 ) -> Result<Loaded, Failed> {
     let node = &*thread.node;
     node.role.is_loading_aside.store(true, Ordering::Relaxed);
-    let received = node.engine.load_aside(|aside| {
-        aside.tune(node.config.settings().tuning);
-        node.config.memory_rules().apply_to(aside);
-        load(aside)
-    });
+    let Ok((aside, ())) = node.engine.load_aside(|_| Ok::<_, Infallible>(()));
+    let aside = Arc::new(aside);
+    aside.tune(node.config.settings().tuning);
+    node.config.memory_rules().apply_to(&aside);
+    let received = node.freeing.control.compression.while_loading(&aside, || load(&aside));
     node.role.is_loading_aside.store(false, Ordering::Relaxed);
-    let (aside, loaded) = received?;
+    let loaded = received?;
     let _none = node.snapshots.lock();
     node.engine.stand_still(|| {
         node.effects.disk.begin_resync();

@@ -68,8 +68,10 @@ pub(crate) async fn watch(node: &Arc<Node>) {
         } else {
             Total::CurrentOverLimit.clear();
         }
-        node.freeing.compression.set_loading(is_loading(node));
+        node.freeing.control.set_loading(is_loading(node));
+        node.freeing.control.set_paused(node.pause.is_on(now));
         node.update_history_time();
+        node.effects.feed.resize_backlog(node.config.settings().replication.backlog);
         node.effects.feed.note_memory();
         if let Some(cluster) = &node.cluster {
             cluster.replication().set_serves_clients(node.telemetry.rates().ops_per_sec >= FEW_PER_SECOND);

@@ -6,6 +6,7 @@
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
+use std::time::Instant;
 
 use nuthatch_acl::internal::check_in;
 use nuthatch_acl::{DEFAULT_USER, Violation};
@@ -23,6 +24,7 @@ use crate::clients::pubsub::{Kind, Stamp};
 use crate::clients::tracking::{Tracker, Tracking};
 use crate::clients::users::{Credential, Login, LoginError, Users};
 use crate::clients::{Client, NO_COMMAND, TransactionState, registration_cost};
+use crate::sys::memory::plan;
 
 /// Whether commands are replied to (`CLIENT REPLY`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +112,8 @@ pub(crate) struct Session {
     pub(crate) blocked: Option<Box<Blocked>>,
     /// Present if the next command has waited before.
     pub(crate) resumption: Option<Box<Resumption>>,
+    /// Since when the next command has waited for memory.
+    pub(crate) memory_wait: Option<Instant>,
     /// For a forwarded client's next PUBLISH.
     pub(crate) next_stamp: Option<Box<Stamp>>,
     pub(crate) stamped: Stamped,
@@ -187,6 +191,7 @@ impl Session {
             watching: None,
             blocked: None,
             resumption: None,
+            memory_wait: None,
             next_stamp: None,
             stamped: Stamped::default(),
             proxy: None,
@@ -372,6 +377,11 @@ impl Session {
     /// How many bytes the commands that wait for EXEC hold.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| queue.bytes())
+    }
+
+    /// False once the next command has waited too long for a large amount of memory.
+    pub(crate) fn may_wait_for_memory(&self) -> bool {
+        self.memory_wait.is_none_or(|since| since.elapsed() < plan::DEMAND_TIMEOUT)
     }
 
     /// How many bytes the watched keys take.

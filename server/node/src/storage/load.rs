@@ -28,6 +28,7 @@ use crate::effects::Effects;
 use crate::effects::disk::ownership::{loads_log, owner};
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
 use crate::sys::clock;
+use crate::sys::memory::plan;
 
 /// One thread reads the file, and cannot keep more than about this many busy.
 const THREADS_MAX: usize = 16;
@@ -139,7 +140,9 @@ fn load_log(
     let loader = &on_stored_clock(loader, effects, Loader::log_clock(&path).map_err(CannotLoad::log)?);
     let backlog =
         if in_cluster { usize::try_from(settings.replication.backlog).unwrap_or(usize::MAX) } else { 0 };
-    effects.log.set_capacity(backlog);
+    let size = plan::backlog_size(backlog);
+    // Under `memory-limit`, the data that is being loaded may need the rest.
+    effects.log.set_capacity(if plan::process_limit().is_some() { size.history } else { size.most });
     let checkpoints = Loader::log_field(&path, CHECKPOINTS_FIELD).map_err(CannotLoad::log)?;
     effects.log.load_checkpoints(checkpoints).map_err(|error| CannotLoad::dump(&path, error))?;
     // A refilled backlog lets replicas resume by partial resync.

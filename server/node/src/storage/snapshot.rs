@@ -24,7 +24,11 @@ use super::pipe::Pipe;
 use super::stream_position;
 use crate::effects::feed::backlog;
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
+use crate::sys::memory::plan;
 use crate::sys::{clock, headroom};
+
+/// About what a snapshot's thread, buffers and pipe take.
+const WORKING_MEMORY: u64 = 8 << 20;
 
 /// Files are synced in steps of about this size: one huge sync at the end would stall those of the append log.
 const SYNC_STEP: u64 = 32 << 20;
@@ -73,6 +77,8 @@ struct Sink<W> {
     /// The writer, or its first error.
     writer: Mutex<io::Result<SnapshotWriter<W>>>,
     contents: Arc<Contents>,
+    /// A large value was admitted for which keys have yet to be evicted.
+    lacks_memory: AtomicBool,
 }
 
 impl<W: Write> Sink<W> {
@@ -92,12 +98,22 @@ impl<W: Write + Send> SnapshotSink for Sink<W> {
     fn admit(&self, bytes: usize) -> bool {
         // Any thread may get here, and not all of them end their reservations.
         let _scope = headroom::scope();
-        let fits = headroom::can_allocate(bytes);
+        let mut fits = headroom::can_allocate(bytes);
+        if !fits && bytes <= headroom::available_in_system() && plan::ask_for_snapshot(bytes as u64) {
+            // The value is encoded in slices, and the next one waits.
+            self.lacks_memory.store(true, Ordering::Relaxed);
+            fits = true;
+        }
         if !fits {
             let reason = format!("a large value needs {bytes} bytes of free memory to be saved");
             *self.writer.lock() = Err(io::Error::new(io::ErrorKind::OutOfMemory, reason));
         }
         fits
+    }
+
+    /// What waits is copied once more on its way to a replica, and that must fit above the gate.
+    fn backlog_max(&self) -> usize {
+        plan::process_limit().and_then(|limit| usize::try_from(limit / 256).ok()).unwrap_or(usize::MAX)
     }
 
     fn time_shift(&self) -> TimeShift {
@@ -215,6 +231,10 @@ impl Snapshots {
         mut pace: impl FnMut(Slot, &Contents) -> io::Result<()>,
     ) -> io::Result<SnapshotWriter<W>> {
         let _one = self.running.lock();
+        // After the other threads have stopped, none would evict.
+        if !self.has_stopped.load(Ordering::Relaxed) && plan::ask_for_snapshot(WORKING_MEMORY) {
+            plan::wait_for_demand();
+        }
         let (mut sink, mut databases) = (None, Vec::new());
         self.engine.stand_still(|| {
             self.is_copied.store(false, Ordering::Relaxed);
@@ -225,7 +245,12 @@ impl Snapshots {
                 self.progress.lock().keys = outline.keys();
                 databases.extend(outline.databases.iter().map(|size| size.db));
                 let writer = Mutex::new(begin(file, outline, &contents));
-                sink.insert(Arc::new(Sink { writer, contents: Arc::clone(&contents) })).clone()
+                sink.insert(Arc::new(Sink {
+                    writer,
+                    contents: Arc::clone(&contents),
+                    lacks_memory: AtomicBool::new(false),
+                }))
+                .clone()
             });
             if contents.history_time.is_some() {
                 self.engine.include_history(contents.clock.data);
@@ -238,6 +263,9 @@ impl Snapshots {
         let copied = Slot::all().take_while(|_| sink.writer.lock().is_ok()).try_for_each(|slot| {
             self.engine.copy_slot_paced(slot, || {
                 yield_core(&mut yield_at);
+                if sink.lacks_memory.swap(false, Ordering::Relaxed) {
+                    plan::wait_for_demand();
+                }
                 self.still_wanted().and_then(|()| pace(slot, &sink.contents))
             })?;
             let keys: usize = databases.iter().map(|&db| self.engine.count_keys_in_slot(db, slot)).sum();

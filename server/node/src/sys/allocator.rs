@@ -16,11 +16,13 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ffi::{c_int, c_long};
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicIsize, AtomicUsize};
+use std::ops::RangeInclusive;
+use std::ptr;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicIsize, AtomicPtr, AtomicUsize};
 
 use libmimalloc_sys::{
-    mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc_aligned,
+    mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
 };
 
 unsafe extern "C" {
@@ -45,12 +47,21 @@ const PLAIN_ALIGN: usize = 8;
 /// From how many bytes on, more or fewer, a thread tells.
 const TELL_FROM: usize = 64 * 1024;
 
+/// The sizes whose page mimalloc frees together with its last block.
+const LARGE_BLOCKS: RangeInclusive<usize> = 64 * 1024..=512 * 1024;
+
+/// The last such block that was freed, for each doubling of the size. It keeps its page, so a loop that needs a temporary buffer
+/// takes no page faults under [`Purging::AtOnce`].
+static HELD_BACK: [AtomicPtr<u8>; 4] = [const { AtomicPtr::new(ptr::null_mut()) }; 4];
+
 /// What the threads have told.
 static TOLD: AtomicIsize = AtomicIsize::new(0);
 
 thread_local! {
     /// What this thread has not told.
     static UNTOLD: Cell<isize> = const { Cell::new(0) };
+    /// What this thread has allocated since [`take_turnover`], whether it has freed it or not.
+    static TURNOVER: Cell<usize> = const { Cell::new(0) };
     /// The last of the [`COLLECTIONS`] that this thread has made.
     static COLLECTED: Cell<usize> = const { Cell::new(0) };
 }
@@ -121,6 +132,23 @@ pub(crate) fn allocated() -> u64 {
     u64::try_from(TOLD.load(Relaxed)).unwrap_or(0)
 }
 
+/// Whether this is the process's global allocator.
+pub(super) fn is_installed() -> bool {
+    let before = TURNOVER.get();
+    drop(std::hint::black_box(Box::new(0_u8)));
+    TURNOVER.get() != before
+}
+
+/// Whether this thread has allocated so many bytes since this last returned true. The process cannot have grown by more for it.
+#[inline]
+pub(super) fn take_turnover(bytes: usize) -> bool {
+    let is_reached = TURNOVER.get() >= bytes;
+    if is_reached {
+        TURNOVER.set(0);
+    }
+    is_reached
+}
+
 /// What this thread has allocated beyond [`allocated`].
 pub(super) fn unpublished() -> u64 {
     u64::try_from(UNTOLD.get()).unwrap_or(0)
@@ -139,19 +167,45 @@ pub(crate) fn can_provide(bytes: usize) -> bool {
 /// Gives memory that is free back to the kernel, at once and on this thread; does nothing if the process uses another
 /// allocator.
 pub(crate) fn give_back() {
+    for held in &HELD_BACK {
+        // SAFETY: the block was freed by its owner, and the swap gives it to this thread alone. Null is ignored.
+        unsafe { mi_free(held.swap(ptr::null_mut(), AcqRel).cast()) }
+    }
     // SAFETY: it is declared as mimalloc's header has it, may be called at any time, and touches nothing that is allocated.
     unsafe { mi_collect(true) }
 }
 
-/// From now on free memory stays with the process until somebody calls [`give_back`].
-///
-/// By itself mimalloc has that done by whoever happens to need it next. For half a gigabyte that is 25 ms in the middle of a
-/// command, and in a node without clients it is never.
-pub(crate) fn give_back_only_when_told() {
+/// Frees a large buffer, and returns its pages to the system. mimalloc would keep them while any block in the same 4 MiB is in use.
+pub(crate) fn free_and_discard(mut buffer: Vec<u8>) {
+    let page = rustix::param::page_size();
+    let skipped = buffer.as_ptr().align_offset(page);
+    let len = buffer.capacity().saturating_sub(skipped) / page * page;
+    if len > 0 {
+        // SAFETY: the pages lie within the buffer, whose content is not read again. If the advice fails, they stay resident.
+        unsafe { libc::madvise(buffer.as_mut_ptr().add(skipped).cast(), len, libc::MADV_DONTNEED) };
+    }
+}
+
+/// When free memory returns to the system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purging {
+    /// At [`give_back`]. By itself mimalloc has that done by the thread that happens to need memory next. For half a gigabyte that
+    /// is 25 ms in the middle of a command, and in a node without clients it is never.
+    OnRequest,
+    /// As it is freed, which costs page faults. Otherwise mimalloc lays new pages of up to 4 MiB over resident memory, which then
+    /// stays resident for the sake of a single block.
+    AtOnce,
+}
+
+pub(crate) fn set_purging(purging: Purging) {
     // Not "never": that is -1, and would keep `give_back` from working as well.
     const HOUR: c_long = 3_600_000;
+    if purging == Purging::AtOnce {
+        // Afterwards mimalloc no longer looks for what it has put off.
+        give_back();
+    }
     // SAFETY: it is declared as mimalloc's header has it, and stores a number; both its old value and this one are valid to who reads it.
-    unsafe { mi_option_set_default(PURGE_DELAY, HOUR) }
+    unsafe { mi_option_set_default(PURGE_DELAY, if purging == Purging::AtOnce { 0 } else { HOUR }) }
 }
 
 /// Has threads share the pages in which they free blocks, beyond some for their own use.
@@ -159,7 +213,7 @@ pub(crate) fn give_back_only_when_told() {
 /// By default a thread that deletes keys keeps all the pages. Then no other thread, and so no defragmentation, can fill their
 /// holes.
 pub(crate) fn share_sparse_pages() {
-    // SAFETY: as in `give_back_only_when_told`.
+    // SAFETY: as in `set_purging`.
     unsafe { mi_option_set_default(PAGE_MAX_RECLAIM, 64) }
 }
 
@@ -173,14 +227,21 @@ pub(crate) fn ask_threads_to_collect() {
 pub(crate) fn collect() {
     let asked = COLLECTIONS.load(Relaxed);
     if COLLECTED.replace(asked) != asked {
+        super::slabs::flush_cache();
         // SAFETY: as in `give_back`.
         unsafe { mi_collect(false) }
     }
 }
 
+#[inline]
+pub(super) fn count_allocation(bytes: usize) {
+    TURNOVER.set(TURNOVER.get().wrapping_add(bytes));
+    count(bytes.cast_signed());
+}
+
 /// Counts bytes that were allocated, or freed if they are negative. Sizes of blocks are below `isize::MAX`.
 #[inline]
-fn count(bytes: isize) {
+pub(super) fn count(bytes: isize) {
     let sum = UNTOLD.get().wrapping_add(bytes);
     if sum.unsigned_abs() < TELL_FROM {
         UNTOLD.set(sum);
@@ -202,6 +263,12 @@ fn publish(sum: isize) {
     }
 }
 
+/// Keeps a freed block, and returns the one that was kept before, or null.
+#[cold]
+fn hold_back(block: *mut u8, size: usize) -> *mut u8 {
+    HELD_BACK[(size / LARGE_BLOCKS.start()).ilog2() as usize].swap(block, AcqRel)
+}
+
 // SAFETY: blocks come from mimalloc, hold at least the layout's size, and are aligned as it says: an address that is not
 // is given back at once and asked for again with the alignment. mimalloc's own functions never unwind.
 unsafe impl GlobalAlloc for Allocator {
@@ -214,7 +281,7 @@ unsafe impl GlobalAlloc for Allocator {
             if block.is_null() {
                 return block.cast();
             }
-            count(layout.size().cast_signed());
+            count_allocation(layout.size());
             if block.addr() & (layout.align() - 1) == 0 {
                 return block.cast();
             }
@@ -225,10 +292,16 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as in `alloc`.
-        let block: *mut u8 = unsafe { mi_zalloc_aligned(layout.size(), layout.align()).cast() };
+        // SAFETY: as in `alloc`. Every block has the plain alignment.
+        let block: *mut u8 = unsafe {
+            if layout.align() <= PLAIN_ALIGN {
+                mi_zalloc(layout.size()).cast()
+            } else {
+                mi_zalloc_aligned(layout.size(), layout.align()).cast()
+            }
+        };
         if !block.is_null() {
-            count(layout.size().cast_signed());
+            count_allocation(layout.size());
         }
         block
     }
@@ -236,7 +309,9 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         count(-layout.size().cast_signed());
-        // SAFETY: the caller gives back a block it got from here.
+        let block =
+            if LARGE_BLOCKS.contains(&layout.size()) { hold_back(block, layout.size()) } else { block };
+        // SAFETY: the caller, or an earlier one, gives back a block it got from here. Null is ignored.
         unsafe { mi_free(block.cast()) }
     }
 
@@ -251,6 +326,7 @@ unsafe impl GlobalAlloc for Allocator {
             }
         };
         if !block.is_null() {
+            TURNOVER.set(TURNOVER.get().wrapping_add(size));
             count(size.cast_signed().wrapping_sub(layout.size().cast_signed()));
         }
         block

@@ -4,7 +4,7 @@
 //! so a cycle moves nothing unless the pages it counted are sparse too. After a cycle that gained little, the next waits until
 //! the excess has grown. `MEMORY PURGE` asks for one cycle whatever the options say.
 //!
-//! The [freeing thread](super::freeing) drives it, in slices with pauses between them.
+//! [`reclaim`](super::reclaim) drives it, in slices with pauses between them. Entries lie in slabs, so a cycle for the whole process begins with their compaction.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use nuthatch_config::DefragSettings;
 use nuthatch_engine::{Defrag, DefragCounts, DefragStep, Engine};
 use parking_lot::Mutex;
 
+use super::slabs::SLABS;
 use super::{allocator, clock, memory};
 
 /// How often fragmentation is measured between cycles.
@@ -23,6 +24,28 @@ const SETTLE: Duration = Duration::from_millis(150);
 
 /// How long a locked slot is left alone.
 const LOCKED_PAUSE: Duration = Duration::from_millis(1);
+
+/// A node with a memory limit starts a cycle at this percentage of waste.
+const AUTOMATIC_THRESHOLD: u64 = 3;
+
+/// What starts a cycle, besides `MEMORY PURGE`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// Only the options.
+    Configured,
+    /// Also more than `allowed` bytes of waste outside the slabs.
+    Automatic { allowed: u64 },
+    /// The process is near `memory-limit`, so a cycle runs now and without pauses.
+    Urgent,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Idle,
+    /// The cycle goes on after this time.
+    Paused(Duration),
+    Finished,
+}
 
 /// What INFO shows.
 #[derive(Debug, Default, Clone, Copy)]
@@ -36,9 +59,8 @@ pub(crate) struct Progress {
     pub(crate) total: Duration,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
-    settings: DefragSettings,
     progress: Progress,
     /// How many purges were asked for, and how many of them are done.
     asked: u64,
@@ -46,16 +68,16 @@ struct State {
 }
 
 /// What other threads see of defragmentation.
-#[derive(Debug, Clone)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Control(Arc<Mutex<State>>);
 
 impl Control {
-    pub(super) fn new(settings: DefragSettings) -> Self {
-        Self(Arc::new(Mutex::new(State { settings, progress: Progress::default(), asked: 0, purged: 0 })))
-    }
-
-    pub(crate) fn configure(&self, settings: DefragSettings) {
-        self.0.lock().settings = settings;
+    pub(super) fn count_moved_keys(&self, keys: u64) {
+        self.0.lock().progress.counts.add(DefragCounts {
+            hits: keys,
+            key_hits: keys,
+            ..DefragCounts::default()
+        });
     }
 
     pub(crate) fn progress(&self) -> Progress {
@@ -79,6 +101,14 @@ impl Control {
     }
 }
 
+/// What a cycle answers for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Process,
+    /// Under a memory limit, the controller looks after the slabs.
+    OutsideSlabs,
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Fragmentation {
     bytes: u64,
@@ -86,9 +116,14 @@ struct Fragmentation {
 }
 
 impl Fragmentation {
-    fn now() -> Self {
+    fn now(scope: Scope) -> Self {
         let used = memory::used();
-        Self { bytes: memory::resident().saturating_sub(used), used }
+        let mut bytes = memory::resident().saturating_sub(used);
+        if scope == Scope::OutsideSlabs {
+            let slabs = SLABS.stats();
+            bytes = bytes.saturating_sub(memory::resident_files() + slabs.sparse + slabs.idle);
+        }
+        Self { bytes, used }
     }
 
     fn percent(self) -> u64 {
@@ -112,6 +147,7 @@ impl Fragmentation {
 struct Cycle {
     /// None once the data is walked.
     walk: Option<Defrag>,
+    scope: Scope,
     /// The purges that it answers, counted from the start of the process.
     purges: u64,
     /// The excess when it began, and the latest.
@@ -128,38 +164,65 @@ pub(super) struct Scheduler {
     /// The excess that defragmentation could not remove.
     floor: u64,
     due: Instant,
+    wants_compaction: bool,
 }
 
 impl Scheduler {
     pub(super) fn new(control: Control) -> Self {
-        Self { control, cycle: None, floor: 0, due: clock::monotonic() }
+        Self { control, cycle: None, floor: 0, due: clock::monotonic(), wants_compaction: false }
     }
 
-    /// Does what is due. Returns when to call again, if that is sooner than [`MEASURE_EVERY`].
-    pub(super) fn run(&mut self, engine: &Engine) -> Option<Duration> {
-        let now = clock::monotonic();
-        let (settings, asked, is_purging) = {
-            let state = self.control.0.lock();
-            (state.settings, state.asked, state.asked > state.purged)
-        };
-        if self.cycle.is_none() && (is_purging || (settings.enabled && now >= self.due)) {
-            self.begin(&settings, asked, is_purging, now);
+    /// Whether a cycle for the whole process has begun since the last call.
+    pub(super) fn take_wants_compaction(&mut self) -> bool {
+        std::mem::take(&mut self.wants_compaction)
+    }
+
+    /// Has the running cycle move nothing more.
+    pub(super) fn stop_moving(&mut self) {
+        if let Some(cycle) = &mut self.cycle {
+            cycle.walk = None;
         }
-        let cycle = self.cycle.as_mut()?;
-        if now < self.due {
-            return Some(self.due - now);
+    }
+
+    pub(super) fn is_moving(&self) -> bool {
+        self.cycle.as_ref().is_some_and(|cycle| cycle.walk.is_some())
+    }
+
+    /// Does what is due.
+    pub(super) fn run(&mut self, engine: &Engine, settings: DefragSettings, pace: Pace) -> Step {
+        let now = clock::monotonic();
+        let (asked, is_purging) = {
+            let state = self.control.0.lock();
+            (state.asked, state.asked > state.purged)
+        };
+        let is_forced = is_purging || pace == Pace::Urgent;
+        let is_enabled = settings.enabled || pace != Pace::Configured;
+        let Some(cycle) = &mut self.cycle else {
+            if is_forced || (is_enabled && now >= self.due) {
+                let scope =
+                    if is_purging || pace == Pace::Configured { Scope::Process } else { Scope::OutsideSlabs };
+                self.begin(&settings, pace, scope, asked, is_forced);
+            }
+            return if self.cycle.is_some() { Step::Paused(Duration::ZERO) } else { Step::Idle };
+        };
+        if now < self.due && (pace != Pace::Urgent || cycle.walk.is_none()) {
+            return Step::Paused(self.due - now);
         }
         let lasted = now - cycle.began;
-        if cycle.walk.is_none() || !(settings.enabled || is_purging) {
+        if cycle.walk.is_none() || !(is_enabled || is_purging) {
             self.finish(lasted);
-            return Some(Duration::ZERO);
+            return Step::Finished;
         }
         if now - cycle.measured >= MEASURE_EVERY {
-            (cycle.fragmentation, cycle.measured) = (Fragmentation::now(), now);
+            (cycle.fragmentation, cycle.measured) = (Fragmentation::now(cycle.scope), now);
         }
-        let cpu = if is_purging { settings.cpu[1] } else { cycle.fragmentation.cpu(&settings) };
+        let cpu = match pace {
+            Pace::Urgent => 100,
+            Pace::Configured | Pace::Automatic { .. } if is_purging => settings.cpu[1],
+            Pace::Configured | Pace::Automatic { .. } => cycle.fragmentation.cpu(&settings),
+        };
         let cpu_before = clock::thread_cpu();
-        let (counts, least) = cycle.work(engine, &settings, is_purging);
+        let (counts, least) = cycle.work(engine, &settings, is_forced);
         let pause = (clock::thread_cpu().saturating_sub(cpu_before) * (100 - cpu) / cpu).max(least);
         self.due = clock::monotonic() + pause;
 
@@ -167,16 +230,23 @@ impl Scheduler {
         progress.total += lasted.saturating_sub(progress.current);
         (progress.cpu, progress.current) = (cpu, lasted);
         progress.counts.add(counts);
-        Some(pause)
+        Step::Paused(pause)
     }
 
-    fn begin(&mut self, settings: &DefragSettings, purges: u64, is_purging: bool, now: Instant) {
-        let fragmentation = Fragmentation::now();
+    fn begin(&mut self, settings: &DefragSettings, pace: Pace, scope: Scope, purges: u64, is_forced: bool) {
+        let now = clock::monotonic();
+        let fragmentation = Fragmentation::now(scope);
         let before = fragmentation.bytes;
         self.floor = self.floor.min(before);
-        if is_purging || (fragmentation.is_high(settings) && before > self.floor + self.floor / 4) {
+        let mut is_high = settings.enabled && fragmentation.is_high(settings);
+        if let Pace::Automatic { allowed } = pace {
+            is_high |= before > allowed && fragmentation.percent() >= AUTOMATIC_THRESHOLD;
+        }
+        if is_forced || (is_high && before > self.floor + self.floor / 4) {
+            self.wants_compaction = scope == Scope::Process;
             let walk = Some(Defrag::default());
-            self.cycle = Some(Cycle { walk, purges, before, fragmentation, measured: now, began: now });
+            self.cycle =
+                Some(Cycle { walk, scope, purges, before, fragmentation, measured: now, began: now });
             self.due = now;
         } else {
             self.due = now + MEASURE_EVERY / 2;
@@ -184,9 +254,12 @@ impl Scheduler {
     }
 
     fn finish(&mut self, lasted: Duration) {
-        let Some(Cycle { walk, purges, before, .. }) = self.cycle.take() else { return };
+        let Some(Cycle { walk, scope, purges, before, .. }) = self.cycle.take() else { return };
+        if scope == Scope::Process {
+            SLABS.release_idle(0);
+        }
         allocator::give_back();
-        let after = Fragmentation::now().bytes;
+        let after = Fragmentation::now(scope).bytes;
         // An excess that has changed much says nothing of what is left to gain: the cycle worked, or the data changed.
         let is_futile = walk.is_none() && after.abs_diff(before) <= before / 8;
         self.floor = if is_futile { after } else { 0 };
@@ -205,7 +278,7 @@ impl Cycle {
         &mut self,
         engine: &Engine,
         settings: &DefragSettings,
-        is_purging: bool,
+        is_forced: bool,
     ) -> (DefragCounts, Duration) {
         let Some(walk) = &mut self.walk else { return Default::default() };
         let began = clock::monotonic();
@@ -214,7 +287,7 @@ impl Cycle {
                 DefragStep::More if began.elapsed() < settings.slice => {}
                 DefragStep::More => return (walk.take_counts(), Duration::ZERO),
                 DefragStep::Locked => return (walk.take_counts(), LOCKED_PAUSE),
-                DefragStep::Counted { sparse_bytes } if is_purging || sparse_bytes > self.before / 8 => {}
+                DefragStep::Counted { sparse_bytes } if is_forced || sparse_bytes > self.before / 8 => {}
                 DefragStep::Counted { .. } | DefragStep::Done => break,
             }
         }

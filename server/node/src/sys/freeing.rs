@@ -6,7 +6,7 @@
 //! needs the same queue for a moment, and then has the allocator give the memory back to the kernel here, and not on the
 //! thread that happens to ask for memory next.
 //!
-//! It also runs [defragmentation](super::defrag) and [`compression`].
+//! It also does the memory controller's [work](super::reclaim).
 //!
 //! The thread lives as long as its handle, and ends after the piece at hand.
 
@@ -18,11 +18,11 @@ use std::time::Duration;
 
 use nuthatch_config::Config;
 use nuthatch_engine::Engine;
-use nuthatch_engine::internal::Compressor;
 
-use super::defrag::{Control, Scheduler};
 use super::full_memory::FullMemory;
-use super::{allocator, clock, compression};
+use super::memory::plan;
+use super::reclaim::{Control, PERIOD, Reclaimer};
+use super::{allocator, clock, slabs};
 
 /// How many allocations it frees at once.
 const PIECE: usize = 512;
@@ -36,33 +36,33 @@ const REST: Duration = Duration::from_micros(700);
 /// After how many allocations in a row it rests no more: much is waiting, and more may be coming than it would keep up with.
 const RESTING_MAX: usize = 128 * PIECE;
 
-/// How often it gives back what other threads have freed: the memory of long replies, or of fields that were deleted.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-
 /// See the module.
-#[derive(Debug)]
 pub(crate) struct Freeing {
     thread: Thread,
     ended: Arc<AtomicBool>,
     slots_move: Arc<AtomicBool>,
-    pub(crate) defrag: Control,
-    pub(crate) compression: Arc<compression::Control>,
+    pub(crate) control: Arc<Control>,
+}
+
+impl std::fmt::Debug for Freeing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Freeing").finish_non_exhaustive()
+    }
 }
 
 impl Freeing {
     /// Starts the thread.
     pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> io::Result<Self> {
-        allocator::give_back_only_when_told();
+        allocator::set_purging(allocator::Purging::OnRequest);
         allocator::share_sparse_pages();
-        let defrag = Control::new(config.settings().defrag);
-        let compression = Arc::new(compression::Control::new(config));
-        let compressing = Arc::clone(&compression);
-        let mut compressor = Compressor::default();
-        let mut scheduler = Scheduler::new(defrag.clone());
+        let control = Arc::new(Control::new(config));
+        let mut reclaimer = Reclaimer::new(Arc::clone(&control));
         let ended = Arc::new(AtomicBool::new(false));
         let slots_move = Arc::new(AtomicBool::new(false));
         let (seen, is_restless) = (Arc::clone(&ended), Arc::clone(&slots_move));
         let handle = Builder::new().name("nuthatch-free".to_owned()).spawn(move || {
+            plan::register();
+            slabs::disable_cache();
             let (mut full, mut looked) = (FullMemory::new(), clock::monotonic());
             while !seen.load(Ordering::Acquire) {
                 let freed = free(&engine, &seen, &is_restless);
@@ -70,19 +70,18 @@ impl Freeing {
                     allocator::give_back();
                 }
                 // It is woken far more often where much is deleted.
-                if looked.elapsed() >= LOOK_EVERY {
-                    allocator::give_back();
-                    allocator::ask_threads_to_collect();
+                let is_period_over = looked.elapsed() >= PERIOD;
+                let pause = reclaimer.step(&engine, is_period_over);
+                if is_period_over {
                     if !is_restless.load(Ordering::Relaxed) {
                         full.work();
                     }
                     looked = clock::monotonic();
                 }
-                let pauses = [compressing.run(&engine, &mut compressor), scheduler.run(&engine)];
-                thread::park_timeout(pauses.into_iter().flatten().min().unwrap_or(LOOK_EVERY));
+                thread::park_timeout(pause);
             }
         })?;
-        Ok(Self { thread: handle.thread().clone(), ended, slots_move, defrag, compression })
+        Ok(Self { thread: handle.thread().clone(), ended, slots_move, control })
     }
 
     /// While slots move no huge pages are made: all threads may wait for that, and clients of other nodes for this one's vote.
@@ -92,7 +91,7 @@ impl Freeing {
 
     /// Has it defragment once and return all free memory to the system.
     pub(crate) fn purge(&self) {
-        self.defrag.purge();
+        self.control.defrag.purge();
         self.wake();
     }
 

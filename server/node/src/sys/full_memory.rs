@@ -5,6 +5,9 @@
 //! sixth of what pipelined reads of small keys cost. So such places are looked for now and then, and the kernel is asked to
 //! copy each into a huge page (`MADV_COLLAPSE`, Linux 6.1).
 //!
+//! When a part of a huge page is freed, the kernel keeps all of it until memory is short, although the process's figures no longer
+//! show it. So a huge page that is no longer full is split.
+//!
 //! Invariants: resident memory does not grow by it; it takes a hundredth of one thread's time; where the administrator has
 //! switched huge pages off for all processes, nothing is done.
 //!
@@ -18,7 +21,7 @@ use std::time::{Duration, Instant};
 use rustix::param::page_size;
 
 use super::mappings::{self, Mapping};
-use super::{clock, huge_pages, memory};
+use super::{clock, huge_pages, memory, os};
 
 /// The size of a huge page, where small ones have [`SMALL`].
 const HUGE: usize = 2 * 1024 * 1024;
@@ -29,7 +32,7 @@ const SMALL: usize = 4096;
 const NOTE: usize = 8;
 
 /// How much is copied by one call: others that touch it wait meanwhile.
-const AT_ONCE: usize = 8 * HUGE;
+const AT_ONCE: usize = HUGE;
 
 /// How long it works at a time.
 const BUDGET: Duration = Duration::from_millis(10);
@@ -77,7 +80,14 @@ impl FullMemory {
             }
             self.resident = resident;
         }
-        for Mapping { start, end, .. } in mappings::all().into_iter().filter(is_own) {
+        let own = Vec::from_iter(mappings::all().into_iter().filter(is_own));
+        // A collapse turns huge pages on for a moment. A fault elsewhere would then take 2 MiB at once.
+        if huge_pages::are_off() {
+            for mapping in &own {
+                let _ = advise(mapping.start, mapping.end - mapping.start, os::MADV_NOHUGEPAGE);
+            }
+        }
+        for Mapping { start, end, .. } in own {
             let mut at = start.next_multiple_of(HUGE).max(self.next);
             while at + HUGE <= end {
                 if began.elapsed() > BUDGET {
@@ -92,6 +102,13 @@ impl FullMemory {
 
     /// Copies what is full from there on, and says where to go on.
     fn copy_from(&mut self, start: usize, end: usize) -> usize {
+        if self.seen.contains(&start) && !self.is_full(start) {
+            self.seen.remove(&start);
+            // The kernel splits a huge page of which only a part is advised to be cold.
+            for half in [start, start + HUGE / 2] {
+                let _ = advise(half, HUGE / 2, os::MADV_COLD);
+            }
+        }
         let mut at = start;
         while at + HUGE <= end && at < start + AT_ONCE && !self.seen.contains(&at) && self.is_full(at) {
             at += HUGE;
@@ -100,7 +117,7 @@ impl FullMemory {
             return start + HUGE;
         }
         // A kernel that cannot do it now, or at all, is asked again when all is looked at anew.
-        if let Err(error) = huge_pages::while_on(|| collapse(start, at - start)) {
+        if let Err(error) = collapse(start, at - start) {
             tracing::debug!(address = format_args!("{start:#x}"), %error, "Cannot collapse memory into huge pages");
         }
         self.seen.extend((start..at).step_by(HUGE));
@@ -126,8 +143,18 @@ fn is_own(mapping: &Mapping) -> bool {
 }
 
 fn collapse(start: usize, length: usize) -> std::io::Result<()> {
-    let advice = super::os::MADV_COLLAPSE.ok_or(std::io::ErrorKind::Unsupported)?;
-    // SAFETY: this advice changes which pages hold the bytes, not the bytes, and addresses that are not mapped any more are an
+    if !huge_pages::are_off() {
+        return advise(start, length, os::MADV_COLLAPSE);
+    }
+    advise(start, length, os::MADV_HUGEPAGE)?;
+    let collapsed = huge_pages::while_on(|| advise(start, length, os::MADV_COLLAPSE));
+    advise(start, length, os::MADV_NOHUGEPAGE).and(collapsed)
+}
+
+/// `advice` is one of those in [`os`], where the system has it.
+fn advise(start: usize, length: usize, advice: Option<std::ffi::c_int>) -> std::io::Result<()> {
+    let advice = advice.ok_or(std::io::ErrorKind::Unsupported)?;
+    // SAFETY: these advices change which pages hold the bytes, not the bytes, and addresses that are not mapped any more are an
     // error.
     let refused = unsafe { libc::madvise(std::ptr::without_provenance_mut(start), length, advice) };
     if refused == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }

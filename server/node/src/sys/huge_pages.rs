@@ -28,10 +28,14 @@ pub(crate) fn set(disable: bool) {
     }
 }
 
+pub(super) fn are_off() -> bool {
+    os::huge_pages_are_disabled().is_ok_and(|disabled| disabled)
+}
+
 /// Does something that takes huge pages, and has the process have them for that long if it goes without.
 pub(super) fn while_on<T>(work: impl FnOnce() -> T) -> T {
     let _one_at_a_time = SWITCH.lock();
-    let are_off = os::huge_pages_are_disabled().is_ok_and(|disabled| disabled);
+    let are_off = are_off();
     if are_off {
         let _ = os::disable_huge_pages(false);
     }

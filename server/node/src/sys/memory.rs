@@ -4,10 +4,15 @@
 //! and the node's own. It is read from one counter, so that a command may ask. The highest is noted by whoever samples, ten
 //! times a second, so a short peak may be missed.
 //!
-//! What becomes of a node that has come to `maxmemory` is decided by the policy: `dispatch/eviction` evicts, and commands
-//! that may need memory are refused where there is nothing to evict.
+//! The [`controller`] decides what becomes of a node near a limit, and publishes that as the [`plan`].
+
+pub(crate) mod controller;
+pub(crate) mod plan;
 
 use std::cell::Cell;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -15,6 +20,7 @@ use bytes::Bytes;
 use nuthatch_config::{MemoryRules, Settings};
 use nuthatch_engine::Engine;
 
+use self::controller::UNLIMITED;
 use super::allocator::{allocated, unpublished};
 use super::headroom;
 
@@ -45,6 +51,7 @@ impl Peak {
 /// for a replica that is slow, and have the more to tell it.
 static LOG: AtomicU64 = AtomicU64::new(0);
 static FOLLOWERS: AtomicU64 = AtomicU64::new(0);
+static STREAM: AtomicU64 = AtomicU64::new(0);
 
 /// How far slots that come, or came in vain, may have taken the node over its limit. They go again for that, and no other key.
 static ARRIVING: AtomicU64 = AtomicU64::new(0);
@@ -153,7 +160,11 @@ pub(crate) fn resident_files() -> u64 {
 }
 
 fn statm(column: usize) -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    // Writers near `memory-limit` measure often, so the file stays open.
+    static STATM: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());
+    let mut line = [0; 128];
+    let len = STATM.as_ref().and_then(|file| file.read_at(&mut line, 0).ok()).unwrap_or(0);
+    let statm = str::from_utf8(&line[..len]).unwrap_or_default();
     let pages = statm.split(' ').nth(column).and_then(|pages| pages.parse::<u64>().ok());
     pages.unwrap_or(0) * rustix::param::page_size() as u64
 }
@@ -163,14 +174,26 @@ pub(crate) fn note_log(bytes: usize) {
     LOG.store(bytes as u64, Relaxed);
 }
 
-/// What Redis' replicas are still to be sent takes so many.
-pub(crate) fn note_followers(bytes: usize) {
-    FOLLOWERS.store(bytes as u64, Relaxed);
+/// The backlog for Redis replicas takes so many, and what they will be sent after their snapshots so many more.
+pub(crate) fn note_followers(backlog: usize, unsent: usize) {
+    STREAM.store(backlog as u64, Relaxed);
+    FOLLOWERS.store(unsent as u64, Relaxed);
+}
+
+/// How many of them the backlogs take.
+#[inline]
+pub(crate) fn backlog() -> u64 {
+    LOG.load(Relaxed) + STREAM.load(Relaxed)
+}
+
+/// Among how many backlogs that is divided: the shard's, and the one for Redis replicas.
+fn backlogs() -> u64 {
+    if LOG.load(Relaxed).min(STREAM.load(Relaxed)) > 1 << 20 { 2 } else { 1 }
 }
 
 /// How many of them are kept for replicas.
 pub(crate) fn for_replicas() -> u64 {
-    LOG.load(Relaxed) + FOLLOWERS.load(Relaxed)
+    backlog() + FOLLOWERS.load(Relaxed)
 }
 
 /// How many of them do not count towards the limit.
@@ -190,12 +213,52 @@ pub(crate) fn counted() -> u64 {
     used().saturating_sub(exempted())
 }
 
-/// Slots that come leave one part in so many of `maxmemory` to clients, who would have keys evicted or be refused otherwise.
+/// Where the resident memory is, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Parts {
+    /// What counts towards the limit.
+    pub(crate) data: u64,
+    pub(crate) backlog: u64,
+    pub(crate) buffers: u64,
+    /// Empty slabs, and those that compaction would empty.
+    pub(crate) reclaimable: u64,
+    /// Code, stacks, rounding and other holes.
+    pub(crate) overhead: u64,
+}
+
+impl Parts {
+    pub(crate) fn of(used: u64, resident: u64) -> Self {
+        let slabs = super::slabs::SLABS.stats();
+        let exempt = exempted().min(used);
+        let backlog = backlog().min(exempt);
+        let reclaimable = slabs.idle + slabs.sparse;
+        let overhead = resident.saturating_sub(used + reclaimable);
+        Self { data: used - exempt, backlog, buffers: exempt - backlog, reclaimable, overhead }
+    }
+}
+
+/// The most that may [count](counted): the lower of `maxmemory` and what `memory-limit` leaves. [`UNLIMITED`] without either.
+pub(crate) fn limit(maxmemory: u64) -> u64 {
+    limit_beside(maxmemory, exempted())
+}
+
+#[inline]
+fn limit_beside(maxmemory: u64, exempt: u64) -> u64 {
+    plan::data_limit(exempt).min(if maxmemory == 0 { UNLIMITED } else { maxmemory })
+}
+
+/// Slots that come leave one part in so many of the limit to clients, who would have keys evicted or be refused otherwise.
 const HEAD_ROOM: u64 = 32;
 
-/// The most that may be used with slots that come; 0: there is no such limit.
+/// The most that `maxmemory` lets be used with slots that come; 0: there is no such limit.
 pub(crate) fn limit_for_slots(settings: &Settings) -> u64 {
     settings.maxmemory - settings.maxmemory / HEAD_ROOM
+}
+
+/// The lower of that and the same part of what `memory-limit` leaves now.
+pub(crate) fn current_limit_for_slots(configured: u64) -> Option<u64> {
+    let process = Some(limit(0)).filter(|&limit| limit != UNLIMITED).map(|limit| limit - limit / HEAD_ROOM);
+    process.into_iter().chain((configured > 0).then_some(configured)).min()
 }
 
 /// Memory was over its limit when that was last looked at, and no key was left to evict.
@@ -213,15 +276,32 @@ pub(crate) fn is_exhausted() -> bool {
 
 /// Whether more is used than may be.
 pub(crate) fn is_over_limit(settings: &Settings) -> bool {
-    settings.maxmemory > 0 && counted().saturating_sub(ARRIVING.load(Relaxed)) > settings.maxmemory
+    exceeds_limit(settings, 0)
+}
+
+/// Whether a write that can evict nothing is refused.
+pub(crate) fn is_full(settings: &Settings) -> bool {
+    if !is_over_limit(settings) {
+        return false;
+    }
+    let data = counted().saturating_sub(ARRIVING.load(Relaxed));
+    data > limit(0).saturating_add(plan::expendable()) || (1..data).contains(&settings.maxmemory)
 }
 
 /// Like [`is_over_limit`], but with what this thread has yet to add to the count. That rises in steps of hundreds of small
 /// keys, and evicting a whole step at once would delay requests.
 #[inline]
 pub(crate) fn is_eviction_due(settings: &Settings) -> bool {
-    settings.maxmemory > 0
-        && (counted() + unpublished()).saturating_sub(ARRIVING.load(Relaxed)) > settings.maxmemory
+    exceeds_limit(settings, unpublished())
+}
+
+#[inline]
+fn exceeds_limit(settings: &Settings, more: u64) -> bool {
+    if settings.maxmemory == 0 && plan::process_limit().is_none() {
+        return false;
+    }
+    let exempt = exempted();
+    (used() + more).saturating_sub(exempt + ARRIVING.load(Relaxed)) > limit_beside(settings.maxmemory, exempt)
 }
 
 /// The databases that evict and are above their reservation, and by how much.
@@ -231,7 +311,7 @@ pub(crate) fn borrowers(rules: &MemoryRules, engine: &Engine) -> impl Iterator<I
         .map(|(db, own)| (db, engine.estimate_memory(db).saturating_sub(own.reserved)))
 }
 
-/// For a database that cannot give borrowed memory back: what eviction cannot free, and `maxmemory` less the unused reservations.
+/// For a database that cannot give borrowed memory back: what eviction cannot free, and the limit less the unused reservations.
 pub(crate) fn unreserved_usage(
     rules: &MemoryRules,
     maxmemory: u64,
@@ -239,7 +319,8 @@ pub(crate) fn unreserved_usage(
     db: usize,
 ) -> Option<(u64, u64)> {
     let own = rules.databases.get(db).filter(|own| rules.reserved > own.reserved)?;
-    if maxmemory == 0
+    let limit = limit(maxmemory);
+    if limit == UNLIMITED
         || rules.policy(Some(db)).is_some()
         || own.reserved > 0 && !engine.memory_exceeds(db, own.reserved)
     {
@@ -248,5 +329,5 @@ pub(crate) fn unreserved_usage(
     let all = rules.databases.iter().enumerate();
     let unused: u64 = all.map(|(db, own)| own.reserved.saturating_sub(engine.estimate_memory(db))).sum();
     let kept = counted().saturating_sub(borrowers(rules, engine).map(|(_, bytes)| bytes).sum());
-    (unused > 0).then_some((kept, maxmemory.saturating_sub(unused)))
+    (unused > 0).then_some((kept, limit.saturating_sub(unused)))
 }

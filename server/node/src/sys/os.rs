@@ -31,6 +31,14 @@ mod tests {
     #[test]
     fn the_fallback_has_the_same_interface_and_no_huge_pages() {
         let _ = ([UPTIME_CLOCK, portable::UPTIME_CLOCK], [MADV_COLLAPSE, portable::MADV_COLLAPSE]);
+        let _ = [
+            MADV_COLD,
+            portable::MADV_COLD,
+            MADV_HUGEPAGE,
+            portable::MADV_HUGEPAGE,
+            MADV_NOHUGEPAGE,
+            portable::MADV_NOHUGEPAGE,
+        ];
         let _ = [shorten_timer_slack, portable::shorten_timer_slack];
         let _ = [limit_unsent, portable::limit_unsent];
         let _ = [exit_with_parent, portable::exit_with_parent];

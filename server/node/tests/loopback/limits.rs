@@ -123,7 +123,7 @@ fn the_lua_heap_has_a_limit_that_can_be_changed() {
     let mut client = server.connect();
     let script = "EVAL \"local t = {} for i = 1, 30000 do t[i] = {i} end return #t\" 0";
     client.talk(&[
-        (script, "-ERR not enough memory (the Lua heap is limited to 1048576 bytes; see lua-memory-limit)"),
+        (script, "-ERR not enough memory (the Lua heap is limited to 1048576 bytes; see lua-memory-limit and memory-limit)"),
         ("EVAL \"return 1\" 0", ":1"),
         ("CONFIG SET lua-memory-limit 16mb", "+OK"),
         (script, ":30000"),

@@ -7,7 +7,7 @@ use crate::store::codec::Buffer;
 use crate::store::compression::Compression;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
-use crate::store::entry::{Entry, Origin, Plain};
+use crate::store::entry::{Entry, Origin, Plain, Streak};
 use crate::store::slot::Place;
 use crate::value::Kind;
 
@@ -17,16 +17,33 @@ pub(crate) struct StringMut<'s> {
     entry: &'s mut Entry,
     /// A compressed string stays so until it is edited.
     decompressed: Option<Buffer>,
+    /// Set by the first edit if the string must be compressed again after the last one.
+    recompress: Option<Streak>,
     meter: Meter<'s>,
     compression: &'s Compression,
     place: Place,
+}
+
+impl Drop for StringMut<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(streak) = self.recompress {
+            self.meter.change(self.entry, |entry| self.compression.store(self.place.db, entry, streak));
+        }
+    }
 }
 
 impl StringMut<'_> {
     #[inline]
     fn edit<R>(&mut self, change: impl FnOnce(&mut Entry) -> R) -> R {
         self.decompressed = None;
-        self.meter.change(self.entry, |entry| self.compression.edit(self.place.db, entry, change))
+        if self.recompress.is_none() {
+            self.recompress = self.compression.must_recompress(self.place.db, self.entry);
+        }
+        self.meter.change(self.entry, |entry| match self.recompress {
+            Some(_) => change(entry),
+            None => self.compression.edit(self.place.db, entry, change),
+        })
     }
 
     #[inline]
@@ -109,7 +126,7 @@ impl LockedSlots<'_> {
                     meter.change(entry, |entry| compression.read(place.db, cx.now, entry));
                 }
                 let decompressed = entry.as_string().decompressed();
-                Ok(Some(StringMut { key, entry, decompressed, meter, compression, place }))
+                Ok(Some(StringMut { key, entry, decompressed, recompress: None, meter, compression, place }))
             }
             Some(_) => Err(CommandError::WrongType),
         }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::Loan;
 
-use super::{Body, Entry, HEAT_SHIFT, Header, LENGTH, ValueRef};
-use crate::store::codec::{Buffer, Dictionary, Encoder};
+use super::{Body, Entry, Header, LENGTH, LENGTH_BITS, ValueRef};
+use crate::store::codec::{Buffer, Dictionary, Encoder, LazyValue};
 
 /// A compressed value is hot after so many uses, each within [`USE_GAP`] units of 1,024 ms of the last.
 const HOT_USES: u8 = 4;
@@ -19,8 +20,8 @@ pub(crate) enum Heat {
     Untried = 0,
     Incompressible = 1,
     Hot = 2,
-    /// Hot, but unused since the last sweep. A use clears the highest bit.
-    Cooling = 6,
+    /// Hot, but unused since the last sweep.
+    Cooling = 3,
 }
 
 /// The recent uses of a compressed value.
@@ -40,7 +41,7 @@ impl Streak {
         self.is_hot()
     }
 
-    fn is_hot(self) -> bool {
+    pub(crate) fn is_hot(self) -> bool {
         self.uses >= HOT_USES
     }
 }
@@ -91,6 +92,12 @@ impl<'a> StringRef<'a> {
     #[inline]
     pub(crate) fn bytes(self) -> Plain<'a> {
         self.decompressed().map_or(Plain::Stored(self.stored), Plain::Decompressed)
+    }
+
+    /// A loan of a compressed string, which is decompressed only when it is sent.
+    pub(crate) fn lend_compressed(self) -> Option<Loan> {
+        let value = LazyValue::new(&self.encoding?.dictionary, self.stored, self.len());
+        Some(Loan::lazy(value, self.len()))
     }
 
     /// `None` for a plain string.
@@ -149,7 +156,7 @@ impl Entry {
 
     #[inline]
     pub(crate) fn heat(&self) -> Heat {
-        match self.header().value_len >> HEAT_SHIFT {
+        match self.header().value_len >> LENGTH_BITS {
             0 => Heat::Untried,
             1 => Heat::Incompressible,
             2 => Heat::Hot,
@@ -161,7 +168,7 @@ impl Entry {
     pub(crate) fn set_heat(&mut self, heat: Heat) {
         let header = self.header();
         self.write_header(Header {
-            value_len: header.value_len & LENGTH | (heat as u16) << HEAT_SHIFT,
+            value_len: header.value_len & LENGTH | (heat as u16) << LENGTH_BITS,
             ..header
         });
     }

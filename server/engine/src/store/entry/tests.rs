@@ -12,13 +12,13 @@ fn text(entry: &Entry) -> &[u8] {
 #[test]
 fn sizes_are_those_the_design_counts_with() {
     let shape = |form| Shape { form, key_len: 16, value_len: 64 };
-    assert_eq!(shape(INLINE).layout().size(), 96);
+    assert_eq!(shape(INLINE).layout().size(), 88);
     assert_eq!(shape(INLINE | DEADLINE).layout().size(), 96);
 }
 
 #[test]
 fn a_key_of_any_length_is_kept() {
-    for len in [0, 1, 65_535, 65_536, 100_000] {
+    for len in [0, 1, 16_383, 16_384, 65_535, 65_536, 100_000] {
         let key = vec![7; len];
         let mut entry = Entry::string(&key, b"value", Some(Timestamp(9)));
         entry.set_mark(0xabcd);
@@ -55,6 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
         prop_oneof![
             proptest::collection::vec(any::<u8>(), 0..200),
             (3900..4300usize).prop_map(|len| vec![b'x'; len]),
+            (INLINE_MAX - 9..INLINE_MAX + 9).prop_map(|len| vec![b'y'; len]),
         ]
     };
     let deadline = || proptest::option::of(any::<u64>());

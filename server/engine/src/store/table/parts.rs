@@ -39,6 +39,23 @@ impl Part<'_> {
 }
 
 impl Table {
+    /// Visits the entries of one segment without touching them. Returns whether another segment follows.
+    pub(crate) fn visit_segment(&mut self, index: usize, mut visit: impl FnMut(&mut Entry)) -> bool {
+        let segments = match &mut self.0 {
+            Form::One(segment) => std::slice::from_mut(segment),
+            Form::Many(directory) => &mut directory.segments,
+        };
+        let Some(segment) = segments.get_mut(index) else { return false };
+        for bucket in 0..segment.buckets() {
+            for position in 0..WIDTH {
+                if let Some(entry) = segment.at_mut(bucket, position) {
+                    visit(entry);
+                }
+            }
+        }
+        index + 1 < segments.len()
+    }
+
     /// The first part from a position on, to which the position is moved.
     pub(crate) fn part(&mut self, at: &mut Position) -> Option<Part<'_>> {
         let segments = match &mut self.0 {

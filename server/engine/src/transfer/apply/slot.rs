@@ -177,7 +177,19 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         if entry.kind() != Some(Kind::String) {
             return Err(Divergence::OtherType);
         }
-        meter.change(entry, |entry| hashed.hasher.compression.edit(self.place.db, entry, change))
+        let compression = &hashed.hasher.compression;
+        let db = self.place.db;
+        meter.change(entry, |entry| {
+            if entry.encoding().is_some() {
+                compression.read(db, self.cx.now, entry);
+            }
+            let Some(streak) = compression.must_recompress(db, entry) else {
+                return compression.edit(db, entry, change);
+            };
+            let applied = change(entry);
+            compression.store(db, entry, streak);
+            applied
+        })
     }
 
     pub(super) fn put(&mut self, key: &[u8], object: Object, deadline: Option<Timestamp>) -> Applied {

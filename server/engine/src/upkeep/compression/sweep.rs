@@ -30,8 +30,8 @@ pub(super) struct Sweep {
     goal: Goal,
     slot: usize,
     cursor: u64,
-    /// The backlog at the start, and the bytes that were left plain for being hot.
-    backlog: u64,
+    /// The uncompressed bytes at the start, and those that were left plain for being hot.
+    uncompressed: u64,
     kept: u64,
     /// The bytes of formerly hot values. They count towards the next training, since edits may have made them.
     compressed: u64,
@@ -44,7 +44,7 @@ impl Sweep {
             goal,
             slot: 0,
             cursor: 0,
-            backlog: signals.backlog.load(Relaxed),
+            uncompressed: signals.uncompressed.load(Relaxed),
             kept: 0,
             compressed: 0,
             keys: 0,
@@ -117,7 +117,6 @@ impl Sweep {
 
     pub(super) fn finish(&self, signals: &Signals) {
         signals.written.fetch_add(self.compressed, Relaxed);
-        signals.backlog.fetch_add(self.kept.wrapping_sub(self.backlog), Relaxed);
-        signals.is_converting.store(false, Relaxed);
+        signals.uncompressed.fetch_add(self.kept.wrapping_sub(self.uncompressed), Relaxed);
     }
 }

@@ -5,6 +5,7 @@ use crate::testing::Bench;
 
 const AMPLE: Pressure = Pressure { used: 0, limit: 1 << 30, evicts: true, is_short: false };
 const FULL: Pressure = Pressure { used: 1 << 20, limit: 1 << 20, ..AMPLE };
+const SHORT: Pressure = Pressure { is_short: true, ..FULL };
 
 /// Values of one schema share their field names, which only a dictionary can exploit.
 fn record(schema: u64, n: u64) -> String {
@@ -34,6 +35,13 @@ impl Cache {
         self.bench.engine.reclaim(usize::MAX);
         while self.compressor.step(&self.bench.engine, Timestamp(self.bench.now), |_| pressure) {}
         self.bench.engine.compression_stats()
+    }
+
+    /// Steps until a client's write would evict or be refused.
+    fn run_out(&mut self) {
+        while self.bench.engine.can_compress(None, Demand::Write) {
+            assert!(self.compressor.step(&self.bench.engine, Timestamp(self.bench.now), |_| SHORT));
+        }
     }
 
     fn read_often(&mut self) -> u64 {
@@ -104,7 +112,7 @@ fn a_hot_value_is_plain_until_it_cools_and_causes_no_first_eviction() {
     assert_eq!(cache.settle(AMPLE).values, 3000);
     cache.settle(FULL);
     assert_eq!(cache.read_often(), 3000);
-    assert!(!cache.bench.engine.can_compress(None, Demand::Write));
+    cache.run_out();
     cache.settle(FULL);
     assert_eq!(cache.read_often(), 3000, "the policy may have nothing to evict");
     cache.bench.engine.hash().compression.note_eviction(None, true);
@@ -149,15 +157,21 @@ fn swaps_and_toggles_keep_the_dictionary_until_no_value_uses_it() {
 fn a_full_cache_decompresses_only_for_real_edits_and_evicts_nothing_for_them() {
     let mut cache = Cache::new();
     cache.fill(1);
-    cache.settle(FULL);
-    assert!(!cache.bench.engine.can_compress(None, Demand::Write));
+    cache.run_out();
     for command in ["DELIFEQ 1 no", "SET 2 x IFEQ no", "INCR 3", "SETBIT 4 0 0", "PFADD 5 x"] {
         cache.bench.run(command);
         assert_eq!(cache.bench.engine.compression_stats().values, 3000, "{command}");
     }
-    (0..1000).for_each(|n| _ = cache.bench.run(&format!("APPEND {n} x")));
-    assert!(cache.bench.engine.can_compress(None, Demand::Write));
-    assert_eq!(cache.settle(FULL).values, 3000);
+    for n in 0..1000 {
+        cache.bench.run(&format!("APPEND {n} x"));
+        cache.bench.check(&format!("GET {n}"), &(record(1, n) + "x"));
+    }
+    assert_eq!(cache.bench.engine.compression_stats().values, 3000, "one edit leaves a value compressed");
+    for n in 0..5000 {
+        cache.bench.run(&format!("APPEND {} x", n / 5));
+    }
+    let plain = 3000 - cache.bench.engine.compression_stats().values;
+    assert!((1..20).contains(&plain), "{plain} values that are edited often are plain");
 }
 
 #[test]
@@ -170,12 +184,14 @@ fn eviction_waits_for_existing_and_edited_values_and_loaded_data_for_a_squeeze()
     assert!(cache.bench.engine.can_compress(None, Demand::Write));
     let stats = cache.settle(FULL);
     assert!(estimate.abs_diff(stats.saved_bytes()) < estimate / 4, "{estimate} {stats:?}");
+    cache.settle(AMPLE);
     (0..3000).for_each(|n| _ = cache.bench.run(&format!("APPEND {n} x")));
+    assert_eq!(cache.bench.engine.compression_stats().values, 0);
     assert!(cache.bench.engine.can_compress(Some(0), Demand::Write));
     let stats = cache.settle(FULL);
     assert_eq!(stats.values, 3000);
     assert!(cache.bench.engine.can_compress(None, Demand::Load));
-    assert!(cache.settle(Pressure { is_short: true, ..FULL }).stored_bytes < stats.stored_bytes);
+    assert!(cache.settle(SHORT).stored_bytes < stats.stored_bytes);
     assert!(!cache.bench.engine.can_compress(None, Demand::Load));
 }
 
@@ -190,4 +206,15 @@ fn random_values_get_no_dictionary_and_hide_no_later_ones() {
     assert_eq!(cache.settle(AMPLE), CompressionStats::default());
     assert_eq!(cache.bench.engine.estimate_compression(), 0);
     assert_eq!(cache.fill(1).values, 3000);
+}
+
+#[test]
+fn large_random_values_do_not_keep_small_ones_from_their_dictionary() {
+    let mut cache = Cache::new();
+    let mut rng = Rng::new(1);
+    let image: Vec<u8> = (0..125_000).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+    for n in 0..60 {
+        cache.bench.run_words(&[b"SET", format!("image{n}").as_bytes(), &image]);
+    }
+    assert_eq!(cache.fill(1).dictionaries, 1);
 }

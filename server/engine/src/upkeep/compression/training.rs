@@ -31,10 +31,22 @@ pub(super) struct Outcome {
     pub(super) size: u64,
 }
 
+/// What an encoder would make of the database's strings, in bytes.
+#[derive(Clone, Copy)]
+struct Trial {
+    /// Including the encoder's own memory.
+    stored: u64,
+    incompressible: u64,
+}
+
 #[derive(Default)]
 struct Sample {
     values: Vec<u8>,
     lengths: Vec<usize>,
+    /// The lengths of the whole strings, of which `values` has only the beginnings.
+    full_lengths: Vec<usize>,
+    /// About how many strings of the database may be compressed.
+    strings: u64,
     /// Estimates for the database: the plain bytes of all strings, and of those that are not compressed.
     size: u64,
     uncompressed: u64,
@@ -53,17 +65,19 @@ pub(super) fn train(engine: &Engine, db: usize, is_stale: bool, rng: &mut Rng) -
         false => inherited.and_then(|dictionary| Encoder::new(dictionary, FAST)).map(Arc::new),
     };
     let current = fallback.clone().unwrap_or_else(|| Arc::clone(&database.encoder.read()));
-    let before = sample.stored_with(&current);
+    let before = sample.test(&current).stored;
     // Counted over all databases, because SWAPDB moves dictionaries between them.
     let most = DICTIONARIES_MAX * engine.hash().compression.databases().count();
     let trained =
         (engine.compression_stats().dictionaries < most).then(|| sample.train(&database.totals)).flatten();
-    let after = trained.as_ref().map_or(before, |trained| sample.stored_with(trained));
-    // A small gain is not worth compressing every value again.
-    let better = trained.filter(|_| after < before - before / 16);
+    let trial = trained.as_ref().map(|trained| sample.test(trained));
+    let after = trial.map_or(before, |trial| trial.stored);
+    // A small gain is not worth compressing every value again. Strings that do not shrink have no part in that.
+    let affected = before.saturating_sub(trial.map_or(0, |trial| trial.incompressible));
+    let better = trained.filter(|_| after + affected / 16 < before);
     Outcome {
         encoder: better.map(Arc::new).or(fallback),
-        is_much_better: after < before - before / 5,
+        is_much_better: after + affected / 5 < before,
         shrinks: after.min(before) < sample.size,
         size: sample.size,
     }
@@ -73,7 +87,7 @@ pub(super) fn train(engine: &Engine, db: usize, is_stale: bool, rng: &mut Rng) -
 pub(super) fn estimate(engine: &Engine, db: usize) -> u64 {
     let sample = Sample::of(engine, db, &mut Rng::new(0));
     let encoders = sample.train(&Arc::default()).into_iter().chain([Encoder::untrained(Arc::default())]);
-    let stored = encoders.map(|encoder| sample.stored_with(&encoder)).fold(sample.size, u64::min);
+    let stored = encoders.map(|encoder| sample.test(&encoder).stored).fold(sample.size, u64::min);
     scale(sample.uncompressed, sample.size - stored, sample.size)
 }
 
@@ -112,10 +126,12 @@ impl Sample {
                 let len = string.len().min(VALUE_MAX);
                 sample.values.extend_from_slice(&string.bytes()[..len]);
                 sample.lengths.push(len);
+                sample.full_lengths.push(string.len());
                 sample.size += string.len() as u64;
                 sample.uncompressed += (string.len() - string.buffer_len()) as u64;
             }
         }
+        sample.strings = scale(sample.lengths.len() as u64, weights.keys(), seen.len() as u64);
         sample.size = scale(sample.size, weights.keys(), seen.len() as u64);
         sample.uncompressed = scale(sample.uncompressed, weights.keys(), seen.len() as u64);
         sample
@@ -133,15 +149,21 @@ impl Sample {
         Encoder::train(&self.values, self.split().0, Arc::clone(totals))
     }
 
-    /// The memory that the database's strings would take with an encoder, including its own.
-    fn stored_with(&self, encoder: &Encoder) -> u64 {
+    fn test(&self, encoder: &Encoder) -> Trial {
         let mut end = self.values.len();
-        let mut stored = 0;
-        for len in self.split().1.iter().rev() {
-            let frame = encoder.compress(&self.values[end - len..end], size_of::<Encoding>());
-            stored += frame.map_or(*len, |frame| frame.len() + size_of::<Encoding>());
+        let mut saved = 0;
+        let mut shrinking = 0;
+        let tested = self.split().1;
+        // The saving is scaled by the number of strings. Scaling by their bytes would let a few large ones that do not shrink decide it.
+        for (&len, &full_len) in tested.iter().rev().zip(self.full_lengths.iter().rev()) {
+            if let Some(frame) = encoder.compress(&self.values[end - len..end], size_of::<Encoding>()) {
+                let stored = frame.len() * full_len / len + size_of::<Encoding>();
+                saved += full_len.saturating_sub(stored) as u64;
+                shrinking += full_len as u64;
+            }
             end -= len;
         }
-        scale(self.size, stored as u64, (self.values.len() - end) as u64) + encoder.memory_bytes() as u64
+        let rest = |bytes| self.size.saturating_sub(scale(bytes, self.strings, tested.len() as u64));
+        Trial { stored: rest(saved) + encoder.memory_bytes() as u64, incompressible: rest(shrinking) }
     }
 }

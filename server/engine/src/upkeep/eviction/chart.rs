@@ -4,7 +4,7 @@
 //! of the keys it knows of, and is then drawn anew. That costs a few nanoseconds for each key that it serves for, and
 //! at most a lock for each slot that has any. A chart belongs to one thread.
 
-use super::{Among, Candidate, Eviction};
+use super::{Among, Candidate, Eviction, policy};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::store::slot::{Gate, Place, SlotCell};
@@ -15,9 +15,6 @@ use crate::store::weights::Weights;
 const SERVES: u64 = 8;
 /// And for so many at least.
 const SERVES_MIN: u64 = 16;
-
-/// The share of newcomers is that among about so many keys.
-const REMEMBERED: f32 = 512.0;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -30,15 +27,12 @@ pub struct Chart {
     shut: bool,
     /// For how many draws it still serves.
     left: u64,
-    /// The share of newcomers among the keys that were looked at lately.
-    pub(super) newcomers: f32,
     /// For how many more evictions each key is drawn independently.
     pub(super) independent: u32,
     /// What the last sample chose, the stalest last, and for which policy.
     pub(super) candidates: Vec<Candidate>,
     pub(super) sampled_for: Option<Eviction>,
-    /// The harmonic mean of the sizes in the last adaptive sample, which one huge key cannot raise.
-    pub(super) mean_size: f32,
+    pub(super) policy: policy::State,
 }
 
 impl Chart {
@@ -55,11 +49,6 @@ impl Chart {
     /// How many keys there were that may go.
     pub(super) fn keys(&self) -> u64 {
         self.slots.keys()
-    }
-
-    /// Of so many keys that were looked at, so many are newcomers.
-    pub(super) fn note_newcomers(&mut self, newcomers: usize, seen: usize) {
-        self.newcomers += (newcomers as f32 - self.newcomers * seen as f32) / REMEMBERED;
     }
 
     /// The slot of some key that may go; none if there is no key.

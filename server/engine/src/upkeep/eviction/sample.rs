@@ -9,23 +9,16 @@
 use nuthatch_proto::ids::Timestamp;
 use smallvec::SmallVec;
 
-use super::{Among, Chart, Eviction, First};
+use super::policy::Ranker;
+use super::{Among, Chart, Eviction};
 use crate::base::prefetch;
 use crate::base::rng::Rng;
 use crate::engine::Engine;
-use crate::store::account::cost;
 use crate::store::context::Context;
 use crate::store::entry::Entry;
 use crate::store::slot::{Gate, Place, SlotData};
 use crate::store::stamp::Stamp;
-use crate::store::standing::Standing;
 use crate::store::table::Table;
-use crate::store::tuning::Uses;
-
-/// How many keys S3-FIFO looks at, at least: with fewer it finds the front of a queue too rarely.
-const QUEUE_SAMPLES: usize = 16;
-/// The share of keys that S3-FIFO lets be newcomers.
-const NEWCOMERS: f32 = 0.2;
 
 /// A sample serves one eviction for every so many keys in the cache, and at most [`BATCH_MAX`].
 const KEYS_PER_CANDIDATE: u64 = 1024;
@@ -47,12 +40,6 @@ const INDEPENDENT_SAMPLES: u32 = 256;
 /// Neighbours are sampled in whole buckets, about this many more than asked for. Independent samples are as large.
 const BUCKET_SURPLUS: usize = 3;
 
-/// The model counts one hit per tick, and so underrates busy keys. Up to this age, a key's size does not count against it.
-const BUSY_AGE: u32 = 1;
-/// Sizes within this factor of the mean count as equal. Preferring among them gains few hits, and leaves holes in the pages of
-/// the larger size classes.
-const SIMILAR_SIZE: f32 = 2.0;
-
 /// An entry whose time has come is as stale as can be.
 pub(super) const EXPIRED: u64 = u64::MAX;
 
@@ -63,7 +50,9 @@ type Key = SmallVec<[u8; 64]>;
 pub(super) struct Candidate {
     pub(super) place: Place,
     pub(super) hash: u64,
-    pub(super) stamp: Stamp,
+    /// Its usage bits as they are stored, and in the form of the policy.
+    stamp: Stamp,
+    pub(super) usage: Stamp,
     expiry: Option<Timestamp>,
     /// The higher, the sooner it goes.
     pub(super) staleness: u64,
@@ -74,14 +63,8 @@ impl Eviction {
     fn batch(self, keys: u64) -> (usize, usize) {
         let each = self.samples.max(BATCHED_SAMPLES);
         let most = ((keys / KEYS_PER_CANDIDATE) as usize).min(CANDIDATES_MAX / each).clamp(1, BATCH_MAX);
-        let (batch, first) = match self.first {
-            First::LeastRecent | First::LeastFrequent | First::Soonest => (most, self.samples),
-            First::LeastDense => (most, self.samples.max(QUEUE_SAMPLES)),
-            // Each eviction decides which queue the next one takes from.
-            First::Unpromising => (1, self.samples.max(QUEUE_SAMPLES)),
-            First::Any => (1, self.samples),
-        };
-        (batch, first + (batch - 1) * each)
+        let batch = if self.first.batches() { most } else { 1 };
+        (batch, self.samples.max(self.first.least_samples()) + (batch - 1) * each)
     }
 }
 
@@ -101,12 +84,6 @@ impl Draw {
             Gate::Open => slot.sample(self.dice, 1, may_go, visit),
         }
     }
-}
-
-/// What a key's hit density is divided by, for a size relative to the mean.
-fn weight(size: f32, age: u32) -> f32 {
-    let weight = size / size.clamp(SIMILAR_SIZE.recip(), SIMILAR_SIZE);
-    if age <= BUSY_AGE { weight.min(1.0) } else { weight }
 }
 
 /// Keeps the `count` stalest, the stalest last.
@@ -162,13 +139,9 @@ impl Engine {
     fn sample(&self, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) {
         let (batch, samples) = eviction.batch(chart.keys());
         let samples = samples.saturating_add(if chart.independent > 0 { BUCKET_SURPLUS } else { 0 });
-        let wants_newcomer = chart.newcomers > NEWCOMERS;
-        let adaptive = self.adaptive(eviction, chart).map(|queues| (queues, queues.model()));
-        let recorder = adaptive.map(|(_, model)| model).filter(|model| model.records(cx.rng));
+        let mut ranker = Ranker::new(self, eviction.first, chart, cx.rng);
         let mut seen = 0;
-        let mut newcomers = 0;
         let mut misses = 0;
-        let mut inverse_sizes = 0.0;
         chart.candidates.clear();
         while seen < samples {
             let draws = self.draw(chart, eviction.among, samples - seen, cx.rng);
@@ -177,27 +150,25 @@ impl Engine {
             }
             for draw @ &Draw { place, .. } in &draws {
                 misses += 1;
+                let uses = self.hash().uses(place.db);
                 draw.visit(&self.slot(place).lock(), eviction.among, |entry| {
                     misses = 0;
                     seen += 1;
-                    let standing = Standing::of(entry.stamp());
-                    newcomers += usize::from(standing.is_newcomer);
+                    let usage = self.hash().usage(place.db, entry, uses, cx.now);
                     let expiry = entry.deadline();
-                    let staleness = if expiry.is_some_and(|expiry| expiry <= cx.now) {
-                        EXPIRED
-                    } else if let Some((queues, model)) = adaptive {
-                        let age = queues.age(standing);
-                        recorder.into_iter().for_each(|model| model.record_sample(standing.frequency(), age));
-                        let size = cost(entry) as f32;
-                        inverse_sizes += size.recip();
-                        let size = weight(size / chart.mean_size.max(1.0), age);
-                        // Positive floats order like their bits.
-                        (!(model.density(standing.frequency(), age) / size).to_bits()).into()
-                    } else {
-                        self.staleness(eviction.first, place.db, entry, cx.now, wants_newcomer)
+                    let staleness = match expiry {
+                        Some(expiry) if expiry <= cx.now => EXPIRED,
+                        Some(_) | None => ranker.rank(self, place.db, entry, usage, cx.now),
                     };
                     let hash = self.hash().of(entry.key());
-                    chart.candidates.push(Candidate { place, hash, stamp: entry.stamp(), expiry, staleness });
+                    chart.candidates.push(Candidate {
+                        place,
+                        hash,
+                        stamp: entry.stamp(),
+                        usage,
+                        expiry,
+                        staleness,
+                    });
                 });
             }
             if misses >= MISSES_MAX {
@@ -209,13 +180,7 @@ impl Engine {
             }
         }
         keep_stalest(&mut chart.candidates, batch);
-        if let Some(model) = recorder {
-            chart.candidates.iter().for_each(|_| model.record_eviction());
-        }
-        if inverse_sizes > 0.0 {
-            chart.mean_size = seen as f32 / inverse_sizes;
-        }
-        chart.note_newcomers(newcomers, seen);
+        ranker.finish(&mut chart.policy, chart.candidates.len());
     }
 
     /// Draws for up to about `keys` keys, and prefetches their slots, then their buckets, then their entries.
@@ -242,27 +207,5 @@ impl Engine {
         unlocked()
             .for_each(|(draw, slot)| draw.visit(&slot, Among::All, |entry| prefetch::line(entry.address())));
         draws
-    }
-
-    /// How soon the entry is to go, as a number that is higher the sooner. `wants_newcomer`: the queue of newcomers is too
-    /// long.
-    fn staleness(&self, first: First, db: usize, entry: &Entry, now: Timestamp, wants_newcomer: bool) -> u64 {
-        match first {
-            First::LeastRecent => entry.stamp().idle(now),
-            First::LeastFrequent => match self.hash().uses(db) {
-                Uses::Count(law) => u64::from(u32::MAX - entry.stamp().count(now, law)),
-                // The policy has just changed.
-                Uses::Time | Uses::Queue | Uses::Density => 0,
-            },
-            First::Unpromising => {
-                let standing = Standing::of(entry.stamp());
-                let is_wanted = standing.is_newcomer == wants_newcomer;
-                u64::from(is_wanted) << 32 | u64::from(self.hash().queues(db).age(standing))
-            }
-            First::Soonest => entry.deadline().map_or(0, |deadline| EXPIRED - 1 - deadline.0),
-            First::Any => 0,
-            // The caller ranks these with the model.
-            First::LeastDense => 0,
-        }
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
     let dropped = source.node.cluster.as_ref().map_or(0, MetadataHandle::publications_dropped);
     let (full_syncs, partial_syncs) = source.node.effects.feed.syncs();
     let disconnected = |limit| source.node.clients.budget.disconnections(limit);
-    let defrag = source.node.freeing.defrag.progress();
+    let defrag = source.node.freeing.control.defrag.progress();
     let tracking = source.node.effects.tracking.counts();
     let stale =
         if source.may_lock { source.node.engine.stale_percentages(source.node.time()) } else { [0.0; 2] };

@@ -5,11 +5,13 @@
 
 use std::sync::atomic::Ordering;
 
+use nuthatch_config::SystemMemory;
 use nuthatch_lua::Scripts;
 
 use super::{Page, Source, system};
 use crate::admin::memory::Overhead;
-use crate::sys::memory;
+use crate::sys::memory::controller::UNLIMITED;
+use crate::sys::memory::{self, plan};
 
 pub(super) fn database_stats(page: &mut Page, source: &Source<'_>) {
     page.section("Databasestats");
@@ -51,6 +53,7 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
     page.bytes("maxmemory", settings.maxmemory);
     page.field("maxmemory_policy", &settings.maxmemory_policy);
     page.field("eviction_enabled", u8::from(settings.service.evicts));
+    process(page, settings.maxmemory, used, resident);
     for (ratio, whole, part) in [
         ("allocator_frag", heap, used),
         ("allocator_rss", heap, heap),
@@ -75,7 +78,7 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
         ("mem_cluster_links", &memory::LINKS.load(Ordering::Relaxed)),
         ("mem_aof_buffer", &source.node.effects.disk.log.status().queued),
         ("mem_allocator", &"mimalloc"),
-        ("active_defrag_running", &source.node.freeing.defrag.progress().cpu),
+        ("active_defrag_running", &source.node.freeing.control.defrag.progress().cpu),
         ("lazyfree_pending_objects", &lazyfree.pending),
         ("lazyfreed_objects", &lazyfree.freed),
     ]);
@@ -89,9 +92,26 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
     ]);
 }
 
+/// `memory-limit`, and the parts that resident memory consists of.
+fn process(page: &mut Page, maxmemory: u64, used: u64, resident: u64) {
+    let parts = memory::Parts::of(used, resident);
+    let data_limit = Some(memory::limit(maxmemory)).filter(|&limit| limit != UNLIMITED);
+    page.bytes("memory_limit", plan::process_limit().unwrap_or(0));
+    page.fields(&[
+        ("system_memory_limit", &SystemMemory::read().limit().unwrap_or(0)),
+        ("memory_state", &plan::controller().process.name()),
+        ("mem_data_limit", &data_limit.unwrap_or(0)),
+        ("mem_data", &parts.data),
+        ("mem_backlog", &parts.backlog),
+        ("mem_buffers", &parts.buffers),
+        ("mem_reclaimable", &parts.reclaimable),
+        ("mem_process_overhead", &parts.overhead),
+    ]);
+}
+
 pub(super) fn compressibility(page: &mut Page, source: &Source<'_>) {
     page.section("Compressibility");
-    let estimate = source.node.freeing.compression.estimate();
+    let estimate = source.node.freeing.control.compression.estimate();
     source.node.freeing.wake();
     page.field("compression_estimate_pending", u8::from(estimate.is_none()));
     page.field("compression_estimated_saving_bytes", estimate.unwrap_or(0));

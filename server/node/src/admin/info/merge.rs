@@ -91,7 +91,11 @@ impl<'a> Columns<'a> {
             "avg_ttl" => mean_by("expires"),
             "instantaneous_eventloop_duration_usec" => mean_by("instantaneous_eventloop_cycles_per_sec"),
             // One shard without a limit leaves the whole without one.
-            "maxmemory" if self.numbers(name).any(|limit| limit == 0.0) => 0.0,
+            "maxmemory" | "memory_limit" | "mem_data_limit"
+                if self.numbers(name).any(|limit| limit == 0.0) =>
+            {
+                0.0
+            }
             "maxclients" | "lua_memory_limit" | "eviction_enabled" | "paused_timeout_milliseconds" => {
                 self.numbers(name).next().unwrap_or_default()
             }

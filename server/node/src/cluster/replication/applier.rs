@@ -27,6 +27,7 @@ use tokio::task::spawn_blocking;
 use super::driver::give_up;
 use crate::clients::pubsub::Pubsub;
 use crate::effects::Effects;
+use crate::sys::memory::plan;
 
 /// What is longer is a large value, or has one: no more short records are sent at a time.
 pub(super) const AT_ONCE: usize = 256 * 1024;
@@ -80,7 +81,7 @@ struct Waiting {
 
 impl Waiting {
     fn is_full(&self) -> bool {
-        self.bytes > ROOM && self.work.len() > 1
+        self.work.len() > 1 && (self.bytes > ROOM || plan::must_pause_applying())
     }
 }
 
@@ -123,7 +124,9 @@ impl Applier {
             );
         }
         let last = ReplicationOffset(start.0 + records.len() as u64);
+        // A wait for memory happens on the other thread, so that this one still answers the primary.
         if !busy
+            && !plan::must_pause_applying()
             && records.len() <= AT_ONCE
             && !has_long_runs(&records)
             && let Some(_turn) = self.seat.turn_within(PATIENCE)
@@ -230,6 +233,7 @@ impl Target {
     fn work_off(&self, queue: &Queue) {
         let (seat, staging_seat) = (self.engine.seat(), self.engine.hidden_seat());
         while let Some(work) = queue.next() {
+            plan::pause_applying();
             match work {
                 Work::Resync(step) => {
                     let _turn = seat.turn();

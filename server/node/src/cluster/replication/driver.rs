@@ -53,7 +53,9 @@ use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared, View};
 use crate::cluster::shard::reign::Rule;
 use crate::cluster::shard::{Event, ReplicaReport, Report};
 use crate::effects::Effects;
+use crate::effects::log::retention::Retention;
 use crate::sys::failpoints::Failpoints;
+use crate::sys::memory::plan;
 use crate::sys::{allocator, clock, timer};
 
 /// If a tick is so late, this thread did not run, or had something long to apply.
@@ -94,6 +96,7 @@ pub(super) struct Core {
     pub(super) conversations: HashMap<Grant, Conversation>,
     /// How fast slots are copied in them.
     pub(super) pace: Pace,
+    pub(super) retention: Retention,
     /// Tells the conversations that there may be more to do.
     pub(super) stirred: watch::Sender<()>,
     /// The records of the append that is being taken, and where they begin.
@@ -168,6 +171,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         member: None,
         told: None,
         copied: false,
+        retention: Retention::default(),
         startup: Startup::Loading,
         moves: Moves::default(),
         whole_at: None,
@@ -370,6 +374,7 @@ fn tick(core: &Shares) -> Instant {
         core.miss_the_silent();
         core.sync_leftovers();
         core.tend_snapshots();
+        core.trim_backlog();
     }
     if !core.borrow().is_in_grace(began) {
         step(core, Input::Tick);
@@ -591,7 +596,7 @@ impl Core {
             member.standing().map(|standing| Rule {
                 shard: place.shard,
                 history,
-                backlog: rules.backlog,
+                backlog: plan::backlog_size(rules.backlog).history,
                 standing,
                 has_replicas,
             })
@@ -617,13 +622,6 @@ impl Core {
         self.shared.replication.freshness.set_label(None);
         self.shared.replication.set_ready(None);
         *self.shared.replication.report.lock() = Report::default();
-    }
-
-    pub(super) fn set_capacity(&self) {
-        let wanted = self.backlog_wanted();
-        if self.effects.log.capacity() != wanted {
-            self.effects.log.set_capacity(wanted);
-        }
     }
 
     fn become_(&mut self, role: Role) {

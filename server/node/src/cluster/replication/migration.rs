@@ -79,6 +79,10 @@ pub(super) struct Migrations {
 }
 
 impl Migrations {
+    pub(super) fn has_outgoing(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
     pub(super) fn new(failpoints: Failpoints) -> Self {
         Self { failpoints, ..Self::default() }
     }
@@ -228,7 +232,8 @@ impl Core {
     /// The migrations of which this shard has dropped what came in vain; and if it is short of memory, those of which it keeps what
     /// went: keys that are served would be evicted or refused for that.
     fn given_up(&self, shard: ShardId) -> impl Iterator<Item = &Migration> {
-        let is_short = (1..=memory::counted()).contains(&self.shared.rules().memory_limit);
+        let limit = memory::current_limit_for_slots(self.shared.rules().memory_limit);
+        let is_short = limit.is_some_and(|limit| memory::counted() >= limit);
         let swept = self.migrations.swept.iter().filter(|_| self.migrations.unswept.is_empty());
         swept
             .flat_map(|topology| topology.migrations())

@@ -156,6 +156,15 @@ impl Conversation {
         }
     }
 
+    /// The offset from which the replica needs the log; none before it is served.
+    pub(super) fn oldest_needed(&self) -> Option<ReplicationOffset> {
+        match self.stage {
+            Stage::Greeted => None,
+            Stage::Asking | Stage::Copying(_) => Some(self.cursor),
+            Stage::Streaming => Some(self.acked.min(self.cursor)),
+        }
+    }
+
     /// Whether the replica has everything, and was heard within so many milliseconds.
     pub(super) fn is_at_rest(&self, within_ms: u64) -> bool {
         let is_heard = clock::lease().saturating_sub(self.heard) < within_ms;

@@ -112,7 +112,7 @@ impl Bell {
 pub(in crate::cluster) struct Rule {
     pub(in crate::cluster) shard: ShardId,
     pub(in crate::cluster) history: LogIndex,
-    /// `repl-backlog-size`.
+    /// How many bytes a backlog keeps before its committed end, at least.
     pub(in crate::cluster) backlog: usize,
     pub(in crate::cluster) standing: Standing,
     /// It keeps a log for replicas.

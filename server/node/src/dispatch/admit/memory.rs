@@ -1,10 +1,17 @@
-//! The memory that a request needs before it runs.
+//! The memory that a request needs before it runs, and whether it must wait for that.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
 use nuthatch_proto::resp::Args;
 
+use crate::dispatch::command::Command;
+use crate::dispatch::env::Env;
+use crate::dispatch::eviction;
+use crate::dispatch::thread::EngineSide;
 use crate::state::Node;
+use crate::state::session::Session;
 use crate::sys::headroom;
+use crate::sys::memory::controller::Admission;
+use crate::sys::memory::plan;
 
 /// A shorter request takes the fast path, which reserves nothing.
 pub(in crate::dispatch) const RESERVES_FROM: usize = headroom::LARGE / 4;
@@ -14,15 +21,57 @@ const PER_ELEMENT: usize = 32;
 
 /// About how much a command allocates for copies of its arguments. It reserves results and replies itself.
 pub(in crate::dispatch) fn memory_needed(node: &Node, spec: &CommandSpec, args: Args<'_>) -> usize {
-    let (effects, bytes) = (&node.effects, args.bytes());
+    let bytes = args.bytes();
     if bytes + PER_ELEMENT * args.len() < RESERVES_FROM || !spec.flags.contains(Flags::WRITE) {
         return bytes;
     }
     let stored = bytes + if spec.flags.contains(Flags::DENYOOM) { PER_ELEMENT * args.len() } else { 0 };
-    let logs = usize::from(effects.is_recorded())
-        + usize::from(effects.disk.is_logging())
-        + 2 * usize::from(effects.feed.is_on());
     // A buffer that is filled in many steps grows by doubling.
     let longest = args.iter().map(<[u8]>::len).max().unwrap_or(0);
-    stored + logs * (2 * bytes - longest + bytes / 8)
+    stored + logged_copies(node) * (2 * bytes - longest + bytes / 8)
+}
+
+/// How many copies of a write the logs and the stream for Redis replicas make.
+pub(crate) fn logged_copies(node: &Node) -> usize {
+    let effects = &node.effects;
+    usize::from(effects.is_recorded())
+        + usize::from(effects.disk.is_logging())
+        + 2 * usize::from(effects.feed.is_on())
+}
+
+/// Whether a client's command must wait for the memory controller. Logins, deletions and commands about the node never do.
+#[inline]
+pub(in crate::dispatch) fn must_wait(
+    env: &Env<'_>,
+    session: &Session,
+    side: &EngineSide,
+    Command { spec, args, .. }: Command<'_>,
+) -> bool {
+    let flags = match (spec.handler, session.queue.as_deref()) {
+        (Handler::Transaction(TransactionCommand::Exec), Some(queue)) => queue.flags(),
+        (Handler::Script(_), None) => Flags::DENYOOM,
+        _ => spec.flags,
+    };
+    if session.queue.is_some() && must_wait_for_transaction(&env.thread.node, session) {
+        return true;
+    }
+    if flags.contains(Flags::DENYOOM) {
+        // The backlog is about to shrink.
+        if plan::is_exhausted() && plan::shrinkable_backlog() > 0 && session.may_wait_for_memory() {
+            return true;
+        }
+        let node = &env.thread.node;
+        let db =
+            if side.has_database_rules() { eviction::target(node, session.db, spec, args) } else { None };
+        return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args);
+    }
+    flags.contains(Flags::READONLY) && plan::admit(false) == Admission::Wait && session.may_wait_for_memory()
+}
+
+/// Nothing is evicted during EXEC, so the memory for a long transaction is freed while it is queued.
+#[cold]
+fn must_wait_for_transaction(node: &Node, session: &Session) -> bool {
+    let queued = session.queued_bytes() as u64;
+    let needed = queued * (2 + 2 * logged_copies(node) as u64);
+    queued >= RESERVES_FROM as u64 && session.may_wait_for_memory() && plan::ask_for_request(queued, needed)
 }

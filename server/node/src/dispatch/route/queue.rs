@@ -55,7 +55,7 @@ pub(super) fn enqueue(
 pub(in crate::dispatch) fn may_buffer(session: &Session, settings: &Settings, bytes: usize) -> bool {
     let limit = if bytes as u64 > settings.query_buffer_limit {
         Limit::QueryBuffer
-    } else if bytes > headroom::available().max(headroom::LARGE) {
+    } else if !headroom::can_buffer(bytes) {
         // The list grows by doubling.
         Limit::ProcessMemory
     } else {

@@ -4,6 +4,8 @@
 //! it has generated since it last lost track of its data, and a replica stores its primary's bytes unchanged. While the
 //! backlog is inactive, writes may go uncounted, and there is no position.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use nuthatch_engine::internal::JsonDialect;
 use nuthatch_proto::ids::ReplicationOffset;
@@ -107,6 +109,17 @@ impl Backlog {
             // The ring drops a chunk at a time.
             ring.capacity = self.size.saturating_add(CHUNK);
             ring.trim();
+        }
+    }
+
+    /// The offsets that it holds; none while it is inactive.
+    pub(super) fn span(&self) -> Option<Range<u64>> {
+        self.ring.as_ref().map(|ring| ring.start()..ring.end)
+    }
+
+    pub(super) fn release_before(&mut self, offset: u64) {
+        if let Some(ring) = &mut self.ring {
+            ring.release_before(offset);
         }
     }
 

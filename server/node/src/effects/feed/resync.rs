@@ -13,6 +13,10 @@ use nuthatch_engine::internal::JsonDialect;
 
 use super::backlog::{Position, Status};
 use super::{FOLLOWED, Feed, Follower, Place, RELAYED, REPLICA, Stream};
+use crate::clients::pushes::Chain;
+use crate::effects::log::retention::Consumers;
+use crate::sys::clock;
+use crate::sys::memory::plan;
 
 impl Feed {
     /// Whether the node is a standalone replica.
@@ -34,9 +38,23 @@ impl Feed {
         self.stream.lock().backlog.status()
     }
 
-    /// Applies `repl-backlog-size`.
+    /// Applies `repl-backlog-size`, and drops what no follower needs.
     pub(crate) fn resize_backlog(&self, bytes: u64) {
-        self.stream.lock().backlog.resize(usize::try_from(bytes).unwrap_or(usize::MAX));
+        let size = plan::backlog_size(usize::try_from(bytes).unwrap_or(usize::MAX));
+        let stream = &mut *self.stream.lock();
+        stream.backlog.resize(size.most);
+        let Some(span) = stream.backlog.span() else { return };
+        // A follower that is getting its snapshot has a buffer of its own.
+        let online =
+            stream.followers.iter().map(|place| &place.follower).filter(|follower| follower.is_online());
+        let oldest = online.map(|follower| follower.acknowledged()).min().unwrap_or(span.end);
+        let present = stream.followers.len();
+        stream.expected =
+            if stream.retention.has_lost_absent() { present } else { stream.expected.max(present) };
+        let consumers =
+            Consumers { oldest, are_all_present: present >= stream.expected, may_lag_unseen: false };
+        let unneeded = stream.retention.update(clock::now(), consumers, span, size);
+        stream.backlog.release_before(unneeded);
     }
 
     /// Frees a primary's backlog after `ttl` seconds without replicas, unless that is 0. To be called each second.
@@ -76,7 +94,7 @@ impl Feed {
             .and_then(|missed| if has_stale_times { Err("the clock was corrected") } else { Ok(missed) })
             .inspect_err(|_| _ = self.refused.fetch_add(1, Ordering::Relaxed))?;
         self.count_sync(true);
-        stream.followers.push(Place { follower: Arc::clone(follower), kept: Some(Vec::new()) });
+        stream.followers.push(Place { follower: Arc::clone(follower), kept: Some(Chain::default()) });
         Ok((stream.backlog.share().replid, missed))
     }
 

@@ -11,16 +11,20 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use nuthatch_proto::ids::ReplicationOffset;
 
 use super::Found;
+use crate::sys::allocator;
 
 /// How many bytes a chunk has room for. What a replica is sent at a time is at most one, and each message costs.
 pub(crate) const CHUNK: usize = 256 * 1024;
 
 /// What takes more is long.
 pub(super) const LONG: usize = 4 * CHUNK;
+
+/// The callers of [`Ring::release_before`] call it about ten times a second.
+const RELEASES_PER_FREE: u32 = 8;
 
 /// Records that stand one behind the other, and stay as they are.
 #[derive(Debug)]
@@ -53,19 +57,41 @@ pub(crate) struct Ring {
     pub(crate) end: u64,
     /// The memory of a chunk that was pushed out, to be filled again.
     spare: Vec<u8>,
+    /// Where the newest records are copied for readers. Its memory is reused once they have dropped their copies.
+    copies: BytesMut,
+    copies_size: usize,
+    /// Chunks that end by this offset are not needed, and new records take their memory.
+    unneeded: u64,
+    /// That offset as it was when memory was last freed, and how often it has been set since.
+    stale: u64,
+    releases: u32,
 }
 
 impl Default for Ring {
     fn default() -> Self {
         let (chunks, newest, longest, spare) = Default::default();
-        Self { chunks, newest, held: 0, sealed: 0, longest, capacity: CHUNK, end: 0, spare }
+        Self {
+            chunks,
+            newest,
+            held: 0,
+            sealed: 0,
+            longest,
+            capacity: CHUNK,
+            end: 0,
+            spare,
+            copies: BytesMut::new(),
+            copies_size: 0,
+            unneeded: 0,
+            stale: 0,
+            releases: 0,
+        }
     }
 }
 
 impl Ring {
     /// The memory it takes, in bytes.
     pub(crate) fn memory(&self) -> usize {
-        self.sealed + self.newest.capacity() + self.spare.capacity()
+        self.sealed + self.newest.capacity() + self.spare.capacity() + self.copies_size
     }
 
     /// Where the oldest record begins.
@@ -108,6 +134,9 @@ impl Ring {
         if self.newest.is_empty() {
             return;
         }
+        if self.spare.capacity() == 0 && self.oldest_ends_by(self.unneeded) {
+            self.drop_oldest();
+        }
         let mut full = std::mem::replace(&mut self.newest, std::mem::take(&mut self.spare));
         let (len, room) = (full.len(), full.capacity());
         // A page that was never touched would keep the memory around it from being a huge page (`sys/full_memory`).
@@ -119,21 +148,43 @@ impl Ring {
 
     /// Drops the oldest records until there are no more bytes than are to be kept.
     pub(crate) fn trim(&mut self) {
-        // The newest record is in the last chunk if it is not behind it.
-        while self.held - self.longest.1 > self.capacity
-            && self.chunks.len() > usize::from(self.newest.is_empty())
-        {
-            let Some(Chunk { start, mut bytes, room }) = self.chunks.pop_front() else { return };
-            (self.held, self.sealed) = (self.held - bytes.len(), self.sealed - room);
-            if start == self.longest.0 {
-                self.longest = self.find_longest();
-            }
-            if bytes.len() <= CHUNK && bytes.is_unique() {
-                // Nobody reads it, so this is the memory itself, and not a copy.
-                bytes.clear();
-                self.spare = bytes.into();
-            }
+        while self.held - self.longest.1 > self.capacity && self.drop_oldest() {}
+    }
+
+    /// Gives up the chunks that end by that offset. Those that new records have not taken after some further calls are freed, so
+    /// a steady stream of writes allocates nothing.
+    pub(crate) fn release_before(&mut self, offset: u64) {
+        self.unneeded = offset;
+        self.releases += 1;
+        if self.releases >= RELEASES_PER_FREE {
+            while self.oldest_ends_by(self.stale.min(offset)) && self.drop_oldest() {}
+            self.stale = offset;
+            self.releases = 0;
         }
+    }
+
+    fn oldest_ends_by(&self, offset: u64) -> bool {
+        self.chunks.front().is_some_and(|chunk| chunk.end() <= offset)
+    }
+
+    /// Returns false if only the newest record's chunk is left.
+    fn drop_oldest(&mut self) -> bool {
+        // The newest record is in the last chunk if it is not behind it.
+        if self.chunks.len() <= usize::from(self.newest.is_empty()) {
+            return false;
+        }
+        let Some(Chunk { start, mut bytes, room }) = self.chunks.pop_front() else { return false };
+        self.held -= bytes.len();
+        self.sealed -= room;
+        if start == self.longest.0 {
+            self.longest = self.find_longest();
+        }
+        if bytes.len() <= CHUNK && bytes.is_unique() {
+            // Nobody reads it, so this is the memory itself, and not a copy.
+            bytes.clear();
+            allocator::free_and_discard(std::mem::replace(&mut self.spare, bytes.into()));
+        }
+        true
     }
 
     fn find_longest(&self) -> (u64, usize) {
@@ -154,6 +205,7 @@ impl Ring {
             }
         }
         self.end = end;
+        self.unneeded = self.unneeded.min(end);
         self.longest = self.find_longest();
         self.held = self.newest.len() + self.chunks.iter().map(|chunk| chunk.bytes.len()).sum::<usize>();
     }
@@ -162,6 +214,7 @@ impl Ring {
     pub(crate) fn clear(&mut self, end: u64) {
         self.chunks.clear();
         self.newest.clear();
+        self.unneeded = 0;
         (self.held, self.sealed, self.longest, self.end) = (0, 0, (0, 0), end);
     }
 
@@ -173,10 +226,13 @@ impl Ring {
         let newest = self.end - self.newest.len() as u64;
         if from.0 >= newest {
             let at = usize::try_from(from.0 - newest).unwrap_or(usize::MAX);
-            return self
-                .newest
-                .get(at..)
-                .map_or(Found::Gone, |rest| Found::Records(Bytes::copy_from_slice(rest)));
+            let Some(rest) = self.newest.get(at..) else { return Found::Gone };
+            if !self.copies.try_reclaim(rest.len()) {
+                self.copies_size = rest.len().max(CHUNK);
+                self.copies = BytesMut::with_capacity(self.copies_size);
+            }
+            self.copies.extend_from_slice(rest);
+            return Found::Records(self.copies.split().freeze());
         }
         let after = self.chunks.partition_point(|chunk| chunk.end() <= from.0);
         match self.chunks.get(after) {
@@ -186,5 +242,27 @@ impl Ring {
             }
             Some(_) | None => Found::Gone,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_chunks_are_reused_and_otherwise_freed() {
+        let mut ring = Ring { capacity: 64 * CHUNK, ..Ring::default() };
+        for round in 0..4 * RELEASES_PER_FREE {
+            let before = ring.memory();
+            for _ in 0..4 {
+                ring.add(&[0; CHUNK]);
+            }
+            ring.release_before(ring.end - CHUNK as u64);
+            assert!(round < 2 || ring.memory() == before, "round {round}");
+        }
+        for _ in 0..2 * RELEASES_PER_FREE {
+            ring.release_before(ring.end - CHUNK as u64);
+        }
+        assert_eq!(ring.start(), ring.end - CHUNK as u64);
     }
 }

@@ -179,6 +179,14 @@ fn status(report: &NodeReport) -> Value {
         "memory_bytes": report.memory,
         "max_memory_bytes": report.max_memory,
         "compression_saved_bytes": report.compression_saved,
+        "resident": report.resident.as_ref().map(|resident| json!({
+            "limit_bytes": resident.limit,
+            "data_bytes": resident.data,
+            "backlog_bytes": resident.backlog,
+            "buffers_bytes": resident.buffers,
+            "reclaimable_bytes": resident.reclaimable,
+            "overhead_bytes": resident.overhead,
+        })),
     })
 }
 

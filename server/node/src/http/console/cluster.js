@@ -5,6 +5,8 @@ import { ago, bar, bytes, colored, count, duration, empty, h, percent, plural, s
 /** Migrations between two shards that follow each other within this time are shown as one move. */
 const MOVE_GAP_MS = 10000;
 const MOVES_SHOWN = 6;
+/** The parts of resident memory, and their colours. */
+const MEMORY_PARTS = [['data', 'accent'], ['backlog', 'good'], ['buffers', 'warn'], ['reclaimable', 'bad'], ['overhead', 'muted']];
 /** As in the alert rule. */
 const LAG_WARNING_SECONDS = 30;
 
@@ -94,6 +96,22 @@ function ports(node) {
   return Object.entries(all).filter(([, port]) => port).map(([name, port]) => `${name} ${port}`);
 }
 
+/** @type {(status: any) => HTMLElement | string} The memory in use, above a bar of what resident memory consists of. */
+function memory({ memory_bytes: used, resident }) {
+  if (!resident) return bytes(used);
+  const parts = MEMORY_PARTS.map(([name, color]) => ({ name, color, size: resident[`${name}_bytes`] }));
+  const total = sum(parts.map(({ size }) => size));
+  const whole = Math.max(total, resident.limit_bytes);
+  const segments = parts.map(({ color, size }) => {
+    const segment = colored(h('div'), `var(--${color})`);
+    segment.style.setProperty('--share', percent(size / whole));
+    return segment;
+  });
+  const heading = `${bytes(total)} resident${resident.limit_bytes > 0 ? ` of ${bytes(resident.limit_bytes)}` : ''}`;
+  const lines = parts.map(({ name, size }) => `${name}: ${bytes(size)}`);
+  return titled(h('span', bytes(used), h('div.bar.stacked', ...segments)), [heading, ...lines].join('\n'));
+}
+
 /** @type {(cluster: any, shard: any, rate: (nodes: any[]) => number, total: number) => HTMLElement} */
 function shardCard(cluster, shard, rate, total) {
   const rows = shard.nodes.map((node) => {
@@ -105,7 +123,7 @@ function shardCard(cluster, shard, rate, total) {
       h('span.muted', node.zone),
       node.lag_bytes === null ? '' : bytes(node.lag_bytes),
       node.status && count(rate([node])),
-      node.status && bytes(node.status.memory_bytes),
+      node.status && memory(node.status),
     ];
   });
   const facts = [

@@ -47,7 +47,7 @@ impl Exchange<'_, '_> {
         let mut bytes = 0;
         for (node, message) in messages {
             bytes += message.len();
-            if bytes > headroom::LARGE && 2 * bytes > headroom::available() {
+            if bytes > headroom::LARGE && !headroom::can_buffer(2 * bytes) {
                 return Err(self.socket.disconnect(Limit::ProcessMemory));
             }
             let mut channel = open(&links, node, &self.session.client);

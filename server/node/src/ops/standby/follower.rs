@@ -33,6 +33,7 @@ use crate::cluster::replication::standby::{LocalPrimary, own_shard};
 use crate::effects::standby::Links;
 use crate::ops::libraries;
 use crate::state::Node;
+use crate::sys::memory::plan;
 use crate::sys::{allocator, clock, memory};
 
 /// How often links and slots are reviewed while a slot waits for a link, and otherwise.
@@ -165,8 +166,8 @@ impl Follower {
     /// Hurries the paused slots if memory has become free or the limit has risen, and returns the limit.
     fn check_memory(&mut self) -> MemoryLimit {
         let maxmemory = self.node.config.settings().maxmemory;
-        let within =
-            Some(if maxmemory == 0 { u64::MAX } else { maxmemory }).filter(|max| memory::counted() <= *max);
+        let within = Some(if maxmemory == 0 { u64::MAX } else { maxmemory })
+            .filter(|_| memory::counted() <= memory::limit(maxmemory));
         if std::mem::replace(&mut self.within, within) < within {
             self.receiver.end_backoff();
         }
@@ -177,7 +178,7 @@ impl Follower {
         let log = &self.node.effects.log;
         let window = UNCONFIRMED_MAX.min(log.capacity() / 4) as u64;
         let commit = self.primary(&self.node, view).and_then(|primary| primary.commit());
-        commit.is_some_and(|commit| log.tip().0 <= commit + window)
+        commit.is_some_and(|commit| log.tip().0 <= commit + window) && !plan::must_pause_applying()
     }
 
     async fn take(&mut self, (source, number, message): Event) {

@@ -111,7 +111,8 @@ async fn receive(node: &Node, reader: &mut Reader) -> Received {
         if payload.len() >= headroom::LARGE {
             // The buffer doubles, and the keys take as much again.
             limit.get_or_insert_with(|| {
-                (headroom::available() / 3).min(usize::try_from(2 * RECORD_MAX).unwrap_or(usize::MAX))
+                (headroom::available_in_system() / 3)
+                    .min(usize::try_from(2 * RECORD_MAX).unwrap_or(usize::MAX))
             });
         }
         frame.unpack(&mut payload, limit.unwrap_or(headroom::LARGE + PIECE_MAX)).map_err(io::Error::other)?;

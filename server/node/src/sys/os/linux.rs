@@ -16,6 +16,10 @@ pub(crate) const UPTIME_CLOCK: ClockId = ClockId::Boottime;
 /// The advice that copies memory into huge pages. The `libc` crate has it only for glibc.
 pub(crate) const MADV_COLLAPSE: Option<c_int> = Some(25);
 
+pub(crate) const MADV_COLD: Option<c_int> = Some(libc::MADV_COLD);
+pub(crate) const MADV_HUGEPAGE: Option<c_int> = Some(libc::MADV_HUGEPAGE);
+pub(crate) const MADV_NOHUGEPAGE: Option<c_int> = Some(libc::MADV_NOHUGEPAGE);
+
 pub(crate) fn huge_pages_are_disabled() -> io::Result<bool> {
     Ok(rustix::thread::transparent_huge_pages_are_disabled()?)
 }

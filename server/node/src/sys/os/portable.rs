@@ -13,6 +13,9 @@ use socket2::Socket;
 pub(crate) const UPTIME_CLOCK: ClockId = ClockId::Monotonic;
 
 pub(crate) const MADV_COLLAPSE: Option<c_int> = None;
+pub(crate) const MADV_COLD: Option<c_int> = None;
+pub(crate) const MADV_HUGEPAGE: Option<c_int> = None;
+pub(crate) const MADV_NOHUGEPAGE: Option<c_int> = None;
 
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 

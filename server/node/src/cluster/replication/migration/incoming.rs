@@ -40,6 +40,7 @@ use crate::cluster::replication::applier::{self, AT_ONCE};
 use crate::cluster::replication::driver::{Core, Shares, grown, now, step};
 use crate::cluster::replication::{recovery, wire};
 use crate::sys::failpoints::Place;
+use crate::sys::memory::plan;
 use crate::sys::mutation::is_broken;
 use crate::sys::{clock, compression, memory};
 use crate::telemetry::totals::Total;
@@ -201,7 +202,7 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
     match frame {
         Frame::Records(records) => {
             let began = now();
-            while core.borrow().awaits_compression(records.records.len())
+            while (core.borrow().awaits_compression(records.records.len()) || plan::must_pause_applying())
                 && now().since(began) < COMPRESSION_WAIT_MS
             {
                 sleep(PAUSE).await;
@@ -274,7 +275,7 @@ impl Core {
     /// How much may be used with slots that come, unless there is no limit or keys are evicted for them.
     fn limit(&self) -> Option<u64> {
         let rules = self.shared.rules();
-        Some(rules.memory_limit).filter(|limit| *limit > 0 && !rules.migration_evicts)
+        memory::current_limit_for_slots(rules.memory_limit).filter(|_| !rules.migration_evicts)
     }
 
     /// By how much so many bytes more would leave clients too little memory.

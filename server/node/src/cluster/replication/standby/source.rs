@@ -188,7 +188,7 @@ impl Source {
 
 fn append(out: &mut Vec<u8>, records: &[u8]) -> io::Result<()> {
     // Their frames take as much again.
-    if records.len() >= headroom::LARGE && 3 * records.len() > headroom::available() {
+    if records.len() >= headroom::LARGE && 3 * records.len() > headroom::available_in_system() {
         return Err(io::Error::other("a large value does not fit in the source's free memory"));
     }
     out.extend_from_slice(records);

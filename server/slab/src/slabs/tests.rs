@@ -1,0 +1,195 @@
+//! The allocator against a list of its blocks. These tests also run under Miri.
+
+use std::alloc::{self, Layout};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::thread;
+
+use super::*;
+use crate::BLOCK_MAX;
+
+/// Miri is about a thousand times slower.
+const SCALE: usize = if cfg!(miri) { 1 } else { 100 };
+
+struct Heap {
+    bytes: AtomicUsize,
+    limit: usize,
+}
+
+fn layout(len: usize) -> Layout {
+    Layout::from_size_align(len, SLAB).unwrap()
+}
+
+// SAFETY: the regions are allocations of their own, with that alignment.
+unsafe impl Source for Heap {
+    fn allocate(&self, len: usize) -> Option<NonNull<u8>> {
+        self.bytes
+            .fetch_update(Relaxed, Relaxed, |bytes| Some(bytes + len).filter(|&sum| sum <= self.limit))
+            .ok()?;
+        // SAFETY: the length is not 0.
+        NonNull::new(unsafe { alloc::alloc(layout(len)) })
+    }
+
+    unsafe fn free(&self, region: NonNull<u8>, len: usize) {
+        self.bytes.fetch_sub(len, Relaxed);
+        // SAFETY: it was allocated with that layout.
+        unsafe { alloc::dealloc(region.as_ptr(), layout(len)) };
+    }
+
+    unsafe fn release(&self, slab: NonNull<u8>) {
+        // SAFETY: the slab is unused. Overwriting it shows if it was not.
+        unsafe { slab.write_bytes(0xdd, SLAB) };
+    }
+}
+
+fn slabs(limit: usize) -> Slabs<Heap> {
+    Slabs::new(Heap { bytes: AtomicUsize::new(0), limit })
+}
+
+/// A block that is filled with one byte.
+struct Block {
+    address: NonNull<u8>,
+    size: usize,
+    byte: u8,
+}
+
+// SAFETY: it owns its bytes.
+unsafe impl Send for Block {}
+
+impl Block {
+    fn new(slabs: &Slabs<Heap>, size: usize, byte: u8, cache: Option<&mut Cache>) -> Option<Self> {
+        let address = slabs.allocate(size, cache)?;
+        assert_eq!(address.addr().get() % 8, 0);
+        // SAFETY: the block has that size.
+        unsafe { address.write_bytes(byte, size) };
+        Some(Self { address, size, byte })
+    }
+
+    fn free(self, slabs: &Slabs<Heap>, cache: Option<&mut Cache>) {
+        // SAFETY: the block is initialised, and is freed once. Each test has one allocator.
+        unsafe {
+            assert!(
+                std::slice::from_raw_parts(self.address.as_ptr(), self.size) == vec![self.byte; self.size]
+            );
+            slabs.free(self.address, self.size, cache);
+        }
+    }
+}
+
+fn random(seed: &mut u64, below: usize) -> usize {
+    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    (*seed >> 33) as usize % below
+}
+
+fn flush(slabs: &Slabs<Heap>, cache: &mut Cache) {
+    // SAFETY: each test has one allocator.
+    unsafe { slabs.flush(cache) };
+}
+
+fn move_blocks(slabs: &Slabs<Heap>, draining: &[usize], blocks: &mut [Block]) {
+    for block in blocks {
+        if draining.contains(&(block.address.addr().get() / SLAB * SLAB)) {
+            let new = Block::new(slabs, block.size, block.byte, None).unwrap();
+            std::mem::replace(block, new).free(slabs, None);
+        }
+    }
+}
+
+fn free_all(slabs: &Slabs<Heap>, blocks: Vec<Block>) {
+    for block in blocks {
+        block.free(slabs, None);
+    }
+    slabs.release_idle(0);
+    assert_eq!((slabs.stats(), slabs.source.bytes.load(Relaxed)), (Stats::default(), 0));
+}
+
+#[test]
+fn threads_share_blocks_beside_drains_and_releases() {
+    let slabs = slabs(usize::MAX);
+    let blocks = Mutex::new(Vec::<Block>::new());
+    let work = |mut seed: u64| {
+        let mut cache = Cache::new();
+        for step in 0..600 * SCALE {
+            let cache = (step % 7 > 0).then_some(&mut cache);
+            // The blocks grow and shrink in waves, so that slabs empty.
+            if random(&mut seed, 10) < if (step / (100 * SCALE)).is_multiple_of(2) { 8 } else { 2 } {
+                let largest = [24, 1100, BLOCK_MAX][random(&mut seed, 3)];
+                let size = largest - random(&mut seed, largest.min(24 * SCALE));
+                let block = Block::new(&slabs, size, step as u8, cache).unwrap();
+                blocks.lock().push(block);
+                continue;
+            }
+            let mut all = blocks.lock();
+            if !all.is_empty() {
+                let index = random(&mut seed, all.len());
+                let block = all.swap_remove(index);
+                drop(all);
+                block.free(&slabs, cache);
+            }
+        }
+        flush(&slabs, &mut cache);
+    };
+    thread::scope(|scope| {
+        let workers = [1, 2].map(|seed| scope.spawn(move || work(seed)));
+        while !workers.iter().all(|worker| worker.is_finished()) {
+            let draining = slabs.begin_drain();
+            move_blocks(&slabs, &draining, &mut blocks.lock());
+            slabs.end_drain();
+            slabs.release_idle(2 * SLAB as u64);
+            thread::yield_now();
+        }
+    });
+    free_all(&slabs, blocks.into_inner());
+}
+
+#[test]
+fn a_drain_leaves_less_than_a_slab_of_holes_and_needs_no_memory() {
+    let slabs = slabs(usize::MAX);
+    let mut seed = 1;
+    let size = 4000;
+    let all: Vec<_> = (0..200 * SCALE).map(|n| Block::new(&slabs, size, n as u8, None).unwrap()).collect();
+    let (mut kept, freed): (Vec<_>, Vec<_>) = all.into_iter().partition(|_| random(&mut seed, 3) == 0);
+    for block in freed {
+        block.free(&slabs, None);
+    }
+    slabs.release_idle(0);
+    let before = slabs.stats();
+    let draining = slabs.begin_drain();
+    assert_eq!((draining.len() * SLAB) as u64, before.sparse);
+    move_blocks(&slabs, &draining, &mut kept);
+    assert_eq!(slabs.end_drain(), 0);
+    let in_use = (kept.len().div_ceil(capacity(class_of(size))) * SLAB) as u64;
+    assert_eq!(slabs.stats(), Stats { in_use, sparse: 0, idle: before.in_use - in_use });
+    free_all(&slabs, kept);
+}
+
+#[test]
+fn slabs_that_a_drain_could_not_empty_are_used_again() {
+    let slabs = slabs(2 * SLAB);
+    let mut blocks: Vec<_> = std::iter::from_fn(|| Block::new(&slabs, BLOCK_MAX, 1, None)).collect();
+    assert_eq!(blocks.len(), 8);
+    for index in [7, 6, 1, 0] {
+        blocks.remove(index).free(&slabs, None);
+    }
+    assert_eq!(slabs.begin_drain().len(), 1);
+    assert_eq!(slabs.end_drain(), SLAB as u64);
+    blocks.extend(std::iter::from_fn(|| Block::new(&slabs, BLOCK_MAX, 2, None)));
+    assert_eq!(blocks.len(), 8);
+    free_all(&slabs, blocks);
+}
+
+#[test]
+fn many_threads_need_no_more_slabs_than_one() {
+    let slabs = slabs(usize::MAX);
+    let mut caches: Vec<_> = (0..64).map(|_| Cache::new()).collect();
+    let mut blocks = Vec::new();
+    for cache in &mut caches {
+        for size in [24, 96, 200, 400] {
+            blocks.extend(Block::new(&slabs, size, 1, Some(cache)));
+        }
+    }
+    assert_eq!(slabs.stats().in_use, 4 * SLAB as u64);
+    for cache in &mut caches {
+        flush(&slabs, cache);
+    }
+    free_all(&slabs, blocks);
+}
