@@ -52,6 +52,7 @@ impl fmt::Display for Difference {
 
 /// The memory rules of one node.
 struct Rules<'a> {
+    /// Or `memory-limit`, if that is lower.
     maxmemory: u64,
     policy: &'a str,
     /// By option and database.
@@ -68,7 +69,7 @@ impl<'a> Rules<'a> {
             }
         }
         Some(Self {
-            maxmemory: node.info.number("maxmemory")?,
+            maxmemory: node.memory_limit().unwrap_or(0),
             policy: node.info.get("maxmemory_policy")?,
             databases,
         })

@@ -58,6 +58,7 @@ struct NodeStatus<'a> {
     keys: Option<u64>,
     used_memory: Option<u64>,
     maxmemory: Option<u64>,
+    memory_limit: Option<u64>,
     clients: Option<u64>,
     ops_per_sec: Option<u64>,
     version: Option<&'a str>,
@@ -141,6 +142,7 @@ impl<'a> NodeStatus<'a> {
             keys: answers.then(|| node.info.keys()),
             used_memory: node.info.number("used_memory"),
             maxmemory: node.info.number("maxmemory").filter(|&limit| limit > 0),
+            memory_limit: node.info.number("memory_limit").filter(|&limit| limit > 0),
             clients: node.info.number("connected_clients"),
             ops_per_sec: node.info.number("instantaneous_ops_per_sec"),
             version: node.info.get("nuthatch_version"),
@@ -159,7 +161,8 @@ impl<'a> NodeStatus<'a> {
             let both = [plain.map(|port| port.to_string()), tls.map(|port| format!("{port}/tls"))];
             both.into_iter().flatten().collect::<Vec<_>>().join(",")
         };
-        let share = self.used_memory.zip(self.maxmemory).map(|(used, max)| used.saturating_mul(100) / max);
+        let limit = self.maxmemory.into_iter().chain(self.memory_limit).min();
+        let share = self.used_memory.zip(limit).map(|(used, max)| used.saturating_mul(100) / max);
         [
             format!("{}{}", if slots.is_some() { "" } else { "  " }, self.address),
             self.id.chars().take(8).collect(),

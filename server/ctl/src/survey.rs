@@ -102,6 +102,12 @@ impl Node {
         by_port || self.address == name || is_host(name) || (name.len() >= 4 && self.id.starts_with(name))
     }
 
+    /// The lower of `maxmemory` and `memory-limit`, if it has either.
+    pub(crate) fn memory_limit(&self) -> Option<u64> {
+        let limits = ["maxmemory", "memory_limit"].into_iter().filter_map(|name| self.info.number(name));
+        limits.filter(|&limit| limit > 0).min()
+    }
+
     pub(crate) fn is_draining(&self) -> bool {
         self.info.is("node_draining", "1")
     }

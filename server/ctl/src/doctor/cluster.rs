@@ -253,12 +253,11 @@ pub(super) const SHARD: &[Check<Shard>] = &[
     check(
         "small-replica",
         Warning,
-        "A replica has a lower `maxmemory` than its primary, so a failover would evict keys or refuse writes.",
-        "Give all nodes of a shard the same `maxmemory`.",
+        "A replica has a lower memory limit than its primary, so a failover would evict keys or refuse writes.",
+        "Give all nodes of a shard the same `maxmemory` and `memory-limit`.",
         |shard| {
-            let limit = |node: &Node| node.info.number::<u64>("maxmemory").filter(|&limit| limit > 0);
-            limit(&shard.primary)
-                .is_some_and(|own| shard.replicas.iter().filter_map(limit).any(|other| other < own))
+            let smallest = shard.replicas.iter().filter_map(Node::memory_limit).min();
+            shard.primary.memory_limit().zip(smallest).is_some_and(|(own, other)| other < own)
         },
     ),
 ];

@@ -14,6 +14,11 @@ fn is_nearly_full(node: &Node, used: &str, limit: &str) -> bool {
     numbers.is_some_and(|(used, limit)| limit > 0 && used >= limit - limit / 10)
 }
 
+/// A field of INFO, or 0 if the node's release lacks it.
+fn bytes(node: &Node, field: &str) -> u64 {
+    node.info.number(field).unwrap_or(0)
+}
+
 fn admits_remote_clients(node: &Node) -> bool {
     let is_loopback =
         |word: &str| word.trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -52,6 +57,13 @@ pub(super) const NODE: &[Check<Node>] = &[
             let statuses = ["rdb_last_bgsave_status", "aof_last_write_status", "aof_last_bgrewrite_status"];
             statuses.iter().any(|status| node.info.is(status, "err"))
         },
+    ),
+    check(
+        "memory-exhausted",
+        Critical,
+        "The process is at its `memory-limit` and can free nothing, so it refuses writes or outgrows the limit.",
+        "Raise `memory-limit`, or delete keys. `INFO memory` shows where the memory is.",
+        |node| node.info.is("memory_state", "exhausted"),
     ),
     check(
         "certificate-expired",
@@ -113,18 +125,44 @@ pub(super) const NODE: &[Check<Node>] = &[
         "no-maxmemory",
         Warning,
         "There is no memory limit, so the kernel kills the node when the machine is full.",
-        "Set `maxmemory`, and for a cache a `maxmemory-policy` that evicts.",
-        |node| node.info.is("maxmemory", "0") && !node.is_witness(),
+        "Set `memory-limit`, and for a cache a `maxmemory-policy` that evicts.",
+        |node| node.info.is("maxmemory", "0") && node.memory_limit().is_none() && !node.is_witness(),
+    ),
+    check(
+        "memory-limit-too-high",
+        Warning,
+        "The memory limit leaves the container or machine too little, so the kernel may kill the node first.",
+        "In a container, set `memory-limit auto`. Otherwise set it below the machine's memory.",
+        |node| {
+            let (system, process) = (bytes(node, "system_memory_limit"), bytes(node, "memory_limit"));
+            let needed = if process > 0 { process } else { bytes(node, "maxmemory") / 10 * 11 };
+            system > 0 && needed >= system
+        },
+    ),
+    check(
+        "memory-limit-too-low",
+        Warning,
+        "`memory-limit` leaves the data less than `maxmemory`, or less than half of the limit.",
+        "Raise `memory-limit`, or unset `maxmemory` and `repl-backlog-size`. `INFO memory` shows what takes the rest.",
+        |node| {
+            let process = bytes(node, "memory_limit");
+            let expected = match bytes(node, "maxmemory") {
+                0 => process / 2,
+                maxmemory => maxmemory,
+            };
+            process > 0 && bytes(node, "mem_data_limit") < expected && !node.is_witness()
+        },
     ),
     check(
         "memory-full",
         Warning,
         "Memory is at least 90% full and nothing is evicted, so writes will be refused.",
-        "Raise `maxmemory`, add a shard, or choose a `maxmemory-policy` that evicts.",
+        "Raise the memory limit, add a shard, or choose a `maxmemory-policy` that evicts.",
         |node| {
             node.info.is("maxmemory_policy", "noeviction")
                 && !node.info.is("eviction_enabled", "1")
-                && is_nearly_full(node, "used_memory", "maxmemory")
+                && (is_nearly_full(node, "used_memory", "maxmemory")
+                    || is_nearly_full(node, "mem_data", "mem_data_limit"))
         },
     ),
     check(

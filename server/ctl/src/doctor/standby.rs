@@ -101,7 +101,7 @@ const PAIR: &[Check<[Profile; 2]>] = &[
         "standby-memory",
         Warning,
         "The standby has less memory than the active cluster. It never evicts, and stops following when it is full.",
-        "Raise its maxmemory, or add shards.",
+        "Raise its maxmemory or memory-limit, or add shards.",
         |[active, standby]| {
             standby.maxmemory.is_some_and(|limit| limit < active.maxmemory.unwrap_or(active.used_memory))
         },
@@ -151,7 +151,10 @@ impl Profile {
             databases: cluster.databases(),
             compresses: super::compression::is_used(cluster),
             lacks_compression: super::compression::lacking(cluster).next().is_some(),
-            maxmemory: total("maxmemory"),
+            maxmemory: cluster
+                .owners()
+                .map(|shard| shard.primary.memory_limit())
+                .try_fold(0, |sum: u64, limit| sum.checked_add(limit?)),
             used_memory: total("used_memory").unwrap_or(0),
             users: lines.map(|lines| lines.iter().filter_map(Frame::as_text).map(rules).collect()),
             time: side.now(),
