@@ -15,7 +15,7 @@ x-node: &node
   command: >-
     server --cluster-enabled yes --cluster-layout single --join node-1:6379,node-2:6379,node-3:6379
     --proxy-port 6380 --sentinel-port 26379 --cluster-durability insync
-    --appendonly yes --maxmemory 512mb --http-port 8080 --http-bind 0.0.0.0
+    --appendonly yes --memory-limit 640mb --http-port 8080 --http-bind 0.0.0.0
   networks:
     default:
       aliases: [nuthatch]

@@ -14,7 +14,7 @@ x-node: &node
     dockerfile: deploy/Dockerfile
   command: >-
     server --cluster-enabled yes --cluster-replicas 1 --join node-1:6379,node-2:6379,node-3:6379 --proxy-port 6380
-    --appendonly yes --maxmemory 512mb --maxmemory-policy allkeys-s3fifo --http-port 8080 --http-bind 0.0.0.0
+    --appendonly yes --memory-limit 640mb --maxmemory-policy allkeys-s3fifo --http-port 8080 --http-bind 0.0.0.0
   environment:
     NUTHATCH_REQUIREPASS: ${NUTHATCH_PASSWORD:?choose a password}
     REDISCLI_AUTH: ${NUTHATCH_PASSWORD:?choose a password}

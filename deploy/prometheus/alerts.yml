@@ -87,15 +87,20 @@ groups:
           summary: The node cannot write to its disk and may refuse writes.
       - alert: NuthatchMemoryNearlyFull
         expr: |
-          redis_memory_used_bytes{job=~".*nuthatch.*"} / (redis_memory_max_bytes > 0) > 0.9
+          (nuthatch_memory_data_bytes / (nuthatch_memory_data_limit_bytes > 0)
+            or redis_memory_used_bytes{job=~".*nuthatch.*"} / (redis_memory_max_bytes > 0)) > 0.9
             and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
             unless on (job, instance) nuthatch_db_evicted_keys_total > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The node uses over 90% of maxmemory and evicts nothing, so writes will soon fail.
+          summary: The node uses over 90% of its memory limit and evicts nothing, so writes will soon fail.
       - alert: NuthatchResidentMemoryHigh
-        expr: redis_memory_used_rss_bytes / nuthatch_memory_limit_bytes > 0.9
+        # A full cache is near its container's limit, and memory-limit keeps it below.
+        expr: |
+          redis_memory_used_rss_bytes / nuthatch_memory_limit_bytes > 0.9
+            unless (redis_memory_used_rss_bytes <= nuthatch_memory_process_limit_bytes
+              and nuthatch_memory_process_limit_bytes < nuthatch_memory_limit_bytes)
         for: 1m
         labels: {severity: critical}
         annotations:

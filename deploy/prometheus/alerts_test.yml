@@ -143,7 +143,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
             exp_annotations:
-              summary: The node uses over 90% of maxmemory and evicts nothing, so writes will soon fail.
+              summary: The node uses over 90% of its memory limit and evicts nothing, so writes will soon fail.
   - interval: 1m
     input_series:
       - {series: 'redis_connected_clients{job="nuthatch-good", instance="a"}', values: 50+0x30}
@@ -225,6 +225,9 @@ tests:
     input_series:
       - {series: 'redis_memory_used_rss_bytes{job="nuthatch-good", instance="a"}', values: 80+0x30}
       - {series: 'redis_memory_used_rss_bytes{job="nuthatch-bad", instance="a"}', values: 95+0x30}
+      - {series: 'redis_memory_used_rss_bytes{job="nuthatch-good", instance="full"}', values: 95+0x30}
+      - {series: 'nuthatch_memory_process_limit_bytes{job="nuthatch-good", instance="full"}', values: 97+0x30}
+      - {series: 'nuthatch_memory_limit_bytes{job="nuthatch-good", instance="full"}', values: 100+0x30}
       - {series: 'nuthatch_memory_limit_bytes{job="nuthatch-good", instance="a"}', values: 100+0x30}
       - {series: 'nuthatch_memory_limit_bytes{job="nuthatch-bad", instance="a"}', values: 100+0x30}
     alert_rule_test:

@@ -46,14 +46,11 @@ tls:
 
 # Options of `nuthatch server`.
 config:
-  # Fragmentation counts towards the container's memory limit.
-  activedefrag: "yes"
   appendonly: "yes"
-  maxmemory: 1gb
   maxmemory-policy: allkeys-s3fifo
   log-format: json
 
-# Leave memory beyond maxmemory for client buffers and the replication backlog.
+# A node fills its container's memory limit, and stays within it.
 resources:
   requests:
     cpu: 500m
@@ -63,7 +60,7 @@ resources:
 
 # The volume holds the node's identity, so it is needed even without appendonly.
 storage:
-  # 4 times maxmemory or more. An upgrade alone cannot change it; see docs/guides/KUBERNETES.md.
+  # 4 times the memory limit or more. An upgrade alone cannot change it; see docs/guides/KUBERNETES.md.
   size: 8Gi
   # Empty: the default class.
   className: ""
