@@ -52,6 +52,13 @@ impl Process {
         self.child.id()
     }
 
+    /// The most resident memory that it has had, in bytes; 0 once it has ended.
+    pub fn peak_resident(&self) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).unwrap_or_default();
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
+        line.and_then(|kilobytes| kilobytes.parse().ok()).unwrap_or(0) * 1024
+    }
+
     /// The contents of the log file.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()

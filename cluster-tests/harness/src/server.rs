@@ -7,6 +7,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::{fs, io, thread};
 
 use nuthatch_proto::resp::Frame;
@@ -40,6 +41,8 @@ pub struct Server {
     /// Variables and their values.
     environment: Vec<(String, String)>,
     process: Option<Process>,
+    /// The peak resident memory of the processes that it has killed.
+    killed_peak: AtomicU64,
 }
 
 impl Server {
@@ -114,6 +117,7 @@ impl Server {
             options,
             environment: Vec::new(),
             process: None,
+            killed_peak: AtomicU64::new(0),
         }
     }
 
@@ -217,7 +221,21 @@ impl Server {
 
     /// Kills it, as `kill -9` does.
     pub fn kill(&mut self) {
+        self.killed_peak = AtomicU64::new(self.peak_resident());
         self.process = None;
+    }
+
+    /// The most resident memory, in bytes, of its process and of those that it has killed.
+    pub fn peak_resident(&self) -> u64 {
+        self.process.as_ref().map_or(0, Process::peak_resident).max(self.killed_peak.load(Relaxed))
+    }
+
+    /// Lowers the peak to the present resident memory.
+    pub fn reset_peak_resident(&self) {
+        self.killed_peak.store(0, Relaxed);
+        if let Some(process) = &self.process {
+            std::fs::write(format!("/proc/{}/clear_refs", process.id()), "5").expect("the process is ours");
+        }
     }
 
     /// Waits until it has ended by itself.

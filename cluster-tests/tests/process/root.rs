@@ -32,6 +32,7 @@ mod large_values;
 mod lifecycle;
 mod listeners;
 mod memory;
+mod memory_limit;
 mod module_types;
 mod moving_in;
 mod persistence;

@@ -16,7 +16,7 @@ use super::load::{Directory, Endpoint};
 use super::model::TAGS;
 use super::plan::Feature::{self, *};
 use super::plan::Features;
-use super::{pick, setting};
+use super::{memory, pick, setting};
 
 /// By how many seconds a machine's clock may be ahead.
 pub(super) const CLOCK_ERRORS: [i64; 6] = [0, -90, 90, -7200, 7200, 30 * 86_400];
@@ -196,6 +196,9 @@ impl Deployment {
         }
         if node.is_old && self.has(Held) {
             options.insert("cluster-max-version", LAST_RELEASE_CLUSTER_VERSION.to_owned());
+        }
+        if !node.is_old || self.has(Held) {
+            options.entry("memory-limit").or_insert(memory::process_limit(self, 1).to_string());
         }
         if self.has(Closes) && !node.is_old {
             options.insert("proxy-uncertain", "close".to_owned());

@@ -3,13 +3,15 @@
 //! Database 2 is the cache, and database 3 a queue whose limit refuses writes. Without quotas, only the cache has keys
 //! with an expiry time, and a `volatile-` policy evicts those.
 
+use std::collections::BTreeMap;
+
 use nuthatch_engine::Rng;
 use nuthatch_harness::{Server, eventually, wait_for};
 
-use super::deployment::Deployment;
+use super::deployment::{Deployment, configure};
 use super::model::TAGS;
 use super::pick;
-use super::plan::Feature::{Compressed, Full, Large, Quotas};
+use super::plan::Feature::{Compressed, Full, Large, Limited, Quotas};
 use super::plan::Features;
 use super::workload::{Form, padded};
 use crate::compression::hex;
@@ -25,9 +27,40 @@ fn capacity(deployment: &Deployment) -> usize {
     MB * if deployment.has(Large) { 24 } else { 18 }
 }
 
-/// The limits of a node that holds the keys of so many shards.
+/// The `memory-limit` of a node that holds the keys of so many shards. Only a [`Limited`] run reaches it.
+pub(super) fn process_limit(deployment: &Deployment, shards: usize) -> usize {
+    if deployment.has(Limited) { (40 + 80 * shards) * MB } else { 384 * MB }
+}
+
+/// Runs `work` while the servers have twice their `memory-limit`, and waits until they are within theirs again.
+pub(super) fn with_higher_limit<T>(servers: &[&Server], work: impl FnOnce() -> T) -> T {
+    let mut limits = Vec::new();
+    for &server in servers {
+        if let Some(limit) = server.find_info("memory_limit") {
+            check_peak(server);
+            configure(server, &[("memory-limit", (2 * server.number("memory_limit")).to_string())]);
+            limits.push((server, limit));
+        }
+    }
+    let result = work();
+    for (server, limit) in &limits {
+        configure(server, &[("memory-limit", limit)]);
+    }
+    for (server, _) in limits {
+        eventually("the process shrinks to its limit", || {
+            server.info("memory_state") == "steady" && {
+                server.number("used_memory_rss") < server.number("memory_limit")
+            }
+        });
+        server.reset_peak_resident();
+    }
+    result
+}
+
+/// The other limits of such a node.
 pub(super) fn limits(deployment: &Deployment, shards: usize) -> [(&'static str, String); 2] {
-    let maxmemory = if deployment.has(Full) { shards * capacity(deployment) } else { 0 };
+    let maxmemory =
+        if deployment.has(Full) && !deployment.has(Limited) { shards * capacity(deployment) } else { 0 };
     let cache = if deployment.has(Full) { 0 } else { shards * MB / 2 };
     let quotas = if deployment.has(Quotas) { format!("2 {cache} 3 64kb") } else { String::new() };
     [("maxmemory", maxmemory.to_string()), ("database-maxmemory", quotas)]
@@ -95,6 +128,7 @@ pub(super) fn fill(deployment: &Deployment, seed: u64) {
                 Form::Plain.run(&mut client, &[(); 32].map(|()| cache_write(&deployment.features, "", rng)));
                 primary.info("evicted_keys") != evicted
             });
+            check_is_full(deployment, primary);
         }
     }
     if deployment.has(Compressed) {
@@ -113,8 +147,53 @@ pub(super) fn counted(server: &Server) -> usize {
     used.saturating_sub(exempt)
 }
 
-/// Every copy stays near its limit, and the memory of its databases equals a recount.
+/// How many keys each primary's process has evicted, by its run ID.
+pub(super) fn evictions(deployment: &Deployment) -> BTreeMap<String, u64> {
+    let primaries = deployment.primaries().into_iter().map(|index| &deployment.nodes[index].server);
+    primaries.map(|server| (server.info("run_id"), server.number("evicted_keys"))).collect()
+}
+
+/// A primary that has evicted keys since `before` is still full.
+pub(super) fn check_evictions(deployment: &Deployment, before: &BTreeMap<String, u64>) {
+    for index in deployment.primaries() {
+        let server = &deployment.nodes[index].server;
+        if server.number("evicted_keys") > before.get(&server.info("run_id")).copied().unwrap_or(u64::MAX) {
+            check_is_full(deployment, server);
+        }
+    }
+}
+
+fn check_is_full(deployment: &Deployment, server: &Server) {
+    if deployment.has(Limited) {
+        // The data has given way to any backlog and buffers that the step has needed.
+        let taken = server.peak_resident().max(server.number("used_memory_rss"));
+        let is_full = taken > server.number("memory_limit") / 4 * 3
+            && server.number("mem_data") > server.number("mem_data_limit") / 4;
+        assert!(is_full, "keys were evicted while memory is free: {}", server.run("INFO memory"));
+    } else if deployment.has(Full) {
+        let is_full = counted(server) as u64 > server.number("maxmemory") / 4 * 3;
+        assert!(is_full, "keys were evicted while memory is free: {}", server.run("INFO memory"));
+    }
+}
+
+fn check_peak(server: &Server) {
+    if let Some(limit) = server.find_info("memory_limit").and_then(|limit| limit.parse::<u64>().ok()) {
+        let peak = server.peak_resident();
+        assert!(
+            limit == 0 || peak <= limit,
+            "port {} took {peak} bytes: {}",
+            server.port,
+            server.run("INFO memory")
+        );
+    }
+}
+
+/// Every copy stays near its limit and within `memory-limit`, and the memory of its databases equals a recount.
 pub(super) fn check(deployment: &Deployment, server: &Server) {
+    check_peak(server);
+    if !deployment.has(Full) && !deployment.has(Quotas) {
+        assert_eq!(server.number("evicted_keys"), 0, "port {} has memory to spare", server.port);
+    }
     if deployment.has(Quotas) {
         check_counters(server);
     }

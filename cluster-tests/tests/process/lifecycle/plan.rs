@@ -47,11 +47,13 @@ pub(super) enum Feature {
     Sidecar,
     /// `value-compression yes`.
     Compressed,
+    /// The full cache is at `memory-limit` instead of `maxmemory`.
+    Limited,
 }
 
-const FEATURES: [Feature; 19] = [
+const FEATURES: [Feature; 20] = [
     Lone, Pair, Sharded, Single, Async, Insync, Log, Saves, Full, Quotas, Tls, Large, Functions, Standby,
-    Mixed, Held, Closes, Sidecar, Compressed,
+    Mixed, Held, Closes, Sidecar, Compressed, Limited,
 ];
 
 pub(super) type Features = BTreeSet<Feature>;
@@ -78,6 +80,9 @@ impl Plan {
         // A second generator, so that a new feature changes no other draw of a seed.
         let mut second = Rng::new(rng.clone().next_u64());
         features.extend([Closes, Sidecar, Compressed].iter().filter(|_| second.below(2) == 0));
+        if second.below(3) == 1 && features.contains(&Full) {
+            features.insert(Limited);
+        }
         features
             .retain(|feature| is_cluster || !matches!(feature, Async | Insync | Standby | Closes | Sidecar));
 
@@ -102,8 +107,9 @@ impl Plan {
             features.insert(Held);
         }
         if features.contains(&Mixed) {
-            // The last release could not hold the same data.
+            // The last release could not hold the same data, and has no `memory-limit`.
             features.remove(&Compressed);
+            features.remove(&Limited);
         }
         Self { features, steps }
     }

@@ -80,6 +80,7 @@ impl<'a> Run<'a> {
         }
         let shared = is_current.then(|| Shared::change(&self.deployment, self.steps_taken()));
         memory::fill(&self.deployment, self.rng.next_u64());
+        let evictions = memory::evictions(&self.deployment);
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
         // A standby that has missed the replacement of all nodes needs `follow` with a new address.
         let needs_standby = step.needs == [Feature::Standby] || step.name == "replace_nodes";
@@ -104,6 +105,9 @@ impl<'a> Run<'a> {
         self.allowance.closes_if_uncertain = is_current && self.deployment.has(Feature::Closes);
         let mut load = self.load.take().expect("it was started");
         load.finish(&self.deployment, &self.allowance);
+        if !self.allowance.loses_writes {
+            memory::check_evictions(&self.deployment, &evictions);
+        }
         self.check();
         shared.iter().for_each(|shared| shared.check(&self.deployment, self.sidecar.as_ref()));
         load.clean_up(&self.deployment);
@@ -221,7 +225,7 @@ impl<'a> Run<'a> {
         self.application.check(&self.deployment);
     }
 
-    fn all_servers(&self) -> impl Iterator<Item = &Server> {
+    pub(super) fn all_servers(&self) -> impl Iterator<Item = &Server> {
         self.deployment.servers().chain(self.standby.iter().map(|standby| &standby.node.server))
     }
 

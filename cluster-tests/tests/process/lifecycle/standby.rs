@@ -19,7 +19,9 @@ impl Standby {
     pub(super) fn start(deployment: &Deployment) -> Self {
         let mut node = deployment.start_node(0, false, None);
         node.endpoint.is_standby = true;
-        node.server.add_options(&["--appendonly", "yes"]);
+        let limit = memory::process_limit(deployment, deployment.shards.len()).to_string();
+        node.server.add_options(&["--appendonly", "yes", "--memory-limit", &limit]);
+        configure(&node.server, &[("memory-limit", limit)]);
         for (name, value) in memory::limits(deployment, deployment.shards.len()) {
             node.server.add_options(&[&format!("--{name}"), &value]);
         }

@@ -7,6 +7,7 @@ use crate::lifecycle::deployment::{CLOCK_ERRORS, Node};
 use crate::lifecycle::load::Disruption;
 use crate::lifecycle::model::{Key, TAGS, Type, Value};
 use crate::lifecycle::pick;
+use crate::lifecycle::plan::Feature::Limited;
 
 impl Run<'_> {
     fn allow_crash(&mut self, nodes: &[usize]) {
@@ -193,5 +194,7 @@ pub(super) fn shrink_backlog(run: &mut Run<'_>) {
         run.pause_node(run.deployment.shards[shard].members[1]);
         run.write_keys(10);
     }
-    run.deployment.configure(&[("repl-backlog-size", "64mb")]);
+    // A size that is set is kept in full, and counts towards `memory-limit`.
+    let size = if run.deployment.has(Limited) { "16mb" } else { "64mb" };
+    run.deployment.configure(&[("repl-backlog-size", size)]);
 }

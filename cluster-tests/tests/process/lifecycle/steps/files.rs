@@ -82,7 +82,9 @@ pub(super) fn restore(run: &mut Run<'_>) {
     run.deployment.configure(&memory::NO_LIMITS);
     let address = run.deployment.primary(0).server.address();
     let (now, ()) = Interval::of(|| {
-        run.deployment.tool(&format!("restore {address} {} --flush", directory.path().display()))
+        memory::with_higher_limit(&Vec::from_iter(run.all_servers()), || {
+            run.deployment.tool(&format!("restore {address} {} --flush", directory.path().display()))
+        })
     });
     run.deployment.configure(&memory::limits(&run.deployment, 1));
     data.retain(|key, value| {

@@ -23,8 +23,11 @@ impl Run<'_> {
             self.deployment.configure(&memory::NO_LIMITS);
             configure(&self.sides()[1].server, &memory::NO_LIMITS);
         }
-        change(self);
-        tool(&self.deployment, "switchover", &self.sides()[..1]);
+        let raised = Vec::from_iter(self.all_servers().filter(|_| self.deployment.has(Sharded)));
+        memory::with_higher_limit(&raised, || {
+            change(self);
+            tool(&self.deployment, "switchover", &self.sides()[..1]);
+        });
         self.restore_limits();
     }
 

@@ -1,0 +1,156 @@
+//! `memory-limit` bounds the whole process, and the backlog is as large as its replicas need.
+
+use std::io::Write;
+use std::thread;
+
+use nuthatch_harness::{Server, eventually};
+use nuthatch_proto::resp::encode_request;
+
+use crate::subcommands::nuthatch;
+use crate::{SERVER, shard};
+
+const MB: usize = 1 << 20;
+const LIMIT: u64 = 96 << 20;
+const CACHE: [&str; 4] = ["--memory-limit", "96mb", "--maxmemory-policy", "allkeys-adaptive"];
+
+/// Stores so many megabytes in values of that size. Returns the errors.
+fn write(server: &Server, prefix: &str, megabytes: usize, size: usize) -> Vec<String> {
+    let mut client = server.connect();
+    let value = "v".repeat(size);
+    let mut errors = Vec::new();
+    for batch in Vec::from_iter(0..megabytes * MB / size).chunks((MB / 4 / size).max(1)) {
+        let request = |key| vec!["SET".to_owned(), format!("{prefix}{key}"), value.clone()];
+        let replies = client.ask_all(&Vec::from_iter(batch.iter().map(request))).expect("the server answers");
+        errors.extend(replies.iter().filter_map(|reply| reply.as_error().map(str::to_owned)));
+    }
+    errors
+}
+
+#[track_caller]
+fn assert_within_limit(server: &Server) {
+    let peak = server.peak_resident();
+    assert!(peak <= LIMIT, "the process took {peak} bytes: {}", server.run("INFO memory"));
+}
+
+#[test]
+fn a_cache_fills_its_limit_through_shifting_sizes_stuck_readers_and_a_resync() {
+    let [primary, replica] = [(); 2].map(|()| Server::standalone(SERVER, &CACHE));
+    for size in [600, 40_000, 3000] {
+        assert_eq!(write(&primary, &format!("{size}:"), 70, size), [""; 0]);
+    }
+    assert!(primary.number("mem_data") > LIMIT / 5 * 2, "{}", primary.run("INFO memory"));
+
+    primary.ok(&format!("SET wanted {}", "v".repeat(4000)));
+    let mut request = Vec::new();
+    encode_request(&mut request, &[&["MGET"][..], &["wanted"; 1000]].concat());
+    let mut stuck = Vec::from_iter((0..30).map(|_| primary.connect()));
+    for client in &mut stuck {
+        client.write_all(&request.repeat(4)).expect("the socket takes the requests");
+    }
+    assert_eq!(write(&primary, "more", 10, 3000), [""; 0]);
+    assert!(primary.number("mem_data") > LIMIT / 5, "{}", primary.run("INFO memory"));
+    drop(stuck);
+
+    thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(write(&primary, "last", 70, 5000), [""; 0]));
+        primary.run("BGSAVE");
+        replica.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
+    });
+    eventually("the replica catches up", || {
+        replica.is_linked() && replica.run("DBSIZE") == primary.run("DBSIZE")
+    });
+    assert_within_limit(&primary);
+    assert_within_limit(&replica);
+}
+
+#[test]
+fn a_full_cache_evicts_for_large_transactions_results_and_snapshots() {
+    let options = ["--memory-limit", "128mb", "--maxmemory-policy", "volatile-random"];
+    let server = Server::standalone(SERVER, &options);
+    let mut client = server.connect();
+    let value = "v".repeat(10_000);
+    let mut run = |line: &str, count: usize| {
+        let request = |n: usize| {
+            Vec::from_iter(line.replace('#', &n.to_string()).split(' ').map(|word| word.replace('$', &value)))
+        };
+        for batch in Vec::from_iter(0..count).chunks(25) {
+            client.run_pipeline(&Vec::from_iter(batch.iter().copied().map(request)));
+        }
+    };
+    run("HSET large # $", 600);
+    run("SET cached# $ EX 1000", 12_000);
+    assert!(server.number("evicted_keys") > 0);
+    server.ok("SAVE");
+    assert_eq!(server.run("SETRANGE long 6000000 x"), "6000001");
+    run("MULTI", 1);
+    run("RPUSH list $", 600);
+    run("EXEC", 1);
+    assert_eq!(server.run("LLEN list"), "600");
+    assert!(server.peak_resident() <= 128 << 20, "{}", server.run("INFO memory"));
+}
+
+#[test]
+fn reads_go_on_while_a_pause_keeps_the_node_from_evicting() {
+    let server = Server::standalone(SERVER, &CACHE);
+    write(&server, "key", 50, 10_000);
+    server.ok("CLIENT PAUSE 600000 WRITE");
+    server.ok("CONFIG SET memory-limit 48mb");
+    server.await_text("INFO memory", "memory_state:exhausted");
+    assert_eq!(server.run("STRLEN key4999"), "10000");
+    server.ok("CLIENT UNPAUSE");
+    eventually("the process shrinks", || server.number("used_memory_rss") < 48 << 20);
+}
+
+#[test]
+fn a_full_store_refuses_writes_restarts_whole_and_recovers_after_deletions() {
+    let mut server = Server::standalone(SERVER, &[&CACHE[..2], &["--appendonly", "yes"]].concat());
+    let errors = write(&server, "old", 90, 2000);
+    assert!(
+        !errors.is_empty() && errors.iter().all(|error| error.contains("'memory-limit'")),
+        "{:?}",
+        errors.first()
+    );
+    let keys = (90 * MB / 2000 - errors.len()).to_string();
+    assert!(nuthatch(&format!("doctor {}", server.address())).1.contains("memory-full"));
+    assert_eq!(
+        server.connect().ask(&format!("MGET{}", " old0".repeat(1000))).expect("it answers").as_error(),
+        None
+    );
+    server.restart();
+    eventually("all keys are loaded", || server.try_run("DBSIZE").as_ref() == Ok(&keys));
+
+    let deletions =
+        (0..90 * MB / 2000).filter(|key| key % 4 > 0).map(|key| vec!["DEL".to_owned(), format!("old{key}")]);
+    for batch in Vec::from_iter(deletions).chunks(1000) {
+        server.connect().run_pipeline(batch);
+    }
+    assert_eq!(write(&server, "new", 20, 9000), [""; 0]);
+    assert_within_limit(&server);
+}
+
+#[test]
+fn the_backlog_is_small_and_grows_for_a_replica_that_is_away() {
+    for limit in [["--maxmemory", "32mb"], ["--memory-limit", "160mb"]] {
+        let options = [&limit[..], &CACHE[2..], &["--repl-diskless-sync-delay", "0"]].concat();
+        let pair = [(); 2].map(|()| Server::standalone(SERVER, &options));
+        pair[1].ok(&format!("REPLICAOF 127.0.0.1 {}", pair[0].port));
+        let cluster = shard(&[&options[..], &["--cluster-replica-no-failover", "yes"]].concat());
+        for [primary, replica] in [pair, cluster] {
+            let has_caught_up = || {
+                replica.is_linked() && replica.info("slave_repl_offset") == primary.info("master_repl_offset")
+            };
+            let is_small = |server: &Server| server.number("mem_backlog") < 8 * MB as u64;
+            eventually("the replica has a copy", has_caught_up);
+            write(&primary, "before", 16, 10_000);
+            eventually("the backlogs shrink", || has_caught_up() && is_small(&primary) && is_small(&replica));
+            let full_copies = primary.info("sync_full");
+
+            replica.signal("STOP");
+            primary.run("CLIENT KILL TYPE replica");
+            assert_eq!(write(&primary, "away", 50, 10_000), [""; 0]);
+            replica.signal("CONT");
+            eventually("the replica catches up", has_caught_up);
+            assert_eq!(primary.info("sync_full"), full_copies, "{limit:?}");
+        }
+    }
+}
