@@ -160,6 +160,13 @@ impl Server {
     pub fn resident_bytes(&self) -> u64 {
         tree(self.process.id()).into_iter().map(resident).sum()
     }
+
+    /// Its minor page faults so far.
+    pub(crate) fn page_faults(&self) -> u64 {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.process.id())).unwrap_or_default();
+        let mut fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
+        fields.nth(7).and_then(|faults| faults.parse().ok()).unwrap_or(0)
+    }
 }
 
 /// The CPU time that servers have used together, in nanoseconds.

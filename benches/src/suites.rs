@@ -3,7 +3,9 @@
 //! The servers take turns, round after round, so that drift of the machine meets all alike.
 
 mod capacity;
+mod full_cache;
 mod latency;
+mod look_aside;
 mod memory;
 mod migration;
 mod plain;
@@ -39,6 +41,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite { name: "standalone", columns: &[SERVERS], run: requests::standalone },
     Suite { name: "cluster", columns: &[SERVERS], run: requests::cluster },
     Suite { name: "memory", columns: &[SERVERS], run: memory::keys },
+    Suite { name: "full-cache", columns: &["memcached", SERVERS], run: full_cache::run },
     Suite { name: "floor", columns: &["Floor", SERVERS], run: requests::floor },
     Suite { name: "size", columns: &[SERVERS], run: requests::size },
     Suite { name: "latency", columns: &[SERVERS], run: latency::run },
