@@ -18,7 +18,7 @@ const MEASURED_PART: u64 = 256;
 const MEASURED_MIN: u64 = 64 * 1024;
 
 /// The largest part of `memory-limit` for which keys are evicted on behalf of one reply, and of one request.
-const REPLY_SHARE: u64 = 8;
+const REPLY_SHARE: u64 = 10;
 const REQUEST_SHARE: u64 = 3;
 
 /// How long a large reply or request waits for the memory that it has asked for.
