@@ -90,6 +90,20 @@ fn a_full_cache_evicts_for_large_transactions_results_and_snapshots() {
 }
 
 #[test]
+fn a_long_request_on_the_proxy_port_waits_for_eviction() {
+    let options = ["--memory-limit", "128mb", "--cluster-layout", "single", "--io-threads", "1"];
+    let server = Server::start_with_listeners(SERVER, &[&options, &CACHE[2..]].concat());
+    server.await_text("CLUSTER INFO", "cluster_state:ok");
+    assert_eq!(write(&server, "key", 120, 10_000), [""; 0]);
+    let mut client = server.connect_proxy();
+    let value = "v".repeat(1_000_000);
+    for key in ["a", "b", "c"] {
+        client.run_pipeline(&[vec!["PING"], vec!["SET", key, &value]]);
+    }
+    assert!(server.peak_resident() <= 128 << 20, "{}", server.run("INFO memory"));
+}
+
+#[test]
 fn reads_go_on_while_a_pause_keeps_the_node_from_evicting() {
     let server = Server::standalone(SERVER, &CACHE);
     write(&server, "key", 50, 10_000);

@@ -83,6 +83,10 @@ fn from_client(
 ) -> Result<Option<Flow>, Refusal> {
     let (Command { spec, args, .. }, node) = (command, &*env.thread.node);
     if !headroom::can_allocate(memory_needed(node, spec, args)) {
+        if memory::is_coming(session, args) {
+            session.last_command = counters::place(spec);
+            return Ok(Some(Flow::Defer(Deferral::Memory)));
+        }
         return refuse_here(env, session, command, Refusal::ProcessMemory);
     }
     if node.effects.is_closed() {

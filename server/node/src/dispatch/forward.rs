@@ -21,10 +21,11 @@ use nuthatch_proto::slot::Slot;
 
 pub(super) use self::target::slot_of;
 use self::target::{Target, is_recoverable, target, writes};
+use super::admit::memory;
 use super::command::Command;
 use super::env::Env;
 use super::refusal::{Refusal, busy_error};
-use crate::admin::Flow;
+use crate::admin::{Deferral, Flow};
 use crate::state::proxy::{Kind, Part, Proxy, Request, Round};
 use crate::state::queue::Queued;
 use crate::state::session::{Replies, Session};
@@ -115,6 +116,9 @@ pub(super) fn add(
     if !headroom::can_allocate(
         4 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes() + repeated),
     ) {
+        if memory::is_coming(session, command.args) {
+            return Ok(Some(Flow::Defer(Deferral::Memory)));
+        }
         return Err(Refusal::ProcessMemory);
     }
     let queue = session.queue.take();

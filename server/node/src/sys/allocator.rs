@@ -15,11 +15,11 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::ffi::{c_int, c_long};
+use std::ffi::{c_int, c_long, c_void};
 use std::ops::RangeInclusive;
 use std::ptr;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicIsize, AtomicPtr, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicPtr, AtomicUsize};
 
 use libmimalloc_sys::{
     mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
@@ -28,6 +28,7 @@ use libmimalloc_sys::{
 unsafe extern "C" {
     // mimalloc's own, which the crate declares only together with all the rest of its interface.
     fn mi_collect(force: bool);
+    fn mi_usable_size(block: *const c_void) -> usize;
     fn mi_option_set_default(option: c_int, value: c_long);
 }
 
@@ -53,6 +54,12 @@ const LARGE_BLOCKS: RangeInclusive<usize> = 64 * 1024..=512 * 1024;
 /// The last such block that was freed, for each doubling of the size. It keeps its page, so a loop that needs a temporary buffer
 /// takes no page faults under [`Purging::AtOnce`].
 static HELD_BACK: [AtomicPtr<u8>; 4] = [const { AtomicPtr::new(ptr::null_mut()) }; 4];
+
+/// The sizes that are too large for a slab, and still share a page.
+const DISCARDED_BLOCKS: RangeInclusive<usize> = nuthatch_slab::BLOCK_MAX + 1..=*LARGE_BLOCKS.end();
+
+/// Set under [`Purging::ByBlock`].
+static DISCARDS_BLOCKS: AtomicBool = AtomicBool::new(false);
 
 /// What the threads have told.
 static TOLD: AtomicIsize = AtomicIsize::new(0);
@@ -177,13 +184,29 @@ pub(crate) fn give_back() {
 
 /// Frees a large buffer, and returns its pages to the system. mimalloc would keep them while any block in the same 4 MiB is in use.
 pub(crate) fn free_and_discard(mut buffer: Vec<u8>) {
+    // SAFETY: the buffer's content is not read again.
+    unsafe { discard(buffer.as_mut_ptr(), buffer.capacity()) }
+}
+
+/// Returns the whole pages within a block to the system.
+///
+/// # Safety
+///
+/// The block is the caller's, and holds nothing of value.
+#[cold]
+unsafe fn discard(block: *mut u8, size: usize) {
     let page = rustix::param::page_size();
-    let skipped = buffer.as_ptr().align_offset(page);
-    let len = buffer.capacity().saturating_sub(skipped) / page * page;
+    let skipped = block.align_offset(page);
+    let len = size.saturating_sub(skipped) / page * page;
     if len > 0 {
-        // SAFETY: the pages lie within the buffer, whose content is not read again. If the advice fails, they stay resident.
-        unsafe { libc::madvise(buffer.as_mut_ptr().add(skipped).cast(), len, libc::MADV_DONTNEED) };
+        // SAFETY: the pages lie within the block. If the advice fails, they stay resident.
+        unsafe { libc::madvise(block.add(skipped).cast(), len, libc::MADV_DONTNEED) };
     }
+}
+
+#[inline]
+fn is_discarded(size: usize) -> bool {
+    DISCARDED_BLOCKS.contains(&size) && DISCARDS_BLOCKS.load(Relaxed)
 }
 
 /// When free memory returns to the system.
@@ -195,17 +218,21 @@ pub(crate) enum Purging {
     /// As it is freed, which costs page faults. Otherwise mimalloc lays new pages of up to 4 MiB over resident memory, which then
     /// stays resident for the sake of a single block.
     AtOnce,
+    /// Also each of the [`DISCARDED_BLOCKS`] by itself. One long-lived block otherwise keeps the free blocks of its whole page
+    /// resident, for each thread and size class, so that eviction frees nothing.
+    ByBlock,
 }
 
 pub(crate) fn set_purging(purging: Purging) {
     // Not "never": that is -1, and would keep `give_back` from working as well.
     const HOUR: c_long = 3_600_000;
-    if purging == Purging::AtOnce {
+    DISCARDS_BLOCKS.store(purging == Purging::ByBlock, Relaxed);
+    if purging != Purging::OnRequest {
         // Afterwards mimalloc no longer looks for what it has put off.
         give_back();
     }
     // SAFETY: it is declared as mimalloc's header has it, and stores a number; both its old value and this one are valid to who reads it.
-    unsafe { mi_option_set_default(PURGE_DELAY, if purging == Purging::AtOnce { 0 } else { HOUR }) }
+    unsafe { mi_option_set_default(PURGE_DELAY, if purging == Purging::OnRequest { HOUR } else { 0 }) }
 }
 
 /// Has threads share the pages in which they free blocks, beyond some for their own use.
@@ -309,14 +336,32 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         count(-layout.size().cast_signed());
-        let block =
-            if LARGE_BLOCKS.contains(&layout.size()) { hold_back(block, layout.size()) } else { block };
+        let mut block = block;
+        if is_discarded(layout.size()) {
+            // SAFETY: the caller gives up the block.
+            unsafe { discard(block, layout.size()) }
+        } else if LARGE_BLOCKS.contains(&layout.size()) {
+            block = hold_back(block, layout.size());
+        }
         // SAFETY: the caller, or an earlier one, gives back a block it got from here. Null is ignored.
         unsafe { mi_free(block.cast()) }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller gives a live block it got from here, and a size that is valid with its alignment.
+        unsafe {
+            // mimalloc would move the block and leave the old one resident.
+            if is_discarded(layout.size()) && !(layout.size()..=mi_usable_size(block.cast())).contains(&size)
+            {
+                let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+                if !moved.is_null() {
+                    ptr::copy_nonoverlapping(block, moved, size.min(layout.size()));
+                    self.dealloc(block, layout);
+                }
+                return moved;
+            }
+        }
         // SAFETY: the caller gives a block it got from here; the alignment is a power of two.
         let block: *mut u8 = unsafe {
             if layout.align() <= PLAIN_ALIGN {

@@ -34,6 +34,10 @@ const COMPACTION_EFFORT: usize = 20_000;
 const DEFRAG_GROWTH: u64 = 512 * 1024;
 const DEFRAG_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// [`Purging::ByBlock`] is worth its page faults once the overhead beside the code exceeds these bytes plus this part of `memory-limit`.
+const OVERHEAD_MIN: u64 = 10 << 20;
+const HOLES_SHARE: u64 = 32;
+
 /// The options that the work follows.
 #[derive(Clone)]
 struct Options {
@@ -153,7 +157,9 @@ impl Reclaimer {
         }
         let options = self.control.options.lock().clone();
         let limits = options.limits();
-        self.choose_purging(limits);
+        if is_period_over || self.purging != Purging::ByBlock {
+            self.choose_purging(limits);
+        }
         let compressed = self.control.compression.step(
             engine,
             &mut self.compressor,
@@ -196,7 +202,19 @@ impl Reclaimer {
 
     /// Freed memory may stay resident only while the process is far from its limit.
     fn choose_purging(&mut self, limits: Limits) {
-        let purging = if memory::used() > limits.process / 4 { Purging::AtOnce } else { Purging::OnRequest };
+        let has_holes = || {
+            let overhead = memory::Parts::of(memory::used(), memory::resident()).overhead;
+            overhead.saturating_sub(memory::resident_files()) > OVERHEAD_MIN + limits.process / HOLES_SHARE
+        };
+        let purging = if memory::used() <= limits.process / 8 {
+            Purging::OnRequest
+        } else if has_holes() {
+            Purging::ByBlock
+        } else if memory::used() > limits.process / 4 {
+            Purging::AtOnce
+        } else {
+            Purging::OnRequest
+        };
         if self.purging != purging {
             self.purging = purging;
             allocator::set_purging(purging);

@@ -39,6 +39,11 @@ pub(crate) fn logged_copies(node: &Node) -> usize {
         + 2 * usize::from(effects.feed.is_on())
 }
 
+/// Whether a request that was just refused memory should wait, because the controller is freeing it. Waiting copies the request.
+pub(in crate::dispatch) fn is_coming(session: &Session, args: Args<'_>) -> bool {
+    headroom::take_pending() && args.bytes() < headroom::LARGE && session.may_wait_for_memory()
+}
+
 /// Whether a client's command must wait for the memory controller. Logins, deletions and commands about the node never do.
 #[inline]
 pub(in crate::dispatch) fn must_wait(
@@ -52,7 +57,12 @@ pub(in crate::dispatch) fn must_wait(
         (Handler::Script(_), None) => Flags::DENYOOM,
         _ => spec.flags,
     };
-    if session.queue.is_some() && must_wait_for_transaction(&env.thread.node, session) {
+    let atomic_bytes = match spec.handler {
+        _ if session.queue.is_some() => session.queued_bytes(),
+        Handler::Script(_) => args.bytes(),
+        _ => 0,
+    };
+    if atomic_bytes >= RESERVES_FROM && must_wait_for_batch(&env.thread.node, session, atomic_bytes as u64) {
         return true;
     }
     if flags.contains(Flags::DENYOOM) {
@@ -68,10 +78,9 @@ pub(in crate::dispatch) fn must_wait(
     flags.contains(Flags::READONLY) && plan::admit(false) == Admission::Wait && session.may_wait_for_memory()
 }
 
-/// Nothing is evicted during EXEC, so the memory for a long transaction is freed while it is queued.
+/// Nothing is evicted during EXEC or a script, so the memory for a long one is freed before it runs.
 #[cold]
-fn must_wait_for_transaction(node: &Node, session: &Session) -> bool {
-    let queued = session.queued_bytes() as u64;
-    let needed = queued * (2 + 2 * logged_copies(node) as u64);
-    queued >= RESERVES_FROM as u64 && session.may_wait_for_memory() && plan::ask_for_request(queued, needed)
+fn must_wait_for_batch(node: &Node, session: &Session, bytes: u64) -> bool {
+    let needed = headroom::LARGE as u64 + bytes * (2 + 2 * logged_copies(node) as u64);
+    session.may_wait_for_memory() && plan::ask_for_request(bytes, needed)
 }

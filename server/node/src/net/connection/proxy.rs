@@ -9,6 +9,7 @@ use super::{Closed, Connection};
 use crate::admin::Deferral;
 use crate::dispatch::Turn;
 use crate::dispatch::deferred::Deferred;
+use crate::dispatch::expiry::wait_for_memory;
 use crate::net::proxy::{self, Channels, Links, Replies};
 use crate::state::shutdown::{DRAIN_BUSY_AFTER, DRAIN_FORCED_AFTER, DRAIN_IDLE};
 use crate::sys::clock;
@@ -70,7 +71,15 @@ impl Connection<'_> {
                 {
                     postponed = Some(request)
                 }
-                Turn::Wait(_) | Turn::Done { .. } | Turn::Flush | Turn::Close => self.after(turn).await?,
+                Turn::Wait(request) if request.command == Deferral::Memory => {
+                    self.session.memory_wait.get_or_insert_with(clock::monotonic);
+                    Box::pin(wait_for_memory(self.thread)).await;
+                    postponed = Some(request);
+                }
+                Turn::Wait(_) | Turn::Done { .. } | Turn::Flush | Turn::Close => {
+                    self.session.memory_wait = None;
+                    self.after(turn).await?;
+                }
             }
         }
     }
