@@ -116,9 +116,14 @@ pub(crate) async fn be_witness(shared: Arc<Shared>) {
         (known.witness != witness).then_some(TopologyChange::SetWitness { node: view.me, witness })
     };
     while let Some(change) = shared.until(due).await {
-        if let Err(error) = shared.propose(vec![change]).await {
-            tracing::warn!(%error, "Cannot apply option 'witness' yet");
-            sleep(WITNESS_PAUSE).await;
+        match shared.propose(vec![change]).await {
+            Ok(_) => {}
+            Err(error @ ProposeError::Rejected(_)) => {
+                tracing::warn!(%error, "Cannot apply option 'witness' yet");
+                sleep(WITNESS_PAUSE).await;
+            }
+            // It is repeated soon, because the leader would otherwise give this node a shard.
+            Err(error) => tracing::debug!(%error, "Cannot apply option 'witness' yet"),
         }
         sleep(PAUSE).await;
     }
