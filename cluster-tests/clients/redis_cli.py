@@ -134,6 +134,13 @@ PROMPT = ["set greeting hello", "get greeting", "lrange list:1 0 -1", "hgetall h
           "get", "select 3", "select 0", "multi", "incr n", "exec", "help set", "help @pubsub", "2 ping",
           "eval 'return {1,\"a\",{2}}' 0", "hgetall hash:1", "zscore zset:1 a", "client getname", "monitor"]
 
+def hot_keys(port: str) -> str:
+    """Reads more keys than the report lists. The counters of all others depend on how a server treats a change of policy."""
+    output = cli(port, "config", "set", "maxmemory-policy", "allkeys-lfu")
+    cli(port, "-r", "1000", "mget", *(f"string:{i}" for i in range(20)))
+    return output + cli(port, "--hotkeys") + cli(port, "config", "set", "maxmemory-policy", "noeviction")
+
+
 MODES = {
     "pipe": fill,
     "prompt": lambda port: prompt(port),
@@ -143,8 +150,7 @@ MODES = {
     "--bigkeys": lambda port: cli(port, "--bigkeys"),
     "--memkeys": lambda port: "\n".join(line for line in cli(port, "--memkeys").splitlines() if "found so far" not in line),
     "--hotkeys refused": lambda port: cli(port, "--hotkeys"),
-    "--hotkeys": lambda port: cli(port, "config", "set", "maxmemory-policy", "allkeys-lfu") + cli(port, "--hotkeys")
-    + cli(port, "config", "set", "maxmemory-policy", "noeviction"),
+    "--hotkeys": hot_keys,
     "--latency": lambda port: cli(port, "--latency", seconds=2),
     "--latency-history": lambda port: on_a_terminal(port, ["--latency-history", "-i", "1"], seconds=3),
     "--scan": lambda port: "\n".join(sorted(cli(port, "--scan").splitlines())),
