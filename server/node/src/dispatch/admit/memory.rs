@@ -57,11 +57,8 @@ pub(in crate::dispatch) fn must_wait(
         (Handler::Script(_), None) => Flags::DENYOOM,
         _ => spec.flags,
     };
-    let atomic_bytes = match spec.handler {
-        _ if session.queue.is_some() => session.queued_bytes(),
-        Handler::Script(_) => args.bytes(),
-        _ => 0,
-    };
+    let is_script = session.queue.is_none() && matches!(spec.handler, Handler::Script(_));
+    let atomic_bytes = if is_script { args.bytes() } else { session.queued_bytes() };
     if atomic_bytes >= RESERVES_FROM && must_wait_for_batch(&env.thread.node, session, atomic_bytes as u64) {
         return true;
     }
