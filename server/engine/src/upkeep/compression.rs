@@ -12,7 +12,7 @@ mod training;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 
 use nuthatch_proto::ids::Timestamp;
 
@@ -109,11 +109,15 @@ impl Engine {
     /// Turning compression off leaves compressed values as they are.
     pub fn set_compression(&self, is_on: bool) {
         let compression = &self.hash().compression;
-        if compression.is_on.swap(is_on, Relaxed) != is_on {
-            (0..self.databases())
-                .filter(|&db| self.existing_slots(db).is_some())
-                .for_each(|db| compression.database(db).reset());
+        if compression.is_on() == is_on {
+            return;
         }
+        // Other threads must not see it on with the signals of an earlier time, which could let them evict.
+        compression.is_on.store(false, Relaxed);
+        for db in (0..self.databases()).filter(|&db| self.existing_slots(db).is_some()) {
+            compression.database(db).reset();
+        }
+        compression.is_on.store(is_on, Release);
     }
 
     #[inline]

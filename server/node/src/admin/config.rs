@@ -74,7 +74,8 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     // Setting a TLS option to its current value reloads the files, as in Redis.
     let tls_option =
         pairs.iter().map(|(name, _)| name.as_str()).find(|name| name.to_lowercase().starts_with("tls-"));
-    match call.node.config.set(&pairs, protected, |old, new| prepare(call.node, old, new, tls_option)) {
+    match call.node.config.set(&pairs, protected, |old, new| prepare(call.node, &pairs, old, new, tls_option))
+    {
         Ok(()) => {
             apply(call.node);
             let is_set =
@@ -101,6 +102,7 @@ fn changes_requirepass(settings: &Settings, pairs: &[(String, String)]) -> bool 
 /// Does what the system may refuse.
 pub(super) fn prepare(
     node: &Node,
+    pairs: &[(String, String)],
     old: &Settings,
     new: &Settings,
     tls_option: Option<&str>,
@@ -132,6 +134,13 @@ pub(super) fn prepare(
         node.listening.move_to(old, new)?;
     }
     // Nothing may fail from here on.
+    let is_set = |(name, value): &(String, String)| {
+        Config::canonical_name(name) == Some("value-compression") && value.eq_ignore_ascii_case("yes")
+    };
+    if pairs.iter().any(is_set) {
+        // Before other threads see a lower limit that comes with it, for which they would evict.
+        node.engine.set_compression(true);
+    }
     if let Some(context) = certificates {
         node.tls.install(context);
     }

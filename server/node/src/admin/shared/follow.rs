@@ -21,7 +21,7 @@ pub(crate) fn restore(node: &Node, stored: Arc<Topology>) {
     *node.shared.scripts.lock() =
         Arc::new(ScriptRecords { flushes: stored.scripts().flushes, texts: Vec::new() });
     // The loader checks the files itself, and would rather stop than start without them.
-    let check = |old: &Settings, new: &Settings| {
+    let check = |_: &[(String, String)], old: &Settings, new: &Settings| {
         let checked = if old.maxclients == new.maxclients { Ok(()) } else { limits::check_clients(new) };
         checked.map_err(|reason| SetError::Refused { name: "maxclients".to_owned(), reason })
     };
@@ -32,7 +32,11 @@ pub(crate) fn restore(node: &Node, stored: Arc<Topology>) {
 #[cold]
 pub(crate) fn refresh(node: &Node) {
     if let Some(cluster) = node.cluster.as_ref().filter(|cluster| cluster.view().is_registered()) {
-        apply_options(node, || cluster.topology(), |old, new| config::prepare(node, old, new, None));
+        apply_options(
+            node,
+            || cluster.topology(),
+            |pairs, old, new| config::prepare(node, pairs, old, new, None),
+        );
         apply_scripts(node, cluster);
     }
 }
@@ -57,7 +61,7 @@ pub(crate) async fn run(node: Arc<Node>, cluster: MetadataHandle) {
 fn apply_options(
     node: &Node,
     topology: impl FnOnce() -> Arc<Topology>,
-    prepare: impl Fn(&Settings, &Settings) -> Result<(), SetError>,
+    prepare: impl Fn(&[(String, String)], &Settings, &Settings) -> Result<(), SetError>,
 ) {
     let mut applied = node.shared.options.lock();
     // Read under the lock, so that a slower thread cannot restore an old value.
@@ -73,14 +77,15 @@ fn apply_options(
     if pairs.is_empty() {
         return;
     }
+    let set = |pairs: &[(String, String)]| node.config.set(pairs, false, |old, new| prepare(pairs, old, new));
     // Some values are valid only together, but one that this machine refuses must not hold back the others.
-    if node.config.set(&pairs, false, &prepare).is_err() {
+    if set(&pairs).is_err() {
         // A limit must not evict by the former policy.
         pairs.sort_by_key(|(name, _)| !name.ends_with("-policy"));
-        pairs.retain(|pair| node.config.set(std::slice::from_ref(pair), false, &prepare).is_err());
+        pairs.retain(|pair| set(std::slice::from_ref(pair)).is_err());
         // A value may depend on one that came after it.
         for pair in pairs.chunks(1) {
-            if let Err(error) = node.config.set(pair, false, &prepare) {
+            if let Err(error) = set(pair) {
                 tracing::error!(option = pair[0].0, %error, "Cannot apply a shared option; this node keeps its own value");
             }
         }
