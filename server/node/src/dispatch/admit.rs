@@ -83,7 +83,7 @@ fn from_client(
 ) -> Result<Option<Flow>, Refusal> {
     let (Command { spec, args, .. }, node) = (command, &*env.thread.node);
     if !headroom::can_allocate(memory_needed(node, spec, args)) {
-        if memory::is_coming(session, args) {
+        if session.should_wait_for_memory(args) {
             session.last_command = counters::place(spec);
             return Ok(Some(Flow::Defer(Deferral::Memory)));
         }

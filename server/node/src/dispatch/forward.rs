@@ -21,7 +21,6 @@ use nuthatch_proto::slot::Slot;
 
 pub(super) use self::target::slot_of;
 use self::target::{Target, is_recoverable, target, writes};
-use super::admit::memory;
 use super::command::Command;
 use super::env::Env;
 use super::refusal::{Refusal, busy_error};
@@ -116,7 +115,7 @@ pub(super) fn add(
     if !headroom::can_allocate(
         4 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes() + repeated),
     ) {
-        if memory::is_coming(session, command.args) {
+        if session.should_wait_for_memory(command.args) {
             return Ok(Some(Flow::Defer(Deferral::Memory)));
         }
         return Err(Refusal::ProcessMemory);

@@ -24,6 +24,7 @@ use crate::clients::pubsub::{Kind, Stamp};
 use crate::clients::tracking::{Tracker, Tracking};
 use crate::clients::users::{Credential, Login, LoginError, Users};
 use crate::clients::{Client, NO_COMMAND, TransactionState, registration_cost};
+use crate::sys::headroom;
 use crate::sys::memory::plan;
 
 /// Whether commands are replied to (`CLIENT REPLY`).
@@ -382,6 +383,11 @@ impl Session {
     /// False once the next command has waited too long for a large amount of memory.
     pub(crate) fn may_wait_for_memory(&self) -> bool {
         self.memory_wait.is_none_or(|since| since.elapsed() < plan::DEMAND_TIMEOUT)
+    }
+
+    /// Whether a request that was just refused memory should wait, because the controller is freeing it. Waiting copies the request.
+    pub(crate) fn should_wait_for_memory(&self, args: Args<'_>) -> bool {
+        headroom::take_pending() && args.bytes() < headroom::LARGE && self.may_wait_for_memory()
     }
 
     /// How many bytes the watched keys take.

@@ -39,11 +39,6 @@ pub(crate) fn logged_copies(node: &Node) -> usize {
         + 2 * usize::from(effects.feed.is_on())
 }
 
-/// Whether a request that was just refused memory should wait, because the controller is freeing it. Waiting copies the request.
-pub(in crate::dispatch) fn is_coming(session: &Session, args: Args<'_>) -> bool {
-    headroom::take_pending() && args.bytes() < headroom::LARGE && session.may_wait_for_memory()
-}
-
 /// Whether a client's command must wait for the memory controller. Logins, deletions and commands about the node never do.
 #[inline]
 pub(in crate::dispatch) fn must_wait(
