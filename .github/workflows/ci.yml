@@ -63,7 +63,8 @@ jobs:
   fuzz:
     name: fuzz smoke
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    # A minute for each target, after building cargo-fuzz and a sanitized workspace without a cache.
+    timeout-minutes: 75
     steps:
       - uses: actions/checkout@v4
       - run: |
