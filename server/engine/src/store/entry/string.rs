@@ -54,6 +54,10 @@ pub(crate) struct Encoding {
 }
 
 impl Encoding {
+    pub(super) fn new(dictionary: &Arc<Dictionary>, len: u32, streak: Streak) -> Self {
+        Self { dictionary: Arc::clone(dictionary), len, streak }
+    }
+
     /// Adds a value to its database's totals, or with a `sign` of -1 removes it.
     pub(super) fn count(&self, frame: &[u8], sign: i64) {
         let totals = &self.dictionary.totals;
@@ -179,7 +183,7 @@ impl Entry {
         let Ok(len) = u32::try_from(string.len()) else { return false };
         let Some(frame) = encoder.compress(&string.bytes(), size_of::<Encoding>()) else { return false };
         if !self.is_compressed_by(encoder) || frame.len() < string.stored.len() {
-            let encoding = Encoding { dictionary: Arc::clone(&encoder.dictionary), len, streak };
+            let encoding = Encoding::new(&encoder.dictionary, len, streak);
             encoding.count(&frame, 1);
             self.reencode(Self::build_encoded(
                 self.key(),

@@ -1,8 +1,11 @@
 //! Tests of the layout of entries.
 
+use std::sync::Arc;
+
 use proptest::prelude::*;
 
 use super::*;
+use crate::store::codec::Encoder;
 use crate::value::List;
 
 fn text(entry: &Entry) -> &[u8] {
@@ -40,6 +43,27 @@ fn an_object_moves_with_its_entry() {
     entry.set_string(b"now a string", None);
     assert_eq!((entry.kind(), copy.kind()), (Some(Kind::String), Some(Kind::List)));
     assert_eq!((entry.key(), copy.key()), (&b"r"[..], &b"c"[..]));
+}
+
+/// The frame is made up and never read, so that Miri can run this without zstd.
+#[test]
+fn an_encoding_moves_with_its_entry_and_is_dropped_once() {
+    let dictionary = Encoder::untrained(Arc::default()).dictionary;
+    for frame in [&[7; 20][..], &[7; 50_000]] {
+        let encoding = Encoding::new(&dictionary, 100_000, Streak::default());
+        encoding.count(frame, 1);
+        let mut entry = Entry::build_encoded(b"k", Body::string(frame, None), None, Some(encoding));
+        entry.set_deadline(Some(Timestamp(5)));
+        assert!(entry.streak_mut().is_some());
+        let mut entry = entry.renamed(b"another");
+        assert_eq!(
+            (entry.key(), entry.as_string().len(), entry.as_string().stored),
+            (&b"another"[..], 100_000, frame)
+        );
+        assert_eq!(Arc::strong_count(&dictionary), 2);
+        entry.set_string(b"plain", None);
+        assert_eq!((entry.encoding().is_none(), Arc::strong_count(&dictionary)), (true, 1));
+    }
 }
 
 #[derive(Debug, Clone)]
