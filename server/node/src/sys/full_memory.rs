@@ -9,7 +9,7 @@
 //! show it. So a huge page that is no longer full is split.
 //!
 //! Invariants: resident memory does not grow by it; it takes a hundredth of one thread's time; where the administrator has
-//! switched huge pages off for all processes, nothing is done.
+//! switched huge pages off, for all processes or with an inherited `PR_SET_THP_DISABLE`, nothing is done.
 //!
 //! Neighbours: the thread that frees ([`freeing`](super::freeing)) does it between two pieces of its work.
 
@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use rustix::param::page_size;
 
+use super::before_main::huge_pages_were_on;
 use super::mappings::{self, Mapping};
 use super::{clock, huge_pages, memory, os};
 
@@ -57,7 +58,10 @@ pub(super) struct FullMemory {
 impl FullMemory {
     pub(super) fn new() -> Self {
         let enabled = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
-        let is_possible = page_size() == SMALL && !enabled.is_empty() && !enabled.contains("[never]");
+        let is_possible = page_size() == SMALL
+            && !enabled.is_empty()
+            && !enabled.contains("[never]")
+            && huge_pages_were_on();
         let pages = is_possible.then(|| File::open("/proc/self/pagemap").ok()).flatten();
         Self { pages, seen: HashSet::new(), since: clock::monotonic(), next: 0, resident: 0 }
     }
