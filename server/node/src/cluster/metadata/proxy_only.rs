@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::identity;
 use super::join::{resolve, without_code};
+use super::seeds::ask_seed;
 use super::shared::{Event, Shared, View};
 use super::succession::SURVEY_TIMEOUT;
 use crate::transport::credentials::with_logins;
@@ -101,23 +102,24 @@ async fn find_member(shared: &Shared, seeds: &[PeerAddress]) -> Result<(PeerAddr
     let mut members: Vec<_> = own.nodes().filter(|node| node.id != view.me).collect();
     members.sort_by_key(|node| node.role != Role::Voter);
     let members = members.into_iter().take(MEMBERS_ASKED).map(|node| PeerAddress::from(&node.address));
-    let addresses: Vec<_> =
-        members.filter(|address| !seeds.contains(address)).chain(seeds.iter().cloned()).collect();
     // Another program may have a member's address by now, so only seeds are sent passwords.
-    let probes = addresses.into_iter().map(|address| async move {
-        let is_seed = seeds.contains(&address);
-        let answer = if is_seed { shared.probe(&address).await } else { shared.probe_member(&address).await };
-        (address, is_seed, answer)
-    });
+    let members = members.filter(|address| !seeds.contains(address));
+    let of_members = join_all(members.map(async |address| (shared.probe_member(&address).await, address)));
+    let (of_members, of_seeds) =
+        tokio::join!(of_members, join_all(seeds.iter().map(|seed| ask_seed(shared, seed))));
     let mut answers = Vec::new();
     let mut errors = Vec::new();
-    for (address, is_seed, answer) in join_all(probes).await {
-        match answer {
-            Ok(answer) if answer.node_id[..] == view.me.0 => errors.push(format!("{address} is this node")),
-            Ok(answer) if is_seed || is_of_own_cluster(&answer) => answers.push((address, answer)),
-            Err(error) if is_seed => errors.push(error.to_string()),
-            Ok(_) | Err(_) => {}
+    for (answer, address) in of_members {
+        answers.extend(answer.ok().filter(is_of_own_cluster).map(|answer| (address, answer)));
+    }
+    for result in of_seeds {
+        match result {
+            Ok(found) => answers.extend(found),
+            Err(error) => errors.push(error.to_string()),
         }
+    }
+    for (address, _) in answers.extract_if(.., |(_, answer)| answer.node_id[..] == view.me.0) {
+        errors.push(format!("{address} is this node"));
     }
     let best = answers.into_iter().max_by_key(|(_, answer)| {
         (is_of_own_cluster(answer), answer.generation, answer.known_nodes > 1, answer.changed)

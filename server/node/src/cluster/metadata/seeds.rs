@@ -16,6 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::routing::MetadataContact;
@@ -23,11 +24,12 @@ use nuthatch_cluster::topology::Layout;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::ProbeResponse;
 use nuthatch_proto::slot::SLOT_COUNT;
-use tokio::time::{Instant, sleep};
+use tokio::net::lookup_host;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::shared::{Shared, View};
 use super::{duplicates, succession};
-use crate::transport::peers::PeerAddress;
+use crate::transport::peers::{CallError, PeerAddress};
 
 /// How long looking nodes wait for seeds that do not answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -37,6 +39,12 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// For so long after a cluster has all slots, redis-cli may still be about to make replicas of the nodes without any.
 const FORMED_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long a seed's name may take to resolve, and how many of its addresses are asked.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const ADDRESSES_MAX: usize = 64;
+
+type Answers = Vec<(PeerAddress, ProbeResponse)>;
 
 /// What the answers of the seeds suggest.
 #[derive(Debug, PartialEq, Eq)]
@@ -68,7 +76,7 @@ pub(crate) async fn use_seeds(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
             shared.probes.next_turn().await;
             continue;
         }
-        let answers = ask_all(&shared, &seeds).await;
+        let (answers, _) = ask_all(&shared, &seeds).await;
         for (address, answer) in &answers {
             succession::follow(&shared, address, answer).await;
             shared.confirm_address(address, answer);
@@ -106,7 +114,7 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
     // The sole survivor of a forced recovery is a cluster, and its seeds may be former members.
     while shared.view().is_alone() && shared.view().topology.generation() == 0 {
         if !shared.view().joining {
-            let answers = ask_all(shared, seeds).await;
+            let (answers, silent) = ask_all(shared, seeds).await;
             nodes = answers.iter().map(|(_, answer)| answer.known_nodes as usize).fold(nodes, usize::max);
             if answers.is_empty() && !logged {
                 let asked: Vec<_> = seeds.iter().map(ToString::to_string).collect();
@@ -120,8 +128,8 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
             check_for_copy(&shared.view(), &answers, &mut logged_copy);
             let has_replicas =
                 shared.options.lock().replicas > 0 || shared.layout.configured == Layout::Single;
-            let lacks_majority = has_replicas && answers.len() * 2 <= seeds.len();
-            let patient = lacks_majority || (answers.len() < seeds.len() && begun.elapsed() < PATIENCE);
+            let lacks_majority = has_replicas && silent.len() * 2 >= seeds.len();
+            let patient = lacks_majority || (!silent.is_empty() && begun.elapsed() < PATIENCE);
             let would_found = !any_cluster(&answers);
             let caller = shared.founding.caller().filter(|_| would_found);
             if let Some(caller) = caller.filter(|_| !was_called) {
@@ -154,7 +162,7 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
             } else {
                 let called =
                     caller.map(|ip| format!("the seeds are blank, and {ip} calls as a member of a cluster"));
-                shared.founding.set_error(called.or_else(|| silent_seeds(seeds, &answers)));
+                shared.founding.set_error(called.or_else(|| silent_seeds(&silent)));
             }
         }
         sleep(Duration::from_millis(backoff.next_ms(nodes))).await;
@@ -163,9 +171,8 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
     shared.founding.end();
 }
 
-fn silent_seeds(seeds: &[PeerAddress], answers: &[(PeerAddress, ProbeResponse)]) -> Option<String> {
-    let silent = seeds.iter().filter(|seed| answers.iter().all(|(answered, _)| answered != *seed));
-    let silent: Vec<_> = silent.map(ToString::to_string).collect();
+fn silent_seeds(silent: &[&PeerAddress]) -> Option<String> {
+    let silent: Vec<_> = silent.iter().map(ToString::to_string).collect();
     (!silent.is_empty()).then(|| format!("no answer at the cluster port of {}", silent.join(", ")))
 }
 
@@ -215,19 +222,47 @@ async fn move_slots_unasked(shared: &Shared) {
     }
 }
 
-async fn ask_all(shared: &Arc<Shared>, seeds: &[PeerAddress]) -> Vec<(PeerAddress, ProbeResponse)> {
-    let mut asked = tokio::task::JoinSet::new();
-    for seed in seeds.iter().cloned() {
-        let shared = Arc::clone(shared);
-        asked.spawn(async move {
-            let answer = shared.probe(&seed).await;
-            answer
-                .inspect_err(|error| tracing::debug!(%error, "Cannot reach a seed"))
-                .ok()
-                .map(|answer| (seed, answer))
-        });
+/// Returns the answers, and the seeds that gave none.
+async fn ask_all<'s>(shared: &Shared, seeds: &'s [PeerAddress]) -> (Answers, Vec<&'s PeerAddress>) {
+    let mut answers = Vec::new();
+    let mut silent = Vec::new();
+    for (seed, result) in seeds.iter().zip(join_all(seeds.iter().map(|seed| ask_seed(shared, seed))).await) {
+        match result {
+            Ok(found) => answers.extend(found),
+            Err(error) => {
+                tracing::debug!(%error, "Cannot reach a seed");
+                silent.push(seed);
+            }
+        }
     }
-    asked.join_all().await.into_iter().flatten().collect()
+    (answers, silent)
+}
+
+/// Asks every node behind a seed's name, because the first may hang or have left its cluster. Fails if none answers.
+pub(super) async fn ask_seed(shared: &Shared, seed: &PeerAddress) -> Result<Answers, CallError> {
+    let by_address = async {
+        let mut addresses = Vec::new();
+        if let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup_host((seed.host.as_str(), seed.port))).await {
+            addresses
+                .extend(found.take(ADDRESSES_MAX).map(|at| PeerAddress::new(at.ip().to_string(), seed.port)));
+        }
+        if addresses.len() == 1 {
+            addresses.clear();
+        }
+        join_all(addresses.into_iter().map(async |address| (shared.probe(&address).await, address))).await
+    };
+    // The name is asked too, and preferred, because a certificate may be valid only for that.
+    let (by_name, by_address) = tokio::join!(shared.probe(seed), by_address);
+    let mut answers = Answers::new();
+    let error = by_name.map(|answer| answers.push((seed.clone(), answer))).err();
+    for (result, address) in by_address {
+        if let Ok(answer) = result
+            && answers.iter().all(|(_, known)| known.node_id != answer.node_id)
+        {
+            answers.push((address, answer));
+        }
+    }
+    error.filter(|_| answers.is_empty()).map_or(Ok(answers), Err)
 }
 
 fn advise(me: NodeId, answers: &[(PeerAddress, ProbeResponse)], patient: bool) -> Advice<'_> {
