@@ -185,7 +185,7 @@ async fn drain(node: &Node, cluster: &MetadataHandle) {
         }
     }
     // Their last messages.
-    let end = Instant::now() + DRAIN_BUSY_AFTER;
+    let end = Instant::now() + DRAIN_BUSY_AFTER.min(DRAIN_TIMEOUT.saturating_sub(since.elapsed()));
     while cluster.broadcast().is_busy() && Instant::now() < end {
         sleep(LOOK_EVERY).await;
     }
@@ -195,7 +195,14 @@ async fn drain(node: &Node, cluster: &MetadataHandle) {
 pub(crate) async fn leave(node: &Node, cluster: &MetadataHandle) {
     const QUIET: Duration = Duration::from_millis(300);
     const WAITS_MAX: usize = 10;
+    const LEAVE_MIN: Duration = Duration::from_millis(200);
     drain(node, cluster).await;
+    if cluster.is_proxy_only() {
+        // It has nothing to hand over, and the cluster forgets a node that could not leave.
+        let drained_for = node.draining_since.get().map_or(Duration::ZERO, std::time::Instant::elapsed);
+        let _ = timeout(DRAIN_TIMEOUT.saturating_sub(drained_for).max(LEAVE_MIN), cluster.leave()).await;
+        return;
+    }
     cluster.leave().await;
     if !node.clients.has_had_channels() {
         return;
