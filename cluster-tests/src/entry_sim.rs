@@ -1,10 +1,10 @@
 //! Entry nodes that forward `insync` requests into the world of [`crate::shard_sim`] or [`crate::handover_sim`].
 //!
-//! Stamps, receipts, findings, commit conditions and the retry plan are the server's. `client` stands in for the entry node's
-//! driver, and `owner` for dispatch and the backlog. Channels keep their order, but stall for seconds and break.
+//! The entry node's state machines, the control messages, receipts and commit conditions are the server's. `client` is their host,
+//! and `owner` stands in for dispatch and the backlog. Channels keep their order, but stall for seconds and break.
 //!
 //! Each execution of a request has its own number, which is its reply. At most one execution of a write may ever be committed, and
-//! the client must get that one's reply. The surrounding world checks that committed writes survive.
+//! the client must get that one's reply. A write that the client was told has not run may never be committed. The surrounding world checks that committed writes survive.
 
 mod client;
 mod owner;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 
-use nuthatch_cluster::internal::receipts::ShardEpoch;
+use nuthatch_cluster::internal::receipts::{Floor, ShardEpoch};
 use nuthatch_cluster::replication::answer::Seen;
 use nuthatch_cluster::replication::position::EpochStart;
 use nuthatch_cluster::replication::timing::Time;
@@ -27,7 +27,7 @@ use crate::sim::random::Random;
 use crate::sim::seeds::Runs;
 use crate::{handover_sim, shard_sim};
 
-const CLIENTS: usize = 4;
+const CLIENTS: u64 = 4;
 const STEP_MS: u64 = 5;
 
 /// A rule that a run breaks.
@@ -42,7 +42,7 @@ pub enum Mistake {
     UnloggedFloor,
     /// A blocked pop takes its floors from the link, where they can overtake its reply.
     FloorFromLink,
-    /// A request is resent however often it was lost.
+    /// A request counts as blocked before it runs, so it is resent however often it was lost.
     EndlessResends,
     /// The topology does not record returns from disk.
     NoBarrier,
@@ -139,6 +139,8 @@ struct Request {
     crashes: u32,
     /// The execution that was committed.
     committed: Option<usize>,
+    /// The client was told that it has not run.
+    has_failed: bool,
 }
 
 /// A receipt, which a log has exactly if it has the value at that offset. A migration copies only the value.
@@ -156,9 +158,12 @@ pub(crate) struct Entries {
     /// How many log entries a node keeps.
     backlog: u64,
     clients: Vec<Client>,
-    /// By attempt. An owner may still run one that its client has abandoned.
-    channels: BTreeMap<u128, Channel>,
-    attempts: u128,
+    /// An owner may still run the requests of one that has broken.
+    channels: Vec<Channel>,
+    /// The first floor of each attempt that was blocked.
+    blocked: BTreeMap<u128, Floor>,
+    /// How many clients have connected.
+    connections: u64,
     requests: Vec<Request>,
     /// The request of each execution.
     executions: Vec<usize>,
@@ -175,9 +180,10 @@ impl Entries {
             backlog: [4, 30, 1_000][random.below(3)],
             random,
             now: 0,
-            clients: (0..CLIENTS).map(|_| Client::new(nodes)).collect(),
-            channels: BTreeMap::new(),
-            attempts: 0,
+            clients: (1..=CLIENTS).map(|id| Client::new(id, nodes)).collect(),
+            channels: Vec::new(),
+            blocked: BTreeMap::new(),
+            connections: CLIENTS,
             requests: Vec::new(),
             executions: Vec::new(),
             logged: BTreeMap::new(),
@@ -200,9 +206,9 @@ impl Entries {
             self.step_client(&mut client, nodes)?;
             self.clients.push(client);
         }
-        for (attempt, mut channel) in std::mem::take(&mut self.channels) {
+        for mut channel in std::mem::take(&mut self.channels) {
             if self.step_owner(&mut channel, nodes)? {
-                self.channels.insert(attempt, channel);
+                self.channels.push(channel);
             }
         }
         Ok(())
@@ -210,6 +216,9 @@ impl Entries {
 
     fn commit(&mut self, execution: usize) -> Result<(), String> {
         let request = self.executions[execution];
+        if self.requests[request].has_failed {
+            return Err(format!("ran although it failed: request {request}"));
+        }
         match *self.requests[request].committed.get_or_insert(execution) {
             first if first == execution => Ok(()),
             first => Err(format!("ran twice: request {request}, as executions {first} and {execution}")),

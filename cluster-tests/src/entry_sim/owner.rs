@@ -1,34 +1,48 @@
-//! The owner's side: runs stamped requests, releases their replies, and searches the backlog.
+//! The owner's side: reads a channel's bytes, runs its requests, releases their replies, and searches the backlog.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 
+use nuthatch_cluster::forwarding::annotation::Annotation;
+use nuthatch_cluster::forwarding::control::{self, Control};
+use nuthatch_cluster::forwarding::entry::End;
+use nuthatch_cluster::forwarding::replies::{Scanner, elements, string};
 use nuthatch_cluster::internal::receipts::{Findings, Floor, Receipt, Recorder, Stamp};
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
 use nuthatch_proto::ids::ReplicationOffset;
+use nuthatch_proto::resp::args::OwnedArgs;
+use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use super::{Entries, Kind, Logged, Mistake, Nodes, Primary};
 
-pub(super) enum Message {
-    Reply(Vec<u8>),
-    /// The remaining requests have not run.
-    Refused,
-    Floor(Floor),
-    Reset,
+const REFUSAL: &[u8] = b"-TRYAGAIN not here\r\n";
+
+/// The bytes of a channel between its ends.
+#[derive(Default)]
+pub(super) struct Wire {
+    pub(super) to_owner: Vec<u8>,
+    /// The owner's bytes that the entry node can read.
+    pub(super) arrived: Vec<u8>,
+    pub(super) end: Option<End>,
 }
 
-/// One attempt.
 pub(super) struct Channel {
     node: usize,
     process: Option<u64>,
-    stamp: Stamp,
+    wire: Rc<RefCell<Wire>>,
+    /// It refuses all requests until the next session.
+    is_refusing: bool,
+    /// The request ID, whose count of requests falls as they run.
+    stamp: Option<Stamp>,
     recorder: Recorder,
-    requests: VecDeque<usize>,
     runs_at: u64,
     /// When a pop finds its element.
     served_at: u64,
-    held: VecDeque<(Message, Stake)>,
-    pub(super) sent: VecDeque<Message>,
-    pub(super) is_abandoned: bool,
+    held: VecDeque<(Vec<u8>, Stake)>,
+    /// The bytes that are on their way, and when they arrive.
+    sent: Vec<u8>,
+    arrives_at: u64,
 }
 
 impl Primary<'_> {
@@ -42,21 +56,25 @@ impl Primary<'_> {
 }
 
 impl Entries {
-    pub(super) fn open(&mut self, nodes: &dyn Nodes, node: usize, stamp: Stamp, requests: VecDeque<usize>) {
-        let mut channel = Channel {
+    pub(super) fn accept(&mut self, nodes: &dyn Nodes, node: usize, wire: Rc<RefCell<Wire>>) {
+        let process = nodes.process(node);
+        if process.is_none() {
+            *wire.borrow_mut() = Wire { end: Some(End::Unreachable), ..Wire::default() };
+            return;
+        }
+        self.channels.push(Channel {
             node,
-            process: nodes.process(node),
-            stamp,
+            process,
+            wire,
+            is_refusing: true,
+            stamp: None,
             recorder: Recorder::default(),
-            requests,
-            runs_at: self.stall(10),
-            served_at: self.stall(200),
+            runs_at: 0,
+            served_at: 0,
             held: VecDeque::new(),
-            sent: VecDeque::new(),
-            is_abandoned: false,
-        };
-        channel.recorder.begin(stamp.attempt);
-        self.channels.insert(stamp.attempt, channel);
+            sent: Vec::new(),
+            arrives_at: 0,
+        });
     }
 
     /// Returns whether the channel goes on.
@@ -65,41 +83,113 @@ impl Entries {
         channel: &mut Channel,
         nodes: &mut dyn Nodes,
     ) -> Result<bool, String> {
-        if nodes.process(channel.node) != channel.process {
-            return Ok(false);
-        }
-        while self.now >= channel.runs_at && self.random.chance(700) && self.execute(channel, nodes)? {}
-        while let Some(primary) = nodes.primary(channel.node)
-            && let Some((_, condition)) = channel.held.front()
+        while nodes.process(channel.node) == channel.process
+            && self.now >= channel.runs_at
+            && self.read(channel, nodes)?
+        {}
+        let mut is_broken = nodes.process(channel.node) != channel.process;
+        while let Some(primary) = nodes.primary(channel.node).filter(|_| !is_broken)
+            && let Some((reply, condition)) = channel.held.front()
         {
             match condition.judge(&primary.seen, || primary.now) {
                 Verdict::Wait => break,
-                Verdict::Send => channel.sent.extend(channel.held.pop_front().map(|(message, _)| message)),
-                Verdict::Doubt => {
-                    channel.held.clear();
-                    channel.sent.push_back(Message::Reset);
-                }
+                Verdict::Send => channel.sent.extend(reply),
+                Verdict::Doubt => is_broken = true,
             }
+            channel.held.pop_front();
         }
-        Ok(!(channel.is_abandoned && channel.requests.is_empty()))
+        let mut wire = channel.wire.borrow_mut();
+        if self.now >= channel.arrives_at && wire.end.is_none() {
+            wire.arrived.append(&mut channel.sent);
+        }
+        if is_broken {
+            wire.end.get_or_insert(End::Broken);
+        }
+        Ok(nodes.process(channel.node) == channel.process
+            && (wire.end.is_none() || !wire.to_owner.is_empty()))
     }
 
-    /// Runs the next request, if it can. It stays buffered while the node is not a primary.
-    fn execute(&mut self, channel: &mut Channel, nodes: &mut dyn Nodes) -> Result<bool, String> {
-        let Some((&request, primary)) = channel.requests.front().zip(nodes.primary(channel.node)) else {
+    /// Takes the next control message or request off the wire, if it can.
+    fn read(&mut self, channel: &mut Channel, nodes: &mut dyn Nodes) -> Result<bool, String> {
+        let wire = Rc::clone(&channel.wire);
+        let input = &mut wire.borrow_mut().to_owner;
+        let Some(len) = Scanner::default().scan(input).map_err(|error| error.to_string())? else {
             return Ok(false);
         };
+        let words = OwnedArgs::from_iter(elements(&input[..len]).map(string));
+        let args = words.as_args();
+        if args.at(0) == control::NAME {
+            self.apply(channel, nodes, &Control::decode(args).ok_or("a malformed control message")?)?;
+        } else {
+            let request = String::from_utf8_lossy(args.at(1)).parse().map_err(|_| "a malformed request")?;
+            if !self.random.chance(700) || !self.execute(channel, nodes, request)? {
+                return Ok(false);
+            }
+        }
+        input.drain(..len);
+        Ok(true)
+    }
+
+    fn apply(
+        &mut self,
+        channel: &mut Channel,
+        nodes: &dyn Nodes,
+        control: &Control<'_>,
+    ) -> Result<(), String> {
+        if let Control::Session(_) = control {
+            channel.is_refusing = false;
+        } else if let Control::Attempt(stamp) = control {
+            channel.stamp = Some(*stamp);
+            channel.recorder.begin(stamp.attempt);
+            channel.runs_at = self.stall(10);
+            channel.served_at = self.stall(200);
+            channel.arrives_at = self.stall(30);
+        } else if let Control::Outcome(stamp) = control {
+            let Some(findings) = self.search(nodes, channel.node, stamp) else {
+                channel.sent.extend(REFUSAL);
+                return Ok(());
+            };
+            if let Some(&floor) = self.blocked.get(&stamp.attempt).filter(|_| findings != Findings::default())
+            {
+                let unrenewed = self.search(nodes, channel.node, &Stamp { floor, ..*stamp });
+                self.report.renewed += u64::from(unrenewed == Some(Findings::default()));
+            }
+            ReplyWriter::new(&mut channel.sent, Protocol::Resp2).bulk(&findings.encode());
+        } else if !matches!(control, Control::Resume { .. }) {
+            return Err(format!("an unexpected control message: {}", control.encode().escape_ascii()));
+        }
+        Ok(())
+    }
+
+    /// Runs or refuses a request. Returns `false` while it stays buffered: it is blocked, or the node is not a primary.
+    fn execute(
+        &mut self,
+        channel: &mut Channel,
+        nodes: &mut dyn Nodes,
+        request: usize,
+    ) -> Result<bool, String> {
+        let Some(primary) = nodes.primary(channel.node) else { return Ok(false) };
         let kind = self.requests[request].kind;
         let execution = self.executions.len();
         let reply = format!(":{execution}\r\n").into_bytes();
         let at = (primary.epoch.shard, primary.log.end);
         let mut condition = primary.condition(kind != Kind::Read, primary.log.end);
         let is_logged = primary.logs_for_replicas;
-        let mut runs = (primary.epoch == channel.stamp.floor.primary || self.makes(Mistake::NoEpochCheck))
-            && (is_logged || self.makes(Mistake::UnloggedFloor));
-        if runs && kind == Kind::Pop && self.now < channel.served_at {
-            channel.sent.push_back(Message::Floor(primary.floor()));
-            return Ok(false);
+        let stamp = channel.stamp.filter(|stamp| stamp.requests > 0);
+        let mut runs = !channel.is_refusing
+            && stamp.is_none_or(|stamp| {
+                (primary.epoch == stamp.floor.primary || self.makes(Mistake::NoEpochCheck))
+                    && (is_logged || self.makes(Mistake::UnloggedFloor))
+            });
+        if let Some(stamp) = stamp.filter(|_| runs) {
+            let is_blocked = kind == Kind::Pop && self.now < channel.served_at;
+            if is_blocked || (kind == Kind::Crash && self.makes(Mistake::EndlessResends)) {
+                Annotation::Floor(primary.floor()).encode(&mut channel.sent);
+            }
+            if is_blocked {
+                self.blocked.entry(stamp.attempt).or_insert(stamp.floor);
+                return Ok(false);
+            }
         }
         self.executions.push(request);
         match kind {
@@ -107,10 +197,9 @@ impl Entries {
             Kind::Read => {}
             Kind::Crash => {
                 nodes.kill(channel.node);
-                channel.requests.clear();
                 self.requests[request].crashes += 1;
                 return match self.requests[request].crashes {
-                    ..=2 => Ok(false),
+                    ..=2 => Ok(true),
                     _ => Err(format!("crashed three primaries: request {request}")),
                 };
             }
@@ -119,26 +208,27 @@ impl Entries {
             Kind::Write | Kind::Pop => match nodes.write(channel.node)? {
                 Some(value) => {
                     let mut receipt = Vec::new();
-                    channel.recorder.record(Some(&[&reply]), &mut receipt);
+                    if stamp.is_some() {
+                        channel.recorder.record(Some(&[&reply]), &mut receipt);
+                    }
                     self.logged.insert(value, Logged { execution, at, receipt });
                     condition.offset.0 += 1;
                 }
                 None => runs = false,
             },
         }
-        if runs {
-            channel.requests.pop_front();
-            channel.recorder.note_reply(&reply);
-        } else {
-            channel.requests.clear();
+        if let Some(stamp) = stamp {
+            channel.stamp = Some(Stamp { requests: stamp.requests - 1, ..stamp });
+            channel.recorder.note_reply(if runs { &reply } else { REFUSAL });
         }
+        channel.is_refusing = !runs;
         condition.wrote &= runs;
-        channel.held.push_back((if runs { Message::Reply(reply) } else { Message::Refused }, condition));
-        Ok(runs)
+        channel.held.push_back((if runs { reply } else { REFUSAL.to_vec() }, condition));
+        Ok(true)
     }
 
     /// What the node's log says of an attempt. `None` until it can answer.
-    pub(super) fn search(&self, nodes: &dyn Nodes, node: usize, stamp: &Stamp) -> Option<Findings> {
+    fn search(&self, nodes: &dyn Nodes, node: usize, stamp: &Stamp) -> Option<Findings> {
         let primary =
             nodes.primary(node).filter(|primary| primary.epoch.epoch >= stamp.floor.primary.epoch)?;
         let start = primary.log.start.max(primary.log.end.saturating_sub(self.backlog));
@@ -151,8 +241,9 @@ impl Entries {
             let Some(logged) = logged.filter(|logged| logged.at == (primary.epoch.shard, offset)) else {
                 continue;
             };
-            let receipt = Receipt::read(&mut &logged.receipt[..]).expect("the recorder wrote it");
-            if receipt.attempt == stamp.attempt {
+            if let Some(receipt) =
+                Receipt::read(&mut &logged.receipt[..]).filter(|receipt| receipt.attempt == stamp.attempt)
+            {
                 findings.add(receipt).expect("the replies are short");
                 end = offset + 1;
             }

@@ -17,19 +17,20 @@ fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
     assert!(nodes.iter().all(|node| node.cluster_info("cluster_version") == "1" && !shows_zones(node)));
 
     nodes[3].ok("CONFIG SET cluster-max-version 0");
-    eventually("version 4 is in use", || {
-        nodes.iter().all(|node| node.cluster_info("cluster_version") == "5" && shows_zones(node))
+    eventually("the latest version is in use", || {
+        nodes.iter().all(|node| node.cluster_info("cluster_version") == "6" && shows_zones(node))
     });
     nodes[3].restart();
-    assert_eq!(nodes[3].cluster_info("cluster_version"), "5");
+    assert_eq!(nodes[3].cluster_info("cluster_version"), "6");
 }
 
 /// Every later release must open these files.
 #[test]
-fn metadata_files_of_formats_4_and_5_open_whole() {
+fn metadata_files_of_formats_4_to_6_open_whole() {
     for (file, version) in [
         (&include_bytes!("../../../server/node/fixtures/metadata-v4.redb")[..], "4"),
         (include_bytes!("../../../server/node/fixtures/metadata-v5.redb"), "5"),
+        (include_bytes!("../../../server/node/fixtures/metadata-v6.redb"), "6"),
     ] {
         let mut node = Server::stopped(
             Kind::Node,

@@ -86,6 +86,7 @@ pub(crate) struct Client {
     /// Whether a command of it waits.
     waits: AtomicBool,
     readonly: AtomicBool,
+    is_invalidation_target: AtomicBool,
     /// `CLIENT CAPA cluster`.
     pub(crate) is_cluster_aware: AtomicBool,
     /// In which reign of this node over its shard it last wrote; 0 if in none.
@@ -118,6 +119,8 @@ const UNBLOCKED: u8 = 3;
 
 /// The client is to end.
 const KILLED: u8 = 1;
+/// Its channel may get multicast messages.
+const IDLE: u8 = 1 << 1;
 /// Something was pushed and not taken yet.
 const PUSHED: u8 = 1 << 2;
 /// It is subscribed to something.
@@ -199,6 +202,7 @@ impl Client {
             exceeded: OnceLock::new(),
             waits: AtomicBool::new(false),
             readonly: AtomicBool::new(false),
+            is_invalidation_target: AtomicBool::new(false),
             is_cluster_aware: AtomicBool::new(false),
             wrote_in: AtomicU64::new(0),
             wrote_to: AtomicU64::new(0),
@@ -466,6 +470,10 @@ impl Client {
     /// How many channels, patterns and channels of shards it is subscribed to.
     pub(crate) fn subscription_counts(&self) -> [usize; 3] {
         self.subscriptions.lock().as_deref().map(Subscriptions::lens).unwrap_or_default()
+    }
+
+    pub(crate) fn is_subscribed_to(&self, kind: pubsub::Kind, name: &[u8]) -> bool {
+        self.subscriptions.lock().as_deref().is_some_and(|own| own.contains(kind, name))
     }
 
     /// Looks at its subscriptions, or changes them together with the tables of `pubsub`.

@@ -10,7 +10,6 @@ pub(crate) mod proxy;
 pub(crate) mod queue;
 pub(crate) mod redirect;
 pub(crate) mod role;
-pub(crate) mod routes;
 pub(crate) mod session;
 pub(crate) mod shared;
 pub(crate) mod shutdown;
@@ -108,6 +107,7 @@ pub struct Node {
     pub(crate) tls: Arc<Tls>,
     /// Whether it was told to end.
     pub(crate) ending: Ending,
+    pub(crate) forwarding: proxy::Forwarding,
     /// Since when the proxy port closes its connections.
     pub(crate) draining_since: OnceLock<Instant>,
     stopping: watch::Sender<bool>,
@@ -176,6 +176,7 @@ impl Node {
             listening: Listening::default(),
             tls,
             ending: Ending::default(),
+            forwarding: proxy::Forwarding::default(),
             draining_since: OnceLock::new(),
             stopping,
         })
@@ -303,7 +304,13 @@ impl Node {
 
     /// How many replicas, of Redis and of the shard, were heard of in so many seconds.
     pub(crate) fn replicas_heard_within(&self, seconds: u64, now: Timestamp) -> u32 {
-        let copies = self.cluster.as_ref().map_or(0, |cluster| cluster.replication().heard_within(seconds));
+        let copies = self.cluster.as_ref().map_or(0, |cluster| {
+            // During a handover the in-sync set counts: the next primary serves only once all of it has its log.
+            cluster.replication().heard_within(seconds).unwrap_or_else(|| {
+                let view = cluster.view();
+                view.topology.shard_of(view.me).map_or(0, |shard| shard.isr.len().saturating_sub(1) as u32)
+            })
+        });
         self.effects.feed.heard_within(seconds, now).saturating_add(copies)
     }
 

@@ -7,19 +7,19 @@ use crate::SERVER;
 
 const ONE_SHARD: Shape = Shape::Sharded { shards: 1, replicas: 2 };
 
-fn sidecar(seeds: &[Server], options: &[&str]) -> Server {
+pub(super) fn sidecar(seeds: &[Server], options: &[&str]) -> Server {
     let node = Server::proxy_only(SERVER, seeds, &[&["--proxy-timeout", "50000"], options].concat());
     node.await_ready();
     node
 }
 
-fn lone_primary(options: &[&str]) -> [Server; 1] {
+pub(super) fn lone_primary(options: &[&str]) -> [Server; 1] {
     let node = start(options);
     node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
     [node]
 }
 
-fn listed(member: &Server) -> usize {
+pub(super) fn listed(member: &Server) -> usize {
     let info = member.run("CLUSTER INFO");
     let count = info.lines().find_map(|line| line.strip_prefix("cluster_proxy_only_nodes:"));
     count.map_or(0, |count| count.parse().expect("a number"))
@@ -31,7 +31,7 @@ fn await_join_error(node: &Server, part: &str) {
     assert_eq!(node.info("node_readiness"), "joining");
 }
 
-fn subscribe(node: &Server) -> Connection {
+pub(super) fn subscribe(node: &Server) -> Connection {
     let mut subscriber = node.connect_proxy();
     run_all(&mut subscriber, "SUBSCRIBE news");
     subscriber

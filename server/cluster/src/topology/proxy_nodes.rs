@@ -9,7 +9,7 @@ use nuthatch_proto::ids::{LogIndex, NodeId};
 
 use super::{Address, Joiner, Node, Rejected, Role, Topology};
 
-/// With one IO thread each, they take half of the connections that a cluster port accepts.
+/// Each keeps a connection for the topology, and these must leave the cluster port enough for the members.
 const MAX_PROXY_NODES: usize = 512;
 
 fn is_same_socket(one: &Address, other: &Address) -> bool {

@@ -28,8 +28,10 @@ impl ClusterVersion {
     pub const V4: Self = Self(4);
     /// Adds what standbys, replicas and imports need to recognise a source that has gone back in time.
     pub const V5: Self = Self(5);
+    /// Adds one copy of a message for all subscribers of an entry node, and reports of messages that a node has missed.
+    pub const V6: Self = Self(6);
     /// The highest version that this build supports. It supports all lower ones too.
-    pub const LATEST: Self = Self::V5;
+    pub const LATEST: Self = Self::V6;
 
     /// The version in a message, where a missing one means [`Self::V1`].
     pub fn from_wire(number: Option<u32>) -> Self {

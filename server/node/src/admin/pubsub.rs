@@ -7,6 +7,7 @@
 //! Channels of shards are routed by slot as keys are, but they are served also while the cluster as a whole is not, unless
 //! `cluster-allow-pubsubshard-when-down` forbids it.
 
+use nuthatch_cluster::forwarding::annotation::Annotation;
 use nuthatch_cluster::routing::{Access, route};
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand};
@@ -15,9 +16,9 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::Call;
-use crate::clients::pubsub::{Kind, Stamp, confirm};
+use crate::clients::admit_registrations;
+use crate::clients::pubsub::{Kind, Stamp, confirm, words};
 use crate::clients::pushes::BYTES_MAX;
-use crate::clients::{admit_registrations, annotations};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::broadcast::{Sender, fits_one_call};
 use crate::cluster::metadata::reattach::sole_shard;
@@ -106,7 +107,7 @@ pub(super) fn subscribe(kind: Kind, call: Call<'_>, reply: &mut ReplyWriter<'_>)
     let begin = reply.mark();
     for name in names.iter() {
         let count = pubsub.subscribe(client, kind, name);
-        tell(&call, reply, kind.words().subscribed, Some(name), count);
+        tell(&call, reply, words(kind).subscribed, Some(name), count);
     }
     // The slot may have left between the first look and the entry; then the sweep may have come before the entry.
     if kind == Kind::ShardChannel
@@ -132,14 +133,14 @@ pub(super) fn unsubscribe(kind: Kind, call: Call<'_>, reply: &mut ReplyWriter<'_
     let one = |name: &[u8], reply: &mut ReplyWriter<'_>| {
         let count = pubsub.unsubscribe(client, kind, name);
         call.session.write_pushes(reply);
-        tell(&call, reply, kind.words().unsubscribed, Some(name), count);
+        tell(&call, reply, words(kind).unsubscribed, Some(name), count);
     };
     if !names.is_empty() {
         return names.iter().for_each(|name| one(name, reply));
     }
     let (own, count) = client.subscriptions(|own| (own.names(kind), own.counted(kind)));
     if own.is_empty() {
-        tell(&call, reply, kind.words().unsubscribed, None, count);
+        tell(&call, reply, words(kind).unsubscribed, None, count);
     }
     own.iter().for_each(|name| one(name, reply));
 }
@@ -182,8 +183,7 @@ pub(super) fn publish(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         if let Some(attempt) = attempt.as_mut().filter(|_| stamp.epoch != 0) {
             (stamp.publisher, stamp.number) = attempt.next_message();
         }
-        let [epoch, publisher, number] = [stamp.epoch, stamp.publisher, stamp.number].map(u64::to_be_bytes);
-        client.annotate(&[annotations::PUBLISHED, &epoch, &publisher, &number, channel, message]);
+        client.annotate(&Annotation::Published { id: stamp, channel, message });
     } else if let Some(next) = call.session.next_stamp.as_deref_mut() {
         stamp = *next;
         next.number = next.number.wrapping_add(1);

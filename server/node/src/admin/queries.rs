@@ -5,36 +5,19 @@
 
 use std::collections::HashSet;
 
+use nuthatch_cluster::forwarding::control::Query;
 use nuthatch_cluster::forwarding::replies::Scanner;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use super::client_filter::Filter;
 use super::info::share;
-use super::{Call, Flow, client};
+use super::{Call, client};
 use crate::clients::channel_state;
 use crate::clients::tracking::invalidated_keys;
 use crate::state::Node;
 use crate::state::proxy::{ClientRequest, Kind, Request};
 use crate::state::session::{Replies, Session};
-
-/// The control message. One of the names below follows it. An ID is 8 bytes, big-endian.
-pub(crate) const QUERY: &[u8] = b"query";
-
-/// Answers with the records of [`channel_state`].
-pub(crate) const STATES: &[u8] = b"states";
-/// `STATES COMMAND...`: answers with the lines of this node's proxy port.
-pub(crate) const LIST: &[u8] = b"list";
-/// `STATES COMMAND...`: ends clients of this node's proxy port, and answers with their IDs. The caller has to end itself.
-pub(crate) const KILL: &[u8] = b"kill";
-/// `IDS`: ends the channels of those clients.
-pub(crate) const CLOSE: &[u8] = b"close";
-/// `COMMAND...`
-pub(crate) const UNBLOCK: &[u8] = b"unblock";
-/// `ID PUSHES`: passes invalidations to a client of this node's proxy port. Answers 1, or 0 if there is no such client.
-pub(crate) const INVALIDATE: &[u8] = b"invalidate";
-/// `ROLE [SECTION...]`: answers with this node's [`share`].
-pub(crate) const INFO: &[u8] = b"info";
 
 /// Whether all members understand queries.
 pub(crate) fn are_enabled(node: &Node) -> bool {
@@ -58,41 +41,37 @@ pub(super) fn defer(session: &mut Session, request: ClientRequest, reply: &Reply
     });
 }
 
-/// `may_lock`: the thread has its execution guard. A malformed query closes the channel.
-pub(crate) fn answer(call: Call<'_>, may_lock: bool, replies: &mut Vec<u8>) -> Flow {
-    let Call { node, args, .. } = call;
+/// `may_lock`: the thread has its execution guard.
+pub(crate) fn answer(call: Call<'_>, query: Query<'_>, may_lock: bool, replies: &mut Vec<u8>) {
+    let node = call.node;
     let reply = &mut ReplyWriter::new(replies, Protocol::Resp2);
     reply.ok();
-    match (args.at(0), args.len()) {
-        (STATES, 1) => reply.bulk(&channel_state::encode(&node.clients)),
-        (name @ (LIST | KILL), 4..) => {
-            select(&Call { args: args.skip(2), ..call }, name == KILL, args.at(1), reply)
-        }
-        (CLOSE, 2) => {
-            let mut ids: HashSet<_> = ids(args.at(1)).collect();
+    match query {
+        Query::States => reply.bulk(&channel_state::encode(&node.clients)),
+        Query::List { states, command } => select(&Call { args: command, ..call }, false, states, reply),
+        Query::Kill { states, command } => select(&Call { args: command, ..call }, true, states, reply),
+        Query::Close(clients) => {
+            let mut ids: HashSet<_> = ids(clients).collect();
             ids.remove(&call.session.client.public_id());
-            node.clients
-                .channels(|from| ids.contains(&from.client))
-                .iter()
-                .for_each(|channel| channel.kill());
+            for channel in node.clients.channels(|from| ids.contains(&from.client)) {
+                channel.kill();
+            }
             reply.ok();
         }
-        (UNBLOCK, 4..) => client::unblock(Call { args: args.skip(1), ..call }, reply),
-        (INVALIDATE, 3) => {
-            let target = ids(args.at(1)).next().and_then(|id| node.clients.get_proxied(id));
-            let mut pushes = args.at(2);
-            while let Some(target) = &target
-                && let Ok(Some(len)) = Scanner::default().scan(pushes)
-            {
+        Query::Unblock(command) => client::unblock(Call { args: command, ..call }, reply),
+        Query::Invalidate { target, mut pushes } => {
+            let Some(target) = node.clients.get_proxied(target) else { return reply.integer(0) };
+            target.set_invalidation_target();
+            while let Ok(Some(len)) = Scanner::default().scan(pushes) {
                 target.push_invalidation(invalidated_keys(&pushes[..len]).as_deref(), true);
                 pushes = &pushes[len..];
             }
-            reply.integer(target.is_some().into());
+            reply.integer(1);
         }
-        (INFO, 2..) => share::write(&call, args.at(1) == share::SHARD && may_lock, args.skip(2), reply),
-        _ => return Flow::Close,
+        Query::Info { role, sections } => {
+            share::write(&call, role == share::SHARD && may_lock, sections, reply)
+        }
     }
-    Flow::Done
 }
 
 pub(crate) fn ids(bytes: &[u8]) -> impl Iterator<Item = u64> {

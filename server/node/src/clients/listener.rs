@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Client;
+use super::{Client, IDLE, KILLED, PUSHED};
 use crate::transport::direct::LinkId;
+use crate::transport::mux::{Candidate, Recipient};
 
 /// The kind of port that a client connected to. It sets the connection's mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,13 +15,32 @@ pub(crate) enum ListenerKind {
 }
 
 /// The client of a proxy port that a channel stands for.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct Forwarded {
     pub(crate) link: LinkId,
     /// Its ID at its entry node.
     pub(crate) client: u64,
-    /// That is this node.
-    pub(crate) is_loopback: bool,
+    /// None if that is this node.
+    pub(crate) recipient: Option<Recipient>,
+}
+
+pub(super) struct LinkSubscriber<'a> {
+    client: &'a Client,
+    recipient: &'a Recipient,
+}
+
+impl Candidate for LinkSubscriber<'_> {
+    fn recipient(&self) -> &Recipient {
+        self.recipient
+    }
+
+    fn is_idle(&self) -> bool {
+        self.client.signals.load(Ordering::Acquire) & (IDLE | PUSHED | KILLED) == IDLE
+    }
+
+    fn send_alone(&self, message: &[u8]) {
+        self.client.push_array(message);
+    }
 }
 
 impl Client {
@@ -42,6 +62,41 @@ impl Client {
 
     /// Whether it is the channel of a client of this node, which must not be counted twice.
     pub(crate) fn is_loopback(&self) -> bool {
-        self.forwarded.as_ref().is_some_and(|forwarded| forwarded.is_loopback)
+        self.forwarded.as_ref().is_some_and(|forwarded| forwarded.recipient.is_none())
+    }
+
+    /// Sets whether the channel waits for requests and its link has taken all its output.
+    pub(crate) fn set_idle(&self, is_idle: bool) {
+        if is_idle {
+            self.signals.fetch_or(IDLE, Ordering::AcqRel);
+        } else {
+            self.signals.fetch_and(!IDLE, Ordering::AcqRel);
+            if let Some(recipient) = self.recipient() {
+                recipient.await_multicast();
+            }
+        }
+    }
+
+    fn recipient(&self) -> Option<&Recipient> {
+        self.forwarded.as_ref()?.recipient.as_ref()
+    }
+
+    /// Present if the channel is on a link that takes multicast messages.
+    #[inline]
+    pub(super) fn as_candidate(&self) -> Option<LinkSubscriber<'_>> {
+        let recipient = self.recipient().filter(|recipient| recipient.has_capacity())?;
+        Some(LinkSubscriber { client: self, recipient }).filter(Candidate::is_idle)
+    }
+
+    /// Whether a client of another node has redirected its invalidations to this one.
+    #[inline]
+    pub(crate) fn is_invalidation_target(&self) -> bool {
+        self.is_invalidation_target.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_invalidation_target(&self) {
+        if !self.is_invalidation_target.swap(true, Ordering::Relaxed) {
+            self.wake();
+        }
     }
 }

@@ -14,6 +14,7 @@
 
 pub(crate) mod commit;
 pub(crate) mod inbox;
+mod missed;
 mod notices;
 mod shards;
 mod subscriptions;
@@ -25,15 +26,17 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
 use dashmap::DashMap;
 use dashmap::mapref::entry::Entry;
+use nuthatch_cluster::forwarding::annotation::Annotation;
+pub(crate) use nuthatch_cluster::forwarding::annotation::MessageId as Stamp;
 use nuthatch_proto::glob::{Case, matches};
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use self::commit::Publication;
-pub(crate) use self::inbox::Stamp;
-pub(crate) use self::subscriptions::{Kind, Subscriptions, confirm};
-use super::{Client, annotations};
+pub(crate) use self::subscriptions::{Kind, Subscriptions, confirm, words};
+use super::Client;
 use crate::sys::memory::Exempt;
 use crate::sys::{clock, headroom};
+use crate::transport::mux::multicast;
 
 /// The subscribers of one channel or pattern, in the order in which they connected.
 type Subscribers = BTreeMap<u64, Arc<Client>>;
@@ -210,7 +213,7 @@ impl Pubsub {
             return 0;
         }
         let Some(subscribers) = self.table(kind).get_mut(channel) else { return 0 };
-        deliver(&subscribers, kind, reach, &[kind.words().message.as_bytes(), channel, message])
+        deliver(&subscribers, kind, reach, &[words(kind).message.as_bytes(), channel, message])
     }
 }
 
@@ -239,6 +242,9 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u
         let bytes = Exempt::new(size).attach_to(encode(reach, words, size));
         (inbox::subscription(kind, words[1]), bytes, clock::now())
     });
+    let _reserved = headroom::scope();
+    let may_multicast = LazyCell::new(|| headroom::can_allocate(2 * size));
+    let mut recipients = Vec::new();
     let mut count = 0;
     for client in subscribers.values() {
         let is_forwarded = client.forwarded.is_some();
@@ -269,10 +275,17 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u
                 && is_forwarded
             {
                 client.depend_on(publication);
+                client.push_array(&message);
+            } else if let Some(recipient) = client.as_candidate().filter(|_| *may_multicast) {
+                recipients.push(recipient);
+            } else {
+                client.push_array(&message);
             }
-            client.push_array(&message);
         }
         count += usize::from(!client.is_proxied());
+    }
+    if !recipients.is_empty() {
+        multicast(&mut recipients, &message);
     }
     count
 }
@@ -280,7 +293,7 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u
 fn encode(reach: Reach<'_>, words: &[&[u8]], size: usize) -> Vec<u8> {
     let mut message = Vec::with_capacity(size);
     if let Reach::Forwarded(stamp @ Stamp { publisher: 1.., .. }, _) = reach {
-        annotations::encode_stamp(&mut message, stamp);
+        Annotation::Message(stamp).encode(&mut message);
     }
     let mut writer = ReplyWriter::new(&mut message, Protocol::Resp3);
     writer.push(words.len());

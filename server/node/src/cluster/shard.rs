@@ -108,6 +108,8 @@ pub(crate) struct Report {
     pub(crate) offset: ReplicationOffset,
     /// It holds a whole copy of the shard, however old.
     pub(crate) has_copy: bool,
+    /// It is the primary, and neither about to begin nor handing over.
+    pub(crate) is_serving: bool,
     /// To a replica: its copy is whole and it takes appends.
     pub(crate) linked: bool,
     /// To a replica: slots are being copied.
@@ -278,11 +280,12 @@ impl Replication {
     }
 
     /// How many replicas were heard of in so many seconds.
-    pub(crate) fn heard_within(&self, seconds: u64) -> u32 {
+    /// None unless this node serves as the primary, because only then does it hear them.
+    pub(crate) fn heard_within(&self, seconds: u64) -> Option<u32> {
         let (now, report) = (clock::lease(), self.report.lock());
         let is_near = |replica: &&ReplicaReport| now.saturating_sub(replica.heard) / 1000 <= seconds;
         let near = report.replicas.iter().filter(|replica| replica.online).filter(is_near).count();
-        u32::try_from(near).unwrap_or(u32::MAX)
+        report.is_serving.then(|| u32::try_from(near).unwrap_or(u32::MAX))
     }
 
     /// How many in-sync replicas have synced the log up to there.

@@ -9,6 +9,7 @@ mod sampling;
 
 use std::time::Duration;
 
+use nuthatch_cluster::forwarding::annotation::Annotation;
 use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{
     CommandSpec, Flags, Handler, NodeCommand, TransactionCommand, lookup,
@@ -21,8 +22,8 @@ use super::thread::Thread;
 use super::window::{Request, Window};
 use crate::admin::Flow;
 use crate::admin::resolve::resolve;
+use crate::clients::Client;
 use crate::clients::monitors::{Occasion, Sender};
-use crate::clients::{Client, annotations};
 use crate::state::session::Session;
 use crate::sys::clock;
 use crate::telemetry::counters;
@@ -141,7 +142,7 @@ impl Account<'_> {
             let is_result = std::mem::take(&mut self.tally.is_script_error)
                 || spec.handler == Handler::Node(NodeCommand::Debug);
             if is_result && self.env.thread.node.annotates(&self.session.client) {
-                self.session.client.annotate(&[annotations::RESULT]);
+                self.session.client.annotate(&Annotation::Result);
             } else if !is_result || self.session.client.forwarded.is_some() {
                 self.session.fence();
                 return refused(self.env.thread, Some(spec), reply);

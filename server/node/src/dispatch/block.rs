@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use nuthatch_cluster::forwarding::annotation::Annotation;
 use nuthatch_engine::internal::execute_or_wait;
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::ReplyWriter;
@@ -17,7 +18,7 @@ use super::command::Command;
 use super::route::{self, Unserved};
 use super::{execute, receipt};
 use crate::admin::{Deferral, Flow};
-use crate::clients::{admit_registrations, annotations};
+use crate::clients::admit_registrations;
 use crate::state::blocked::{Blocked, Letterbox};
 use crate::sys::clock;
 
@@ -71,7 +72,7 @@ pub(super) fn run(
             Some(Box::new(Blocked { wait, letterbox, took, stake, since: began, waited: session.waited() }));
         session.resumption = None;
         if rank.is_some() && batch.env.thread.node.annotates(&session.client) {
-            session.client.push_with(|out, _| annotations::encode(out, &[annotations::RESUMED]));
+            session.client.push_with(|out, _| Annotation::Resumed.encode(out));
         }
         Ok(Flow::Defer(Deferral::Element))
     })

@@ -9,6 +9,8 @@ pub(super) mod split;
 mod target;
 mod watch;
 
+use nuthatch_cluster::forwarding::control::Control;
+use nuthatch_cluster::forwarding::entry::{Part, Repeat};
 use nuthatch_cluster::forwarding::retry::Attempt;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Settings;
@@ -16,17 +18,19 @@ use nuthatch_lua::Digest;
 use nuthatch_proto::internal::command_table::{
     Flags, Handler, NodeCommand, ScriptCommand, TransactionCommand,
 };
+use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;
 
 pub(super) use self::target::slot_of;
-use self::target::{Target, is_recoverable, target, writes};
-use super::command::Command;
+use self::target::{Target, is_idempotent, is_recoverable, target, writes};
+use super::command::{Command, first_slot};
 use super::env::Env;
 use super::refusal::{Refusal, busy_error};
 use crate::admin::{Deferral, Flow};
-use crate::state::proxy::{Kind, Part, Proxy, Request, Round};
-use crate::state::queue::Queued;
+use crate::state::Node;
+use crate::state::proxy::{Kind, Proxy, Request, Round};
+use crate::state::queue::{Queue, Queued};
 use crate::state::session::{Replies, Session};
 use crate::sys::headroom;
 use crate::telemetry::counters;
@@ -57,7 +61,7 @@ pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, c
             && matches!(target(env, session, settings, command), Ok(Target::Local));
     };
     if !matches!(last.kind, Kind::Plain | Kind::Split(..) | Kind::Publish(_))
-        || round.parts.len() >= PARTS_MAX
+        || round.parts.all.len() >= PARTS_MAX
         || !round.shared.is_empty()
         || shared::has_changes(session.queue.as_deref(), command)
     {
@@ -66,9 +70,11 @@ pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, c
     match target(env, session, settings, command) {
         Err(_) | Ok(Target::Queue) => false,
         // A write cannot be sent again behind a later one that may have run.
-        _ if round.has_receipts && !is_recoverable(session.queue.as_deref(), command.spec) => true,
-        Ok(Target::Slot(slot)) if round.is_ordered => round.attempts.iter().any(|part| part.slot != slot),
-        Ok(Target::Ordered(slot)) => round.attempts.iter().any(|part| part.slot != slot),
+        _ if round.parts.has_receipts && !is_recoverable(session.queue.as_deref(), command.spec) => true,
+        Ok(Target::Slot(slot)) if round.is_ordered => {
+            round.parts.attempts.iter().any(|part| part.slot != slot)
+        }
+        Ok(Target::Ordered(slot)) => round.parts.attempts.iter().any(|part| part.slot != slot),
         Ok(Target::Slot(_) | Target::Split) => round.is_ordered,
         Ok(Target::Local | Target::Alone(..)) => true,
     }
@@ -127,24 +133,14 @@ pub(super) fn add(
     let Some(proxy) = session.proxy.as_deref_mut() else { return Ok(None) };
     for (spec, args) in queue.iter().flat_map(|queue| queue.requests()).chain([(command.spec, command.args)])
     {
-        let Handler::Script(script) = spec.handler else { continue };
-        proxy.round.runs_scripts |= matches!(script, ScriptCommand::EvalSha | ScriptCommand::EvalShaRo);
-        if matches!(script, ScriptCommand::Eval | ScriptCommand::EvalRo | ScriptCommand::Load)
-            && proxy.scripts.len() < SCRIPTS_MAX
-        {
-            let text = args.at(1 + usize::from(script == ScriptCommand::Load));
-            let digest = Digest::of(text);
-            // A SCRIPT LOAD reaches this node if it succeeds, but the other parts of a split transaction cannot wait for that.
-            if script != ScriptCommand::Load || slot.is_none() || !node.shares_configuration() {
-                owner::keep_script(node, digest, text);
-            }
-            proxy.scripts.extend((!proxy.scripts.contains(&digest)).then_some(digest));
+        if let Handler::Script(script) = spec.handler {
+            note_script(node, proxy, script, args, slot.is_none());
         }
     }
     if shared::has_changes(queue.as_deref(), command) {
         proxy.round.shared = shared::changes(queue.as_deref(), command);
     }
-    let first = proxy.round.parts.len();
+    let first = proxy.round.parts.all.len();
     let mut parts = Parts { round: &mut proxy.round, caching: std::mem::take(&mut session.caching) };
     match (&queue, slot) {
         (None, Some(slot)) => {
@@ -158,20 +154,46 @@ pub(super) fn add(
     }
     if let Kind::Publish(_) = kind {
         proxy.published += 1;
-        proxy.round.parts[first].message = Some(proxy.published);
+        proxy.round.parts.all[first].message = Some(proxy.published);
     }
     proxy.has_read_messages = false;
     let (round, is_silent) = (&mut proxy.round, session.replies != Replies::On);
     if is_recoverable(queue.as_deref(), command.spec) {
         round.expect_receipts(first, matches!(kind, Kind::Blocking));
+    } else if queue.is_none() && is_idempotent(command.spec) {
+        round.parts.all[first].repeat = Repeat::Idempotent;
+    }
+    if !matches!(command.spec.handler, Handler::Data(_)) {
+        round.parts.all[first].is_keyless = is_keyless(queue.as_deref(), command);
     }
     round.is_ordered |= is_ordered;
     round.needs_primary |= proxy.watch.is_some()
         || !matches!((&kind, command.spec.handler), (Kind::Plain | Kind::Split(..), Handler::Data(_)))
         || !command.spec.flags.contains(Flags::READONLY);
-    round.requests.push(Request { kind, parts: first..round.parts.len(), position, is_silent });
+    round.requests.push(Request { kind, parts: first..round.parts.all.len(), position, is_silent });
     session.last_command = counters::place(command.spec);
     Ok(Some(Flow::Done))
+}
+
+/// Remembers a script that the client sends, so that it follows the client to other primaries.
+fn note_script(node: &Node, proxy: &mut Proxy, script: ScriptCommand, args: Args<'_>, is_split: bool) {
+    proxy.round.parts.runs_scripts |= matches!(script, ScriptCommand::EvalSha | ScriptCommand::EvalShaRo);
+    if matches!(script, ScriptCommand::Eval | ScriptCommand::EvalRo | ScriptCommand::Load)
+        && proxy.scripts.len() < SCRIPTS_MAX
+    {
+        let text = args.at(1 + usize::from(script == ScriptCommand::Load));
+        let digest = Digest::of(text);
+        // A SCRIPT LOAD reaches this node if it succeeds, but the other parts of a split transaction cannot wait for that.
+        if script != ScriptCommand::Load || is_split || !node.shares_configuration() {
+            owner::keep_script(node, digest, text);
+        }
+        proxy.scripts.extend((!proxy.scripts.contains(&digest)).then_some(digest));
+    }
+}
+
+fn is_keyless(queue: Option<&Queue>, command: Command<'_>) -> bool {
+    let mut requests = queue.iter().flat_map(|queue| queue.requests()).chain([(command.spec, command.args)]);
+    requests.all(|(spec, args)| first_slot(spec, args).is_none())
 }
 
 /// The database that a transaction leaves selected, if it has a valid SELECT.
@@ -192,13 +214,13 @@ struct Parts<'a> {
 
 impl Parts<'_> {
     fn add(&mut self, slot: Slot, writes: bool, skipped: usize, write: impl FnOnce(&mut Round)) {
-        let start = self.round.bytes.len();
+        let start = self.round.parts.bytes.len();
         if self.caching {
-            self.round.bytes.extend(&owner::message(&[owner::CACHING]));
+            self.round.parts.bytes.extend(&Control::Caching.encode());
         }
         write(self.round);
-        self.round.parts.push(Part { bytes: start..self.round.bytes.len(), skipped, ..Part::default() });
-        self.round.attempts.push(Attempt::new(slot, writes));
+        self.round.parts.all.push(Part::new(start..self.round.parts.bytes.len(), skipped));
+        self.round.parts.attempts.push(Attempt::new(slot, writes));
     }
 
     fn add_transaction<'q>(
@@ -207,16 +229,16 @@ impl Parts<'_> {
         commands: impl ExactSizeIterator<Item = &'q Queued> + Clone,
     ) {
         self.add(slot, commands.clone().any(|queued| writes(queued.spec)), 1 + commands.len(), |round| {
-            round.bytes.extend(b"*1\r\n$5\r\nmulti\r\n");
+            round.parts.bytes.extend(b"*1\r\n$5\r\nmulti\r\n");
             commands.for_each(|queued| encode(round, queued.args.as_args().iter()));
-            round.bytes.extend(b"*1\r\n$4\r\nexec\r\n");
+            round.parts.bytes.extend(b"*1\r\n$4\r\nexec\r\n");
         });
     }
 }
 
 fn encode<'w>(round: &mut Round, words: impl Iterator<Item = &'w [u8]> + Clone) {
     let size = 16 + words.clone().map(|word| word.len() + 16).sum::<usize>();
-    let mut request = round.bytes.writer(size);
+    let mut request = round.parts.bytes.writer(size);
     request.array(words.clone().count());
     words.for_each(|word| request.bulk(word));
 }

@@ -231,7 +231,7 @@ impl Held {
 }
 
 /// What the errors begin with that say where a slot is served, or that it is not.
-pub(super) const ELSEWHERE: [&[u8]; 4] = [b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN "];
+pub(super) const ELSEWHERE: [&[u8]; 4] = nuthatch_cluster::forwarding::entry::REFUSALS;
 
 /// The same for a plain client of the single layout.
 const NOT_PRIMARY: [&[u8]; 3] = [b"READONLY ", b"MASTERDOWN ", b"REDIRECT "];

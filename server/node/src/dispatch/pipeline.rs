@@ -6,6 +6,7 @@
 use std::mem;
 use std::ops::ControlFlow;
 
+use nuthatch_cluster::forwarding::control;
 use nuthatch_proto::internal::command_table::{Flags, Handler};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
@@ -68,7 +69,10 @@ impl Batch<'_> {
             let filled =
                 window.fill(buffer, *start, decoder, &limits, |slot, key| engine.prefetch(db, slot, key));
             self.env.thread.counters.requests.add(window.requests().len() as u64);
-            prefetch(self.env.thread, db, buffer, window);
+            // A client of the proxy port reads no key here.
+            if self.session.proxy.is_none() {
+                prefetch(self.env.thread, db, buffer, window);
+            }
             let effects = &self.env.thread.node.effects;
             if effects.is_recorded() {
                 effects.log.look_ahead(window.requests().iter().map(|request| request.slot));
@@ -221,7 +225,7 @@ impl Batch<'_> {
     fn run_one(&mut self, request: &Request, args: Args<'_>, replies: &mut Vec<u8>) -> Flow {
         if request.spec.is_none()
             && self.session.client.forwarded.is_some()
-            && args.get(0) == Some(owner::NAME)
+            && args.get(0) == Some(control::NAME)
         {
             return owner::apply(&mut self.env, self.session, self.engine, args, replies);
         }

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::forwarding::entry::Routes;
 use nuthatch_config::{Config, MemoryRules, Settings};
 use nuthatch_engine::{Chart, Context, Rng, Seat, SharedRequest, Stats};
 use nuthatch_proto::ids::{LogIndex, Timestamp};
@@ -23,7 +24,6 @@ use super::window::Window;
 use crate::cluster::shard::waiting::Waiting;
 use crate::effects::tap::Tap;
 use crate::state::Node;
-use crate::state::routes::Routes;
 use crate::sys::data_clock::Offsets;
 use crate::sys::{headroom, memory};
 use crate::telemetry::counters::ThreadCounters;
@@ -73,7 +73,17 @@ impl Thread {
         let view = self.node.cluster.as_ref().expect("only a cluster forwards").view();
         let mut routes = self.routes.borrow_mut();
         routes.take_if(|routes| !Arc::ptr_eq(&routes.topology, &view.topology));
-        Rc::clone(routes.get_or_insert_with(|| Rc::new(Routes::new(&view))))
+        Rc::clone(
+            routes.get_or_insert_with(|| {
+                Rc::new(Routes::new(Arc::clone(&view.topology), view.me, view.raft_id()))
+            }),
+        )
+    }
+
+    /// The fingerprint of this node's slots, if it is a primary and has opened all their gates.
+    pub(crate) fn served_slots(&self) -> Option<u64> {
+        let engine = &self.node.engine;
+        if engine.is_passive() { None } else { self.routes().served(|slot| engine.serves(slot)) }
     }
 }
 

@@ -25,6 +25,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
+use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::resp::Decoder;
 use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::task::{spawn_local, yield_now};
@@ -144,6 +145,9 @@ impl<'a> Connection<'a> {
             return Box::pin(self.serve_proxy(links)).await;
         }
         loop {
+            if self.session.client.is_subscribed() && self.may_get_multicasts() {
+                self.socket.await_work().await;
+            }
             let turn = self.next_turn().await?;
             if !self.may_send() {
                 Box::pin(self.hold()).await?;
@@ -162,6 +166,18 @@ impl<'a> Connection<'a> {
             self.thread.node.clients.enforce_memory_limit();
             self.after(turn).await?;
         }
+    }
+
+    #[cold]
+    fn may_get_multicasts(&self) -> bool {
+        self.session.client.forwarded.is_some()
+            && self.socket.input.len() == 0
+            && self
+                .thread
+                .node
+                .cluster
+                .as_ref()
+                .is_some_and(|cluster| cluster.topology().version() >= ClusterVersion::V6)
     }
 
     /// Waits for requests or pushes, and runs one batch.

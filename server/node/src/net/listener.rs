@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 use super::io_thread::IoThread;
 use crate::clients::users::Users;
-use crate::sys::clock;
+use crate::sys::{clock, limits};
 use crate::telemetry::Telemetry;
 use crate::transport::stream::Accepted;
 use crate::transport::tls::Tls;
@@ -114,9 +114,10 @@ fn admit(
     threads: &[IoThread],
 ) -> Option<(Accepted, &'static str)> {
     let settings = config.settings();
+    let clients = threads.iter().map(IoThread::load).sum::<usize>();
     let refusal = if let Some(refusal) = denial(&settings, users.is_open(), peer) {
         Some(refusal)
-    } else if threads.iter().map(IoThread::load).sum::<usize>() >= settings.maxclients {
+    } else if clients >= settings.maxclients || !limits::has_descriptor(clients) {
         Some(TOO_MANY)
     } else {
         None

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use nuthatch_cluster::forwarding::control::{CANCEL, FINISH};
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
 use nuthatch_proto::resp::Attachments;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
@@ -21,7 +22,6 @@ use super::output::Output;
 use crate::clients::pubsub::commit::Uncommitted;
 use crate::clients::{Client, Limit};
 use crate::dispatch::expiry::wait_for_memory;
-use crate::dispatch::forward::owner;
 use crate::dispatch::logged_copies;
 use crate::dispatch::thread::Thread;
 use crate::sys::clock;
@@ -105,6 +105,23 @@ impl<'a> Socket<'a> {
             }
         })
         .await
+    }
+
+    /// Waits until a forwarded subscriber has input or pushes. Meanwhile its messages are multicast on its link.
+    pub(super) async fn await_work(&self) {
+        let Stream::Forwarded(pipe) = &self.stream else { return };
+        poll_fn(|cx| {
+            if self.client.is_killed() || self.client.is_pushed() || pipe.poll_read(cx, 0, |_| {}).is_ready()
+            {
+                return Poll::Ready(());
+            }
+            if pipe.poll_drained(cx, 1).is_ready() {
+                self.client.set_idle(true);
+            }
+            Poll::Pending
+        })
+        .await;
+        self.client.set_idle(false);
     }
 
     /// Waits for bytes if it `may_wait`, and reads them into the thread's buffer: how many; none if there are only pushes. They are to be taken
@@ -311,7 +328,7 @@ impl<'a> Socket<'a> {
     /// Whether the entry node of a forwarded client has ended the wait.
     fn is_cancelled(&self) -> bool {
         let is_delayed = || self.client.is_paused() && !self.thread.node.pause.is_requested(clock::now());
-        self.input.starts_with(owner::CANCEL) || (self.input.starts_with(owner::FINISH) && !is_delayed())
+        self.input.starts_with(CANCEL) || (self.input.starts_with(FINISH) && !is_delayed())
     }
 
     pub(super) fn has_eof(&self) -> bool {

@@ -1,19 +1,51 @@
-//! The state of a client of the proxy port. `dispatch/forward` fills its [`Round`], and `net/proxy` sends it.
+//! The state of the proxy port and its clients. `dispatch/forward` fills a client's [`Round`], and `net/proxy` sends it.
 
+use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 
-use nuthatch_cluster::forwarding::retry::Attempt;
+use nuthatch_cluster::forwarding::entry::{Outages, Parts, Repeat};
 use nuthatch_lua::Digest;
+use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::command_table::{Merge, Targets};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::slot::Slot;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::queue::Queued;
 use super::split::Split;
 use crate::clients::pubsub;
 use crate::clients::tracking::Tracker;
+use crate::transport::mux::Mux;
 use crate::transport::pipe::Buffer;
+
+/// What the IO threads of an entry node share.
+#[derive(Default)]
+pub(crate) struct Forwarding {
+    /// The links to other nodes, by their index and node.
+    pub(crate) links: Mutex<HashMap<(u16, NodeId), Weak<Mux>>>,
+    outages: Mutex<Outages>,
+    has_outages: AtomicBool,
+    pub(crate) outage_began: Notify,
+}
+
+impl Forwarding {
+    #[inline]
+    pub(crate) fn has_outages(&self) -> bool {
+        self.has_outages.load(Relaxed)
+    }
+
+    pub(crate) fn outages<R>(&self, access: impl FnOnce(&mut Outages) -> R) -> R {
+        let mut outages = self.outages.lock();
+        let result = access(&mut outages);
+        if !self.has_outages.swap(!outages.is_empty(), Relaxed) && !outages.is_empty() {
+            self.outage_began.notify_one();
+        }
+        result
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Proxy {
@@ -36,15 +68,9 @@ pub(crate) struct Proxy {
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     pub(crate) requests: Vec<Request>,
-    /// What is sent for them: one part for each slot of a request.
-    pub(crate) parts: Vec<Part>,
-    /// The slot and outcome of each part.
-    pub(crate) attempts: Vec<Attempt>,
-    pub(crate) bytes: Buffer,
+    pub(crate) parts: Parts<Buffer>,
     /// One of the requests must keep its order with all others, so they all go to one slot.
     pub(crate) is_ordered: bool,
-    pub(crate) runs_scripts: bool,
-    pub(crate) has_receipts: bool,
     /// One of the requests is more than a plain read.
     pub(crate) needs_primary: bool,
     /// The commands whose effect the cluster stores, each with its place in the transaction, if any. Their request is alone.
@@ -56,25 +82,37 @@ impl Round {
         self.requests.first().is_some_and(|request| matches!(request.kind, Kind::Clients(_)))
     }
 
+    #[inline]
+    pub(crate) fn only_reads(&self) -> bool {
+        !self.needs_primary && !self.requests.is_empty()
+    }
+
+    /// Whether a request writes or publishes.
+    pub(crate) fn has_effects(&self) -> bool {
+        self.parts.attempts.iter().any(|attempt| attempt.writes)
+            || self.parts.all.iter().any(|part| part.message.is_some())
+    }
+
     /// For the parts from `first` on.
     pub(crate) fn expect_receipts(&mut self, first: usize, is_blocking: bool) {
-        for (part, attempt) in self.parts[first..].iter_mut().zip(&self.attempts[first..]) {
-            part.has_receipt = attempt.writes || is_blocking;
-            self.has_receipts |= part.has_receipt;
+        let Parts { all, attempts, has_receipts, .. } = &mut self.parts;
+        for (part, attempt) in all[first..].iter_mut().zip(&attempts[first..]) {
+            if attempt.writes || is_blocking {
+                part.repeat = Repeat::ByReceipt;
+                *has_receipts = true;
+            }
         }
     }
 
     pub(crate) fn clear(&mut self) {
         const PARTS_KEPT: usize = 128;
-        if self.parts.len() > PARTS_KEPT {
+        if self.parts.all.len() > PARTS_KEPT {
             *self = Self::default();
         }
         self.requests.clear();
         self.parts.clear();
-        self.attempts.clear();
-        self.bytes.clear();
-        self.has_receipts = false;
-        (self.is_ordered, self.runs_scripts, self.needs_primary) = (false, false, false);
+        self.is_ordered = false;
+        self.needs_primary = false;
     }
 }
 
@@ -86,26 +124,6 @@ pub(crate) struct Request {
     pub(crate) position: usize,
     /// `CLIENT REPLY` suppresses that reply.
     pub(crate) is_silent: bool,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Part {
-    pub(crate) bytes: Range<usize>,
-    /// How many replies precede its own: those to MULTI and the queued commands.
-    pub(crate) skipped: usize,
-    /// The channel that it was last sent on.
-    pub(crate) channel: Option<usize>,
-    /// Where its reply is kept.
-    pub(crate) reply: Range<usize>,
-    /// For a PUBLISH, its number among those of the connection.
-    pub(crate) message: Option<u64>,
-    pub(crate) stamp: pubsub::Stamp,
-    /// A channel has failed after it was sent.
-    pub(crate) was_lost: bool,
-    /// It writes or blocks. If it is stamped, a log without its receipt proves that it has had no effect.
-    pub(crate) has_receipt: bool,
-    /// The position of its last request in the stamped attempt.
-    pub(crate) position: u32,
 }
 
 /// How a request is forwarded. Only the first three share a round with others.
@@ -127,6 +145,12 @@ pub(crate) enum Kind {
     Info(OwnedArgs),
     /// It has no parts. A transaction can leave several in one round.
     Clients(ClientRequest),
+}
+
+impl Kind {
+    pub(crate) fn targets(&self) -> Option<(Targets, Merge)> {
+        if let Self::FanOut(targets, merge) = *self { Some((targets, merge)) } else { None }
+    }
 }
 
 /// A valid `CLIENT` command whose reply depends on other members.

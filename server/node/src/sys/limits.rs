@@ -4,6 +4,8 @@
 //! neither save nor reach other nodes. So the limit is raised to what `maxclients` asks for, with ample room for the node;
 //! where the system does not give that, the node keeps what it cannot do without, and `maxclients` is what is left.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
 use nuthatch_config::Settings;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -18,6 +20,40 @@ const PER_THREAD: u64 = 4;
 
 /// What a node of a cluster keeps back for links to and from others.
 const FOR_NODES: u64 = 64;
+
+/// What it asks for in addition: the connections of its cluster port, its own to other nodes, and the forwarding links.
+const FOR_LARGE_CLUSTER: u64 = 8192;
+
+/// So many forwarding links fit in what is kept back. Further ones compete with the clients.
+const LINKS_KEPT_BACK: usize = FOR_NODES as usize / 2;
+
+/// The descriptors that are not kept back, and how many forwarding links are open.
+static SHARED: AtomicUsize = AtomicUsize::new(usize::MAX);
+static LINKS: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts a forwarding link while it lives.
+pub(crate) struct LinkDescriptor(());
+
+impl LinkDescriptor {
+    /// None if the link would take a descriptor that Raft, replication or a save needs.
+    pub(crate) fn take(clients: usize) -> Option<Self> {
+        let links = LINKS.fetch_add(1, Relaxed) + 1;
+        let taken = Self(());
+        (links <= LINKS_KEPT_BACK || clients + links - LINKS_KEPT_BACK <= SHARED.load(Relaxed))
+            .then_some(taken)
+    }
+}
+
+impl Drop for LinkDescriptor {
+    fn drop(&mut self) {
+        LINKS.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Whether the forwarding links leave a descriptor for one more than so many clients.
+pub(crate) fn has_descriptor(clients: usize) -> bool {
+    clients + LINKS.load(Relaxed).saturating_sub(LINKS_KEPT_BACK) < SHARED.load(Relaxed)
+}
 
 /// The connections that each listener of the HTTP port keeps open.
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
@@ -38,7 +74,10 @@ fn clients_within(descriptors: Option<u64>, kept_back: u64) -> usize {
 /// Allows as many open descriptors as `maxclients` needs, or as many as the system lets us. Returns how many clients there
 /// may be: `maxclients`, or fewer.
 pub(crate) fn room_for_clients(settings: &Settings) -> usize {
-    let wanted = (settings.maxclients as u64).saturating_add(OTHER_DESCRIPTORS);
+    let others = OTHER_DESCRIPTORS
+        + kept_back(settings)
+        + if settings.cluster.enabled { FOR_LARGE_CLUSTER } else { 0 };
+    let wanted = (settings.maxclients as u64).saturating_add(others);
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current.is_some_and(|current| current < wanted) {
         // A process with the right to may go beyond its maximum; any other may go up to it.
@@ -50,6 +89,7 @@ pub(crate) fn room_for_clients(settings: &Settings) -> usize {
         }
     }
     let possible = clients_within(getrlimit(Resource::Nofile).current, kept_back(settings));
+    SHARED.store(possible, Relaxed);
     settings.maxclients.min(possible)
 }
 

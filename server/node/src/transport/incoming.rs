@@ -8,7 +8,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use nuthatch_tls::Stream;
@@ -30,6 +30,9 @@ const CONNECTIONS_MAX: usize = 2048;
 
 /// How long to wait after a failed accept.
 const BACK_OFF: Duration = Duration::from_millis(100);
+
+/// How often a full port is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long the TLS handshake and the first bytes of a connection may take.
 const HEAD_DEADLINE: Duration = Duration::from_secs(5);
@@ -102,6 +105,7 @@ async fn accept_at(
     tls: Arc<Tls>,
     ways: Ways,
 ) {
+    let mut logged: Option<Instant> = None;
     while !ways.calls.is_closed() {
         let stream = match socket.accept().await {
             Ok((stream, _)) => stream,
@@ -111,7 +115,16 @@ async fn accept_at(
                 continue;
             }
         };
-        let Ok(held) = Arc::clone(&places).try_acquire_owned() else { continue };
+        let Ok(held) = Arc::clone(&places).try_acquire_owned() else {
+            if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                tracing::warn!(
+                    limit = CONNECTIONS_MAX,
+                    "Closing new connections: the cluster port has too many"
+                );
+                logged = Some(clock::monotonic());
+            }
+            continue;
+        };
         // Raft's messages are small and waited for. Where the option is refused, they are only later.
         let _ = stream.set_nodelay(true);
         let caller = callers.enter(clock::now(), stream.local_addr().ok(), stream.peer_addr().ok());

@@ -3,22 +3,27 @@
 //! Each channel has its own credit and the connection is always read, so a client that stops reading delays no other one.
 //! What the clients of a thread have written meanwhile goes out in one write.
 
-use std::cell::{Cell, RefCell};
+mod multicast;
+
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use nuthatch_cluster::forwarding::entry::Floors;
 use nuthatch_cluster::forwarding::frame::WINDOW;
 use nuthatch_cluster::internal::receipts::Floor;
 use nuthatch_proto::internal::forwarding::Frame;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use self::multicast::Queue;
+pub(crate) use self::multicast::{Candidate, Recipient, multicast};
 use super::direct::{Reader, Writer};
 use super::pipe::{End, Pipe};
+use crate::sys::clock;
 
 /// The most data in one frame. Then the next channel has its turn.
 const DATA_MAX: usize = 64 * 1024;
@@ -26,10 +31,14 @@ const DATA_MAX: usize = 64 * 1024;
 /// More clients than one thread can have sockets for.
 const CHANNELS_MAX: usize = 1 << 20;
 
-/// The channels that may have something to send.
-#[derive(Default)]
+/// How long the longest gap between two ticks is remembered.
+const GAP_KEPT: Duration = Duration::from_secs(10);
+
+/// The channels that may have something to send, and the messages for several of them.
+#[derive(Debug, Default)]
 struct Ready {
     channels: Mutex<VecDeque<u64>>,
+    multicasts: Queue,
     added: Notify,
 }
 
@@ -45,8 +54,10 @@ impl Wake for Wakeup {
 struct Channel {
     pipe: Pipe,
     waker: Waker,
-    /// The client's ID and address, until they are sent.
-    opening: Option<(u64, String)>,
+    /// The client's ID at the entry node.
+    client: u64,
+    /// Its address, until that is sent.
+    opening: Option<String>,
     /// How many bytes may be sent.
     credit: usize,
     /// How many bytes were received and not yet credited.
@@ -57,7 +68,10 @@ impl Channel {
     /// The next frame without its channel number, if there is anything to send.
     fn next_frame(&mut self, scratch: &mut BytesMut) -> Option<Frame> {
         let (mut frame, cx) = (Frame::default(), Context::from_waker(&self.waker));
-        (frame.client, frame.address) = self.opening.take().unwrap_or_default();
+        if let Some(address) = self.opening.take() {
+            frame.client = self.client;
+            frame.address = address;
+        }
         let _ = self.pipe.poll_read(&cx, self.credit.min(DATA_MAX), |bytes| scratch.extend_from_slice(bytes));
         self.credit -= scratch.len();
         frame.data = scratch.split().freeze();
@@ -92,12 +106,39 @@ impl Channel {
     }
 }
 
-/// What the owner has reported on a link.
+/// What the channels of a link know of it, also after its end.
 #[derive(Default)]
-pub(crate) struct Floors {
-    /// Before it read any request.
-    pub(crate) first: Cell<Option<Floor>>,
-    pub(crate) last: Cell<Option<Floor>>,
+pub(crate) struct Status {
+    pub(crate) floors: Mutex<Floors>,
+    ticks: Mutex<Ticks>,
+}
+
+#[derive(Default)]
+struct Ticks {
+    /// None before the first, and after the link's end.
+    last: Option<Instant>,
+    /// A long time between two of them, and when it ended.
+    gap: Option<(Duration, Instant)>,
+}
+
+impl Status {
+    /// The longest time without a tick that has ended within `period`, or still lasts.
+    pub(crate) fn longest_gap(&self, period: Duration) -> Duration {
+        let ticks = self.ticks.lock();
+        let ended = ticks.gap.filter(|(_, end)| end.elapsed() < period).map(|(length, _)| length);
+        ended.max(ticks.last.map(|last| last.elapsed())).unwrap_or_default()
+    }
+
+    /// `next` is None at the link's end.
+    fn tick(&self, next: Option<Instant>) {
+        let mut ticks = self.ticks.lock();
+        let Some(length) = std::mem::replace(&mut ticks.last, next).map(|last| last.elapsed()) else {
+            return;
+        };
+        if ticks.gap.is_none_or(|(longest, end)| length > longest || end.elapsed() > GAP_KEPT) {
+            ticks.gap = Some((length, clock::monotonic()));
+        }
+    }
 }
 
 /// A frame with nothing but a floor, if there is one.
@@ -105,89 +146,117 @@ pub(crate) fn heartbeat(floor: Option<Floor>) -> Frame {
     Frame { floor: floor.map(|floor| floor.encode().to_vec().into()).unwrap_or_default(), ..Frame::default() }
 }
 
-/// One end of a link. Channels can be opened and written to before it is connected.
+/// One end of a link. One task runs it. Any thread can open channels and write to them, also before it is connected.
 #[derive(Default)]
 pub(crate) struct Mux {
-    channels: RefCell<HashMap<u64, Channel>>,
+    state: Mutex<State>,
     ready: Arc<Ready>,
-    last_id: Cell<u64>,
-    is_connected: Cell<bool>,
+    pub(crate) status: Arc<Status>,
+}
+
+#[derive(Default)]
+struct State {
+    channels: HashMap<u64, Channel>,
+    last_id: u64,
+    is_connected: bool,
     /// Ticks since the last frame in each direction.
-    since_received: Cell<u32>,
-    since_sent: Cell<u32>,
-    pub(crate) floors: Rc<Floors>,
-    unsent_floor: Cell<Option<Floor>>,
+    since_received: u32,
+    since_sent: u32,
+    unsent_floor: Option<Floor>,
 }
 
 impl Mux {
     /// Opens a channel for a client of this node.
     pub(crate) fn open(&self, client: u64, address: String) -> Pipe {
-        self.last_id.update(|id| id + 1);
-        self.add(self.last_id.get(), Some((client, address)))
+        let mut state = self.state.lock();
+        state.last_id += 1;
+        let id = state.last_id;
+        self.add(&mut state, id, client, Some(address))
     }
 
-    fn add(&self, id: u64, opening: Option<(u64, String)>) -> Pipe {
-        let ([pipe, theirs], waker) =
-            (Pipe::pair(), Waker::from(Arc::new(Wakeup(id, Arc::clone(&self.ready)))));
+    fn add(&self, state: &mut State, id: u64, client: u64, opening: Option<String>) -> Pipe {
+        let [pipe, theirs] = Pipe::pair();
+        let waker = Waker::from(Arc::new(Wakeup(id, Arc::clone(&self.ready))));
         waker.wake_by_ref();
-        self.channels.borrow_mut().insert(id, Channel { pipe, waker, opening, credit: WINDOW, owed: 0 });
+        state.channels.insert(id, Channel { pipe, waker, client, opening, credit: WINDOW, owed: 0 });
         theirs
     }
 
     pub(crate) fn is_unused(&self) -> bool {
-        self.channels.borrow().is_empty()
+        self.state.lock().channels.is_empty()
     }
 
     /// Sends a heartbeat, and returns for how many ticks the peer has been silent. A stall of this thread adds no ticks.
     pub(crate) fn tick(&self) -> u32 {
-        self.since_sent.update(|ticks| ticks + 1);
-        self.since_received.update(|ticks| ticks + 1);
+        self.status.tick(Some(clock::monotonic()));
+        let mut state = self.state.lock();
+        state.since_sent += 1;
+        state.since_received += 1;
         self.ready.added.notify_one();
-        self.since_received.get()
+        state.since_received
     }
 
     pub(crate) fn report(&self, floor: Option<Floor>) {
-        if self.floors.last.replace(floor) != floor {
-            self.unsent_floor.set(floor);
+        if std::mem::replace(&mut self.status.floors.lock().last, floor) != floor {
+            self.state.lock().unsent_floor = floor;
             self.ready.added.notify_one();
         }
     }
 
-    /// Runs until the connection ends. `accept` gets each channel that the peer opens.
+    /// Runs until the connection ends. `accept` gets each channel that the peer opens. `may_hold` says whether the client with
+    /// an ID may have so many unread bytes, which only multicast messages can bring above the window.
     pub(crate) async fn run(
         &self,
         reader: Reader,
         writer: Writer,
-        accept: impl Fn(&Frame, Pipe),
+        accept: impl Fn(&Frame, Pipe, Recipient),
+        may_hold: impl Fn(u64, usize) -> bool,
     ) -> io::Result<()> {
-        self.is_connected.set(true);
-        self.since_received.set(0);
+        self.status.tick(Some(clock::monotonic()));
+        self.state.lock().is_connected = true;
+        self.state.lock().since_received = 0;
         // A failed write shows in a later read, behind the replies that have arrived.
         tokio::select! {
-            received = self.receive(reader, accept) => received,
+            received = self.receive(reader, accept, may_hold) => received,
             Ok(()) = self.send(writer) => Ok(()),
         }
     }
 
-    async fn receive(&self, mut reader: Reader, accept: impl Fn(&Frame, Pipe)) -> io::Result<()> {
+    async fn receive(
+        &self,
+        mut reader: Reader,
+        accept: impl Fn(&Frame, Pipe, Recipient),
+        may_hold: impl Fn(u64, usize) -> bool,
+    ) -> io::Result<()> {
         while let Some(frame) = reader.next::<Frame>().await? {
-            self.since_received.set(0);
+            let mut state = self.state.lock();
+            state.since_received = 0;
             if !frame.floor.is_empty() {
-                self.floors.last.set(Floor::decode(&frame.floor));
+                self.status.floors.lock().last = Floor::decode(&frame.floor);
             }
             if frame.client != 0 {
-                if self.channels.borrow().len() >= CHANNELS_MAX {
+                if state.channels.len() >= CHANNELS_MAX {
                     return Err(io::Error::other("too many channels"));
                 }
-                accept(&frame, self.add(frame.channel, None));
+                let pipe = self.add(&mut state, frame.channel, frame.client, None);
+                accept(&frame, pipe, Recipient::new(&self.ready, frame.channel));
             }
-            let mut channels = self.channels.borrow_mut();
-            // This end may have closed it while the frame was on its way.
-            if let Some(channel) = channels.get_mut(&frame.channel) {
+            // This end may have closed a channel while the frame was on its way.
+            for id in &frame.recipients {
+                if let Some(channel) = state.channels.get(id)
+                    && let unread = channel.pipe.write(&frame.data)
+                    && unread > WINDOW
+                    && !may_hold(channel.client, unread)
+                {
+                    channel.pipe.abort();
+                    channel.waker.wake_by_ref();
+                }
+            }
+            if let Some(channel) = state.channels.get_mut(&frame.channel) {
                 channel.receive(&frame)?;
             }
             if frame.close {
-                channels.remove(&frame.channel);
+                state.channels.remove(&frame.channel);
             }
         }
         Ok(())
@@ -195,38 +264,55 @@ impl Mux {
 
     async fn send(&self, mut writer: Writer) -> io::Result<()> {
         let mut scratch = BytesMut::with_capacity(DATA_MAX);
+        let mut frames = Vec::new();
         loop {
-            while let Some(frame) = self.next_frame(&mut scratch) {
+            // Without an await between these two, a message that was multicast before a channel's data was written precedes that data.
+            let multicasts = self.ready.multicasts.take();
+            let has_more = self.collect_frames(&mut scratch, &mut frames);
+            for frame in multicasts.frames().chain(frames.drain(..)) {
                 if writer.put_copy(frame) >= DATA_MAX {
                     writer.flush().await?;
                 }
             }
-            if self.since_sent.replace(0) > 0 || self.unsent_floor.get().is_some() {
-                writer.put(heartbeat(self.unsent_floor.take()));
+            drop(multicasts);
+            if !has_more {
+                writer.flush().await?;
+                self.ready.added.notified().await;
             }
-            writer.flush().await?;
-            self.ready.added.notified().await;
         }
     }
 
-    fn next_frame(&self, scratch: &mut BytesMut) -> Option<Frame> {
-        let mut channels = self.channels.borrow_mut();
-        loop {
-            let id = self.ready.channels.lock().pop_front()?;
-            if let Some(mut frame) = channels.get_mut(&id).and_then(|channel| channel.next_frame(scratch)) {
+    /// Takes about [`DATA_MAX`] bytes from the channels, and a heartbeat if one is due. Returns whether they may have more.
+    fn collect_frames(&self, scratch: &mut BytesMut, frames: &mut Vec<Frame>) -> bool {
+        let state = &mut *self.state.lock();
+        let mut bytes = 0;
+        while bytes < DATA_MAX {
+            let Some(id) = self.ready.channels.lock().pop_front() else { break };
+            if let Some(mut frame) =
+                state.channels.get_mut(&id).and_then(|channel| channel.next_frame(scratch))
+            {
                 if frame.close {
-                    channels.remove(&id);
+                    state.channels.remove(&id);
                 }
                 frame.channel = id;
-                return Some(frame);
+                bytes += size_of::<Frame>() + frame.data.len();
+                frames.push(frame);
             }
         }
+        if std::mem::take(&mut state.since_sent) > 0 || state.unsent_floor.is_some() {
+            frames.push(heartbeat(state.unsent_floor.take()));
+        }
+        bytes >= DATA_MAX
     }
 }
 
 impl Drop for Mux {
     fn drop(&mut self) {
-        let cause = if self.is_connected.get() { End::Broken } else { End::Unreachable };
-        self.channels.get_mut().values().for_each(|channel| channel.pipe.end(cause));
+        self.status.tick(None);
+        let state = self.state.get_mut();
+        let cause = if state.is_connected { End::Broken } else { End::Unreachable };
+        for channel in state.channels.values() {
+            channel.pipe.end(cause);
+        }
     }
 }

@@ -7,6 +7,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use nuthatch_cluster::forwarding::entry;
+pub(crate) use nuthatch_cluster::forwarding::entry::End;
 use nuthatch_cluster::forwarding::frame::WINDOW;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use parking_lot::Mutex;
@@ -72,15 +74,20 @@ impl Deref for Buffer {
     }
 }
 
-/// Why a pipe has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
-    /// The connection at the other end was closed.
-    Closed,
-    /// The link failed. What was written may have arrived.
-    Broken,
-    /// The link was never established, so nothing has arrived.
-    Unreachable,
+impl entry::Buffer for Buffer {
+    #[inline]
+    fn append(&mut self, bytes: &[u8]) {
+        self.extend(bytes);
+    }
+
+    #[inline]
+    fn consume(&mut self, count: usize) {
+        self.consume(count);
+    }
+
+    fn clear(&mut self) {
+        self.clear();
+    }
 }
 
 #[derive(Debug, Default)]
@@ -116,11 +123,13 @@ impl Pipe {
         [0, 1].map(|side| Self { shared: Arc::clone(&shared), side })
     }
 
-    /// Appends all of the bytes. The caller limits how many.
-    pub(crate) fn write(&self, bytes: &[u8]) {
-        let out = &mut self.shared.lock().directions[1 - self.side];
+    /// Appends all of the bytes, and returns how many are unread. The caller limits that.
+    pub(crate) fn write(&self, bytes: &[u8]) -> usize {
+        let Shared { directions, end: None } = &mut *self.shared.lock() else { return 0 };
+        let out = &mut directions[1 - self.side];
         out.bytes.extend(bytes);
         wake(&mut out.reader);
+        out.bytes.len()
     }
 
     /// Appends as much as fits in [`WINDOW`], like a non-blocking socket.
@@ -155,6 +164,26 @@ impl Pipe {
         most: usize,
         take: impl FnOnce(&[u8]),
     ) -> Poll<Result<(), End>> {
+        self.poll_bytes(cx, |bytes| {
+            let count = bytes.len().min(most);
+            take(&bytes[..count]);
+            bytes.consume(count);
+        })
+    }
+
+    /// The same for all bytes, without a copy if `into` is empty.
+    pub(crate) fn poll_take(&self, cx: &Context<'_>, into: &mut Buffer) -> Poll<Result<(), End>> {
+        self.poll_bytes(cx, |bytes| {
+            if into.is_empty() {
+                std::mem::swap(into, bytes);
+            } else {
+                into.extend(bytes);
+            }
+            bytes.clear();
+        })
+    }
+
+    fn poll_bytes(&self, cx: &Context<'_>, take: impl FnOnce(&mut Buffer)) -> Poll<Result<(), End>> {
         let Shared { directions, end } = &mut *self.shared.lock();
         let incoming = &mut directions[self.side];
         if incoming.bytes.is_empty() {
@@ -163,11 +192,15 @@ impl Pipe {
             }
             return end.map_or(Poll::Pending, |end| Poll::Ready(Err(end)));
         }
-        let count = incoming.bytes.len().min(most);
-        take(&incoming.bytes[..count]);
-        incoming.bytes.consume(count);
+        take(&mut incoming.bytes);
         wake(&mut incoming.writer);
         Poll::Ready(Ok(()))
+    }
+
+    /// Closes the pipe, and drops what this end has written and the other has not read.
+    pub(crate) fn abort(&self) {
+        self.shared.lock().directions[1 - self.side].bytes.clear();
+        self.end(End::Closed);
     }
 
     /// The first cause counts.

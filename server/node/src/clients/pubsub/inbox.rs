@@ -6,14 +6,15 @@
 //! original is kept, and delivered if the channel ends first.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::BuildHasher;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use foldhash::quality::FixedState;
 use nuthatch_proto::ids::Timestamp;
 use parking_lot::MutexGuard;
 
-use super::Kind;
+use super::{Kind, Stamp};
 use crate::clients::Client;
 use crate::sys::memory::Exempt;
 
@@ -27,20 +28,9 @@ const COPY_OVERHEAD: usize = 160;
 /// A copy without an original for so long was published before the client subscribed.
 const COPY_AGE_MAX_MS: u64 = 10_000;
 
-/// Identifies a message of a proxy port's client.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Stamp {
-    /// Unless 0, the primary of this epoch sends the message through the subscribers' channels.
-    pub(crate) epoch: u64,
-    /// Random, one for each connection or stamped attempt. 0 for a transaction or script that is never sent again.
-    pub(crate) publisher: u64,
-    /// From 1.
-    pub(crate) number: u64,
-}
-
 /// Stands for one of a client's subscriptions, each of which gets the message.
 pub(crate) fn subscription(kind: Kind, name: &[u8]) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one((kind as u8, name))
+    FixedState::default().hash_one((kind as u8, name))
 }
 
 /// A subscription and a publisher.
@@ -67,6 +57,8 @@ pub(crate) struct Inbox {
     next_expiry: Timestamp,
     /// The last copy that did not fit, until its original arrives.
     dropped: Option<(Source, Stamp)>,
+    /// The epoch of the last copies that never arrived, and when that was reported.
+    missed: Option<(u64, Timestamp)>,
     /// The last epoch whose primary has confirmed that it has sent everything.
     complete_epoch: u64,
     /// No original of an earlier epoch will arrive.
@@ -124,7 +116,13 @@ impl Inbox {
         false
     }
 
-    /// The channel has ended, so copies take the place of originals. Returns `false` if one that is needed did not fit.
+    /// Notes that copies of this epoch will not arrive. Returns `false` if their originals may be lost already.
+    pub(super) fn note_missed_copies(&mut self, epoch: u64, now: Timestamp) -> bool {
+        self.missed = self.missed.max(Some((epoch, now)));
+        epoch <= self.complete_epoch || epoch >= self.open_epoch
+    }
+
+    /// The channel has ended, so copies take the place of originals. Returns `false` if one that may be needed is missing.
     pub(crate) fn detach(&mut self, now: Timestamp, mut deliver: impl FnMut(&[u8])) -> bool {
         self.expire(now);
         self.open_epoch = u64::MAX;
@@ -136,7 +134,9 @@ impl Inbox {
                 deliver(&copy.message);
             }
         }
-        self.dropped.take().is_none_or(|(_, stamp)| stamp.epoch <= self.complete_epoch)
+        let dropped = self.dropped.take().map(|(_, stamp)| stamp.epoch);
+        let missed = self.missed.take().filter(|(_, at)| now.0.saturating_sub(at.0) < COPY_AGE_MAX_MS);
+        dropped.max(missed.map(|(epoch, _)| epoch)).is_none_or(|epoch| epoch <= self.complete_epoch)
     }
 
     /// The client has subscribed at the primary of this epoch.
@@ -199,6 +199,23 @@ mod tests {
 
     fn stamp(epoch: u64, number: u8) -> Stamp {
         Stamp { epoch, publisher: 7, number: u64::from(number) + 1 }
+    }
+
+    #[test]
+    fn missed_copies_matter_only_if_their_channel_ends_incomplete() {
+        for (is_complete, now, is_whole) in
+            [(true, NOW, true), (false, NOW, false), (false, Timestamp(20_000), true)]
+        {
+            let mut inbox = Inbox::default();
+            inbox.attach(1);
+            assert!(inbox.note_missed_copies(1, NOW));
+            if is_complete {
+                inbox.complete(1);
+            }
+            assert_eq!(inbox.detach(now, |_| {}), is_whole);
+            inbox.attach(2);
+            assert_eq!(inbox.note_missed_copies(1, now), is_complete);
+        }
     }
 
     /// Interleaves the originals and the copies of one epoch.

@@ -6,7 +6,7 @@
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
-use super::{Kind, Pubsub, confirm};
+use super::{Kind, Pubsub, confirm, words};
 use crate::clients::{Client, ListenerKind};
 
 impl Pubsub {
@@ -38,7 +38,7 @@ impl Pubsub {
                 let left = own.counted(Kind::ShardChannel);
                 client.push_with(|out, protocol| {
                     let mut writer = ReplyWriter::new(out, protocol);
-                    confirm(&mut writer, Kind::ShardChannel.words().unsubscribed, Some(channel), left);
+                    confirm(&mut writer, words(Kind::ShardChannel).unsubscribed, Some(channel), left);
                 });
             }
         });

@@ -7,20 +7,10 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 
+pub(crate) use nuthatch_cluster::forwarding::control::SubscriptionKind as Kind;
 use nuthatch_proto::resp::ReplyWriter;
 
 use crate::clients::registration_cost;
-
-/// What can be subscribed to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// A channel, by its name.
-    Channel,
-    /// All channels whose names match.
-    Pattern,
-    /// A channel that lives where its slot lives.
-    ShardChannel,
-}
 
 /// The first words of what a subscriber is sent.
 #[derive(Debug, Clone, Copy)]
@@ -30,18 +20,13 @@ pub(crate) struct Words {
     pub(crate) message: &'static str,
 }
 
-impl Kind {
-    /// All kinds, in the order of their tables.
-    pub(crate) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
-
-    /// The words of this kind.
-    pub(crate) fn words(self) -> Words {
-        let words = |subscribed, unsubscribed, message| Words { subscribed, unsubscribed, message };
-        match self {
-            Self::Channel => words("subscribe", "unsubscribe", "message"),
-            Self::Pattern => words("psubscribe", "punsubscribe", "pmessage"),
-            Self::ShardChannel => words("ssubscribe", "sunsubscribe", "smessage"),
-        }
+/// The words of this kind.
+pub(crate) fn words(kind: Kind) -> Words {
+    let words = |subscribed, unsubscribed, message| Words { subscribed, unsubscribed, message };
+    match kind {
+        Kind::Channel => words("subscribe", "unsubscribe", "message"),
+        Kind::Pattern => words("psubscribe", "punsubscribe", "pmessage"),
+        Kind::ShardChannel => words("ssubscribe", "sunsubscribe", "smessage"),
     }
 }
 

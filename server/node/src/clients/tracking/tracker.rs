@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub(crate) use nuthatch_cluster::forwarding::control::TrackingMode as Mode;
 use nuthatch_cluster::forwarding::replies::{elements, string};
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use parking_lot::Mutex;
@@ -11,20 +12,6 @@ use crate::clients::Client;
 
 /// Beyond so many bytes of keys, the messages that are held become one that invalidates everything.
 const HELD_MAX: usize = 1 << 20;
-
-/// Which keys a client hears of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Mode {
-    /// Those that it reads.
-    #[default]
-    Default,
-    /// Those that it reads after `CLIENT CACHING YES`.
-    OptIn,
-    /// Those that it reads, except after `CLIENT CACHING NO`.
-    OptOut,
-    /// All that have one of its prefixes.
-    Broadcast,
-}
 
 /// The arguments of `CLIENT TRACKING ON`.
 #[derive(Debug, Default)]

@@ -258,12 +258,16 @@ impl Cluster for Service {
     }
 
     async fn publish(&self, request: Request<PublishRequest>) -> Result<Response<PublishResponse>, Status> {
-        let PublishRequest { group_id, messages, node_id, incarnation, number } = request.into_inner();
+        let PublishRequest { group_id, messages, node_id, incarnation, number, missed } =
+            request.into_inner();
         self.same_group(&group_id)?;
         let from = wire::node(&node_id).map_err(unsound)?;
         let is_member = self.shared.view().topology.node(from).is_some();
         if is_member && !self.shared.broadcast.is_next(from, incarnation, number) {
             return Ok(Response::new(PublishResponse {}));
+        }
+        if let Some(missed) = &missed {
+            self.shared.pubsub.disconnect_affected(missed, crate::sys::clock::now());
         }
         self.shared.broadcast.receive(Some(from).filter(|_| is_member), &messages, &self.shared.pubsub);
         Ok(Response::new(PublishResponse {}))

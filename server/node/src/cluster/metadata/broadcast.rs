@@ -3,7 +3,7 @@
 //! PUBLISH reaches the subscribers of the whole cluster, whichever node they are connected to, and SPUBLISH those of the shard. It never waits for that:
 //! the message is appended to the queue of every other member, and the members' tasks carry the queues over, in order
 //! and one call at a time. Delivery is at most once, as PUBLISH's always is: a message that finds its queue full,
-//! or whose call fails, is dropped and counted. A call that was given up may arrive all the same, when a
+//! or whose call fails, is dropped and counted, and the member is told so that it can disconnect the subscribers ([`missed`]). A call that was given up may arrive all the same, when a
 //! link is whole again; behind a later one it is passed over, so that nobody hears messages in the wrong order ([`Broadcast::is_next`]).
 //!
 //! Invariants: a queue with [`QUEUE_MAX`] bytes takes messages only from senders that wait for it; the queues are those of the members
@@ -11,6 +11,7 @@
 //!
 //! Neighbours: `admin/pubsub` hands messages in, `service` receives those of others, `pubsub` delivers them.
 
+mod missed;
 mod parts;
 
 use std::collections::{HashMap, VecDeque};
@@ -21,11 +22,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::rpc::{PublishRequest, PublishedMessage};
+use nuthatch_proto::internal::rpc::{MissedMessages, PublishRequest, PublishedMessage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+use self::missed::Missed;
 use self::parts::Joiner;
 use super::shared::Shared;
 use crate::clients::pubsub::{Pubsub, Stamp};
@@ -46,6 +48,9 @@ const OVERHEAD: usize = 128;
 
 /// How long a call may take.
 const DEADLINE: Duration = Duration::from_secs(2);
+
+/// How often a member is told of missed messages while there is no new one for it.
+const MISSED_RETRY: Duration = Duration::from_millis(500);
 
 /// Where a message comes from.
 #[derive(Clone, Copy)]
@@ -81,6 +86,7 @@ pub(crate) struct Broadcast {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Mutex<Waiting>,
+    missed: Mutex<Missed>,
     filled: Notify,
     /// The last call has failed, so nobody waits for this member.
     is_failing: AtomicBool,
@@ -119,6 +125,7 @@ impl Queue {
     fn push(&self, parts: &[PublishedMessage], sender_waits: bool) -> bool {
         let mut waiting = self.waiting.lock();
         if waiting.bytes >= QUEUE_MAX && (!sender_waits || self.is_failing.load(Ordering::Relaxed)) {
+            self.missed.lock().add(parts);
             return false;
         }
         waiting.bytes += parts.iter().map(cost).sum::<usize>();
@@ -130,7 +137,7 @@ impl Queue {
         true
     }
 
-    /// What goes in the next call, as soon as something waits.
+    /// What goes in the next call, as soon as something waits. Empty if the member has only to be told of missed messages.
     async fn pop(&self) -> Vec<PublishedMessage> {
         loop {
             let filled = self.filled.notified();
@@ -141,7 +148,11 @@ impl Queue {
                 }
                 self.is_busy.store(false, Ordering::Relaxed);
             }
-            filled.await;
+            if self.missed.lock().is_empty() {
+                filled.await;
+            } else if tokio::time::timeout(MISSED_RETRY, filled).await.is_err() {
+                return Vec::new();
+            }
         }
     }
 }
@@ -195,10 +206,16 @@ impl Broadcast {
         let mut joiner = member.and_then(|id| self.joiners.lock().remove(&id)).unwrap_or_default();
         for next in messages {
             let stamp = Stamp { epoch: next.epoch, publisher: next.publisher, number: next.number };
-            joiner.add(next, |channel, message| match next.in_shard {
+            let fits = joiner.add(next, |channel, message| match next.in_shard {
                 true => _ = pubsub.publish_shard_broadcast(stamp, channel, message),
                 false => _ = pubsub.publish_broadcast(stamp, channel, message),
             });
+            if !fits {
+                pubsub.disconnect_affected(
+                    &MissedMessages { is_any: true, ..MissedMessages::default() },
+                    clock::now(),
+                );
+            }
         }
         self.joiners.lock().extend(member.map(|id| (id, joiner)));
     }
@@ -275,9 +292,15 @@ async fn deliver(shared: Arc<Shared>, receiver: NodeId, queue: Arc<Queue>) {
             continue;
         }
         let group_id = view.topology.group().0.to_vec().into();
+        let mut missed = std::mem::take(&mut *queue.missed.lock());
+        let can_report = view.topology.version() >= ClusterVersion::V6;
+        if messages.is_empty() && !can_report {
+            continue;
+        }
         let request = PublishRequest {
             group_id,
-            messages,
+            messages: messages.clone(),
+            missed: missed.report().filter(|_| can_report),
             node_id: view.me.0.to_vec().into(),
             incarnation: view.standing.grant().map_or(0, |grant| grant.incarnation.0),
             number: shared.broadcast.calls.fetch_add(1, Ordering::Relaxed) + 1,
@@ -290,6 +313,9 @@ async fn deliver(shared: Arc<Shared>, receiver: NodeId, queue: Arc<Queue>) {
         if let Err(error) = result {
             tracing::debug!(%receiver, count, %error, "Cannot deliver pub/sub messages");
             shared.broadcast.drop_some(count);
+            missed.add(&messages);
+            queue.missed.lock().merge(missed);
+            drop(messages);
             // The connection frees that buffer a little later.
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+pub(crate) use nuthatch_cluster::forwarding::entry::{Attached, sole_shard};
 use nuthatch_cluster::internal::property::lossless_since;
-use nuthatch_cluster::topology::{ClusterVersion, Layout, Node, NodeState, Shard, SlotRange, Topology};
+use nuthatch_cluster::topology::{Node, NodeState, Shard, Topology};
 use nuthatch_proto::ids::{Epoch, Timestamp};
 use nuthatch_proto::internal::rpc::ReattachRequest;
 use parking_lot::Mutex;
@@ -19,20 +20,6 @@ use super::shared::{Shared, View};
 use crate::sys::clock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// The only shard, if the state of proxy clients follows its primary.
-pub(crate) fn sole_shard(topology: &Topology) -> Option<&Shard> {
-    let applies = topology.version() >= ClusterVersion::V5 && topology.layout() == Layout::Single;
-    topology.owner(SlotRange::ALL.first()).filter(|_| applies)
-}
-
-/// What a client has at a primary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Attached {
-    Subscriptions,
-    /// A blocked command or watched keys, which only a planned failover preserves.
-    Request,
-}
 
 /// How many of this node's proxy clients have state at the primary of each epoch.
 #[derive(Debug, Default)]

@@ -578,7 +578,8 @@ fn report(core: &mut Core) {
         Role::Primary => 0,
     };
     let has_copy = member.log().history() == Some(History(member.shard().history));
-    *report = Report { role, offset, has_copy, linked, copying, heard, lost, replicas };
+    let is_serving = member.standing().is_some_and(|standing| standing.serving);
+    *report = Report { role, offset, has_copy, is_serving, linked, copying, heard, lost, replicas };
 }
 
 impl Core {

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
 use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Merge, Routing};
 use nuthatch_proto::redirect::Redirect;
@@ -15,7 +16,6 @@ use crate::dispatch::command::Command;
 use crate::dispatch::refusal::Refusal;
 use crate::state::proxy::Kind;
 use crate::state::queue::Queued;
-use crate::state::routes::FIRST_SLOT;
 use crate::state::session::Session;
 use crate::state::split::{Pieces, Split};
 

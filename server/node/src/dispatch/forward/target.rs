@@ -1,5 +1,6 @@
 //! Where the proxy port sends a request, given the [`Routing`] of its command and the client's state.
 
+use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
 use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{
     CommandSpec, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Routing, ScriptCommand, Targets,
@@ -15,7 +16,6 @@ use crate::dispatch::refusal::Refusal;
 use crate::dispatch::thread::Thread;
 use crate::state::proxy::Kind;
 use crate::state::queue::Queue;
-use crate::state::routes::FIRST_SLOT;
 use crate::state::session::Session;
 
 pub(super) enum Target {
@@ -179,6 +179,12 @@ pub(super) fn writes(spec: &CommandSpec) -> bool {
         | Handler::Container => spec.flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE)),
     };
     may_write && !spec.flags.contains(Flags::READONLY)
+}
+
+/// Whether a second run of this write leaves what the first has left. The cluster's metadata stores its effect, so it has no receipt.
+pub(super) fn is_idempotent(spec: &CommandSpec) -> bool {
+    use NodeCommand::{FunctionDelete, FunctionFlush, FunctionLoad, FunctionRestore};
+    matches!(spec.handler, Handler::Node(FunctionLoad | FunctionDelete | FunctionFlush | FunctionRestore))
 }
 
 /// Whether all writes of the command, or of the transaction that it runs, are logged with a receipt.

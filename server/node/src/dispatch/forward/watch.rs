@@ -3,12 +3,12 @@
 //! The former primary confirms that the keys did not change while it served. The new one watches them, and then confirms that it
 //! has changed no key at all. If either cannot, the transaction fails as it does after a change.
 
+use nuthatch_cluster::forwarding::control::number;
 use nuthatch_engine::Watching;
 use nuthatch_proto::ids::Epoch;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use crate::clients::annotations::number;
 use crate::dispatch::env::Env;
 use crate::dispatch::thread::EngineSide;
 use crate::state::session::Session;

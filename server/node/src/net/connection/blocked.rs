@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use nuthatch_cluster::forwarding::annotation::{Annotation, Waiter};
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::Outcome;
 use nuthatch_proto::ids::Timestamp;
@@ -23,7 +24,6 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::{Closed, Connection};
-use crate::clients::annotations;
 use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::{Turn, account};
 use crate::net::socket::OnEof;
@@ -123,7 +123,7 @@ impl Connection<'_> {
             {
                 reported = Some(report.floor.offset);
                 let mut annotation = Vec::new();
-                annotations::encode(&mut annotation, &[annotations::FLOOR, &report.floor.encode()]);
+                Annotation::Floor(report.floor).encode(&mut annotation);
                 self.send_apart(&mut annotation).await?;
             }
             let mut raised = pin!(floors.as_mut().map(watch::Receiver::changed));
@@ -158,10 +158,10 @@ impl Connection<'_> {
 }
 
 fn suspended(resumption: &Resumption) -> Vec<u8> {
-    let rank = resumption.rank.unwrap_or_default().to_be_bytes();
-    let words = [annotations::SUSPENDED, &rank].into_iter().chain(resumption.stream_ids.as_args().iter());
+    let waiter =
+        Waiter { rank: resumption.rank.unwrap_or_default(), stream_ids: resumption.stream_ids.clone() };
     let mut annotation = Vec::new();
-    annotations::encode(&mut annotation, &Vec::from_iter(words));
+    Annotation::Suspended(waiter).encode(&mut annotation);
     annotation
 }
 

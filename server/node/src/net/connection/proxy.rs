@@ -10,7 +10,7 @@ use crate::admin::Deferral;
 use crate::dispatch::Turn;
 use crate::dispatch::deferred::Deferred;
 use crate::dispatch::expiry::wait_for_memory;
-use crate::net::proxy::{self, Channels, Links, Replies};
+use crate::net::proxy::{Forwarder, Links};
 use crate::state::shutdown::{DRAIN_BUSY_AFTER, DRAIN_FORCED_AFTER, DRAIN_IDLE};
 use crate::sys::clock;
 
@@ -26,8 +26,8 @@ impl Connection<'_> {
 
     async fn forward_rounds(&mut self, links: &Rc<Links>) -> Result<(), Closed> {
         let mut last_read = None;
-        let mut channels = Channels::new(Rc::clone(links), Arc::clone(&self.session.client));
-        let (mut replies, mut postponed) = (Replies::default(), None::<Deferred>);
+        let mut forwarder = Forwarder::new(Rc::clone(links), Arc::clone(&self.session.client)).await;
+        let mut postponed = None::<Deferred>;
         loop {
             let reads = self.socket.reads;
             let turn = if let Some(request) = postponed.take() {
@@ -35,22 +35,14 @@ impl Connection<'_> {
             } else {
                 let mut next = pin!(self.next_turn());
                 poll_fn(|cx| {
-                    channels.poll_idle(cx);
+                    forwarder.poll_idle(cx);
                     next.as_mut().poll(cx)
                 })
                 .await?
             };
             let is_postponed =
                 matches!(&turn, Turn::Wait(request) if request.command == Deferral::Forwarding);
-            proxy::forward(
-                self.thread,
-                &mut self.socket,
-                &mut self.session,
-                &mut channels,
-                &mut replies,
-                is_postponed,
-            )
-            .await?;
+            forwarder.forward(self.thread, &mut self.socket, &mut self.session, is_postponed).await?;
             if let Some(since) = self.thread.node.draining_since.get() {
                 last_read.take_if(|_| self.socket.reads != reads);
                 let idle = last_read.get_or_insert_with(clock::monotonic).elapsed();

@@ -9,13 +9,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::forwarding::control::{Control, Query};
 use nuthatch_cluster::forwarding::replies::{integer, string};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::command_table::Targets;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::task::spawn_local;
 
-use super::{Exchange, query, redirect};
+use super::{Driver, redirect};
 use crate::admin::tracking::NO_TARGET;
 use crate::admin::{client, kill, queries};
 use crate::clients::tracking::Tracker;
@@ -28,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 type Answers = Vec<(NodeId, Range<usize>)>;
 
-impl Exchange<'_, '_> {
+impl Driver<'_, '_> {
     pub(super) async fn client_requests(&mut self, round: &Round) -> Result<(), Closed> {
         let mut has_killed_itself = false;
         for request in &round.requests {
@@ -36,29 +37,31 @@ impl Exchange<'_, '_> {
             let Kind::Clients(command) = &request.kind else { continue };
             match command {
                 ClientRequest::List(args) => {
-                    let answers = self.select(queries::LIST, args.as_args()).await?;
-                    self.answer(request, self.replies.kept.len(), |kept, out| {
+                    let states = self.states().await?;
+                    let list = Query::List { states: &states, command: args.as_args() };
+                    let answers = self.query_all(Targets::Members, list).await?;
+                    self.answer(request, self.channels.kept.len(), |kept, out| {
                         write_list(args.as_args(), kept, &answers, out)
                     });
                 }
                 ClientRequest::Kill(args) => has_killed_itself |= self.kill(request, args.as_args()).await?,
                 ClientRequest::Unblock(args) => {
-                    let words = Vec::from_iter([queries::UNBLOCK].into_iter().chain(args.as_args().iter()));
-                    let was_blocked = self.find_member(Targets::Primaries, &words).await?.is_some();
+                    let was_blocked =
+                        self.find_member(Targets::Primaries, Query::Unblock(args.as_args())).await?.is_some();
                     self.answer(request, 0, |_, out| out.integer(was_blocked.into()));
                 }
                 ClientRequest::Redirect { tracker, before } => {
                     self.redirect(request, tracker, before.as_ref()).await?
                 }
             }
-            self.replies.kept.clear();
+            self.channels.kept.clear();
             // A transaction can ask for any number of lists.
             if round.requests.len() > 1 {
                 self.flush().await?;
             }
         }
         if has_killed_itself {
-            self.pass_own(self.replies.own.len());
+            self.replies.pass_all_own();
             self.flush().await?;
             return Err(Closed);
         }
@@ -66,40 +69,40 @@ impl Exchange<'_, '_> {
     }
 
     /// Sends one query to all members, or to the primaries.
-    async fn query_all(&mut self, targets: Targets, words: &[&[u8]]) -> Result<Answers, Closed> {
+    async fn query_all(&mut self, targets: Targets, query: Query<'_>) -> Result<Answers, Closed> {
         let routes = self.thread.routes();
         let mut nodes: Vec<_> = routes.topology.all_nodes().map(|node| node.id).collect();
         nodes.retain(|node| targets == Targets::Members || routes.primaries.contains_key(node));
-        let message = query::message(words);
+        let message = Control::Query(query).encode();
         self.query(nodes.into_iter().map(|node| (node, &message[..])), TIMEOUT).await
     }
 
     /// A member that answers the query with 1.
-    async fn find_member(&mut self, targets: Targets, words: &[&[u8]]) -> Result<Option<NodeId>, Closed> {
-        let mut answers = self.query_all(targets, words).await?.into_iter();
+    async fn find_member(&mut self, targets: Targets, query: Query<'_>) -> Result<Option<NodeId>, Closed> {
+        let mut answers = self.query_all(targets, query).await?.into_iter();
         Ok(answers
-            .find_map(|(node, answer)| (integer(&self.replies.kept[answer]) == Some(1)).then_some(node)))
+            .find_map(|(node, answer)| (integer(&self.channels.kept[answer]) == Some(1)).then_some(node)))
     }
 
-    /// Has each entry node apply the command's filters.
-    async fn select(&mut self, name: &[u8], args: Args<'_>) -> Result<Answers, Closed> {
-        let states = self.query_all(Targets::Primaries, &[queries::STATES]).await?;
-        let states = self.concat(states);
-        self.query_all(Targets::Members, &Vec::from_iter([name, &states].into_iter().chain(args.iter())))
-            .await
+    /// What the primaries know of the clients, for the entry nodes that apply a command's filters.
+    async fn states(&mut self) -> Result<Vec<u8>, Closed> {
+        let answers = self.query_all(Targets::Primaries, Query::States).await?;
+        Ok(self.concat(answers))
     }
 
     fn concat(&self, answers: Answers) -> Vec<u8> {
-        answers.into_iter().flat_map(|(_, answer)| string(&self.replies.kept[answer])).copied().collect()
+        answers.into_iter().flat_map(|(_, answer)| string(&self.channels.kept[answer])).copied().collect()
     }
 
     /// Returns whether the filters select the caller.
     async fn kill(&mut self, request: &Request, args: Args<'_>) -> Result<bool, Closed> {
-        let answers = self.select(queries::KILL, args).await?;
+        let states = self.states().await?;
+        let answers =
+            self.query_all(Targets::Members, Query::Kill { states: &states, command: args }).await?;
         let ids = self.concat(answers);
         if !ids.is_empty() {
             // Otherwise a blocked client that is reported dead could still pop the caller's next element.
-            self.query_all(Targets::Primaries, &[queries::CLOSE, &ids]).await?;
+            self.query_all(Targets::Primaries, Query::Close(&ids)).await?;
         }
         self.answer(request, 0, |_, out| kill::write_count(args, queries::ids(&ids).count(), out));
         Ok(queries::ids(&ids).any(|id| id == self.session.client.id))
@@ -113,11 +116,11 @@ impl Exchange<'_, '_> {
     ) -> Result<(), Closed> {
         let target = tracker.options.redirect.clone().ok_or(Closed)?;
         let found =
-            self.find_member(Targets::Members, &[queries::INVALIDATE, &target.id.to_be_bytes(), b""]).await?;
+            self.find_member(Targets::Members, Query::Invalidate { target: target.id, pushes: b"" }).await?;
         self.answer(request, 0, |_, out| if found.is_some() { out.ok() } else { out.error(NO_TARGET) });
         if let Some(node) = found {
             spawn_local(redirect::relay(
-                Rc::clone(&self.channels.links),
+                Rc::clone(&self.channels.host.links),
                 node,
                 target,
                 Arc::downgrade(tracker),

@@ -1,9 +1,15 @@
-//! The forwarding links of one IO thread: one to each node that its clients use, and those that other nodes have opened.
+//! The forwarding links as one IO thread sees them: those that its clients use, and those that other nodes have opened to it.
+//!
+//! In a small cluster each thread has its own link to each node. In a larger one, threads share them, so that their number does not grow with cores times nodes.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::io;
 use std::net::SocketAddr;
-use std::rc::{Rc, Weak};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use nuthatch_cluster::internal::receipts::Floor;
@@ -12,16 +18,24 @@ use nuthatch_cluster::topology::{ClusterVersion, Grant, NodeState, Topology};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::forwarding::Frame;
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::{host, outages};
 use crate::clients::{Client, Forwarded};
 use crate::cluster::control::MetadataHandle;
 use crate::dispatch::thread::Thread;
 use crate::sys::clock;
+use crate::sys::limits::LinkDescriptor;
 use crate::transport::direct::{Line, LinkId};
-use crate::transport::mux::{Floors, Mux, heartbeat};
+use crate::transport::mux::{Mux, Recipient, Status, heartbeat};
 use crate::transport::pipe::Pipe;
 use crate::transport::stream::Address;
+
+/// A node opens about so many links for its threads, divided among all nodes. It thus also accepts about so many.
+const LINKS_MAX: usize = 128;
+
+/// The index of the further link to each node, which this node's subscribers share.
+pub(super) const SUBSCRIBERS: u16 = u16::MAX - 1;
 
 /// The interval of heartbeats.
 const TICK: Duration = Duration::from_millis(200);
@@ -38,15 +52,19 @@ const TICKS_UNUSED: u32 = 50;
 /// How long a link that could not connect keeps the clients from dialling again.
 const REDIAL_DELAY: Duration = Duration::from_millis(20);
 
+/// For so long after a pause, this node may still be learning what has happened meanwhile.
+const AFTER_PAUSE: Duration = Duration::from_secs(5);
+
 /// Starts the task of a forwarded client.
-type Serve = fn(Rc<Thread>, std::sync::Arc<Client>, Pipe);
+type Serve = fn(Rc<Thread>, Arc<Client>, Pipe);
+
+pub(super) type Wakeup = Pin<Box<dyn Future<Output = ()>>>;
 
 pub(in crate::net) struct Links {
     pub(super) thread: Rc<Thread>,
     pub(super) cluster: MetadataHandle,
     index: u16,
     serve: Serve,
-    outbound: RefCell<HashMap<NodeId, Weak<Mux>>>,
     /// The members that did not answer their last query in time, and since when.
     pub(super) silent: RefCell<HashMap<NodeId, Instant>>,
 }
@@ -56,40 +74,65 @@ impl Links {
     pub(in crate::net) fn start(thread: &Rc<Thread>, index: usize, serve: Serve) -> Option<Rc<Self>> {
         let (cluster, index) = (thread.node.cluster.clone()?, index.try_into().ok()?);
         thread.node.clients.seed_proxy_ids(cluster.view().process);
-        let links = Rc::new(Self {
-            thread: Rc::clone(thread),
-            cluster,
-            index,
-            serve,
-            outbound: RefCell::default(),
-            silent: RefCell::default(),
-        });
+        let links =
+            Rc::new(Self { thread: Rc::clone(thread), cluster, index, serve, silent: RefCell::default() });
         spawn_local(Rc::clone(&links).accept());
+        let proxy = thread.node.config.settings().service.proxy;
+        if index == 0 && (proxy.port != 0 || proxy.tls_port != 0) {
+            spawn_local(outages::watch(Rc::clone(&links)));
+        }
         Some(links)
     }
 
-    /// Opens a channel for the client. Failures show when it is read.
-    pub(super) fn open(self: &Rc<Self>, to: NodeId, client: &Client) -> (Pipe, Option<Rc<Floors>>) {
-        let link = LinkId { entry: self.cluster.view().me, thread: self.index };
+    /// The index of the links for a new client of this thread.
+    pub(super) fn index_for_client(&self) -> u16 {
+        let topology = self.cluster.topology();
+        let per_node = LINKS_MAX / (topology.nodes().len() + topology.proxy_nodes().len()).max(1);
+        self.index % per_node.max(1) as u16
+    }
+
+    /// Opens a channel for the client, on the link with this index. Failures show when it is read.
+    pub(super) fn open(
+        self: &Rc<Self>,
+        index: u16,
+        to: NodeId,
+        client: &Client,
+    ) -> (Pipe, Option<Arc<Status>>) {
+        let link = LinkId { entry: self.cluster.view().me, thread: index };
         if to == link.entry {
             let [ours, theirs] = Pipe::pair();
-            self.adopt(
-                Forwarded { link, client: client.id, is_loopback: true },
-                client.addr.clone(),
-                client.laddr.clone(),
-                theirs,
-            );
+            let forwarded = Forwarded { link, client: client.id, recipient: None };
+            self.adopt(forwarded, client.addr.clone(), client.laddr.clone(), theirs);
             return (ours, None);
         }
-        let mut outbound = self.outbound.borrow_mut();
-        let mux = outbound.get(&to).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let mux = Rc::default();
+        let mut outbound = self.thread.node.forwarding.links.lock();
+        let mux = outbound.get(&(index, to)).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let mux = Arc::default();
             outbound.retain(|_, mux| mux.strong_count() > 0);
-            outbound.insert(to, Rc::downgrade(&mux));
-            spawn_local(Rc::clone(self).run_outbound(link, to, Rc::clone(&mux)));
+            outbound.insert((index, to), Arc::downgrade(&mux));
+            spawn_local(Rc::clone(self).run_outbound(link, to, Arc::clone(&mux)));
             mux
         });
-        (mux.open(client.id, client.addr.to_string()), Some(Rc::clone(&mux.floors)))
+        (mux.open(client.id, client.addr.to_string()), Some(Arc::clone(&mux.status)))
+    }
+
+    /// Waits for the next change of the cluster, but at most so long.
+    pub(super) fn next_topology(&self, limit: Duration) -> Wakeup {
+        let mut views = self.cluster.subscribe();
+        views.mark_unchanged();
+        Box::pin(async move { _ = timeout(limit, views.changed()).await })
+    }
+
+    /// Whether the link's thread has lately stood still for longer than a failover takes.
+    pub(super) fn was_paused(&self, link: &Status) -> bool {
+        link.longest_gap(AFTER_PAUSE)
+            > TICK + Duration::from_millis(self.cluster.topology().timings().lease_ms)
+    }
+
+    /// None if the clients and the other links have left only the descriptors that the node needs itself.
+    fn take_descriptor(&self) -> Option<LinkDescriptor> {
+        let threads = self.thread.node.telemetry.io_threads.lock();
+        LinkDescriptor::take(threads.values().map(|(_, connections)| connections.load(Relaxed)).sum())
     }
 
     pub(super) fn own_floor(&self) -> Option<Floor> {
@@ -133,12 +176,19 @@ impl Links {
         (self.serve)(Rc::clone(&self.thread), client, pipe);
     }
 
-    async fn run_outbound(self: Rc<Self>, link: LinkId, to: NodeId, mux: Rc<Mux>) {
+    async fn run_outbound(self: Rc<Self>, link: LinkId, to: NodeId, mux: Arc<Mux>) {
+        let descriptor = self.take_descriptor();
+        let clients = &self.thread.node.clients;
+        let may_hold = |id, unread| clients.get(id).is_some_and(|client| host::may_hold(&client, unread));
         let run = async {
-            match self.cluster.open_link(link, to).await {
+            let opened = match descriptor {
+                Some(_) => self.cluster.open_link(link, to).await,
+                None => Err(io::Error::other("too many open files")),
+            };
+            match opened {
                 Ok(((reader, writer), first)) => {
-                    mux.floors.first.set(Floor::decode(&first.floor));
-                    mux.run(reader, writer, |_, _| {}).await
+                    mux.status.floors.lock().first = Floor::decode(&first.floor);
+                    mux.run(reader, writer, |_, _, _| {}, may_hold).await
                 }
                 Err(error) => {
                     sleep(REDIAL_DELAY).await;
@@ -148,15 +198,22 @@ impl Links {
         };
         tokio::select! {
             ended = run => tracing::debug!(node = %to, ?ended, "A forwarding link has ended"),
-            () = self.supervise(&mux, to, true) => {}
+            () = self.supervise(&mux, to, Some(link.thread)) => {}
         }
     }
 
-    /// Returns when the link is to end.
-    async fn supervise(&self, mux: &Mux, peer: NodeId, is_outbound: bool) {
+    /// Retires an outbound link that has no channels. Under the lock, no other thread can open one meanwhile.
+    fn retire(&self, mux: &Mux, index: u16, peer: NodeId) -> bool {
+        let mut outbound = self.thread.node.forwarding.links.lock();
+        mux.is_unused() && outbound.remove(&(index, peer)).is_some()
+    }
+
+    /// Returns when the link is to end. An outbound one has an index.
+    async fn supervise(&self, mux: &Mux, peer: NodeId, index: Option<u16>) {
+        let is_outbound = index.is_some();
         let mut unused = 0;
         let mut served = None;
-        while unused < TICKS_UNUSED {
+        while unused < TICKS_UNUSED || !index.is_some_and(|index| self.retire(mux, index, peer)) {
             served = self.thread.routes().epoch_of(peer).map(|epoch| (epoch, clock::monotonic())).or(served);
             sleep(TICK).await;
             // A primary that hands over to stop leaves the in-sync set, but still answers what it was sent.
@@ -190,22 +247,19 @@ impl Links {
     }
 
     async fn run_inbound(self: Rc<Self>, link: LinkId, line: Line) {
+        let Some(_descriptor) = self.take_descriptor() else { return };
         let Ok((reader, mut writer, local)) = line.move_to_current_runtime() else { return };
         writer.put(heartbeat(self.reported_floor()));
-        let accept = |frame: &Frame, pipe| {
+        let accept = |frame: &Frame, pipe, recipient: Recipient| {
             if let Ok(addr) = frame.address.parse::<SocketAddr>() {
-                self.adopt(
-                    Forwarded { link, client: frame.client, is_loopback: false },
-                    addr.into(),
-                    local.into(),
-                    pipe,
-                );
+                let forwarded = Forwarded { link, client: frame.client, recipient: Some(recipient) };
+                self.adopt(forwarded, addr.into(), local.into(), pipe);
             }
         };
         let mux = Mux::default();
         tokio::select! {
-            ended = mux.run(reader, writer, accept) => tracing::debug!(node = %link.entry, ?ended, "A forwarding link has ended"),
-            () = self.supervise(&mux, link.entry, false) => {}
+            ended = mux.run(reader, writer, accept, |_, _| false) => tracing::debug!(node = %link.entry, ?ended, "A forwarding link has ended"),
+            () = self.supervise(&mux, link.entry, None) => {}
             () = self.report_floors(&mux) => {}
         }
         self.thread.node.clients.kill_forwarded(link);

@@ -9,26 +9,30 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use nuthatch_cluster::forwarding::control::{Control, Query};
+use nuthatch_cluster::forwarding::entry::Channel;
 use nuthatch_cluster::forwarding::replies::integer;
 use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::time::sleep;
 
-use super::channel::Channel;
+use super::host::Entry;
 use super::{Links, query};
-use crate::admin::queries;
 use crate::clients::Client;
 use crate::clients::tracking::Tracker;
+use crate::transport::pipe::Buffer;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Runs until the tracker or its target is gone.
+/// Runs until the target is gone, or the tracker is and the target has all its invalidations.
 pub(super) async fn relay(links: Rc<Links>, node: NodeId, stand_in: Arc<Client>, tracker: Weak<Tracker>) {
-    let mut channel = query::open(&links, node, &stand_in);
-    while has_pushes(&stand_in, &tracker, &mut channel).await {
-        if channel.end.is_some() {
-            channel = query::open(&links, node, &stand_in);
+    let mut host = Entry::new(Rc::clone(&links), Arc::clone(&stand_in)).await;
+    let mut channel = Channel::for_queries(&mut host, node);
+    while has_pushes(&mut host, &tracker, &mut channel).await {
+        if channel.has_ended() {
+            channel = Channel::for_queries(&mut host, node);
         }
-        let exists = deliver(&mut channel, &stand_in).await;
+        let exists = deliver(&mut channel, &mut host).await;
         match tracker.upgrade() {
             Some(tracker) if exists == Some(true) => tracker.clear_broken(),
             Some(tracker) if !tracker.is_broken() => tracker.report_broken(stand_in.id),
@@ -36,7 +40,8 @@ pub(super) async fn relay(links: Rc<Links>, node: NodeId, stand_in: Arc<Client>,
         }
         match exists {
             Some(true) => {}
-            None if tracker.strong_count() > 0 && links.cluster.topology().node(node).is_some() => {
+            // A node that has left the cluster disconnects its targets itself.
+            None if links.cluster.topology().node(node).is_some() => {
                 // Messages are lost, so the target has to drop its cache once it can be reached.
                 sleep(RETRY_DELAY).await;
                 stand_in.take_all_pushes(&mut Vec::new());
@@ -45,21 +50,27 @@ pub(super) async fn relay(links: Rc<Links>, node: NodeId, stand_in: Arc<Client>,
             Some(false) | None => return stand_in.close(),
         }
     }
-    if stand_in.is_killed() {
-        // As on one server, a target that exceeds its output limit is disconnected, and so knows that it has missed messages.
-        let id = stand_in.id.to_string();
-        let Some(client) = tracker.upgrade().map(|tracker| Arc::clone(&tracker.client)) else { return };
-        let words = [queries::KILL, b"", b"client", b"kill", b"id", id.as_bytes()];
-        ask(&mut query::open(&links, node, &client), &client, &words).await;
+    // As on one server, a target that exceeds its output limit is disconnected, and so knows that it has missed messages.
+    let Some(tracker) = tracker.upgrade().filter(|_| stand_in.is_killed()) else { return };
+    let Some(sender) = links.thread.node.clients.stand_in(tracker.client.id, &stand_in) else { return };
+    drop(tracker);
+    let mut host = Entry::new(Rc::clone(&links), sender).await;
+    let command = OwnedArgs::from_iter(["client", "kill", "id", &stand_in.id.to_string()]);
+    let kill = Control::Query(Query::Kill { states: b"", command: command.as_args() }).encode();
+    while links.cluster.topology().node(node).is_some()
+        && query::ask(&mut Channel::for_queries(&mut host, node), &mut host, &kill, 2).await.is_none()
+    {
+        sleep(RETRY_DELAY).await;
     }
 }
 
 /// Waits for pushes. `false` if there will be none.
-async fn has_pushes(stand_in: &Client, tracker: &Weak<Tracker>, channel: &mut Channel) -> bool {
+async fn has_pushes(host: &mut Entry, tracker: &Weak<Tracker>, channel: &mut Channel<Entry>) -> bool {
     poll_fn(|cx| {
-        stand_in.set_waker(cx.waker());
+        host.client.set_waker(cx.waker());
         // A channel that ends while it is idle loses nothing.
-        let _ = channel.poll_reply(cx, stand_in, |_| {});
+        let _ = channel.receive(host, &mut Buffer::default());
+        let stand_in = &host.client;
         if stand_in.is_pushed() || stand_in.is_killed() || tracker.strong_count() == 0 {
             return Poll::Ready(stand_in.is_pushed() && !stand_in.is_killed());
         }
@@ -69,19 +80,11 @@ async fn has_pushes(stand_in: &Client, tracker: &Weak<Tracker>, channel: &mut Ch
 }
 
 /// Sends some of the pushes. Returns whether the target exists, if its member answers.
-async fn deliver(channel: &mut Channel, stand_in: &Client) -> Option<bool> {
+async fn deliver(channel: &mut Channel<Entry>, host: &mut Entry) -> Option<bool> {
     let mut pushes = Vec::new();
-    stand_in.take_pushes(&mut pushes);
+    host.client.take_pushes(&mut pushes);
     // Taking a large message charges it until a socket has sent it.
-    stand_in.set_pending_output(0);
-    Some(ask(channel, stand_in, &[queries::INVALIDATE, &stand_in.id.to_be_bytes(), &pushes]).await? == 1)
-}
-
-async fn ask(channel: &mut Channel, client: &Client, words: &[&[u8]]) -> Option<i64> {
-    channel.send(&query::message(words), 2);
-    let mut answer = None;
-    while channel.outstanding > 0 {
-        poll_fn(|cx| channel.poll_reply(cx, client, |reply| answer = integer(reply))).await.ok()?;
-    }
-    answer
+    host.client.set_pending_output(0);
+    let request = Control::Query(Query::Invalidate { target: host.client.id, pushes: &pushes }).encode();
+    Some(integer(&query::ask(channel, host, &request, 2).await?)? == 1)
 }

@@ -4,21 +4,21 @@
 //! is sent to them afterwards.
 
 use nuthatch_acl::DEFAULT_USER;
+use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
 use nuthatch_cluster::forwarding::replies::elements;
 use nuthatch_cluster::forwarding::retry::Attempt;
 use nuthatch_config::Config;
 use nuthatch_proto::internal::command_table::{Merge, Targets};
 use nuthatch_proto::resp::encode_request;
 
-use super::Exchange;
+use super::Driver;
 use crate::admin::shared::{Changes, follow};
 use crate::clients::users::Definition;
 use crate::net::socket::Closed;
 use crate::state::proxy::{Kind, Request, Round};
 use crate::state::queue::Queued;
-use crate::state::routes::FIRST_SLOT;
 
-impl Exchange<'_, '_> {
+impl Driver<'_, '_> {
     pub(super) async fn share(&mut self, round: &mut Round) -> Result<(), Closed> {
         let mut commands = std::mem::take(&mut round.shared);
         let is_transaction = commands.iter().any(|(place, _)| place.is_some());
@@ -64,7 +64,7 @@ impl Exchange<'_, '_> {
         has_reached_all: bool,
     ) -> Result<Option<String>, Closed> {
         let node = &*self.thread.node;
-        let cluster = self.channels.links.cluster.clone();
+        let cluster = self.channels.host.links.cluster.clone();
         let is_current = cluster.catch_up().await;
         // Only now, because the primary may have seen the version rise first.
         if !node.shares_configuration() {
@@ -110,7 +110,7 @@ impl Exchange<'_, '_> {
             changes.add(command.spec, command.args.as_args());
         }
         let definitions = if changes.options.contains_key("requirepass") {
-            self.channels.links.user_definitions(self.session, DEFAULT_USER.as_bytes()).await
+            self.channels.host.links.user_definitions(self.session, DEFAULT_USER.as_bytes()).await
         } else {
             Vec::new()
         };
@@ -122,8 +122,8 @@ impl Exchange<'_, '_> {
         let mut bytes = Vec::new();
         encode_request(&mut bytes, words);
         let mut round = Round::default();
-        round.bytes.extend(&bytes);
-        round.attempts.push(Attempt::new(FIRST_SLOT, false));
+        round.parts.bytes.extend(&bytes);
+        round.parts.attempts.push(Attempt::new(FIRST_SLOT, false));
         let kind = Kind::FanOut(Targets::Members, Merge::First);
         round.requests.push(Request { kind, parts: 0..0, position: 0, is_silent: false });
         let reply = self.ask_withheld(&mut round).await?;
@@ -141,7 +141,7 @@ impl Exchange<'_, '_> {
         } else {
             self.by_slot(round).await
         };
-        self.replies.kept.clear();
+        self.channels.kept.clear();
         let reply = self.replies.withheld.take().unwrap_or_default();
         sent.map(|()| reply)
     }

@@ -1,23 +1,24 @@
 //! Asks the other members how they define a user that the cluster does not share yet, before an edit shares it.
 
-use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_acl::{User, user_name};
+use nuthatch_cluster::forwarding::control::{Control, SessionState};
+use nuthatch_cluster::forwarding::entry::Channel;
 use nuthatch_cluster::forwarding::replies::{elements, string};
 use nuthatch_cluster::topology::{ClusterVersion, NodeState};
 use nuthatch_proto::ids::NodeId;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::channel::Channel;
+use super::host::Entry;
 use super::{Links, query};
 use crate::clients::Client;
 use crate::clients::users::Definition;
-use crate::dispatch::forward::owner;
 use crate::state::session::Session;
+use crate::transport::pipe::Buffer;
 
 /// How long a member has to answer. A member that hangs must not prevent a change of users.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,7 +45,7 @@ impl Links {
             if member.state == NodeState::Failed {
                 definitions.push(Definition::Unknown);
             } else {
-                let login = owner::login(session.user_name());
+                let login = Control::Session(SessionState::of_user(session.user_name().as_bytes())).encode();
                 let list = list_users(Rc::clone(self), member.id, Arc::clone(&session.client), login);
                 requests.spawn_local(timeout(TIMEOUT, list));
             }
@@ -72,25 +73,14 @@ impl Links {
 }
 
 /// The member's reply to ACL LIST.
-async fn list_users(
-    links: Rc<Links>,
-    member: NodeId,
-    client: Arc<Client>,
-    login: Vec<u8>,
-) -> Option<Vec<u8>> {
-    let mut channel = query::open(&links, member, &client);
-    let mut reply = ask(&mut channel, &client, ACL_LIST).await?;
+async fn list_users(links: Rc<Links>, member: NodeId, client: Arc<Client>, login: Vec<u8>) -> Option<Buffer> {
+    let mut host = Entry::new(links, client).await;
+    let mut channel = Channel::for_queries(&mut host, member);
+    let mut reply = query::ask(&mut channel, &mut host, ACL_LIST, 1).await?;
     // Release 0.1.3 answers only as a primary, and only to a user who may run the command.
-    if reply.starts_with(b"-") {
+    if !reply.starts_with(b"*") {
         channel.send(&login, 0);
-        reply = ask(&mut channel, &client, ACL_LIST).await?;
+        reply = query::ask(&mut channel, &mut host, ACL_LIST, 1).await?;
     }
     reply.starts_with(b"*").then_some(reply)
-}
-
-async fn ask(channel: &mut Channel, client: &Client, request: &[u8]) -> Option<Vec<u8>> {
-    let mut reply = Vec::new();
-    channel.send(request, 1);
-    poll_fn(|cx| channel.poll_reply(cx, client, |bytes| reply.extend_from_slice(bytes))).await.ok()?;
-    Some(reply)
 }

@@ -28,26 +28,29 @@ pub(super) struct Joiner {
 
 impl Joiner {
     /// Passes the channel and the message to `deliver` if they are complete now. One that has lost a part is dropped.
-    pub(super) fn add(&mut self, next: &PublishedMessage, deliver: impl FnOnce(&[u8], &[u8])) {
+    /// Returns `false` if one is dropped for lack of memory, of which its sender knows nothing.
+    pub(super) fn add(&mut self, next: &PublishedMessage, deliver: impl FnOnce(&[u8], &[u8])) -> bool {
         if self.expected != next.part {
             *self = Self::default();
         }
-        let Some(part) = next.part else { return deliver(&next.channel, &next.message) };
+        let Some(part) = next.part else {
+            deliver(&next.channel, &next.message);
+            return true;
+        };
         let size = self.channel.len() + self.message.len();
         let _reserved = headroom::scope();
-        if (part.index == 0 || self.expected.is_some())
-            && (size as u64) < BYTES_MAX
-            && headroom::can_allocate(3 * size)
-        {
+        let fits = (size as u64) < BYTES_MAX && headroom::can_allocate(3 * size);
+        if (part.index == 0 || self.expected.is_some()) && fits {
             self.channel.extend(&next.channel);
             self.message.extend(&next.message);
             if part.index + 1 < part.count {
                 self.expected = Some(MessagePart { index: part.index + 1, ..part });
-                return;
+                return true;
             }
             deliver(&self.channel, &self.message);
         }
         *self = Self::default();
+        fits
     }
 }
 

@@ -4,8 +4,19 @@
 
 use nuthatch_proto::ids::NodeId;
 
-use super::channel::State;
-use crate::state::routes::{Routes, ShardEpoch};
+use super::Routes;
+use crate::forwarding::receipts::ShardEpoch;
+
+/// The least safe of a channel's writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Writes {
+    None,
+    /// A `WAIT` has confirmed them.
+    Confirmed,
+    /// The whole in-sync set had them, so only a shard that starts empty loses them.
+    Replicated,
+    Unreplicated,
+}
 
 #[derive(Default)]
 pub(super) struct FormerWrites {
@@ -16,21 +27,18 @@ pub(super) struct FormerWrites {
 
 struct Written {
     epoch: ShardEpoch,
-    /// Otherwise the whole in-sync set had them, and only a shard that starts empty loses them.
-    is_unreplicated: bool,
+    writes: Writes,
 }
 
 impl FormerWrites {
-    pub(super) fn add(&mut self, channel: &State, routes: &Routes) {
-        if !channel.is_unconfirmed {
-            return;
-        }
-        self.is_lost |= channel.epoch.is_none() || self.has_loss(routes);
+    /// `epoch` is None if the channel led to no primary.
+    pub(super) fn add(&mut self, epoch: Option<ShardEpoch>, writes: Writes, routes: &Routes) {
+        self.is_lost |= epoch.is_none() || self.has_loss(routes);
         self.shards.retain(|written| routes.topology.shard(written.epoch.shard).is_some());
-        let Some(epoch) = channel.epoch else { return };
-        let new = Written { epoch, is_unreplicated: channel.is_unreplicated };
+        let Some(epoch) = epoch else { return };
+        let new = Written { epoch, writes };
         match self.shards.iter_mut().find(|written| written.epoch.shard == epoch.shard) {
-            Some(written) if written.is_unreplicated => {}
+            Some(written) if written.writes == Writes::Unreplicated => {}
             Some(written) => *written = new,
             None => self.shards.push(new),
         }
@@ -44,9 +52,12 @@ impl FormerWrites {
 
     /// Whether one of them may be lost.
     pub(super) fn has_loss(&self, routes: &Routes) -> bool {
-        let is_lost = |written: &Written| match written.is_unreplicated {
-            true => !routes.is_lossless_since(&written.epoch),
-            false => routes.continuation(&written.epoch).is_none(),
+        let is_lost = |written: &Written| {
+            if written.writes == Writes::Unreplicated {
+                !routes.is_lossless_since(&written.epoch)
+            } else {
+                routes.continuation(&written.epoch).is_none()
+            }
         };
         self.is_lost || self.shards.iter().any(is_lost)
     }

@@ -4,11 +4,11 @@
 //! ends where the slowest has stopped: all slots before the cursor are done, wherever they move next. A position means something
 //! only to the process that gave it. The client's cursor therefore carries a tag of that process, and another one rescans the slot.
 
-use nuthatch_cluster::forwarding::replies::{elements, string};
 use nuthatch_proto::resp::{Args, ReplyWriter, encode_request};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
-use crate::state::routes::Routes;
+use super::Routes;
+use crate::forwarding::replies::{elements, string};
 
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 const TAG_BITS: u32 = 10;
@@ -40,7 +40,7 @@ pub(super) fn request(routes: &Routes, args: Args<'_>) -> Vec<u8> {
 }
 
 /// The client's page, from those of all primaries.
-pub(super) fn merge(routes: &Routes, pages: &[&[u8]], out: &mut ReplyWriter<'_>) {
+pub fn merge(routes: &Routes, pages: &[&[u8]], out: &mut ReplyWriter<'_>) {
     if let Some(error) = pages.iter().find(|page| page.starts_with(b"-")) {
         return out.raw(error);
     }

@@ -1,0 +1,48 @@
+//! Keeps the node's [`Outages`](nuthatch_cluster::forwarding::entry::Outages) current, and probes the primaries that it cannot reach.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nuthatch_cluster::replication::timing::Time;
+use tokio::time::sleep;
+
+use super::Links;
+use crate::sys::clock;
+use crate::transport::direct::LinkId;
+
+/// The index of a link that ends after its handshake.
+const PROBE: u16 = u16::MAX;
+
+/// Requests for a primary that is back fail for about so long.
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) async fn watch(links: Rc<Links>) {
+    let forwarding = &links.thread.node.forwarding;
+    let mut views = links.cluster.subscribe();
+    loop {
+        let routes = links.thread.routes();
+        let nodes = forwarding.outages(|outages| {
+            outages.follow(&routes, Time(clock::lease()));
+            outages.unreachable(&routes)
+        });
+        let probe = async |node| {
+            if node == routes.me
+                || links.cluster.open_link(LinkId { entry: routes.me, thread: PROBE }, node).await.is_ok()
+            {
+                forwarding.outages(|outages| outages.note_reachable(&routes, node, Time(clock::lease())));
+            }
+        };
+        let due = async {
+            if !forwarding.has_outages() {
+                forwarding.outage_began.notified().await;
+            }
+            join_all(nodes.into_iter().map(probe)).await;
+            sleep(PROBE_INTERVAL).await;
+        };
+        tokio::select! {
+            changed = views.changed() => if changed.is_err() { return },
+            () = due => {}
+        }
+    }
+}
