@@ -22,6 +22,8 @@ mod effect_record;
 #[cfg(test)]
 mod forwarded_replies;
 #[cfg(test)]
+mod forwarding_control;
+#[cfg(test)]
 mod frame_decode;
 #[cfg(test)]
 mod function_library;
