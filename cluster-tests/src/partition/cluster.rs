@@ -30,12 +30,13 @@ use super::keys::slots_of;
 use super::links::{Links, Network};
 use super::namespaces::Namespaces;
 use super::preload::{Preload, REFUSED_FILE};
-use super::scenario::{Act, SINGLE_LAYOUT, Scenario};
+use super::scenario::{Act, Deployment, SINGLE_LAYOUT, Scenario};
 use super::target::{Mode, Target};
 use super::workload::proxy_options;
 use crate::conformance::Trouble;
 
 mod growth;
+mod sidecars;
 
 /// How long a new cluster may take until it is whole.
 const FORMING_LIMIT: Duration = Duration::from_secs(60);
@@ -170,6 +171,8 @@ pub struct Cluster {
     pub links: Arc<Links>,
     directory: PathBuf,
     nodes: Vec<Node>,
+    /// The proxy-only nodes. In the links they follow the members.
+    sidecars: Vec<Node>,
     /// How many of them are members; the others are to come.
     count: AtomicUsize,
     /// Processes that ended although nobody had them end.
@@ -187,23 +190,25 @@ impl Cluster {
     /// # Errors
     /// If a process cannot be started, or they do not become a cluster.
     pub fn start(layout: Layout, directory: &Path, runtime: &Handle) -> Result<Self, Trouble> {
-        Self::start_side(false, layout, directory, runtime)
+        Self::start_side(Deployment::Sharded, layout, directory, runtime)
     }
 
-    /// With `has_peer`, another cluster reaches the nodes through the links, as one more node after the last.
+    /// With a standby, another cluster reaches the nodes through the links, as one more node after the last.
     pub(super) fn start_side(
-        has_peer: bool,
+        deployment: Deployment,
         layout: Layout,
         directory: &Path,
         runtime: &Handle,
     ) -> Result<Self, Trouble> {
         let count = layout.founders();
         let room = count + layout.later * (1 + layout.replicas);
-        let places = places(room, directory, layout.network)?;
+        let has_peer = deployment == Deployment::Standby;
+        let places =
+            places(room + if deployment.has_sidecars() { count } else { 0 }, directory, layout.network)?;
         layout.preload.prepare(directory)?;
         let spaces = match layout.network {
             Network::Proxies => None,
-            Network::Namespaces => Some(Namespaces::new(room)?),
+            Network::Namespaces => Some(Namespaces::new(places.len())?),
         };
         // A standby's links do not use `bind-source-addr`.
         let peer = has_peer.then_some(IpAddr::from([127, 0, 0, 1]));
@@ -219,15 +224,18 @@ impl Cluster {
         }
         let homes = (0..).map(|number| number % layout.shards);
         let node = |(place, home)| Node { place, child: Mutex::default(), home: AtomicUsize::new(home) };
-        let nodes = places.into_iter().zip(homes).map(node).collect();
+        let mut nodes: Vec<_> = places.into_iter().zip(homes).map(node).collect();
+        let sidecars = nodes.split_off(room);
         let (directory, count, launcher) = (directory.to_owned(), AtomicUsize::new(count), Launcher::start());
         let (crashes, peak) = Default::default();
-        let cluster = Self { layout, links, directory, nodes, count, crashes, peak, launcher, has_peer };
+        let cluster =
+            Self { layout, links, directory, nodes, sidecars, count, crashes, peak, launcher, has_peer };
         if cluster.layout.preload == Preload::Clock {
             (0..cluster.len()).try_for_each(|node| cluster.set_clock(node, 0))?;
         }
         (0..cluster.len()).try_for_each(|node| cluster.run(node))?;
         cluster.form()?;
+        cluster.start_sidecars()?;
         let mut processes = cluster.nodes.iter().filter_map(Node::process);
         processes.try_for_each(|process| cluster.layout.preload.check(process))?;
         Ok(cluster)
@@ -330,7 +338,7 @@ impl Cluster {
         });
         let panicked = panicked.map(|node| format!("node {node} panicked: see its log"));
         let all: Vec<_> = self.crashes.lock().iter().cloned().chain(panicked).collect();
-        fallen.chain(all).collect()
+        fallen.chain(all).chain(self.sidecar_complaints()).collect()
     }
 
     /// The most memory that one of the processes has taken, in KiB, of those that have been killed too.

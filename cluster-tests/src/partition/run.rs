@@ -25,7 +25,7 @@ use super::sweep::{sweep, sweep_transactions};
 use super::tally::{Tally, term};
 use super::target::{Target, check_binary};
 use super::tool;
-use super::workload::{Pace, Workload, proxy_port};
+use super::workload::{Pace, Workload};
 use crate::conformance::Trouble;
 
 mod standby;
@@ -172,7 +172,8 @@ pub fn run(plan: &Plan, say: &dyn Fn(&str)) -> Result<History, Trouble> {
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(Trouble::when("starting the clients' threads"))?;
     let has_peer = plan.scenario.deployment() == Deployment::Standby;
-    let cluster = Cluster::start_side(has_peer, plan.layout.clone(), &directory, runtime.handle())?;
+    let cluster =
+        Cluster::start_side(plan.scenario.deployment(), plan.layout.clone(), &directory, runtime.handle())?;
     say(&format!("{} nodes form a cluster", cluster.len()));
     let version = plan.layout.target.version(&health::text(cluster.ask(0, "INFO server")));
     let journal = Journal::with_keys(plan.layout.shards, Pools::new(plan.layout.is_single()));
@@ -214,8 +215,14 @@ fn exercise(
     faults: &mut Vec<Fault>,
     say: &dyn Fn(&str),
 ) -> Vec<String> {
-    let (proxy, addresses) = (proxy_port(&plan.layout.wanted), cluster.addresses());
-    let workload = Workload::start_through(proxy, journal, &addresses, &plan.pace, plan.seed ^ 1, runtime);
+    let workload = Workload::start_through(
+        cluster.entries(),
+        journal,
+        &cluster.addresses(),
+        &plan.pace,
+        plan.seed ^ 1,
+        runtime,
+    );
     interruption::sleep(CALM);
     let end = strikes(plan, cluster, journal, faults, say);
     workload.stop(runtime);

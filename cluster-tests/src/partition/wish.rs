@@ -251,8 +251,10 @@ impl Wish {
     /// Refuses the options that a scenario would have to ignore.
     fn check_deployment(&self, scenario: &Scenario, layout: &Layout) -> Result<(), Trouble> {
         let conflicts: &[_] = match scenario.deployment() {
-            Deployment::Sharded | Deployment::Proxied => &[],
-            Deployment::Single => &[(layout.shards > 1, "--shards")],
+            Deployment::Sharded | Deployment::Proxied | Deployment::Sidecars { is_single: false } => &[],
+            Deployment::Single | Deployment::Sidecars { is_single: true } => {
+                &[(layout.shards > 1, "--shards")]
+            }
             Deployment::Standby => &[
                 (self.also.is_some(), "--also"),
                 (self.proxy, "--proxy"),

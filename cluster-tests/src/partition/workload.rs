@@ -140,24 +140,24 @@ impl Workload {
         Self::start_through(None, journal, addresses, pace, seed, runtime)
     }
 
-    /// Like [`start`](Self::start), for nodes that may have a proxy port.
+    /// Like [`start`](Self::start), with the proxy port that stands for each node, if there are any.
     pub(super) fn start_through(
-        proxy_port: Option<u16>,
+        proxy_ports: Option<Vec<SocketAddr>>,
         journal: &Arc<Journal>,
         addresses: &[SocketAddr],
         pace: &Pace,
         seed: u64,
         runtime: &Handle,
     ) -> Self {
-        let entry = |node: &SocketAddr| SocketAddr::new(node.ip(), proxy_port.unwrap_or(node.port()));
-        let entries = Vec::from_iter(addresses.iter().map(entry));
+        let is_proxied = proxy_ports.is_some();
+        let entries = proxy_ports.unwrap_or_else(|| addresses.to_vec());
         let (stop, shards) = (Arc::new(AtomicBool::new(false)), journal.shards);
         let (clients, composers) = (CLIENTS_PER_SHARD * shards, COMPOSERS_PER_SHARD * shards);
         let mut random = Random::new(seed);
         let mut tasks = Vec::new();
         let share = |number| share(number, shards, pace.moves);
         let mobile = |Share { shard, moves, .. }: Share, random: &mut Random| {
-            if proxy_port.is_some() {
+            if is_proxied {
                 return Caller::proxied(&entries, Random::new(random.bits()));
             }
             // What moves goes to the next shard.
@@ -225,7 +225,7 @@ impl Workload {
         for (begin, client) in readers {
             tasks.push(runtime.spawn(client.read(begin, READERS_PERIOD, Arc::clone(&stop))));
         }
-        for id in (pipeliner::FIRST_ID..).take(proxy_port.map_or(0, |_| entries.len())) {
+        for id in (pipeliner::FIRST_ID..).take(if is_proxied { entries.len() } else { 0 }) {
             let (caller, random) = (mobile(share(0), &mut random), Random::new(random.bits()));
             let (shares, journal) = ((0..2 * shards).map(share).collect(), Arc::clone(journal));
             let client = Pipeliner { id, shares, caller, random, journal };

@@ -52,6 +52,27 @@ impl Findings {
     }
 }
 
+/// Counts the acknowledged messages that a connection missed although it went on to hear a later one of their publisher.
+pub(in crate::partition) fn silent_gaps(publications: &[Publication], hearings: &[Hearing]) -> usize {
+    let by_message: BTreeMap<_, _> = publications.iter().map(|one| (one.message, one)).collect();
+    let mut gaps = 0;
+    for hearing in hearings {
+        let heard: BTreeSet<u64> = hearing.heard.iter().map(|&(_, message)| message).collect();
+        let mut latest = BTreeMap::new();
+        for one in heard.iter().filter_map(|message| by_message.get(message)) {
+            latest.insert((one.publisher, one.node), one.message);
+        }
+        let is_skipped = |one: &&Publication| {
+            one.answer.effect() == Effect::Happened
+                && one.from > hearing.from
+                && !heard.contains(&one.message)
+                && latest.get(&(one.publisher, one.node)) > Some(&one.message)
+        };
+        gaps += publications.iter().filter(is_skipped).count();
+    }
+    gaps
+}
+
 /// Judges what was heard.
 pub fn check(publications: &[Publication], hearings: &[Hearing], faults: &[Fault]) -> Findings {
     let published: BTreeMap<u64, &Publication> =
@@ -106,6 +127,16 @@ pub fn check(publications: &[Publication], hearings: &[Hearing], faults: &[Fault
 mod tests {
     use super::*;
     use crate::partition::history::Answer;
+
+    #[test]
+    fn a_gap_is_silent_only_if_the_connection_hears_a_later_message() {
+        let publications = [1, 2, 3].map(|message| publication(message, message * 10));
+        let gaps = |from, heard: &[u64]| {
+            let heard = heard.iter().map(|&message| (50, message)).collect();
+            silent_gaps(&publications, &[Hearing { listens_at: 0, from, to: 99, heard }])
+        };
+        assert_eq!([gaps(0, &[1, 2, 3]), gaps(0, &[1]), gaps(25, &[3]), gaps(0, &[1, 3])], [0, 0, 0, 1]);
+    }
 
     fn publication(message: u64, from: Micros) -> Publication {
         Publication { publisher: 1, node: 0, message, from, to: from + 10, answer: Answer::Ok }

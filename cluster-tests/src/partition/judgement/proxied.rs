@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::verdicts::Verdicts;
 use crate::partition::caller::PROXY_TIMEOUT;
 use crate::partition::checkers::outage::Outage;
-use crate::partition::checkers::{counter, pipeline};
+use crate::partition::checkers::{counter, delivery, pipeline};
 use crate::partition::history::{Answer, Blow, History, Means, Measure, Micros, Operation};
 use crate::partition::scenario::{Act, Deployment, Mishap};
 use crate::partition::target::Mode;
@@ -66,7 +66,21 @@ impl Verdicts<'_> {
         if self.deployment().is_proxied() {
             self.of_forwarding();
         }
-        if self.deployment() == Deployment::Single {
+        if self.deployment().has_sidecars() {
+            let History { publications, hearings, .. } = self.history;
+            let gaps = delivery::silent_gaps(publications, hearings);
+            let evidence = format!(
+                "{gaps} silent gaps in {} messages, on {} connections",
+                publications.len(),
+                hearings.len()
+            );
+            self.promise(
+                "a subscriber that has missed a message is disconnected",
+                gaps == 0 && !publications.is_empty(),
+                evidence,
+            );
+        }
+        if matches!(self.deployment(), Deployment::Single | Deployment::Sidecars { is_single: true }) {
             let spans_slots = |one: &&Transaction| {
                 let mut slots = one.steps.iter().filter(|step| step.is_write()).map(|step| step.key().slot());
                 slots.next().is_some_and(|first| slots.any(|slot| slot != first))

@@ -22,6 +22,9 @@ const BREAKING: Link = Link { lifetime: Duration::from_millis(200), ..Link::OPEN
 /// What lets less pass than a shard's primary has to say.
 const NARROW: Link = Link { rate: 5_000, ..Link::OPEN };
 
+/// What proxy-only nodes are reached by during a fault.
+const LOSSY: Link = Link { delay: Duration::from_millis(2), loss: 5, ..Link::OPEN };
+
 impl Nemesis<'_> {
     /// Changes links for a while.
     pub(super) fn cut(
@@ -45,6 +48,7 @@ impl Nemesis<'_> {
             links.change(others(node).flat_map(|other| [(node, other, link), (other, node, link)]));
         };
         let (what, nodes) = match shape {
+            Shape::Isolate if !self.cluster.sidecars().is_empty() => return self.cut_sidecars(primary, hold),
             Shape::Isolate => {
                 part(primary, &|_| true, false, false);
                 (format!("node {primary} cut off from all other nodes"), vec![primary])
@@ -93,6 +97,43 @@ impl Nemesis<'_> {
         };
         self.hold_cut(if shape.needs_proxies() { Means::Impair } else { Means::Cut }, &nodes, hold);
         Ok(what)
+    }
+
+    /// All proxy-only nodes lose packets, and one is cut off. Every second time the primary is cut off too, from all but another of them.
+    fn cut_sidecars(&mut self, primary: usize, hold: Duration) -> Result<String, Trouble> {
+        let sidecars = self.cluster.sidecars();
+        let alone = sidecars.start + self.random.below(sidecars.len());
+        let companion = if alone == sidecars.start { alone + 1 } else { sidecars.start };
+        let fails_over = self.strikes.is_multiple_of(2);
+        let island = |node| {
+            if node == alone {
+                1
+            } else {
+                2 * usize::from(fails_over && [primary, companion].contains(&node))
+            }
+        };
+        let mut changes = Vec::new();
+        for from in 0..sidecars.end {
+            for to in (0..sidecars.end).filter(|&to| to != from) {
+                if island(from) != island(to) {
+                    changes.push((from, to, Link::CUT));
+                } else if sidecars.contains(&from.max(to)) {
+                    changes.push((from, to, LOSSY));
+                }
+            }
+        }
+        self.links.change(changes);
+        // Clients of every shard use these nodes, so the fault is not one shard's.
+        self.begin(Means::Impair, &[]);
+        self.hold_cut(Means::Cut, if fails_over { std::slice::from_ref(&primary) } else { &[] }, hold);
+        self.cluster.await_sidecars()?;
+        self.end(Means::Impair, &[]);
+        let more = if fails_over {
+            format!(", and node {primary} with proxy-only node {companion}")
+        } else {
+            String::new()
+        };
+        Ok(format!("proxy-only nodes lose packets; proxy-only node {alone} is cut off{more}"))
     }
 
     /// Leaves links as they have just been made for a while, and mends them. To pull many cables takes a moment: it counts from then on.

@@ -17,7 +17,7 @@ use crate::partition::interruption;
 use crate::partition::journal::Journal;
 use crate::partition::links::Link;
 use crate::partition::nemesis::Nemesis;
-use crate::partition::scenario::Act;
+use crate::partition::scenario::{Act, Deployment};
 use crate::partition::sweep::sweep;
 use crate::partition::workload::Workload;
 
@@ -37,7 +37,7 @@ pub(super) fn exercise(
     say: &dyn Fn(&str),
 ) -> Vec<String> {
     let directory = cluster.directory(0).with_file_name("peer");
-    let peer = match Cluster::start_side(true, plan.layout.clone(), &directory, runtime) {
+    let peer = match Cluster::start_side(Deployment::Standby, plan.layout.clone(), &directory, runtime) {
         Ok(peer) => peer,
         Err(Trouble(trouble)) => return vec![trouble],
     };

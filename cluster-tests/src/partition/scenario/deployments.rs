@@ -13,6 +13,8 @@ pub(in crate::partition) enum Deployment {
     Proxied,
     /// The single layout behind proxy ports.
     Single,
+    /// A cluster whose clients use as many proxy-only nodes as it has members, in either layout.
+    Sidecars { is_single: bool },
     /// An active cluster and its standby.
     Standby,
 }
@@ -23,6 +25,10 @@ const fn single(row: Scenario) -> (Deployment, Scenario) {
 
 const fn proxied(row: Scenario) -> (Deployment, Scenario) {
     (Deployment::Proxied, row)
+}
+
+const fn sidecars((deployment, row): (Deployment, Scenario)) -> (Deployment, Scenario) {
+    (Deployment::Sidecars { is_single: matches!(deployment, Deployment::Single) }, row)
 }
 
 const fn standby(row: Scenario) -> (Deployment, Scenario) {
@@ -39,6 +45,20 @@ pub(super) const ROWS: &[(Deployment, Scenario)] = &[
     single(row(85, "single-isolate", Act::Cut(Shape::Isolate), 3000, "isolate, in the single layout")),
     standby(row(86, "standby-cut", Act::Kill, 3000, "a standby's link is cut, and both sides fail over")),
     standby(row(87, "standby-switch", Act::Switch, 0, "switchovers between failovers of both sides")),
+    sidecars(proxied(row(
+        88,
+        "sidecar-cut",
+        Act::Cut(Shape::Isolate),
+        7000,
+        "proxy-only nodes under packet loss and partitions",
+    ))),
+    sidecars(single(row(
+        89,
+        "sidecar-single",
+        Act::Cut(Shape::Isolate),
+        7000,
+        "sidecar-cut, in the single layout",
+    ))),
 ];
 
 impl Scenario {
@@ -52,13 +72,17 @@ impl Deployment {
     /// The default number of shards in a cluster.
     pub(in crate::partition) fn shards(self) -> usize {
         match self {
-            Self::Sharded | Self::Proxied => 3,
-            Self::Single => 1,
+            Self::Sharded | Self::Proxied | Self::Sidecars { is_single: false } => 3,
+            Self::Single | Self::Sidecars { is_single: true } => 1,
             Self::Standby => 2,
         }
     }
 
     pub(in crate::partition) fn is_proxied(self) -> bool {
-        matches!(self, Self::Proxied | Self::Single)
+        matches!(self, Self::Proxied | Self::Single | Self::Sidecars { .. })
+    }
+
+    pub(in crate::partition) fn has_sidecars(self) -> bool {
+        matches!(self, Self::Sidecars { .. })
     }
 }
