@@ -86,7 +86,7 @@ impl Plan {
         features
             .retain(|feature| is_cluster || !matches!(feature, Async | Insync | Standby | Closes | Sidecar));
 
-        let [write, restart, lose_primary, others @ ..] = &STEPS;
+        let [write, restart, pause_sidecar, lose_primary, others @ ..] = &STEPS;
         let applies =
             |step: &&Step| step.needs.is_empty() || step.needs.iter().any(|one| features.contains(one));
         let mut steps: Vec<_> = others.iter().filter(applies).collect();
@@ -100,8 +100,8 @@ impl Plan {
         if let Some(swap) = swap.filter(|_| features.contains(&Mixed)) {
             steps.splice(swap..swap, others.iter().filter(|step| step.needs == [Mixed]));
         }
-        // Last, so that it follows any upgrade.
-        steps.extend(Some(lose_primary).filter(applies));
+        // Last, so that they follow any upgrade.
+        steps.extend([pause_sidecar, lose_primary].into_iter().filter(applies));
 
         if setting("OLD_BINARY").is_none() && features.remove(&Mixed) && is_cluster {
             features.insert(Held);

@@ -25,7 +25,7 @@ pub(super) struct Run<'a> {
     pub(super) application: Application,
     pub(super) deployment: Deployment,
     pub(super) standby: Option<Standby>,
-    sidecar: Option<Node>,
+    pub(super) sidecar: Option<Node>,
     pub(super) rng: Rng,
     /// Set by the current step.
     pub(super) allowance: Allowance,

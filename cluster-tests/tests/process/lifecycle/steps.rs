@@ -25,10 +25,11 @@ macro_rules! steps {
     };
 }
 
-/// Every seed takes the first three, if they apply.
-pub(super) static STEPS: [Step; 35] = steps![
+/// Every seed takes the first four, if they apply.
+pub(super) static STEPS: [Step; 36] = steps![
     data::write [],
     faults::restart [],
+    faults::pause_sidecar [Sidecar],
     faults::lose_primary [Insync],
     data::flush [],
     data::change_option [],

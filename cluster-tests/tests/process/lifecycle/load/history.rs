@@ -32,6 +32,8 @@ pub(crate) struct Allowance {
     pub(crate) only_entry: Option<u16>,
     /// Whether every node has `proxy-uncertain close`.
     pub(crate) closes_if_uncertain: bool,
+    /// Whether a subscriber may be disconnected, and only then miss messages.
+    pub(crate) disconnects_subscribers: bool,
     /// The beginnings of further errors.
     pub(crate) errors: Vec<&'static str>,
 }
@@ -40,6 +42,7 @@ impl Allowance {
     pub(super) fn permits(&self, error: &str, is_proxied: bool) -> bool {
         let least = match error.split(' ').next() {
             Some("UNCERTAIN") if is_proxied && self.closes_if_uncertain => return false,
+            Some(CLOSED) if is_proxied && self.disconnects_subscribers => Disruption::None,
             _ if self.errors.iter().any(|allowed| error.starts_with(allowed)) => Disruption::None,
             Some("MOVED" | "READONLY" | "MASTERDOWN" | "UNBLOCKED" | CLOSED) if !is_proxied => {
                 Disruption::Handover
@@ -148,7 +151,8 @@ impl History {
         // The proxy port hides planned changes from the clients that stay connected.
         let is_hidden =
             is_proxied && !is_old_proxy && allowance.disruption < Disruption::Crash && self.errors.is_empty();
-        let is_calm = allowance.disruption == Disruption::None || is_hidden;
+        let was_disconnected = allowance.disconnects_subscribers && !self.errors.is_empty();
+        let is_calm = (allowance.disruption == Disruption::None && !was_disconnected) || is_hidden;
         let mut messages = messages.clone();
         if is_old_proxy || !is_calm {
             messages.sort_unstable();

@@ -135,6 +135,19 @@ pub(super) fn pause(run: &mut Run<'_>) {
     run.pause_node(index);
 }
 
+/// A subscriber that misses a message meanwhile is disconnected. No other client notices more than the delay.
+pub(super) fn pause_sidecar(run: &mut Run<'_>) {
+    let Some(sidecar) = &run.sidecar else { return run.note("the cluster is too old for one") };
+    run.allowance.disconnects_subscribers = true;
+    let dropped = || -> u64 {
+        run.deployment.nodes.iter().map(|node| node.server.number("pubsub_cluster_dropped")).sum()
+    };
+    let before = dropped();
+    sidecar.server.signal("STOP");
+    eventually("a message for it is dropped", || dropped() > before);
+    sidecar.server.signal("CONT");
+}
+
 pub(super) fn step_clock(run: &mut Run<'_>) {
     let seconds = run.choose(&CLOCK_ERRORS);
     for index in run.one_or_all_nodes() {
