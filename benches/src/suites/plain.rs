@@ -1,6 +1,7 @@
 //! What a client without cluster support gets: its outage in a failover, and the cost of forwarding its requests.
 
 use std::cell::Cell;
+use std::io::Read;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,7 +13,8 @@ use super::requests::get16;
 use super::{Bench, peer};
 use crate::cluster;
 use crate::load::{SET, Target, scenario};
-use crate::server::{Server, ServerSpec, connect};
+use crate::server::{Server, ServerSpec, connect, cpu_nanoseconds};
+use crate::workload::request;
 
 /// Sentinel detects a failure about as quickly as Nuthatch does by default; its own default is 30 s.
 const SENTINEL_TIMEOUTS: &str =
@@ -72,12 +74,17 @@ fn start_nuthatch(bench: &Bench, shape: Shape) -> io::Result<Vec<Server>> {
     if let Shape::Sharded { shards, replicas } = shape {
         return cluster::start(&spec, &bench.both_cpus, shards, replicas / shards);
     }
+    start_single(&spec, &bench.both_cpus)
+}
+
+/// A primary and then its two replicas.
+fn start_single(spec: &ServerSpec, cpus: &str) -> io::Result<Vec<Server>> {
     let spec = spec.with("--cluster-enabled yes --cluster-layout single");
-    let first = Server::start(&spec, &bench.both_cpus)?;
+    let first = Server::start(&spec, cpus)?;
     let seed = format!("127.0.0.1:{}", first.port);
-    let join = || Server::start(&spec.with(&format!("--join {seed}")), &bench.both_cpus);
+    let join = || Server::start(&spec.with(&format!("--join {seed}")), cpus);
     let nodes = vec![first, join()?, join()?];
-    cluster::form(&nodes, shape)?;
+    cluster::form(&nodes, Shape::Single(3))?;
     Ok(nodes)
 }
 
@@ -169,7 +176,43 @@ pub(super) fn proxy(bench: &Bench) -> io::Result<()> {
         };
         bench.load(&[baseline, forwarded], &get16(name))?;
     }
-    forwarded_writes(bench)
+    forwarded_writes(bench)?;
+    bench.measure(["fan-out-50"], "µs", &[true, false], |&is_baseline| {
+        let has_other_build = is_baseline && bench.options.baseline.is_some();
+        let spec = if has_other_build { &bench.specs[0] } else { bench.subject() };
+        let nodes = start_single(&spec.with("--proxy-port {port1}"), &bench.one_cpu)?;
+        let port = if is_baseline && !has_other_build { nodes[0].port } else { nodes[1].port + 1 };
+        Ok([fan_out(&nodes, port)?])
+    })
+}
+
+/// The microseconds of CPU per message, with a publisher and its subscribers on one port.
+fn fan_out(nodes: &[Server], port: u16) -> io::Result<f64> {
+    const SUBSCRIBERS: usize = 50;
+    const DEPTH: usize = 16;
+    const ROUNDS: usize = 2_000;
+    let message = "m".repeat(100);
+    let mut subscribers = Vec::new();
+    for _ in 0..SUBSCRIBERS {
+        let mut subscriber = connect(port)?;
+        subscriber.ask("SUBSCRIBE news")?;
+        subscribers.push(subscriber);
+    }
+    let mut publisher = connect(port)?;
+    let requests = vec![vec!["PUBLISH", "news", &message]; DEPTH];
+    let expected = request(&[b"message", b"news", message.as_bytes()]).repeat(DEPTH);
+    let mut received = vec![0; expected.len()];
+    let before = cpu_nanoseconds(nodes);
+    for _ in 0..ROUNDS {
+        publisher.ask_all(&requests)?;
+        for subscriber in &subscribers {
+            subscriber.stream().read_exact(&mut received)?;
+            if received != expected {
+                return Err(io::Error::other("a subscriber got other messages"));
+            }
+        }
+    }
+    Ok((cpu_nanoseconds(nodes) - before) as f64 / 1e3 / (ROUNDS * DEPTH) as f64)
 }
 
 /// Beside direct writes, or beside the forwarded ones of `--baseline`.
