@@ -19,10 +19,10 @@ fn only_the_subscribers_of_a_missed_message_are_disconnected() {
     run_all(&mut other, "SUBSCRIBE weather");
     entry.signal("STOP");
     nodes[0].run("PUBLISH news 1");
-    eventually("the message is given up", || nodes[0].number("pubsub_cluster_dropped") > 0);
+    eventually("the message is dropped", || nodes[0].number("pubsub_cluster_dropped") > 0);
     entry.signal("CONT");
     for subscriber in &mut affected {
-        // The call that was given up may still arrive.
+        // The call that timed out may still arrive.
         while subscriber.frame().is_ok() {}
     }
     eventually("they are gone", || entry.run("CLIENT LIST TYPE pubsub").matches("id=").count() == 1);
@@ -82,7 +82,9 @@ fn a_subscriber_stays_if_it_misses_only_the_copy_of_a_message() {
     run_all(publisher, "PUBLISH news 1");
     eventually("the copy is dropped", || nodes[0].number("pubsub_cluster_dropped") > 0);
     entry.signal("CONT");
-    while own_port.frame().is_ok() {}
+    eventually("the own port's subscriber is disconnected", || {
+        entry.run("CLIENT LIST TYPE pubsub").matches("id=").count() < 2
+    });
     run_all(publisher, "PUBLISH news 2");
     assert_eq!([next(&mut subscriber), next(&mut subscriber)], ["message news 1", "message news 2"]);
 }
