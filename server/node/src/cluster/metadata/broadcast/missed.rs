@@ -19,7 +19,7 @@ pub(super) struct Missed {
     is_any: bool,
     /// The epoch that all missed PUBLISH messages have, or 0 if they differ.
     epoch: Option<u64>,
-    /// When the last message was given up.
+    /// When the last message was dropped.
     last: Option<Timestamp>,
 }
 
