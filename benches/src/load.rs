@@ -7,7 +7,7 @@ use std::io;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::server::{Server, cpu_nanoseconds};
+use crate::server::{Server, cpu_nanoseconds, output};
 
 /// What the load is like, whatever the scenario.
 #[derive(Debug, Clone, Copy, clap::Args)]
@@ -133,7 +133,7 @@ impl Load {
         }
     }
 
-    fn count(&self, scenario: &Scenario) -> usize {
+    pub(crate) fn count(&self, scenario: &Scenario) -> usize {
         (self.requests as f64 * scenario.factor).ceil() as usize
     }
 
@@ -151,27 +151,46 @@ impl Load {
     }
 
     fn send(&self, target: &Target<'_>, scenario: &Scenario, requests: usize) -> io::Result<()> {
-        let (size, keys) = scenario.large.unwrap_or((self.size, self.keys));
-        let Target { nodes, port, flags } = target;
-        let errors =
-            || nodes.iter().map(|node| node.ask("INFO errorstats").unwrap_or_default()).collect::<String>();
-        let before = errors();
-        let output = Command::new("taskset")
-            .args(["-c", &self.cpu.to_string(), "redis-benchmark", "--csv"])
-            .args(flags.split_whitespace())
-            .args(["-p", &port.to_string()])
-            .args(["-c", &self.connections.to_string(), "-n", &requests.to_string()])
-            .args(["-P", &scenario.pipeline.to_string(), "-r", &keys.to_string(), "-d", &size.to_string()])
-            .args(scenario.request)
-            .output()?;
-        // A refused request is cheap, and must not count as a fast one.
-        let after = errors();
-        if output.status.success() && after == before {
-            return Ok(());
-        }
-        let (server, text) = (&nodes[0].name, String::from_utf8_lossy(&output.stderr));
-        Err(io::Error::other(format!("{} failed on {server}: {text}{after}", scenario.name)))
+        without_errors(target.nodes, || self.send_unchecked(target, scenario, requests))
     }
+
+    /// Runs redis-benchmark, and sends the servers nothing else.
+    pub(crate) fn send_unchecked(
+        &self,
+        target: &Target<'_>,
+        scenario: &Scenario,
+        requests: usize,
+    ) -> io::Result<()> {
+        let (size, keys) = scenario.large.unwrap_or((self.size, self.keys));
+        let Target { port, flags, .. } = target;
+        output(
+            Command::new("taskset")
+                .args(["-c", &self.cpu.to_string(), "redis-benchmark", "--csv"])
+                .args(flags.split_whitespace())
+                .args(["-p", &port.to_string()])
+                .args(["-c", &self.connections.to_string(), "-n", &requests.to_string()])
+                .args([
+                    "-P",
+                    &scenario.pipeline.to_string(),
+                    "-r",
+                    &keys.to_string(),
+                    "-d",
+                    &size.to_string(),
+                ])
+                .args(scenario.request),
+        )
+        .map(drop)
+    }
+}
+
+/// Fails if a node answers with an error during `work`. A refused request is cheap, and must not count as a fast one.
+pub(crate) fn without_errors<T>(nodes: &[Server], work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let errors =
+        || nodes.iter().map(|node| node.ask("INFO errorstats").unwrap_or_default()).collect::<String>();
+    let before = errors();
+    let result = work()?;
+    let after = errors();
+    if after == before { Ok(result) } else { Err(nodes[0].error(&format!("requests were refused: {after}"))) }
 }
 
 /// The middle of the values; of an even number the upper one.

@@ -29,8 +29,13 @@ impl Row {
             if value.is_nan() {
                 return " |".to_owned();
             }
-            let places = if *value < 10.0 { 2 } else { usize::from(*value < 100.0) };
-            format!(" {value:.places$} {} |", self.unit)
+            let places = match *value {
+                0.0 | 0.1..10.0 => 2,
+                ..0.1 => 4,
+                ..100.0 => 1,
+                _ => 0,
+            };
+            format!(" {} |", format!("{value:.places$} {}", self.unit).trim_end())
         };
         let ratio = match self.ratio() {
             Some(ratio) if ratio > 1.0 => format!("**{ratio:.2}**"),

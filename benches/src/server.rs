@@ -44,6 +44,23 @@ impl ServerSpec {
     pub fn with(&self, more: &str) -> Self {
         Self { command: self.command.iter().cloned().chain(words(more)).collect(), ..self.clone() }
     }
+
+    pub(crate) fn is_nuthatch(&self) -> bool {
+        self.command.iter().any(|word| word == "server")
+    }
+}
+
+/// The standard output of a program that must succeed.
+pub(crate) fn output(command: &mut Command) -> io::Result<String> {
+    let output =
+        command.output().map_err(|error| io::Error::other(format!("cannot start {command:?}: {error}")))?;
+    if !output.status.success() {
+        return Err(io::Error::other(format!(
+            "{command:?} failed: {}",
+            String::from_utf8_lossy(&output.stderr)
+        )));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 fn words(line: &str) -> impl Iterator<Item = String> {
@@ -70,8 +87,12 @@ impl Server {
     /// Starts a server on these CPUs and waits until it answers.
     pub fn start(spec: &ServerSpec, cpus: &str) -> io::Result<Self> {
         let mut server = Self::spawn(spec, cpus)?;
-        server.process.wait_until_ready(([127, 0, 0, 1], server.port).into())?;
+        server.wait_until_ready()?;
         Ok(server)
+    }
+
+    pub(crate) fn wait_until_ready(&mut self) -> io::Result<()> {
+        self.process.wait_until_ready(([127, 0, 0, 1], self.port).into())
     }
 
     /// The same without waiting, for a server that does not speak RESP.
@@ -159,6 +180,21 @@ impl Server {
     /// Its resident memory, in bytes.
     pub fn resident_bytes(&self) -> u64 {
         tree(self.process.id()).into_iter().map(resident).sum()
+    }
+
+    pub(crate) fn id(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// How often its present threads have gone to sleep.
+    pub(crate) fn wakeups(&self) -> u64 {
+        let mut sum = 0;
+        for thread in fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten().flatten() {
+            let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+            let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+            sum += line.and_then(|count| count.trim().parse().ok()).unwrap_or(0);
+        }
+        sum
     }
 
     /// Its minor page faults so far.

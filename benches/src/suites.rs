@@ -3,6 +3,7 @@
 //! The servers take turns, round after round, so that drift of the machine meets all alike.
 
 mod capacity;
+mod counts;
 mod full_cache;
 mod latency;
 mod look_aside;
@@ -10,6 +11,7 @@ mod memory;
 mod migration;
 mod plain;
 mod requests;
+mod reshard;
 mod standby;
 mod threads;
 mod types;
@@ -24,7 +26,7 @@ use nuthatch_harness::Peer;
 
 use crate::load::{Load, Scenario, Target, median};
 use crate::report::{self, Row, Table};
-use crate::server::{Server, ServerSpec};
+use crate::server::{Server, ServerSpec, output};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Suite {
@@ -44,6 +46,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite { name: "full-cache", columns: &["memcached", SERVERS], run: full_cache::run },
     Suite { name: "floor", columns: &["Floor", SERVERS], run: requests::floor },
     Suite { name: "size", columns: &[SERVERS], run: requests::size },
+    Suite { name: "counts", columns: &[SERVERS], run: counts::run },
     Suite { name: "latency", columns: &[SERVERS], run: latency::run },
     Suite { name: "capacity", columns: &["memcached", SERVERS, "With compression"], run: capacity::run },
     Suite { name: "collections", columns: &[SERVERS], run: memory::collections },
@@ -53,6 +56,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite { name: "types", columns: &["Baseline", "JSON or filter"], run: types::run },
     Suite { name: "bullmq", columns: &[SERVERS], run: requests::bullmq },
     Suite { name: "migration", columns: &[SERVERS], run: migration::run },
+    Suite { name: "reshard", columns: &[SERVERS], run: reshard::run },
     Suite { name: "failover", columns: &["Valkey with Sentinel", "Nuthatch"], run: plain::failover },
     Suite { name: "proxy", columns: &["Baseline", "Proxy port"], run: plain::proxy },
     Suite { name: "standby", columns: &["Without", "With"], run: standby::run },
@@ -62,7 +66,7 @@ pub(crate) const SUITES: &[Suite] = &[
 /// How many of the first suites run by default and appear in the chart.
 const CHARTED: usize = 3;
 
-const SERVER_OPTIONS: &str = "--port {port} --bind 127.0.0.1 --dir {dir} --save \"\"";
+pub(crate) const SERVER_OPTIONS: &str = "--port {port} --bind 127.0.0.1 --dir {dir} --save \"\"";
 
 /// Measures Nuthatch beside Valkey and Redis. Updates RESULTS.md, except with --scenarios, --baseline or --server.
 #[derive(Debug, clap::Args)]
@@ -167,18 +171,6 @@ fn peer(name: &str, peer: Peer) -> io::Result<ServerSpec> {
     let about = output(Command::new(&binary).arg("--version"))?;
     let version = about.split(' ').find_map(|word| word.strip_prefix("v=")).unwrap_or_default();
     Ok(ServerSpec::new(&format!("{name} {version}"), &binary).with(SERVER_OPTIONS))
-}
-
-/// The standard output of a program that must succeed.
-fn output(command: &mut Command) -> io::Result<String> {
-    let output = command.output()?;
-    if !output.status.success() {
-        return Err(io::Error::other(format!(
-            "{command:?} failed: {}",
-            String::from_utf8_lossy(&output.stderr)
-        )));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 impl Bench {

@@ -3,11 +3,15 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use nuthatch_benches::instructions::{self, Outcome};
 use nuthatch_benches::{floor, hit_ratio, suites};
 
 /// The server's allocator, for the engine in this process.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The exit status of a check that cannot run, as in Automake.
+const SKIPPED: u8 = 77;
 
 #[derive(Parser)]
 #[command(name = "compare", args_conflicts_with_subcommands = true)]
@@ -21,6 +25,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     HitRatio(hit_ratio::Options),
+    Instructions(instructions::Options),
     /// The server of the suite `floor`
     #[command(hide = true)]
     FloorServer {
@@ -32,6 +37,10 @@ enum Command {
 fn main() -> ExitCode {
     let result = match Cli::parse() {
         Cli { command: Some(Command::HitRatio(options)), .. } => hit_ratio::run(options),
+        Cli { command: Some(Command::Instructions(options)), .. } => match instructions::run(&options) {
+            Ok(Outcome::NotComparable) => return ExitCode::from(SKIPPED),
+            outcome => outcome.map(drop),
+        },
         Cli { command: Some(Command::FloorServer { port }), .. } => floor::run(port),
         Cli { command: None, options } => suites::run(options),
     };

@@ -2,6 +2,7 @@
 
 use std::f64::consts::TAU;
 use std::io;
+use std::rc::Rc;
 
 use nuthatch_engine::Rng;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
@@ -12,7 +13,7 @@ use crate::cluster;
 use crate::load::median;
 use crate::server::{Server, ServerSpec, connect, cpu_nanoseconds};
 
-const SHARDS: usize = 3;
+pub(super) const SHARDS: usize = 3;
 /// Nuthatch's `memory-limit`.
 const MEGABYTES: usize = 256;
 /// The limit with which a peer first fills. It is then raised until the peer is as large as Nuthatch.
@@ -42,11 +43,10 @@ pub(super) fn run(bench: &Bench) -> io::Result<()> {
     if !bench.wants(&ROWS.map(|(name, _)| name)) {
         return Ok(());
     }
-    let mut rng = Rng::new(1);
-    let noise = Vec::from_iter((0..NOISE + VALUE_MAX).map(|_| rng.next_u64() as u8));
+    let noise = noise();
     let mut specs = vec![memcached(FIRST_MEGABYTES)];
     for spec in &bench.specs {
-        specs.push(if spec.command.iter().any(|word| word == "server") {
+        specs.push(if spec.is_nuthatch() {
             spec.with(&format!("--memory-limit {MEGABYTES}mb --maxmemory-policy allkeys-adaptive"))
         } else {
             spec.with(&format!("--maxmemory {FIRST_MEGABYTES}mb --maxmemory-policy allkeys-lfu"))
@@ -84,6 +84,12 @@ pub(super) fn run(bench: &Bench) -> io::Result<()> {
     Ok(())
 }
 
+/// The bytes that values are cut from.
+pub(super) fn noise() -> Vec<u8> {
+    let mut rng = Rng::new(1);
+    Vec::from_iter((0..NOISE + VALUE_MAX).map(|_| rng.next_u64() as u8))
+}
+
 /// A number between 0 and 1, without either.
 fn fraction(rng: &mut Rng) -> f64 {
     ((rng.next_u64() >> 11) as f64 + 0.5) / (1_u64 << 53) as f64
@@ -98,9 +104,9 @@ fn item(number: usize, noise: &[u8]) -> Item<'_> {
     Item { key: format!("shop:product:{number:09}:v2"), value: &noise[rng.below(NOISE)..][..len], ttl }
 }
 
-struct Cache<'a> {
+pub(super) struct Cache<'a> {
     /// The primaries first.
-    nodes: Vec<Server>,
+    pub(super) nodes: Rc<[Server]>,
     clients: Vec<Client>,
     shard_of_slot: Vec<usize>,
     noise: &'a [u8],
@@ -110,16 +116,21 @@ struct Cache<'a> {
 
 impl<'a> Cache<'a> {
     fn start(bench: &Bench, spec: &ServerSpec, noise: &'a [u8]) -> io::Result<Self> {
-        let mut shard_of_slot = Vec::from_iter((0..usize::from(SLOT_COUNT)).map(|slot| slot % SHARDS));
         let nodes = if spec.name == MEMCACHED {
             (0..SHARDS).map(|_| Server::spawn(spec, &bench.one_cpu)).collect::<io::Result<Vec<_>>>()?
         } else {
-            let nodes = cluster::start(spec, &bench.one_cpu, SHARDS, 1)?;
-            read_slots(&nodes, &mut shard_of_slot)?;
-            nodes
+            cluster::start(spec, &bench.one_cpu, SHARDS, 1)?
         };
+        Self::new(nodes, noise)
+    }
+
+    pub(super) fn new(nodes: Vec<Server>, noise: &'a [u8]) -> io::Result<Self> {
+        let mut shard_of_slot = Vec::from_iter((0..usize::from(SLOT_COUNT)).map(|slot| slot % SHARDS));
+        if nodes[0].name != MEMCACHED {
+            read_slots(&nodes, &mut shard_of_slot)?;
+        }
         let clients = nodes[..SHARDS].iter().map(Client::connect).collect::<io::Result<_>>()?;
-        Ok(Self { nodes, clients, shard_of_slot, noise, rng: Rng::new(2) })
+        Ok(Self { nodes: nodes.into(), clients, shard_of_slot, noise, rng: Rng::new(2) })
     }
 
     fn by_shard(&self, numbers: impl Iterator<Item = usize>) -> Vec<Vec<Item<'a>>> {
@@ -132,7 +143,7 @@ impl<'a> Cache<'a> {
     }
 
     /// Looks up keys whose popularity is Zipf(0.9). Returns the number of misses.
-    fn load(&mut self, lookups: usize) -> io::Result<usize> {
+    pub(super) fn load(&mut self, lookups: usize) -> io::Result<usize> {
         let span = (KEYS as f64).powf(0.1) - 1.0;
         let mut misses = 0;
         for done in (0..lookups).step_by(WINDOW) {
@@ -167,7 +178,7 @@ impl<'a> Cache<'a> {
     /// Raises the limit of a full cache in proportion, so that its primaries come to take so many resident MiB.
     fn grow_to(&mut self, resident: f64) -> io::Result<()> {
         let megabytes = (FIRST_MEGABYTES as f64 * resident / self.resident()).round() as usize;
-        for node in &self.nodes {
+        for node in self.nodes.iter() {
             Client::connect(node)?.set_limit(megabytes)?;
         }
         Ok(())

@@ -21,16 +21,17 @@ const PAUSE_MAX_MS: f64 = 250.0;
 
 /// The data that moves, as the commands that write, read and count its items.
 #[derive(Clone, Copy)]
-struct Data {
+pub(super) struct Data {
     write: &'static str,
     read: &'static str,
     count: &'static str,
     size: usize,
 }
 
-const STRINGS: Data = Data { write: "SET", read: "GET", count: "DBSIZE", size: 1024 };
+pub(super) const STRINGS: Data = Data { write: "SET", read: "GET", count: "DBSIZE", size: 1024 };
+pub(super) const SHORT_STRINGS: Data = Data { size: 100, ..STRINGS };
 /// The key is in slot 3300, which moves.
-const HASH: Data = Data { write: "HSET b", read: "HGET b", count: "HLEN b", size: 200 };
+pub(super) const HASH: Data = Data { write: "HSET b", read: "HGET b", count: "HLEN b", size: 200 };
 
 pub(super) fn run(bench: &Bench) -> io::Result<()> {
     let specs = &bench.specs;
@@ -46,24 +47,9 @@ pub(super) fn run(bench: &Bench) -> io::Result<()> {
 fn measure(bench: &Bench, spec: &ServerSpec, data: Data, has_client: bool) -> io::Result<[f64; 4]> {
     let nodes = cluster::start(spec, &bench.both_cpus, 2, 0)?;
     let (source, target) = (&nodes[0], &nodes[1]);
-    let keys = (0..bench.options.memkeys).map(|number| format!("key:{number}"));
-    let keys: Vec<_> = keys.filter(|key| Slot::of_key(key.as_bytes()).number() < SLOT_COUNT / 2).collect();
-    let value = "x".repeat(data.size);
-    source.fill(keys.iter().map(|key| format!("{} {key} {value}", data.write)))?;
-    // A migration yields to recent clients, such as the one that filled the node.
-    thread::sleep(Duration::from_secs(2));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let builder = Client::builder([format!("127.0.0.1:{}", source.port)]).deadline(nuthatch_harness::TIMEOUT);
-    let client = runtime
-        .block_on(builder.stall_timeout(nuthatch_harness::TIMEOUT).connect())
-        .map_err(io::Error::other)?;
-    let (duration, latencies) = thread::scope(|scope| {
-        let mover = scope.spawn(|| migrate(source, target));
-        let latencies = runtime.block_on(write(&client, data, &keys, || has_client && !mover.is_finished()));
-        (mover.join().map_err(|_| source.error("the migration's thread panicked")), latencies)
-    });
+    let keys = fill(source, data, bench.options.memkeys)?;
     let (duration, mut latencies) =
-        (duration??, latencies.map_err(|error| source.error(&error.to_string()))?);
+        beside_writes(source, data, &keys, has_client, || migrate(source, target))?;
     // The source may free its copy later, and redirects questions about the hash.
     let left = || source.ask(data.count).ok().and_then(|count| count.parse().ok()).unwrap_or(0_usize);
     target
@@ -81,7 +67,39 @@ fn measure(bench: &Bench, spec: &ServerSpec, data: Data, has_client: bool) -> io
     Ok([duration.as_secs_f64() * 1e3, percentile(99_usize), percentile(100), pause])
 }
 
-fn migrate(source: &Server, target: &Server) -> io::Result<Duration> {
+/// Stores those of so many items whose names hash to the first of two shards. Returns their names.
+pub(super) fn fill(source: &Server, data: Data, items: usize) -> io::Result<Vec<String>> {
+    let keys = (0..items).map(|number| format!("key:{number}"));
+    let keys: Vec<_> = keys.filter(|key| Slot::of_key(key.as_bytes()).number() < SLOT_COUNT / 2).collect();
+    let value = "x".repeat(data.size);
+    source.fill(keys.iter().map(|key| format!("{} {key} {value}", data.write)))?;
+    // A migration yields to recent clients, such as the one that filled the node.
+    thread::sleep(Duration::from_secs(2));
+    Ok(keys)
+}
+
+/// Runs `mover`, beside a client that overwrites the items if `has_client`. Returns its result and the client's latencies.
+pub(super) fn beside_writes(
+    source: &Server,
+    data: Data,
+    keys: &[String],
+    has_client: bool,
+    mover: impl FnOnce() -> io::Result<Duration> + Send,
+) -> io::Result<(Duration, Vec<f64>)> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let builder = Client::builder([format!("127.0.0.1:{}", source.port)]).deadline(nuthatch_harness::TIMEOUT);
+    let client = runtime
+        .block_on(builder.stall_timeout(nuthatch_harness::TIMEOUT).connect())
+        .map_err(io::Error::other)?;
+    let (duration, latencies) = thread::scope(|scope| {
+        let mover = scope.spawn(mover);
+        let latencies = runtime.block_on(write(&client, data, keys, || has_client && !mover.is_finished()));
+        (mover.join().map_err(|_| source.error("the migration's thread panicked")), latencies)
+    });
+    Ok((duration??, latencies.map_err(|error| source.error(&error.to_string()))?))
+}
+
+pub(super) fn migrate(source: &Server, target: &Server) -> io::Result<Duration> {
     let (id, last, began) = (target.ask("CLUSTER MYID")?, MOVED_SLOTS - 1, Instant::now());
     if let Err(error) = source.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 {last} NODE {id}")) {
         // Redis has another command for it.

@@ -44,7 +44,7 @@ const SCENARIOS: [Scenario; 23] = [
     scenario("get256k", GET, 1, 0.075).large(256 << 10, 500),
 ];
 
-const CLUSTER_SCENARIOS: [Scenario; 4] = [
+pub(super) const CLUSTER_SCENARIOS: [Scenario; 4] = [
     scenario("cluster-set1", SET, 1, 1.0),
     scenario("cluster-set16", SET, 16, 6.0),
     scenario("cluster-get1", GET, 1, 1.0).reading(Data::Strings),
@@ -214,14 +214,17 @@ pub(super) fn overhead(bench: &Bench) -> io::Result<()> {
 }
 
 pub(super) fn bullmq(bench: &Bench) -> io::Result<()> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster-tests/clients/bullmq.js");
     bench.measure(["bullmq-job"], "µs", &bench.specs, |spec| {
-        let (server, load) = (Server::start(spec, &bench.one_cpu)?, bench.options.load);
-        let arguments = [server.port.into(), load.requests / 2].map(|number| number.to_string());
-        let printed = output(
-            Command::new("taskset").args(["-c", &load.cpu.to_string(), "node", script]).args(arguments),
-        )?;
-        let figure = printed.split_whitespace().rev().find_map(|word| word.parse().ok());
-        Ok([figure.ok_or_else(|| server.error("bullmq.js printed no CPU time"))?])
+        Ok([run_jobs(bench, &Server::start(spec, &bench.one_cpu)?, bench.options.load.requests / 2)?])
     })
+}
+
+/// Runs so many jobs through BullMQ. Returns the server's microseconds of CPU per job.
+pub(super) fn run_jobs(bench: &Bench, server: &Server, jobs: usize) -> io::Result<f64> {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster-tests/clients/bullmq.js");
+    let cpu = bench.options.load.cpu.to_string();
+    let arguments = [server.port.into(), jobs].map(|number| number.to_string());
+    let printed = output(Command::new("taskset").args(["-c", &cpu, "node", script]).args(arguments))?;
+    let figure = printed.split_whitespace().rev().find_map(|word| word.parse().ok());
+    figure.ok_or_else(|| server.error("bullmq.js printed no CPU time"))
 }

@@ -1,0 +1,155 @@
+//! The check that CI runs: four common requests must not take more instructions than `instructions.txt` says.
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs, io};
+
+use nuthatch_harness::Connection;
+
+use crate::counters::{self, Threads};
+use crate::server::{Server, ServerSpec, connect, output};
+use crate::{cluster, suites};
+
+/// By how many percent a count may exceed its baseline.
+const RISE_MAX: f64 = 3.0;
+
+const KEYS: usize = 4096;
+const DEPTH: usize = 16;
+const ROUNDS: usize = 3;
+
+/// Compares the instructions of four requests with benches/instructions.txt
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// A server of the test profile, built with CARGO_INCREMENTAL=0
+    binary: String,
+    /// Write the counts to the file instead
+    #[arg(long)]
+    update: bool,
+}
+
+/// What became of a check that found no rise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The counts were compared or written.
+    Checked,
+    /// The baseline is of another compiler or architecture.
+    NotComparable,
+}
+
+/// Fails if a count has risen by more than 3 %.
+pub fn run(options: &Options) -> io::Result<Outcome> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("instructions.txt");
+    let build =
+        format!("{} on {}", output(Command::new("rustc").arg("--version"))?.trim(), env::consts::ARCH);
+    if options.update {
+        let mut text = format!("{build}\n");
+        for (name, count) in measure(&options.binary)? {
+            let _ = writeln!(text, "{name} {count:.0}");
+        }
+        print!("{text}");
+        fs::write(path, text)?;
+        return Ok(Outcome::Checked);
+    }
+    let baseline = fs::read_to_string(path)?;
+    if baseline.lines().next() != Some(&build) {
+        println!("benches/instructions.txt is not for {build}");
+        return Ok(Outcome::NotComparable);
+    }
+    let risen = compare(&baseline, &measure(&options.binary)?)?;
+    if risen.is_empty() {
+        return Ok(Outcome::Checked);
+    }
+    Err(io::Error::other(format!(
+        "the instructions of {} rose by more than {RISE_MAX} %. If that is intended, run `just instructions --update`",
+        risen.join(", ")
+    )))
+}
+
+/// Prints each count beside its baseline. Returns the names of those that have risen too far.
+fn compare<'a>(baseline: &str, counts: &[(&'a str, f64)]) -> io::Result<Vec<&'a str>> {
+    let mut risen = Vec::new();
+    for &(name, count) in counts {
+        let before =
+            baseline.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
+        let before: u32 =
+            before.ok_or_else(|| io::Error::other(format!("the baseline has no count for {name}")))?;
+        let rise = 100.0 * (count / f64::from(before) - 1.0);
+        println!("{name:16} {count:6.0} instructions, {rise:+.1} %");
+        if rise > RISE_MAX {
+            risen.push(name);
+        }
+    }
+    Ok(risen)
+}
+
+/// One client waits for each pipeline's replies, and `insync` makes each pipeline one message to the replica. So the work
+/// does not depend on timing, except for timers, which the lowest of several rounds has least of.
+fn measure(binary: &str) -> io::Result<Vec<(&'static str, f64)>> {
+    let spec =
+        ServerSpec::new("Nuthatch", binary).with("server --proxy-port {port1}").with(suites::SERVER_OPTIONS);
+    let nodes = cluster::start(&counters::under_callgrind(&spec), &all_cpus()?, 1, 1)?;
+    let (primary, replica) = (&nodes[0], &nodes[1]);
+    let value = "v".repeat(64);
+    let mut counts = Vec::new();
+    for (name, words, port, counted, threads) in [
+        (
+            "replicated-set",
+            &["SET", &value][..],
+            primary.port,
+            &[primary, replica][..],
+            Threads::IoAndReplication,
+        ),
+        ("set-ttl", &["SET", &value, "EX", "3600"], primary.port, &[primary], Threads::Io),
+        ("get", &["GET"], primary.port, &[primary], Threads::Io),
+        ("forwarded-get", &["GET"], replica.port + 1, &[primary, replica], Threads::Io),
+    ] {
+        let mut connection = connect(port)?;
+        if words[0] == "SET" {
+            connection.ask("CLIENT DURABILITY insync")?;
+        }
+        send(primary, &mut connection, words)?;
+        let mut least = f64::INFINITY;
+        for _ in 0..ROUNDS {
+            let (count, ()) =
+                counters::instructions(counted, threads, || send(primary, &mut connection, words))?;
+            least = least.min(count / KEYS as f64);
+        }
+        counts.push((name, least));
+    }
+    Ok(counts)
+}
+
+/// The CPUs that this process may use, as taskset takes them.
+fn all_cpus() -> io::Result<String> {
+    let status = fs::read_to_string("/proc/self/status")?;
+    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
+    Ok(list.unwrap_or("0").trim().to_owned())
+}
+
+/// Sends a command for each key. `words` lack the key.
+fn send(server: &Server, connection: &mut Connection, words: &[&str]) -> io::Result<()> {
+    let keys = Vec::from_iter((0..KEYS).map(|number| format!("key:{number:012}")));
+    for keys in keys.chunks(DEPTH) {
+        let requests = Vec::from_iter(keys.iter().map(|key| [&words[..1], &[key], &words[1..]].concat()));
+        for reply in connection.ask_all(&requests)? {
+            if reply.as_error().is_some() || reply.as_text().is_none() {
+                return Err(server.error(&format!("{} got {reply:?}", words[0])));
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_rise_of_over_three_percent_fails() {
+        let baseline = "rustc\nget-all 1\nget 1000\nset 2000\nttl 3000\n";
+        let counts = [("get", 1029.0), ("set", 2061.0), ("ttl", 1500.0)];
+        assert_eq!(compare(baseline, &counts).unwrap(), ["set"]);
+        assert!(compare(baseline, &[("del", 1.0)]).is_err());
+    }
+}
