@@ -56,6 +56,7 @@ use table::Table;
 pub(crate) use table::{LooseRecord, ScanOrder};
 
 use crate::base::defrag_pass::Pass;
+use crate::base::prefetch;
 use crate::base::time_shift::TimeShift;
 
 /// The type of a value.
@@ -239,6 +240,19 @@ impl Object {
     #[inline]
     pub(crate) fn record_address(&self, hash: PartHash) -> Option<*const u8> {
         self.table()?.record_address(hash)
+    }
+
+    /// Prefetches the buckets and then the records of elements that are about to be looked up.
+    pub(crate) fn prefetch_elements(&self, elements: &[Vec<u8>]) {
+        let mut hashes = Vec::new();
+        for (hash, bucket) in elements.iter().filter_map(|element| self.bucket(element)) {
+            prefetch::line(bucket);
+            hashes.push(hash);
+        }
+        for record in hashes.into_iter().filter_map(|hash| self.record_address(hash)) {
+            prefetch::line(record);
+            prefetch::line(record.wrapping_add(64));
+        }
     }
 
     /// Whether nothing is left of it, so that it must not stay in the store. Of a stream something always is.

@@ -208,6 +208,9 @@ pub(crate) fn of_part(
     let mut digest = Digest::pair(Digest::of(entry.type_name().as_bytes()), size);
     let mut append = |part: Option<Digest>| digest.append(part.unwrap_or_default());
     append(entry.deadline().map(|deadline| Seen::Stored(shift).mark(deadline)));
+    if let ValueRef::Object(object) = entry.value() {
+        object.prefetch_elements(names);
+    }
     let (after, names) = (Position::of_words(names), names.iter().map(Vec::as_slice));
     match entry.value() {
         ValueRef::String(bytes) => {

@@ -16,7 +16,11 @@ use super::lendable::Loan;
 use super::limits::Limits;
 use super::links::{Links, PartHash};
 use crate::base::defrag_pass::Pass;
+use crate::base::prefetch;
 use crate::base::rng::Rng;
+
+/// The records of a table with so many are unlikely to be in the processor's cache, so a scan prefetches them by bucket.
+const PREFETCHED_FROM: usize = 4096;
 
 /// A chunk of which most is dead: its records ask to be moved together.
 #[derive(Debug)]
@@ -128,7 +132,14 @@ impl Table {
     /// Shows the records of the cursor's bucket; the next cursor, 0 after the last bucket. A record that is there from
     /// the first call to the last is shown at least once, however the table grows or shrinks in between.
     pub(super) fn scan<'a>(&'a self, cursor: u64, mut visit: impl FnMut(Record<'a>)) -> u64 {
-        self.links.scan(cursor, |place| visit(self.arena.record(place)))
+        let next = self.links.scan(cursor, |place| visit(self.arena.record(place)));
+        if next != 0 && self.len() >= PREFETCHED_FROM {
+            self.links.scan(next, |place| {
+                prefetch::line(self.address(place));
+                prefetch::line(self.address(place).wrapping_add(64));
+            });
+        }
+        next
     }
 
     /// A record that the dice choose, each with the same chance.
