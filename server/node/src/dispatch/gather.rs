@@ -42,6 +42,8 @@ pub(crate) struct Gather {
     began: AtomicU64,
     /// What the last round showed.
     busy: AtomicBool,
+    /// How many requests were read since the thread last had nothing to do.
+    since_park: AtomicU32,
 }
 
 /// The last round in which a connection sent a request.
@@ -57,6 +59,7 @@ impl Default for Gather {
             connections: AtomicU32::new(0),
             began: AtomicU64::new(0),
             busy: AtomicBool::new(false),
+            since_park: AtomicU32::new(0),
         }
     }
 }
@@ -75,6 +78,14 @@ impl Gather {
         if requests >= ROUND {
             self.judge(self.created.elapsed());
         }
+    }
+
+    /// Counts a read. Returns whether it is at least the third since the thread woke, so that more are likely to follow.
+    #[inline]
+    pub(crate) fn count_read(&self) -> bool {
+        let earlier = self.since_park.load(Ordering::Relaxed);
+        self.since_park.store(earlier.saturating_add(1), Ordering::Relaxed);
+        earlier >= 2
     }
 
     /// Ends the round.
@@ -98,7 +109,8 @@ impl Gather {
 
     /// Called when the thread has nothing to do.
     pub(crate) fn rest(&self) {
-        if self.is_busy(self.created.elapsed()) {
+        self.since_park.store(0, Ordering::Relaxed);
+        if self.busy.load(Ordering::Relaxed) && self.is_busy(self.created.elapsed()) {
             thread::sleep(REST);
         }
     }
@@ -132,6 +144,15 @@ mod tests {
     fn who_has_many_busy_clients_rests() {
         assert!(after_round(MANY as usize, SOON).is_busy(NOW));
         assert!(after_round(1000, SOON).is_busy(NOW));
+    }
+
+    #[test]
+    fn the_first_reads_after_a_wakeup_expect_no_others() {
+        let gather = Gather::default();
+        for _ in 0..2 {
+            assert_eq!([(); 4].map(|()| gather.count_read()), [false, false, true, true]);
+            gather.rest();
+        }
     }
 
     #[test]

@@ -244,10 +244,12 @@ impl<'a> Connection<'a> {
         let Some(len) = self.socket.read_fresh(!is_shared).await? else {
             return Ok(Turn::Done { drained: false });
         };
-        let place = {
+        let mut place = None;
+        // The intake decodes a request twice, which pays only if other connections are read meanwhile.
+        if self.thread.gather.count_read() {
             let Scratch { input: buffer, window, intake, .. } = &mut *self.thread.scratch.borrow_mut();
-            intake.put(&self.thread.node.engine, self.session.db, window, &mut buffer[..len])
-        };
+            place = intake.put(&self.thread.node.engine, self.session.db, window, &mut buffer[..len]);
+        }
         // Resting for one user's many connections would delay the other users.
         if !is_shared {
             self.thread.gather.note(&mut self.last_round);
