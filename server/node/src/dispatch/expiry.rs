@@ -9,18 +9,24 @@ use std::time::Duration;
 
 use nuthatch_engine::internal::Demand;
 use nuthatch_proto::ids::Timestamp;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{sleep_until, timeout};
 
 use super::thread::{EngineSide, Thread};
 use crate::state::Node;
 use crate::sys::activity::IDLE_PERIOD;
 use crate::sys::memory::plan;
-use crate::sys::{allocator, clock, memory};
+use crate::sys::{allocator, clock, memory, timer};
 use crate::telemetry::events::{Event, Sample};
 use crate::telemetry::totals::Total;
 
 /// How often each IO thread looks for keys whose time has come.
-const EXPIRE_EVERY: Duration = Duration::from_millis(50);
+const EXPIRE_EVERY: Duration = timer::GRID;
+
+/// The same on a replica of a cluster, where no key expires or is evicted.
+const REPLICA_EVERY: Duration = timer::GRID.saturating_mul(4);
+
+/// How long a request waits for one step of the memory controller.
+const STEP_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How many keys it removes before it lets the connections run again.
 const EXPIRE_BUDGET: usize = 256;
@@ -33,14 +39,13 @@ const COUNT_BUDGET: usize = 4096;
 
 /// Removes keys whose deadline has passed, or that must make room, and has what is gone freed. Runs on every IO thread.
 pub(crate) async fn expire(thread: Rc<Thread>) {
-    let mut ticks = interval(EXPIRE_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         if may_sleep(&thread.node) {
             thread.node.activity.sleep().await;
-            ticks.reset();
         } else {
-            let due = ticks.tick().await;
+            let has_little_to_do = thread.node.engine.is_passive() && !thread.node.effects.tracking.is_on();
+            let due = timer::next(if has_little_to_do { REPLICA_EVERY } else { EXPIRE_EVERY });
+            sleep_until(due).await;
             if let Some(cluster) = &thread.node.cluster {
                 cluster.replication().note_latency(due.elapsed());
             }
@@ -68,7 +73,7 @@ pub(crate) async fn wait_for_memory(thread: &Thread) {
     }
     allocator::collect();
     // A step that trains a dictionary takes long, and deletions may free the memory meanwhile.
-    let _ = timeout(EXPIRE_EVERY, plan::next_step()).await;
+    let _ = timeout(STEP_TIMEOUT, plan::next_step()).await;
 }
 
 /// Whether nothing is due before the next request, or the end of an idle period.

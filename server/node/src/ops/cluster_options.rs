@@ -13,14 +13,15 @@ use nuthatch_cluster::topology::{
 };
 use nuthatch_config::Config;
 use nuthatch_proto::slot::SLOT_COUNT;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
 use crate::state::Node;
+use crate::sys::timer;
 
 /// How soon a CONFIG REWRITE is published.
-const INTERVAL: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = timer::GRID.saturating_mul(32);
 /// The least time between two comparisons, because a migration changes the topology very often.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -145,7 +146,7 @@ pub(crate) async fn watch(node: Arc<Node>, cluster: MetadataHandle) {
             logged = found;
             sleep(PAUSE).await;
         }
-        if let Ok(Err(_)) = timeout(INTERVAL, views.changed()).await {
+        if let Ok(Err(_)) = timeout_at(timer::next(INTERVAL), views.changed()).await {
             return;
         }
     }

@@ -20,7 +20,7 @@ use nuthatch_proto::internal::rpc::{
     ReplicaLag, ResidentMemory, SlowCommandReport,
 };
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::sleep_until;
 
 use self::background::Background;
 use self::big_keys::BigKeys;
@@ -33,7 +33,7 @@ use super::readiness::Readiness;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::Inspect;
 use crate::state::Node;
-use crate::sys::{clock, memory};
+use crate::sys::{clock, memory, timer};
 
 /// How many entries of the slow log a node reports.
 const SLOW_COMMANDS_MAX: usize = 32;
@@ -108,13 +108,17 @@ impl Inspector {
             loop {
                 // All nodes sample at the turn of a second, so that their samples can be added up.
                 let past = Duration::from_nanos(clock::wall().subsec_nanos().into());
-                sleep(Duration::from_secs(1).saturating_sub(past)).await;
-                self.history.lock().record(&self.node);
+                let turn = clock::monotonic() + Duration::from_secs(1).saturating_sub(past);
+                sleep_until(timer::next_after(turn.into(), timer::GRID)).await;
+                let has_commands = self.history.lock().record(&self.node);
                 self.node.telemetry.hot_keys.decay();
-                self.node
-                    .cluster
-                    .iter()
-                    .for_each(|cluster| self.slot_load.lock().record(&cluster.replication().usage));
+                if let Some(cluster) = &self.node.cluster {
+                    let mut slot_load = self.slot_load.lock();
+                    slot_load.decay();
+                    if has_commands {
+                        slot_load.record(&cluster.replication().usage);
+                    }
+                }
             }
         };
         let failovers = async {

@@ -21,6 +21,11 @@ use super::{allocator, clock, compression, headroom, memory};
 /// How often free pages return to the system, and the cgroup's limit is read.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
 
+/// An idle node does a period's work for so many periods, until the other threads have handed in their pages, and then only
+/// in every eighth.
+const SETTLING_PERIODS: u64 = 3;
+const IDLE_PERIODS: u64 = 8;
+
 /// How often a node that is changing its data looks at its holes.
 const BUSY_POLL: Duration = Duration::from_millis(100);
 
@@ -72,6 +77,8 @@ pub(crate) struct Control {
     options: Mutex<Options>,
     is_loading: AtomicBool,
     is_paused: AtomicBool,
+    /// The node has had requests or changes in this period.
+    was_active: AtomicBool,
     pub(crate) compression: compression::Control,
     pub(crate) defrag: defrag::Control,
 }
@@ -82,6 +89,7 @@ impl Control {
             options: Mutex::new(Options::of(config)),
             is_loading: AtomicBool::new(true),
             is_paused: AtomicBool::new(false),
+            was_active: AtomicBool::new(true),
             compression: compression::Control::default(),
             defrag: defrag::Control::default(),
         };
@@ -96,6 +104,10 @@ impl Control {
         plan::publish(plan::controller(), new.limits(), plan::demand());
         headroom::follow(new.system);
         *options = new;
+    }
+
+    pub(crate) fn note_activity(&self) {
+        self.was_active.store(true, Relaxed);
     }
 
     /// Sets whether writes are paused, and with them eviction.
@@ -128,6 +140,8 @@ pub(super) struct Reclaimer {
     compaction_due: Instant,
     /// The allocated bytes at the last step. While they stay the same, no holes form.
     allocated: u64,
+    /// For how many periods the node has been idle, with the same allocated bytes.
+    idle_periods: u64,
     purging: Purging,
 }
 
@@ -142,6 +156,7 @@ impl Reclaimer {
             defrag_growth: None,
             compaction_due: clock::monotonic(),
             allocated: 0,
+            idle_periods: 0,
             purging: Purging::OnRequest,
         }
     }
@@ -149,7 +164,9 @@ impl Reclaimer {
     /// Takes one step. `is_period_over` is set once per [`PERIOD`]. Returns when to call again.
     pub(super) fn step(&mut self, engine: &Engine, is_period_over: bool) -> Duration {
         let began = clock::monotonic();
-        if is_period_over {
+        let is_due = is_period_over && self.end_period();
+        // A limit that is in force may be lowered, and must be followed at once.
+        if is_due || (is_period_over && plan::process_limit().is_some()) {
             let system = SystemMemory::read();
             self.control.options.lock().system = system;
             headroom::follow(system);
@@ -175,7 +192,7 @@ impl Reclaimer {
 
         let (mut event, work_pause) = self.work(engine, &options);
         let is_releasing = self.controller.process == ProcessState::Releasing;
-        if event == Event::Progress && (is_releasing || is_period_over) {
+        if event == Event::Progress && (is_releasing || is_due) {
             SLABS.release_idle(idle_slabs_to_keep(limits));
             allocator::give_back();
             allocator::ask_threads_to_collect();
@@ -185,6 +202,9 @@ impl Reclaimer {
         let usage = self.measure(&options, compressed);
         self.controller = self.controller.next(limits, &usage, event);
         let is_changing = std::mem::replace(&mut self.allocated, memory::used()) != memory::used();
+        if is_changing {
+            self.idle_periods = 0;
+        }
         let current = self.control.options.lock();
         plan::publish(self.controller, current.limits(), usage.demand);
         let pause = match self.controller.process {
@@ -198,6 +218,14 @@ impl Reclaimer {
             | ProcessState::Exhausted => PERIOD,
         };
         pause.min(work_pause).min(compression_pause)
+    }
+
+    /// Returns whether the period's work is due.
+    fn end_period(&mut self) -> bool {
+        let is_idle =
+            !self.control.was_active.swap(false, Relaxed) && self.controller.process == ProcessState::Steady;
+        self.idle_periods = if is_idle { self.idle_periods + 1 } else { 0 };
+        self.idle_periods <= SETTLING_PERIODS || self.idle_periods.is_multiple_of(IDLE_PERIODS)
     }
 
     /// Freed memory may stay resident only while the process is far from its limit.

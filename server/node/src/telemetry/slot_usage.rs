@@ -37,6 +37,12 @@ impl SlotUsage {
         self.0[cost as usize].get().map_or(0, |slots| slots[slot.index()].load(Relaxed))
     }
 
+    /// The sum of each run of so many slots; none before anything is counted.
+    pub(crate) fn sums(&self, cost: Cost, run: usize) -> impl Iterator<Item = u64> {
+        let slots = self.0[cost as usize].get().map_or(&[][..], |slots| slots);
+        slots.chunks(run).map(|run| run.iter().map(|slot| slot.load(Relaxed)).sum())
+    }
+
     /// Has these slots begin from zero.
     pub(crate) fn reset(&self, slots: impl IntoIterator<Item = Slot>) {
         for slot in slots {

@@ -15,7 +15,7 @@ const PAUSE_FACTOR: u32 = 3;
 /// A longer slice counts as this: the process was stopped meanwhile, and no client gains from a pause for that.
 const SLICE_MAX: Duration = Duration::from_millis(10);
 
-/// For how long one late request makes the node count as busy. The delay is sampled 20 times a second.
+/// For how long one late request makes the node count as busy. The delay is sampled about 16 times a second.
 const BUSY_FOR: Duration = Duration::from_millis(100);
 
 /// Pauses for the rate are gathered until they are this long, because timers are no finer.

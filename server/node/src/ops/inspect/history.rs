@@ -20,8 +20,8 @@ pub(super) struct History {
 }
 
 impl History {
-    /// To be called once a second.
-    pub(super) fn record(&mut self, node: &Node) {
+    /// To be called once a second. Returns whether commands may have run since the last call.
+    pub(super) fn record(&mut self, node: &Node) -> bool {
         // Rounded, because the timer and the node's time drift apart.
         let time = (clock::to_wall(clock::now()).0 + 500) / 1000;
         while self.samples.back().is_some_and(|last| last.time > time) {
@@ -29,14 +29,14 @@ impl History {
             self.samples.pop_back();
         }
         if self.samples.back().is_some_and(|last| last.time == time) {
-            return;
+            return true;
         }
         let (now, sums, durations) =
             (clock::monotonic(), node.telemetry.total(), node.telemetry.all_durations());
         let Some((then, old_sums, old_durations)) =
             self.previous.replace((now, sums.clone(), durations.clone()))
         else {
-            return;
+            return true;
         };
         let (sums, durations) = (sums.since(&old_sums), durations.since(&old_durations));
         let rate = |count: u64| (count as f64 / (now - then).as_secs_f64()).round() as u64;
@@ -52,6 +52,7 @@ impl History {
             p99_ns: durations.percentile(99.0),
             memory: memory::used(),
         });
+        sums.commands > 0
     }
 
     pub(super) fn last(&self, seconds: usize) -> Vec<LoadSample> {

@@ -1,6 +1,6 @@
 //! Turns the request counters of slots into recent rates, at the resolution of the console's slot map.
 
-use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+use nuthatch_proto::slot::SLOT_COUNT;
 
 use crate::telemetry::hot_keys::DECAY;
 use crate::telemetry::slot_usage::{Cost, SlotUsage};
@@ -13,12 +13,17 @@ pub(super) struct SlotLoad(Vec<(u64, f32)>);
 
 impl SlotLoad {
     /// To be called once a second.
-    pub(super) fn record(&mut self, usage: &SlotUsage) {
+    pub(super) fn decay(&mut self) {
         self.0.resize(usize::from(SLOT_COUNT) / SLOTS_PER_ENTRY, (0, 0.0));
-        let mut counts = Slot::all().map(|slot| usage.get(slot, Cost::Requests));
-        for (before, rate) in &mut self.0 {
-            let now: u64 = counts.by_ref().take(SLOTS_PER_ENTRY).sum();
-            *rate = DECAY * *rate + (1.0 - DECAY) * now.saturating_sub(*before) as f32;
+        for (_, rate) in &mut self.0 {
+            *rate *= DECAY;
+        }
+    }
+
+    /// Adds the last second's requests, after [`Self::decay`].
+    pub(super) fn record(&mut self, usage: &SlotUsage) {
+        for ((before, rate), now) in self.0.iter_mut().zip(usage.sums(Cost::Requests, SLOTS_PER_ENTRY)) {
+            *rate += (1.0 - DECAY) * now.saturating_sub(*before) as f32;
             *before = now;
         }
     }
