@@ -50,6 +50,7 @@ const RATE_WINDOW_MS: u64 = 1_550;
 struct Sample {
     milliseconds: u64,
     commands: u64,
+    lookups: u64,
     net_input: u64,
     net_output: u64,
     cycles: u64,
@@ -62,6 +63,8 @@ struct Sample {
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
 pub(crate) struct Rates {
     pub(crate) ops_per_sec: u64,
+    /// Whether any key was read.
+    pub(crate) has_lookups: bool,
     pub(crate) input_kbps: f64,
     pub(crate) output_kbps: f64,
     pub(crate) replication_input_kbps: f64,
@@ -247,6 +250,7 @@ impl Telemetry {
         samples.push(Sample {
             milliseconds,
             commands: sums.commands,
+            lookups: sums.keyspace_hits + sums.keyspace_misses,
             net_input: sums.net_input,
             net_output: sums.net_output,
             cycles: sums.cycles,
@@ -267,6 +271,7 @@ impl Telemetry {
         let cycles = last.cycles - first.cycles;
         Rates {
             ops_per_sec: (last.commands - first.commands) * 1000 / elapsed,
+            has_lookups: last.lookups != first.lookups,
             cycles_per_sec: cycles * 1000 / elapsed,
             cycle: (last.busy - first.busy) / cycles.max(1),
             input_kbps: kilobytes(last.net_input - first.net_input),

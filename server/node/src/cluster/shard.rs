@@ -122,6 +122,9 @@ pub(crate) struct Report {
     pub(crate) replicas: Vec<ReplicaReport>,
 }
 
+/// For how long after its last read a replica has its records sent in small batches.
+const READER_TIMEOUT_MS: u64 = 60_000;
+
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Replication {
@@ -147,6 +150,8 @@ pub(crate) struct Replication {
     pub(super) agreed: watch::Sender<LogIndex>,
     /// Clients have sent commands a moment ago.
     serves_clients: AtomicBool,
+    /// Until when this node counts as read from, by the lease clock.
+    has_readers_until: AtomicU64,
     /// The most milliseconds that one of their threads was late, since that was last asked, if any has looked.
     pub(super) latency: Mutex<Option<u64>>,
     /// What commands have cost in each slot since it came to the shard.
@@ -171,6 +176,7 @@ impl Replication {
             report,
             agreed,
             serves_clients,
+            has_readers_until: AtomicU64::new(0),
             latency,
             usage,
             alignment,
@@ -257,6 +263,19 @@ impl Replication {
     /// Whether this node has clients that would notice if it did much else.
     pub(crate) fn serves_clients(&self) -> bool {
         self.serves_clients.load(Ordering::Relaxed)
+    }
+
+    /// Whether a client has lately depended on the age of this node's data.
+    pub(crate) fn has_readers(&self) -> bool {
+        clock::lease() < self.has_readers_until.load(Ordering::Relaxed)
+    }
+
+    /// Writes the shared value at most once a second, because commands call it.
+    pub(crate) fn note_reader(&self) {
+        let until = clock::lease() + READER_TIMEOUT_MS;
+        if until >= self.has_readers_until.load(Ordering::Relaxed) + 1_000 {
+            self.has_readers_until.store(until, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn set_serves_clients(&self, serves: bool) {

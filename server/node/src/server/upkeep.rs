@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use nuthatch_cluster::internal::TopologyChange;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::sleep_until;
 
-use crate::clients::pubsub::Pubsub;
+use crate::clients::pubsub::{Kind, Pubsub};
 use crate::clients::users::Users;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
@@ -20,7 +20,7 @@ use crate::sys::{clock, memory, timer};
 use crate::telemetry::totals::Total;
 
 /// How often the momentary rates are sampled.
-const SAMPLE_EVERY: Duration = Duration::from_millis(100);
+const SAMPLE_EVERY: Duration = timer::GRID.saturating_mul(2);
 
 /// Who has fewer commands to run in a second serves nobody to speak of.
 const FEW_PER_SECOND: u64 = 100;
@@ -37,19 +37,23 @@ fn is_loading(node: &Node) -> bool {
         || node.engine.is_frozen()
 }
 
+/// Whether clients are told of changes to the data without asking.
+fn is_observed(node: &Node) -> bool {
+    let has_subscribers = || node.pubsub.count(Kind::Channel) + node.pubsub.count(Kind::Pattern) > 0;
+    node.effects.tracking.is_on() || (!node.pubsub.classes().is_empty() && has_subscribers())
+}
+
 /// Samples the counters; ends idle clients and those that do not take what they are sent. Runs on the main thread.
 pub(crate) async fn watch(node: &Arc<Node>) {
-    let mut ticks = interval(SAMPLE_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut checked, mut seen) = (clock::now(), 0);
     // A node of a cluster begins as one that does not serve.
     let (mut served, mut clocks) = (false, Watcher::default());
     loop {
         if node.activity.is_idle() {
             node.activity.sleep().await;
-            ticks.reset();
         } else {
-            ticks.tick().await;
+            node.freeing.control.note_activity();
+            sleep_until(timer::next(SAMPLE_EVERY)).await;
         }
         node.activity.age();
         // Replicas and migration targets change without requests.
@@ -74,7 +78,11 @@ pub(crate) async fn watch(node: &Arc<Node>) {
         node.effects.feed.resize_backlog(node.config.settings().replication.backlog);
         node.effects.feed.note_memory();
         if let Some(cluster) = &node.cluster {
-            cluster.replication().set_serves_clients(node.telemetry.rates().ops_per_sec >= FEW_PER_SECOND);
+            let rates = node.telemetry.rates();
+            cluster.replication().set_serves_clients(rates.ops_per_sec >= FEW_PER_SECOND);
+            if rates.has_lookups || is_observed(node) {
+                cluster.replication().note_reader();
+            }
             node.freeing.note_moves(cluster.topology().migrations().iter().any(|one| !one.has_ended()));
             served = tell_cluster_state(cluster, served);
         }
@@ -123,6 +131,6 @@ pub(crate) async fn pin_users(users: &Users, cluster: &MetadataHandle) {
             // The next round retries after a conflict or an election.
             let _ = cluster.commit(vec![TopologyChange::SetUsers { updates }]).await;
         }
-        tokio::time::sleep_until(timer::next_second()).await;
+        sleep_until(timer::next_second()).await;
     }
 }

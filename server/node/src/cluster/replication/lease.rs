@@ -14,7 +14,7 @@ use crate::cluster::metadata::shared::{Shared, View};
 /// A frame whose promise covers a lease of that length.
 pub(super) fn leased_frame(frame: Frame, lease_ms: u64) -> ReplicaFrame {
     let other_lease_ms = (lease_ms != Timings::default().lease_ms).then_some(lease_ms);
-    ReplicaFrame { frame: Some(frame), other_lease_ms }
+    ReplicaFrame { frame: Some(frame), other_lease_ms, ..Default::default() }
 }
 
 /// How long a lease the promise in this frame covers.

@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nuthatch_cluster::replication::Input;
 use nuthatch_cluster::replication::message::{Ack, Append, Hello, Message, Session, SyncKind};
-use nuthatch_cluster::topology::Grant;
+use nuthatch_cluster::topology::{ClusterVersion, Grant};
 use nuthatch_engine::internal::apply_record;
 use nuthatch_engine::internal::record::{Group, Record};
 use nuthatch_engine::{BadPiece, Context, Engine, NoEffects, Rng, SlotCopy, Stats, TimeShift, Unapplied};
@@ -348,7 +348,7 @@ fn take_append(core: &Shares, append: ReplicationAppend) -> Result<(), Ended> {
         if let Some(link) = &mut core.link {
             link.whole |= whole;
         }
-        core.ticks.is_resting
+        core.ticks.is_resting()
     };
     // The next tick is too far away to say that reads are still good.
     if is_resting {
@@ -361,13 +361,15 @@ impl Core {
     /// Sends an acknowledgement, if there is room: the next one says as much.
     pub(super) fn acknowledge(&mut self, ack: &Ack) {
         let lease_ms = self.timings().lease_ms;
+        let has_no_readers = !self.shared.replication.has_readers()
+            && self.shared.view().topology.version() >= ClusterVersion::V6;
         if let Some(Link { out: Some(out), .. }) =
             self.link.as_mut().filter(|link| link.session == ack.session)
         {
             let held = self.applier.held();
             let offset = ack.offset.map(|offset| held.map_or(offset, |held| held.min(offset)));
             let ack = wire::ack_out(&Ack { offset, ..*ack });
-            out.say(leased_frame(Said::Ack(ack), lease_ms));
+            out.say(ReplicaFrame { has_no_readers, ..leased_frame(Said::Ack(ack), lease_ms) });
         }
     }
 

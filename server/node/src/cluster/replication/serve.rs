@@ -86,6 +86,8 @@ pub(super) struct Conversation {
     acked: ReplicationOffset,
     pub(super) synced: Option<ReplicationOffset>,
     heard: u64,
+    /// As the replica's last acknowledgement said.
+    has_readers: bool,
     task: Option<AbortHandle>,
 }
 
@@ -169,6 +171,11 @@ impl Conversation {
     pub(super) fn is_at_rest(&self, within_ms: u64) -> bool {
         let is_heard = clock::lease().saturating_sub(self.heard) < within_ms;
         matches!(self.stage, Stage::Streaming) && self.on_the_way() == 0 && is_heard
+    }
+
+    /// Whether the replica is streaming, and no client would see that its records come later.
+    pub(super) fn takes_large_batches(&self) -> bool {
+        matches!(self.stage, Stage::Streaming) && !self.has_readers
     }
 
     /// Whether the replica is to acknowledge something before it is sent more of a log that ends there.
@@ -287,7 +294,7 @@ fn hear(core: &Shares, to: Grant, session: Session, said: ReplicaFrame, more: &m
                 if (ack.member, ack.session) != (to, session) {
                     return Err(io::Error::other("the message names a different replica"));
                 }
-                core.borrow_mut().note_ack(&ack);
+                core.borrow_mut().note_ack(&ack, !said.has_no_readers);
                 drive(core, |member, out| member.step_ack(now(), ack, lease_ms, out));
             }
             Some(Said::Slots(request)) => {
@@ -343,6 +350,7 @@ impl Core {
             acked: ReplicationOffset(0),
             synced: None,
             heard: clock::lease(),
+            has_readers: true,
             task: None,
         };
         self.conversations.insert(with, conversation);
@@ -385,11 +393,12 @@ impl Core {
         }
     }
 
-    fn note_ack(&mut self, ack: &Ack) {
+    fn note_ack(&mut self, ack: &Ack, has_readers: bool) {
         let conversation = self.conversations.get_mut(&ack.member);
         if let Some(conversation) = conversation.filter(|known| known.session == ack.session) {
             conversation.follow_up(ack.member, &self.effects);
             conversation.heard = clock::lease();
+            conversation.has_readers = has_readers;
             conversation.synced = ack.offset.and(ack.synced.offset());
             conversation.acked = conversation.acked.max(ack.offset.unwrap_or_default());
             self.stirred.send_replace(());

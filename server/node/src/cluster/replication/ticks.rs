@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::driver::{Core, now};
 use super::link::Link;
+use super::serve::Conversation;
 use crate::sys::timer::{self, GRID};
 
 pub(super) const TICK: Duration = Duration::from_millis(10);
@@ -20,6 +21,11 @@ pub(super) const TICK: Duration = Duration::from_millis(10);
 /// How long changes gather on their way to replicas while nobody waits for them: few large messages cost less than many
 /// small ones. The first change after a pause goes at once.
 const GATHER: Duration = Duration::from_millis(8);
+
+/// While no replica has readers, changes gather until there are about [`BATCH_BYTES`], for at most this long. Each batch
+/// costs three wakeups, which is more than its records cost at a few thousand writes per second.
+const GATHER_MAX: Duration = Duration::from_millis(24);
+const BATCH_BYTES: u64 = 128 * 1024;
 
 /// The tick at rest of a node that sends no pings.
 const SLOW_TICK: Duration = GRID.saturating_mul(4);
@@ -30,21 +36,51 @@ const REST_AFTER_MS: u64 = 2_500;
 /// How long a replica suspects nobody after a stall of its own. It takes two pings to learn that the primary hears it again.
 const GRACE_MS: u64 = 200;
 
+/// What the thread's timer waits for.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    /// The next [`TICK`].
+    #[default]
+    Tick,
+    /// A tick after this long, which sends what is written meanwhile.
+    Batch(Duration),
+    /// A slow tick or a ping.
+    Rest,
+}
+
 /// What decides about the next tick.
 #[derive(Debug, Default)]
 pub(super) struct Ticks {
     active: Time,
-    /// The thread sleeps until a slow tick.
-    pub(super) is_resting: bool,
+    wait: Wait,
     pub(super) pinged: Option<Instant>,
     /// Where the log ended at the last tick.
     log_end: ReplicationOffset,
-    /// The next tick sends what is written meanwhile.
-    is_gathering: bool,
     grace_until: Time,
 }
 
 impl Ticks {
+    pub(super) fn is_resting(&self) -> bool {
+        self.wait == Wait::Rest
+    }
+
+    /// Shortens a wait of more than a [`TICK`]. Returns whether there was one.
+    fn shorten_wait(&mut self) -> bool {
+        self.wait = match self.wait {
+            Wait::Rest => Wait::Tick,
+            Wait::Batch(length) if length > TICK => Wait::Batch(TICK),
+            Wait::Batch(_) | Wait::Tick => return false,
+        };
+        true
+    }
+
+    /// How long to gather a large batch, if the last wait has brought so many bytes.
+    fn large_batch(&self, bytes: u64) -> Duration {
+        let last = if let Wait::Batch(length) = self.wait { length } else { GATHER };
+        let micros = last.as_micros() as u64 * BATCH_BYTES / bytes.max(1);
+        Duration::from_micros(micros).clamp(GATHER, GATHER_MAX)
+    }
+
     /// The thread has not run for a while. Repeated stalls must not prevent a failover, so they do not extend the grace.
     pub(super) fn note_stall(&mut self, now: Time) {
         if now.since(self.grace_until) >= GRACE_MS {
@@ -72,14 +108,14 @@ impl Core {
     }
 
     fn end_rest(&mut self) {
-        if std::mem::take(&mut self.ticks.is_resting) {
+        if self.ticks.shorten_wait() {
             self.woken.notify_one();
         }
     }
 
     /// Ends the rest if a routine event has left work for a tick.
     pub(super) fn check_rest(&mut self) {
-        if self.ticks.is_resting && self.has_work() {
+        if self.ticks.wait != Wait::Tick && self.has_work() {
             self.end_rest();
         }
     }
@@ -96,7 +132,7 @@ impl Core {
 
     /// Whether a write is to cause a tick at once.
     pub(super) fn awaits_writes(&self) -> bool {
-        !self.ticks.is_gathering
+        !matches!(self.ticks.wait, Wait::Batch(_))
             && self.member.as_ref().is_some_and(|(_, member)| member.role() == Role::Primary)
     }
 
@@ -104,18 +140,32 @@ impl Core {
     pub(super) fn next_tick(&mut self) -> Instant {
         let (instant, now, timings) = (Instant::now(), now(), Timings::default());
         let member = self.member.as_ref().map(|(_, member)| member);
-        let written = member.filter(|member| member.role() == Role::Primary).map(|member| member.log().end());
-        self.ticks.is_gathering =
-            written.is_some_and(|end| std::mem::replace(&mut self.ticks.log_end, end) != end);
-        let silence_ms = member.and_then(|member| member.silence_ms(now)).unwrap_or(0);
-        self.ticks.is_resting = !self.ticks.is_gathering
-            && now.since(self.ticks.active) >= REST_AFTER_MS
-            && silence_ms < timings.suspect_ms / 2
-            && !self.has_work()
-            && self.conversations.values().all(|conversation| conversation.is_at_rest(timings.shrink_ms / 2));
-        if !self.ticks.is_resting {
-            return instant + if self.ticks.is_gathering { GATHER } else { TICK };
+        let mut written = 0;
+        if let Some(primary) = member.filter(|member| member.role() == Role::Primary) {
+            let end = primary.log().end();
+            written = end.0.abs_diff(self.ticks.log_end.0);
+            self.ticks.log_end = end;
         }
+        let silence_ms = member.and_then(|member| member.silence_ms(now)).unwrap_or(0);
+        let is_healthy = now.since(self.ticks.active) >= REST_AFTER_MS
+            && silence_ms < timings.suspect_ms / 2
+            && !self.has_work();
+        if written > 0 {
+            // A standby cluster is sent only what the replicas have acknowledged.
+            let may_be_large = is_healthy
+                && !self.effects.is_paired()
+                && self.conversations.values().all(Conversation::takes_large_batches);
+            let length = if may_be_large { self.ticks.large_batch(written) } else { GATHER };
+            self.ticks.wait = Wait::Batch(length);
+            return instant + length;
+        }
+        if !is_healthy
+            || !self.conversations.values().all(|conversation| conversation.is_at_rest(timings.shrink_ms / 2))
+        {
+            self.ticks.wait = Wait::Tick;
+            return instant + TICK;
+        }
+        self.ticks.wait = Wait::Rest;
         if self.conversations.is_empty() {
             return timer::next(SLOW_TICK)
                 .min(instant + Duration::from_millis(timings.suspect_ms - silence_ms));
@@ -142,6 +192,32 @@ mod tests {
             ticks.grace_until.0
         });
         assert_eq!(ends, [1_200, 1_200, 1_200, 1_600]);
+    }
+
+    #[test]
+    fn a_large_batch_gathers_for_less_time_the_more_is_written() {
+        let settled_ms = |bytes_per_ms: u64| {
+            let (mut ticks, mut length) = (Ticks::default(), GATHER);
+            for _ in 0..3 {
+                length = ticks.large_batch(bytes_per_ms * length.as_millis() as u64);
+                ticks.wait = Wait::Batch(length);
+            }
+            length.as_millis()
+        };
+        assert_eq!([1, 4 << 10, 8 << 10, 16 << 10, 1 << 30].map(settled_ms), [24, 24, 16, 8, 8]);
+    }
+
+    #[test]
+    fn an_event_shortens_a_long_wait_once() {
+        for (wait, is_long) in [
+            (Wait::Rest, true),
+            (Wait::Batch(GATHER_MAX), true),
+            (Wait::Batch(GATHER), false),
+            (Wait::Tick, false),
+        ] {
+            let mut ticks = Ticks { wait, ..Ticks::default() };
+            assert_eq!([ticks.shorten_wait(), ticks.shorten_wait()], [is_long, false], "{wait:?}");
+        }
     }
 
     #[test]

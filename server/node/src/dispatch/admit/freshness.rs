@@ -76,6 +76,8 @@ pub(super) fn check(
             Err(_) => refuse_here(env, session, command, Redirect::TryAgain.into()),
         };
     }
+    // A read that is redirected looks up no key, and must still make the primary send sooner.
+    view.replication.note_reader();
     let is_within =
         |bound| view.replication.freshness.age(view.topology.applied()).is_some_and(|age| age <= bound);
     if reads.staleness.is_some_and(|bound| !is_within(bound.into())) && !mutation::skips(NodeRule::Staleness)
