@@ -9,7 +9,7 @@ use std::time::Duration;
 use nuthatch_cluster::metadata::pacing::leader_probes;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Node, NodeState, Role};
-use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::ids::{NodeId, ReplicationOffset};
 use nuthatch_proto::splitmix::mix;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
@@ -53,6 +53,7 @@ impl Schedule {
 /// The probing task's own state.
 pub(super) struct Turns {
     views: watch::Receiver<Arc<View>>,
+    offset: ReplicationOffset,
     /// How many more turns are short.
     fast: usize,
 }
@@ -64,7 +65,7 @@ pub(super) fn is_sparse(view: &View) -> bool {
 
 impl Turns {
     pub(super) fn new(shared: &Shared) -> Self {
-        Self { views: shared.subscribe(), fast: TURNS_PER_ROUND }
+        Self { views: shared.subscribe(), offset: ReplicationOffset(0), fast: TURNS_PER_ROUND }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -98,6 +99,7 @@ impl Turns {
         let is_sparse = is_sparse(&view);
         let is_alone = view.is_alone() && view.topology.proxy_nodes().len() == 0;
         let is_lost = shared.contact(&view) == MetadataContact::Lost;
+        let has_writes = std::mem::replace(&mut self.offset, shared.replication.offset()) != self.offset;
         let has_failed = || view.topology.nodes().any(|node| node.state == NodeState::Failed);
         let is_active = match is_sparse {
             true => view
@@ -112,6 +114,8 @@ impl Turns {
             () if is_active || (self.fast > 0 && !is_sparse) => INTERVAL,
             () if view.leads => round / others.div_ceil(leader_probes(others)) as u32,
             () if is_lost => round,
+            // Writes outdate the offsets that CLUSTER SHARDS shows.
+            () if has_writes && !is_sparse => round / 2,
             () => 2 * round,
         };
         drop(view);
