@@ -69,7 +69,9 @@ impl FullMemory {
     /// Goes on where it stopped, for as long as it may work at a time.
     pub(super) fn work(&mut self) {
         let began = clock::monotonic();
-        if self.pages.is_none() {
+        // The backlog is read in order, so it gains nothing from huge pages, and each costs milliseconds.
+        let is_mostly_backlog = memory::backlog() > memory::counted();
+        if self.pages.is_none() || (is_mostly_backlog && self.seen.is_empty()) {
             return;
         }
         if began.duration_since(self.since) > ANEW {
@@ -98,7 +100,11 @@ impl FullMemory {
                     self.next = at;
                     return;
                 }
-                at = self.copy_from(at, end);
+                at = if is_mostly_backlog && !self.seen.contains(&at) {
+                    at + HUGE
+                } else {
+                    self.copy_from(at, end)
+                };
             }
         }
         self.next = 0;
