@@ -274,6 +274,9 @@ pub(super) async fn wait_aof(
             if replicas > 0 && node.effects.feed.is_on() {
                 node.effects.feed.say(0, &[b"REPLCONF", b"GETACK", b"*"]);
             }
+            if let Some(cluster) = node.cluster.as_ref().filter(|_| replicas > 0) {
+                cluster.replication().reign.hurry();
+            }
             let is_off = || local && !disk.is_append_only();
             let is_so = || {
                 let (here, there) = point.synced(node);

@@ -173,6 +173,7 @@ async fn is_everywhere(log: &EffectLog, cluster: &MetadataHandle) -> bool {
     let reign = &cluster.replication().reign;
     let Some(stake) = reign.stake(true) else { return true };
     let end = log.end();
+    reign.hurry();
     loop {
         match reign.commit(stake.reign) {
             None => return false,
