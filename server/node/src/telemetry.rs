@@ -63,7 +63,7 @@ struct Sample {
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
 pub(crate) struct Rates {
     pub(crate) ops_per_sec: u64,
-    /// Whether any key was read.
+    /// Whether any key was looked up in that time.
     pub(crate) has_lookups: bool,
     pub(crate) input_kbps: f64,
     pub(crate) output_kbps: f64,

@@ -26,6 +26,22 @@ use crate::sys::headroom;
 
 const NO_MEMORY: &str = "OOM the script or transaction has used up the memory available to the server";
 
+/// The commands after which a client depends on the age of a replica's data.
+const BEFORE_READS: [NodeCommand; 5] = [
+    NodeCommand::ReadOnly,
+    NodeCommand::ClientStaleness,
+    NodeCommand::ClientTracking,
+    NodeCommand::Subscribe,
+    NodeCommand::PSubscribe,
+];
+
+/// Has a replica ask for small batches. Commands on keys need not call it: `server/upkeep` sees their lookups.
+fn note_replica_reader(env: &Env<'_>) {
+    if let Some(view) = env.view.as_ref().filter(|_| env.is_replica) {
+        view.replication.note_reader();
+    }
+}
+
 /// Repeats an attempt to route and run a command until it runs, waits or is redirected.
 #[inline]
 pub(super) fn serve<'a>(
@@ -88,6 +104,7 @@ pub(super) fn keyspace(
 ) -> Flow {
     let Command { spec, args, .. } = command;
     batch.debug_assert_admitted(spec);
+    note_replica_reader(&batch.env);
     let begin = reply.mark();
     serve(batch, reply, |batch, reply| {
         if which == KeyspaceCommand::ClusterScan {
@@ -121,6 +138,9 @@ pub(super) fn node(
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
     let Command { spec, args, .. } = command;
+    if BEFORE_READS.contains(&which) {
+        note_replica_reader(&batch.env);
+    }
     serve(batch, reply, |batch, reply| {
         if which == NodeCommand::Migrate {
             let first = keys(spec, args).ok().and_then(|mut keys| keys.next());

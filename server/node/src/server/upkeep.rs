@@ -37,10 +37,12 @@ fn is_loading(node: &Node) -> bool {
         || node.engine.is_frozen()
 }
 
-/// Whether clients are told of changes to the data without asking.
-fn is_observed(node: &Node) -> bool {
+/// Whether clients wait to be told of changes to the data.
+fn has_listeners(node: &Node) -> bool {
     let has_subscribers = || node.pubsub.count(Kind::Channel) + node.pubsub.count(Kind::Pattern) > 0;
-    node.effects.tracking.is_on() || (!node.pubsub.classes().is_empty() && has_subscribers())
+    node.effects.tracking.is_on()
+        || (!node.pubsub.classes().is_empty() && has_subscribers())
+        || node.clients.blocked() > 0
 }
 
 /// Samples the counters; ends idle clients and those that do not take what they are sent. Runs on the main thread.
@@ -80,7 +82,7 @@ pub(crate) async fn watch(node: &Arc<Node>) {
         if let Some(cluster) = &node.cluster {
             let rates = node.telemetry.rates();
             cluster.replication().set_serves_clients(rates.ops_per_sec >= FEW_PER_SECOND);
-            if rates.has_lookups || is_observed(node) {
+            if rates.has_lookups {
                 cluster.replication().note_reader();
             }
             node.freeing.note_moves(cluster.topology().migrations().iter().any(|one| !one.has_ended()));
@@ -93,6 +95,12 @@ pub(crate) async fn watch(node: &Arc<Node>) {
                 node.clients.kill_idle(now, timeout);
             }
             node.clients.kill_over_limit();
+            if let Some(cluster) = &node.cluster
+                && node.engine.is_passive()
+                && has_listeners(node)
+            {
+                cluster.replication().note_reader();
+            }
             let is_ending = node.ending.last().stage == Stage::Final;
             node.effects.feed.keep_alive(&node.config.settings().replication, now, is_ending);
             node.effects

@@ -21,9 +21,10 @@ use super::{allocator, clock, compression, headroom, memory};
 /// How often free pages return to the system, and the cgroup's limit is read.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
 
-/// An idle node does a period's work for so many periods, until the other threads have handed in their pages, and then only
-/// in every eighth.
+/// The periods whose work a node still does after it has become idle, while the other threads hand in their pages.
 const SETTLING_PERIODS: u64 = 3;
+
+/// After those, it does the work once in this number of periods.
 const IDLE_PERIODS: u64 = 8;
 
 /// How often a node that is changing its data looks at its holes.

@@ -37,7 +37,7 @@ impl SlotUsage {
         self.0[cost as usize].get().map_or(0, |slots| slots[slot.index()].load(Relaxed))
     }
 
-    /// The sum of each run of so many slots; none before anything is counted.
+    /// The sum of each `run` consecutive slots; none before anything is counted.
     pub(crate) fn sums(&self, cost: Cost, run: usize) -> impl Iterator<Item = u64> {
         let slots = self.0[cost as usize].get().map_or(&[][..], |slots| slots);
         slots.chunks(run).map(|run| run.iter().map(|slot| slot.load(Relaxed)).sum())

@@ -50,6 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_replica_has_readers_unless_its_frame_says_otherwise() {
+        let has_no_readers = |bytes: &[u8]| ReplicaFrame::decode(bytes).unwrap().has_no_readers;
+        assert!(has_no_readers(b"\x12\x00\x70\x01"), "the encoding of version 6");
+        assert!(!has_no_readers(b"\x12\x00"));
+    }
+
+    #[test]
     fn only_a_changed_lease_adds_to_the_released_frame() {
         let ack = || Frame::Ack(ReplicationAck::default());
         let frame = Some(rpc::replica_frame::Frame::Ack(rpc::ReplicationAck::default()));

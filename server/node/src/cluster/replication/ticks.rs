@@ -74,7 +74,7 @@ impl Ticks {
         true
     }
 
-    /// How long to gather a large batch, if the last wait has brought so many bytes.
+    /// How long to gather a large batch, given the `bytes` that were written during the last wait.
     fn large_batch(&self, bytes: u64) -> Duration {
         let last = if let Wait::Batch(length) = self.wait { length } else { GATHER };
         let micros = last.as_micros() as u64 * BATCH_BYTES / bytes.max(1);
