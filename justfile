@@ -34,6 +34,11 @@ compare *arguments:
     cargo build --release --workspace
     .ci/peers target/release/compare {{arguments}}
 
+# CI's check of instruction counts. --update writes a new baseline.
+instructions *arguments:
+    CARGO_INCREMENTAL=0 cargo build --workspace --profile test --examples --bins
+    target/debug/compare instructions target/debug/nuthatch {{arguments}}
+
 # The rules of the house alone.
 tidy:
     cargo test -p nuthatch-cluster-tests --test tidy

@@ -9,19 +9,14 @@ use crate::server::{Server, ServerSpec};
 
 /// Starts the nodes, primaries first, and waits until every replica is in sync. The slots are split evenly, in order.
 pub fn start(spec: &ServerSpec, cpus: &str, shards: usize, replicas_each: usize) -> io::Result<Vec<Server>> {
-    start_each(&vec![spec; shards * (1 + replicas_each)], cpus, shards)
-}
-
-/// The same with a command line for each node.
-pub(crate) fn start_each(specs: &[&ServerSpec], cpus: &str, shards: usize) -> io::Result<Vec<Server>> {
-    let mut nodes = Vec::new();
-    for spec in specs {
-        nodes.push(Server::spawn(&spec.with("--cluster-enabled yes --repl-diskless-sync-delay 0"), cpus)?);
-    }
+    let spec = spec.with("--cluster-enabled yes --repl-diskless-sync-delay 0");
+    let mut nodes = (0..shards * (1 + replicas_each))
+        .map(|_| Server::spawn(&spec, cpus))
+        .collect::<io::Result<Vec<_>>>()?;
     for node in &mut nodes {
         node.wait_until_ready()?;
     }
-    form(&nodes, Shape::Sharded { shards, replicas: specs.len() - shards })?;
+    form(&nodes, Shape::Sharded { shards, replicas: shards * replicas_each })?;
     Ok(nodes)
 }
 

@@ -2,34 +2,50 @@
 //!
 //! Instructions come from Valgrind's callgrind, and are those of user space. The other counts come from the kernel.
 
-use std::fs;
 use std::io::{self, Read, Write};
+use std::panic::resume_unwind;
 use std::process::{Command, Stdio};
+use std::{fs, thread};
 
 use crate::server::{Server, ServerSpec, output};
 
-const CALLGRIND: &str = "--tool=callgrind --instr-atstart=no --fair-sched=yes --separate-threads=yes \
+const CALLGRIND: &str = "--tool=callgrind --instr-atstart=no --fair-sched=yes \
                          --callgrind-out-file={dir}/callgrind.%p --vgdb-prefix={dir}/vgdb";
 
-/// Which threads count; of a peer, all must. Callgrind slows requests about fiftyfold, so timers would weigh as much more.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Threads {
-    All,
-    /// Those that run requests.
-    Io,
-    /// Those that run requests, replicate or migrate.
-    IoAndReplication,
-}
+/// What callgrind has written about some processes.
+pub(crate) struct Profiles(Vec<String>);
 
-impl Threads {
-    /// Whether the thread with this profile counts. A profile names the functions that ran, but not the thread.
-    fn include(self, profile: &str) -> bool {
-        let is_io = profile.contains("nuthatch_node::dispatch::");
-        match self {
-            Self::All => true,
-            Self::Io => is_io,
-            Self::IoAndReplication => is_io || profile.contains("nuthatch_node::cluster::replication::"),
+impl Profiles {
+    /// The instructions of all threads.
+    pub(crate) fn total(&self) -> u64 {
+        let lines = self.0.iter().flat_map(|profile| profile.lines());
+        lines.filter_map(|line| line.strip_prefix("totals: ")?.trim().parse::<u64>().ok()).sum()
+    }
+
+    /// The instructions of a function, with those of the functions that it calls.
+    pub(crate) fn inclusive(&self, function: &str) -> u64 {
+        let mut sum = 0;
+        for profile in &self.0 {
+            // A name appears once, behind the number by which later lines refer to it.
+            let mut numbers = Vec::new();
+            let mut is_inside = false;
+            for line in profile.lines() {
+                if let Some((key @ ("fn" | "cfn"), value)) = line.split_once('=') {
+                    let (number, name) = value.split_once(' ').unwrap_or((value, ""));
+                    if name == function {
+                        numbers.push(number);
+                    }
+                    if key == "fn" {
+                        is_inside = numbers.contains(&number);
+                    }
+                } else if is_inside
+                    && line.starts_with(|first: char| first.is_ascii_digit() || "+-*".contains(first))
+                {
+                    sum += line.split(' ').nth(1).and_then(|cost| cost.parse().ok()).unwrap_or(0);
+                }
+            }
         }
+        sum
     }
 }
 
@@ -40,41 +56,44 @@ pub(crate) fn under_callgrind(spec: &ServerSpec) -> ServerSpec {
     if spec.is_nuthatch() { wrapped.with("--cluster-failover-timeout 30000") } else { wrapped }
 }
 
-fn tell_callgrind(nodes: &[&Server], command: &str) -> io::Result<()> {
-    for node in nodes {
-        let prefix = format!("--vgdb-prefix={}/vgdb", node.dir().display());
-        output(Command::new("vgdb").args([prefix, format!("--pid={}", node.id())]).args(command.split(' ')))?;
-    }
-    Ok(())
+/// Sends monitor commands to all nodes at once.
+fn tell_callgrind(nodes: &[&Server], commands: &[&str]) -> io::Result<()> {
+    let tell = |node: &&Server| {
+        let mut vgdb = Command::new("vgdb");
+        vgdb.args([format!("--vgdb-prefix={}/vgdb", node.dir().display()), format!("--pid={}", node.id())]);
+        for command in commands {
+            vgdb.arg("-c").args(command.split(' '));
+        }
+        output(&mut vgdb)
+    };
+    in_parallel(nodes, tell).map(drop)
 }
 
-/// The instructions that nodes under callgrind run during `work`, with its result.
-pub(crate) fn instructions<T>(
+/// Runs `work` on each item in a thread of its own. Returns the results in their order, or the first error.
+pub(crate) fn in_parallel<T: Sync, R: Send>(
+    items: &[T],
+    work: impl Fn(&T) -> io::Result<R> + Sync,
+) -> io::Result<Vec<R>> {
+    thread::scope(|scope| {
+        let threads = Vec::from_iter(items.iter().map(|item| scope.spawn(|| work(item))));
+        threads.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
+    })
+}
+
+/// What nodes under callgrind run during `work`, with its result.
+pub(crate) fn profile<T>(
     nodes: &[&Server],
-    threads: Threads,
     work: impl FnOnce() -> io::Result<T>,
-) -> io::Result<(f64, T)> {
-    tell_callgrind(nodes, "instrumentation on")?;
-    tell_callgrind(nodes, "zero")?;
+) -> io::Result<(Profiles, T)> {
+    tell_callgrind(nodes, &["instrumentation on", "zero"])?;
     // Forked children write their profiles when they exit.
     take_profiles(nodes)?;
     let result = work()?;
-    tell_callgrind(nodes, "dump")?;
-    let mut sum = 0;
-    for profile in take_profiles(nodes)? {
-        if threads.include(&profile) {
-            sum += total(&profile);
-        }
-    }
-    if sum == 0 {
-        return Err(
-            nodes[0].error("callgrind counted nothing. A stripped binary lacks the names of its functions")
-        );
-    }
-    Ok((sum as f64, result))
+    tell_callgrind(nodes, &["dump"])?;
+    Ok((Profiles(take_profiles(nodes)?), result))
 }
 
-/// Reads and removes the profiles that callgrind has written, one for each thread.
+/// Reads and removes the profiles that callgrind has written.
 fn take_profiles(nodes: &[&Server]) -> io::Result<Vec<String>> {
     let mut profiles = Vec::new();
     for node in nodes {
@@ -87,10 +106,6 @@ fn take_profiles(nodes: &[&Server]) -> io::Result<Vec<String>> {
         }
     }
     Ok(profiles)
-}
-
-fn total(profile: &str) -> u64 {
-    profile.lines().rev().find_map(|line| line.strip_prefix("totals: ")?.trim().parse().ok()).unwrap_or(0)
 }
 
 /// The system calls, wakeups and page faults of the nodes during `work`, with its result.
@@ -128,14 +143,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_is_known_by_its_functions() {
-        let counted = |function: &str| {
-            let profile = format!("summary: 7\nfn=(1) {function}\n0 42\n\ntotals: 42\n");
-            assert_eq!(total(&profile), 42);
-            [Threads::All, Threads::IoAndReplication, Threads::Io].map(|threads| threads.include(&profile))
-        };
-        assert_eq!(counted("nuthatch_node::dispatch::execute::data"), [true, true, true]);
-        assert_eq!(counted("nuthatch_node::cluster::replication::driver::tick"), [true, true, false]);
-        assert_eq!(counted("nuthatch_node::sys::reclaim::Reclaimer::step"), [true, false, false]);
+    fn a_function_counts_with_its_calls_and_without_its_callers() {
+        let profile = "summary: 62\nfn=(1) main\n0 5\ncfn=(2) serve\ncalls=3 0\n* 50\n\n\
+                       fn=(2)\n0 20\ncfn=(3) serve_one\ncalls=1 0\n+1 30\n\nfn=(3)\n0 30\n\ntotals: 55\n";
+        let profiles = Profiles(vec![profile.to_owned(); 2]);
+        assert_eq!(profiles.total(), 110);
+        assert_eq!(
+            ["main", "serve", "serve_one", "other"].map(|name| profiles.inclusive(name)),
+            [110, 100, 60, 0]
+        );
     }
 }

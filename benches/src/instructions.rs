@@ -7,7 +7,7 @@ use std::{env, fs, io};
 
 use nuthatch_harness::Connection;
 
-use crate::counters::{self, Threads};
+use crate::counters::{self, Profiles};
 use crate::server::{Server, ServerSpec, connect, output};
 use crate::{cluster, suites};
 
@@ -16,7 +16,14 @@ const RISE_MAX: f64 = 3.0;
 
 const KEYS: usize = 4096;
 const DEPTH: usize = 16;
-const ROUNDS: usize = 3;
+
+/// The functions that count. Timers call none of them, so their instructions do not depend on the machine's speed.
+const CONNECTION: &str = "nuthatch_node::net::connection::Connection::serve::{{closure}}";
+const REPLICA: &str = "nuthatch_node::cluster::replication::applier::Applier::apply";
+const LINK: &str = "nuthatch_node::net::proxy::links::Links::run_outbound::{{closure}}";
+
+/// Left out, because it runs once per millisecond.
+const SAMPLING: &str = "nuthatch_node::dispatch::account::sampling::sample_request";
 
 /// Compares the instructions of four requests with benches/instructions.txt
 #[derive(Debug, clap::Args)]
@@ -51,7 +58,8 @@ pub fn run(options: &Options) -> io::Result<Outcome> {
         fs::write(path, text)?;
         return Ok(Outcome::Checked);
     }
-    let baseline = fs::read_to_string(path)?;
+    let baseline = fs::read_to_string(&path)
+        .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
     if baseline.lines().next() != Some(&build) {
         println!("benches/instructions.txt is not for {build}");
         return Ok(Outcome::NotComparable);
@@ -83,8 +91,7 @@ fn compare<'a>(baseline: &str, counts: &[(&'a str, f64)]) -> io::Result<Vec<&'a 
     Ok(risen)
 }
 
-/// One client waits for each pipeline's replies, and `insync` makes each pipeline one message to the replica. So the work
-/// does not depend on timing, except for timers, which the lowest of several rounds has least of.
+/// One client waits for the replies to each pipeline, and `insync` makes each pipeline one message to the replica.
 fn measure(binary: &str) -> io::Result<Vec<(&'static str, f64)>> {
     let spec =
         ServerSpec::new("Nuthatch", binary).with("server --proxy-port {port1}").with(suites::SERVER_OPTIONS);
@@ -92,32 +99,37 @@ fn measure(binary: &str) -> io::Result<Vec<(&'static str, f64)>> {
     let (primary, replica) = (&nodes[0], &nodes[1]);
     let value = "v".repeat(64);
     let mut counts = Vec::new();
-    for (name, words, port, counted, threads) in [
-        (
-            "replicated-set",
-            &["SET", &value][..],
-            primary.port,
-            &[primary, replica][..],
-            Threads::IoAndReplication,
-        ),
-        ("set-ttl", &["SET", &value, "EX", "3600"], primary.port, &[primary], Threads::Io),
-        ("get", &["GET"], primary.port, &[primary], Threads::Io),
-        ("forwarded-get", &["GET"], replica.port + 1, &[primary, replica], Threads::Io),
+    for (name, words, port, functions) in [
+        ("replicated-set", &["SET", &value][..], primary.port, &[CONNECTION, REPLICA][..]),
+        ("set-ttl", &["SET", &value, "EX", "3600"], primary.port, &[CONNECTION]),
+        ("get", &["GET"], primary.port, &[CONNECTION]),
+        ("forwarded-get", &["GET"], replica.port + 1, &[CONNECTION, LINK]),
     ] {
         let mut connection = connect(port)?;
         if words[0] == "SET" {
             connection.ask("CLIENT DURABILITY insync")?;
         }
         send(primary, &mut connection, words)?;
-        let mut least = f64::INFINITY;
-        for _ in 0..ROUNDS {
-            let (count, ()) =
-                counters::instructions(counted, threads, || send(primary, &mut connection, words))?;
-            least = least.min(count / KEYS as f64);
-        }
-        counts.push((name, least));
+        let (profiles, ()) =
+            counters::profile(&[primary, replica], || send(primary, &mut connection, words))?;
+        counts.push((name, instructions_in(&profiles, functions)? as f64 / KEYS as f64));
     }
     Ok(counts)
+}
+
+fn instructions_in(profiles: &Profiles, functions: &[&str]) -> io::Result<u64> {
+    let mut sum = 0;
+    for function in functions {
+        match profiles.inclusive(function) {
+            0 => {
+                return Err(io::Error::other(format!(
+                    "{function} did not run. Has it been renamed or inlined?"
+                )));
+            }
+            count => sum += count,
+        }
+    }
+    Ok(sum - profiles.inclusive(SAMPLING))
 }
 
 /// The CPUs that this process may use, as taskset takes them.

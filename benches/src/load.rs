@@ -180,6 +180,7 @@ impl Load {
                 .args(scenario.request),
         )
         .map(drop)
+        .map_err(|error| target.nodes[0].error(&error.to_string()))
     }
 }
 

@@ -1,15 +1,16 @@
 //! Instructions, system calls, wakeups and page faults on the workloads of the other suites.
 //!
-//! Each workload runs twice: at full speed for the kernel's counts, and with less work under callgrind.
+//! Each workload runs twice: at full speed for the kernel's counts, and with less work and fewer nodes under callgrind.
 
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use super::full_cache::{self, Cache};
-use super::requests::{CLUSTER_SCENARIOS, run_jobs};
+use super::requests::{CLUSTER_SCENARIOS, get16, run_jobs};
 use super::{Bench, migration, reshard};
 use crate::cluster;
-use crate::counters::{self, Threads};
+use crate::counters;
 use crate::load::{Load, SET, Scenario, Target, scenario, without_errors};
 use crate::server::{Server, ServerSpec};
 
@@ -40,23 +41,30 @@ enum Meter {
 }
 
 struct Run<'a> {
-    bench: &'a Bench,
     spec: &'a ServerSpec,
     meter: Meter,
+    load: Load,
+    /// The servers' CPUs where the timed suite gives them one. Callgrind gets both, to save time.
+    cpus: &'a str,
+    both_cpus: &'a str,
 }
 
 pub(super) fn run(bench: &Bench) -> io::Result<()> {
+    let (load, both_cpus) = (bench.options.load, &bench.both_cpus);
     for (names, workload) in WORKLOADS {
         if !bench.wants(names) {
             continue;
         }
-        let mut columns = Vec::new();
-        for spec in &bench.specs {
-            let instructions = workload(&Run { bench, spec, meter: Meter::Callgrind })?;
-            let events = workload(&Run { bench, spec, meter: Meter::Kernel })?;
-            columns.push(Vec::from_iter(
-                instructions.into_iter().zip(events).map(|(one, other)| [one, other].concat()),
-            ));
+        // The servers need not take turns for instructions.
+        let mut columns = counters::in_parallel(&bench.specs, |spec| {
+            workload(&Run { spec, meter: Meter::Callgrind, load, cpus: both_cpus, both_cpus })
+        })?;
+        for (spec, column) in bench.specs.iter().zip(&mut columns) {
+            let events =
+                workload(&Run { spec, meter: Meter::Kernel, load, cpus: &bench.one_cpu, both_cpus })?;
+            for (counts, events) in column.iter_mut().zip(events) {
+                counts.extend(events);
+            }
         }
         for (row, name) in names.iter().enumerate() {
             for (index, count) in COUNTS.iter().enumerate() {
@@ -69,89 +77,94 @@ pub(super) fn run(bench: &Bench) -> io::Result<()> {
 }
 
 impl Run<'_> {
-    /// How much to do of work that takes so many units at full speed.
+    /// One of two values, by the meter.
+    fn choose<T>(&self, under_callgrind: T, at_full_speed: T) -> T {
+        if self.meter == Meter::Callgrind { under_callgrind } else { at_full_speed }
+    }
+
+    /// How much to do of work that has `units` at full speed.
     fn scaled(&self, units: usize) -> usize {
-        if self.meter == Meter::Callgrind { units / 8 } else { units }
+        self.choose(units / 8, units)
     }
 
     fn counted_spec(&self, options: &str) -> ServerSpec {
         let spec = self.spec.with(options);
-        if self.meter == Meter::Callgrind { counters::under_callgrind(&spec) } else { spec }
+        self.choose(counters::under_callgrind(&spec), spec)
     }
 
-    /// Callgrind gets both CPUs to save time. The kernel's counts are taken on the CPUs of the timed suites.
-    fn cpus<'c>(&'c self, timed: &'c str) -> &'c str {
-        if self.meter == Meter::Callgrind { &self.bench.both_cpus } else { timed }
+    fn request_load(&self) -> Load {
+        Load { keys: self.scaled(self.load.keys / 4), requests: self.scaled(self.load.requests), ..self.load }
     }
 
-    /// `work` returns how many units it has done.
-    fn count<'s>(
-        &self,
-        nodes: impl IntoIterator<Item = &'s Server>,
-        threads: Threads,
-        work: impl FnOnce() -> io::Result<f64>,
-    ) -> io::Result<Counts> {
-        let nodes = Vec::from_iter(nodes);
+    /// Prepares to count the work of nodes that are idle now.
+    fn watch<'s>(&self, nodes: &'s [Server]) -> io::Result<Watched<'s>> {
+        let mut watched = Watched { nodes: Vec::from_iter(nodes), meter: self.meter, idle_rate: 0.0 };
         if self.meter == Meter::Callgrind {
-            let threads = if self.spec.is_nuthatch() { threads } else { Threads::All };
-            let (instructions, units) = counters::instructions(&nodes, threads, work)?;
-            return Ok(vec![instructions / units]);
+            // In the first pass, callgrind translates the code and delays the timers.
+            watched.count_idle(2)?;
+            watched.idle_rate = watched.count_idle(4)?[0] * nodes.len() as f64;
         }
-        let (events, units) = counters::kernel_events(&nodes, work)?;
-        Ok(events.iter().map(|count| count / units).collect())
-    }
-
-    /// The counts per request of the first so many shards of a cluster in which each shard has one replica.
-    fn count_requests(&self, nodes: &[Server], counted: usize, scenario: &Scenario) -> io::Result<Counts> {
-        let usual = self.bench.options.load;
-        let load = Load { keys: self.scaled(usual.keys / 4), requests: self.scaled(usual.requests), ..usual };
-        let target = Target::direct(nodes);
-        load.prepare(&target, scenario)?;
-        let (primaries, replicas) = nodes.split_at(nodes.len() / 2);
-        let (primaries, replicas) = (&primaries[..counted], &replicas[..counted]);
-        let before = commands(primaries)?;
-        let mut counts = without_errors(nodes, || {
-            self.count(primaries.iter().chain(replicas), Threads::IoAndReplication, || {
-                load.send_unchecked(&target, scenario, load.count(scenario)).map(|()| 1.0)
-            })
-        })?;
-        let requests = commands(primaries)? - before;
-        for count in &mut counts {
-            *count /= requests;
-        }
-        Ok(counts)
+        Ok(watched)
     }
 }
 
-/// How many GETs and SETs the nodes have run.
-fn commands(nodes: &[Server]) -> io::Result<f64> {
-    let mut sum = 0.0;
-    for node in nodes {
-        for line in node.ask("INFO commandstats")?.lines() {
-            let calls = line.strip_prefix("cmdstat_get:calls=").or(line.strip_prefix("cmdstat_set:calls="));
-            sum += calls.and_then(|rest| rest.split(',').next()?.parse().ok()).unwrap_or(0.0);
+struct Watched<'s> {
+    nodes: Vec<&'s Server>,
+    meter: Meter,
+    /// The instructions per second of all nodes without work. Callgrind makes work last fifty times as long, so these are subtracted.
+    idle_rate: f64,
+}
+
+impl Watched<'_> {
+    /// `work` returns how many units it has done.
+    fn count(&self, work: impl FnOnce() -> io::Result<f64>) -> io::Result<Counts> {
+        if self.meter == Meter::Kernel {
+            let (events, units) = counters::kernel_events(&self.nodes, work)?;
+            return Ok(events.iter().map(|count| count / units).collect());
         }
+        let timed = || {
+            let began = Instant::now();
+            work().map(|units| (units, began.elapsed().as_secs_f64()))
+        };
+        let (profiles, (units, seconds)) = counters::profile(&self.nodes, timed)?;
+        Ok(vec![(profiles.total() as f64 - self.idle_rate * seconds) / units])
     }
-    Ok(sum)
+
+    /// The counts per second of one node.
+    fn count_idle(&self, seconds: u32) -> io::Result<Counts> {
+        self.count(|| {
+            thread::sleep(Duration::from_secs(seconds.into()));
+            Ok(f64::from(seconds) * self.nodes.len() as f64)
+        })
+    }
+
+    /// The counts per request of a cluster in which each shard has one replica.
+    fn count_requests(&self, nodes: &[Server], load: Load, scenario: &Scenario) -> io::Result<Counts> {
+        let target = Target::direct(&nodes[..nodes.len() / 2]);
+        let requests = load.count(scenario);
+        without_errors(nodes, || {
+            self.count(|| load.send_unchecked(&target, scenario, requests).map(|()| requests as f64))
+        })
+    }
 }
 
 fn full_cache(run: &Run<'_>) -> io::Result<Vec<Counts>> {
     let policy = if run.spec.is_nuthatch() { "allkeys-adaptive" } else { "allkeys-lfu" };
-    let megabytes = if run.meter == Meter::Callgrind { 12 } else { 50 };
-    let spec = run.counted_spec(&format!("--maxmemory {megabytes}mb --maxmemory-policy {policy}"));
+    let (shards, megabytes) = run.choose((1, 20), (3, 40));
+    let options = format!("--maxmemory {megabytes}mb --maxmemory-policy {policy} --repl-backlog-size 1mb");
+    let nodes: Rc<[Server]> = cluster::start(&run.counted_spec(&options), run.cpus, shards, 1)?.into();
     let noise = full_cache::noise();
-    let nodes = cluster::start(&spec, run.cpus(&run.bench.one_cpu), full_cache::SHARDS, 1)?;
-    let mut cache = Cache::new(nodes, &noise)?;
-    let nodes = cache.nodes.clone();
-    cache.load(megabytes * 9_000)?;
+    let mut cache = Cache::new(Rc::clone(&nodes), shards, &noise)?;
+    cache.load(shards * megabytes * 3_000)?;
     if nodes[0].ask("INFO stats")?.contains("evicted_keys:0\r") {
         return Err(nodes[0].error("the cache is not full"));
     }
-    let flood = run.count(nodes.iter(), Threads::IoAndReplication, || {
+    let watched = run.watch(&nodes)?;
+    let flood = watched.count(|| {
         let lookups = run.scaled(100_000);
         Ok((lookups + cache.load(lookups)?) as f64)
     })?;
-    let paced = run.count(nodes.iter(), Threads::IoAndReplication, || {
+    let paced = watched.count(|| {
         let mut requests = 0;
         let mut due = Instant::now();
         for _ in 0..run.scaled(16_000) {
@@ -165,55 +178,60 @@ fn full_cache(run: &Run<'_>) -> io::Result<Vec<Counts>> {
 }
 
 fn requests(run: &Run<'_>) -> io::Result<Vec<Counts>> {
-    let nodes = cluster::start(&run.counted_spec(""), run.cpus(&run.bench.one_cpu), 3, 1)?;
+    let shards = run.choose(1, 3);
+    let nodes = cluster::start(&run.counted_spec(""), run.cpus, shards, 1)?;
+    let load = run.request_load();
+    load.prepare(&Target::direct(&nodes[..shards]), &get16(""))?;
     // Timers slow down a few seconds after the last change.
-    thread::sleep(Duration::from_secs(5));
-    let mut counts = vec![run.count(&nodes, Threads::All, || {
-        let began = Instant::now();
-        thread::sleep(Duration::from_secs(6));
-        Ok(began.elapsed().as_secs_f64() * nodes.len() as f64)
-    })?];
+    thread::sleep(Duration::from_secs(run.choose(2, 5)));
+    let watched = run.watch(&nodes)?;
+    let mut counts = vec![match run.meter {
+        Meter::Callgrind => vec![watched.idle_rate / nodes.len() as f64],
+        Meter::Kernel => watched.count_idle(5)?,
+    }];
     for scenario in &CLUSTER_SCENARIOS {
-        counts.push(run.count_requests(&nodes, 3, scenario)?);
+        counts.push(watched.count_requests(&nodes, load, scenario)?);
     }
     Ok(counts)
 }
 
-/// Only the first shard runs under callgrind.
+/// Under callgrind, 48 nodes do not form a cluster in time.
 fn large_cluster(run: &Run<'_>) -> io::Result<Vec<Counts>> {
-    const SHARDS: usize = 24;
-    let counted = if run.meter == Meter::Callgrind { 1 } else { SHARDS };
-    let counted_spec = run.counted_spec("");
-    let specs = Vec::from_iter(
-        (0..2 * SHARDS).map(|node| if node % SHARDS < counted { &counted_spec } else { run.spec }),
-    );
-    let nodes = cluster::start_each(&specs, &run.bench.both_cpus, SHARDS)?;
+    if run.meter == Meter::Callgrind {
+        return Ok(vec![vec![f64::NAN]]);
+    }
+    let nodes = cluster::start(run.spec, run.both_cpus, 24, 1)?;
     thread::sleep(Duration::from_secs(3));
-    Ok(vec![run.count_requests(&nodes, counted, &scenario("set16", SET, 16, 12.0))?])
+    Ok(vec![run.watch(&nodes)?.count_requests(
+        &nodes,
+        run.request_load(),
+        &scenario("set16", SET, 16, 12.0),
+    )?])
 }
 
 fn migrations(run: &Run<'_>) -> io::Result<Vec<Counts>> {
     let mut counts = Vec::new();
     // Half of the source's keys move, and all of the hash.
     for (data, share) in [(migration::STRINGS, 0.5), (migration::HASH, 1.0)] {
-        let nodes = cluster::start(&run.counted_spec(""), &run.bench.both_cpus, 2, 0)?;
-        let items = migration::fill(&nodes[0], data, run.scaled(run.bench.options.memkeys / 4))?.len();
-        counts.push(run.count(&nodes, Threads::All, || {
-            migration::migrate(&nodes[0], &nodes[1]).map(|_| items as f64 * share)
-        })?);
+        let nodes = cluster::start(&run.counted_spec(""), run.both_cpus, 2, 0)?;
+        let items = migration::fill(&nodes[0], data, run.scaled(250_000))?.len();
+        // Each look at the result counts too.
+        let pause = Duration::from_millis(run.choose(1000, 100));
+        let migrate = || migration::migrate(&nodes[0], &nodes[1], pause).map(|_| items as f64 * share);
+        counts.push(run.watch(&nodes)?.count(migrate)?);
     }
     Ok(counts)
 }
 
 fn reshard_slots(run: &Run<'_>) -> io::Result<Vec<Counts>> {
-    let nodes = cluster::start(&run.counted_spec(""), &run.bench.both_cpus, 3, 1)?;
+    let nodes = cluster::start(&run.counted_spec(""), run.both_cpus, 2, 1)?;
     let slots = run.scaled(96) as u16;
     reshard::fill(&nodes[0], slots)?;
-    Ok(vec![run.count(&nodes, Threads::All, || reshard::reshard(&nodes, slots).map(|_| f64::from(slots)))?])
+    Ok(vec![run.watch(&nodes)?.count(|| reshard::reshard(&nodes, slots).map(|_| f64::from(slots)))?])
 }
 
 fn bullmq(run: &Run<'_>) -> io::Result<Vec<Counts>> {
-    let server = Server::start(&run.counted_spec(""), &run.bench.one_cpu)?;
+    let nodes = [Server::start(&run.counted_spec(""), run.cpus)?];
     let jobs = run.scaled(4_000);
-    Ok(vec![run.count([&server], Threads::Io, || run_jobs(run.bench, &server, jobs).map(|_| jobs as f64))?])
+    Ok(vec![run.watch(&nodes)?.count(|| run_jobs(&run.load, &nodes[0], jobs).map(|_| jobs as f64))?])
 }

@@ -13,7 +13,7 @@ use crate::cluster;
 use crate::load::median;
 use crate::server::{Server, ServerSpec, connect, cpu_nanoseconds};
 
-pub(super) const SHARDS: usize = 3;
+const SHARDS: usize = 3;
 /// Nuthatch's `memory-limit`.
 const MEGABYTES: usize = 256;
 /// The limit with which a peer first fills. It is then raised until the peer is as large as Nuthatch.
@@ -106,7 +106,7 @@ fn item(number: usize, noise: &[u8]) -> Item<'_> {
 
 pub(super) struct Cache<'a> {
     /// The primaries first.
-    pub(super) nodes: Rc<[Server]>,
+    nodes: Rc<[Server]>,
     clients: Vec<Client>,
     shard_of_slot: Vec<usize>,
     noise: &'a [u8],
@@ -121,20 +121,20 @@ impl<'a> Cache<'a> {
         } else {
             cluster::start(spec, &bench.one_cpu, SHARDS, 1)?
         };
-        Self::new(nodes, noise)
+        Self::new(nodes.into(), SHARDS, noise)
     }
 
-    pub(super) fn new(nodes: Vec<Server>, noise: &'a [u8]) -> io::Result<Self> {
-        let mut shard_of_slot = Vec::from_iter((0..usize::from(SLOT_COUNT)).map(|slot| slot % SHARDS));
+    pub(super) fn new(nodes: Rc<[Server]>, shards: usize, noise: &'a [u8]) -> io::Result<Self> {
+        let mut shard_of_slot = Vec::from_iter((0..usize::from(SLOT_COUNT)).map(|slot| slot % shards));
         if nodes[0].name != MEMCACHED {
-            read_slots(&nodes, &mut shard_of_slot)?;
+            read_slots(&nodes[..shards], &mut shard_of_slot)?;
         }
-        let clients = nodes[..SHARDS].iter().map(Client::connect).collect::<io::Result<_>>()?;
-        Ok(Self { nodes: nodes.into(), clients, shard_of_slot, noise, rng: Rng::new(2) })
+        let clients = nodes[..shards].iter().map(Client::connect).collect::<io::Result<_>>()?;
+        Ok(Self { nodes, clients, shard_of_slot, noise, rng: Rng::new(2) })
     }
 
     fn by_shard(&self, numbers: impl Iterator<Item = usize>) -> Vec<Vec<Item<'a>>> {
-        let mut items = Vec::from_iter((0..SHARDS).map(|_| Vec::new()));
+        let mut items = Vec::from_iter(self.clients.iter().map(|_| Vec::new()));
         for number in numbers {
             let item = item(number, self.noise);
             items[self.shard_of_slot[usize::from(Slot::of_key(item.key.as_bytes()).number())]].push(item);
@@ -203,7 +203,7 @@ fn read_slots(nodes: &[Server], shard_of_slot: &mut [usize]) -> io::Result<()> {
         let parse = || {
             let [first, last, primary, ..] = range.as_elements()? else { return None };
             let port = primary.as_elements()?.get(1)?.as_integer()?;
-            let shard = nodes[..SHARDS].iter().position(|node| i64::from(node.port) == port)?;
+            let shard = nodes.iter().position(|node| i64::from(node.port) == port)?;
             Some((first.as_integer()? as usize..=last.as_integer()? as usize, shard))
         };
         let (slots, shard) =

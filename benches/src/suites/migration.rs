@@ -49,7 +49,7 @@ fn measure(bench: &Bench, spec: &ServerSpec, data: Data, has_client: bool) -> io
     let (source, target) = (&nodes[0], &nodes[1]);
     let keys = fill(source, data, bench.options.memkeys)?;
     let (duration, mut latencies) =
-        beside_writes(source, data, &keys, has_client, || migrate(source, target))?;
+        beside_writes(source, data, &keys, has_client, || migrate(source, target, Duration::ZERO))?;
     // The source may free its copy later, and redirects questions about the hash.
     let left = || source.ask(data.count).ok().and_then(|count| count.parse().ok()).unwrap_or(0_usize);
     target
@@ -99,7 +99,8 @@ pub(super) fn beside_writes(
     Ok((duration??, latencies.map_err(|error| source.error(&error.to_string()))?))
 }
 
-pub(super) fn migrate(source: &Server, target: &Server) -> io::Result<Duration> {
+/// Moves the slots, and pauses for so long between two looks at the result.
+pub(super) fn migrate(source: &Server, target: &Server, pause: Duration) -> io::Result<Duration> {
     let (id, last, began) = (target.ask("CLUSTER MYID")?, MOVED_SLOTS - 1, Instant::now());
     if let Err(error) = source.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 {last} NODE {id}")) {
         // Redis has another command for it.
@@ -109,7 +110,11 @@ pub(super) fn migrate(source: &Server, target: &Server) -> io::Result<Duration> 
         member.id == id && member.slots().count() == usize::from(SLOT_COUNT / 2 + MOVED_SLOTS)
     };
     source.wait_for("CLUSTER NODES", |reply| {
-        Member::parse_all(reply).is_some_and(|all| all.iter().any(has_all))
+        let is_done = Member::parse_all(reply).is_some_and(|all| all.iter().any(has_all));
+        if !is_done {
+            thread::sleep(pause);
+        }
+        is_done
     })?;
     Ok(began.elapsed())
 }

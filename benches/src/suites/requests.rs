@@ -8,7 +8,7 @@ use nuthatch_tls::authority::{Authority, server_options};
 
 use super::{Bench, output};
 use crate::cluster;
-use crate::load::{Data, GET, SET, Scenario, Target, scenario};
+use crate::load::{Data, GET, Load, SET, Scenario, Target, scenario};
 use crate::server::{Server, ServerSpec, cpu_nanoseconds};
 
 const KEY: &str = "key:__rand_int__";
@@ -215,14 +215,18 @@ pub(super) fn overhead(bench: &Bench) -> io::Result<()> {
 
 pub(super) fn bullmq(bench: &Bench) -> io::Result<()> {
     bench.measure(["bullmq-job"], "µs", &bench.specs, |spec| {
-        Ok([run_jobs(bench, &Server::start(spec, &bench.one_cpu)?, bench.options.load.requests / 2)?])
+        Ok([run_jobs(
+            &bench.options.load,
+            &Server::start(spec, &bench.one_cpu)?,
+            bench.options.load.requests / 2,
+        )?])
     })
 }
 
 /// Runs so many jobs through BullMQ. Returns the server's microseconds of CPU per job.
-pub(super) fn run_jobs(bench: &Bench, server: &Server, jobs: usize) -> io::Result<f64> {
+pub(super) fn run_jobs(load: &Load, server: &Server, jobs: usize) -> io::Result<f64> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster-tests/clients/bullmq.js");
-    let cpu = bench.options.load.cpu.to_string();
+    let cpu = load.cpu.to_string();
     let arguments = [server.port.into(), jobs].map(|number| number.to_string());
     let printed = output(Command::new("taskset").args(["-c", &cpu, "node", script]).args(arguments))?;
     let figure = printed.split_whitespace().rev().find_map(|word| word.parse().ok());

@@ -25,7 +25,7 @@ pub(super) fn run(bench: &Bench) -> io::Result<()> {
     })
 }
 
-/// Stores about 200 keys in each of the first so many slots. Returns the keys.
+/// Stores about 200 keys in each of the first `slots` slots. Returns the keys.
 pub(super) fn fill(source: &Server, slots: u16) -> io::Result<Vec<String>> {
     let mut keys = Vec::new();
     for number in 0..KEYS_PER_SLOT * usize::from(SLOT_COUNT) {
@@ -39,7 +39,7 @@ pub(super) fn fill(source: &Server, slots: u16) -> io::Result<Vec<String>> {
     Ok(keys)
 }
 
-/// Moves the first so many slots from the first node to the second.
+/// Moves the first `slots` slots from the first node to the second.
 pub(super) fn reshard(nodes: &[Server], slots: u16) -> io::Result<Duration> {
     let from = nodes[0].ask("CLUSTER MYID")?;
     let to = nodes[1].ask("CLUSTER MYID")?;
