@@ -4,7 +4,7 @@
 
 use std::io::{self, Read, Write};
 use std::panic::resume_unwind;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::{fs, thread};
 
 use crate::server::{Server, ServerSpec, output};
@@ -113,18 +113,7 @@ pub(crate) fn kernel_events<T>(
     nodes: &[&Server],
     work: impl FnOnce() -> io::Result<T>,
 ) -> io::Result<([f64; 3], T)> {
-    let ids = Vec::from_iter(nodes.iter().map(|node| node.id().to_string())).join(",");
-    let mut perf = Command::new("perf")
-        .args(["stat", "-x", ",", "-e", "raw_syscalls:sys_enter,page-faults", "-p", &ids, "--", "cat"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|error| io::Error::other(format!("cannot start perf: {error}")))?;
-    // perf counts for as long as `cat` runs, and the echo shows that it has begun. A failure shows in the report below.
-    if let (Some(input), Some(echo)) = (&mut perf.stdin, &mut perf.stdout) {
-        let _ = input.write_all(b"\n").and_then(|()| echo.read_exact(&mut [0]));
-    }
+    let perf = attach_perf(nodes)?;
     let wakeups = || nodes.iter().map(|node| node.wakeups()).sum::<u64>();
     let before = wakeups();
     let result = work();
@@ -133,9 +122,33 @@ pub(crate) fn kernel_events<T>(
     let counts =
         Vec::from_iter(report.lines().filter_map(|line| line.split(',').next()?.parse::<f64>().ok()));
     let [syscalls, faults] = counts[..] else {
-        return Err(io::Error::other(format!("perf cannot count system calls. It may need root: {report}")));
+        return Err(io::Error::other(format!("perf reported no counts: {report}")));
     };
     Ok(([syscalls, woken as f64, faults], result?))
+}
+
+/// perf counts for as long as `cat` runs, and the echo shows that it has begun.
+fn attach_perf(nodes: &[&Server]) -> io::Result<Child> {
+    let ids = Vec::from_iter(nodes.iter().map(|node| node.id().to_string())).join(",");
+    let mut report = Vec::new();
+    // perf fails if a thread exits while it attaches.
+    for _ in 0..5 {
+        let mut perf = Command::new("perf")
+            .args(["stat", "-x", ",", "-e", "raw_syscalls:sys_enter,page-faults", "-p", &ids, "--", "cat"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .map_err(|error| io::Error::other(format!("cannot start perf: {error}")))?;
+        if let (Some(input), Some(echo)) = (&mut perf.stdin, &mut perf.stdout)
+            && input.write_all(b"\n").and_then(|()| echo.read_exact(&mut [0])).is_ok()
+        {
+            return Ok(perf);
+        }
+        report = perf.wait_with_output()?.stderr;
+    }
+    let report = String::from_utf8_lossy(&report);
+    Err(io::Error::other(format!("perf cannot count system calls. It may need root: {report}")))
 }
 
 #[cfg(test)]
