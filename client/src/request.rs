@@ -188,6 +188,7 @@ fn class(spec: &CommandSpec, mut words: Words<'_>) -> Class {
         Handler::Node(NodeCommand::ClientDurability) => return Class::Durability,
         _ if !spec.flags.contains(Flags::BLOCKING) => return Class::Plain,
         Handler::Data(DataCommand::BLMPop | DataCommand::BZMPop) => (words.nth(1), 1.0),
+        Handler::Data(DataCommand::BLMoveM) => (words.nth(5), 1.0),
         Handler::Data(DataCommand::XRead | DataCommand::XReadGroup) => (block_option(words), 1000.0),
         _ => (words.last(), 1.0),
     };
@@ -295,6 +296,7 @@ mod tests {
         for (command, class) in [
             ("BLPOP a b 1.5", blocking(1500)),
             ("blmove a b LEFT RIGHT 0", Class::Blocking(Duration::MAX)),
+            ("BLMOVEM a b LEFT RIGHT 3 COUNT 2 BULK", blocking(3000)),
             ("BZMPOP 2 1 k MIN", blocking(2000)),
             ("XREAD COUNT 1 block 250 STREAMS k $", blocking(250)),
             ("XREAD STREAMS block 0", Class::Plain),

@@ -182,7 +182,7 @@ impl Hubs {
 impl Client {
     /// Subscribes to channels. Returns once the subscription is active.
     ///
-    /// Channels and patterns that start with `__key`, those of keyspace notifications, are heard on every primary.
+    /// Channels and patterns that start with `__key` or `__subkey`, those of keyspace notifications, are heard on every primary.
     ///
     /// ```no_run
     /// # async fn example(client: nuthatch_client::Client) -> Result<(), nuthatch_client::Error> {

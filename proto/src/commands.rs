@@ -249,6 +249,8 @@ mod tests {
             // What a script does to its keys is not told, and PFCOUNT writes what it counted: the worst is assumed of
             // the keys, but not of the command.
             let may_write = writes || spec.flags.contains(Flags::MAY_REPLICATE);
+            // As in both peers, a consumer needs only permission to read its stream.
+            let may_write = may_write && spec.name != "xreadgroup";
             assert!(
                 keys().next().is_none() || only_reads != may_write,
                 "{}: its keys say otherwise",

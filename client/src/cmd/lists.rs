@@ -12,6 +12,26 @@ keywords! {
     }
 }
 
+keywords! {
+    /// The order in which [`lmovem`] leaves the elements at the destination.
+    MoveOrder {
+        /// As if they had been moved one by one.
+        OneByOne = "OBO",
+        /// As they were in the source.
+        Bulk = "BULK",
+    }
+}
+
+options! {
+    /// How many elements [`lmovem`] moves. Without an option, it moves one.
+    MoveOptions {
+        /// Moves up to that many.
+        fn count(elements: usize, order: MoveOrder) = ["COUNT", elements, order];
+        /// Moves that many, or none if the source has fewer.
+        fn exactly(elements: usize, order: MoveOrder) = ["EXACTLY", elements, order];
+    }
+}
+
 options! {
     /// How [`lpos`] searches.
     PosOptions {
@@ -50,6 +70,9 @@ commands! {
     /// Moves an element from one list to another and returns it.
     fn lmove(source: impl ToArg, destination: impl ToArg, from: End, to: End) -> Option<Bytes>
         = "LMOVE" [source, destination, from, to];
+    /// Moves several elements from one list to another and returns them.
+    fn lmovem(source: impl ToArg, destination: impl ToArg, from: End, to: End, options: &MoveOptions) -> Vec<Bytes>
+        = "LMOVEM" [source, destination, from, to, options];
     /// The old form of `lmove` from right to left.
     fn rpoplpush(source: impl ToArg, destination: impl ToArg) -> Option<Bytes>
         = "RPOPLPUSH" [source, destination];
@@ -85,6 +108,11 @@ commands! {
     /// Like `lmove`, and waits for an element. A timeout of zero waits forever.
     fn blmove(source: impl ToArg, destination: impl ToArg, from: End, to: End, timeout: Duration) -> Option<Bytes>
         = "BLMOVE" [source, destination, from, to, seconds(timeout)];
+    /// Like `lmovem`, and waits for enough elements. A timeout of zero waits forever.
+    fn blmovem(
+        source: impl ToArg, destination: impl ToArg, from: End, to: End, timeout: Duration, options: &MoveOptions
+    ) -> Vec<Bytes>
+        = "BLMOVEM" [source, destination, from, to, seconds(timeout), options];
     /// The old form of `blmove` from right to left.
     fn brpoplpush(source: impl ToArg, destination: impl ToArg, timeout: Duration) -> Option<Bytes>
         = "BRPOPLPUSH" [source, destination, seconds(timeout)];

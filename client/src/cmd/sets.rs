@@ -32,6 +32,8 @@ commands! {
     fn srandmember(key: impl ToArg, count: i64) -> Vec<Bytes> = "SRANDMEMBER" [key, count];
     /// The members of the first set that no other has.
     fn sdiff(keys: impl ArgList) -> Vec<Bytes> = "SDIFF" [Each(keys)];
+    /// The size of the difference, counted up to `limit` unless that is 0.
+    fn sdiffcard(keys: impl ArgList, limit: usize) -> i64 = "SDIFFCARD" [counted(keys), "LIMIT", limit];
     /// Stores the result of `sdiff`; its size.
     fn sdiffstore(destination: impl ToArg, keys: impl ArgList) -> i64
         = "SDIFFSTORE" [destination, Each(keys)];
@@ -44,6 +46,8 @@ commands! {
         = "SINTERSTORE" [destination, Each(keys)];
     /// The members that any of the sets has.
     fn sunion(keys: impl ArgList) -> Vec<Bytes> = "SUNION" [Each(keys)];
+    /// The size of the union, counted up to `limit` unless that is 0.
+    fn sunioncard(keys: impl ArgList, limit: usize) -> i64 = "SUNIONCARD" [counted(keys), "LIMIT", limit];
     /// Stores the result of `sunion`; its size.
     fn sunionstore(destination: impl ToArg, keys: impl ArgList) -> i64
         = "SUNIONSTORE" [destination, Each(keys)];

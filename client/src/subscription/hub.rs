@@ -67,9 +67,19 @@ impl Link {
     }
 }
 
+/// How the channels of keyspace notifications start.
+const NOTIFICATIONS: [&str; 6] = [
+    "__keyspace@",
+    "__keyevent@",
+    "__subkeyspace@",
+    "__subkeyevent@",
+    "__subkeyspaceitem@",
+    "__subkeyspaceevent@",
+];
+
 /// Each node publishes keyspace notifications only to its own subscribers.
 fn is_everywhere((kind, name): &Topic) -> bool {
-    *kind != Kind::Sharded && name.starts_with(b"__key")
+    *kind != Kind::Sharded && (name.starts_with(b"__key") || name.starts_with(b"__subkey"))
 }
 
 pub(super) struct Hub {
@@ -243,7 +253,7 @@ impl Hub {
             Report::Message(topic, message) if link.confirmed.contains(&topic) => {
                 // Every node delivers an ordinary message, so only one counts.
                 let is_local =
-                    [b"__keyspace@", b"__keyevent@"].iter().any(|start| message.channel.starts_with(*start));
+                    NOTIFICATIONS.iter().any(|start| message.channel.starts_with(start.as_bytes()));
                 let is_copy = is_everywhere(&topic)
                     && !is_local
                     && self.links.range(..id).any(|(_, link)| link.confirmed.contains(&topic));

@@ -27,7 +27,8 @@ impl Peer {
         self.find().unwrap_or_else(|error| panic!("{error}"))
     }
 
-    pub(crate) fn find(self) -> Result<String, String> {
+    /// The server's binary, or why it is missing.
+    pub fn find(self) -> Result<String, String> {
         let (variable, program, version) = match self {
             Self::Redis7 => ("NUTHATCH_REDIS7", "redis-server", "7.0"),
             Self::Redis8 => ("NUTHATCH_REDIS8", "redis-server", "8.8"),

@@ -25,6 +25,7 @@ fn become_positive(server: &Server, fields: &str) {
 fn the_reported_version_follows_the_option() {
     let server = Server::standalone(SERVER, &[]);
     server.run_all(&["HSETEX h EX 1000 FIELDS 2 f 1 g 2", "SET k 1"]);
+    assert_eq!(server.info("redis_version"), "7.4.0");
     for (option, version, more) in
         [("7.4", "7.4.0", ",subexpiry=1"), ("7.2", "7.2.4", ""), ("7.0", "7.2.4", "")]
     {
@@ -32,6 +33,51 @@ fn the_reported_version_follows_the_option() {
         assert!(server.run("HELLO").contains(version));
         assert_eq!(server.info("redis_version"), version);
         assert_eq!(server.info("db0"), format!("keys=2,expires=0,avg_ttl=0{more}"));
+    }
+}
+
+#[test]
+fn client_list_counts_bytes_and_finished_commands() {
+    let server = Server::standalone(SERVER, &[]);
+    let mut client = server.connect();
+    client.check("SET a 1\r\nGET a\r\n", "+OK\r\n$1\r\n1\r\n");
+    client.send_line("BLPOP b 0");
+    server.await_text("CLIENT LIST FLAGS b", "tot-net-in=27 tot-net-out=12 tot-cmds=2");
+}
+
+#[test]
+fn repeated_client_filters_work_as_in_valkey() {
+    let server = Server::standalone(SERVER, &[]);
+    let mut clients = [server.connect(), server.connect()];
+    let [first, second] = [0, 1].map(|index| {
+        clients[index].run(&format!("CLIENT SETNAME c{index}"));
+        clients[index].run("CLIENT ID").as_integer().expect("an ID")
+    });
+    assert!(server.run("CLIENT LIST NAME c0 NAME c1").starts_with(&format!("id={second} ")));
+    assert!(!server.run("CLIENT LIST NOT-NAME c0 NOT-NAME c1").contains("name=c"));
+    assert_eq!(server.run(&format!("CLIENT KILL ID {second} ID {first}")), "2");
+}
+
+#[test]
+fn a_script_may_ask_how_much_is_synced() {
+    let server = Server::standalone(SERVER, &[]);
+    assert_eq!(server.run("EVAL return(#redis.call('WAITAOF',0,1,0)) 0"), "2");
+}
+
+#[test]
+fn hash_fields_are_named_on_four_channels() {
+    let server = Server::standalone(SERVER, &["--notify-keyspace-events", "hSTIV"]);
+    let mut listener = server.connect();
+    listener.run("PSUBSCRIBE *");
+    server.run("HSET k a 1 b,b 2");
+    for expected in [
+        ["__subkeyspace@0__:k", "hset|1:a,3:b,b"],
+        ["__subkeyevent@0__:hset", "1:k|1:a,3:b,b"],
+        ["__subkeyspaceitem@0__:k\na", "hset"],
+        ["__subkeyspaceitem@0__:k\nb,b", "hset"],
+        ["__subkeyspaceevent@0__:hset|k", "1:a,3:b,b"],
+    ] {
+        assert_eq!(crate::proxy::flatten(&listener.frame().expect("a message"))[2..], expected);
     }
 }
 

@@ -51,6 +51,23 @@ fn edit(server: &Server) {
 }
 
 #[test]
+fn functions_and_scripts_have_their_own_cjson_settings() {
+    let server = Server::standalone(SERVER, &["--io-threads", "1"]);
+    load(&server, "round", "_G.cjson.encode_number_precision(3) and cjson.encode(9.9876)");
+    assert_eq!(results(&server, "round"), "9.99");
+    assert_eq!(send(&server, &["EVAL", "return cjson.encode(9.9876)", "0"]), "9.9876");
+}
+
+#[test]
+fn info_shows_the_heap_that_libraries_take() {
+    let server = Server::standalone(SERVER, &[]);
+    load(&server, "large", &format!("'{}'", "x".repeat(100_000)));
+    assert!((100_000..400_000).contains(&server.number("used_memory_vm_functions")));
+    server.ok("FUNCTION FLUSH");
+    assert_eq!(server.number("used_memory_vm_functions"), 0);
+}
+
+#[test]
 fn every_thread_runs_the_newest_code() {
     let server = Server::standalone(SERVER, &["--io-threads", "2"]);
     let mut clients = [(); 4].map(|()| server.connect());

@@ -10,6 +10,7 @@ mod faults;
 mod gaps;
 mod leaving;
 mod links;
+mod maintenance;
 mod messages;
 mod moving;
 mod outages;

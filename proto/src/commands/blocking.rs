@@ -24,6 +24,13 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(1)")
         .syntax("source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout")
         .about("Moves an element from an end of a list to an end of another, or waits for one."),
+    list("blmovem", DataCommand::BLMoveM, -6)
+        .flags(&[WRITE, DENYOOM, BLOCKING])
+        .keys(&[key(1, TAKES), key(2, INSERTS)])
+        .since("8.10.0")
+        .cost("O(N), N the number of elements moved")
+        .syntax("source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout [<COUNT count | EXACTLY exactly> <OBO | BULK>]")
+        .about("Moves elements from an end of a list to an end of another, or waits for enough of them."),
     list("blmpop", DataCommand::BLMPop, -5)
         .flags(&[WRITE, BLOCKING, MOVABLEKEYS])
         .keys(&[counted_keys(2, TAKES)])

@@ -151,6 +151,13 @@ const CLIENT_SUBCOMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"])
         .syntax("[ID client-id [client-id ...]] [TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [NAME name] [IDLE idle] [FLAGS flags] [LIB-NAME lib-name] [LIB-VER lib-ver] [DB db] [CAPA capa] [IP ip] [NOT-ID client-id [client-id ...]] [NOT-TYPE type] [NOT-USER username] [NOT-ADDR ip:port] [NOT-LADDR ip:port] [NOT-NAME name] [NOT-FLAGS flags] [NOT-LIB-NAME lib-name] [NOT-LIB-VER lib-ver] [NOT-DB db] [NOT-CAPA capa] [NOT-IP ip]")
         .about("Describes all connections, or those that pass the filters of CLIENT KILL."),
+    node("maint_notifications", NodeCommand::ClientMaintNotifications, -3)
+        .flags(&[NOSCRIPT, LOADING, STALE, ALLOW_BUSY, NO_MULTI])
+        .acl(Acl::CONNECTION)
+        .since("8.2.0")
+        .cost("O(1)")
+        .syntax("<ON | OFF> [MOVING-ENDPOINT-TYPE type]")
+        .about("Turns pushes about restarts, failovers and migrations on or off."),
     node("no-evict", NodeCommand::ClientNoEvict, 3)
         .flags(&[ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_BUSY])
         .acl(Acl::CONNECTION)

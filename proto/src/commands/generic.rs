@@ -3,8 +3,8 @@
 //! KEYS, SCAN and RANDOMKEY take no key and belong to the whole database; the rest names its keys.
 
 use super::row::{
-    ASKING, BLOCKING, CREATES, DENYOOM, EXAMINES, FAST, LOADING, MOVABLEKEYS, NOSCRIPT, OVERWRITES, READONLY,
-    READS, READS_AND_UPDATES, REMOVES, STALE, TAKES, UPDATES, WRITE, key, key_after, keys_from, row, untold,
+    ASKING, BLOCKING, CREATES, DENYOOM, EXAMINES, FAST, LOADING, MOVABLEKEYS, OVERWRITES, READONLY, READS,
+    READS_AND_UPDATES, REMOVES, STALE, TAKES, UPDATES, WRITE, key, key_after, keys_from, row, untold,
 };
 use super::{
     Acl, BeginSearch, CommandSpec, DataCommand, FindKeys, Group, Handler, KeyFlags, KeySpec, KeyspaceCommand,
@@ -301,7 +301,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("numreplicas timeout")
         .about("Waits until so many replicas have what the connection wrote, or for so many milliseconds."),
     row("waitaof", Handler::Node(NodeCommand::WaitAof), 4, Group::Generic)
-        .flags(&[NOSCRIPT, BLOCKING])
+        .flags(&[BLOCKING])
         .acl(Acl::CONNECTION)
         .routing(Routing::FanOut(Targets::Written, Merge::Min))
         .since("7.2.0")

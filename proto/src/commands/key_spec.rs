@@ -156,8 +156,16 @@ pub fn keys<'a>(spec: &CommandSpec, args: Args<'a>) -> Result<KeyPositions<'a>, 
 /// What this request does to its key, where the specification says that it depends.
 pub fn actual_flags(spec: &CommandSpec, flags: KeyFlags, request: Args<'_>) -> KeyFlags {
     if spec.handler == Handler::Data(DataCommand::Set) {
-        let returns = request.skip(3).iter().any(|option| option.eq_ignore_ascii_case(b"get"));
-        return if returns { flags - KeyFlags::VARIABLE_FLAGS } else { KeyFlags::OW | KeyFlags::UPDATE };
+        let has =
+            |name: &str| request.skip(3).iter().any(|option| option.eq_ignore_ascii_case(name.as_bytes()));
+        if has("get") {
+            return flags - KeyFlags::VARIABLE_FLAGS;
+        }
+        let compares = ["ifeq", "ifne", "ifdeq", "ifdne"].into_iter().any(has);
+        return KeyFlags::UPDATE | if compares { KeyFlags::RW } else { KeyFlags::OW };
+    }
+    if spec.handler == Handler::Data(DataCommand::DelEx) {
+        return KeyFlags::DELETE | if request.len() > 2 { KeyFlags::RW } else { KeyFlags::RM };
     }
     if spec.handler == Handler::Data(DataCommand::BitField) {
         let reads = only_gets(request.skip(2));
@@ -185,8 +193,15 @@ fn only_gets(mut operations: Args<'_>) -> bool {
 /// Where the keys of XREAD or XREADGROUP stand; none if its arguments are not right. A group may be called `STREAMS`, which a
 /// specification cannot say.
 pub fn stream_keys(args: Args<'_>) -> Option<Range<usize>> {
-    const OPTIONS: [(&[u8], usize); 5] =
-        [(b"BLOCK", 2), (b"CLAIM", 2), (b"COUNT", 2), (b"GROUP", 3), (b"NOACK", 1)];
+    const OPTIONS: [(&[u8], usize); 7] = [
+        (b"BLOCK", 2),
+        (b"CLAIM", 2),
+        (b"COUNT", 2),
+        (b"GROUP", 3),
+        (b"MAXCOUNT", 2),
+        (b"MAXSIZE", 2),
+        (b"NOACK", 1),
+    ];
     let mut at = 1;
     while !args.get(at)?.eq_ignore_ascii_case(b"STREAMS") {
         at += OPTIONS.iter().find(|(name, _)| args.at(at).eq_ignore_ascii_case(name))?.1;

@@ -45,6 +45,16 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(1)")
         .syntax("source destination <LEFT | RIGHT> <LEFT | RIGHT>")
         .about("Moves an element from an end of a list to an end of another and returns it."),
+    data("lmovem", DataCommand::LMoveM, -5)
+        .flags(&[WRITE, DENYOOM])
+        .acl(Acl::LIST)
+        .keys(&[key(1, TAKES), key(2, INSERTS)])
+        .since("8.10.0")
+        .cost("O(N), N the number of elements moved")
+        .syntax(
+            "source destination <LEFT | RIGHT> <LEFT | RIGHT> [<COUNT count | EXACTLY exactly> <OBO | BULK>]",
+        )
+        .about("Moves elements from an end of a list to an end of another and returns them."),
     data("lmpop", DataCommand::LMPop, -4)
         .flags(&[WRITE, MOVABLEKEYS])
         .acl(Acl::LIST)

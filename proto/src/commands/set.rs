@@ -40,6 +40,14 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output_order"])
         .syntax("key [key ...]")
         .about("Returns the members of a set that no other of the sets has."),
+    data("sdiffcard", DataCommand::SDiffCard, -3)
+        .flags(&[READONLY, MOVABLEKEYS])
+        .acl(Acl::SET)
+        .keys(&[counted_keys(1, READS)])
+        .since("8.10.0")
+        .cost("O(N), N the number of members of all the sets")
+        .syntax("numkeys key [key ...] [LIMIT limit]")
+        .about("Counts the members of a set that no other of the sets has."),
     data("sdiffstore", DataCommand::SDiffStore, -3)
         .flags(&[WRITE, DENYOOM])
         .acl(Acl::SET)
@@ -153,6 +161,14 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output_order"])
         .syntax("key [key ...]")
         .about("Returns the members that any of the sets has."),
+    data("sunioncard", DataCommand::SUnionCard, -3)
+        .flags(&[READONLY, MOVABLEKEYS])
+        .acl(Acl::SET)
+        .keys(&[counted_keys(1, READS)])
+        .since("8.10.0")
+        .cost("O(N), N the number of members of all the sets")
+        .syntax("numkeys key [key ...] [APPROX] [LIMIT limit]")
+        .about("Counts the members that any of the sets has."),
     data("sunionstore", DataCommand::SUnionStore, -3)
         .flags(&[WRITE, DENYOOM])
         .acl(Acl::SET)

@@ -3,8 +3,8 @@
 //! XREAD and XREADGROUP wait only if they are told to; inside a transaction and in a script they do not.
 
 use super::row::{
-    BLOCKING, DELETES, DENYOOM, EXAMINES, FAST, INSERTS, LOADING, MOVABLEKEYS, READONLY, READS,
-    READS_AND_UPDATES, STALE, UPDATES, WRITE, half_after, key, row,
+    BLOCKING, DELETES, DENYOOM, EXAMINES, FAST, INSERTS, LOADING, MOVABLEKEYS, READONLY, READS, STALE,
+    UPDATES, WRITE, half_after, key, row,
 };
 use super::{Acl, CommandSpec, DataCommand, Group, Handler, NodeCommand};
 
@@ -132,15 +132,15 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[READONLY, BLOCKING, MOVABLEKEYS])
         .keys(&[half_after("STREAMS", 1, READS)])
         .cost("O(N), N the number of entries returned")
-        .syntax("[COUNT count] [BLOCK milliseconds] <STREAMS key [key ...] id [id ...]>")
+        .syntax("[COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] <STREAMS key [key ...] id [id ...]>")
         .about("Returns the entries of streams behind some IDs, or waits for one."),
     data("xreadgroup", DataCommand::XReadGroup, -7)
         .flags(&[WRITE, BLOCKING, MOVABLEKEYS])
-        .keys(&[half_after("STREAMS", 4, READS_AND_UPDATES)])
+        .keys(&[half_after("STREAMS", 4, READS)])
         .cost("O(N), N the number of entries returned")
         .syntax(
-            "<GROUP group consumer> [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] \
-             <STREAMS key [key ...] id [id ...]>",
+            "<GROUP group consumer> [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] \
+             [CLAIM min-idle-time] [NOACK] <STREAMS key [key ...] id [id ...]>",
         )
         .about("Gives a consumer entries that are new to its group or pending with it, or waits for one."),
     data("xrevrange", DataCommand::XRevRange, -4)

@@ -8,7 +8,7 @@ use super::row::{
     READS_AND_UPDATES, REMOVES, SETS, TAKES, UPDATES, WRITE, counted_pairs, every_second_from, key,
     keys_between, keys_from, row,
 };
-use super::{Acl, CommandSpec, DataCommand, Group, Handler, Merge, Routing};
+use super::{Acl, CommandSpec, DataCommand, Group, Handler, KeyFlags, Merge, Routing};
 
 const fn data(name: &'static str, command: DataCommand, arity: i8) -> CommandSpec {
     row(name, Handler::Data(command), arity, Group::String)
@@ -42,7 +42,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     data("delex", DataCommand::DelEx, -2)
         .flags(&[WRITE, FAST])
         .acl(Acl::STRING)
-        .keys(&[key(1, DELETES)])
+        .keys(&[key(1, DELETES.union(KeyFlags::VARIABLE_FLAGS))])
         .since("8.4.0")
         .cost("O(N), N the length of the string")
         .syntax("key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]")

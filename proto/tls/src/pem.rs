@@ -19,6 +19,9 @@ use crate::{Certificate, Error};
 /// Many times the size of a system's CA bundle.
 const FILE_MAX: u64 = 4 << 20;
 
+/// The most bytes of CA names in a handshake. The protocol allows 64 KiB, and Java refuses a message above 32 KiB.
+const SUBJECTS_MAX: usize = 30 * 1024;
+
 /// The content of a PEM file.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pem {
@@ -149,13 +152,16 @@ impl Roots {
         if trusted.is_empty() {
             return Err(Error::NoRoots);
         }
+        let mut subjects =
+            Vec::from_iter(trusted.iter().map(|(_, anchor)| DistinguishedName::in_sequence(&anchor.subject)));
+        if subjects.iter().map(|name| 2 + name.as_ref().len()).sum::<usize>() > SUBJECTS_MAX {
+            // A partial list would make some clients withhold a trusted certificate. An empty one allows any.
+            subjects.clear();
+        }
         let parsed = trusted.iter().filter_map(|(der, _)| Certificate::parse(der));
         Ok(Self {
             store: Arc::new(TrustStore::new(&trusted)),
-            subjects: trusted
-                .iter()
-                .map(|(_, anchor)| DistinguishedName::in_sequence(&anchor.subject))
-                .collect(),
+            subjects: subjects.into(),
             first_to_expire: parsed.min_by_key(|certificate| certificate.not_after),
         })
     }

@@ -1,6 +1,6 @@
 //! Copies of certificates in a form that webpki accepts.
 //!
-//! webpki refuses some forms that OpenSSL accepts: version 1, a leaf with `CA:TRUE`, critical policy extensions, and most
+//! webpki refuses some forms that OpenSSL accepts: versions 1 and 2, unique identifiers, a leaf with `CA:TRUE`, critical policy extensions, and most
 //! kinds of name constraints. It makes its checks on a copy without them. Signatures are verified over the original, and
 //! [`chain`](crate::chain) checks there what the copy omits.
 
@@ -48,8 +48,8 @@ impl<'a> Rewritten<'a> {
         let kept: Vec<_> =
             original.extensions.iter().filter_map(|old| extension(old, &original, role)).collect();
         let extensions = encode(EXTENSIONS, &encode(SEQUENCE, &kept.concat()));
-        let Fields { serial, signed_algorithm, issuer, subject, key, algorithm, signature, .. } = original;
-        let fields = [VERSION_3, serial, signed_algorithm, issuer, &validity, subject, key, &extensions];
+        let Fields { serial, issuer, subject, key, algorithm, signature, .. } = original;
+        let fields = [VERSION_3, serial, algorithm, issuer, &validity, subject, key, &extensions];
         let body = encode(SEQUENCE, &fields.concat());
         let der = encode(SEQUENCE, &[&body, algorithm, signature].concat()).into();
         Ok(Self { original, der, body })

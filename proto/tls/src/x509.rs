@@ -13,6 +13,7 @@ pub(crate) const EXTENSIONS: u8 = 0xa3;
 const INTEGER: u8 = 0x02;
 const BIT_STRING: u8 = 0x03;
 pub(crate) const TRUE: &[u8] = b"\x01\x01\xff";
+const VERSION_2: &[u8] = b"\xa0\x03\x02\x01\x01";
 pub(crate) const VERSION_3: &[u8] = b"\xa0\x03\x02\x01\x02";
 
 pub(crate) const KEY_USAGE: &[u8] = b"\x06\x03\x55\x1d\x0f";
@@ -21,7 +22,19 @@ pub(crate) const BASIC_CONSTRAINTS: &[u8] = b"\x06\x03\x55\x1d\x13";
 pub(crate) const NAME_CONSTRAINTS: &[u8] = b"\x06\x03\x55\x1d\x1e";
 pub(crate) const NETSCAPE_TYPE: &[u8] = b"\x06\x09\x60\x86\x48\x01\x86\xf8\x42\x01\x01";
 
-/// A certificate of version 1 or 3. Each field includes its tag and length.
+/// The tags of `issuerUniqueID` and `subjectUniqueID`, which no check uses.
+const UNIQUE_IDS: [u8; 2] = [0x81, 0x82];
+
+const NULL: &[u8] = b"\x05\x00";
+
+/// The identifiers of ECDSA with SHA-256, SHA-384 and SHA-512.
+const ECDSA: [&[u8]; 3] = [
+    b"\x30\x0a\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02",
+    b"\x30\x0a\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x03",
+    b"\x30\x0a\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x04",
+];
+
+/// A certificate. Each field includes its tag and length.
 #[derive(Debug)]
 pub(crate) struct Fields<'a> {
     /// The signed part, `tbsCertificate`.
@@ -30,7 +43,6 @@ pub(crate) struct Fields<'a> {
     pub(crate) signature: &'a [u8],
     pub(crate) is_version_1: bool,
     pub(crate) serial: &'a [u8],
-    pub(crate) signed_algorithm: &'a [u8],
     pub(crate) issuer: &'a [u8],
     pub(crate) validity: &'a [u8],
     pub(crate) subject: &'a [u8],
@@ -56,12 +68,19 @@ impl<'a> Fields<'a> {
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
         let [body, algorithm, signature] = elements(SEQUENCE, der)?.try_into().ok()?;
         let fields = elements(SEQUENCE, body)?;
-        let is_version_1 = *fields.first()? != VERSION_3;
-        let (&[serial, signed_algorithm, issuer, validity, subject, key], rest) =
+        let is_version_1 = ![VERSION_2, VERSION_3].contains(fields.first()?);
+        let (&[serial, signed_algorithm, issuer, validity, subject, key], mut rest) =
             fields[usize::from(!is_version_1)..].split_first_chunk()?;
+        for tag in UNIQUE_IDS {
+            if let [id, others @ ..] = rest
+                && id.first() == Some(&tag)
+            {
+                rest = others;
+            }
+        }
         let extensions = match rest {
             [] => Vec::new(),
-            [tagged] if !is_version_1 => elements(SEQUENCE, content(EXTENSIONS, tagged)?)?,
+            [tagged] if fields[0] == VERSION_3 => elements(SEQUENCE, content(EXTENSIONS, tagged)?)?,
             _ => return None,
         };
         let extensions: Vec<_> = extensions.into_iter().map(Extension::parse).collect::<Option<_>>()?;
@@ -69,13 +88,17 @@ impl<'a> Fields<'a> {
         if [KEY_USAGE, ALTERNATIVE_NAMES, BASIC_CONSTRAINTS, NAME_CONSTRAINTS].into_iter().any(is_repeated) {
             return None;
         }
+        // webpki sees only the normalized identifiers, so it cannot make this check.
+        if algorithm != signed_algorithm {
+            return None;
+        }
+        let algorithm = normalize_algorithm(algorithm);
         Some(Self {
             body,
             algorithm,
             signature,
             is_version_1,
             serial,
-            signed_algorithm,
             issuer,
             validity,
             subject,
@@ -135,6 +158,14 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// Drops the NULL parameters that Java 11 and older add to ECDSA. RFC 5758 forbids them, but OpenSSL accepts them.
+fn normalize_algorithm(algorithm: &[u8]) -> &[u8] {
+    let Some(id) = content(SEQUENCE, algorithm).and_then(|content| content.strip_suffix(NULL)) else {
+        return algorithm;
+    };
+    ECDSA.into_iter().find(|known| content(SEQUENCE, known) == Some(id)).unwrap_or(algorithm)
+}
+
 /// The tag and the content of a value. Not read with yasna, which overflows on a forged length.
 pub(crate) fn decode(der: &[u8]) -> Option<(u8, &[u8])> {
     Some((*der.first()?, AnyRef::from_der(der).ok()?.value()))
@@ -154,4 +185,19 @@ pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
     let mut der = yasna::construct_der(|writer| writer.write_bytes(content));
     der[0] = tag;
     der
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ecdsa_loses_its_null_parameters() {
+        let with_null = |id: &[u8]| encode(SEQUENCE, &[id, NULL].concat());
+        for ecdsa in ECDSA {
+            assert_eq!(normalize_algorithm(&with_null(&ecdsa[2..])), ecdsa);
+        }
+        let rsa = with_null(b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0b");
+        assert_eq!(normalize_algorithm(&rsa), rsa);
+    }
 }

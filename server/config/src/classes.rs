@@ -6,7 +6,7 @@
 use nuthatch_engine::Classes;
 
 /// Redis's error for any other letter.
-pub(crate) const INVALID: &str = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+pub(crate) const INVALID: &str = "Invalid event class character. Use 'Ag$lshzxeKEtmdnSTIV'.";
 
 /// What `A` stands for.
 const ALL: Classes = Classes::GENERIC
@@ -36,8 +36,15 @@ const KINDS: [(char, Classes); 11] = [
 ];
 
 /// The letters that are always printed, behind the others.
-const OTHERS: [(char, Classes); 3] =
-    [('K', Classes::KEYSPACE), ('E', Classes::KEYEVENT), ('m', Classes::KEY_MISS)];
+const OTHERS: [(char, Classes); 7] = [
+    ('K', Classes::KEYSPACE),
+    ('E', Classes::KEYEVENT),
+    ('m', Classes::KEY_MISS),
+    ('S', Classes::SUBKEYSPACE),
+    ('T', Classes::SUBKEYEVENT),
+    ('I', Classes::SUBKEYSPACE_ITEM),
+    ('V', Classes::SUBKEYSPACE_EVENT),
+];
 
 /// The classes that the letters stand for; `None` if one stands for nothing.
 pub(crate) fn parse(letters: &str) -> Option<Classes> {
@@ -81,6 +88,7 @@ mod tests {
         check("Kg$lshzxetd", Some("AK"));
         check("nKEA", Some("AKEn"));
         check("mnKl", Some("lnKm"));
+        check("VISTmKEA", Some("AKEmSTIV"));
         check("KEx?", None);
     }
 }

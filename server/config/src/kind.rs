@@ -30,6 +30,8 @@ pub(crate) enum Kind {
     Text,
     /// A short text without control characters.
     Label,
+    /// `host:port`, or nothing.
+    Endpoint,
     /// The name of a file, without a directory.
     FileName,
     /// A directory that exists.
@@ -91,7 +93,9 @@ impl Kind {
             Self::Words | Self::Addresses | Self::Save | Self::OutputLimits | Self::PerDatabase(_) => true,
             Self::Flags(_) | Self::Percentiles | Self::PerUser | Self::OomScores => true,
             Self::Bool | Self::Integer(..) | Self::Hertz | Self::Memory(_) | Self::MemoryOrPercent => false,
-            Self::Word(_) | Self::Text | Self::Label | Self::FileName | Self::Directory => false,
+            Self::Word(_) | Self::Text | Self::Label | Self::Endpoint | Self::FileName | Self::Directory => {
+                false
+            }
             Self::MemoryWithin(..) | Self::Probability => false,
             Self::NoticeClasses | Self::Title | Self::MemoryOrShare | Self::MemoryOrAuto(_) => false,
         }
@@ -121,7 +125,10 @@ impl Kind {
                 "argument must be at most {} bytes, without control characters",
                 Profile::MAX_ZONE
             )),
-            Self::Text | Self::Label => Ok(value.to_owned()),
+            Self::Endpoint if !value.is_empty() && !is_endpoint(value) => {
+                Err("argument must be host:port".to_owned())
+            }
+            Self::Text | Self::Label | Self::Endpoint => Ok(value.to_owned()),
             Self::FileName if value.is_empty() || value.contains('/') || value == ".." || value == "." => {
                 Err("dbfilename can't be a path, just a filename".to_owned())
             }
@@ -149,6 +156,13 @@ impl Kind {
             Self::Title => Err("template format is invalid or contains unknown variables".to_owned()),
         }
     }
+}
+
+fn is_endpoint(value: &str) -> bool {
+    let Some((host, port)) = value.rsplit_once(':') else { return false };
+    let is_host = (1..=255).contains(&host.len())
+        && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte));
+    is_host && !port.starts_with('+') && port.parse::<u16>().is_ok_and(|port| port != 0)
 }
 
 fn nearest_hertz(times: &str) -> String {

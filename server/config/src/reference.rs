@@ -36,6 +36,7 @@ pub(crate) fn values(kind: Kind) -> String {
         Kind::Probability => "a number between 0 and 1".to_owned(),
         Kind::Word(words) => in_quotes(words),
         Kind::Text | Kind::Label => "text".to_owned(),
+        Kind::Endpoint => "`host:port`".to_owned(),
         Kind::FileName => "a file name".to_owned(),
         Kind::Directory => "an existing directory".to_owned(),
         Kind::Words => "words".to_owned(),

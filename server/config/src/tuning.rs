@@ -34,7 +34,7 @@ impl Values {
             string_max: self.count("proto-max-bulk-len"),
             hll_sparse_max: self.count("hll-sparse-max-bytes"),
             uses: uses.released(),
-            shared_integers: !stamps_matter,
+            shared_integers: !stamps_matter && self.text("compatibility-version") != "7.4",
             encoding_names: match self.text("compatibility-version") {
                 "7.0" => EncodingNames::Redis70,
                 _ => EncodingNames::Redis72,
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn the_options_reach_their_figures() {
         let mut values = Values::default();
-        assert_eq!(values.tuning(), Tuning::default());
+        assert_eq!(values.tuning(), Tuning { shared_integers: false, ..Tuning::default() });
         let mut set = |name: &str, value: &str| {
             let id = options::find(name).expect("an option");
             values.set(id, value).expect("a value");

@@ -123,6 +123,7 @@ pub(crate) fn run(
     use set::algebra::Operation;
     match command {
         C::BLMove
+        | C::BLMoveM
         | C::BLMPop
         | C::BLPop
         | C::BRPop
@@ -227,6 +228,7 @@ pub(crate) fn run(
         C::LInsert => list::middle::linsert(cx, slots, args, reply),
         C::LLen => elements::count::<List>(cx, slots, args, reply),
         C::LMove => list::transfer::lmove(cx, slots, args, reply),
+        C::LMoveM => list::batch::lmovem(cx, slots, args, reply),
         C::LMPop => list::transfer::lmpop(cx, slots, args, reply),
         C::LPop => list::pop(End::Left, cx, slots, args, reply),
         C::LPos => list::search::lpos(cx, slots, args, reply),
@@ -245,7 +247,9 @@ pub(crate) fn run(
         C::SDiff => set::algebra::combine(Operation::Difference, cx, slots, args, reply),
         C::SDiffStore => set::algebra::store(Operation::Difference, cx, slots, args, reply),
         C::SInter => set::algebra::combine(Operation::Intersection, cx, slots, args, reply),
-        C::SInterCard => set::algebra::sintercard(cx, slots, args, reply),
+        C::SInterCard => set::algebra::cardinality(Operation::Intersection, cx, slots, args, reply),
+        C::SDiffCard => set::algebra::cardinality(Operation::Difference, cx, slots, args, reply),
+        C::SUnionCard => set::algebra::cardinality(Operation::Union, cx, slots, args, reply),
         C::SInterStore => set::algebra::store(Operation::Intersection, cx, slots, args, reply),
         C::SIsMember => set::sismember(cx, slots, args, reply),
         C::SMembers => set::smembers(cx, slots, args, reply),

@@ -54,6 +54,11 @@ impl NoticeSink for Journal {
         let text = format!("{event} {}@{db}", String::from_utf8_lossy(key));
         self.0.lock().expect("no test panics while it holds the journal").push(text);
     }
+
+    fn notify_fields(&self, db: usize, event: &'static str, key: &[u8], fields: &[Box<[u8]>]) {
+        let text = format!("{event} {}@{db} {}", key.escape_ascii(), fields.join(&b',').escape_ascii());
+        self.0.lock().expect("no test panics while it holds the journal").push(text);
+    }
 }
 
 /// An effect on one line.

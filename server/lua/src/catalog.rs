@@ -38,11 +38,16 @@ pub struct Catalog {
     ///
     /// Libraries that were accepted elsewhere may share a name; the last one has it. No list is empty.
     functions: HashMap<Vec<u8>, Vec<(Arc<Library>, usize)>>,
+    /// How much Lua heap each library took when its code ran.
+    heap: BTreeMap<String, usize>,
 }
 
 /// Libraries to store or remove, whose code has run.
 #[derive(Debug)]
-pub struct Update(Vec<(String, Option<Arc<Library>>)>);
+pub struct Update(Vec<(String, Option<Measured>)>);
+
+/// A library, and the bytes of Lua heap that it takes.
+type Measured = (Arc<Library>, usize);
 
 impl Library {
     fn keys(&self) -> impl Iterator<Item = Vec<u8>> {
@@ -91,9 +96,9 @@ impl Catalog {
                 update.push((name.to_owned(), None));
                 continue;
             };
-            let declared = declare(code, memory_limit, timeout).unwrap_or_else(|error| {
+            let (declared, heap) = declare(code, memory_limit, timeout).unwrap_or_else(|error| {
                 problems.push((name, error));
-                Vec::new()
+                (Vec::new(), 0)
             });
             let sources = Source::of_functions(code, &declared);
             let library =
@@ -104,13 +109,14 @@ impl Catalog {
             });
             let taken = taken.map(|index| &library.functions[index].0.name);
             problems.extend(taken.map(|function| (name, format!("ERR Function {function} already exists"))));
-            update.push((name.to_owned(), Some(Arc::new(library))));
+            update.push((name.to_owned(), Some((Arc::new(library), heap))));
         }
         (Update(update), problems)
     }
 
     fn apply(&mut self, Update(update): Update) {
         for (name, library) in update {
+            self.heap.remove(&name);
             if let Some(old) = self.libraries.remove(&name) {
                 for key in old.keys() {
                     let mut owners = self.functions.remove(&key).unwrap_or_default();
@@ -120,7 +126,8 @@ impl Catalog {
                     }
                 }
             }
-            if let Some(library) = library {
+            if let Some((library, heap)) = library {
+                self.heap.insert(name.clone(), heap);
                 for (index, key) in library.keys().enumerate() {
                     self.functions.entry(key).or_default().push((Arc::clone(&library), index));
                 }
@@ -144,13 +151,22 @@ impl Catalog {
     pub fn bytes(&self) -> usize {
         self.libraries.values().map(|library| library.code.len()).sum()
     }
+
+    /// The bytes of Lua heap that all libraries take in an interpreter that has loaded them.
+    #[doc(hidden)]
+    pub fn heap_bytes(&self) -> usize {
+        self.heap.values().sum()
+    }
 }
 
-fn declare(code: &[u8], memory_limit: usize, timeout: Duration) -> Result<Vec<Declaration>, String> {
+/// Runs a library's code. Returns its functions, and the bytes by which the heap has grown.
+fn declare(code: &[u8], memory_limit: usize, timeout: Duration) -> Result<(Vec<Declaration>, usize), String> {
     let mut vm = Vm::new().map_err(|error| format!("ERR the interpreter cannot start: {error}"))?;
     vm.set_limit(memory_limit);
+    let before = vm.live_memory();
     let registered = vm.evaluate(code, timeout)?;
-    Ok(registered.functions.into_values().map(|(declaration, _)| declaration).collect())
+    let heap = vm.live_memory().saturating_sub(before);
+    Ok((registered.functions.into_values().map(|(declaration, _)| declaration).collect(), heap))
 }
 
 /// The current catalog.

@@ -89,12 +89,21 @@ for _, value in next, _G do
   end
 end
 
+-- Functions have the same globals, but a cjson of their own, whose settings scripts do not share.
+local function_globals = {}
+for name, value in next, _G do
+  function_globals[name] = value
+end
+function_globals._G = function_globals
+function_globals.cjson = protect(cjson.new())
+protect(setmetatable(function_globals, strict))
+
 -- What the code of a function library sees while it loads: the table `redis`, without anything that runs a command.
--- Returns the library's environment, and its metatable, through which the caller later shows it what scripts see.
+-- Returns the library's environment, its metatable, and the globals that the caller later shows it through that.
 return function(register)
   local api = pick(redis, 'log LOG_DEBUG LOG_VERBOSE LOG_NOTICE LOG_WARNING REDIS_VERSION REDIS_VERSION_NUM')
   api.register_function = register
   protect(setmetatable(api, strict))
   local meta = { __index = setmetatable({ redis = api, server = api }, strict) }
-  return protect(setmetatable({}, meta)), meta
+  return protect(setmetatable({}, meta)), meta, function_globals
 end

@@ -172,6 +172,12 @@ impl Vm {
         self.lua.used_memory()
     }
 
+    /// The same without garbage, which it collects.
+    pub(crate) fn live_memory(&self) -> usize {
+        let _ = self.lua.gc_collect();
+        self.memory()
+    }
+
     /// Limits the heap to so many bytes.
     pub fn set_limit(&mut self, bytes: usize) {
         if std::mem::replace(&mut self.limit, bytes) != bytes {

@@ -135,6 +135,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ClientGetRedir => reply.integer(tracking::redirect(call.session.tracker.as_deref())),
         C::ClientTracking => tracking::switch(call, reply),
         C::ClientTrackingInfo => tracking::info(&call, reply),
+        C::ClientMaintNotifications => client::maint_notifications(call, reply),
         C::ClientNoTouch => client::no_touch(call, reply),
         C::ClientPause => pause::pause(call, reply),
         C::ClientUnpause => pause::unpause(call, reply),

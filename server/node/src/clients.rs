@@ -9,6 +9,7 @@ pub(crate) mod annotations;
 mod budget;
 pub(crate) mod channel_state;
 mod listener;
+pub(crate) mod maintenance;
 pub(crate) mod monitors;
 pub(crate) mod pause;
 pub(crate) mod pubsub;
@@ -37,6 +38,7 @@ use crate::sys::clock;
 use crate::sys::headroom;
 use crate::sys::memory::Exempt;
 use crate::sys::memory::plan;
+use crate::telemetry::counters::Counter;
 use crate::transport::stream::Address;
 
 /// What a client calls itself.
@@ -50,6 +52,14 @@ pub(crate) struct Labels {
     pub(crate) lib_version: String,
     /// `CLIENT CAPA redirect`.
     pub(crate) redirects: bool,
+}
+
+/// What a connection has sent and received. Only its own task counts.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    pub(crate) bytes_in: Counter,
+    pub(crate) bytes_out: Counter,
+    pub(crate) commands: Counter,
 }
 
 /// One connection as the others see it.
@@ -72,6 +82,7 @@ pub(crate) struct Client {
     pub(crate) fd: i32,
     /// The number of its FLUSHALL whose reply waits for a snapshot, or 0.
     pub(crate) unsaved_flush: AtomicU64,
+    pub(crate) traffic: Traffic,
     last_active: AtomicU64,
     db: AtomicUsize,
     /// The place of the last command among the counters; [`NO_COMMAND`] before the first.
@@ -103,6 +114,9 @@ pub(crate) struct Client {
     waker: Mutex<Option<Waker>>,
     labels: Mutex<Option<Box<Labels>>>,
     pushes: Pushes,
+    notices: Mutex<Option<Box<maintenance::Subscription>>>,
+    /// Whether a maintenance notification may be due.
+    has_notices: AtomicBool,
     subscriptions: Mutex<Option<Box<Subscriptions>>>,
     tracker: Mutex<std::sync::Weak<tracking::Tracker>>,
     limits: Arc<OutputLimits>,
@@ -191,6 +205,7 @@ impl Client {
             created: now,
             fd,
             unsaved_flush: AtomicU64::new(0),
+            traffic: Traffic::default(),
             last_active: AtomicU64::new(now.0),
             db: AtomicUsize::new(0),
             last_command: AtomicU16::new(NO_COMMAND),
@@ -214,6 +229,8 @@ impl Client {
             waker: Mutex::new(None),
             labels: Mutex::new(None),
             pushes: Pushes::default(),
+            notices: Mutex::new(None),
+            has_notices: AtomicBool::new(false),
             subscriptions: Mutex::new(None),
             tracker: Mutex::default(),
             limits: Arc::clone(&clients.limits),
@@ -598,6 +615,8 @@ impl Client {
                 self.signals.fetch_and(!PUSHED, Ordering::Relaxed);
             }
         });
+        // After `PUSHED` is cleared, so that a notice that comes in between is not missed.
+        self.take_notices(replies);
         if replies.len() > headroom::LARGE {
             replies.shrink_to_fit();
             self.set_pending_output(replies.len());

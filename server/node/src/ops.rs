@@ -9,6 +9,7 @@ pub(crate) mod failover;
 pub(crate) mod import;
 pub(crate) mod inspect;
 pub(crate) mod libraries;
+pub(crate) mod maintenance;
 pub(crate) mod proxy_only;
 pub(crate) mod readiness;
 pub(crate) mod reconnect;

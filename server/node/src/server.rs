@@ -360,6 +360,7 @@ async fn serve(
     tasks.spawn(async move { upkeep::watch(&watched).await }.boxed());
     tasks.spawn(append_log::run(Arc::clone(node)).boxed());
     tasks.spawn(Arc::clone(&node.tls).watch().boxed());
+    tasks.spawn(crate::ops::maintenance::run(Arc::clone(node)).boxed());
     tasks.spawn(save::run(Arc::clone(node)).boxed());
     let inspector = Inspector::new(node);
     http::serve(http, &inspector, &mut tasks)?;

@@ -37,7 +37,7 @@ async fn every_data_command_has_a_typed_form(deployment: Deployment) -> Outcome 
     }
     families!(strings, bits, keys, hashes, lists, sets, sorted_sets, sorted_set_algebra, geo, streams);
     if deployment.kind != Kind::Valkey {
-        families!(of_redis_8, counters_and_producers);
+        families!(of_redis_8, of_redis_8_10, counters_and_producers);
     }
     c.set(A, "x").await?;
     if deployment.kind != Kind::Standalone {
@@ -425,6 +425,25 @@ async fn streams(c: &Client) -> Outcome {
         c.xsetid(A, "9000000000000-0") => "()";
         c.xadd(A, [("n", 5)]) => "StreamId { millis: 9000000000000, sequence: 1 }";
         c.xlen(A) => "2";
+    }
+    Ok(())
+}
+
+async fn of_redis_8_10(c: &Client) -> Outcome {
+    c.run(cmd::rpush(A, [1, 2, 3])).await?;
+    let two = MoveOptions::new().exactly(2, MoveOrder::OneByOne);
+    let rest = MoveOptions::new().count(9, MoveOrder::Bulk);
+    check! {
+        c.lmovem(A, B, End::Left, End::Left, &two) => "[2, 1]";
+        c.lmovem(A, B, End::Left, End::Left, &two) => "[]";
+        c.blmovem(A, B, End::Left, End::Left, HOUR, &rest) => "[3]";
+    }
+    c.flushall().await?;
+    c.run(cmd::sadd(A, [1, 2, 3])).await?;
+    c.run(cmd::sadd(B, [3, 4])).await?;
+    check! {
+        c.sunioncard([A, B], 0) => "4";
+        c.sdiffcard([A, B], 1) => "1";
     }
     Ok(())
 }

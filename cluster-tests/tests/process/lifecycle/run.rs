@@ -109,7 +109,9 @@ impl<'a> Run<'a> {
             memory::check_evictions(&self.deployment, &evictions);
         }
         self.check();
-        shared.iter().for_each(|shared| shared.check(&self.deployment, self.sidecar.as_ref()));
+        if let Some(mut shared) = shared {
+            shared.check(&self.deployment, self.sidecar.as_ref());
+        }
         load.clean_up(&self.deployment);
         self.note(format!("{:.1?}", begun.elapsed()));
     }

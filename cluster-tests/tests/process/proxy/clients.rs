@@ -195,8 +195,9 @@ fn info_describes_all_shards() {
     run_all(client, "SELECT 1; SET a 1; SELECT 2; SET b 1; HELLO 3");
     let info = &await_info(client, "proxy_missing_shards", "0");
     let ttl = field(info, "db0").strip_prefix("keys=4,expires=3,avg_ttl=").expect(info);
+    let ttl = ttl.strip_suffix(",subexpiry=0").expect(info);
     assert!((19_000_000..21_000_000).contains(&ttl.parse::<u64>().unwrap()), "{ttl}");
-    assert!(info.contains("db1:keys=1,expires=0,avg_ttl=0\r\ndb2:keys=1,"), "{info}");
+    assert!(info.contains("db1:keys=1,expires=0,avg_ttl=0,subexpiry=0\r\ndb2:keys=1,"), "{info}");
     assert!(field(info, "cmdstat_set").starts_with("calls=6,"));
     assert_eq!(
         ["keyspace_hits", "maxmemory_human", "db0_distrib_strings_sizes", "allocator_rss_ratio", "arch_bits"]

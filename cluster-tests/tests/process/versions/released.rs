@@ -226,7 +226,7 @@ fn commands_options_and_info_fields_remain() {
 /// No release has let CONFIG SET name these. A released option never joins them: mark it `only_restart` instead.
 const IMMUTABLE: &str = "aclfile always-show-logo aof_rewrite_cpulist appenddirname appendfilename bgsave_cpulist bio_cpulist \
     cluster-config-file cluster-enabled cluster-port daemonize databases disable-thp \
-    enable-debug-command enable-module-command enable-protected-configs io-threads io-threads-do-reads \
+    enable-debug-command enable-module-command enable-protected-configs io-threads \
     logfile lua-enable-deprecated-api lua-enable-insecure-api pidfile rdbchecksum replicaof \
     server_cpulist set-proc-title slaveof socket-mark-id supervised syslog-enabled syslog-facility \
     syslog-ident tcp-backlog unixsocket unixsocketperm";

@@ -35,6 +35,9 @@ const CASES: &[(&str, [bool; 2])] = &[
     ("ca > noca trusted > noca", NEITHER),
     ("ca > ca forged policies > noca", NEITHER),
     ("ca > v1 forged", NEITHER),
+    // Unique identifiers
+    ("ca ids > ca ids > noca ids", BOTH),
+    ("ca > noca ids forged", NEITHER),
     // Pinned certificates
     ("noca ku=sign", BOTH),
     ("v1", BOTH),
@@ -131,6 +134,16 @@ fn openssl_agrees_on_known_and_random_chains() {
     }
     assert!(differences.is_empty(), "{differences:#?}");
     assert!((count / 4..count * 3 / 4).contains(&accepted), "{accepted} of {count} are valid");
+}
+
+#[test]
+fn a_handshake_names_all_authorities_or_none() {
+    for (count, named) in [(10, 10), (1000, 0)] {
+        let trusted =
+            (0..count).flat_map(|number| chain(&format!("noca name=O:worker-{number}.example.test")).trusted);
+        let roots = Roots::new(&[Pem::new("ca", pem(&Vec::from_iter(trusted)))]).unwrap();
+        assert_eq!(roots.subjects.len(), named);
+    }
 }
 
 #[test]

@@ -65,6 +65,7 @@ impl TopologyChange {
             Self::Set(property) => property.min_version(),
             Self::Config { key, .. } if [LAYOUT, DATABASES, FAILOVER_TIMEOUT, "user-database"].contains(&&**key) => ClusterVersion::V4,
             Self::Config { key, .. } => codec::min_version(key),
+            Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v6) => ClusterVersion::V6,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v5) => ClusterVersion::V5,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v4) => ClusterVersion::V4,
             Self::Register { .. }
@@ -110,9 +111,18 @@ fn needs_v4(rules: &str) -> bool {
 }
 
 fn needs_v5(rules: &str) -> bool {
+    names_any(rules, &["cluster|unset", "json.numpowby", "sentinel"])
+}
+
+fn needs_v6(rules: &str) -> bool {
+    names_any(rules, &["blmovem", "client|maint_notifications", "lmovem", "sdiffcard", "sunioncard"])
+}
+
+/// Whether ACL rules name one of the commands, or a subcommand of one.
+fn names_any(rules: &str, commands: &[&str]) -> bool {
     let mut names = rules.split([' ', '(', ')']).filter_map(|rule| rule.strip_prefix(['+', '-']));
     names.any(|name| {
-        name == "cluster|unset" || matches!(name.split('|').next(), Some("json.numpowby" | "sentinel"))
+        commands.contains(&name) || name.split_once('|').is_some_and(|(top, _)| commands.contains(&top))
     })
 }
 
@@ -153,13 +163,14 @@ mod tests {
 
     #[test]
     fn acl_rules_on_commands_after_version_4_need_a_later_version() {
+        let is_gated = |rule: &str| needs_v5(rule) || needs_v6(rule);
         for top in nuthatch_proto::internal::command_table::commands() {
             let released = nuthatch_proto::command_table::lookup(top.name.as_bytes());
-            assert_eq!(needs_v5(&format!("+{}", top.name)), released.is_none(), "{}", top.name);
+            assert_eq!(is_gated(&format!("+{}", top.name)), released.is_none(), "{}", top.name);
             for sub in top.subcommands {
                 let is_new = released.and_then(|top| top.subcommand(sub.name.as_bytes())).is_none();
                 assert_eq!(
-                    needs_v5(&format!("+{}|{}", top.name, sub.name)),
+                    is_gated(&format!("+{}|{}", top.name, sub.name)),
                     is_new,
                     "{} {}",
                     top.name,

@@ -16,6 +16,8 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     works("proxy-only", Kind::Bool, "no", "Run a proxy port beside an application, without data, vote or files. Needs `join`. Implies `cluster-enabled yes`, and `io-threads 1` unless that is set.").only_restart(),
     works("proxy-timeout", Kind::Integer(1, 3_600_000), "5000", "Milliseconds that the proxy port holds a request while no node can serve it."),
     works("proxy-drain-delay", Kind::Integer(0, 3_600_000), "0", "Milliseconds that a stopping node keeps its proxy port open after its readiness probe has begun to fail. Set it to the time that the load balancer needs to notice."),
+    works("proxy-balancer", Kind::Endpoint, "", "The address of the load balancer in front of the proxy ports. A stopping node names it in `MOVING`, which node-redis needs to reconnect early."),
+    works("tls-proxy-balancer", Kind::Endpoint, "", "The same for clients of `tls-proxy-port`."),
     works("proxy-resend", Kind::Bool, "yes", "Send an `insync` write once more if it was lost with a failed primary. Turn it off if a command crashes the server."),
     works("proxy-uncertain", Kind::Word(&["error", "close"]), "error", "What a proxy client gets if a write's outcome is unknown. `error`: the reply `UNCERTAIN`. `close`: its connection is closed."),
     works("proxy-order", Kind::Word(&["slot", "strict"]), "slot", "Which pipelined requests of a proxy client run in order. `slot`: those of each slot. `strict`: all."),

@@ -60,7 +60,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
         Kind::NoticeClasses,
         "",
         "Keyspace notifications to publish: `K` (keyspace channels) or `E` (keyevent channels), plus \
-         event classes (`A`: all except `m` and `n`).",
+         event classes (`A`: all except `m` and `n`). `S`, `T`, `I` and `V` add [channels for hash fields](COMPATIBILITY.md#notifications-for-hash-fields).",
     ),
     works(
         "client-query-buffer-limit",

@@ -36,7 +36,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("enable-module-command", Kind::Word(&["no", "yes", "local"]), "no").fixed(),
     kept("hz", Kind::Hertz, "10"),
     kept("ignore-warnings", TEXT, ""),
-    kept("io-threads-do-reads", BOOL, "no").fixed(),
+    kept("io-threads-do-reads", BOOL, "no"),
     kept("jemalloc-bg-thread", BOOL, "yes"),
     kept("lazyfree-lazy-eviction", BOOL, "no"),
     kept("lazyfree-lazy-expire", BOOL, "no"),

@@ -66,9 +66,9 @@ pub(super) static OPTIONS: [OptionSpec; 21] = [
     works(
         "compatibility-version",
         Kind::Word(&["7.2", "7.0", "7.4"]),
-        "7.2",
-        "With `7.4`, HELLO and INFO report that version, which the caches of redis-py and Jedis require. `7.0` \
-         gives OBJECT ENCODING and ACL the wording of that version, and makes DUMP payloads readable by older servers.",
+        "7.4",
+        "The version that HELLO and INFO report. The caches of redis-py and Jedis require `7.4`. `7.0` reports 7.2, \
+         gives OBJECT ENCODING and ACL the wording of 7.0, and makes DUMP payloads readable by older servers.",
     ),
     works(
         "lfu-log-factor",

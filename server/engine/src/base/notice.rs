@@ -41,14 +41,32 @@ bitflags! {
         const MODULE = 1 << 12;
         /// `n`: keys that were not there before; not among `A`.
         const NEW = 1 << 13;
+        /// `S`: publish the fields of a hash event to the channel of the key.
+        const SUBKEYSPACE = 1 << 14;
+        /// `T`: publish them to the channel of the event.
+        const SUBKEYEVENT = 1 << 15;
+        /// `I`: publish the event to the channel of each field.
+        const SUBKEYSPACE_ITEM = 1 << 16;
+        /// `V`: publish the fields to the channel of the event and the key.
+        const SUBKEYSPACE_EVENT = 1 << 17;
     }
 }
+
+/// The channels that name fields.
+pub(crate) const FIELD_CHANNELS: Classes = Classes::SUBKEYSPACE
+    .union(Classes::SUBKEYEVENT)
+    .union(Classes::SUBKEYSPACE_ITEM)
+    .union(Classes::SUBKEYSPACE_EVENT);
 
 /// Receives notices.
 pub trait NoticeSink: Sync {
     /// Takes one notice, of a class that is wanted. Called under the slot's lock: it must be short and must not call
     /// the engine.
     fn notify(&self, db: usize, class: Classes, event: &'static str, key: &[u8]);
+
+    /// Takes the fields that a hash event has changed, right after the event and under the same lock.
+    #[doc(hidden)]
+    fn notify_fields(&self, _db: usize, _event: &'static str, _key: &[u8], _fields: &[Box<[u8]>]) {}
 }
 
 /// The sink of those whom nobody asks for notices.
@@ -104,6 +122,27 @@ mod tests {
         assert_eq!(bench.notices(), ["expired b@0"]);
         check(&mut bench, "HGET c f", &["keymiss c@0"]);
         check(&mut bench, "LPOP c", &[]);
+    }
+
+    #[test]
+    fn a_hash_event_names_only_the_fields_that_changed() {
+        let mut bench = bench(Classes::HASH | Classes::GENERIC | Classes::NEW | Classes::SUBKEYSPACE);
+        check(&mut bench, "HSET h a 1 b 2 c 3", &["new h@0", "hset h@0", "hset h@0 a,b,c"]);
+        check(&mut bench, "HSETNX h a 1", &[]);
+        check(&mut bench, "HINCRBY h a 1", &["hincrby h@0", "hincrby h@0 a"]);
+        check(&mut bench, "HPEXPIRE h 10 FIELDS 3 a b x", &["hexpire h@0", "hexpire h@0 a,b"]);
+        check(&mut bench, "HPERSIST h FIELDS 2 b c", &["hpersist h@0", "hpersist h@0 b"]);
+        check(&mut bench, "HGETDEL h FIELDS 2 b x", &["hdel h@0", "hdel h@0 b"]);
+        check(
+            &mut bench,
+            "HSETEX h EX 9 FIELDS 1 c 1",
+            &["hset h@0", "hset h@0 c", "hexpire h@0", "hexpire h@0 c"],
+        );
+        bench.now += 10;
+        check(&mut bench, "HLEN h", &["hexpired h@0", "hexpired h@0 a"]);
+        check(&mut bench, "HDEL h x c", &["hdel h@0", "hdel h@0 c", "del h@0"]);
+        bench.classes = Classes::HASH;
+        check(&mut bench, "HSET h a 1", &["hset h@0"]);
     }
 
     #[test]

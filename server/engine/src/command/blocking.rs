@@ -1,4 +1,4 @@
-//! The commands that wait for an element: BLPOP, BRPOP, BLMOVE, BRPOPLPUSH, BLMPOP, BZPOPMIN, BZPOPMAX and BZMPOP; and
+//! The commands that wait for an element: BLPOP, BRPOP, BLMOVE, BLMOVEM, BRPOPLPUSH, BLMPOP, BZPOPMIN, BZPOPMAX and BZMPOP; and
 //! XREAD and XREADGROUP, which know what they wait for only when they have looked (`stream/read`).
 //!
 //! Each is a [`Demand`], keys it may be met from, and how long the client waits. A demand is tried at once; if no key
@@ -7,13 +7,12 @@
 //!
 //! What is popped, and how it is replied, is the families' business (`list/transfer`, `sorted_set/pop`).
 
-use std::iter;
-
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::args::MultiPop;
+use super::list::batch::{move_batch, parse_batch};
 use super::list::transfer;
 use super::long_double::LongDouble;
 use super::sorted_set::parse_multi_pop;
@@ -22,7 +21,7 @@ use super::{CommandError, Handled};
 use crate::base::End;
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
-use crate::store::waiter::{Demand, Pop, PopShape, Shape};
+use crate::store::waiter::{Demand, MoveBatch, Pop, PopShape, Shape};
 use crate::value::Extreme;
 
 /// A demand, where it may be met from, and until when.
@@ -44,11 +43,14 @@ impl Demand {
     ) -> Result<bool, CommandError> {
         match self {
             Self::List { end, shape } => transfer::pop_first(cx, slots, keys, *end, *shape, reply),
-            Self::Move { from, destination, to } => keys.next().map_or(Ok(false), |source| {
-                transfer::move_element(cx, slots, (source, *from), (destination, *to), reply)
-            }),
+            Self::Move { from, destination, to, batch } => {
+                keys.next().map_or(Ok(false), |source| match batch {
+                    None => transfer::move_element(cx, slots, (source, *from), (destination, *to), reply),
+                    Some(batch) => move_batch(cx, slots, (source, *from), (destination, *to), *batch, reply),
+                })
+            }
             Self::SortedSet(pop) => pop.run(cx, slots, keys, reply),
-            Self::Stream(reader) => keys.next().map_or(Ok(false), |key| reader.read(cx, slots, key, reply)),
+            Self::Stream(reader) => reader.read(cx, slots, keys, reply),
         }
     }
 
@@ -56,8 +58,10 @@ impl Demand {
     /// answer whatever it wanted.
     fn reply_in_vain(&self, reply: &mut ReplyWriter<'_>) {
         match self {
-            Self::Move { .. } => reply.null(),
-            Self::List { .. } | Self::SortedSet(_) | Self::Stream(_) => reply.null_array(),
+            Self::Move { batch: None, .. } => reply.null(),
+            Self::Move { .. } | Self::List { .. } | Self::SortedSet(_) | Self::Stream(_) => {
+                reply.null_array()
+            }
         }
     }
 }
@@ -66,16 +70,21 @@ impl Demand {
 type Parser = for<'a> fn(Args<'a>, Timestamp) -> Result<Request<'a>, CommandError>;
 
 /// The commands that wait. A parser judges arguments in the order in which Redis does.
-const PARSERS: [(DataCommand, Parser); 8] = [
+const PARSERS: [(DataCommand, Parser); 9] = [
     (DataCommand::BLPop, |args, now| pop(list(End::Left, PopShape::Pair), args, now)),
     (DataCommand::BRPop, |args, now| pop(list(End::Right, PopShape::Pair), args, now)),
     (DataCommand::BZPopMin, |args, now| pop(member(Extreme::Lowest), args, now)),
     (DataCommand::BZPopMax, |args, now| pop(member(Extreme::Highest), args, now)),
     (DataCommand::BLMove, |args, now| {
         let (from, to) = (transfer::end(args.at(3))?, transfer::end(args.at(4))?);
-        move_to(args, from, to, args.at(5), now)
+        move_to(args, from, to, None, args.at(5), now)
     }),
-    (DataCommand::BRPopLPush, |args, now| move_to(args, End::Right, End::Left, args.at(3), now)),
+    (DataCommand::BLMoveM, |args, now| {
+        let from = transfer::end(args.at(3))?;
+        let to = transfer::end(args.at(4))?;
+        move_to(args, from, to, Some(parse_batch(args.skip(6))?), args.at(5), now)
+    }),
+    (DataCommand::BRPopLPush, |args, now| move_to(args, End::Right, End::Left, None, args.at(3), now)),
     (DataCommand::BLMPop, |args, now| {
         let MultiPop { keys, last, count } = MultiPop::parse(args, 2, ["LEFT", "RIGHT"])?;
         let end = if last { End::Right } else { End::Left };
@@ -106,10 +115,11 @@ fn move_to<'a>(
     args: Args<'a>,
     from: End,
     to: End,
+    batch: Option<MoveBatch>,
     timeout: &[u8],
     now: Timestamp,
 ) -> Result<Request<'a>, CommandError> {
-    let demand = Demand::Move { from, destination: args.at(2).into(), to };
+    let demand = Demand::Move { from, destination: args.at(2).into(), to, batch };
     Ok(Request { demand, keys: args.take(2).skip(1), deadline: deadline(timeout, now)? })
 }
 
@@ -183,16 +193,16 @@ pub(super) fn at_once(
     Ok(())
 }
 
-/// The demand tried on one key that has just changed; `reply` has the answer.
+/// The demand tried on keys that have just changed; `reply` has the answer.
 pub(crate) fn meet(
     demand: &Demand,
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
-    key: &[u8],
+    keys: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
 ) {
     let start = reply.mark();
-    match demand.take(cx, slots, iter::once(key), reply) {
+    match demand.take(cx, slots, keys.iter().copied(), reply) {
         Ok(true) => {}
         Ok(false) => demand.reply_in_vain(reply),
         Err(error) => {

@@ -7,7 +7,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use super::CommandError::{self, Other, Worded};
 use super::Handled;
 use super::args::{integer, is};
-use super::deadline::{expire_key, persist_key};
+use super::deadline::{expire_key, expire_now, has_passed, persist_key};
 use super::long_double::LongDouble;
 use super::string_set::{Expiry, deadline_after};
 use crate::base::notice::Classes;
@@ -108,13 +108,16 @@ pub(super) fn increx(
         slots.string_mut(cx, key)?.map_or(Ok(zero), |string| options.number("value", string.bytes()))?;
     let outcome = options.add_to(old)?;
     let texts = outcome.unwrap_or([old, zero]).map(LongDouble::text);
-    if outcome.is_some() {
-        let has_expiry = slots.entry(cx, key).is_some_and(|entry| entry.deadline().is_some());
+    let has_expiry = slots.entry(cx, key).is_some_and(|entry| entry.deadline().is_some());
+    let expiry = expiry.filter(|_| !(options.keeps_expiry && has_expiry));
+    if outcome.is_some() && expiry.is_some_and(|time| has_passed(cx, time)) {
+        expire_now(cx, slots, key);
+    } else if outcome.is_some() {
         slots.set_string(cx, key, texts[0].as_bytes(), NewDeadline::Keep);
         slots.notify(cx, Classes::STRING, if options.is_float { "incrbyfloat" } else { "incrby" }, key);
         if options.persists {
             persist_key(cx, slots, key);
-        } else if expiry.is_some() && !(options.keeps_expiry && has_expiry) {
+        } else if expiry.is_some() {
             expire_key(cx, slots, key, expiry);
         }
     }

@@ -161,12 +161,22 @@ pub(super) fn expire_key(
     key: &[u8],
     deadline: Option<Timestamp>,
 ) {
-    // The server that is followed says itself when the key goes.
-    if deadline.is_some_and(|deadline| deadline > cx.now || cx.sees_expired) {
-        slots.set_deadline(cx, key, deadline);
-        slots.notify(cx, Classes::GENERIC, "expire", key);
-    } else {
-        slots.delete(cx, key);
+    if deadline.is_none_or(|deadline| has_passed(cx, deadline)) {
+        return expire_now(cx, slots, key);
+    }
+    slots.set_deadline(cx, key, deadline);
+    slots.notify(cx, Classes::GENERIC, "expire", key);
+}
+
+/// Whether a key with this expiry time must be deleted at once. A primary that is followed sends the deletion itself.
+pub(super) fn has_passed(cx: &Context<'_>, time: Timestamp) -> bool {
+    time <= cx.now && !cx.sees_expired
+}
+
+/// Deletes a key that was given an expiry time in the past.
+pub(super) fn expire_now(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key: &[u8]) {
+    cx.stats.expired_keys += 1;
+    if slots.delete(cx, key) {
         slots.notify(cx, Classes::GENERIC, "del", key);
     }
 }

@@ -73,6 +73,9 @@ pub(super) fn remove<C: Named>(
             if collection.take(name) {
                 removed += 1;
                 emitter.emit(C::removal(key, name));
+                if C::CLASS == Classes::HASH {
+                    emitter.note_field(name);
+                }
             }
         }
         if removed > 0 {

@@ -67,6 +67,7 @@ fn set_fields(
             let (field, value) = (pairs.at(index), pairs.at(index + 1));
             added += usize::from(hash.set(field, value, emitter.limits()));
             emitter.emit(Effect::HashSet { key, field, value });
+            emitter.note_field(field);
             expiry::persist(hash, emitter, key, field);
         }
         emitter.notify(Classes::HASH, "hset");
@@ -86,6 +87,7 @@ pub(super) fn hsetnx(
         if missing {
             hash.set(field, value, emitter.limits());
             emitter.emit(Effect::HashSet { key, field, value });
+            emitter.note_field(field);
             emitter.notify(Classes::HASH, "hset");
         }
         missing

@@ -49,9 +49,7 @@ pub(super) fn touch(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let no_touch = cx.no_touch;
-    // Redis looks at what the client sent, which is not TOUCH but its script.
-    cx.no_touch &= cx.for_script;
+    let no_touch = std::mem::take(&mut cx.no_touch);
     reply.count(args.iter().skip(1).filter(|key| slots.read_entry(cx, key).is_some()).count());
     cx.no_touch = no_touch;
     Ok(())
@@ -231,8 +229,9 @@ mod tests {
         bench.no_touch = true;
         bench.check_all(&[("GET a", "1"), ("OBJECT IDLETIME a", ":10")]);
         bench.for_script = true;
-        bench.check_all(&[("TOUCH a", ":1"), ("OBJECT IDLETIME a", ":10")]);
+        bench.check_all(&[("TOUCH a", ":1"), ("OBJECT IDLETIME a", ":0")]);
         bench.for_script = false;
+        bench.now += 10_240;
         bench.check_all(&[("TOUCH a", ":1"), ("OBJECT IDLETIME a", ":0")]);
     }
 

@@ -7,6 +7,7 @@
 //! last element goes is removed by the store. Popping with a count answers an array, without one a single element, and the
 //! two have different nulls.
 
+pub(super) mod batch;
 pub(super) mod middle;
 pub(super) mod search;
 pub(crate) mod transfer;

@@ -10,6 +10,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::allocation::{Meter, NO_MEMORY, admit};
+use super::deadline::{expire_now, has_passed};
 use super::{CommandError, Handled, args};
 use crate::base::notice::Classes;
 use crate::engine::locked::LockedSlots;
@@ -112,11 +113,9 @@ pub(super) fn restore(
             cx.now.0.checked_add(left).filter(|&sum| i64::try_from(sum).is_ok()).or(Some(0)).map(Timestamp)
         }
     };
-    if deadline.is_some_and(|deadline| deadline <= cx.now) && !cx.sees_expired {
+    if deadline.is_some_and(|deadline| has_passed(cx, deadline)) {
         // It has expired on the way: only what it would have replaced goes.
-        if slots.delete(cx, key) {
-            slots.notify(cx, Classes::GENERIC, "del", key);
-        }
+        expire_now(cx, slots, key);
     } else {
         slots.restore(cx, key, value, deadline, options.used);
         slots.notify(cx, Classes::GENERIC, "restore", key);

@@ -178,6 +178,8 @@ fn keys(command: DataCommand) -> Keys {
         C::MSetEx => Keys::CountedPairs,
         C::BLPop | C::BRPop | C::BZPopMax | C::BZPopMin | C::JsonMGet => Keys::AllButLast,
         C::BLMove
+        | C::BLMoveM
+        | C::LMoveM
         | C::BRPopLPush
         | C::Lcs
         | C::Rename
@@ -187,9 +189,15 @@ fn keys(command: DataCommand) -> Keys {
         | C::SMove
         | C::GeoSearchStore
         | C::ZRangeStore => Keys::FirstTwo,
-        C::LMPop | C::SInterCard | C::ZMPop | C::ZDiff | C::ZInter | C::ZInterCard | C::ZUnion => {
-            Keys::Counted { count: 1, destination: false }
-        }
+        C::LMPop
+        | C::SDiffCard
+        | C::SInterCard
+        | C::SUnionCard
+        | C::ZMPop
+        | C::ZDiff
+        | C::ZInter
+        | C::ZInterCard
+        | C::ZUnion => Keys::Counted { count: 1, destination: false },
         C::BLMPop | C::BZMPop => Keys::Counted { count: 2, destination: false },
         C::ZDiffStore | C::ZInterStore | C::ZUnionStore => Keys::Counted { count: 2, destination: true },
         C::XRead | C::XReadGroup => Keys::Streams,

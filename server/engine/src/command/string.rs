@@ -387,6 +387,10 @@ mod tests {
         check("SET a 2", &["set a@0"]);
         check("SET a 2 NX", &[]);
         check("SET l 2 PX 5000", &["set l@0", "expire l@0"]);
+        check("SET a 2 PXAT 1", &["del a@0"]);
+        check("SET b 2 EXAT 1", &[]);
+        check("INCREX a PXAT 1", &["del a@0"]);
+        check("INCREX b PXAT 1", &[]);
         check("SETEX b 5 x", &["set b@0", "expire b@0"]);
         check("SETNX b x", &["set b@0"]);
         check("GETSET a x", &["set a@0"]);

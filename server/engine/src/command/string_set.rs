@@ -8,6 +8,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::args::{at_least_one, integer, is};
+use super::deadline::{expire_now, has_passed};
 use super::string::answer;
 use super::string_compare::Comparison;
 use super::{CommandError, Handled};
@@ -177,7 +178,12 @@ fn set_with_options(
         set = comparison.holds(slots.string_mut(cx, key)?.as_ref().map(StringMut::bytes), operand)?;
     }
     if set {
-        put(cx, slots, key, args.at(2), deadline);
+        match deadline {
+            NewDeadline::At(time) if has_passed(cx, time) => expire_now(cx, slots, key),
+            NewDeadline::At(_) | NewDeadline::Keep | NewDeadline::Clear => {
+                put(cx, slots, key, args.at(2), deadline)
+            }
+        }
     }
     match (options.get, set) {
         (true, _) => {}
@@ -189,7 +195,11 @@ fn set_with_options(
 
 /// The keys and values of `MSETEX numkeys key value ...`.
 pub(super) fn counted_pairs(args: Args<'_>) -> Result<Args<'_>, CommandError> {
-    let (count, rest) = (at_least_one(args.at(1), "ERR invalid numkeys value")?, args.skip(2));
+    const INVALID: &str = "ERR invalid numkeys value";
+    let (count, rest) = (at_least_one(args.at(1), INVALID)?, args.skip(2));
+    if i32::try_from(count).is_err() {
+        return Err(CommandError::Other(INVALID));
+    }
     if count > rest.len() / 2 {
         return Err(CommandError::Other("ERR wrong number of key-value pairs"));
     }

@@ -127,6 +127,12 @@ impl Emitter<'_, '_> {
         self.place.touch(self.cx, self.key);
     }
 
+    /// See [`Context::note_field`].
+    #[inline]
+    pub(crate) fn note_field(&self, field: &[u8]) {
+        self.cx.note_field(field);
+    }
+
     /// Tells of an event on the collection's key.
     #[inline]
     pub(crate) fn notify(&self, class: Classes, event: &'static str) {

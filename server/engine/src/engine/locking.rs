@@ -51,11 +51,6 @@ impl Engine {
             places.dedup();
             // Places are only ever added, so this ends.
             if places.len() == known {
-                if self.is_followed() {
-                    // No command names the keys that waiting clients move elements to.
-                    let held = slots.destinations().filter_map(|place| Some((place, slots.slot(place)?)));
-                    held.for_each(|(place, slot)| self.preserve_slot(place, slot));
-                }
                 return slots;
             }
         }

@@ -362,7 +362,7 @@ impl Engine {
         }
     }
 
-    /// The same for a key that is about to be evicted. It is saved now, because its memory is needed.
+    /// The same for a key that is about to be evicted or changed by a served waiter. It is saved whole, now.
     #[inline]
     pub(crate) fn preserve_key(&self, place: Place, slot: &SlotData, key: &[u8]) {
         if let Some(snapshot) = self.running_snapshot() {

@@ -167,13 +167,13 @@ impl Unit {
     pub fn write(&mut self, out: &mut Vec<u8>, selected: &mut Option<usize>) {
         let together = self.commands.iter().filter(|command| !command.expiry).count() > 1;
         let (mut begin, mut number) = (0, itoa::Buffer::new());
-        for (index, command) in self.commands.iter().enumerate() {
+        if together {
+            encode_request(out, &["MULTI"]);
+        }
+        for command in &self.commands {
             if *selected != Some(command.db) {
                 encode_request(out, &["SELECT", number.format(command.db)]);
                 *selected = Some(command.db);
-            }
-            if index == 0 && together {
-                encode_request(out, &["MULTI"]);
             }
             out.push(b'*');
             out.extend_from_slice(number.format(command.words).as_bytes());

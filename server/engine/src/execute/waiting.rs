@@ -28,7 +28,7 @@ use crate::store::context::Context;
 use crate::store::effect::Running;
 use crate::store::slot::{Hashed, Place};
 use crate::store::waiter::{Demand, Mailbox, Outcome, Waiter};
-use crate::value::Kind;
+use crate::value::{Kind, List};
 
 /// A wait that has begun. To be given back with [`Engine::leave`] when it has ended: the queues know it until then.
 #[derive(Debug)]
@@ -124,8 +124,14 @@ impl Engine {
             Demand::Move { destination, .. } => Some(place(destination)),
             Demand::List { .. } | Demand::SortedSet(_) | Demand::Stream(_) => None,
         };
-        let priorities = if keys.len() > 1 && request.demand.kind() != Kind::Stream {
-            request.keys.iter().map(|key| (place(key), Box::from(key))).collect()
+        let priorities = if keys.len() > 1 {
+            let mut seen = BTreeSet::new();
+            request
+                .keys
+                .iter()
+                .filter(|key| seen.insert(*key))
+                .map(|key| (place(key), Box::from(key)))
+                .collect()
         } else {
             Vec::new()
         };
@@ -250,14 +256,17 @@ pub(crate) fn serve(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Pl
         else {
             return;
         };
-        let Some(waiter) = slots.slot_mut(place).and_then(|slot| slot.next_waiter(key, kind)) else { return };
+        let len = slots.look::<List>(cx, key).ok().flatten().map_or(1, List::len);
+        let Some(waiter) = slots.slot_mut(place).and_then(|slot| slot.next_waiter(key, kind, len)) else {
+            return;
+        };
         // A transaction or script may also have filled a key that the client named earlier. Its slot is then locked.
         let mut earlier = waiter.priorities.iter().take_while(|(_, other)| **other != *key);
         let preferred = earlier.find(|(place, other)| {
             slots.slot_mut(*place).is_some()
                 && slots.entry(cx, other).and_then(|entry| entry.kind()) == Some(kind)
         });
-        give(&waiter, cx, slots, preferred.map_or(key, |(_, other)| other));
+        give(&waiter, cx, slots, &[preferred.map_or(key, |(_, other)| other)]);
     }
 }
 
@@ -267,22 +276,43 @@ fn serve_readers(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Place
     let readers: SmallVec<[_; 8]> =
         attention.into_iter().flat_map(|attention| attention.readers(key)).cloned().collect();
     for waiter in readers {
-        if matches!(&waiter.demand, Demand::Stream(reader) if reader.is_due(cx, slots, key))
-            && let Some(slot) = slots.slot_mut(place)
-        {
-            slot.attend_less(|attention| attention.leave(key, &waiter));
-            give(&waiter, cx, slots, key);
+        let Demand::Stream(reader) = &waiter.demand else { continue };
+        if !reader.is_due(cx, slots, key) {
+            continue;
         }
+        if let Some(slot) = slots.slot_mut(place) {
+            slot.attend_less(|attention| attention.leave(key, &waiter));
+        }
+        // A transaction or script may have added to several of the client's streams. Their slots are then locked.
+        let mut keys: SmallVec<[&[u8]; 8]> = SmallVec::new();
+        for (place, other) in &waiter.priorities {
+            if slots.slot(*place).is_some() && reader.is_due(cx, slots, other) {
+                keys.push(other);
+            }
+        }
+        if keys.is_empty() {
+            keys.push(key);
+        }
+        give(&waiter, cx, slots, &keys);
     }
 }
 
-/// Ends the wait of one who has left the key's queue with what the key has for it.
-fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key: &[u8]) {
+/// Ends the wait of one who has left a key's queue with what the keys have for it.
+fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, keys: &[&[u8]]) {
     if (waiter.writes() && waiter.mailbox.is_refused()) || waiter.mailbox.is_revoked() {
         waiter.end(Outcome::Moved);
     }
     if !waiter.mailbox.is_open() || !waiter.claim() {
         return;
+    }
+    if let Demand::Move { destination, .. } = &waiter.demand {
+        // The command that serves the waiter has not named these changes to a running snapshot.
+        for key in keys.iter().copied().chain([&**destination]) {
+            let place = Place { db: slots.db(), slot: Slot::of_key(key) };
+            if let Some(slot) = slots.slot(place) {
+                slots.engine().preserve_key(place, slot, key);
+            }
+        }
     }
     let mut out = Vec::new();
     // Also without followers: a writable replica must tell this write from those of its primary.
@@ -295,7 +325,7 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, key:
     cx.sink().join();
     let attempt = waiter.mailbox.attempt().filter(|_| waiter.writes());
     attempt.inspect(|&attempt| cx.sink().begin_serving(attempt));
-    command::meet(&waiter.demand, cx, slots, key, &mut reply);
+    command::meet(&waiter.demand, cx, slots, keys, &mut reply);
     if reply.is_cut() {
         reply.refuse(begin);
     }

@@ -155,9 +155,11 @@ impl Attention {
         self.queues.keys().map(|key| &**key)
     }
 
-    /// Takes the first out of the queue of those who wait for the key and a value of that type.
-    pub(crate) fn next_waiter(&mut self, key: &[u8], kind: Kind) -> Option<Arc<Waiter>> {
-        let (_, waiter) = self.queues.get_mut(key)?.of(kind)?.pop_first()?;
+    /// Takes the first waiter out of the key's queue whom a value of that type and length satisfies.
+    pub(crate) fn next_waiter(&mut self, key: &[u8], kind: Kind, len: usize) -> Option<Arc<Waiter>> {
+        let queue = self.queues.get_mut(key)?.of(kind)?;
+        let (&position, _) = queue.iter().find(|(_, waiter)| waiter.demand.min_len() <= len)?;
+        let waiter = queue.remove(&position)?;
         self.after(key, Some(&waiter));
         Some(waiter)
     }

@@ -3,11 +3,13 @@
 //! The engine reads no clock and rolls no dice. Each data thread owns one set of counters and one generator and lends
 //! them for the length of a batch, so that no counter is shared on the way of a command.
 
+use std::cell::RefCell;
+
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
-use crate::base::notice::{Classes, NoNotices, NoticeSink};
+use crate::base::notice::{Classes, FIELD_CHANNELS, NoNotices, NoticeSink};
 use crate::base::rng::Rng;
 use crate::base::time_shift::TimeShift;
 use crate::store::effect::{EffectSink, NoEffects};
@@ -52,7 +54,9 @@ pub struct Context<'a> {
     pub(crate) on_reply: Option<&'a dyn Fn(&ReplyWriter<'_>)>,
     /// What the running command changed, while somebody attends to it.
     pub(crate) touched: Touched,
-    /// Where that goes until all commands of a transaction are done, instead of being worked off.
+    /// The fields of the next hash event, while a channel for fields is on.
+    pub(crate) changed_fields: RefCell<Vec<Box<[u8]>>>,
+    /// Where `touched` goes until all commands of a transaction are done, instead of being worked off.
     pub(crate) held_back: Option<&'a HeldBack>,
     /// Whose reserved slots the commands may use.
     pub(crate) holder: Holder,
@@ -80,6 +84,7 @@ impl<'a> Context<'a> {
             reports_reads: false,
             on_reply: None,
             touched: Touched::default(),
+            changed_fields: RefCell::default(),
             held_back: None,
             holder: Holder::NONE,
             conflict: None,
@@ -130,6 +135,25 @@ impl<'a> Context<'a> {
     pub(crate) fn notify(&self, db: usize, class: Classes, event: &'static str, key: &[u8]) {
         if self.wants(class) {
             self.notices.notify(db, class, event, key);
+            if class == Classes::HASH {
+                self.notify_fields(db, event, key);
+            }
+        }
+    }
+
+    /// Adds a field to the next hash event, which the caller must then announce.
+    #[inline]
+    pub(crate) fn note_field(&self, field: &[u8]) {
+        if self.wants(FIELD_CHANNELS) && self.wants(Classes::HASH) {
+            self.changed_fields.borrow_mut().push(field.into());
+        }
+    }
+
+    /// Announces the fields that were noted, if any.
+    pub(crate) fn notify_fields(&self, db: usize, event: &'static str, key: &[u8]) {
+        let fields = self.changed_fields.take();
+        if !fields.is_empty() {
+            self.notices.notify_fields(db, event, key, &fields);
         }
     }
 }

@@ -279,6 +279,13 @@ impl<'a> Effect<'a> {
         self.key().into_iter().chain(renamed)
     }
 
+    /// The keys whose cached replies it invalidates. As in Redis, the work of a stream's consumers invalidates none.
+    pub fn invalidated_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let is_silent =
+            matches!(self, Self::Stream { change, .. } if !change.is_noticed() && !change.may_create());
+        self.changed_keys().filter(move |_| !is_silent)
+    }
+
     /// The key, if it is a change for those who watch it or wait for it.
     pub(crate) fn noticed_key(&self) -> Option<&'a [u8]> {
         self.key().filter(|_| !matches!(self, Self::Stream { change, .. } if !change.is_noticed()))

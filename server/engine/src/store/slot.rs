@@ -277,10 +277,10 @@ impl SlotData {
         self.attention().is_some_and(|attention| attention.is_awaited(key))
     }
 
-    /// Takes the first of those who wait for a key and a value of that type out of their queue.
-    pub(crate) fn next_waiter(&mut self, key: &[u8], kind: Kind) -> Option<Arc<Waiter>> {
+    /// Takes the first waiter out of the key's queue whom a value of that type and length satisfies.
+    pub(crate) fn next_waiter(&mut self, key: &[u8], kind: Kind, len: usize) -> Option<Arc<Waiter>> {
         let mut next = None;
-        self.attend_less(|attention| next = attention.next_waiter(key, kind));
+        self.attend_less(|attention| next = attention.next_waiter(key, kind, len));
         next
     }
 
@@ -438,6 +438,7 @@ impl SlotData {
                 while let Some(field) = hash.pop_expired(cx.now) {
                     cx.stats.expired_fields += 1;
                     at.emit(cx, Effect::HashExpire { key: key.bytes, field: &field });
+                    cx.note_field(&field);
                 }
             }
             Some(hash.is_empty())

@@ -62,7 +62,7 @@ pub struct Waiter {
     /// The ID of its first wait, if this one continues that.
     pub(crate) rank: u64,
     pub(crate) demand: Demand,
-    /// The keys of a pop that names several, in the command's order.
+    /// The keys of a command that names several, in the command's order.
     pub(crate) priorities: Vec<(Place, Box<[u8]>)>,
     /// Where it wants to move an element to, if that is another slot.
     pub(crate) destination: Option<Place>,
@@ -124,8 +124,8 @@ impl Waiter {
 pub(crate) enum Demand {
     /// Elements of a list.
     List { end: End, shape: PopShape },
-    /// An element of a list, to be moved to another one.
-    Move { from: End, destination: Box<[u8]>, to: End },
+    /// An element of a list, or a batch of them, to be moved to another one.
+    Move { from: End, destination: Box<[u8]>, to: End, batch: Option<MoveBatch> },
     /// Members of a sorted set.
     SortedSet(Pop),
     /// Entries of a stream.
@@ -140,6 +140,11 @@ impl Demand {
             Self::SortedSet(_) => Kind::SortedSet,
             Self::Stream(_) => Kind::Stream,
         }
+    }
+
+    /// How many elements a value must have to meet it.
+    pub(crate) fn min_len(&self) -> usize {
+        if let Self::Move { batch: Some(batch), .. } = self { batch.min } else { 1 }
     }
 }
 
@@ -176,10 +181,32 @@ pub(crate) enum Shape {
     KeyAndPairs,
 }
 
+/// How many elements LMOVEM moves, and in which order.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MoveBatch {
+    /// Nothing moves from a shorter list.
+    pub(crate) min: usize,
+    pub(crate) max: usize,
+    /// BULK: the elements keep their order, whichever ends are named.
+    pub(crate) keeps_order: bool,
+}
+
+/// MAXCOUNT and MAXSIZE: limits on a whole reply of XREAD or XREADGROUP.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReadLimit {
+    pub(crate) entries: usize,
+    pub(crate) bytes: usize,
+}
+
+impl ReadLimit {
+    pub(crate) const NONE: Self = Self { entries: usize::MAX, bytes: usize::MAX };
+}
+
 /// What a client waits for in some streams.
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) count: usize,
+    pub(crate) total: ReadLimit,
     /// The group and the consumer.
     pub(crate) member: Option<[Box<[u8]>; 2]>,
     pub(crate) no_ack: bool,

@@ -49,7 +49,7 @@ const CONDITIONAL: Transcript = &[
 ];
 const STREAM_POLICIES: Transcript =
     &[("XLEN stream", ":2"), ("XACK stream group 2 3", ":0"), ("XLEN once", ":1")];
-const RELEASED: Transcript = &[("XPENDING stream group - + 9", "[[4-0  :1000000 :1]]")];
+const RELEASED: Transcript = &[("XPENDING stream group - + 9", "[[4-0  :-1 :1]]")];
 
 impl Peer {
     /// Asserts that the bench holds this peer's data.

@@ -22,7 +22,7 @@ pub use change::StreamChange;
 pub(crate) use entries::{Entries, LooseEntry, Threshold};
 pub use fields::Fields;
 pub use group::{Activity, Cursor, Delivery};
-pub(crate) use group::{Group, UNOWNED};
+pub(crate) use group::{Group, Pending, UNOWNED};
 pub use id::StreamId;
 
 use super::Limits;
@@ -201,9 +201,14 @@ impl Stream {
 
     /// How many entries a group has still to read, where that can be told.
     pub(crate) fn lag(&self, cursor: Cursor) -> Option<i64> {
-        let counted = cursor.read.filter(|_| self.tally.added > 0 && !self.has_gap_from(cursor.last));
+        let first = self.entries.first_id();
+        // Trimmed entries can no longer be read, so they are no lag.
+        if self.entries.len() == 0 || (cursor.last < first && self.tally.max_deleted < first) {
+            return Some(self.entries.len() as i64);
+        }
+        let counted = cursor.read.filter(|_| !self.has_gap_from(cursor.last));
         let read = counted.or_else(|| self.added_through(cursor.last))?;
-        Some(self.tally.added.wrapping_sub(read) as i64)
+        Some(self.tally.added.saturating_sub(read) as i64)
     }
 
     /// About how much heap memory it holds, in bytes.

@@ -44,6 +44,8 @@ struct Chunk {
     function: RegistryKey,
     /// The metatable of its environment.
     meta: Table,
+    /// What it sees once it has loaded.
+    globals: Table,
 }
 
 impl Vm {
@@ -102,7 +104,7 @@ impl Vm {
     /// Runs the code of a library, and returns what it registers; an error is a reply.
     pub(crate) fn evaluate(&mut self, code: &[u8], timeout: Duration) -> Result<Registered, String> {
         let registered = Rc::new(RefCell::new(Some(Registered::default())));
-        let Chunk { function, meta } = self
+        let Chunk { function, meta, globals } = self
             .compile_library(code, Rc::clone(&registered))
             .map_err(|error| format!("ERR Error compiling function: {}", failure::message(&error)))?;
         let (began, nothing) = (Instant::now(), OwnedArgs::default());
@@ -127,8 +129,7 @@ impl Vm {
         if registered.functions.is_empty() {
             return Err("ERR No functions registered".to_owned());
         }
-        meta.raw_set("__index", self.lua.globals())
-            .map_err(|error| format!("ERR {}", failure::message(&error)))?;
+        meta.raw_set("__index", globals).map_err(|error| format!("ERR {}", failure::message(&error)))?;
         Ok(registered)
     }
 
@@ -142,13 +143,14 @@ impl Vm {
                 Some(registered) => registered.add(lua, &values),
                 None => Err(raise("redis.register_function can only be called on FUNCTION LOAD command")),
             })?;
-        let (environment, meta): (Table, Table) = self.library_environment.call(register)?;
+        let (environment, meta, globals): (Table, Table, Table) = self.library_environment.call(register)?;
         // The line break stays, so that errors name the right line.
         let lua = &code[code.iter().position(|&byte| byte == b'\n').unwrap_or(code.len())..];
         let chunk = self.lua.load(lua).set_name("@user_function").set_mode(ChunkMode::Text);
         Ok(Chunk {
             function: self.lua.create_registry_value(chunk.set_environment(environment).into_function()?)?,
             meta,
+            globals,
         })
     }
 }

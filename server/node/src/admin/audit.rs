@@ -2,7 +2,7 @@
 
 use nuthatch_acl::internal::{denied_object, full_name};
 use nuthatch_acl::{Denial, Violation};
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
 use nuthatch_proto::resp::Args;
 
 use super::{Flow, client, text};
@@ -74,6 +74,10 @@ fn is_redacted(spec: &CommandSpec, args: Args<'_>, index: usize, outcome: Outcom
         return matches!(word, [b'>' | b'<' | b'#' | b'!', ..])
             || (may_be_malformed && (index > 2 || word.contains(&b' ')));
     }
+    // An audit must say whose account was read or deleted.
+    if is(NodeCommand::AclGetUser) || is(NodeCommand::AclDelUser) {
+        return false;
+    }
     is_secret(args, index)
         || (may_be_malformed && is(NodeCommand::ConfigSet) && index > 2)
         || (may_be_malformed && is(NodeCommand::Migrate) && index > 3)
@@ -97,10 +101,16 @@ pub(crate) fn denial(
     let (user, object) = (session.user_name(), denied_object(denial, spec, args));
     let shown = if reason == Reason::Command { Vec::new() } else { vec![object.clone()] };
     write(node, session, user, Outcome::Denied, full_name(spec), shown);
+    // The log shows the client's line with the request that it has sent.
+    let request = match sender {
+        Sender::Script => session.last_command,
+        Sender::Client if session.executing => Handler::Transaction(TransactionCommand::Exec).index(),
+        Sender::Client => spec.index(),
+    };
     log(
         node,
         session,
-        spec.index(),
+        request,
         Event { reason, context: context(session, sender), object, user: user.to_owned() },
     );
 }

@@ -15,6 +15,7 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use super::client_filter::Filter;
 use super::{Call, NO_CLUSTER, NOT_INTEGER, SYNTAX_ERROR, queries, text, wrong_subcommand};
 use crate::clients::channel_state::ChannelState;
+use crate::clients::maintenance::Endpoint;
 use crate::clients::pushes;
 use crate::clients::pushes::Class;
 use crate::clients::{Client, Held, NO_COMMAND, TransactionState};
@@ -27,6 +28,8 @@ use crate::transport::stream::Address;
 /// Of a client name, library name or library version.
 const LABEL_MAX: usize = 64 * 1024;
 const LABEL_TOO_LONG: &str = "ERR Client names and library information are limited to 64 KiB";
+const ENDPOINT_TYPES: &str =
+    "ERR moving-endpoint-type must be internal-ip, internal-fqdn, external-ip, external-fqdn or none";
 
 /// The name, if it is one: printable and without spaces, because CLIENT LIST separates by them.
 pub(super) fn valid_name(name: &[u8]) -> Result<String, &'static str> {
@@ -64,7 +67,6 @@ pub(super) fn set_info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         return reply.error(&format!("ERR Unrecognized option '{option}'"));
     }
     if !value.iter().all(u8::is_ascii_graphic) {
-        let option = option.to_ascii_lowercase();
         return reply.error(&format!("ERR {option} cannot contain spaces, newlines or special characters."));
     }
     let value = text(value);
@@ -109,6 +111,31 @@ pub(super) fn no_touch(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let Some(on) = switch(call.args.at(2)) else { return reply.error(SYNTAX_ERROR) };
     call.session.no_touch = on;
     call.session.client.set_no_touch(on);
+    reply.ok();
+}
+
+/// `ON | OFF [MOVING-ENDPOINT-TYPE type]`. A node knows one address of its balancer, whichever kind is asked for.
+pub(super) fn maint_notifications(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
+    let Some(on) = switch(call.args.at(2)) else { return reply.error(SYNTAX_ERROR) };
+    let endpoint = match call.args.len() {
+        3 => Endpoint::Any,
+        5 if call.args.at(3).eq_ignore_ascii_case(b"moving-endpoint-type") => {
+            match &call.args.at(4).to_ascii_lowercase()[..] {
+                b"none" => Endpoint::Unwanted,
+                b"internal-ip" | b"internal-fqdn" | b"external-ip" | b"external-fqdn" => Endpoint::Wanted,
+                _ => return reply.error(ENDPOINT_TYPES),
+            }
+        }
+        _ => return reply.error(SYNTAX_ERROR),
+    };
+    let client = &call.session.client;
+    if !on {
+        client.stop_notices();
+    } else if client.protocol() == Protocol::Resp3 {
+        call.node.clients.maintenance.subscribe(client, endpoint);
+    } else {
+        return reply.error("ERR maintenance notifications need RESP3, see HELLO");
+    }
     reply.ok();
 }
 
@@ -323,7 +350,8 @@ fn describe_with(client: &Client, now: Timestamp, held: Held, state: ChannelStat
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shard_channels} multi={} \
          qbuf={input} qbuf-free={input_room} argv-mem={arguments} multi-mem={} rbs=0 rbp=0 obl=0 oll={} omem={output} tot-mem={total} events={} \
-         cmd={} user={} redir={redirect} resp={resp} lib-name={} lib-ver={} watch={} capa={}",
+         cmd={} user={} redir={redirect} resp={resp} lib-name={} lib-ver={} watch={} capa={} \
+         tot-net-in={} tot-net-out={} tot-cmds={}",
         client.id,
         client.addr,
         client.laddr,
@@ -343,6 +371,10 @@ fn describe_with(client: &Client, now: Timestamp, held: Held, state: ChannelStat
         labels.lib_version,
         transaction.watched + state.watched as usize,
         if labels.redirects { "r" } else { "" },
+        client.traffic.bytes_in.get(),
+        client.traffic.bytes_out.get(),
+        // A blocked command is counted when it starts, but shown when it ends.
+        client.traffic.commands.get().saturating_sub((client.is_blocked() || state.is_blocked).into()),
     )
 }
 

@@ -1,4 +1,8 @@
 //! The filters of CLIENT KILL and CLIENT LIST. A client is selected if it passes all of them.
+//!
+//! As in Valkey, a repeated `ID` adds to the first, and any other repeated filter replaces it. Every `NOT-` filter applies.
+
+use std::mem::discriminant;
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Args;
@@ -80,6 +84,7 @@ impl Filter {
             }
             rest = rest.skip(1 + values);
         }
+        let mut tests = merge_repeats(tests);
         if call.session.proxy.is_some() {
             tests.push((Test::Forwarded, false));
         }
@@ -92,6 +97,29 @@ impl Filter {
     pub(super) fn selects(&self, client: &Client, state: ChannelState, now: Timestamp) -> bool {
         self.0.iter().all(|(test, wanted)| test.holds(client, state, now) == *wanted)
     }
+}
+
+fn merge_repeats(tests: Vec<(Test, bool)>) -> Vec<(Test, bool)> {
+    let mut wanted_tests: Vec<Test> = Vec::new();
+    let mut merged = Vec::new();
+    for (test, wanted) in tests {
+        if !wanted {
+            merged.push((test, false));
+            continue;
+        }
+        match (wanted_tests.iter_mut().find(|earlier| discriminant(*earlier) == discriminant(&test)), test) {
+            (Some(Test::Ids(ids)), Test::Ids(more)) => ids.extend(more),
+            (Some(earlier), test) => *earlier = test,
+            (None, test) => wanted_tests.push(test),
+        }
+    }
+    for mut test in wanted_tests {
+        if let Test::Ids(ids) = &mut test {
+            ids.sort_unstable();
+        }
+        merged.push((test, true));
+    }
+    merged
 }
 
 /// The numbers at the start of `words`, sorted; at least one.

@@ -97,10 +97,7 @@ mod tests {
         check("CONFIG", Err("ERR wrong number of arguments for 'config' command"));
         check("CONFIG set a", Err("ERR wrong number of arguments for 'config|set' command"));
         check("config foo", Err("ERR unknown subcommand 'foo'. Try CONFIG HELP."));
-        check(
-            "client maint_notifications on",
-            Err("ERR unknown subcommand 'maint_notifications'. Try CLIENT HELP."),
-        );
+        check("client foo on", Err("ERR unknown subcommand 'foo'. Try CLIENT HELP."));
         check("debug foo", Ok("debug"));
         check("foo a b", Err("ERR unknown command 'foo', with args beginning with: 'a' 'b' "));
         check("command", Ok("command"));

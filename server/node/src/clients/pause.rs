@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Client;
+use super::maintenance::{FailoverSignal, Site};
 
 /// Why commands on data wait while a shard changes its primary, or a server ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +82,7 @@ pub(crate) struct Pause {
     waiting: AtomicUsize,
     /// Wakes them when a pause is ended.
     pub(crate) ended: Notify,
+    pub(crate) failovers: FailoverSignal,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -164,6 +166,9 @@ impl Pause {
     /// Holds writes until then, while the clients of proxy ports move to this new primary.
     pub(crate) fn await_reattachment(&self, until: Timestamp) {
         self.change(|pauses| pauses.reattachment = until.0);
+        if until != Timestamp(0) {
+            self.failovers.raise(Site::ThisNode);
+        }
     }
 
     pub(crate) fn awaits_reattachment(&self, now: Timestamp) -> bool {
@@ -286,6 +291,9 @@ impl Pause {
             Switch::CatchingUp => pauses.catching_up = u64::MAX,
             Switch::Failover => pauses.failover = u64::MAX,
         });
+        if switch != Switch::CatchingUp {
+            self.failovers.raise(Site::ThisNode);
+        }
     }
 
     /// That is over: commands on data go on, here or where the shard's primary is now.

@@ -16,6 +16,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Protocol;
 
 use super::budget::Budget;
+use super::maintenance::Maintenance;
 use super::pushes::{Class, OutputLimits};
 use super::{Client, Forwarded, ListenerKind};
 use crate::transport::direct::LinkId;
@@ -36,6 +37,7 @@ pub(crate) struct Clients {
     /// What they may hold.
     pub(super) limits: Arc<OutputLimits>,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) maintenance: Maintenance,
 }
 
 impl Clients {

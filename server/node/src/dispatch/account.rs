@@ -87,7 +87,15 @@ impl Account<'_> {
             while these != 0 && (is_noteworthy || is_tracked) {
                 let args = || window.args(buffer, &alike[these.trailing_zeros() as usize]);
                 if is_noteworthy {
-                    note(self.env.thread, settings, Some(&self.session.client), spec, args(), share);
+                    note(
+                        self.env.thread,
+                        settings,
+                        &self.session.client,
+                        Sender::Client,
+                        spec,
+                        args(),
+                        share,
+                    );
                 }
                 if sampling::is_due(self.env.thread, Metric::Cpu) {
                     sampling::track(self.env.thread, Metric::Cpu, spec, args(), share);
@@ -126,8 +134,7 @@ impl Account<'_> {
         reply: &[u8],
     ) {
         let Command { spec, args, .. } = command;
-        let client = (sender == Sender::Client).then_some(&*self.session.client);
-        took(self.env.thread, self.settings, client, spec, args, since(started));
+        took(self.env.thread, self.settings, &self.session.client, sender, spec, args, since(started));
         if sender == Sender::Client {
             self.finish(command, flow, reply);
         } else {
@@ -152,6 +159,7 @@ impl Account<'_> {
         counted.calls.add(1);
         self.tally.counted = true;
         self.env.thread.counters.commands.add(1);
+        self.session.client.traffic.commands.add(1);
         if reply.first() == Some(&b'-') {
             counted.failed.add(1);
             if !std::mem::take(&mut self.tally.error_counted) {
@@ -228,7 +236,7 @@ pub(super) fn occasion(session: &Session, sender: Sender) -> Occasion {
 /// Counts how long a command took that did not end among those of its window.
 pub(crate) fn ended_apart(thread: &Thread, client: &Client, args: Args<'_>, nanoseconds: u64) {
     if let Ok(spec) = resolve(args.get(0).and_then(lookup), args) {
-        took(thread, &thread.node.config.settings(), Some(client), spec, args, nanoseconds);
+        took(thread, &thread.node.config.settings(), client, Sender::Client, spec, args, nanoseconds);
     }
 }
 
@@ -266,17 +274,18 @@ fn length(args: Args<'_>) -> u64 {
 fn took(
     thread: &Thread,
     settings: &Settings,
-    client: Option<&Client>,
+    client: &Client,
+    sender: Sender,
     spec: &CommandSpec,
     args: Args<'_>,
     nanoseconds: u64,
 ) {
     count(thread, settings, spec, nanoseconds, 1);
-    if client.is_some() && sampling::is_due(thread, Metric::Cpu) {
+    if sender == Sender::Client && sampling::is_due(thread, Metric::Cpu) {
         sampling::track(thread, Metric::Cpu, spec, args, nanoseconds);
     }
     if nanoseconds >= settings.noteworthy {
-        note(thread, settings, client, spec, args, nanoseconds);
+        note(thread, settings, client, sender, spec, args, nanoseconds);
     }
 }
 
@@ -295,14 +304,15 @@ fn count(thread: &Thread, settings: &Settings, spec: &CommandSpec, nanoseconds: 
 fn note(
     thread: &Thread,
     settings: &Settings,
-    client: Option<&Client>,
+    client: &Client,
+    sender: Sender,
     spec: &CommandSpec,
     args: Args<'_>,
     nanoseconds: u64,
 ) {
     let (telemetry, now) = (&thread.node.telemetry, || clock::wall().as_secs());
     // A script's time has that of its commands in it.
-    if settings.slot_stats && client.is_some() {
+    if settings.slot_stats && sender == Sender::Client {
         charge(thread, spec, args, &[(Cost::Nanoseconds, nanoseconds)]);
     }
     // EXEC is as long as the commands in it, which are noted themselves.
@@ -344,19 +354,18 @@ fn note_sizes(thread: &Thread, settings: &Settings, client: &Client, args: Args<
         (&telemetry.large_replies, settings.slowlog.replies, reply.len() as u64),
     ] {
         if bytes >= limits.min_bytes as u64 {
-            log.add(log_entry(Some(client), args, bytes), limits.max_len);
+            log.add(log_entry(client, args, bytes), limits.max_len);
         }
     }
 }
 
-fn log_entry(client: Option<&Client>, args: Args<'_>, amount: u64) -> SlowCommand {
+fn log_entry(client: &Client, args: Args<'_>, amount: u64) -> SlowCommand {
     SlowCommand {
         id: 0,
         time: clock::wall().as_secs(),
         amount,
         words: abridged(args, |index| is_secret(args, index)),
-        // As Redis names the client that it runs the commands of scripts for.
-        address: client.map_or_else(|| "?:0".to_owned(), |client| client.addr.to_string()),
-        name: client.map_or_else(String::new, |client| client.labels().name),
+        address: client.addr.to_string(),
+        name: client.labels().name,
     }
 }

@@ -56,6 +56,8 @@ impl Batch<'_> {
                 return Flow::Done;
             }
         };
+        // For ACL LOG, should a command of the script be denied.
+        self.session.last_command = spec.index();
         let mut together = Some(thread.tap.gather());
         let begin = reply.mark();
         receipt::begin(thread, self.session);

@@ -51,7 +51,7 @@ impl Invalidator {
     #[cold]
     pub(super) fn note(&self, tracking: &Tracking, db: usize, slot: Slot, effect: &Effect<'_>) {
         let mut state = self.state.lock();
-        for key in effect.changed_keys() {
+        for key in effect.invalidated_keys() {
             let is_own = |_: &u64| state.own_keys.contains(&state.own_keys.hasher().hash_one(key));
             let own = state.writer.filter(is_own);
             tracking.invalidate(slot, key, own);

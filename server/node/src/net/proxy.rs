@@ -35,13 +35,14 @@ pub(super) use self::links::Links;
 use self::replies::Replies;
 use super::socket::{Closed, OnEof, Socket};
 use crate::clients::Client;
+use crate::clients::maintenance::Site;
 use crate::clients::tracking::Mode;
 use crate::cluster::metadata::reattach::Attachment;
 use crate::dispatch::forward::owner;
 use crate::dispatch::thread::Thread;
 use crate::state::proxy::Round;
 use crate::state::session::Session;
-use crate::state::shutdown::DRAIN_FORCED_AFTER;
+use crate::state::shutdown::{DRAIN_FORCED_AFTER, MOVING_BUSY_AFTER};
 use crate::sys::clock;
 
 /// A new primary waits so long for a client to take its replies, which it must do before it can move.
@@ -69,6 +70,8 @@ struct Driver<'a, 's> {
     idle: &'a mut Idle,
     /// An owner has refused a request of the round.
     was_refused: bool,
+    /// The replies so far may end inside that of a transaction, where no push can follow.
+    is_about_clients: bool,
 }
 
 impl Forwarder {
@@ -96,7 +99,9 @@ impl Forwarder {
         let mut round =
             session.proxy.as_mut().map(|proxy| std::mem::take(&mut proxy.round)).unwrap_or_default();
         session.client.begin_wait(round.parts.bytes.len());
-        let mut driver = Driver { thread, socket, session, channels, replies, idle, was_refused: false };
+        let is_about_clients = round.is_about_clients();
+        let mut driver =
+            Driver { thread, socket, session, channels, replies, idle, was_refused: false, is_about_clients };
         let ended = driver.run(&mut round, is_postponed).await;
         if replies.must_close() {
             socket.flush().await?;
@@ -116,7 +121,7 @@ impl Driver<'_, '_> {
     async fn run(&mut self, round: &mut Round, is_postponed: bool) -> Result<(), Closed> {
         self.session.client.report_forwarded(self.session.db, self.session.last_command);
         // Before the channels hear of a redirection that may be refused.
-        if round.is_about_clients() {
+        if self.is_about_clients {
             Box::pin(self.client_requests(round)).await?;
         }
         let mut reads_messages = is_postponed && round.requests.is_empty();
@@ -127,7 +132,8 @@ impl Driver<'_, '_> {
         }
 
         self.thread.counters.proxy_requests.add(round.requests.len() as u64);
-        if !round.requests.is_empty() && !round.is_about_clients() {
+        self.session.client.traffic.commands.add(round.requests.len() as u64);
+        if !round.requests.is_empty() && !self.is_about_clients {
             self.send_round(round).await?;
             // The messages of its last request precede the replies that this node writes.
             reads_messages = (is_postponed || self.replies.has_own()) && self.channels.interleaves_messages();
@@ -203,7 +209,8 @@ impl Driver<'_, '_> {
 
     /// Takes a step, and waits as often as the exchange halts.
     async fn step<J: Job<Entry>>(&mut self, exchange: &mut Exchange<J>) -> Result<Step, Closed> {
-        let mut stepped = exchange.step(self.channels, caller(self.thread, self.socket));
+        let mut stepped =
+            exchange.step(self.channels, caller(self.thread, self.socket, &self.session.client));
         loop {
             self.socket.check_open()?;
             let halt = match stepped {
@@ -216,21 +223,32 @@ impl Driver<'_, '_> {
                 self.session.client.take_pushes(&mut self.replies.ready);
             }
             let mut timer = None;
-            if (is_blocking || halt != Halt::ForInput) && self.replies.has_ready() {
+            let may_notify = !self.is_about_clients;
+            let has_notices = may_notify && self.session.client.has_notices();
+            if has_notices {
+                self.session.client.take_notices(&mut self.replies.ready);
+            }
+            if (is_blocking || has_notices || halt != Halt::ForInput) && self.replies.has_ready() {
                 Box::pin(self.flush()).await?;
             }
             if let Halt::Until(time) = halt {
                 let host = &self.channels.host;
+                if host.has_outages() {
+                    // A primary that has crashed announces nothing.
+                    self.thread.node.pause.failovers.raise(Site::OtherNode);
+                }
                 timer = Some(host.links.next_topology(Duration::from_millis(time.since(host.now()))));
             }
-            let known = caller(self.thread, self.socket);
+            let known = caller(self.thread, self.socket, &self.session.client);
             let on_eof =
                 if is_blocking && known.input == Input::Open { OnEof::Close } else { OnEof::Continue };
             let Self { thread, channels, session, .. } = self;
             let waited = self.socket.wait(on_eof, |cx| {
-                let stepped = exchange.step(channels, Caller { drain: drain(thread), ..known });
+                let stepped =
+                    exchange.step(channels, Caller { drain: drain(thread, &session.client), ..known });
                 let is_waiting = stepped == Err(halt)
                     && !(is_blocking && session.client.is_pushed())
+                    && !(may_notify && session.client.has_notices())
                     && timer.as_mut().is_none_or(|timer| timer.as_mut().poll(cx).is_pending());
                 if is_waiting { Poll::Pending } else { Poll::Ready(stepped) }
             });
@@ -307,19 +325,21 @@ impl Driver<'_, '_> {
 }
 
 #[inline]
-fn caller(thread: &Thread, socket: &Socket<'_>) -> Caller {
+fn caller(thread: &Thread, socket: &Socket<'_>, client: &Client) -> Caller {
     let input = match socket.has_eof() {
         false => Input::Open,
         true if socket.has_timed_out() => Input::TimedOut,
         true => Input::HalfClosed,
     };
-    Caller { input, drain: drain(thread) }
+    Caller { input, drain: drain(thread, client) }
 }
 
 #[inline]
-fn drain(thread: &Thread) -> Drain {
+fn drain(thread: &Thread, client: &Client) -> Drain {
     match thread.node.draining_since.get().map(Instant::elapsed) {
         None => Drain::No,
+        // Its blocked command may still end by itself, and the client then moves without an error.
+        Some(elapsed) if elapsed < MOVING_BUSY_AFTER && client.is_moving() => Drain::No,
         Some(elapsed) if elapsed < DRAIN_FORCED_AFTER => Drain::Begun,
         Some(_) => Drain::Overdue,
     }

@@ -246,6 +246,7 @@ impl<'a> Socket<'a> {
         }
         self.thread.counters.writes.add(1);
         self.thread.counters.net_output.add(len as u64);
+        self.client.traffic.bytes_out.add(len as u64);
         if self.client.is_follower() {
             Total::ReplicationBytesOut.add(len as u64);
         }
@@ -376,6 +377,7 @@ impl<'a> Socket<'a> {
         self.reads = self.reads.wrapping_add((len > 0).into());
         self.thread.counters.reads.add(1);
         self.thread.counters.net_input.add(len as u64);
+        self.client.traffic.bytes_in.add(len as u64);
     }
 
     #[inline]

@@ -16,6 +16,7 @@ use std::time::Duration;
 use nuthatch_cluster::placement::reason_to_stay;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::maintenance::announce_moving;
 use super::save;
 use crate::clients::ListenerKind;
 use crate::clients::pause::Switch;
@@ -168,6 +169,8 @@ async fn drain(node: &Node, cluster: &MetadataHandle) {
     }
     sleep(Duration::from_millis(node.config.value("proxy-drain-delay").parse().unwrap_or(0))).await;
     node.listening.close(&[proxy.port, proxy.tls_port]);
+    let moving_id = clock::wall().as_millis() as u64;
+    announce_moving(node, moving_id);
     let since = node.draining_since.get_or_init(clock::monotonic);
     let clients = || node.clients.count_at(ListenerKind::Proxy);
     tracing::info!(clients = clients(), "Draining the proxy port");
@@ -177,6 +180,8 @@ async fn drain(node: &Node, cluster: &MetadataHandle) {
         if clients() == 0 {
             break;
         }
+        // A client that has just connected may have subscribed since.
+        announce_moving(node, moving_id);
         if since.elapsed() >= DRAIN_TIMEOUT {
             return tracing::warn!(
                 clients = clients(),

@@ -411,6 +411,7 @@ impl Session {
         self.set_protocol(Protocol::Resp2);
         self.log_in_by_default(users);
         self.client.unlabel();
+        self.client.stop_notices();
         self.client.set_no_evict(false);
         self.set_readonly(false);
         self.replies = Replies::On;

@@ -12,6 +12,12 @@ pub(crate) const DRAIN_IDLE: Duration = Duration::from_millis(100);
 /// After so long it closes every connection that is between two requests and in no transaction.
 pub(crate) const DRAIN_BUSY_AFTER: Duration = Duration::from_secs(1);
 
+/// Takes the place of [`DRAIN_IDLE`] for a client that has got `MOVING`, which names this time. Clients move after half of it.
+pub(crate) const MOVING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Takes the place of [`DRAIN_BUSY_AFTER`] for such a client. Its timer starts only when it reads the push.
+pub(crate) const MOVING_BUSY_AFTER: Duration = Duration::from_millis(3500);
+
 /// After so long it takes no more requests, so that it can answer the others in time.
 pub(crate) const DRAIN_FORCED_AFTER: Duration = Duration::from_secs(4);
 

@@ -1,6 +1,6 @@
 //! Which words of a request are secrets: not shown by SLOWLOG and MONITOR.
 //!
-//! Passwords of AUTH, of HELLO and MIGRATE, what ACL SETUSER says of a user, and the values of the options that hold
+//! Passwords of AUTH, of HELLO and MIGRATE, the users that ACL commands name and their rules, and the values of the options that hold
 //! secrets. Redis hides the same ones.
 
 use nuthatch_proto::resp::Args;
@@ -29,7 +29,10 @@ pub(crate) fn is_secret(args: Args<'_>, index: usize) -> bool {
         b"auth" => index > 0,
         b"hello" => index > 2 && (before(1, "auth") || before(2, "auth")),
         b"migrate" => index > 5 && (before(1, "auth") || before(1, "auth2") || before(2, "auth2")),
-        b"acl" => (index > 1 && is(args.get(1), "setuser")) || (index > 3 && is(args.get(1), "dryrun")),
+        b"acl" => {
+            (index > 1 && ["setuser", "getuser", "deluser"].into_iter().any(|name| is(args.get(1), name)))
+                || (index > 3 && is(args.get(1), "dryrun"))
+        }
         b"config" => {
             let is_value = index > 2 && index % 2 == 1 && is(args.get(1), "set");
             is_value && SECRET_OPTIONS.into_iter().any(|name| before(1, name))

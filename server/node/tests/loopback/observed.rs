@@ -66,14 +66,16 @@ fn the_last_command_of_a_client_is_shown_whatever_became_of_it() {
 }
 
 #[test]
-fn commands_of_scripts_are_nobodys_and_counted_like_others() {
+fn commands_of_scripts_name_the_caller_and_are_counted_like_others() {
     let server = Server::start(&["--slowlog-log-slower-than", "0"]);
     let mut client = server.connect();
     client.send(request(&["EVAL", "redis.call('get', 'k') return redis.pcall('get')", "0"]));
     assert!(client.line().starts_with("-ERR Wrong number of args calling Redis command from script"));
     client.send("SLOWLOG GET 100\r\nPING\r\n");
     let lines: Vec<_> = std::iter::repeat_with(|| client.line()).take_while(|line| line != "+PONG").collect();
-    assert!(lines.join(" ").contains(" get $1 k $3 ?:0 $0 "), "{lines:?}");
+    let address = lines.iter().find(|line| line.starts_with("127.0.0.1:")).expect("the caller of EVAL");
+    let entry = format!(" get $1 k ${} {address} $0 ", address.len());
+    assert!(lines.join(" ").contains(&entry), "{lines:?}");
     let stats = stats_of(&mut client, "get");
     assert!(stats.starts_with("calls=1,") && stats.ends_with("rejected_calls=1,failed_calls=0"), "{stats}");
 }

@@ -79,7 +79,7 @@ fn a_message_follows_the_writes_that_its_script_made_before() {
     follow(&mut replica);
     let script = "redis.call('SET', 'a', 1) return redis.call('PUBLISH', 'c', 'm')";
     server.connect().check(request(&["EVAL", script, "0"]), ":0\r\n");
-    for command in ["SELECT 0", "MULTI", "SET a 1", "PUBLISH c m", "EXEC"] {
+    for command in ["MULTI", "SELECT 0", "SET a 1", "PUBLISH c m", "EXEC"] {
         assert_eq!(next_command(&mut replica), command);
     }
 }

@@ -155,6 +155,11 @@ impl Words<'_> {
         ]
         .map(|(id, value)| sequence(&[&oid(id), &encode(OCTET_STRING, &value)]));
         let extensions = encode(EXTENSIONS, &sequence(&[&own, &authority, &self.extensions()]));
+        let fields = if self.has("ids") {
+            [fields, encode(0x81, b"\0i"), encode(0x82, b"\0s")].concat()
+        } else {
+            fields
+        };
         let body =
             if self.has("v1") { sequence(&[&fields]) } else { sequence(&[VERSION_3, &fields, &extensions]) };
         let signature = key(if self.has("forged") { u8::MAX } else { signer }).sign(&body);

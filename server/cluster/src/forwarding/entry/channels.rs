@@ -418,10 +418,9 @@ fn send_reads<H: Host>(channel: &mut Channel<H>, message: Option<&Rc<[u8]>>) {
 
 /// Whether the subscription can match a message that is not broadcast.
 fn is_fed_by_owners(kind: SubscriptionKind, name: &[u8]) -> bool {
-    const NOTIFICATIONS: &[u8] = b"__key";
+    const NOTIFICATIONS: [&[u8]; 2] = [b"__key", b"__subkey"];
     let is_wildcard = |byte: &u8| kind == SubscriptionKind::Pattern && b"*?[\\".contains(byte);
     let literal = name.split(is_wildcard).next().unwrap_or_default();
     kind == SubscriptionKind::ShardChannel
-        || literal.starts_with(NOTIFICATIONS)
-        || NOTIFICATIONS.starts_with(literal)
+        || NOTIFICATIONS.iter().any(|prefix| literal.starts_with(prefix) || prefix.starts_with(literal))
 }

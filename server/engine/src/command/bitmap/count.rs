@@ -16,27 +16,22 @@ pub(in crate::command) fn bitcount(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    // As in Redis, nobody reads the range of a string that is not there.
+    let (start, end, unit) = match args.len() {
+        2 => (0, -1, Unit::parse(None)?),
+        // Only Valkey takes a start alone.
+        3 => (integer(args.at(2))?, -1, Unit::parse(None)?),
+        4 | 5 => (integer(args.at(2))?, integer(args.at(3))?, Unit::parse(args.get(4))?),
+        _ => return Err(CommandError::Syntax),
+    };
+    let is_reversed = start < 0 && end < 0 && start > end;
     let count = match slots.string(cx, args.at(1))?.as_deref() {
-        None => 0,
-        Some(string) => counted(string, args.skip(2))?,
+        Some(string) if !is_reversed => {
+            Span::between(start, end, unit, string.len()).map_or(0, |span| ones_within(string, span))
+        }
+        Some(_) | None => 0,
     };
     reply.count(count);
     Ok(())
-}
-
-fn counted(string: &[u8], range: Args<'_>) -> Result<usize, CommandError> {
-    let (start, end) = match range.len() {
-        0 => return Ok(ones(string)),
-        2 | 3 => (integer(range.at(0))?, integer(range.at(1))?),
-        _ => return Err(CommandError::Syntax),
-    };
-    if start < 0 && end < 0 && start > end {
-        // Redis sees that this is empty before it reads the unit, which may be anything.
-        return Ok(0);
-    }
-    let span = Span::between(start, end, Unit::parse(range.get(2))?, string.len());
-    Ok(span.map_or(0, |span| ones_within(string, span)))
 }
 
 /// The set bits of a part: those of its bytes, without those before its first bit and behind its last one.
@@ -85,15 +80,16 @@ mod tests {
         let mut bench = Bench::new();
         let integer = "-ERR value is not an integer or out of range";
         bench.check_all(&[
-            ("BITCOUNT none 1 x y z", ":0"),
+            ("BITCOUNT none 1 x", integer),
             ("SET s foobar", "+OK"),
-            ("BITCOUNT s 1", "-ERR syntax error"),
+            ("BITCOUNT s 1", ":22"),
             ("BITCOUNT s 1 2 BIT x", "-ERR syntax error"),
             ("BITCOUNT s 1 2 foo", "-ERR syntax error"),
-            ("BITCOUNT s -1 -2 foo", ":0"),
+            ("BITCOUNT s -1 -2 foo", "-ERR syntax error"),
             ("BITCOUNT s 1 x foo", integer),
             ("BITCOUNT s x 1", integer),
             ("RPUSH l a", ":1"),
+            ("BITCOUNT l x 1", integer),
             ("BITCOUNT l 1", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
         ]);
     }

@@ -24,10 +24,18 @@ pub(in crate::command) fn bitpos(
         1 => true,
         _ => return Err(CommandError::Other("ERR The bit argument must be 1 or 0.")),
     };
+    let range = args.skip(3);
+    if range.len() > 3 {
+        return Err(CommandError::Syntax);
+    }
+    // The unit is read before the end, which shows in which error a client gets.
+    let start = range.get(0).map_or(Ok(0), integer)?;
+    let unit = Unit::parse(range.get(2))?;
+    let end = range.get(1).map(integer).transpose()?;
     let position = match slots.string(cx, args.at(1))?.as_deref() {
-        // Zeros without end, of which nobody reads a range.
+        // A missing key is zeros without end.
         None => (!wanted).then_some(0),
-        Some(string) => position(string, wanted, args.skip(3))?,
+        Some(string) => position(string, wanted, start, end, unit),
     };
     match position {
         Some(position) => reply.count(position),
@@ -36,19 +44,12 @@ pub(in crate::command) fn bitpos(
     Ok(())
 }
 
-fn position(string: &[u8], wanted: bool, range: Args<'_>) -> Result<Option<usize>, CommandError> {
-    if range.len() > 3 {
-        return Err(CommandError::Syntax);
-    }
-    // The unit is read before the end, which shows in which error a client gets.
-    let start = range.get(0).map_or(Ok(0), integer)?;
-    let unit = Unit::parse(range.get(2))?;
-    let end = range.get(1).map_or(Ok(-1), integer)?;
-    let Some(span) = Span::between(start, end, unit, string.len()) else { return Ok(None) };
+fn position(string: &[u8], wanted: bool, start: i64, end: Option<i64>, unit: Unit) -> Option<usize> {
+    let span = Span::between(start, end.unwrap_or(-1), unit, string.len())?;
     let found = next(&string[..=span.last / 8], span.first, wanted).filter(|&at| at <= span.last);
     // Without an end the string goes on in zeros.
-    let is_open = !wanted && range.len() < 2;
-    Ok(found.or_else(|| is_open.then_some(string.len() * 8)))
+    let is_open = !wanted && end.is_none();
+    found.or_else(|| is_open.then_some(string.len() * 8))
 }
 
 /// The first such bit from one of the string's bits on.
@@ -113,7 +114,8 @@ mod tests {
         bench.check_all(&[
             ("BITPOS none 2", "-ERR The bit argument must be 1 or 0."),
             ("BITPOS none x", integer),
-            ("BITPOS none 1 x y z", ":-1"),
+            ("BITPOS none 1 x y z", integer),
+            ("BITPOS none 1 0 1", ":-1"),
             ("SET s foobar", "+OK"),
             ("BITPOS s 0 x 1 foo", integer),
             ("BITPOS s 0 1 x foo", "-ERR syntax error"),
@@ -121,7 +123,8 @@ mod tests {
             ("BITPOS s 0 1 2 BIT x", "-ERR syntax error"),
             ("RPUSH l a", ":1"),
             ("BITPOS l 2", "-ERR The bit argument must be 1 or 0."),
-            ("BITPOS l 1 x", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
+            ("BITPOS l 1 x", integer),
+            ("BITPOS l 1 0", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
         ]);
     }
 

@@ -30,7 +30,7 @@ enum Lifetime {
 impl Lifetime {
     /// Applies it to an existing field. Returns the keyspace event if anything changed.
     fn apply(self, hash: &mut Hash, emitter: &Emitter<'_, '_>, field: &[u8]) -> Option<&'static str> {
-        match self {
+        let event = match self {
             Self::Keep => None,
             Self::Persist => expiry::persist(hash, emitter, emitter.key(), field).then_some("hpersist"),
             Self::Until(time) => {
@@ -41,7 +41,9 @@ impl Lifetime {
                 emitter.emit(Effect::HashDelete { key: emitter.key(), field });
                 "hdel"
             }),
-        }
+        }?;
+        emitter.note_field(field);
+        Some(event)
     }
 }
 
@@ -136,6 +138,7 @@ pub(in crate::command) fn hsetex(
         for (field, value) in fields().zip(pairs.iter().skip(1).step_by(2)) {
             hash.set(field, value, emitter.limits());
             emitter.emit(Effect::HashSet { key, field, value });
+            emitter.note_field(field);
             match lifetime {
                 Lifetime::Keep => expiry::restate(hash, emitter, field),
                 Lifetime::Persist => _ = expiry::persist(hash, emitter, key, field),

@@ -7,7 +7,7 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::super::args::{at_least_one, integer, is};
+use super::super::args::{at_least_one, integer, is, repeated};
 use super::super::deadline::{Conditions, Form, signed};
 use crate::base::notice::Classes;
 use crate::base::time_shift::TimeShift;
@@ -88,21 +88,35 @@ pub(super) fn restate(hash: &Hash, emitter: &Emitter<'_, '_>, field: &[u8]) {
     }
 }
 
-/// Parses the conditions and fields of HEXPIRE. Redis also takes the condition last, and Valkey replicates several.
-fn conditions_and_fields(
-    mut args: Args<'_>,
-    replaying: bool,
-) -> Result<(Conditions, Args<'_>), CommandError> {
-    let (mut conditions, mut position) = (Conditions::default(), 3);
-    while (position == 3 || replaying) && position + 2 < args.len() && conditions.add(args.at(position)) {
-        position += 1;
+/// Parses the condition and fields of HEXPIRE, in any order. A Valkey primary replicates several conditions.
+fn conditions_and_fields(args: Args<'_>, replaying: bool) -> Result<(Conditions, Args<'_>), CommandError> {
+    use CommandError::{Other, Worded};
+    let mut conditions = Conditions::default();
+    let mut first_condition = None;
+    let mut fields = None;
+    let mut rest = args.skip(3);
+    while let Some(word) = rest.get(0) {
+        rest = rest.skip(1);
+        if conditions.add(word) {
+            if !first_condition.get_or_insert(word).eq_ignore_ascii_case(word) && !replaying {
+                return Err(Other("ERR Multiple condition flags specified"));
+            }
+        } else if !is(word, "FIELDS") {
+            return Err(Worded(format!("ERR unknown argument: {}", repeated(word))));
+        } else if fields.is_some() {
+            return Err(Other("ERR FIELDS keyword specified multiple times"));
+        } else if rest.len() < 2 {
+            return Err(Other("ERR FIELDS requires at least numfields and one field argument"));
+        } else {
+            let count = at_least_one(rest.at(0), "ERR Parameter `numFields` should be greater than 0")?;
+            if count >= rest.len() {
+                return Err(Other("ERR wrong number of arguments"));
+            }
+            fields = Some(rest.skip(1).take(count));
+            rest = rest.skip(1 + count);
+        }
     }
-    let last = args.len() - 1;
-    let has_extra_word = integer(args.at(4)).is_ok_and(|count| usize::try_from(count) == Ok(last - 5));
-    if position == 3 && has_extra_word && conditions.add(args.at(last)) {
-        args = args.take(last);
-    }
-    Ok((conditions, fields(args, position, "ERR Parameter `numFields` should be greater than 0")?))
+    Ok((conditions, fields.ok_or(Other("ERR missing FIELDS argument"))?))
 }
 
 /// Replies with a number per field; [`NO_FIELD`] for all of them without a hash.
@@ -133,6 +147,7 @@ pub(in super::super) fn hexpire(
             if !conditions.hold(hash.deadline(field), deadline) {
                 return 0;
             }
+            emitter.note_field(field);
             if clock.has_passed(deadline) {
                 hash.remove(field);
                 emitter.emit(Effect::HashDelete { key, field });
@@ -181,9 +196,12 @@ pub(in super::super) fn hpersist(
             if !hash.contains(field) {
                 return NO_FIELD;
             }
-            let had_one = persist(hash, emitter, key, field);
-            changed |= had_one;
-            if had_one { 1 } else { NO_DEADLINE }
+            if !persist(hash, emitter, key, field) {
+                return NO_DEADLINE;
+            }
+            emitter.note_field(field);
+            changed = true;
+            1
         });
         if changed {
             emitter.notify(Classes::HASH, "hpersist");

@@ -28,6 +28,7 @@ fn replace(
         let value = sum.as_bytes();
         hash.set(field, value, emitter.limits());
         emitter.emit(Effect::HashSet { key, field, value });
+        emitter.note_field(field);
         super::expiry::restate(hash, emitter, field);
         emitter.notify(Classes::HASH, event);
         Ok(sum)

@@ -158,7 +158,9 @@ pub(in crate::command) fn store(
     Ok(())
 }
 
-pub(in crate::command) fn sintercard(
+/// SINTERCARD, SUNIONCARD and SDIFFCARD.
+pub(in crate::command) fn cardinality(
+    operation: Operation,
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
@@ -168,27 +170,36 @@ pub(in crate::command) fn sintercard(
         return Err(CommandError::Other("ERR Number of keys can't be greater than number of args"));
     }
     let (keys, rest) = counted_keys(args, 1)?;
-    let limit = limit(rest)?;
+    let limit = limit(operation, rest)?;
+    let limits = slots.limits();
     let sets = slots.read_many(cx, keys.iter(), typed::<Set>)?;
     let mut count = 0;
-    common(sets, |_| {
-        count += 1;
-        count != limit
-    });
-    reply.count(count);
+    match operation {
+        Operation::Intersection => common(sets, |_| {
+            count += 1;
+            count < limit
+        }),
+        Operation::Difference => different(sets, &limits, |_| count += 1),
+        Operation::Union if sets.iter().flatten().any(|set| set.len() >= limit) => count = limit,
+        Operation::Union => count = operation.result(cx, sets, &limits)?.len(),
+    }
+    reply.count(count.min(limit));
     Ok(())
 }
 
-/// SINTERCARD's LIMIT; 0 is none.
-fn limit(options: Args<'_>) -> Result<usize, CommandError> {
+/// The LIMIT among the options, where 0 means none. SUNIONCARD also takes APPROX, which an exact count satisfies.
+fn limit(operation: Operation, options: Args<'_>) -> Result<usize, CommandError> {
     let mut limit = 0;
     let mut words = options.iter();
     while let Some(word) = words.next() {
+        if operation == Operation::Union && is(word, "APPROX") {
+            continue;
+        }
         let value = words.next().filter(|_| is(word, "LIMIT")).ok_or(CommandError::Syntax)?;
         let number = parse_integer(value).and_then(|number| usize::try_from(number).ok());
         limit = number.ok_or(CommandError::Other("ERR LIMIT can't be negative"))?;
     }
-    Ok(limit)
+    Ok(if limit == 0 { usize::MAX } else { limit })
 }
 
 #[cfg(test)]
@@ -315,8 +326,15 @@ mod tests {
             prop_assert_eq!(combine("SINTER"), fold(|a, b| a & b));
             prop_assert_eq!(combine("SUNION"), fold(|a, b| a | b));
             prop_assert_eq!(combine("SDIFF"), fold(|a, b| a - b));
-            let common = fold(|a, b| a & b).len();
-            prop_assert_eq!(bench.run(&format!("SINTERCARD {} {}", keys.len(), keys.join(" "))), format!(":{common}"));
+            for (command, option, result) in [
+                ("SINTERCARD", "LIMIT 0", fold(|a, b| a & b)),
+                ("SUNIONCARD", "APPROX", fold(|a, b| a | b)),
+                ("SDIFFCARD", "LIMIT 0", fold(|a, b| a - b)),
+            ] {
+                let command = format!("{command} {} {} {option}", keys.len(), keys.join(" "));
+                bench.check(&command, &format!(":{}", result.len()));
+                bench.check(&format!("{command} LIMIT 70"), &format!(":{}", result.len().min(70)));
+            }
             bench.check(&format!("SUNIONSTORE s0 {}", keys.join(" ")), &format!(":{}", fold(|a, b| a | b).len()));
         }
     }

@@ -9,7 +9,9 @@ use crate::command::args::{integer, is};
 use crate::command::{CommandError, Handled};
 use crate::engine::locked::{Emitter, LockedSlots};
 use crate::store::context::Context;
-use crate::value::stream::{Activity, Cursor, Delivery, Stream, StreamChange, StreamId, producers};
+use crate::value::stream::{
+    Activity, Cursor, Delivery, Group, Stream, StreamChange, StreamId, UNOWNED, producers,
+};
 
 const NO_KEY: CommandError = CommandError::Other(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to \
@@ -34,11 +36,38 @@ impl Member<'_> {
     /// Has it be there; whether it is new.
     pub(super) fn join(self, stream: &mut Stream, emitter: &Emitter<'_, '_>, now: Timestamp) -> bool {
         let (Self { group, consumer }, activity) = (self, Activity { seen: now, active: None });
-        let is_new = edit(stream, emitter, StreamChange::ConsumerCreate { group, consumer, activity });
+        let change = if consumer == UNOWNED && stream.group(group).is_some_and(Group::has_placeholder) {
+            StreamChange::ConsumerSeen { group, consumer, activity }
+        } else {
+            StreamChange::ConsumerCreate { group, consumer, activity }
+        };
+        let is_new = edit(stream, emitter, change);
         if is_new {
             notify(emitter, group, "xgroup-createconsumer");
         }
         is_new
+    }
+
+    /// Removes the consumer with the pending entries that it owns, and returns their number.
+    fn leave(self, stream: &mut Stream, emitter: &Emitter<'_, '_>) -> usize {
+        let Self { group, consumer } = self;
+        let Some(state) = stream.group(group) else { return 0 };
+        let Some(known) = state.consumers.get(consumer).filter(|known| !known.is_placeholder()) else {
+            return 0;
+        };
+        let owned = state.owned_count(known);
+        if owned == known.pending.len() {
+            edit(stream, emitter, StreamChange::ConsumerDelete { group, consumer });
+        } else {
+            // The consumer also stores released entries, so it stays as their placeholder.
+            let ids = Vec::from_iter(state.pending_from(StreamId::MIN, Some(consumer)).map(|(&id, _)| id));
+            for id in ids {
+                edit(stream, emitter, StreamChange::Acknowledge { group, id });
+            }
+            edit(stream, emitter, StreamChange::ConsumerSeen { group, consumer, activity: Activity::NEVER });
+        }
+        notify(emitter, group, "xgroup-delconsumer");
+        owned
     }
 
     /// Notes that it has asked for entries, and whether it got any.
@@ -91,6 +120,13 @@ fn options(args: Args<'_>, may_create: bool) -> Result<(bool, Option<u64>), Comm
     Ok((creates, read))
 }
 
+/// Limits ENTRIESREAD to the entries that were added. A replayed command keeps its number, and so does the hidden group.
+fn entries_read(stream: &Stream, group: &[u8], read: Option<u64>, is_replayed: bool) -> Option<u64> {
+    read.map(
+        |read| if is_replayed || group == producers::GROUP { read } else { read.min(stream.tally().added) },
+    )
+}
+
 /// Changes the stream of a subcommand, which must have its group.
 fn with_group<R>(
     cx: &mut Context<'_>,
@@ -119,7 +155,9 @@ pub(in crate::command) fn create(
         b"$" => newest.unwrap_or_default(),
         text => id(text)?,
     };
+    let is_replayed = cx.sees_expired;
     slots.modify_or_create(cx, key, |stream, emitter| {
+        let read = entries_read(stream, group, read, is_replayed);
         if !edit(stream, emitter, StreamChange::GroupCreate { group, cursor: Cursor { last, read } }) {
             return Err(CommandError::Other("BUSYGROUP Consumer Group name already exists"));
         }
@@ -139,7 +177,9 @@ pub(in crate::command) fn setid(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let (_, read) = options(args, false)?;
+    let is_replayed = cx.sees_expired;
     with_group(cx, slots, args, |stream, emitter| {
+        let read = entries_read(stream, args.at(3), read, is_replayed);
         let last = match args.at(4) {
             _ if args.len() > 7 => return Err(wrong_subcommand(args)),
             b"$" => stream.tally().last,
@@ -190,11 +230,7 @@ pub(in crate::command) fn delconsumer(
 ) -> Handled {
     let (group, consumer) = (args.at(3), args.at(4));
     with_group(cx, slots, args, |stream, emitter| {
-        let known = stream.group(group).and_then(|group| group.consumers.get(consumer));
-        reply.count(known.map_or(0, |consumer| consumer.pending.len()));
-        if edit(stream, emitter, StreamChange::ConsumerDelete { group, consumer }) {
-            notify(emitter, group, "xgroup-delconsumer");
-        }
+        reply.count(Member { group, consumer }.leave(stream, emitter));
         Ok(())
     })
 }

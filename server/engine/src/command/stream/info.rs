@@ -4,7 +4,7 @@
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::pending::idle;
+use super::pending::{delivery_count, idle};
 use super::{no_group_of, or_all, reply_all, reply_entry, reply_id, wrong_subcommand};
 use crate::base::time_shift::TimeShift;
 use crate::command::args::{integer, is};
@@ -95,7 +95,7 @@ fn full_group(
                     reply.bulk(&pending.consumer);
                 }
                 reply.integer(wall(pending.delivery.time));
-                reply.integer(pending.delivery.count as i64);
+                reply.integer(delivery_count(pending));
             },
         );
     };
@@ -104,12 +104,12 @@ fn full_group(
     progress(reply, stream, group.cursor);
     named(reply, "pel-count").count(group.pending.len());
     pending(reply, None);
-    reply_all(named(reply, "consumers"), group.consumers.values(), |reply, consumer| {
+    reply_all(named(reply, "consumers"), group.members(), |reply, consumer| {
         reply.map(5);
         named(reply, "name").bulk(&consumer.name);
         named(reply, "seen-time").integer(wall(consumer.activity.seen));
         named(reply, "active-time").integer(consumer.activity.active.map_or(-1, wall));
-        named(reply, "pel-count").count(consumer.pending.len());
+        named(reply, "pel-count").count(group.owned_count(consumer));
         pending(reply, Some(&consumer.name));
     });
 }
@@ -136,7 +136,7 @@ pub(in crate::command) fn groups(
     reply_all(reply, stream.groups(), |reply, (name, group)| {
         reply.map(6);
         named(reply, "name").bulk(name);
-        named(reply, "consumers").count(group.consumers.len());
+        named(reply, "consumers").count(group.member_count());
         named(reply, "pending").count(group.pending.len());
         progress(reply, stream, group.cursor);
     });
@@ -151,10 +151,10 @@ pub(in crate::command) fn consumers(
 ) -> Handled {
     let stream = slots.read::<Stream>(cx, args.at(2))?.ok_or(CommandError::NoSuchKey)?;
     let group = stream.group(args.at(3)).ok_or_else(|| no_group_of(args))?;
-    reply_all(reply, group.consumers.values(), |reply, consumer| {
+    reply_all(reply, group.members(), |reply, consumer| {
         reply.map(4);
         named(reply, "name").bulk(&consumer.name);
-        named(reply, "pending").count(consumer.pending.len());
+        named(reply, "pending").count(group.owned_count(consumer));
         named(reply, "idle").integer(idle(consumer.activity.seen, cx.now));
         named(reply, "inactive").integer(consumer.activity.active.map_or(-1, |time| idle(time, cx.now)));
     });

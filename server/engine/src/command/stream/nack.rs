@@ -10,9 +10,9 @@ use super::{edit, ids, no_key_or_group};
 use crate::command::CommandError::{self, Other, Worded};
 use crate::command::Handled;
 use crate::command::args::{at_least_one, integer, is, repeated};
-use crate::engine::locked::LockedSlots;
+use crate::engine::locked::{Emitter, LockedSlots};
 use crate::store::context::Context;
-use crate::value::stream::{Activity, Delivery, Stream, StreamChange, UNOWNED};
+use crate::value::stream::{Activity, Delivery, Stream, StreamChange, StreamId, UNOWNED};
 
 /// What happens to an entry's delivery count.
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +34,7 @@ impl<'a> Request<'a> {
         let mut count = match args.at(3) {
             mode if is(mode, "SILENT") => Count::Decrement,
             mode if is(mode, "FAIL") => Count::Keep,
-            mode if is(mode, "FATAL") => Count::Set(i64::MAX.unsigned_abs()),
+            mode if is(mode, "FATAL") => Count::Set(Delivery::COUNT_MAX),
             _ => return Err(Other("ERR mode must be SILENT, FAIL, or FATAL")),
         };
         let (mut ids, mut force, mut rest) = (None, false, args.skip(4));
@@ -58,6 +58,20 @@ impl<'a> Request<'a> {
         }
         Ok(Self { ids: ids.ok_or(Other("ERR syntax error, expected IDS keyword"))?, count, force })
     }
+}
+
+/// Makes an entry pending without an owner.
+pub(super) fn release(
+    stream: &mut Stream,
+    emitter: &Emitter<'_, '_>,
+    group: &[u8],
+    id: StreamId,
+    count: u64,
+) {
+    let consumer = UNOWNED;
+    let delivery = Delivery { time: Timestamp(0), count };
+    edit(stream, emitter, StreamChange::ConsumerCreate { group, consumer, activity: Activity::NEVER });
+    edit(stream, emitter, StreamChange::Deliver { group, consumer, id, delivery });
 }
 
 pub(in crate::command) fn xnack(
@@ -84,13 +98,7 @@ pub(in crate::command) fn xnack(
                 Count::Keep => before,
                 Count::Set(count) => count,
             };
-            let (consumer, delivery) = (UNOWNED, Delivery { time: Timestamp(0), count });
-            edit(
-                stream,
-                emitter,
-                StreamChange::ConsumerCreate { group, consumer, activity: Activity::NEVER },
-            );
-            edit(stream, emitter, StreamChange::Deliver { group, consumer, id, delivery });
+            release(stream, emitter, group, id, count);
             released += 1;
         }
     })?;
@@ -118,5 +126,72 @@ mod tests {
             ("XAUTOCLAIM s g next 60000 0 JUSTID", "[0-0 [1-0 2-0 4-0] []]"),
             ("XPENDING s g - + 9 next", "[[1-0 next :0 :0] [2-0 next :0 :1] [4-0 next :0 :7]]"),
         ]);
+    }
+
+    fn with_released_entry(mode: &str) -> Bench {
+        let mut bench = Bench::new();
+        bench.run("XADD s 1 f v");
+        bench.run("XADD s 2 f v");
+        bench.run("XGROUP CREATE s g 0");
+        bench.run("XREADGROUP GROUP g ann COUNT 1 STREAMS s >");
+        bench.check(&format!("XNACK s g {mode} IDS 1 1"), ":1");
+        bench
+    }
+
+    #[test]
+    fn a_released_entry_has_no_consumer() {
+        with_released_entry("FAIL").check_all(&[
+            ("XPENDING s g", "[:1 1-0 1-0 []]"),
+            ("XPENDING s g IDLE 999999999999999 - + 9", "[[1-0  :-1 :1]]"),
+            ("XINFO CONSUMERS s g", "[[name ann pending :0 idle :0 inactive :0]]"),
+            ("XGROUP DELCONSUMER s g \"\"", ":0"),
+            ("XCLAIM s g bob 999999999999999 1 JUSTID", "[1-0]"),
+        ]);
+    }
+
+    #[test]
+    fn a_released_entry_has_no_consumer_after_a_reload() {
+        let mut bench = with_released_entry("FAIL");
+        let reply = bench.run_raw(&["DUMP", "s"]);
+        let start = reply.iter().position(|&byte| byte == b'\n').expect("a length") + 1;
+        let words: [&[u8]; 4] = [b"RESTORE", b"copy", b"0", &reply[start..reply.len() - 2]];
+        assert_eq!(bench.run_words(&words), "+OK");
+        bench.check("XINFO CONSUMERS copy g", "[[name ann pending :0 idle :0 inactive :0]]");
+        bench.check("XPENDING copy g - + 9", "[[1-0  :-1 :1]]");
+    }
+
+    #[test]
+    fn a_consumer_with_an_empty_name_does_not_own_released_entries() {
+        with_released_entry("FAIL").check_all(&[
+            ("XGROUP CREATECONSUMER s g \"\"", ":1"),
+            ("XREADGROUP GROUP g \"\" STREAMS s 0", "[[s []]]"),
+            ("XREADGROUP GROUP g \"\" STREAMS s >", "[[s [[2-0 [f v]]]]]"),
+            ("XPENDING s g", "[:2 1-0 2-0 [[ 1]]]"),
+            ("XGROUP DELCONSUMER s g \"\"", ":1"),
+            ("XPENDING s g", "[:1 1-0 1-0 []]"),
+        ]);
+    }
+
+    #[test]
+    fn a_release_replayed_as_xclaim_creates_no_consumer() {
+        with_released_entry("FAIL").check_all(&[
+            ("XCLAIM s g \"\" 0 2 TIME 0 RETRYCOUNT 3 FORCE JUSTID", "[2-0]"),
+            ("XPENDING s g - + 9", "[[1-0  :-1 :1] [2-0  :-1 :3]]"),
+            ("XINFO CONSUMERS s g", "[[name ann pending :0 idle :0 inactive :0]]"),
+        ]);
+    }
+
+    #[test]
+    fn a_fatal_count_survives_every_delivery() {
+        for delivery in [
+            "XCLAIM s g bob 0 1",
+            "XAUTOCLAIM s g bob 0 0",
+            "XREADGROUP GROUP g bob COUNT 1 CLAIM 0 STREAMS s >",
+        ] {
+            let mut bench = with_released_entry("FATAL");
+            bench.run(delivery);
+            bench.run("XREADGROUP GROUP g bob STREAMS s 0");
+            bench.check("XPENDING s g - + 9", &format!("[[1-0 bob :0 :{}]]", i64::MAX));
+        }
     }
 }

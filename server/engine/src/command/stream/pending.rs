@@ -6,13 +6,14 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::group::Member;
+use super::nack::release;
 use super::{amount, edit, end, id, ids, no_key_or_group, reply_all, reply_entry, reply_id, start};
 use crate::base::time_shift::TimeShift;
 use crate::command::args::{at_least_one, integer, is, parse_integer, repeated};
 use crate::command::{CommandError, Handled};
 use crate::engine::locked::{Emitter, LockedSlots};
 use crate::store::context::Context;
-use crate::value::stream::{Cursor, Delivery, Group, Stream, StreamChange, StreamId};
+use crate::value::stream::{Cursor, Delivery, Group, Pending, Stream, StreamChange, StreamId, UNOWNED};
 
 /// XAUTOCLAIM looks at so many entries for each that it is to claim.
 const ATTEMPTS: usize = 10;
@@ -36,6 +37,16 @@ fn group_of<'s>(
 /// How many milliseconds ago that was.
 pub(super) fn idle(since: Timestamp, now: Timestamp) -> i64 {
     now.0.saturating_sub(since.0) as i64
+}
+
+/// Whether an entry has been pending for so many milliseconds. A released one always has.
+fn is_idle(pending: &Pending, min_idle: i64, now: Timestamp) -> bool {
+    pending.is_released() || idle(pending.delivery.time, now) >= min_idle
+}
+
+/// A delivery count for a reply. Older releases stored counts above the maximum.
+pub(super) fn delivery_count(pending: &Pending) -> i64 {
+    i64::try_from(pending.delivery.count).unwrap_or(i64::MAX)
 }
 
 pub(in crate::command) fn xack(
@@ -73,13 +84,13 @@ pub(in crate::command) fn xpending(
     let (first, last, now) = (start(rest.at(0))?, end(rest.at(1))?, cx.now);
     let pending =
         group_of(cx, slots, args)?.pending_from(first, rest.get(3)).take_while(|(id, _)| **id <= last);
-    let pending = pending.filter(|(_, pending)| idle(pending.delivery.time, now) >= min_idle);
+    let pending = pending.filter(|(_, pending)| is_idle(pending, min_idle, now));
     reply_all(reply, pending.take(count), |reply, (&id, pending)| {
         reply.array(4);
         reply_id(reply, id);
         reply.bulk(&pending.consumer);
-        reply.integer(idle(pending.delivery.time, now));
-        reply.integer(pending.delivery.count as i64);
+        reply.integer(if pending.is_released() { -1 } else { idle(pending.delivery.time, now) });
+        reply.integer(delivery_count(pending));
     });
     Ok(())
 }
@@ -93,15 +104,12 @@ fn summary(group: &Group, reply: &mut ReplyWriter<'_>) {
     if group.pending.is_empty() {
         return reply.null_array();
     }
-    reply_all(
-        reply,
-        group.consumers.values().filter(|consumer| !consumer.pending.is_empty()),
-        |reply, consumer| {
-            reply.array(2);
-            reply.bulk(&consumer.name);
-            reply.bulk_integer(consumer.pending.len() as i64);
-        },
-    );
+    let owners = group.members().map(|consumer| (consumer, group.owned_count(consumer)));
+    reply_all(reply, owners.filter(|&(_, count)| count > 0), |reply, (consumer, count)| {
+        reply.array(2);
+        reply.bulk(&consumer.name);
+        reply.bulk_integer(count as i64);
+    });
 }
 
 /// Who claims entries, and how.
@@ -166,6 +174,11 @@ impl<'a> Claim<'a> {
         Ok(last)
     }
 
+    /// Whether this is XNACK in the form that the append log and Redis replicas get.
+    fn is_release(&self) -> bool {
+        self.member.consumer == UNOWNED && self.time == Timestamp(0)
+    }
+
     fn claim(&self, stream: &mut Stream, emitter: &Emitter<'_, '_>, id: StreamId) -> Claimed {
         let group = self.member.group;
         if stream.entries().get(id).is_none() {
@@ -173,12 +186,16 @@ impl<'a> Claim<'a> {
             return Claimed::Deleted;
         }
         let before = match stream.group(group).and_then(|group| group.pending.get(&id)) {
-            Some(pending) if idle(pending.delivery.time, self.now) >= self.min_idle => pending.delivery.count,
+            Some(pending) if is_idle(pending, self.min_idle, self.now) => pending.delivery.count,
             None if self.force => 1,
             Some(_) | None => return Claimed::Left,
         };
-        let count = self.count.unwrap_or(before.saturating_add((!self.just_id).into()));
-        self.member.take(stream, emitter, id, Delivery { time: self.time, count });
+        let count = self.count.unwrap_or(if self.just_id { before } else { Delivery::next_count(before) });
+        if self.is_release() {
+            release(stream, emitter, group, id, count);
+        } else {
+            self.member.take(stream, emitter, id, Delivery { time: self.time, count });
+        }
         Claimed::Taken
     }
 
@@ -190,7 +207,9 @@ impl<'a> Claim<'a> {
         taken: &[StreamId],
         reply: &mut ReplyWriter<'_>,
     ) {
-        self.member.seen(stream, emitter, self.now, !taken.is_empty());
+        if !self.is_release() {
+            self.member.seen(stream, emitter, self.now, !taken.is_empty());
+        }
         reply.array(taken.len());
         for &id in taken {
             match stream.entries().get(id).filter(|_| !self.just_id) {
@@ -219,7 +238,9 @@ pub(in crate::command) fn xclaim(
                 StreamChange::GroupMove { group: args.at(2), cursor: Cursor { last, ..cursor } },
             );
         }
-        claim.member.join(stream, emitter, claim.now);
+        if !claim.is_release() {
+            claim.member.join(stream, emitter, claim.now);
+        }
         ids.retain(|&id| claim.claim(stream, emitter, id) == Claimed::Taken);
         claim.end(stream, emitter, &ids, reply);
     })?;

@@ -4,18 +4,18 @@
 //! each is asked whether the stream has something for it.
 
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
+use nuthatch_proto::resp::{Args, Mark, Protocol, ReplyWriter};
 use smallvec::SmallVec;
 
 use super::group::Member;
-use super::{amount, edit, id, no_key_or_group, or_all, reply_all, reply_entry, reply_entry_with, reply_id};
+use super::{amount, edit, id, no_key_or_group, or_all, reply_entry, reply_entry_with, reply_id};
 use crate::command::CommandError::{self, Other};
 use crate::command::Request;
-use crate::command::args::{is, parse_integer};
+use crate::command::args::{at_least_one, is, parse_integer};
 use crate::command::blocking::deadline_in;
 use crate::engine::locked::{Emitter, LockedSlots};
 use crate::store::context::Context;
-use crate::store::waiter::{Demand, Reader};
+use crate::store::waiter::{Demand, ReadLimit, Reader};
 use crate::value::stream::{Delivery, Stream, StreamChange, StreamId};
 
 /// What `>` stands for, as in Redis: nothing can be pending behind this ID.
@@ -26,11 +26,46 @@ const NEW: StreamId = StreamId::MAX;
 struct Manner<'a> {
     /// So many entries of each at most.
     count: usize,
+    total: ReadLimit,
     member: Option<Member<'a>>,
     /// What is read is not pending afterwards.
     no_ack: bool,
     /// Entries that have been pending for so many milliseconds are claimed before new ones are read.
     claim: Option<u64>,
+}
+
+/// Applies MAXCOUNT and MAXSIZE across the streams of one reply.
+struct Budget {
+    limit: ReadLimit,
+    start: Mark,
+    entries: usize,
+}
+
+impl Budget {
+    /// The first entry is exempt from MAXSIZE, or a large one could never be read.
+    fn is_spent(&self, reply: &ReplyWriter<'_>) -> bool {
+        self.entries >= self.limit.entries
+            || (self.entries > 0 && reply.len_since(self.start) >= self.limit.bytes)
+    }
+
+    /// Writes an array of entries, and ends it when the budget is spent.
+    fn reply<T>(
+        &mut self,
+        reply: &mut ReplyWriter<'_>,
+        entries: impl Iterator<Item = T>,
+        mut write: impl FnMut(&mut ReplyWriter<'_>, T),
+    ) {
+        let mark = reply.deferred_array();
+        let before = self.entries;
+        for entry in entries {
+            write(reply, entry);
+            self.entries += 1;
+            if self.is_spent(reply) {
+                break;
+            }
+        }
+        reply.finish_array(mark, self.entries - before);
+    }
 }
 
 /// The arguments.
@@ -44,7 +79,8 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(in_group: bool, args: Args<'a>, now: Timestamp) -> Result<Self, CommandError> {
-        let mut manner = Manner { count: usize::MAX, member: None, no_ack: false, claim: None };
+        let mut manner =
+            Manner { count: usize::MAX, total: ReadLimit::NONE, member: None, no_ack: false, claim: None };
         let (mut waits, mut deadline, mut rest) = (false, None, args.skip(1));
         let only_in_group = |option| match in_group {
             true => Ok(()),
@@ -64,6 +100,14 @@ impl<'a> Options<'a> {
                 }
                 (Some(count), _) if is(word, "COUNT") => {
                     manner.count = or_all(amount(count)?);
+                    2
+                }
+                (Some(count), _) if is(word, "MAXCOUNT") => {
+                    manner.total.entries = at_least_one(count, "ERR MAXCOUNT must be a positive integer")?;
+                    2
+                }
+                (Some(bytes), _) if is(word, "MAXSIZE") => {
+                    manner.total.bytes = at_least_one(bytes, "ERR MAXSIZE must be a positive integer")?;
                     2
                 }
                 (Some(time), _) if is(word, "CLAIM") => {
@@ -95,6 +139,9 @@ impl<'a> Options<'a> {
         }
         if in_group && manner.member.is_none() {
             return Err(Other("ERR Missing GROUP option for XREADGROUP"));
+        }
+        if manner.count != usize::MAX && manner.total.entries < manner.count {
+            return Err(Other("ERR MAXCOUNT must be greater than or equal to COUNT"));
         }
         let half = streams.len() / 2;
         Ok(Self { manner, waits, deadline, keys: streams.take(half), ids: streams.skip(half) })
@@ -163,8 +210,11 @@ impl Manner<'_> {
         reply: &mut ReplyWriter<'_>,
     ) -> Result<bool, CommandError> {
         let (mark, now, mut answered) = (reply.deferred_array(), cx.now, 0);
+        let mut budget = Budget { limit: self.total, start: mark, entries: 0 };
         for &(key, after) in streams {
-            let stream = slots.read::<Stream>(cx, key)?.filter(|stream| self.has_answer(stream, after, now));
+            let stream = slots.read::<Stream>(cx, key)?;
+            let stream =
+                stream.filter(|stream| !budget.is_spent(reply) && self.has_answer(stream, after, now));
             let answers = stream.is_some();
             if answers {
                 answered += 1;
@@ -176,15 +226,15 @@ impl Manner<'_> {
             if let Some(member) = self.member {
                 slots.modify(cx, key, |stream, emitter| {
                     member.join(stream, emitter, now);
-                    if after != NEW {
-                        self.read_again(member, (stream, emitter), after, now, reply);
+                    if answers && after != NEW {
+                        self.read_again(member, (stream, emitter), after, now, &mut budget, reply);
                     } else if answers {
-                        self.read_new(member, (stream, emitter), now, reply);
+                        self.read_new(member, (stream, emitter), now, &mut budget, reply);
                     }
                     member.seen(stream, emitter, now, answers && after == NEW && !self.no_ack);
                 })?;
             } else if let Some(stream) = stream.filter(|_| !reply.is_cut()) {
-                reply_all(reply, stream.entries().after(after).take(self.count), reply_entry);
+                budget.reply(reply, stream.entries().after(after).take(self.count), reply_entry);
             }
         }
         match reply.protocol() {
@@ -201,6 +251,7 @@ impl Manner<'_> {
         member: Member<'_>,
         (stream, emitter): (&mut Stream, &Emitter<'_, '_>),
         now: Timestamp,
+        budget: &mut Budget,
         reply: &mut ReplyWriter<'_>,
     ) {
         let mut cursor = stream.group(member.group).map(|group| group.cursor).unwrap_or_default();
@@ -209,14 +260,14 @@ impl Manner<'_> {
             .claimable(stream, now)
             .filter_map(|(id, before)| Some((id, stream.entries().get(id)?, Some(before))));
         let new = stream.entries().after(last).map(|(id, fields)| (id, fields, None));
-        reply_all(reply, claimed.chain(new).take(self.count), |reply, (id, fields, before)| {
+        budget.reply(reply, claimed.chain(new).take(self.count), |reply, (id, fields, before)| {
             let Delivery { time, count } = before.unwrap_or(Delivery { time: now, count: 0 });
             let history = [now.0.saturating_sub(time.0), count];
             reply_entry_with(reply, (id, fields), if self.claim.is_some() { &history } else { &[] });
             if before.is_none() {
                 cursor = stream.advanced(cursor, id);
             }
-            given.extend((before.is_some() || !self.no_ack).then_some((id, count.saturating_add(1))));
+            given.extend((before.is_some() || !self.no_ack).then_some((id, Delivery::next_count(count))));
         });
         for (id, count) in given {
             member.take(stream, emitter, id, Delivery { time: now, count });
@@ -233,6 +284,7 @@ impl Manner<'_> {
         (stream, emitter): (&mut Stream, &Emitter<'_, '_>),
         after: StreamId,
         now: Timestamp,
+        budget: &mut Budget,
         reply: &mut ReplyWriter<'_>,
     ) {
         let pending = stream
@@ -242,27 +294,26 @@ impl Manner<'_> {
         let pending: SmallVec<[_; 16]> = pending
             .into_iter()
             .flatten()
-            .take(self.count)
+            .take(self.count.min(self.total.entries))
             .map(|(&id, pending)| (id, pending.delivery.count))
             .collect();
-        reply.array(pending.len());
-        for (id, count) in pending {
+        budget.reply(reply, pending.into_iter(), |reply, (id, count)| {
             if let Some(fields) = stream.entries().get(id) {
                 reply_entry(reply, (id, fields));
-                member.take(stream, emitter, id, Delivery { time: now, count: count.saturating_add(1) });
+                member.take(stream, emitter, id, Delivery { time: now, count: Delivery::next_count(count) });
             } else {
                 reply.array(2);
                 reply_id(reply, id);
                 reply.null_array();
             }
-        }
+        });
     }
 }
 
 impl Reader {
     fn manner(&self) -> Manner<'_> {
         let member = self.member.as_ref().map(|[group, consumer]| Member { group, consumer });
-        Manner { count: self.count, member, no_ack: self.no_ack, claim: self.claim }
+        Manner { count: self.count, total: self.total, member, no_ack: self.no_ack, claim: self.claim }
     }
 
     fn after(&self, key: &[u8]) -> StreamId {
@@ -281,16 +332,20 @@ impl Reader {
         }
     }
 
-    /// Replies what that key has for it; whether it has anything.
-    pub(in crate::command) fn read(
+    /// Replies what those keys have for it; whether they have anything.
+    pub(in crate::command) fn read<'k>(
         &self,
         cx: &mut Context<'_>,
         slots: &mut LockedSlots<'_>,
-        key: &[u8],
+        keys: impl Iterator<Item = &'k [u8]>,
         reply: &mut ReplyWriter<'_>,
     ) -> Result<bool, CommandError> {
-        self.manner().find(cx, slots, key)?;
-        self.manner().read(cx, slots, &[(key, self.after(key))], reply)
+        let mut streams: SmallVec<[_; 8]> = SmallVec::new();
+        for key in keys {
+            self.manner().find(cx, slots, key)?;
+            streams.push((key, self.after(key)));
+        }
+        self.manner().read(cx, slots, &streams, reply)
     }
 }
 
@@ -324,6 +379,7 @@ pub(in crate::command) fn attempt<'a>(
     streams.sort_unstable_by_key(|&(_, after)| std::cmp::Reverse(after));
     let after = streams.into_iter().map(|(key, after)| (key.into(), after)).collect();
     let member = manner.member.map(|member| [member.group.into(), member.consumer.into()]);
-    let reader = Reader { count: manner.count, member, no_ack: manner.no_ack, claim: manner.claim, after };
+    let Manner { count, total, no_ack, claim, .. } = manner;
+    let reader = Reader { count, total, member, no_ack, claim, after };
     Ok(Some(Request { demand: Demand::Stream(reader), keys, deadline }))
 }

@@ -182,7 +182,7 @@ fn a_damaged_payload_is_refused_or_is_a_stream_that_can_be_copied() {
     }
 }
 
-/// The expected values are those of Valkey 9.1.
+/// The expected values are those of Redis 8.8.
 #[test]
 fn lag_accounts_for_trimmed_and_deleted_entries() {
     let (one, rest) = ("XREADGROUP GROUP g c COUNT 1 STREAMS s >", "XREADGROUP GROUP g c STREAMS s >");
@@ -191,7 +191,7 @@ fn lag_accounts_for_trimmed_and_deleted_entries() {
         (&["XTRIM s MAXLEN 2", rest], "entries-read :6 lag :0"),
         (&["XDEL s 2", one], "entries-read nil lag nil"),
         (&["XDEL s 2", rest], "entries-read :6 lag :0"),
-        (&["XDEL s 1 2"], "entries-read :1 lag nil"),
+        (&["XDEL s 1 2"], "entries-read :1 lag :4"),
         (&["XDEL s 1 2", one], "entries-read :3 lag :3"),
     ] {
         let mut bench = Bench::new();
@@ -200,4 +200,35 @@ fn lag_accounts_for_trimmed_and_deleted_entries() {
         let groups = bench.run("XINFO GROUPS s");
         assert!(groups.ends_with(&format!("{expected}]]")), "{commands:?}: {groups}");
     }
+}
+
+#[test]
+fn limits_on_a_whole_reply_leave_the_rest_undelivered() {
+    let mut bench = Bench::new();
+    for key in ["a", "b"] {
+        bench.run(&format!("XADD {key} 1 f v"));
+        bench.run(&format!("XADD {key} 2 f v"));
+        bench.run(&format!("XGROUP CREATE {key} g 0"));
+    }
+    let (one, two) = ("[1-0 [f v]]", "[2-0 [f v]]");
+    bench.check_all(&[
+        ("XREAD MAXCOUNT 3 STREAMS a b 0 0", &format!("[[a [{one} {two}]] [b [{one}]]]")),
+        ("XREADGROUP GROUP g c MAXSIZE 1 STREAMS a b > >", &format!("[[a [{one}]]]")),
+        ("XREADGROUP GROUP g c MAXCOUNT 2 STREAMS a b > >", &format!("[[a [{two}]] [b [{one}]]]")),
+        ("XREADGROUP GROUP g c MAXCOUNT 2 STREAMS b a 0 0", &format!("[[b [{one}]] [a [{one}]]]")),
+        ("XREAD COUNT 2 MAXCOUNT 1 STREAMS a 0", "-ERR MAXCOUNT must be greater than or equal to COUNT"),
+        ("XREAD MAXSIZE 0 STREAMS a 0", "-ERR MAXSIZE must be a positive integer"),
+    ]);
+}
+
+#[test]
+fn lag_is_never_negative_and_leaves_out_trimmed_entries() {
+    let mut bench = Bench::new();
+    for id in 1..=5 {
+        bench.run(&format!("XADD s {id} f v"));
+    }
+    bench.check("XGROUP CREATE s g $ ENTRIESREAD 500", "+OK");
+    assert!(bench.run("XINFO GROUPS s").ends_with("entries-read :5 lag :0]]"));
+    bench.check_all(&[("XGROUP SETID s g 1 ENTRIESREAD 1", "+OK"), ("XTRIM s MAXLEN 2", ":3")]);
+    assert!(bench.run("XINFO GROUPS s").ends_with("lag :2]]"));
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use nuthatch_proto::resp::args::OwnedArgs;
+use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 
@@ -10,7 +12,10 @@ use crate::Engine;
 use crate::Rng;
 use crate::SlotDigest;
 use crate::Tuning;
+use crate::execute::waiting::execute_or_wait;
 use crate::store::slot::Place;
+use crate::store::waiter::{Mailbox, Outcome};
+use crate::testing::row;
 use crate::transfer::apply::tests::commands::{self, Command, DATABASES, Swarm, TAGS};
 use crate::transfer::apply::tests::{Node, Nothing, Pair};
 use crate::value::Limits;
@@ -154,6 +159,50 @@ fn so_do_changes_to_the_elements_of_large_values() {
             let lines: &[&str] = if is_during && rng.below(4) > 0 { &CHANGE } else { &GROW };
             run(pair, &lines[rng.below(lines.len())].replace('#', &rng.below(60).to_string()));
         });
+    }
+}
+
+struct Unread;
+
+impl Mailbox for Unread {
+    fn deliver(&self, _: Outcome) {}
+
+    fn is_open(&self) -> bool {
+        true
+    }
+
+    fn is_refused(&self) -> bool {
+        false
+    }
+}
+
+#[test]
+fn so_do_the_moves_of_blocked_clients() {
+    for blocked in [
+        "BLMOVE {a}empty {a}done LEFT LEFT 0",
+        "BLMOVE {a}empty {b}done LEFT LEFT 0",
+        "BLMOVEM {a}jobs {a}done LEFT LEFT 0 EXACTLY 51 BULK",
+    ] {
+        let (mut pair, _) = nodes(Swarm::new(1));
+        for number in 0..50 {
+            for key in ["{a}jobs", "{a}done", "{b}done"] {
+                run(&mut pair, &format!("RPUSH {key} {number}"));
+            }
+        }
+        let words: OwnedArgs = blocked.split(' ').collect();
+        let (command, slot) = row(words.as_args());
+        let wait = pair.primary.with(&Nothing, pair.now, |engine, cx| {
+            let mut out = Vec::new();
+            let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
+            execute_or_wait(engine, cx, 0, (command, words.as_args(), slot), Arc::new(Unread), &mut reply)
+        });
+        let wait = wait.expect("gates are open").expect("it waits");
+        let expected = Pieces::begin(&pair.primary.engine).finish(&pair.primary.engine);
+        let pieces = Pieces::begin(&pair.primary.engine);
+        run(&mut pair, "RPUSH {a}empty new");
+        run(&mut pair, "RPUSH {a}jobs new");
+        assert!(!wait.waiter().is_waiting());
+        assert_eq!(pieces.finish(&pair.primary.engine), expected, "{blocked}");
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::Unit;
 use crate::value::Item;
-use crate::value::stream::{Cursor, Delivery, StreamChange, Tally};
+use crate::value::stream::{Cursor, Delivery, StreamChange, Tally, UNOWNED};
 
 /// A count as Redis takes it, which has a sign.
 fn text(number: u64) -> Vec<u8> {
@@ -53,6 +53,7 @@ impl Unit {
                 push(&[b"XGROUP", b"SETID", key, group, &cursor.last.text(), b"ENTRIESREAD", &read(cursor)])
             }
             C::GroupDestroy { group } => push(&[b"XGROUP", b"DESTROY", key, group]),
+            C::ConsumerCreate { consumer: UNOWNED, activity, .. } if activity.is_never() => {}
             C::ConsumerCreate { group, consumer, .. } => {
                 push(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer])
             }

@@ -364,6 +364,29 @@ fn a_pop_prefers_its_first_key_when_a_transaction_fills_several() {
 }
 
 #[test]
+fn a_reader_gets_every_stream_that_a_transaction_fills() {
+    let commands = ["XADD b 1 f v", "XADD a 2 f v"];
+    for (blocked, heard) in [
+        ("XREAD BLOCK 0 STREAMS a none b a $ $ $ $", "[[a [[2-0 [f v]]]] [b [[1-0 [f v]]]]]"),
+        ("XREAD MAXCOUNT 1 BLOCK 0 STREAMS a b $ $", "[[a [[2-0 [f v]]]]]"),
+    ] {
+        assert_eq!(transactions(blocked, &commands).each_ref().map(Client::heard), [heard, heard]);
+    }
+}
+
+#[test]
+fn a_wait_for_an_exact_batch_lets_others_pass() {
+    let mut bench = Bench::new();
+    let batch = wait(&mut bench, "BLMOVEM jobs done LEFT RIGHT 0 EXACTLY 3 BULK");
+    let single = wait(&mut bench, "BLPOP jobs 0");
+    bench.run("RPUSH jobs 1 2");
+    assert_eq!([batch.heard(), single.heard()], ["nothing", "[jobs 1]"]);
+    bench.run("RPUSH jobs 3 4 5");
+    assert_eq!(batch.heard(), "[2 3 4]");
+    bench.check_all(&[("LRANGE jobs 0 -1", "[5]"), ("LRANGE done 0 -1", "[2 3 4]")]);
+}
+
+#[test]
 fn nothing_waits_inside_a_transaction() {
     let mut bench = Bench::new();
     for command in ["BLPOP a b 0", "BRPOP a 1", "BLMPOP 0 1 a LEFT", "BZPOPMIN a 0", "BZMPOP 0 1 a MIN"] {

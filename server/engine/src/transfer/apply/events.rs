@@ -8,6 +8,7 @@ use nuthatch_proto::ids::Timestamp;
 use crate::base::End;
 use crate::base::notice::Classes;
 use crate::format::record::Change;
+use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::value::module::ModuleKind;
 use crate::value::stream::{Position, StreamChange, producers};
@@ -33,8 +34,10 @@ impl Events {
         &mut self,
         change: &Change<'_>,
         (before, after): (Option<KeyState>, Option<KeyState>),
-        publish: impl Fn(Event, &[u8]),
+        cx: &Context<'_>,
+        db: usize,
     ) {
+        let publish = |(class, name): Event, key: &[u8]| cx.notify(db, class, name, key);
         let Some(key) = change.key() else { return };
         if before.is_none() && after.is_some() {
             publish((Classes::NEW, "new"), key);
@@ -46,7 +49,16 @@ impl Events {
         let Some(event @ (class, name)) = event(effect) else { return };
         let is_of_element = !class.intersects(Classes::STRING | Classes::GENERIC | Classes::EXPIRED);
         let is_repeat = self.last.replace(event) == Some(event) && self.last_key == key;
-        if !(is_repeat && is_of_element && name != "xadd") {
+        if let Effect::HashSet { field, .. }
+        | Effect::HashDeadline { field, .. }
+        | Effect::HashDelete { field, .. }
+        | Effect::HashExpire { field, .. } = effect
+        {
+            cx.note_field(field);
+        }
+        if is_repeat && is_of_element && name != "xadd" {
+            cx.notify_fields(db, name, key);
+        } else {
             publish(event, key);
             key.clone_into(&mut self.last_key);
         }
@@ -106,6 +118,7 @@ fn stream_event(change: StreamChange<'_>) -> Option<&'static str> {
         StreamChange::GroupCreate { .. } => "xgroup-create",
         StreamChange::GroupMove { .. } => "xgroup-setid",
         StreamChange::GroupDestroy { .. } => "xgroup-destroy",
+        StreamChange::ConsumerCreate { activity, .. } if activity.is_never() => return None,
         StreamChange::ConsumerCreate { .. } => "xgroup-createconsumer",
         StreamChange::ConsumerDelete { .. } => "xgroup-delconsumer",
         StreamChange::ConsumerSeen { .. }
@@ -120,6 +133,7 @@ mod tests {
 
     use crate::Classes;
     use crate::Gate;
+    use crate::base::notice::FIELD_CHANNELS;
     use crate::testing::Bench;
     use crate::transfer::apply::tests::{Log, Node};
 
@@ -134,7 +148,8 @@ mod tests {
     #[test]
     fn a_replica_publishes_the_events_of_its_primary() {
         let (mut primary, mut replica, mut reference) = (Node::new(1), Bench::new(), Bench::new());
-        (replica.classes, reference.classes) = (Classes::all(), Classes::all());
+        let classes = Classes::all() - FIELD_CHANNELS;
+        (replica.classes, reference.classes) = (classes, classes);
         let commands = "SET a 1,SET a 2 EX 90,SET a 3 KEEPTTL,PERSIST a,EXPIRE a 9,SETRANGE a 1 x,DEL a,MSET {t}a 1 {t}b 2,\
             HSET h a 1 b 2,HEXPIRE h 90 FIELDS 1 a,HDEL h a b,RPUSH l a b c,LSET l 0 x,LREM l 0 b,LPOP l,RPOP l,SADD s a b,\
             SREM s a b,ZADD z 1 a 2 b,ZREM z a,XADD x 1 f v,XGROUP CREATE x g 0,XDEL x 1,SET e 1 PX 1,DEL e";
@@ -144,6 +159,11 @@ mod tests {
             (replica.now, reference.now) = (replica.now + 1, reference.now + 1);
         }
         assert_eq!(replicate(&mut primary, &mut replica, "INCR {t}a"), ["set {t}a@0"]);
+
+        // A record holds one field, so a replica names the fields one at a time.
+        replica.classes = Classes::all();
+        let events = replicate(&mut primary, &mut replica, "HSET h a 1 b 2");
+        assert_eq!(events, ["new h@0", "hset h@0", "hset h@0 a", "hset h@0 b"]);
     }
 
     #[test]

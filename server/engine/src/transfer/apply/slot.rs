@@ -98,12 +98,12 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
             Change::Object { key, .. } => observer.key_changed_in(self.place.db, slot, key),
             Change::Effect(effect) if effect.key().is_none() => observer.slot_changed(slot),
             Change::Effect(effect) => {
-                effect.changed_keys().for_each(|key| observer.key_changed_in(self.place.db, slot, key))
+                effect.invalidated_keys().for_each(|key| observer.key_changed_in(self.place.db, slot, key))
             }
         });
         if let Some(before) = before {
             let (states, db) = ((before, self.state(change)), self.place.db);
-            self.events.publish(change, states, |(class, event), key| self.cx.notify(db, class, event, key));
+            self.events.publish(change, states, self.cx, db);
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use crate::base::time_shift::TimeShift;
 /// About how many bytes a consumer or a pending entry takes in trees that are half full.
 const PART_BYTES: usize = 128;
 
-/// The consumer that holds the entries released by XNACK.
+/// The consumer that stores the entries released by XNACK. It is hidden until a client uses the same name.
 pub(crate) const UNOWNED: &[u8] = b"";
 
 /// How far a group has read.
@@ -39,6 +39,11 @@ pub struct Activity {
 impl Activity {
     pub(crate) const NEVER: Self = Self { seen: Timestamp(0), active: None };
 
+    /// Only `seen` tells, because a snapshot does not keep `active`.
+    pub(crate) fn is_never(self) -> bool {
+        self.seen == Self::NEVER.seen
+    }
+
     pub(crate) fn shifted(self, shift: TimeShift) -> Self {
         Self { seen: shift.apply(self.seen), active: self.active.map(|time| shift.apply(time)) }
     }
@@ -53,6 +58,16 @@ pub struct Delivery {
     pub count: u64,
 }
 
+impl Delivery {
+    /// The highest count, which XNACK FATAL sets. Replies have signed integers.
+    pub(crate) const COUNT_MAX: u64 = i64::MAX.unsigned_abs();
+
+    /// The count after one more delivery.
+    pub(crate) fn next_count(count: u64) -> u64 {
+        count.saturating_add(1).min(Self::COUNT_MAX)
+    }
+}
+
 /// A member of a group.
 #[derive(Debug, Clone)]
 pub(crate) struct Consumer {
@@ -61,11 +76,25 @@ pub(crate) struct Consumer {
     pub(crate) pending: BTreeSet<StreamId>,
 }
 
+impl Consumer {
+    /// Whether it exists only to store released entries.
+    pub(crate) fn is_placeholder(&self) -> bool {
+        *self.name == *UNOWNED && self.activity.is_never()
+    }
+}
+
 /// An entry that was not acknowledged.
 #[derive(Debug, Clone)]
 pub(crate) struct Pending {
     pub(crate) consumer: Arc<[u8]>,
     pub(crate) delivery: Delivery,
+}
+
+impl Pending {
+    /// Whether XNACK has released it, so that it has no owner.
+    pub(crate) fn is_released(&self) -> bool {
+        *self.consumer == *UNOWNED && self.delivery.time == Timestamp(0)
+    }
 }
 
 /// See the module. Outside of its stream it is only ever looked at.
@@ -95,9 +124,29 @@ impl Group {
         let own = consumer
             .and_then(|name| self.consumers.get(name))
             .map(|consumer| consumer.pending.range(first..));
-        all.into_iter()
-            .flatten()
-            .chain(own.into_iter().flatten().filter_map(|id| self.pending.get_key_value(id)))
+        let own = own.into_iter().flatten().filter_map(|id| self.pending.get_key_value(id));
+        all.into_iter().flatten().chain(own.filter(|(_, pending)| !pending.is_released()))
+    }
+
+    /// The consumers that clients have created.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Consumer> {
+        self.consumers.values().filter(|consumer| !consumer.is_placeholder())
+    }
+
+    pub(crate) fn member_count(&self) -> usize {
+        self.consumers.len() - usize::from(self.has_placeholder())
+    }
+
+    pub(crate) fn has_placeholder(&self) -> bool {
+        self.consumers.get(UNOWNED).is_some_and(Consumer::is_placeholder)
+    }
+
+    /// How many pending entries a consumer owns.
+    pub(crate) fn owned_count(&self, consumer: &Consumer) -> usize {
+        if *consumer.name == *UNOWNED {
+            return self.pending_from(StreamId::MIN, Some(UNOWNED)).count();
+        }
+        consumer.pending.len()
     }
 
     /// The entries that have been pending for at least `min_idle` milliseconds, the longest first.

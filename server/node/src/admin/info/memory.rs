@@ -128,7 +128,7 @@ fn scripts(page: &mut Page, scripts: &Scripts) {
         ("number_of_cached_scripts", &count),
         ("number_of_functions", &catalog.function_count()),
         ("number_of_libraries", &catalog.libraries.len()),
-        ("used_memory_vm_functions", &0),
+        ("used_memory_vm_functions", &catalog.heap_bytes()),
     ]);
     page.bytes("used_memory_vm_total", interpreter);
     page.field("used_memory_functions", catalog.bytes());

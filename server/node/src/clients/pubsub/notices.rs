@@ -38,6 +38,40 @@ impl NoticeSink for Pubsub {
             self.publish_to(reach, format!("__keyevent@{db}__:{event}").as_bytes(), key);
         }
     }
+
+    fn notify_fields(&self, db: usize, event: &'static str, key: &[u8], fields: &[Box<[u8]>]) {
+        if self.count(Kind::Channel) + self.count(Kind::Pattern) == 0 {
+            return;
+        }
+        let classes = self.classes();
+        let reach = Reach::Database { db, forwards: !self.is_replica.load(Ordering::Relaxed) };
+        let publish = |kind: &str, name: &[&[u8]], message: &[&[u8]]| {
+            let channel = [format!("__{kind}@{db}__:").into_bytes(), name.concat()].concat();
+            self.publish_to(reach, &channel, &message.concat());
+        };
+        let event = event.as_bytes();
+        let list = Vec::from_iter(fields.iter().map(|field| with_length(field))).join(&b',');
+        if classes.contains(Classes::SUBKEYSPACE) {
+            publish("subkeyspace", &[key], &[event, b"|", &list]);
+        }
+        if classes.contains(Classes::SUBKEYEVENT) {
+            publish("subkeyevent", &[event], &[&with_length(key), b"|", &list]);
+        }
+        // A line break ends the key in this channel's name, so a key that has one would be ambiguous.
+        if classes.contains(Classes::SUBKEYSPACE_ITEM) && !key.contains(&b'\n') {
+            for field in fields {
+                publish("subkeyspaceitem", &[key, b"\n", field], &[event]);
+            }
+        }
+        if classes.contains(Classes::SUBKEYSPACE_EVENT) {
+            publish("subkeyspaceevent", &[event, b"|", key], &[&list]);
+        }
+    }
+}
+
+/// `length:name`, so that a name may contain the separators.
+fn with_length(name: &[u8]) -> Vec<u8> {
+    [format!("{}:", name.len()).as_bytes(), name].concat()
 }
 
 #[cfg(test)]

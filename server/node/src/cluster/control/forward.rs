@@ -4,9 +4,12 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
+use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::forwarding::{Frame, Hello};
+use nuthatch_proto::internal::rpc::AnnounceFailoverRequest;
 use subtle::ConstantTimeEq;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -50,12 +53,37 @@ async fn accept(mut line: Line, admission: Admission, shared: Arc<Shared>) -> Op
     threads[index].send((link, line)).await.ok()
 }
 
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
+
 impl MetadataHandle {
     /// The links that the calling IO thread is to serve.
     pub(crate) fn accept_links(&self) -> mpsc::Receiver<(LinkId, Line)> {
         let (sender, links) = mpsc::channel(1);
         self.shared.io_threads.lock().push(sender);
         links
+    }
+
+    /// Tells the other nodes with a proxy port that this one holds requests for a failover. Nothing waits for their answers.
+    pub(crate) fn announce_failover(&self) {
+        let view = self.view();
+        if view.topology.version() < ClusterVersion::V6 {
+            return;
+        }
+        for node in view.topology.all_nodes().filter(|node| node.id != view.me) {
+            let ports = view.topology.ports(node.id);
+            if ports.proxy.or(ports.tls_proxy).is_none() && !view.topology.is_proxy_node(node.id) {
+                continue;
+            }
+            let shared = Arc::clone(&self.shared);
+            let address = shared.address_of(node);
+            let request = AnnounceFailoverRequest { group_id: view.topology.group().0.to_vec().into() };
+            self.shared.runtime.spawn(async move {
+                let call = shared.peers.call(&address, ANNOUNCE_TIMEOUT, |mut client| async move {
+                    client.announce_failover(request).await
+                });
+                let _ = call.await;
+            });
+        }
     }
 
     /// Opens a link. When this returns, the owner runs nothing more from the thread's previous one.

@@ -20,11 +20,12 @@ use nuthatch_cluster::topology::{ClusterVersion, GroupId, Outcome};
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::cluster_server::{Cluster, ClusterServer};
 use nuthatch_proto::internal::rpc::{
-    BeatRequest, BeatResponse, FenceRequest, FenceResponse, HandOverRequest, HandOverResponse, InviteRequest,
-    InviteResponse, JoinRequest, JoinResponse, MigrationFrame, ProbeRequest, ProbeResponse, ProposeRequest,
-    ProposeResponse, PublishRequest, PublishResponse, RaftRequest, RaftResponse, ReattachRequest,
-    ReattachResponse, Rejection, SurveyRequest, SurveyResponse, SuspectRequest, SuspectResponse,
-    WatchRequest, WatchResponse, invite_response, join_response, propose_response,
+    AnnounceFailoverRequest, AnnounceFailoverResponse, BeatRequest, BeatResponse, FenceRequest,
+    FenceResponse, HandOverRequest, HandOverResponse, InviteRequest, InviteResponse, JoinRequest,
+    JoinResponse, MigrationFrame, ProbeRequest, ProbeResponse, ProposeRequest, ProposeResponse,
+    PublishRequest, PublishResponse, RaftRequest, RaftResponse, ReattachRequest, ReattachResponse, Rejection,
+    SurveyRequest, SurveyResponse, SuspectRequest, SuspectResponse, WatchRequest, WatchResponse,
+    invite_response, join_response, propose_response,
 };
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::ReceiverStream;
@@ -34,6 +35,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Admission;
 use super::{inspect, migrate, replicate};
+use crate::clients::maintenance::Site;
 use crate::cluster::metadata::join::JoinError;
 use crate::cluster::metadata::propose::Unanswered;
 use crate::cluster::metadata::shared::Shared;
@@ -281,6 +283,15 @@ impl Cluster for Service {
         self.same_group(&group_id)?;
         reattach::wait(&self.shared, Epoch(epoch)).await;
         Ok(Response::new(ReattachResponse {}))
+    }
+
+    async fn announce_failover(
+        &self,
+        request: Request<AnnounceFailoverRequest>,
+    ) -> Result<Response<AnnounceFailoverResponse>, Status> {
+        self.same_group(&request.into_inner().group_id)?;
+        self.shared.replication.pause.failovers.raise(Site::OtherNode);
+        Ok(Response::new(AnnounceFailoverResponse {}))
     }
 
     type MigrateStream = migrate::Answers;

@@ -156,7 +156,21 @@ impl<'a> Connection<'a> {
             None => Poll::Ready(Verdict::Send),
         });
         let mut both = pin!(async { tokio::join!(confirmed, store(&thread.node.effects.disk, held)) });
-        let doubts = match self.socket.wait(OnEof::Continue, |cx| both.as_mut().poll(cx)).await? {
+        let outcome = loop {
+            let waited = self.socket.wait(OnEof::Continue, |cx| match both.as_mut().poll(cx) {
+                Poll::Pending if client.has_notices() => Poll::Ready(None),
+                outcome @ (Poll::Ready(_) | Poll::Pending) => outcome.map(Some),
+            });
+            if let Some(outcome) = waited.await? {
+                break outcome;
+            }
+            let mut notices = Vec::new();
+            client.take_notices(&mut notices);
+            self.socket.send(&mut notices)?;
+            self.socket.flush().await?;
+            client.set_pending_output(replies.len());
+        };
+        let doubts = match outcome {
             // The next primary's log will tell. With too few replicas, there will be none.
             (Verdict::Doubt, _)
                 if self.session.stamped.is_supported()

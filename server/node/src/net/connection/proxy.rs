@@ -11,7 +11,9 @@ use crate::dispatch::Turn;
 use crate::dispatch::deferred::Deferred;
 use crate::dispatch::expiry::wait_for_memory;
 use crate::net::proxy::{Forwarder, Links};
-use crate::state::shutdown::{DRAIN_BUSY_AFTER, DRAIN_FORCED_AFTER, DRAIN_IDLE};
+use crate::state::shutdown::{
+    DRAIN_BUSY_AFTER, DRAIN_FORCED_AFTER, DRAIN_IDLE, MOVING_BUSY_AFTER, MOVING_TIMEOUT,
+};
 use crate::sys::clock;
 
 impl Connection<'_> {
@@ -48,7 +50,11 @@ impl Connection<'_> {
                 let idle = last_read.get_or_insert_with(clock::monotonic).elapsed();
                 let is_emptied =
                     matches!(turn, Turn::Done { drained } if drained || self.socket.reads == reads);
-                let is_due = idle >= DRAIN_IDLE || since.elapsed() >= DRAIN_BUSY_AFTER;
+                let is_due = if self.session.client.is_moving() {
+                    idle >= MOVING_TIMEOUT || since.elapsed() >= MOVING_BUSY_AFTER
+                } else {
+                    idle >= DRAIN_IDLE || since.elapsed() >= DRAIN_BUSY_AFTER
+                };
                 // A command of this node that waits has begun to run.
                 let has_begun = matches!(turn, Turn::Wait(_)) && !is_postponed;
                 if (is_due && is_emptied && self.is_at_rest())

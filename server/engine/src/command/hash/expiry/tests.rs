@@ -63,14 +63,14 @@ fn wrong_arguments_change_nothing() {
             ("s x FIELDS 1 a", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
             ("h x FIELDS 1 a", "-ERR value is not an integer or out of range"),
             ("h -1 FIELDS 1 a", "-ERR invalid expire time, must be >= 0"),
-            ("none 10 NOPE 1 a", position),
-            ("h 10 NX XX FIELDS 1 a", position),
+            ("none 10 NOPE 1 a", "-ERR unknown argument: NOPE"),
+            ("h 10 NX XX FIELDS 1 a", "-ERR Multiple condition flags specified"),
             ("h 10 FIELDS 0 a", not_positive),
             ("h 10 FIELDS -1 a", not_positive),
             ("h 10 FIELDS x a", not_positive),
-            ("h 10 FIELDS 2 a", mismatch),
-            ("h 10 FIELDS 1 a b", mismatch),
-            ("h 10 NX FIELDS 1", mismatch),
+            ("h 10 FIELDS 2 a", "-ERR wrong number of arguments"),
+            ("h 10 FIELDS 1 a b", "-ERR unknown argument: b"),
+            ("h 10 NX FIELDS 1", "-ERR FIELDS requires at least numfields and one field argument"),
         ] {
             bench.check(&format!("{name} {arguments}"), error);
         }
