@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 import harness
@@ -110,7 +111,8 @@ def main() -> int:
     compressed = 0
     with tempfile.TemporaryDirectory(prefix="nuthatch-differential-", ignore_cleanup_errors=True) as root:
         peer, ours = start(options.binary, options.target, root, options.port)
-        table = read_table(peer.ports[0], ours.ports[0], options.target == "7.0", is_excluded)
+        excluded = partial(is_excluded, options.target)
+        table = read_table(peer.ports[0], ours.ports[0], options.target == "7.0", excluded)
         if options.compress:
             harness.call(ours.ports[0], "CONFIG", "SET", "value-compression", "yes")
             TEXTS.extend(f"{size}," * size for size in range(40, 2000, 50))

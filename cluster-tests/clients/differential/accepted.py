@@ -8,7 +8,7 @@ from harness import Frame
 
 from .replies import show
 
-TARGETS = ("standalone", "proxy", "7.0")
+TARGETS = ("standalone", "proxy", "8.8", "7.0")
 
 
 class Diverged(Exception):

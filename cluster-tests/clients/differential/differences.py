@@ -3,22 +3,25 @@
 from fnmatch import fnmatch
 
 from .accepted import TARGETS, Difference, Rule
-from .replies import as_number, busy_consumers, leaves, without
+from .replies import as_number, busy_consumers, leaves, sorted_entries, without, without_largest
 
+# Valkey lacks these, so only Redis 8.8 is their oracle.
+REDIS_ONLY = ("DELEX", "DIGEST", "INCREX", "XACKDEL", "XDELEX", "XCFGSET", "XNACK")
+VALKEY_ONLY = ("CLIENT CAPA", "DELIFEQ", "SCRIPT SHOW")
 EXCLUDED = {
-    "JSON.*, BF.*, DELEX, DIGEST, INCREX, HOTKEYS *, XACKDEL, XDELEX, XCFGSET, XIDMPRECORD, XNACK": (
-        "Valkey lacks them."
-    ),
+    "JSON.*, BF.*, LMOVEM, BLMOVEM, SDIFFCARD, SUNIONCARD, CLIENT MAINT_NOTIFICATIONS": "The peers' builds lack them.",
+    "XIDMPRECORD": "Its result depends on the time.",
     "CLIENT AFTER, CLIENT DURABILITY, CLIENT POSITION, CLIENT STALENESS": "Only Nuthatch has them.",
     "* HELP, LOLWUT, LATENCY DOCTOR, MEMORY DOCTOR": "They have their own texts.",
     "INFO, ROLE, COMMAND COUNT, COMMAND DOCS, COMMAND INFO, COMMAND LIST, ACL CAT, MODULE LIST": (
         "They describe the server."
     ),
-    "LATENCY *, SLOWLOG *, COMMANDLOG *, MEMORY *STATS, ACL LOG, MONITOR": "They report measurements and times.",
+    "HOTKEYS *, LATENCY *, SLOWLOG *, COMMANDLOG *, MEMORY *STATS, ACL LOG, MONITOR": "They report measurements.",
     "CLUSTER*, MIGRATE, REPLICAOF, SLAVEOF, FAILOVER, *SYNC, REPLCONF": "They involve other servers.",
     "SHUTDOWN, SAVE, BGSAVE, BGREWRITEAOF, CONFIG REWRITE, DEBUG, PFSELFTEST": "They act on the process or its files.",
     "CLIENT REPLY, SCRIPT DEBUG": "The test expects one reply to each command.",
 }
+REDIS_STREAM_FIELDS = b"nacked-count idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates"
 FIELD_COMMANDS = r"HP?EXPIRE\w*|HP?TTL|HPERSIST|HGETEX|HSETEX|HGETDEL"
 
 OWN = [
@@ -35,23 +38,18 @@ OWN = [
     ),
     Difference(
         "own-errors",
-        "A missing ACL file, and some wrong arguments of `CLIENT` and `FUNCTION LOAD`, get other error texts.",
+        "A missing ACL file, and wrong arguments of `CLIENT`, `CONFIG` and `FUNCTION LOAD`, can get other error texts.",
         Rule("FUNCTION LOAD", "-ERR Unknown option", "-ERR Unknown option"),
-        Rule("CLIENT SETINFO", view="(?i:lib-name|lib-ver)"),
         Rule("CLIENT (LIST|KILL)", "-ERR", "-ERR (Invalid client ID|DB number|client-id)"),
         Rule("ACL (LOAD|SAVE)", "-ERR .* ACL file", "-ERR .* ACL file"),
         Rule(r"CLIENT PAUSE \S* \S* .*", ours="-ERR syntax"),
+        Rule("CONFIG SET NOTIFY-KEYSPACE-EVENTS", view="(oca)?STIV"),
     ),
     Difference("empty-channel", "The pattern `*` also matches a channel with an empty name.", Rule("PUBLISH ")),
     Difference(
-        "blocked-streams",
-        "A client blocked on several streams gets only the first that has entries.",
+        "repeated-streams",
+        "A blocked reader gets a stream once, even if it has named it twice.",
         Rule(r"XREAD\w* .*BLOCK .*STREAMS (\S+ )*(?P<key>[A-Z]\S+) (\S+ )*(?P=key)"),
-        Rule(
-            "XREAD .*BLOCK",
-            view=lambda frame: (frame[0], frame[1][: 1 + (frame[0] == "%")]) if isinstance(frame[1], list) else frame,
-            when="woken",
-        ),
     ),
     Difference(
         "swapdb",
@@ -62,6 +60,7 @@ OWN = [
         "lua-integers",
         "A script's result of 2^63 or more becomes the largest integer. In the peers, it depends on the processor.",
         Rule(".*", view=f":({-(2**63)}|{2**63 - 1})", when="script"),
+        Rule("X.*", view=lambda frame: leaves(frame, without_largest), when="script"),
         Rule("EVAL.*|FCALL.*", f":{-(2**63)}", f":{2**63 - 1}"),
     ),
     Difference(
@@ -72,9 +71,10 @@ OWN = [
     ),
     Difference(
         "group-changes",
-        "`XGROUP DESTROY` counts as a change for `WATCH`. Every change of a group invalidates a tracked stream.",
+        "`XGROUP DESTROY` counts as a change for `WATCH`. "
+        "It, `XGROUP CREATE` and `XSETID` invalidate a tracked stream.",
         Rule("XGROUP DESTROY", when="watched"),
-        Rule("XGROUP|XREADGROUP|XACK|XCLAIM|XAUTOCLAIM|XSETID", when="tracked"),
+        Rule("XGROUP (CREATE|DESTROY)|XSETID", when="tracked"),
     ),
     Difference(
         "shortest-scores",
@@ -107,34 +107,66 @@ OWN = [
         Rule("CLIENT TRACKING ON(?!.*BCAST).* NOLOOP"),
     ),
     Difference(
-        "group-reads",
-        "`XREADGROUP` changes its group, so its keys count as written, also for ACL rules.",
-        Rule("COMMAND GETKEYSANDFLAGS XREADGROUP", view=r"\+R[OW]| \+update"),
-    ),
-    Difference(
         "reloaded-encodings",
         "A server that loads or copies a key chooses its encoding again, so a restart or failover can change that. "
         "As in the peers, a `listpack` stores a score of `-0` as `0`.",
         Rule("OBJECT ENCODING", r"\$", r"\$", when="moved"),
         Rule(r"B?Z\w+", view=r"(?<=[$,])-(?=0[] ]|0$)", when="moved"),
     ),
+    Difference(
+        "claim-order",
+        "`XREADGROUP CLAIM` works as in Redis 8.8, but orders equally idle or released entries by ID. A blocked "
+        "consumer looks for idle entries every 100 ms.",
+        Rule("XREADGROUP .*COUNT .*CLAIM 0"),
+        Rule("XREADGROUP .*CLAIM", view=sorted_entries),
+    ),
     # The programs do not reach the following.
     Difference("bitfield-overflow", "`BITFIELD` refuses an offset that overflows 64 bits, where Redis wraps around."),
     Difference("set-encoding", "A set stays a `hashtable` after a large `SPOP`, where Redis may make it a `listpack`."),
     Difference(
-        "claim-order",
-        "`XREADGROUP CLAIM` works as in Redis 8.8, but orders equally idle entries by ID. A blocked consumer looks for "
-        "idle entries every 100 ms.",
-    ),
-    Difference(
         "stream-format",
-        "Files and `MIGRATE` write streams in the format of 7.0, which sets a consumer's active time to its seen time.",
+        "Files and `MIGRATE` write streams in the format of 7.0, which sets a consumer's active time to its seen time. "
+        "In these and on a Redis replica, Redis shows entries released by `XNACK` under a consumer without a name.",
     ),
     Difference(
         "ignored-options",
         "`SHUTDOWN FAILOVER` and `CLUSTER SETSLOT ... TIMEOUT` are accepted and change nothing: a primary always hands "
         "over, and replicas learn of slots from the topology.",
     ),
+    Difference(
+        "expired-data",
+        "No reply shows or counts an expired key or field. The peers count expired fields in `HLEN`, and their "
+        "`RANDOMKEY` returns an expired key while writes are paused. `SCAN` removes the expired keys that it "
+        "passes, also in a transaction or script.",
+    ),
+    Difference(
+        "replication-stream",
+        "A Redis replica and the append log get each change as basic commands, not in the peers' words. For "
+        "example, `LMOVE` becomes a push and a pop in one transaction.",
+    ),
+    Difference(
+        "counters",
+        "`rdb_changes_since_last_save` counts each changed element. A blocked command is counted when it starts. "
+        "`lazyfreed_objects` leaves out flushes, and `LATENCY` has no `expire-cycle` event.",
+    ),
+    Difference(
+        "memory-figures",
+        "`MEMORY USAGE` and `used_memory_lua` describe Nuthatch's own structures. A connection has no reply "
+        "buffer of its own.",
+    ),
+    Difference(
+        "client-fields",
+        "`CLIENT LIST` has its newer fields at the end of the line, in the order in which Nuthatch gained them.",
+    ),
+    Difference(
+        "debug-commands",
+        "The subcommands of `DEBUG` and `PFDEBUG` for the peers' internals are missing, or show less.",
+    ),
+    Difference(
+        "function-load",
+        "`FUNCTION LOAD` takes about 0.5 ms, because each library is first run in a new interpreter.",
+    ),
+    Difference("fixed-ports", "In a cluster, `CONFIG SET` cannot change a port."),
 ]
 VALKEY = [
     Difference(
@@ -162,7 +194,8 @@ VALKEY = [
     ),
     Difference(
         "database-rules",
-        "`ACL LIST` and `ACL GETUSER` show databases only for users with a database rule.",
+        "`ACL LIST` and `ACL GETUSER` show databases only for users with a database rule. Such users cannot run "
+        "administrative commands.",
         Rule("ACL (LIST|GETUSER)", view=r"( \$databases)? \$?alldbs"),
     ),
     Difference(
@@ -172,16 +205,14 @@ VALKEY = [
     ),
     Difference(
         "nested-multi",
-        "As in Redis, `MULTI` and `WATCH` in a transaction fail without aborting it.",
+        "As in Redis, `MULTI` and `WATCH` in a transaction fail without aborting it, and `CLIENT REPLY` is queued.",
         Rule("MULTI|WATCH", when="transaction"),
     ),
     Difference(
         "argument-checks",
-        "As in Redis 7, `BITCOUNT` needs both ends of a range, and `CLIENT UNBLOCK` refuses surplus arguments. "
-        "`BITCOUNT`, `BITPOS` and `GETEX` check the key before their other arguments. "
+        "As in Redis, `CLIENT UNBLOCK` refuses surplus arguments, and `GETEX` checks the key before its expiry time. "
         "`SCAN` takes any `TYPE`, and a cursor may be negative but not start with a space.",
-        Rule(r"BITCOUNT \S+ \S*$", ours="-ERR syntax"),
-        Rule("BITCOUNT|BITPOS", "-ERR (syntax|value is not)", ":0|:-1|-WRONGTYPE"),
+        Rule("BITCOUNT", "-ERR syntax", "-ERR value is not"),
         Rule(r"CLIENT UNBLOCK \S* \S* .*"),
         Rule("SCAN", "-ERR unknown type name"),
         Rule(r"(SCAN|.SCAN \S+) (_1|-1|)"),
@@ -220,11 +251,6 @@ VALKEY = [
         Rule(r"CLIENT LIST .*(?P<id><ID_\d>) (.* )?(?P=id)"),
     ),
     Difference(
-        "refcount",
-        "As in Redis 7, `OBJECT REFCOUNT` reports small integers as shared.",
-        Rule("OBJECT REFCOUNT", ":1$", f":{2**31 - 1}"),
-    ),
-    Difference(
         "blocked-types",
         "As in Redis 7.0, a blocked client ignores that another of its keys has got the wrong type.",
         Rule("B.*|XREAD.*", "-WRONGTYPE", r"[*%]|-\(blocks", when="woken", diverges=True),
@@ -234,6 +260,74 @@ VALKEY = [
         "As in Redis, the destination of a `PFMERGE` without sources counts as a key, also for ACL rules.",
         Rule(r"(COMMAND \w+ |ACL DRYRUN \w+ )PFMERGE \S+$"),
         Rule(r"PFMERGE \S+$", when="authenticated"),
+    ),
+    Difference(
+        "group-lag",
+        "As in Redis 8.8, `ENTRIESREAD` is at most the number of entries added, and a group's lag leaves out trimmed "
+        "entries and is never negative.",
+        Rule("XINFO", view=lambda frame: without(frame, b"lag entries-read")),
+    ),
+    Difference(
+        "repeated-filters",
+        "Every `NOT-` filter of `CLIENT KILL` and `CLIENT LIST` applies. Valkey takes the last of each kind.",
+    ),
+    Difference("volatile-items", "`INFO keyspace` has Redis's `subexpiry` instead of `keys_with_volatile_items`."),
+    Difference("import-mode", "`import-mode` has no effect, and `CLIENT IMPORT-SOURCE` is missing."),
+    Difference(
+        "future-payloads",
+        "`RESTORE` refuses a payload of an unknown version, whatever `rdb-version-check` says.",
+    ),
+    Difference(
+        "polygon-order",
+        "Without `ASC` or `DESC`, `GEOSEARCH BYPOLYGON` returns its members in another order.",
+    ),
+    Difference("prefix-limit", "A tracking client can have at most 1,024 prefixes."),
+    Difference(
+        "request-parsing",
+        "As in Redis, the two bytes after a bulk string are not checked, and a closing quote must end its word.",
+    ),
+]
+REDIS_8_8 = [
+    Difference("cursors", "A cursor may not be empty or start with a space.", Rule(r".SCAN \S+ (_1|-1|)")),
+    Difference(
+        "event-classes",
+        "`notify-keyspace-events` refuses the classes `o`, `c` and `a`.",
+        Rule("CONFIG SET NOTIFY-KEYSPACE-EVENTS (ABC|NAN)"),
+    ),
+    Difference(
+        "redis-errors",
+        "The errors for an unbalanced `XREAD` and for a truncated payload of `RESTORE` have Valkey's texts.",
+        Rule("XREAD", "-ERR Unbalanced", "-ERR Unbalanced"),
+    ),
+    Difference(
+        "lenient-arguments",
+        "As in Valkey, `BITCOUNT` takes a start alone, and `HSETEX` takes `NX` and `XX`. `redis.acl_check_cmd` does "
+        "not count arguments.",
+        Rule(r"HSETEX .* [NX]X"),
+    ),
+    Difference("subscribe-when-full", "As in Valkey, clients can subscribe when memory is full."),
+    Difference(
+        "stream-info",
+        "`XINFO STREAM` has no `nacked-count`, and shows the fields of idempotent producers only if there are any.",
+        Rule("XINFO STREAM", view=lambda frame: without(frame, REDIS_STREAM_FIELDS, keep_names=False)),
+    ),
+    Difference(
+        "msetex-events", "As in Valkey, `MSETEX` causes `set` before `expire`.", Rule("MSETEX", when="notifications")
+    ),
+    Difference(
+        "error-order",
+        "An `INCREX` with several faults may name another of them.",
+        Rule("INCREX", "-ERR|-WRONGTYPE", "-ERR|-WRONGTYPE"),
+    ),
+    Difference(
+        "claim-with-history",
+        "`XREADGROUP CLAIM` applies to each stream with the ID `>`. Redis ignores it if any stream has another ID.",
+        Rule(r"XREADGROUP .*CLAIM .*STREAMS .* \d\S*"),
+    ),
+    Difference(
+        "bad-digest",
+        "`SET ... GET` with a malformed digest answers only with the error. Redis first sends the old value.",
+        Rule(r"SET .*IFD(EQ|NE) (?!\w{16}( |$)).*GET"),
     ),
 ]
 PROXY = [
@@ -262,6 +356,15 @@ PROXY = [
         Rule("FUNCTION (LOAD|DELETE|FLUSH|RESTORE)", when="transaction"),
         Rule("FUNCTION (LOAD|DELETE|RESTORE)", "-ERR Library .*(already exists|not found)", r"\$lib|\+OK"),
     ),
+    Difference(
+        "proxy-process",
+        "`SYNC` is refused, and so is `DEBUG RELOAD` if the primary has replicas. `WAIT` and `min-replicas-to-write` "
+        "count those replicas.",
+    ),
+    Difference(
+        "proxy-queueing",
+        "The entry node queues a transaction, so `OOM` and `BUSY` come at `EXEC`, also for one that only reads.",
+    ),
 ]
 REDIS_7_0 = [
     Difference(
@@ -271,7 +374,7 @@ REDIS_7_0 = [
     ),
     Difference(
         "consumers",
-        "As in 7.2, consumers have an active time and exist from their first request. Group lag is as in Valkey.",
+        "As in 7.2, consumers have an active time and exist from their first request. Group lag is as in 8.8.",
         Rule("XINFO", view=lambda frame: without(frame, b"inactive active-time lag entries-read", keep_names=False)),
         Rule("XINFO", view=busy_consumers),
         Rule("XINFO GROUPS", view=r"consumers :\d+"),
@@ -280,9 +383,11 @@ REDIS_7_0 = [
     Difference(
         "ranges",
         "Arguments are checked as in 7.4. `LREM` and `LPOS` refuse -2^63, `XSETID` refuses an ID below a deleted one, "
-        "`ZRANK` takes an option, and `XREAD` takes the ID `+`.",
+        "`BITCOUNT` takes a start alone, `ZRANK` takes an option, and `XREAD` takes the ID `+`.",
         Rule(rf"LREM \S+ {-(2**63)}|LPOS .*RANK {-(2**63)}|XREAD.* \+|Z(REV)?RANK \S* \S* .*"),
         Rule("XREAD.*", "-ERR Unbalanced", "-ERR Unbalanced"),
+        Rule("BITCOUNT|BITPOS", ours="-ERR (syntax|value is not)"),
+        Rule(r"BITCOUNT \S+ \S*$"),
         Rule("XSETID", "-ERR", "-ERR .* current max_deleted_entry_id"),
         Rule("XSETID", ours="-ERR .* current max_deleted_entry_id", diverges=True),
         Rule("B.*", "-ERR timeout is negative", "-ERR timeout is out of range"),
@@ -297,12 +402,15 @@ REDIS_7_0 = [
 DIFFERENCES = [
     ("From Redis and Valkey", TARGETS, OWN),
     ("From Valkey 9.1", ("standalone", "proxy"), VALKEY),
+    ("From Redis 8.8", ("8.8",), REDIS_8_8),
     ("On the proxy ports of the single layout", ("proxy",), PROXY),
     ("From Redis 7.0, with `compatibility-version 7.0`", ("7.0",), REDIS_7_0),
 ]
 
 
-def is_excluded(name: str) -> bool:
+def is_excluded(target: str, name: str) -> bool:
+    if name in (VALKEY_ONLY if target == "8.8" else REDIS_ONLY):
+        return True
     return any(fnmatch(name, pattern) for patterns in EXCLUDED for pattern in patterns.split(", "))
 
 

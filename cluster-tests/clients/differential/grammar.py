@@ -157,7 +157,7 @@ class Draw:
 
     def value(self, name: str) -> str:
         rng = self.rng
-        if name in ("numkeys", "numfields", "num-vertices"):
+        if name in ("numkeys", "numfields", "numids", "num-vertices"):
             return str(self.repeats)
         if name == "numreplicas":
             return rng.choice(["0", "<replicas>", "<replicas>"]) if self.name == "WAIT" else "0"

@@ -4,6 +4,7 @@ import re
 from dataclasses import dataclass, field
 from random import Random
 
+from .differences import REDIS_ONLY
 from .grammar import TYPES, Call, Docs, Draw, command
 from .values import LIBRARIES, LISTENERS, WAITERS, WORKERS, WRAPPERS
 
@@ -48,6 +49,11 @@ class Generator:
             # That mode is for the commands on data.
             self.features -= {"scripts", "messages", "tracking"}
             others = ["generic", "transactions"]
+        elif target == "8.8":
+            # Valkey is the oracle for the other types.
+            self.types = rng.choice([["string"], ["stream"], ["stream"], ["hash"], ["string", "stream", "hash"]])
+            self.features -= {"tracking"}
+            others = ["transactions"]
         groups = self.types * 2 + [group for group in others if rng.random() < 0.5]
         self.names = [name for group in groups for name, docs in table.items() if docs["group"] == group]
         self.names = [name for name in self.names if name != "MULTI"]
@@ -56,6 +62,9 @@ class Generator:
         common = ["WAIT", "CONFIG SET"] + (["PUBLISH"] * 6 + ["SPUBLISH"]) * ("messages" in self.features)
         self.names += common * (1 + len(self.names) // 60)
         self.blocking = [name for name, docs in table.items() if "blocking" in docs["flags"] and "WAIT" not in name]
+        if target == "8.8":
+            self.blocking = ["XREAD", "XREADGROUP"]
+            self.names += [name for name in self.names if name in REDIS_ONLY] * 2
         self.nested = [name for name in self.names if not ALONE.fullmatch(name) and "WAIT" not in name]
         self.plain = [name for name in self.nested if name not in self.blocking]
 

@@ -82,6 +82,32 @@ def times(frame: Frame, least: int, tolerance: int) -> Frame:
     return leaves(frame, lambda it: (":", Time(int(it[1]), tolerance)) if it[0] == ":" and int(it[1]) >= least else it)
 
 
+def idle_times(frame: Frame) -> Frame:
+    """Applies `times` to the idle time of each entry of XREADGROUP CLAIM."""
+    kind, body = frame
+    if not isinstance(body, list):
+        return frame
+    if [item[0] for item in body] == ["$", "*", ":", ":"]:
+        return kind, [*body[:2], times(body[2], 0, 300_000), body[3]]
+    return kind, [idle_times(item) for item in body]
+
+
+def sorted_entries(frame: Frame) -> Frame:
+    """Sorts the entries of XREADGROUP by ID and delivery count."""
+    kind, body = frame
+    if not isinstance(body, list):
+        return frame
+    if body and all(isinstance(item[1], list) and len(item[1]) == 4 for item in body):
+        return kind, sorted(body, key=lambda entry: (show(entry[1][0]), show(entry[1][3])))
+    return kind, [sorted_entries(item) for item in body]
+
+
+def without_largest(leaf: Frame) -> Frame:
+    """Removes a count that XNACK FATAL has set, which a script cannot return unchanged."""
+    number = leaf[1].value if isinstance(leaf[1], Time) else leaf[1]
+    return (":", "largest") if leaf[0] == ":" and abs(int(number)) >= 2**63 - 1 else leaf
+
+
 def defined(call: Call, frame: Frame) -> Frame:
     name = call.name
     kind, body = frame
@@ -101,6 +127,8 @@ def defined(call: Call, frame: Frame) -> Frame:
             return kind, [body[0], ordered(body[1], 1 + has_pairs)]
         case ["XINFO", _]:
             return times(without(frame, b"idle inactive"), 10**12, 300_000)
+        case ["XREADGROUP"] if " CLAIM " in call.text():
+            return idle_times(frame)
         case ["XPENDING"] if body and body[0][0] == "*":
             return kind, [(row, [*items[:2], times(items[2], 0, 300_000), *items[3:]]) for row, items in body]
         case ["UNSUBSCRIBE" | "PUNSUBSCRIBE" | "SUNSUBSCRIBE"] if not call.arguments and body[0][0] in "*>":

@@ -205,7 +205,10 @@ class Service:
 
 def start(binary: str, target: str, root: str, base: int) -> tuple[Service, Service]:
     """Starts the peer and Nuthatch."""
-    program = os.environ.get("NUTHATCH_REDIS7", "redis-server") if target == "7.0" else os.environ["NUTHATCH_VALKEY"]
+    if target == "7.0":
+        program = os.environ.get("NUTHATCH_REDIS7", "redis-server")
+    else:
+        program = os.environ["NUTHATCH_REDIS8" if target == "8.8" else "NUTHATCH_VALKEY"]
     # SORT ALPHA follows the peer's locale.
     os.environ["LC_ALL"] = "C"
     # A high hz ends short timeouts on time.
@@ -213,7 +216,7 @@ def start(binary: str, target: str, root: str, base: int) -> tuple[Service, Serv
     peer = Server(program, root, base + 3, options)
     threads = ["--io-threads", "2"]
     if target != "proxy":
-        Server(binary, root, base, [*threads, "--compatibility-version", "7.0" if target == "7.0" else "7.2"])
+        Server(binary, root, base, [*threads, "--compatibility-version", "7.0" if target == "7.0" else "7.4"])
         return Service([peer.port]), Service([base])
     Server(program, root, base + 4, [*options, "--replicaof", "127.0.0.1", str(peer.port)])
     harness.wait("the peer has a replica for WAIT", lambda: "state=online" in harness.call(peer.port, "INFO"))

@@ -29,6 +29,8 @@ NAME_BOUNDS = ["-", "-", "+", "+", "[a", "(a", "[m", "(m1", "[m15", "[", "(", "(
 IDS = [*(f"1-{number}" for number in range(12)), 0, 0, 0, 1, "01-02", "1-"]
 # Some lie near the poles and the 180th meridian.
 PLACES = [(0, 0), (13.36, 38.11), (-122.4, 37.7), (179.9, 10), (-179.9, -60), (100, 84.9), (-70, -84.9)]
+# Of "a", "b" and no value.
+DIGESTS = ["e6c632b61e964e1f", "575A0B1C44D8843F", "0" * 16, "abc"]
 ERROR_CODES = "ERR WRONGTYPE MOVED ASK TRYAGAIN CLUSTERDOWN LOADING BUSY READONLY NOSCRIPT OOM NOREPLICAS UNCERTAIN"
 SCRIPTS = [
     "return {KEYS, ARGV}",
@@ -84,6 +86,13 @@ POOLS: dict[str, Pool] = {
     "maxage|idle": [10**6],
     "cursor": [0],
     ".*RAND.*:count": [0, 1, 2, 5, -1, -5, 1000],
+    "INCREX:(float|.*bound)": [*FLOATS, *INDEXES],
+    "INCREX:integer": INDEXES,
+    "if(eq|ne)-value": TEXTS,
+    "ifd(eq|ne)-digest": DIGESTS,
+    "idmp-(duration|maxsize)": [1000, 10_000, 0, 10**6],
+    "pid|iid": "abc",
+    "stream-id": IDS,
     "XADD:id": [*["1-*"] * 60, *IDS],
     "XREAD:id": [*["$"] * 15, "+", *IDS],
     "XREADGROUP:id": [*[">"] * 40, *IDS],
