@@ -35,7 +35,7 @@ from pathlib import Path
 from harness import HTTP_OFFSET, PROXY_OFFSET, SENTINEL_OFFSET, Connection, Node, call, info, settle, start_single, wait
 
 SOURCES = Path(__file__).resolve().parent / "applications"
-NODE_PACKAGES = ["ioredis@5.11.1", "bullmq@6.9.0"]
+NODE_PACKAGES = ["ioredis@5.11.1", "bullmq@6.9.0", "redis@6.4.0"]
 PYTHON_PACKAGES = ["celery==5.7.0", "kombu[redis]==5.7.0", "rq==3.1.0", "redis==8.2.1"]
 CACHE = Path(subprocess.check_output([SOURCES.parents[2] / ".ci/cache"], text=True).strip())
 # Other versions get another directory.

@@ -15,8 +15,6 @@ from redis.cache import CacheConfig
 address = {"host": "127.0.0.1", "port": int(sys.argv[1])}
 connect = RedisCluster if Redis(**address).info("cluster")["cluster_enabled"] else Redis
 writer = connect(**address)
-everywhere = {"target_nodes": RedisCluster.ALL_NODES} if connect is RedisCluster else {}
-writer.config_set("compatibility-version", "7.4", **everywhere)
 reader = connect(**address, protocol=3, cache_config=CacheConfig())
 owner = writer.get_node_from_key("key").redis_connection if connect is RedisCluster else writer
 
@@ -44,5 +42,4 @@ for change, result in [
         sys.exit("repeated reads reached the server")
     change()
     expect(result)
-writer.config_set("compatibility-version", "7.2", **everywhere)
 print("ok")
