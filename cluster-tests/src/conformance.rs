@@ -21,7 +21,7 @@ use std::path::PathBuf;
 /// Whom a suite was pointed at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Side {
-    /// redis-server.
+    /// The peer: redis-server, or valkey-server for its own suite.
     Redis,
     /// This server.
     Nuthatch,
@@ -87,6 +87,8 @@ pub struct Case {
 pub struct Setup {
     /// This server's binary.
     pub nuthatch: PathBuf,
+    /// The peer's.
+    pub peer: PathBuf,
     /// Where fetched suites, logs and results lie.
     pub work: PathBuf,
     /// What this server is told when it starts, besides what both are told.

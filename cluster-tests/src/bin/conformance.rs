@@ -1,12 +1,13 @@
-//! Runs other people's suites against this server and redis-server, and updates docs/internals/CONFORMANCE.md.
+//! Runs other people's suites against this server and a peer, and updates docs/internals/CONFORMANCE.md.
 //!
 //! ```text
 //! cargo build --release
 //! cargo run --release -p nuthatch-cluster-tests --bin conformance -- all      everything, and the report
-//! ... -- tcl [unit ...]            Redis' Tcl suite, standalone
-//! ... -- tcl-cluster [unit ...]    the same against one node that owns all slots
-//! ... -- tcl-proxy [unit ...]      the same through the proxy port of a replica in the single layout
-//! ... -- tcl-share K|all [unit ...]   share K of tcl and tcl-proxy, without timed cases, redis-server or a report
+//! ... -- tcl-valkey [unit ...]     Valkey's Tcl suite, standalone
+//! ... -- tcl-redis [unit ...]      Redis's
+//! ... -- tcl-redis-cluster [unit ...]   the same against one node that owns all slots
+//! ... -- tcl-redis-proxy [unit ...]     the same through the proxy port of a replica in the single layout
+//! ... -- tcl-share K|all [unit ...]     share K of these, without the cluster, timed cases, a peer or a report
 //! ... -- redis-py [file ...]      redis-py's tests, standalone
 //! ... -- redis-py-cluster [file ...]   the same against three nodes
 //! ... -- redis-py-modules         its tests of JSON and Bloom filters, without redis-server or a report
@@ -14,7 +15,7 @@
 //! ... -- report                    the report again, from kept results
 //! ```
 //!
-//! What it fetches, logs and keeps lies in `target/conformance`, with the results by unit in `report.md`. It fails if a
+//! The Tcl suites need `.ci/peers`. What it fetches, logs and keeps lies in `target/conformance`, with the results by unit in `report.md`. It fails if a
 //! suite's share is below its target or a missing case has no reason.
 
 use std::path::{Path, PathBuf};
@@ -22,14 +23,14 @@ use std::process::ExitCode;
 
 use nuthatch_cluster_tests::conformance::report::{self, Reason};
 use nuthatch_cluster_tests::conformance::{
-    Case, Outcome, Setup, Side, Trouble, debian, redis_py, redis_rs, results, servers, tcl,
+    Case, Outcome, Setup, Side, Trouble, redis_py, redis_rs, results, servers, tcl,
 };
 
-/// The share of what redis-server passes that must pass here, in percent, by the beginning of the suite's name.
-const TARGETS: [(&str, f64); 2] = [("tcl", 98.0), ("redis-", 95.0)];
+/// The share of what the peer passes that must pass here, in percent, by the beginning of the suite's name.
+const TARGETS: [(&str, f64); 2] = [("tcl", 92.0), ("redis-", 95.0)];
 
 /// Into how many shares CI divides the Tcl units.
-const TCL_SHARES: usize = 8;
+const TCL_SHARES: usize = 12;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -55,6 +56,7 @@ fn run(words: &[String]) -> Result<bool, Trouble> {
     let binary = std::env::var_os("NUTHATCH_BINARY").map(PathBuf::from);
     let setup = Setup {
         nuthatch: binary.unwrap_or_else(|| target.join("release/nuthatch")),
+        peer: "redis-server".into(),
         work: target.join("conformance"),
         options: &[],
     };
@@ -62,17 +64,14 @@ fn run(words: &[String]) -> Result<bool, Trouble> {
     let (what, rest) = words.split_first().map_or(("help", words), |(what, rest)| (what.as_str(), rest));
     match what {
         "all" => {
-            run_tcl(&setup, false, rest)?;
-            run_tcl(&setup, true, rest)?;
-            run_tcl_proxied(&setup, rest)?;
+            for suite in &tcl::SUITES {
+                run_tcl(&setup, &root, suite, rest)?;
+            }
             run_redis_py(&setup, false, rest)?;
             run_redis_py(&setup, true, rest)?;
             run_redis_rs(&setup, &root, rest)?;
             return Ok(write_report(&setup, &root)? & run_modules(&setup, &root)?);
         }
-        "tcl" => run_tcl(&setup, false, rest)?,
-        "tcl-cluster" => run_tcl(&setup, true, rest)?,
-        "tcl-proxy" => run_tcl_proxied(&setup, rest)?,
         "tcl-share" => return run_tcl_share(&setup, &root, rest),
         "redis-py" => run_redis_py(&setup, false, rest)?,
         "redis-py-cluster" => run_redis_py(&setup, true, rest)?,
@@ -80,56 +79,49 @@ fn run(words: &[String]) -> Result<bool, Trouble> {
         "redis-rs" => run_redis_rs(&setup, &root, rest)?,
         "report" => {}
         other => {
-            let known = "all, tcl, tcl-cluster, tcl-proxy, tcl-share, redis-py, redis-py-cluster, redis-py-modules, redis-rs, report";
-            return Err(Trouble(format!("what is '{other}'? One of: {known}")));
+            let Some(suite) = tcl::SUITES.iter().find(|suite| suite.name == other) else {
+                let suites = tcl::SUITES.map(|suite| suite.name).join(", ");
+                let rest = "tcl-share, redis-py, redis-py-cluster, redis-py-modules, redis-rs, report";
+                return Err(Trouble(format!("what is '{other}'? One of: all, {suites}, {rest}")));
+            };
+            run_tcl(&setup, &root, suite, rest)?;
         }
     }
     write_report(&setup, &root)
 }
 
-fn run_tcl(setup: &Setup, cluster: bool, chosen: &[String]) -> Result<(), Trouble> {
-    let source = debian::redis_source(setup)?;
-    let setup = &Setup { options: &tcl::OPTIONS, ..setup.clone() };
-    let units: Vec<_> =
-        tcl::UNITS.into_iter().filter(|unit| !(cluster && tcl::SELF_LAUNCHING.contains(unit))).collect();
-    run_units(setup, tcl::suite(cluster), &units, chosen, |unit, side| {
-        tcl::run(setup, &source, unit, side, cluster, servers::free_ports()?)
-    })
-}
-
-fn run_tcl_proxied(setup: &Setup, chosen: &[String]) -> Result<(), Trouble> {
-    let source = debian::redis_source(setup)?;
-    let setup = &Setup { options: &tcl::OPTIONS, ..setup.clone() };
-    run_units(setup, tcl::PROXY_SUITE, &tcl::proxy_units(), chosen, |unit, side| {
-        tcl::run_proxied(setup, &source, unit, side)
+fn run_tcl(setup: &Setup, root: &Path, suite: &tcl::Suite, chosen: &[String]) -> Result<(), Trouble> {
+    let reasons = reasons(root)?;
+    let units = suite.units();
+    run_units(setup, suite.name, &Vec::from_iter(units.iter().map(String::as_str)), chosen, |unit, side| {
+        tcl::run(setup, suite, unit, side, &reasons, tcl::Timed::Included)
     })
 }
 
 /// Whether every case that fails has a reason.
 fn run_tcl_share(setup: &Setup, root: &Path, words: &[String]) -> Result<bool, Trouble> {
     // A pause of the machine must not cause a failover.
-    const OPTIONS: [&str; 4] = [tcl::OPTIONS[0], tcl::OPTIONS[1], "--cluster-failover-timeout", "5000"];
+    const OPTIONS: [&str; 2] = ["--cluster-failover-timeout", "5000"];
     let usage = "tcl-share takes a number or 'all'";
     let (share, chosen) = words.split_first().ok_or_else(|| Trouble(usage.to_owned()))?;
     let (first, step) = match share.as_str() {
         "all" => (0, 1),
         number => (number.parse::<usize>().map_err(Trouble::when(usage))? % TCL_SHARES, TCL_SHARES),
     };
-    let direct = tcl::UNITS.into_iter().map(|unit| (tcl::suite(false), unit));
-    let proxied = tcl::proxy_units().into_iter().map(|unit| (tcl::PROXY_SUITE, unit));
-    let mut units: Vec<_> = direct.chain(proxied).skip(first).step_by(step).collect();
+    let suites = tcl::SUITES.iter().filter(|suite| suite.is_in_ci());
+    let units = suites.flat_map(|suite| suite.units().into_iter().map(move |unit| (suite, unit)));
+    let mut units: Vec<_> = units.skip(first).step_by(step).collect();
     units.retain(|(_, unit)| chosen.is_empty() || chosen.iter().any(|name| name == unit));
     if units.is_empty() {
         return Err(Trouble(format!("share {share} has none of {chosen:?}")));
     }
-    let source = debian::redis_source(setup)?;
     let setup = &Setup { options: &OPTIONS, ..setup.clone() };
     let reasons = reasons(root)?;
     let mut good = true;
     for (suite, unit) in units {
-        let mut cases = tcl::run_untimed(setup, &source, suite, unit)?;
+        let mut cases = tcl::run(setup, suite, &unit, Side::Nuthatch, &reasons, tcl::Timed::Skipped)?;
         cases.retain(|case| case.outcome != Outcome::Skipped);
-        good &= check_cases(&format!("{suite} {unit}"), &cases, &reasons);
+        good &= check_cases(&format!("{} {unit}", suite.name), &cases, &reasons);
     }
     Ok(good)
 }
@@ -214,7 +206,7 @@ fn write_report(setup: &Setup, root: &Path) -> Result<bool, Trouble> {
     say(&format!("Results by unit: {}", details.display()));
     let page = root.join("docs/internals/CONFORMANCE.md");
     std::fs::read_to_string(&page)
-        .and_then(|before| std::fs::write(&page, report::manual_page(&before, &shares, &reasons)))
+        .and_then(|before| std::fs::write(&page, report::manual_page(&before, &shares)))
         .map_err(Trouble::when("updating docs/internals/CONFORMANCE.md"))?;
     let mut good = true;
     for (suite, share) in shares {

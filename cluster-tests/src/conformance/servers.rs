@@ -57,7 +57,7 @@ impl Reference {
         let directory = TempDir::with_prefix_in("data-", &setup.work)
             .map_err(Trouble::when("making the server's directory"))?;
         let mut command = match side {
-            Side::Redis => Command::new("redis-server"),
+            Side::Redis => Command::new(&setup.peer),
             Side::Nuthatch => {
                 let mut command = Command::new(&setup.nuthatch);
                 command.arg("server");

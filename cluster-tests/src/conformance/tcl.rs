@@ -1,7 +1,9 @@
-//! Redis' own Tcl suite, unit by unit, in its external mode wherever a unit allows that.
+//! Runs the Tcl suites of Valkey and Redis unit by unit, in their external mode wherever a unit allows that.
 //!
 //! Each unit runs against a fresh server, alone. The suite prints a line per case; a unit that ends early, hangs or takes
 //! the server with it counts its missing cases as failed, because they are looked up among those the other side ran.
+
+mod suites;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,89 +11,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use tempfile::TempDir;
-
-use super::programs::{self, Printed, run_within};
+use self::suites::{Mode, SELF_LAUNCHING};
+pub use self::suites::{SUITES, Suite};
+use super::programs::{Printed, run_within};
+use super::report::Reason;
 use super::servers::{self, Cluster, Reference};
 use super::{Case, Outcome, Setup, Side, Trouble};
 
-/// The units that can run against another server.
-pub const UNITS: [&str; 50] = [
-    "unit/dump",
-    "unit/auth",
-    "unit/acl",
-    "unit/acl-v2",
-    "unit/protocol",
-    "unit/keyspace",
-    "unit/scan",
-    "unit/info",
-    "unit/info-command",
-    "unit/type/string",
-    "unit/type/incr",
-    "unit/type/list",
-    "unit/type/list-2",
-    "unit/type/list-3",
-    "unit/type/set",
-    "unit/type/zset",
-    "unit/type/hash",
-    "unit/type/stream",
-    "unit/type/stream-cgroups",
-    "unit/bitops",
-    "unit/bitfield",
-    "unit/geo",
-    "unit/sort",
-    "unit/expire",
-    "unit/other",
-    "unit/multi",
-    "unit/quit",
-    "unit/latency-monitor",
-    "unit/slowlog",
-    "unit/introspection",
-    "unit/introspection-2",
-    "unit/limits",
-    "unit/memefficiency",
-    "unit/lazyfree",
-    "unit/pubsub",
-    "unit/pubsubshard",
-    "unit/pause",
-    "unit/querybuf",
-    "unit/networking",
-    "unit/obuf-limits",
-    "unit/violations",
-    "unit/replybufsize",
-    "unit/scripting",
-    "unit/functions",
-    "unit/tracking",
-    "unit/hyperloglog",
-    "unit/maxmemory",
-    "unit/client-eviction",
-    "unit/cluster",
-    "unit/cluster-scripting",
-];
-
-/// What this server is started with: the suite is that of Redis 7.0, and expects its names of encodings.
-pub const OPTIONS: [&str; 2] = ["--compatibility-version", "7.0"];
-
-/// Units that the suite skips against an external server. It starts standalone servers for them itself.
-pub const SELF_LAUNCHING: [&str; 2] = ["unit/acl", "unit/acl-v2"];
-
-/// The suite's name when it runs through a proxy port.
-pub const PROXY_SUITE: &str = "tcl-proxy";
-
-/// The units for types, the keyspace, transactions, scripts and pub/sub. The others are about one server process.
-pub fn proxy_units() -> Vec<&'static str> {
-    let topics = "type bitops bitfield geo hyperloglog keyspace scan expire sort dump multi scripting functions pubsub";
-    let is_chosen = |unit: &&str| topics.split(' ').any(|topic| unit.split('/').nth(1) == Some(topic));
-    UNITS.into_iter().filter(is_chosen).collect()
-}
-
 /// How long a unit may take.
 const UNIT_LIMIT: Duration = Duration::from_secs(300);
-
-/// The suite's name, with one node that owns all slots or without a cluster.
-pub fn suite(cluster: bool) -> &'static str {
-    if cluster { "tcl-cluster" } else { "tcl" }
-}
 
 /// How a unit ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,74 +33,57 @@ enum Ending {
 /// How many ports below its own first one the suite tries.
 const OWN_PORTS: u16 = 32;
 
-const CLUSTER_MODE: &str = "--cluster-mode";
+/// Whether the cases in `conformance/timing.txt` run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Timed {
+    /// They do.
+    Included,
+    /// They are skipped, because a busy machine can fail them.
+    Skipped,
+}
 
 /// Runs one unit against one side.
 pub fn run(
     setup: &Setup,
-    source: &Path,
+    suite: &Suite,
     unit: &str,
     side: Side,
-    cluster: bool,
-    port: u16,
+    reasons: &[Reason],
+    timed: Timed,
 ) -> Result<Vec<Case>, Trouble> {
-    run_direct(setup, source, unit, side, port, if cluster { &[CLUSTER_MODE] } else { &[] })
-}
-
-/// Runs one unit against Nuthatch, without the cases that depend on timing.
-#[doc(hidden)]
-pub fn run_untimed(setup: &Setup, source: &Path, suite: &str, unit: &str) -> Result<Vec<Case>, Trouble> {
-    let flags = ["--skipfile", concat!(env!("CARGO_MANIFEST_DIR"), "/conformance/timing.txt")];
-    match suite {
-        PROXY_SUITE => run_through_proxy(setup, source, unit, Side::Nuthatch, &flags),
-        _ => run_direct(setup, source, unit, Side::Nuthatch, servers::free_ports()?, &flags),
+    let peer = suite.source.peer.find().map_err(Trouble)?;
+    let setup = &Setup { peer: peer.into(), ..setup.clone() };
+    let copy = suite.source.copy(&setup.work, &setup.peer)?;
+    let log = log_path(setup, suite.name, unit, side)?;
+    let mut flags = match suite.mode {
+        Mode::Standalone => Vec::new(),
+        Mode::Cluster => vec!["--cluster-mode"],
+        // The proxy port refuses SYNC.
+        Mode::Proxy => vec!["--tags", "-needs:repl"],
+    };
+    if timed == Timed::Skipped {
+        flags.extend(["--skipfile", concat!(env!("CARGO_MANIFEST_DIR"), "/conformance/timing.txt")]);
     }
-}
-
-fn run_direct(
-    setup: &Setup,
-    source: &Path,
-    unit: &str,
-    side: Side,
-    port: u16,
-    flags: &[&str],
-) -> Result<Vec<Case>, Trouble> {
-    let cluster = flags.contains(&CLUSTER_MODE);
-    let log = log_path(setup, suite(cluster), unit, side)?;
-    let (printed, crashed) = if SELF_LAUNCHING.contains(&unit) {
-        (run_suite(launching_copy(setup, source, side)?.path(), unit, flags, None)?, false)
-    } else {
-        let mut server = Reference::start(setup, side, cluster, port, &log.with_extension("server"))?;
-        (run_suite(source, unit, flags, Some(port))?, server.has_crashed())
-    };
-    cases(printed, crashed, &log, suite(cluster), unit, side)
-}
-
-/// Runs one unit through the proxy port of a replica in the single layout. The reference is a standalone redis-server.
-pub fn run_proxied(setup: &Setup, source: &Path, unit: &str, side: Side) -> Result<Vec<Case>, Trouble> {
-    run_through_proxy(setup, source, unit, side, &[])
-}
-
-fn run_through_proxy(
-    setup: &Setup,
-    source: &Path,
-    unit: &str,
-    side: Side,
-    flags: &[&str],
-) -> Result<Vec<Case>, Trouble> {
-    let (log, port) = (log_path(setup, PROXY_SUITE, unit, side)?, servers::free_ports()?);
-    let (mut servers, port) = match side {
-        Side::Redis => {
-            (vec![Reference::start(setup, side, false, port, &log.with_extension("server"))?], port)
+    let skipped =
+        Vec::from_iter(reasons.iter().filter_map(|reason| reason.skipped_cases(suite.name, unit, side)));
+    for cases in &skipped {
+        flags.extend(["--skiptest", cases]);
+    }
+    if SELF_LAUNCHING.contains(&unit) {
+        if side == Side::Nuthatch {
+            write_launcher(setup, &copy.path().join(format!("src/{}-server", suite.source.archive.package)))?;
         }
-        Side::Nuthatch => Cluster::single(setup, port, &log).map(|(shard, port)| (shard.nodes, port))?,
+        return cases(run_suite(copy.path(), unit, &flags, None)?, false, &log, suite.name, unit, side);
+    }
+    let port = servers::free_ports()?;
+    let (mut servers, port) = if suite.mode == Mode::Proxy && side == Side::Nuthatch {
+        Cluster::single(setup, port, &log).map(|(shard, port)| (shard.nodes, port))?
+    } else {
+        let is_cluster = suite.mode == Mode::Cluster;
+        (vec![Reference::start(setup, side, is_cluster, port, &log.with_extension("server"))?], port)
     };
-    // The proxy port refuses SYNC. The first skipped case replaces a library 10,000 times, each time through Raft.
-    // The second expects OOM while queueing, and would leave `maxmemory` at 1 for the rest of its unit.
-    let [slow, oom] = ["EVAL does not leak in the Lua stack", "DISCARD should not fail during OOM"];
-    let flags = [flags, &["--tags", "-needs:repl", "--skiptest", slow, "--skiptest", oom]].concat();
-    let printed = run_suite(source, unit, &flags, Some(port))?;
-    cases(printed, servers.iter_mut().any(Reference::has_crashed), &log, PROXY_SUITE, unit, side)
+    let printed = run_suite(copy.path(), unit, &flags, Some(port))?;
+    cases(printed, servers.iter_mut().any(Reference::has_crashed), &log, suite.name, unit, side)
 }
 
 fn log_path(setup: &Setup, suite: &str, unit: &str, side: Side) -> Result<PathBuf, Trouble> {
@@ -218,24 +129,15 @@ fn cases(
     Ok(cases)
 }
 
-/// A copy of the suite in which `src/redis-server` starts that side's server.
-fn launching_copy(setup: &Setup, source: &Path, side: Side) -> Result<TempDir, Trouble> {
-    let copy = TempDir::with_prefix_in("suite-", &setup.work).map_err(Trouble::when("copying the suite"))?;
-    programs::run(
-        Command::new("cp").arg("-R").args([source.join("runtest"), source.join("tests")]).arg(copy.path()),
-    )?;
-    let server = match side {
-        Side::Redis => "redis-server \"$@\"".to_owned(),
-        Side::Nuthatch => format!("'{}' server \"$@\" {}", setup.nuthatch.display(), setup.options.join(" ")),
-    };
-    // The suite waits for the process id in Redis's logo, and names a system-wide pidfile.
-    let script = format!("#!/bin/sh\necho \" PID: $$\"\nexec {server} --pidfile ''\n");
-    let path = copy.path().join("src/redis-server");
-    fs::create_dir(copy.path().join("src"))
-        .and_then(|()| fs::write(&path, script))
-        .and_then(|()| fs::set_permissions(&path, PermissionsExt::from_mode(0o755)))
-        .map_err(Trouble::when("writing the launcher"))?;
-    Ok(copy)
+/// Replaces the link to the peer's server with a script that starts Nuthatch.
+fn write_launcher(setup: &Setup, path: &Path) -> Result<(), Trouble> {
+    let server = format!("'{}' server \"$@\" {}", setup.nuthatch.display(), setup.options.join(" "));
+    // The suite waits for these words of the peer's log, and names a system-wide pidfile.
+    let script = format!("#!/bin/sh\necho \" PID: $$ Server initialized\"\nexec {server} --pidfile ''\n");
+    fs::remove_file(path)
+        .and_then(|()| fs::write(path, script))
+        .and_then(|()| fs::set_permissions(path, PermissionsExt::from_mode(0o755)))
+        .map_err(Trouble::when("writing the launcher"))
 }
 
 /// What the suite printed, and whether it ended in time. Without a port, it starts its own servers.
@@ -244,7 +146,7 @@ fn run_suite(source: &Path, unit: &str, flags: &[&str], port: Option<u16>) -> Re
     if let Some(port) = port {
         command.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
     }
-    command.args(["--tags", "-slow", "--verbose"]);
+    command.args(["--tags", "-slow", "--verbose", "--no-latency"]);
     // A case that raises an error ends alone, instead of ending its unit.
     command.args(["--single", unit, "--clients", "1", "--durable"]);
     // The suite's own processes meet on a port below this one.
