@@ -20,7 +20,6 @@ use std::thread::{self, JoinHandle};
 use futures_util::FutureExt;
 use nuthatch_config::{Config, Settings};
 use nuthatch_engine::{Engine, EngineOptions};
-use nuthatch_proto::REDIS_VERSION;
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
@@ -427,5 +426,5 @@ fn announce(config: &Config) {
     }
     crate::sys::failpoints::warn_if_set();
     let mode = if settings.cluster.enabled { "cluster" } else { "standalone" };
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), build = crate::sys::BUILD, redis_version = REDIS_VERSION, %mode, port = settings.port, io_threads = settings.io_threads, "Nuthatch is running");
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), build = crate::sys::BUILD, redis_version = settings.service.redis_version, %mode, port = settings.port, io_threads = settings.io_threads, "Nuthatch is running");
 }
