@@ -106,6 +106,13 @@ const REDIS: Source = Source {
             new: "needs:debug",
             count: 1,
         },
+        // Through a proxy port each CONFIG SET is a Raft entry, so only the options that have changed are restored.
+        Edit {
+            file: "support/server.tcl",
+            old: "catch {r config set $param $val}",
+            new: "catch {if {[r config get $param] ne [list $param $val]} {r config set $param $val}}",
+            count: 1,
+        },
         // Only Nuthatch has this field.
         Edit {
             file: "unit/info-keysizes.tcl",
