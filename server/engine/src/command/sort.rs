@@ -27,6 +27,10 @@ use crate::value::{List, Object};
 use order::Order;
 use pattern::Pattern;
 
+const BY_ACROSS_SLOTS: &str =
+    "ERR BY option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.";
+const GET_ACROSS_SLOTS: &str = "ERR GET option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.";
+
 /// What follows the key.
 struct Options<'a> {
     descending: bool,
@@ -74,13 +78,13 @@ impl<'a> Options<'a> {
                 // Another BY does not take it back.
                 options.keeps_order |= !pattern.varies();
                 if pattern.varies() && !reachable(pattern) {
-                    return Err(CommandError::Other("ERR BY option of SORT denied in Cluster mode."));
+                    return Err(CommandError::Other(BY_ACROSS_SLOTS));
                 }
                 options.by = Some(pattern);
             } else if is(word, "GET") {
                 let pattern = Pattern::new(value()?);
-                if !reachable(pattern) {
-                    return Err(CommandError::Other("ERR GET option of SORT denied in Cluster mode."));
+                if !pattern.is_element() && !reachable(pattern) {
+                    return Err(CommandError::Other(GET_ACROSS_SLOTS));
                 }
                 options.get.push(pattern);
             } else {
@@ -379,13 +383,14 @@ mod tests {
             let refused = Options::parse(args.as_args(), false, true).err();
             assert_eq!(refused.map(|error| error.to_string()).as_deref(), in_cluster, "{command}");
         }
-        let by = Some("ERR BY option of SORT denied in Cluster mode.");
-        let get = Some("ERR GET option of SORT denied in Cluster mode.");
+        let by = Some(BY_ACROSS_SLOTS);
+        let get = Some(GET_ACROSS_SLOTS);
         check("SORT {t}a", Needs::Nothing, None);
         check("SORT {t}a STORE b", Needs::Destination(b"b"), None);
         check("SORT {t}a BY nosort", Needs::Nothing, None);
         check("SORT {t}a BY w_*", Needs::Everything, by);
-        check("SORT {t}a GET #", Needs::Nothing, get);
+        check("SORT {t}a GET #", Needs::Nothing, None);
+        check("SORT {t}a GET x", Needs::Nothing, get);
         check("SORT {t}a GET {*}t", Needs::Everything, get);
         check("SORT {t}a BY {t}w_* GET {t}*->{u}", Needs::Everything, None);
     }

@@ -39,6 +39,11 @@ impl<'a> Pattern<'a> {
         self.around.is_some()
     }
 
+    /// Whether it stands for the element itself, and so reads no key.
+    pub(super) fn is_element(self) -> bool {
+        self.text == b"#"
+    }
+
     /// The slot of all keys it may mean, if there is one.
     pub(super) fn slot(self) -> Option<Slot> {
         // The element may be anything: so a whole tag must stand before it.
@@ -55,7 +60,7 @@ impl<'a> Pattern<'a> {
         slots: &mut LockedSlots<'_>,
         element: &[u8],
     ) -> Option<Vec<u8>> {
-        if self.text == b"#" {
+        if self.is_element() {
             return Some(element.to_vec());
         }
         let (before, behind) = self.around?;
