@@ -137,7 +137,8 @@ OWN = [
         "expired-data",
         "No reply shows or counts an expired key or field. The peers count expired fields in `HLEN`, and their "
         "`RANDOMKEY` returns an expired key while writes are paused. `SCAN` removes the expired keys that it "
-        "passes, also in a transaction or script.",
+        "passes, also in a transaction or script. A write to a hash whose fields have all expired deletes the key "
+        "first, as active expiry would have.",
     ),
     Difference(
         "replication-stream",
