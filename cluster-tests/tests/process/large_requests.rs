@@ -50,6 +50,8 @@ fn huge_replies_and_results_are_refused_and_evict_nothing() {
 fn a_script_cannot_write_until_the_process_aborts() {
     let server = limited();
     let (mut client, mut replica) = (server.connect(), server.connect());
+    // The first script copies gigabytes, which takes a minute on a busy machine.
+    client.stream().set_read_timeout(Some(5 * nuthatch_harness::TIMEOUT)).unwrap();
     replica.send_line("SYNC");
     eventually("the replica is attached", || server.info("connected_slaves") == "1");
     assert_eq!(client.say(&eval("for i = 1, 600 do redis.call('SET', 'same', s) end return 1")), ":1");
