@@ -161,7 +161,8 @@ fn a_link_that_breaks_goes_on_where_it_was() {
     await_all(&ours, &redis);
     // What the stream had selected stays so.
     assert_eq!(ours.last_reply(&["SELECT 5", "MGET a b"]), "*2");
-    assert_eq!((ours.info("db5"), redis.info("sync_full")), (redis.info("db5"), "1".to_owned()));
+    assert_eq!(ours.info("db5"), redis.info("db5") + ",subexpiry=0");
+    assert_eq!(redis.info("sync_full"), "1");
     let option = ours.try_command(&["CONFIG", "GET", "replicaof"]).expect("it answers");
     let expected = format!("127.0.0.1 {}", redis.port);
     assert!(matches!(option, Frame::Array(words) if words[1].as_text() == Some(&expected)));
