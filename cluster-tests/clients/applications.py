@@ -273,16 +273,21 @@ def start_haproxy(cluster: list[Node], root: str, stack: ExitStack) -> int:
     return port
 
 
+def restart_in_turn(cluster: list[Node]) -> None:
+    for node in random.sample(cluster, len(cluster)):
+        # So that the stops meet the clients at different points.
+        time.sleep(random.random())
+        node.stop()
+        node.start()
+        settle(cluster)
+
+
 def run_restarts(cluster: list[Node], names: list[str], root: str, count: int) -> None:
     with ExitStack() as stack:
         variables = {"PROXY_PORT": str(start_haproxy(cluster, root, stack))}
         with steady_load(cluster, names, root, variables) as applications:
             for _ in range(count):
-                for node in random.sample(cluster, len(cluster)):
-                    time.sleep(random.random())
-                    node.stop()
-                    node.start()
-                    settle(cluster)
+                restart_in_turn(cluster)
                 for application in applications:
                     application.await_progress(JOBS_PER_PHASE)
         for name, application in zip(names, applications, strict=True):

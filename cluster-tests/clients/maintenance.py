@@ -6,7 +6,6 @@ timeout of 0.2 s through a planned failover that takes longer.
 
 import argparse
 import os
-import random
 import shutil
 import signal
 import subprocess
@@ -22,10 +21,11 @@ from applications import (
     TOOLS,
     Application,
     install,
+    restart_in_turn,
     settled_primary,
     start_haproxy,
 )
-from harness import PROXY_OFFSET, Connection, Node, call, settle, start_single, wait
+from harness import PROXY_OFFSET, Connection, Node, call, start_single, wait
 
 PATHS = {"PYTHONPATH": f"{TOOLS}/python", "NODE_PATH": f"{TOOLS}/node_modules"}
 REDIS_PY = [sys.executable, SOURCES / "counter_app.py"]
@@ -59,12 +59,8 @@ def run_restarts(cluster, root, count):
         processes = [start_counters(stack, command, port) for command in (REDIS_PY, NODE_REDIS)]
         wait("the clients count", lambda: len(call(port, "KEYS", "*")) == 9)
         for _ in range(count):
-            for node in random.sample(cluster, len(cluster)):
-                time.sleep(random.random())
-                node.stop()
-                node.start()
-                settle(cluster)
-                assert all(process.poll() is None for process in processes), "a client has failed"
+            restart_in_turn(cluster)
+            assert all(process.poll() is None for process in processes), "a client has failed"
         print(f"{count} rolling restarts: {await_progress(cluster, processes)} increments, no error", flush=True)
 
 
