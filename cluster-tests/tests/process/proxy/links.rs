@@ -108,17 +108,16 @@ fn a_subscriber_keeps_its_link_when_it_stops_tracking_keys() {
             let subscriber = &mut entry.connect_proxy();
             run_all(subscriber, "HELLO 3; CLIENT TRACKING ON; SUBSCRIBE news");
             subscriber.send_line("CLIENT TRACKING OFF");
-            let mut numbers = Vec::new();
-            for _ in 0..50 {
-                let value = next(subscriber);
-                numbers.extend(
-                    value.strip_prefix("message news ").and_then(|number| number.parse::<u64>().ok()),
-                );
+            // Any number of messages may precede the reply.
+            let mut values = vec![next(subscriber)];
+            while values[values.len() - 1].starts_with("message ") {
+                values.push(next(subscriber));
             }
-            assert!(
-                numbers.len() == 49 && numbers.windows(2).all(|pair| pair[0] + 1 == pair[1]),
-                "{numbers:?}"
-            );
+            assert_eq!(values.pop().as_deref(), Some("OK"));
+            values.extend((0..50).map(|_| next(subscriber)));
+            let number = |value: &String| value.strip_prefix("message news ")?.parse::<u64>().ok();
+            let numbers = Vec::from_iter(values.iter().map(|value| number(value).expect("a message")));
+            assert!(numbers.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{numbers:?}");
         }
     });
 }
