@@ -21,6 +21,7 @@ mod geo;
 mod handler;
 mod hash;
 mod hyperloglog;
+mod item;
 mod json;
 mod key_spec;
 mod list;
@@ -270,7 +271,7 @@ mod tests {
             assert!(
                 name.bytes().all(|b| b.is_ascii_lowercase()
                     || b"-_".contains(&b)
-                    || (b == b'.' && spec.module().is_some())),
+                    || (b == b'.' && (spec.module().is_some() || name.starts_with("mc.")))),
                 "{name}"
             );
             let least = if container.is_some() { 2 } else { 1 };

@@ -3,6 +3,7 @@
 #[cfg(feature = "rpc")]
 pub mod forwarding;
 mod issuer;
+pub mod item;
 #[cfg(feature = "rpc")]
 pub mod rpc;
 

@@ -8,12 +8,13 @@
 
 use super::{
     CommandSpec, DataCommand, Handler, acl, bitmap, blocking, bloom, cluster, connection, generic, geo, hash,
-    hyperloglog, json, list, monitoring, pubsub, replication, scripting, server, set, sorted_set, stream,
-    string, transaction,
+    hyperloglog, item, json, list, monitoring, pubsub, replication, scripting, server, set, sorted_set,
+    stream, string, transaction,
 };
 
-const FAMILIES: [&[CommandSpec]; 22] = [
+const FAMILIES: [&[CommandSpec]; 23] = [
     string::ROWS,
+    item::ROWS,
     bitmap::ROWS,
     hyperloglog::ROWS,
     blocking::ROWS,

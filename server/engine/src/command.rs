@@ -17,6 +17,7 @@ mod elements;
 mod geo;
 mod hash;
 mod hyperloglog;
+mod item;
 mod json;
 pub(crate) mod key;
 pub(crate) mod keyspace;
@@ -161,6 +162,7 @@ pub(crate) fn run(
         C::IncrEx => bounded_counter::increx(cx, slots, args, reply),
         C::IncrByFloat => counter::incrbyfloat(cx, slots, args, reply),
         C::Lcs => string_lcs::lcs(cx, slots, args, reply),
+        C::McRead | C::McUpdate | C::McWrite => item::run(command, cx, slots, args, reply),
         C::MGet => string::mget(cx, slots, args, reply),
         C::MSet => string::mset(cx, slots, args, reply),
         C::MSetEx => string_set::msetex(cx, slots, args, reply),

@@ -244,6 +244,9 @@ fn keys(command: DataCommand) -> Keys {
         | C::IncrBy
         | C::IncrByFloat
         | C::IncrEx
+        | C::McRead
+        | C::McUpdate
+        | C::McWrite
         | C::PSetEx
         | C::Set
         | C::SetEx

@@ -25,7 +25,7 @@ pub(super) fn of_command<'a>(
         return false;
     }
     let spec = command.spec();
-    let only_reads = spec.flags.contains(Flags::READONLY) && command != C::PfCount;
+    let only_reads = spec.flags.contains(Flags::READONLY) && !spec.flags.contains(Flags::MAY_REPLICATE);
     let Some(key) = spec.first_key().and_then(|first| args.get(first)).filter(|_| spec.has_one_key()) else {
         let changes = of_several_keys(command, args);
         for (index, key) in args.iter().enumerate().skip(1) {

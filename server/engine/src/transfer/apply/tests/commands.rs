@@ -1,13 +1,14 @@
 //! Random commands of all families, on few keys, so that they meet.
 
 use nuthatch_proto::internal::command_table::{self, CommandSpec, Flags, Handler};
+use nuthatch_proto::internal::item::{Header, Kind, Operation, Options};
 
 use crate::Rng;
 
 /// Every command that writes, in its forms. A word that begins with `$` stands for something random: a key of a type
 /// (`$k` string, `$u` HyperLogLog, `$l` list, `$h` hash, `$s` set, `$z` sorted set, `$x` stream, `$a` any), an ID `$i`, a group `$g`, a value `$v`, a field `$f`, a member `$m`, a score
 /// `$r`, a small number `$n`, a count `$c`, a position `$p`, milliseconds `$d` and the absolute time `$t` that far away, seconds
-/// `$D` and `$T`, a database `$b`, a dumped value `$P`, the key of a document `$j` or a filter `$B`, a document `$J`.
+/// `$D` and `$T`, a database `$b`, a dumped value `$P`, the key of a document `$j` or a filter `$B`, a document `$J`, an operation `$O` on an item `$I`.
 const WRITES: &[&str] = &[
     "APPEND $k $v",
     "BF.ADD $B $m",
@@ -38,6 +39,9 @@ const WRITES: &[&str] = &[
     "DELEX $k IFNE $v",
     "INCREX $k UBOUND 5 SATURATE PX $d ENX",
     "DELIFEQ $k $v",
+    "MC.READ $k $O $I",
+    "MC.UPDATE $k $O $I",
+    "MC.WRITE $k $O $I",
     "EXPIRE $a $D",
     "EXPIREAT $a $T",
     "FLUSHALL",
@@ -302,11 +306,26 @@ fn filled(template: &str, rng: &mut Rng, swarm: Swarm, now: u64) -> Command {
             dumped = Some(index);
         }
         match word.strip_prefix('$') {
+            Some("O") => operation(rng),
+            Some("I") => {
+                let header = Header { token: rng.below(2) as u64, ..Header::default() };
+                [&header.encode(), value("v", rng, swarm, now).as_bytes()].concat()
+            }
             Some(what) => value(what, rng, swarm, now).into_bytes(),
             None => word.as_bytes().to_vec(),
         }
     });
     Command { words: words.collect(), dumped }
+}
+
+fn operation(rng: &mut Rng) -> Vec<u8> {
+    let kind = Kind::ALL[rng.below(Kind::ALL.len())];
+    let options = Options::from_bits_truncate(rng.below(128) as u8);
+    let [compare, expiry, create, recache] =
+        [(); 4].map(|()| Some(rng.below(9) as i64 - 1).filter(|&n| n < 3));
+    let compare = compare.map(i64::unsigned_abs);
+    let operation = Operation { kind, options, compare, expiry, create, recache, ..Operation::default() };
+    operation.encode(&mut [0; Operation::LEN_MAX]).to_vec()
 }
 
 fn value(what: &str, rng: &mut Rng, swarm: Swarm, now: u64) -> String {
