@@ -129,8 +129,17 @@ pub trait Host {
 pub struct Policy {
     /// How long a request waits for a primary.
     pub timeout_ms: u64,
+    /// The same for a read of keys, counted from the start of the outage.
+    pub read_timeout_ms: u64,
     /// Whether a lost write is sent again if the log proves that it has not run.
     pub resends: bool,
+}
+
+impl Policy {
+    /// How long a shard may lack a primary before a request for its keys fails.
+    fn outage_timeout_ms(self, writes: bool) -> u64 {
+        if writes { self.timeout_ms } else { self.read_timeout_ms }
+    }
 }
 
 /// What a client has at the primary of the single layout.

@@ -144,7 +144,7 @@ impl FanOut {
                     self.effect = Effect::Unknown;
                 }
                 let is_lost = Rc::ptr_eq(routes, &channels.host.routes())
-                    && channels.note_failure(channels.open[index].role.epoch(), Some(index));
+                    && channels.note_failure(channels.open[index].role.epoch(), Some(index), self.writes);
                 self.attempt =
                     self.attempt.max(if is_lost { Attempt::Hopeless } else { Attempt::Incomplete });
             }
@@ -197,8 +197,8 @@ impl<H: Host> Job<H> for FanOut {
         let targets = self.targets(channels, &routes);
         self.attempt = Attempt::Complete;
         if targets.is_empty() {
-            let is_lost =
-                routes.topology.assigned() < usize::from(SLOT_COUNT) && channels.note_failure(None, None);
+            let is_lost = routes.topology.assigned() < usize::from(SLOT_COUNT)
+                && channels.note_failure(None, None, self.writes);
             self.attempt = if is_lost { Attempt::Hopeless } else { Attempt::Incomplete };
             return;
         }
@@ -207,7 +207,7 @@ impl<H: Host> Job<H> for FanOut {
             channels.kept.clear();
         }
         for (node, slots) in targets {
-            if channels.host.has_outages() && channels.is_lost(routes.epoch_of(node)) {
+            if channels.host.has_outages() && channels.is_lost(routes.epoch_of(node), self.writes) {
                 self.attempt = Attempt::Hopeless;
                 continue;
             }

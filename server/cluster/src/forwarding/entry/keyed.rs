@@ -140,7 +140,7 @@ impl<H: Host> Keyed<H> {
             let replica = if self.to_replicas { routes.replica(attempt.slot, channels.id()) } else { None };
             if let Some(replica) = replica {
                 part.channel = Some(channels.open_replica(routes, replica));
-            } else if has_outages && channels.is_lost(routes.epoch_of_slot(attempt.slot)) {
+            } else if has_outages && channels.is_lost(routes.epoch_of_slot(attempt.slot), attempt.writes) {
                 attempt.status = Status::Failed;
             } else if self.kind != KeyedKind::Watched || channels.watch == Watch::At(owner) {
                 part.channel = Some(channels.to(routes, owner));
@@ -350,7 +350,7 @@ impl<H: Host> Keyed<H> {
     fn fail_lost_shards(&mut self, channels: &mut Channels<H>, routes: &Routes) {
         for (part, attempt) in self.parts.all.iter().zip(&mut self.parts.attempts).skip(self.ended) {
             if matches!(attempt.status, Status::Pending | Status::Lost)
-                && channels.note_failure(routes.epoch_of_slot(attempt.slot), part.channel)
+                && channels.note_failure(routes.epoch_of_slot(attempt.slot), part.channel, attempt.writes)
                 && !(attempt.status == Status::Lost && attempt.writes)
             {
                 attempt.status = Status::Failed;

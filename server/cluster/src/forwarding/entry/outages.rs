@@ -126,23 +126,29 @@ impl Outages {
 impl<H: Host> Channels<H> {
     /// Whether a request for this primary fails without being sent.
     #[cold]
-    pub(super) fn is_lost(&mut self, primary: Option<ShardEpoch>) -> bool {
+    pub(super) fn is_lost(&mut self, primary: Option<ShardEpoch>, writes: bool) -> bool {
         let since = self.host.outages(|outages| {
             let outage = &outages.all[outages.find(primary)?];
             (outage.symptom == Symptom::Unreachable).then_some(outage.since)
         });
-        since.is_some_and(|since| self.host.now().since(since) >= self.host.policy().timeout_ms)
+        since
+            .is_some_and(|since| self.host.now().since(since) >= self.host.policy().outage_timeout_ms(writes))
     }
 
     pub(super) fn leads_to_lost_shard(&mut self, index: usize) -> bool {
         let primary = self.open[index].role.epoch();
-        self.host.has_outages() && primary.is_some() && self.is_lost(primary)
+        self.host.has_outages() && primary.is_some() && self.is_lost(primary, true)
     }
 
     /// Notes that a primary has not answered on the channel at `index`. Returns whether its shard has lacked a primary for the whole timeout.
-    pub(super) fn note_failure(&mut self, primary: Option<ShardEpoch>, index: Option<usize>) -> bool {
+    pub(super) fn note_failure(
+        &mut self,
+        primary: Option<ShardEpoch>,
+        index: Option<usize>,
+        writes: bool,
+    ) -> bool {
         let now = self.host.now();
-        let timeout_ms = self.host.policy().timeout_ms;
+        let timeout_ms = self.host.policy().outage_timeout_ms(writes);
         let stream = match index {
             Some(index) => self.open[index].stream,
             None if primary.is_none() => Stream::Down,
