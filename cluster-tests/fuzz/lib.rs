@@ -29,6 +29,12 @@ mod frame_decode;
 mod function_library;
 #[cfg(test)]
 mod json;
+#[doc(hidden)]
+pub mod memcached;
+#[cfg(test)]
+mod memcached_binary;
+#[cfg(test)]
+mod memcached_text;
 #[cfg(test)]
 mod node_frames;
 #[cfg(test)]

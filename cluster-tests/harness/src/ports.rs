@@ -25,7 +25,7 @@ const FIXED_BLOCKS: [u16; 5] = [RELEASED_BLOCK, 13_800, 17_000, 18_100, 19_400];
 /// These and their cluster ports lie between the scripts' other ports, and below the ports of outgoing connections.
 static SERVERS: Mutex<Pool> = Mutex::new(Pool::new(13_000..20_000));
 
-/// `nuthatch dev` also listens 1,000 above, and 1,000 and 2,000 below. No pool or script has those ports.
+/// `nuthatch dev` also listens 1,000 above, and 1,000, 2,000 and 3,000 below. No pool or script has those ports.
 static DEV_CLUSTERS: Mutex<Pool> = Mutex::new(Pool::new(10_500..10_800));
 
 struct Pool {

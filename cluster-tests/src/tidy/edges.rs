@@ -90,6 +90,12 @@ const ROOMS: &[Room] = &[
         why: "permissions depend only on rules, credentials and the command table",
     },
     Room {
+        name: "nuthatch-memcached",
+        ours: &["nuthatch-proto"],
+        others: Some(&["base64", "itoa", "memchr"]),
+        why: "the codec takes bytes and returns bytes: no socket, clock or store",
+    },
+    Room {
         name: "nuthatch-config",
         ours: &["nuthatch-acl", "nuthatch-proto", "nuthatch-engine", "nuthatch-cluster"],
         others: None,
@@ -131,6 +137,7 @@ const ROOMS: &[Room] = &[
             "nuthatch-acl",
             "nuthatch-config",
             "nuthatch-lua",
+            "nuthatch-memcached",
             "nuthatch-slab",
             "nuthatch-storage",
             "nuthatch-client",
@@ -163,6 +170,7 @@ const ROOMS: &[Room] = &[
             "nuthatch-acl",
             "nuthatch-config",
             "nuthatch-lua",
+            "nuthatch-memcached",
             "nuthatch-node",
             "nuthatch-storage",
         ],

@@ -43,7 +43,7 @@ pub use self::databases::{DatabaseRules, MemoryRules};
 pub use self::error::ConfigError;
 pub use self::error::SetError;
 pub use self::kind::parse_memory;
-pub use self::listeners::{ProxySettings, SentinelSettings};
+pub use self::listeners::{MemcachedSettings, ProxySettings, SentinelSettings};
 pub use self::memory::{DefragSettings, SystemMemory};
 use self::options::{Change, Effect, OptionId, Shown};
 pub use self::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};

@@ -1,4 +1,4 @@
-//! The typed form of the options of the Sentinel port and the proxy port.
+//! The typed form of the options of the Sentinel, proxy and Memcached ports.
 
 use std::time::Duration;
 
@@ -8,8 +8,14 @@ use crate::service::ServiceSettings;
 use crate::values::Values;
 
 /// Each port's option, and whether it is for TLS.
-const PORTS: [(&str, bool); 4] =
-    [("sentinel-port", false), ("tls-sentinel-port", true), ("proxy-port", false), ("tls-proxy-port", true)];
+const PORTS: [(&str, bool); 6] = [
+    ("sentinel-port", false),
+    ("tls-sentinel-port", true),
+    ("proxy-port", false),
+    ("tls-proxy-port", true),
+    ("memcached-port", false),
+    ("tls-memcached-port", true),
+];
 
 /// The options of the Sentinel port, except for the text `sentinel-master-name`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,10 +58,44 @@ pub struct ProxySettings {
     pub closes_if_uncertain: bool,
 }
 
+/// The options of the Memcached port, except for the text `memcached-user`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemcachedSettings {
+    /// `memcached-port`; 0 for none.
+    pub port: u16,
+    /// `tls-memcached-port`; 0 for none.
+    pub tls_port: u16,
+    /// `memcached-max-item-size`.
+    pub max_item_size: usize,
+    /// `memcached-read-timeout`.
+    pub read_timeout: Duration,
+}
+
+impl MemcachedSettings {
+    /// Whether either port is set.
+    pub fn is_enabled(&self) -> bool {
+        self.port != 0 || self.tls_port != 0
+    }
+}
+
 impl ServiceSettings {
-    /// The Sentinel and proxy ports that are set: the option, the port, and whether it is for TLS.
+    /// The ports whose requests a cluster node forwards; 0 for each that is not set.
+    #[doc(hidden)]
+    pub fn forwarding_ports(&self) -> [u16; 4] {
+        [self.proxy.port, self.proxy.tls_port, self.memcached.port, self.memcached.tls_port]
+    }
+
+    /// The Sentinel, proxy and Memcached ports that are set: the option, the port, and whether it is for TLS.
     pub fn ports(&self) -> impl Iterator<Item = (&'static str, u16, bool)> + use<> {
-        let ports = [self.sentinel.port, self.sentinel.tls_port, self.proxy.port, self.proxy.tls_port];
+        let ports = [
+            self.sentinel.port,
+            self.sentinel.tls_port,
+            self.proxy.port,
+            self.proxy.tls_port,
+            self.memcached.port,
+            self.memcached.tls_port,
+        ];
         PORTS
             .into_iter()
             .zip(ports)
@@ -88,6 +128,15 @@ impl Values {
         }
     }
 
+    pub(crate) fn memcached(&self) -> MemcachedSettings {
+        MemcachedSettings {
+            port: self.number("memcached-port"),
+            tls_port: self.number("tls-memcached-port"),
+            max_item_size: self.number("memcached-max-item-size"),
+            read_timeout: Duration::from_millis(self.number("memcached-read-timeout")),
+        }
+    }
+
     /// Gives a proxy-only node its own defaults. It has `databases` in either layout, because it learns the layout later.
     pub(crate) fn apply_proxy_only_defaults(&mut self) {
         if !self.yes("proxy-only") {
@@ -110,7 +159,9 @@ impl Values {
             () if self.text("join").trim_matches([' ', ',']).is_empty() => {
                 "requires join, with the addresses of some members"
             }
-            () if proxy.port == 0 && proxy.tls_port == 0 => "requires proxy-port or tls-proxy-port",
+            () if self.service().forwarding_ports() == [0; 4] => {
+                "requires proxy-port or tls-proxy-port, or a Memcached port"
+            }
             () if self.yes("witness") => "a witness votes and a proxy-only node does not; choose one",
             () if (1..5).contains(&self.number::<u32>("cluster-max-version")) => {
                 "requires a cluster-max-version of at least 5"
@@ -129,9 +180,11 @@ impl Values {
             return conflict("sentinel-master-name", "expected a name without spaces, commas or '='");
         }
         let mut taken = vec![("port", self.number("port")), ("tls-port", self.number("tls-port"))];
-        taken.extend(self.cluster().ok().map(|cluster| ("cluster-port", cluster.port)));
+        if let Some(cluster) = self.cluster().ok().filter(|cluster| cluster.enabled) {
+            taken.push(("cluster-port", cluster.port));
+        }
         for (name, port, is_tls) in self.service().ports() {
-            if !self.yes("cluster-enabled") {
+            if !self.yes("cluster-enabled") && !name.ends_with("memcached-port") {
                 return conflict(name, "requires cluster-enabled yes");
             }
             if is_tls && self.number::<u16>("tls-port") == 0 {

@@ -2,7 +2,7 @@
 
 use nuthatch_engine::ModuleTuning;
 
-use crate::listeners::{ProxySettings, SentinelSettings};
+use crate::listeners::{MemcachedSettings, ProxySettings, SentinelSettings};
 use crate::values::Values;
 
 /// Which service manager to notify (`supervised`).
@@ -46,6 +46,8 @@ pub struct ServiceSettings {
     pub idempotency_window: (u32, u32),
     /// The `json-*` and `bf-*` options.
     pub modules: ModuleTuning,
+    /// The Memcached port.
+    pub memcached: MemcachedSettings,
 }
 
 impl Values {
@@ -79,6 +81,7 @@ impl Values {
             },
             sentinel: self.sentinel(),
             proxy: self.proxy(),
+            memcached: self.memcached(),
             modules: self.modules(),
             evicts: self.memory_rules().is_ok_and(|rules| rules.policies().next().is_some()),
             idempotency_window: (self.number("stream-idmp-duration"), self.number("stream-idmp-maxsize")),

@@ -229,6 +229,8 @@ mod tests {
             ("used_memory:95\nmaxmemory_policy:noeviction", "memory-full"),
             ("used_memory:95\nmaxmemory_policy:allkeys-lru", ""),
             ("used_memory:95\nmaxmemory_policy:noeviction\neviction_enabled:1", ""),
+            ("memcached_port:1\neviction_enabled:0", "memcached-no-eviction"),
+            ("memcached_port:1\neviction_enabled:1", ""),
             ("connected_clients:95", "clients-full"),
             ("aof_last_write_status:err", "disk-error"),
             ("appendonly:no\nsave:", "no-persistence replica-durability"),

@@ -112,7 +112,7 @@ impl Node {
         self.info.is("node_draining", "1")
     }
 
-    /// Its `proxy` or `sentinel` port, without and with TLS.
+    /// Its `proxy`, `sentinel` or `memcached` port, without and with TLS.
     pub(crate) fn ports(&self, kind: &str) -> [Option<u16>; 2] {
         ["", "tls_"].map(|tls| self.info.number(&format!("{tls}{kind}_port")))
     }

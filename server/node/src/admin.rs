@@ -330,6 +330,7 @@ pub(crate) async fn wait(
         Deferral::Follow
         | Deferral::Standby
         | Deferral::Renamed
+        | Deferral::ItemUpdate
         | Deferral::Forwarding
         | Deferral::Position
         | Deferral::Memory

@@ -345,6 +345,11 @@ impl Client {
         self.account.lock().set([(Buffer::Input, bytes), (Buffer::InputSpare, room)]);
     }
 
+    /// Notes what the translation for a Memcached client holds.
+    pub(crate) fn set_translation(&self, bytes: usize) {
+        self.charge(Buffer::Translation, bytes);
+    }
+
     fn charge(&self, buffer: Buffer, bytes: usize) {
         self.account.lock().set([(buffer, bytes)]);
     }

@@ -7,6 +7,8 @@ pub(crate) mod connection;
 mod input;
 pub(crate) mod io_thread;
 pub(crate) mod listener;
+mod memcached;
 mod output;
 mod proxy;
 mod socket;
+mod wire;

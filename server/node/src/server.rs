@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use futures_util::FutureExt;
+use nuthatch_acl::DEFAULT_USER;
 use nuthatch_config::{Config, Settings};
 use nuthatch_engine::{Engine, EngineOptions};
 use tokio::net::TcpListener;
@@ -423,6 +424,20 @@ fn announce(config: &Config) {
     config.without_effect().into_iter().for_each(log::no_effect);
     for command in &config.declared().unknown_renames {
         tracing::warn!(%command, "Ignoring rename-command for an unknown command");
+    }
+    if settings.service.memcached.is_enabled() && !settings.service.proxy.only && !settings.service.evicts {
+        tracing::warn!(
+            "Memcached clients expect a full cache to evict, but this node would refuse their writes; set maxmemory, and \
+             maxmemory-policy allkeys-adaptive"
+        );
+    }
+    let user = config.value("memcached-user");
+    if !user.is_empty()
+        && !settings.cluster.enabled
+        && !config.declared().users.contains_key(&user)
+        && user != DEFAULT_USER
+    {
+        tracing::warn!(%user, "memcached-user names no configured user, so Memcached clients must log in");
     }
     crate::sys::failpoints::warn_if_set();
     let mode = if settings.cluster.enabled { "cluster" } else { "standalone" };

@@ -1,4 +1,4 @@
-//! The options of the Sentinel port and the proxy port.
+//! The options of the Sentinel, proxy and Memcached ports.
 
 use super::{Kind, OptionSpec, PORT, works};
 
@@ -22,4 +22,9 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     works("proxy-uncertain", Kind::Word(&["error", "close"]), "error", "What a proxy client gets if a write's outcome is unknown. `error`: the reply `UNCERTAIN`. `close`: its connection is closed."),
     works("proxy-order", Kind::Word(&["slot", "strict"]), "slot", "Which pipelined requests of a proxy client run in order. `slot`: those of each slot. `strict`: all."),
     works("proxy-split-transactions", Kind::Bool, "no", "On the proxy port, run a cross-slot transaction without WATCH slot by slot. It is then not atomic."),
+    works("memcached-port", PORT, "0", "Port for Memcached clients. A cluster node forwards their requests. 0: none.").only_restart(),
+    works("tls-memcached-port", PORT, "0", "Memcached port for TLS. Needs `tls-port`. 0: none.").only_restart(),
+    works("memcached-user", Kind::Label, "", "The user of Memcached clients that do not log in. They get its permissions without its password. Empty: the default user, if it needs no password.").only_restart(),
+    works("memcached-max-item-size", Kind::MemoryWithin(1024, 1 << 29), "1048576", "The largest value that a Memcached client may store."),
+    works("memcached-read-timeout", Kind::Integer(0, 3_600_000), "1000", "Milliseconds for which a shard may lack a primary before Memcached reads of its keys are misses. Writes wait for `proxy-timeout`."),
 ];

@@ -187,6 +187,13 @@ pub(super) const NODE: &[Check<Node>] = &[
         |node| node.config.is("enable-debug-command", "yes"),
     ),
     check(
+        "memcached-no-eviction",
+        Note,
+        "A node has a Memcached port, whose clients expect a full cache to evict, but it would refuse their writes.",
+        "Set a memory limit, and `maxmemory-policy allkeys-adaptive`.",
+        |node| node.has_port("memcached") && node.info.is("eviction_enabled", "0") && !node.is_witness(),
+    ),
+    check(
         "writes-when-cut-off",
         Note,
         "A partitioned primary keeps accepting writes, which a failover then loses.",

@@ -52,6 +52,8 @@ pub(crate) enum Deferral {
     Interpreter,
     /// Nothing: it has a name from `rename-command`, and runs again under the original one.
     Renamed,
+    /// Nothing: an `MC.WRITE` was refused memory, and runs again as `MC.UPDATE`. That still counts, and deletes what a `set` was meant to replace.
+    ItemUpdate,
     /// The replies to the earlier requests of a client of the proxy port.
     Forwarding,
     /// The search for an attempt's receipts.
@@ -87,6 +89,7 @@ impl Deferral {
                 | Self::Draining
                 | Self::Interpreter
                 | Self::Renamed
+                | Self::ItemUpdate
                 | Self::Forwarding
                 | Self::Position
                 | Self::Memory
@@ -119,6 +122,7 @@ impl Deferral {
             | Self::Interpreter
             | Self::Element
             | Self::Renamed
+            | Self::ItemUpdate
             | Self::Forwarding
             | Self::Position
             | Self::Memory

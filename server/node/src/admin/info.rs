@@ -9,6 +9,7 @@
 mod activity;
 mod commands;
 mod fields;
+pub(crate) mod memcached;
 mod memory;
 mod merge;
 mod persistence;
@@ -52,13 +53,14 @@ enum Section {
     DatabaseStats,
     Cluster,
     Standby,
+    Memcached,
     Keyspace,
     KeySizes,
     Compressibility,
 }
 
 /// All sections with their names, in the order they are printed, and whether INFO alone prints them.
-const SECTIONS: [(Section, &str, bool); 20] = [
+const SECTIONS: [(Section, &str, bool); 21] = [
     (Section::Server, "server", true),
     (Section::Tls, "tls", true),
     (Section::Clients, "clients", true),
@@ -76,6 +78,7 @@ const SECTIONS: [(Section, &str, bool); 20] = [
     (Section::DatabaseStats, "databasestats", false),
     (Section::Cluster, "cluster", true),
     (Section::Standby, "standby", true),
+    (Section::Memcached, "memcached", true),
     (Section::Keyspace, "keyspace", true),
     (Section::KeySizes, "keysizes", false),
     (Section::Compressibility, "compressibility", false),
@@ -158,6 +161,7 @@ fn page(source: &Source<'_>, sections: impl IntoIterator<Item = Section>) -> Pag
             Section::DatabaseStats => memory::database_stats(&mut page, source),
             Section::Cluster => state::cluster(&mut page, source),
             Section::Standby => standby::standby(&mut page, source),
+            Section::Memcached => memcached::section(&mut page, source),
             Section::Keyspace => state::keyspace(&mut page, source),
             Section::Compressibility => memory::compressibility(&mut page, source),
             Section::KeySizes => memory::key_sizes(&mut page, source),

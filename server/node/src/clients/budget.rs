@@ -147,20 +147,22 @@ pub(super) enum Buffer {
     Pushes,
     AwaitedKeys,
     Subscriptions,
+    /// Requests and replies of a Memcached client, before and after their translation.
+    Translation,
 }
 
 /// One client's share of the [`Budget`], returned when dropped.
 #[derive(Debug)]
 pub(super) struct Account {
     budget: Arc<Budget>,
-    sizes: [usize; 9],
+    sizes: [usize; 10],
     charged: usize,
     exempt: Exempt,
 }
 
 impl Account {
     pub(super) fn new(budget: Arc<Budget>) -> Self {
-        Self { budget, sizes: [0; 9], charged: 0, exempt: Exempt::default() }
+        Self { budget, sizes: [0; 10], charged: 0, exempt: Exempt::default() }
     }
 
     pub(super) fn get(&self, buffer: Buffer) -> usize {

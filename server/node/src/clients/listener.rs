@@ -12,6 +12,22 @@ pub(crate) enum ListenerKind {
     Data,
     Sentinel,
     Proxy,
+    /// The Memcached port of a standalone server.
+    Memcached,
+    /// That of a cluster node, which forwards as the proxy port does.
+    MemcachedProxy,
+}
+
+impl ListenerKind {
+    /// Whether commands on data run through channels.
+    #[inline]
+    pub(crate) fn forwards(self) -> bool {
+        matches!(self, Self::Proxy | Self::MemcachedProxy)
+    }
+
+    pub(crate) fn is_memcached(self) -> bool {
+        matches!(self, Self::Memcached | Self::MemcachedProxy)
+    }
 }
 
 /// The client of a proxy port that a channel stands for.
@@ -44,9 +60,9 @@ impl Candidate for LinkSubscriber<'_> {
 }
 
 impl Client {
-    /// Whether it is connected to this node's proxy port, so that its commands on data run through channels.
+    /// Whether it is connected to a port of this node that forwards, so that its commands on data run through channels.
     pub(crate) fn is_proxied(&self) -> bool {
-        self.listener == ListenerKind::Proxy && self.forwarded.is_none()
+        self.listener.forwards() && self.forwarded.is_none()
     }
 
     /// The ID that the application knows: for a channel, that of its client.

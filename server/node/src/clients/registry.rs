@@ -32,8 +32,8 @@ pub(crate) struct Clients {
     last_id: AtomicU64,
     proxy_id_base: AtomicU64,
     has_had_channels: AtomicBool,
-    /// For the Sentinel and proxy ports, which never change.
-    ports: OnceLock<ServiceSettings>,
+    /// The Sentinel, proxy and Memcached ports, which never change.
+    ports: OnceLock<[(u16, ListenerKind); 6]>,
     /// What they may hold.
     pub(super) limits: Arc<OutputLimits>,
     pub(crate) budget: Arc<Budget>,
@@ -51,7 +51,19 @@ impl Clients {
         }
         self.limits.set(limits);
         self.budget.set_limit(settings.maxmemory_clients);
-        self.ports.get_or_init(|| settings.service);
+        let ServiceSettings { sentinel, proxy, memcached, .. } = settings.service;
+        let memcached_kind =
+            if settings.cluster.enabled { ListenerKind::MemcachedProxy } else { ListenerKind::Memcached };
+        self.ports.get_or_init(|| {
+            [
+                (sentinel.port, ListenerKind::Sentinel),
+                (sentinel.tls_port, ListenerKind::Sentinel),
+                (proxy.port, ListenerKind::Proxy),
+                (proxy.tls_port, ListenerKind::Proxy),
+                (memcached.port, memcached_kind),
+                (memcached.tls_port, memcached_kind),
+            ]
+        });
     }
 
     /// Sets where the IDs of the proxy port begin.
@@ -83,17 +95,18 @@ impl Clients {
         let (Address::Tcp(local) | Address::Tls(local), Some(ports)) = (local, self.ports.get()) else {
             return ListenerKind::Data;
         };
-        match local.port() {
-            0 => ListenerKind::Data,
-            port if [ports.sentinel.port, ports.sentinel.tls_port].contains(&port) => ListenerKind::Sentinel,
-            port if [ports.proxy.port, ports.proxy.tls_port].contains(&port) => ListenerKind::Proxy,
-            _ => ListenerKind::Data,
-        }
+        let listener = ports.iter().find(|&&(port, _)| port != 0 && port == local.port());
+        listener.map_or(ListenerKind::Data, |&(_, kind)| kind)
     }
 
     /// How many are connected to that kind of port.
     pub(crate) fn count_at(&self, listener: ListenerKind) -> usize {
         self.by_id.iter().filter(|client| client.listener == listener && client.forwarded.is_none()).count()
+    }
+
+    /// How many are connected to a Memcached port.
+    pub(crate) fn count_memcached(&self) -> usize {
+        self.by_id.iter().filter(|client| client.listener.is_memcached()).count()
     }
 
     /// Disconnects the largest clients while all together exceed `maxmemory-clients`.
@@ -118,7 +131,7 @@ impl Clients {
         now: Timestamp,
     ) -> Arc<Client> {
         let laddr = laddr.into();
-        let base = self.id_base(self.listener_at(&laddr) == ListenerKind::Proxy);
+        let base = self.id_base(self.listener_at(&laddr).forwards());
         let id = base + self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let client = Arc::new(Client::new(self, id, addr.into(), laddr, fd, now));
         self.by_id.insert(id, Arc::clone(&client));

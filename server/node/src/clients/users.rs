@@ -42,6 +42,8 @@ pub(crate) enum Credential {
     Password(PasswordHash),
     /// A verified certificate that names the user.
     Certificate,
+    /// `memcached-user` names the user.
+    Configured,
     /// Another member has authenticated the client. Like any connection, it outlasts the disabling of its user.
     Forwarded,
 }
@@ -51,7 +53,7 @@ impl Credential {
         match self {
             Self::None => user.is_enabled() && user.is_nopass(),
             Self::Password(hash) => user.accepts(&hash),
-            Self::Certificate => user.is_enabled(),
+            Self::Certificate | Self::Configured => user.is_enabled(),
             Self::Forwarded => true,
         }
     }

@@ -112,8 +112,15 @@ pub(super) fn add(
         Target::Alone(slot, kind) => (Some(slot), kind),
         Target::Split => (None, Kind::Plain),
     };
-    if env.view.as_ref().is_some_and(|view| view.topology.version() < ClusterVersion::V4) {
-        return Err(Refusal::ProxyNeedsUpgrade);
+    if let Some(version) = env.view.as_ref().map(|view| view.topology.version())
+        && version < ClusterVersion::V6
+    {
+        if session.client.listener.is_memcached() {
+            return Err(Refusal::MemcachedNeedsUpgrade);
+        }
+        if version < ClusterVersion::V4 {
+            return Err(Refusal::ProxyNeedsUpgrade);
+        }
     }
     // The round and the channel each keep a copy, in a buffer that doubles.
     let node = &env.thread.node;

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 
 use nuthatch_cluster::forwarding::control;
 use nuthatch_proto::internal::command_table::{Flags, Handler};
+use nuthatch_proto::internal::item::Header;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
 
@@ -297,13 +298,18 @@ impl Batch<'_> {
     #[cold]
     fn defer(&mut self, command: Deferral, args: Args<'_>) -> Deferred {
         let stake = self.engine.ledger.basis();
-        let original = (command == Deferral::Renamed)
-            .then(|| resolve::unalias(&self.env.thread.node, self.session, args))
-            .flatten();
+        let replacement = if command == Deferral::Renamed {
+            resolve::unalias(&self.env.thread.node, self.session, args)
+        } else if command == Deferral::ItemUpdate {
+            let header = args.at(3).get(..Header::LEN).unwrap_or_default();
+            Some([b"MC.UPDATE", args.at(1), args.at(2), header].into_iter().collect())
+        } else {
+            None
+        };
         let _exempt = Exempt::new(args.bytes() + 8 * args.len());
         Deferred {
             command,
-            args: original.unwrap_or_else(|| args.into()),
+            args: replacement.unwrap_or_else(|| args.into()),
             began: self.tally.started,
             stake,
             script: self.env.thread.suspended.outcome.take().into(),

@@ -97,6 +97,23 @@ pub(super) enum Refusal {
     NotOnProxy,
     #[error("ERR The proxy port needs cluster version 4; upgrade all nodes and check cluster-max-version")]
     ProxyNeedsUpgrade,
+    #[error(
+        "ERR The Memcached port needs cluster version 6; upgrade all nodes and check cluster-max-version"
+    )]
+    MemcachedNeedsUpgrade,
+}
+
+impl Refusal {
+    pub(super) fn is_for_memory(&self) -> bool {
+        matches!(
+            self,
+            Self::MaxMemory
+                | Self::MemoryLimit
+                | Self::DatabaseMemory(_)
+                | Self::ReservedMemory
+                | Self::ProcessMemory
+        )
+    }
 }
 
 impl From<Redirect> for Refusal {

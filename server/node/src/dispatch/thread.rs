@@ -38,6 +38,8 @@ pub(crate) struct Thread {
     pub(crate) seat: Seat,
     /// Borrowed between two awaits, never across one.
     pub(crate) scratch: RefCell<Scratch>,
+    /// The output of the Memcached codec, which runs while `scratch` is borrowed.
+    pub(crate) translated: RefCell<Vec<u8>>,
     /// Whether it rests before it sleeps.
     pub(crate) gather: Arc<Gather>,
     /// Its connections that hold replies back.
@@ -58,6 +60,7 @@ impl Thread {
             counters,
             seat: node.engine.seat(),
             scratch: RefCell::new(Scratch::new(seed, &node.config)),
+            translated: RefCell::default(),
             gather: Arc::default(),
             waiting: Waiting::default(),
             runners: Runners::default(),

@@ -67,7 +67,7 @@ pub(super) async fn run(stream: Accepted, thread: &Thread, links: Option<&Rc<Lin
     let names = stream.certificate_users(thread.node.config.settings().tls.user_field);
     let has_joined = proxy_only::await_first_join(&thread.node, &stream).await;
     let Ok(mut connection) = Connection::new(stream, thread, links) else { return };
-    let _ = match connection.log_in_by_certificate(names) {
+    let _ = match connection.log_in_at_start(names) {
         Ok(()) if !has_joined => {
             let sent = connection.socket.send(&mut proxy_only::NOT_JOINED.to_vec());
             Box::pin(connection.socket.linger()).await;
@@ -123,8 +123,29 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Logs in as the first name that is an enabled user. A user at its limit must not fall back to the default user.
-    fn log_in_by_certificate(&mut self, names: Vec<String>) -> Result<(), LoginError> {
+    /// Logs in by the certificate, and a Memcached client otherwise as `memcached-user`.
+    fn log_in_at_start(&mut self, names: Vec<String>) -> Result<(), LoginError> {
+        let node = &self.thread.node;
+        if self.log_in_by_certificate(names)? || !self.session.client.listener.is_memcached() {
+            return Ok(());
+        }
+        let user = node.config.value("memcached-user");
+        if !user.is_empty() {
+            // If the user is missing or disabled, the client must not get the default user's permissions.
+            self.session.log_out();
+            match self.session.log_in(&node.users, user.as_bytes(), Credential::Configured) {
+                Ok(()) | Err(LoginError::WrongPassword) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if !self.session.authenticated() {
+            self.socket.require_login();
+        }
+        Ok(())
+    }
+
+    /// Logs in as the first name that is an enabled user; `false` if none is. A user at its limit must not fall back to the default user.
+    fn log_in_by_certificate(&mut self, names: Vec<String>) -> Result<bool, LoginError> {
         let users = &self.thread.node.users;
         let mut attempts =
             names.iter().map(|name| self.session.log_in(users, name.as_bytes(), Credential::Certificate));
@@ -132,7 +153,7 @@ impl<'a> Connection<'a> {
         if outcome.is_none() && !names.is_empty() {
             Total::UnknownCertificates.add(1);
         }
-        outcome.unwrap_or(Ok(()))
+        outcome.transpose().map(|login| login.is_some())
     }
 
     async fn serve(&mut self) -> Result<(), Closed> {

@@ -15,10 +15,10 @@ use bytes::BufMut;
 use nuthatch_engine::SharedRequest;
 use tokio::io::AsyncReadExt;
 
+use super::wire::Wire;
 use crate::dispatch::thread::READ_LEN;
 use crate::sys::headroom;
 use crate::sys::memory::Exempt;
-use crate::transport::stream::Stream;
 
 /// The most that one read adds, and that one batch is offered beyond an incomplete request.
 const SLICE: usize = 256 * 1024;
@@ -160,7 +160,11 @@ impl Input {
     }
 
     /// Reads into the reserved space.
-    pub(super) fn poll_read(&mut self, stream: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_read(
+        &mut self,
+        stream: &mut Wire<'_>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
         let read = pin!(stream.read_buf(&mut (&mut self.bytes).limit(SLICE))).poll(cx);
         if self.len() == 0 {
             *self = Self::default();

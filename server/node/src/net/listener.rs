@@ -46,6 +46,11 @@ manually just for testing, restart it with the '--protected-mode no' option. 4) 
 the default user. NOTE: You only need to do one of the above things in order for the server to start accepting \
 connections from the outside.\r\n";
 
+/// The same two for Memcached clients.
+const MEMCACHED_TOO_MANY: &str = "ERROR Too many open connections\r\n";
+const MEMCACHED_DENIED: &str = "SERVER_ERROR protected mode accepts only local clients while the Memcached port needs no \
+login; set a password and no memcached-user, or set protected-mode no\r\n";
+
 /// A socket that clients connect to.
 pub(crate) enum Listener {
     Tcp(TcpListener),
@@ -54,6 +59,14 @@ pub(crate) enum Listener {
 }
 
 impl Listener {
+    fn is_memcached(&self, settings: &Settings) -> bool {
+        let (Self::Tcp(listener) | Self::Tls(listener)) = self else { return false };
+        let memcached = settings.service.memcached;
+        listener
+            .local_addr()
+            .is_ok_and(|address| [memcached.port, memcached.tls_port].contains(&address.port()))
+    }
+
     async fn accept(&self) -> io::Result<(Accepted, IpAddr)> {
         match self {
             Self::Tcp(listener) => {
@@ -72,6 +85,16 @@ impl Listener {
     }
 }
 
+/// Who connects to a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Clients {
+    Resp,
+    /// With `memcached-user`, they need no password even if the default user has one.
+    Memcached {
+        has_user: bool,
+    },
+}
+
 /// Accepts until the socket is shut or the task dropped.
 pub(crate) async fn accept(
     listener: Listener,
@@ -83,10 +106,15 @@ pub(crate) async fn accept(
 ) {
     let mut refusals = JoinSet::new();
     let mut said: Option<Instant> = None;
+    let clients = match listener.is_memcached(&config.settings()) {
+        true => Clients::Memcached { has_user: !config.value("memcached-user").is_empty() },
+        false => Clients::Resp,
+    };
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                if let Some((stream, error)) = admit(stream, peer, config, users, telemetry, threads) {
+                if let Some((stream, error)) = admit(stream, peer, clients, config, users, telemetry, threads)
+                {
                     refuse(stream, error, tls, &mut refusals);
                 }
             }
@@ -108,6 +136,7 @@ pub(crate) async fn accept(
 fn admit(
     stream: Accepted,
     peer: IpAddr,
+    kind: Clients,
     config: &Config,
     users: &Users,
     telemetry: &Telemetry,
@@ -115,10 +144,10 @@ fn admit(
 ) -> Option<(Accepted, &'static str)> {
     let settings = config.settings();
     let clients = threads.iter().map(IoThread::load).sum::<usize>();
-    let refusal = if let Some(refusal) = denial(&settings, users.is_open(), peer) {
+    let refusal = if let Some(refusal) = denial(&settings, kind, users.is_open(), peer) {
         Some(refusal)
     } else if clients >= settings.maxclients || !limits::has_descriptor(clients) {
-        Some(TOO_MANY)
+        Some(if kind == Clients::Resp { TOO_MANY } else { MEMCACHED_TOO_MANY })
     } else {
         None
     };
@@ -153,11 +182,13 @@ fn refuse(stream: Accepted, error: &'static str, tls: &Arc<Tls>, refusals: &mut 
 }
 
 /// What a peer is told that is kept out because it is not of this machine.
-fn denial(settings: &Settings, is_open: bool, peer: IpAddr) -> Option<&'static str> {
-    if peer.to_canonical().is_loopback() {
-        None
-    } else {
-        (settings.protected_mode && is_open).then_some(DENIED)
+fn denial(settings: &Settings, kind: Clients, is_open: bool, peer: IpAddr) -> Option<&'static str> {
+    if peer.to_canonical().is_loopback() || !settings.protected_mode {
+        return None;
+    }
+    match kind {
+        Clients::Resp => is_open.then_some(DENIED),
+        Clients::Memcached { has_user } => (is_open || has_user).then_some(MEMCACHED_DENIED),
     }
 }
 
@@ -191,11 +222,25 @@ mod tests {
     #[test]
     fn protected_mode_lets_in_the_same_machine_or_who_has_a_password() {
         let (near, far) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
-        assert_eq!(denial(&settings(&[]), true, near), None);
-        assert_eq!(denial(&settings(&[]), true, far), Some(DENIED));
-        assert_eq!(denial(&settings(&[]), true, "::ffff:127.0.0.1".parse().expect("an address")), None);
-        assert_eq!(denial(&settings(&["--protected-mode", "no"]), true, far), None);
-        assert_eq!(denial(&settings(&[]), false, far), None);
+        assert_eq!(denial(&settings(&[]), Clients::Resp, true, near), None);
+        assert_eq!(denial(&settings(&[]), Clients::Resp, true, far), Some(DENIED));
+        assert_eq!(
+            denial(&settings(&[]), Clients::Resp, true, "::ffff:127.0.0.1".parse().expect("an address")),
+            None
+        );
+        assert_eq!(denial(&settings(&["--protected-mode", "no"]), Clients::Resp, true, far), None);
+        assert_eq!(denial(&settings(&[]), Clients::Resp, false, far), None);
+    }
+
+    #[test]
+    fn protected_mode_covers_the_user_of_anonymous_memcached_clients() {
+        let far = IpAddr::from([10, 0, 0, 1]);
+        for (has_user, is_open, is_denied) in
+            [(false, false, false), (false, true, true), (true, false, true)]
+        {
+            let denial = denial(&settings(&[]), Clients::Memcached { has_user }, is_open, far);
+            assert_eq!(denial, is_denied.then_some(MEMCACHED_DENIED));
+        }
     }
 
     #[test]

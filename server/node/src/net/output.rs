@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use nuthatch_proto::resp::{Attachment, Attachments};
 
-use crate::transport::stream::Stream;
+use super::wire::Wire;
 
 /// Up to so many bytes are copied to be kept.
 const COPIED_MAX: usize = 64 * 1024;
@@ -24,7 +24,7 @@ const ATTACHED_BYTES_PER_WRITE: usize = 512 * 1024;
 
 /// Bytes that the socket has not taken yet.
 #[derive(Debug, Default)]
-pub(crate) struct Output {
+pub(super) struct Output {
     kept: Vec<u8>,
     /// How many of them are sent.
     sent: usize,
@@ -37,23 +37,23 @@ pub(crate) struct Output {
 impl Output {
     /// Whether everything was sent.
     #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.kept.len() == self.sent
     }
 
     /// The memory held until everything is sent.
-    pub(crate) fn allocated(&self) -> usize {
+    pub(super) fn allocated(&self) -> usize {
         self.kept.capacity()
     }
 
     /// The bytes that it has on loan from the store.
-    pub(crate) fn borrowed(&self) -> usize {
+    pub(super) fn borrowed(&self) -> usize {
         self.borrowed
     }
 
     /// Keeps the replies without sending any yet.
     #[cold]
-    pub(crate) fn withhold(&mut self, replies: &mut Vec<u8>, attached: Attachments) {
+    pub(super) fn withhold(&mut self, replies: &mut Vec<u8>, attached: Attachments) {
         self.borrowed = attached.bytes();
         self.attached = attached.into_iter().collect();
         self.keep(replies, 0);
@@ -61,9 +61,9 @@ impl Output {
     }
 
     /// Like [`Self::send`], for replies with attachments.
-    pub(crate) fn send_with(
+    pub(super) fn send_with(
         &mut self,
-        stream: &mut Stream,
+        stream: &mut Wire<'_>,
         replies: &mut Vec<u8>,
         attached: Attachments,
     ) -> io::Result<()> {
@@ -88,7 +88,7 @@ impl Output {
     /// client is gone.
     /// Nothing may be kept from before.
     #[inline]
-    pub(crate) fn send(&mut self, stream: &mut Stream, replies: &mut Vec<u8>) -> io::Result<()> {
+    pub(super) fn send(&mut self, stream: &mut Wire<'_>, replies: &mut Vec<u8>) -> io::Result<()> {
         let sent = match stream.try_write(replies) {
             Ok(sent) => sent,
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
@@ -118,7 +118,7 @@ impl Output {
     }
 
     /// Ready when the socket has taken some of what is kept.
-    pub(crate) fn poll_write(&mut self, stream: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(super) fn poll_write(&mut self, stream: &mut Wire<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             ready!(stream.poll_write_ready(cx))?;
             match write(stream, &self.kept, &mut self.sent, &mut self.attached) {
@@ -135,7 +135,7 @@ impl Output {
 
 /// Writes once, from `sent` on with the attachments in their places, and advances both past what the socket took.
 fn write(
-    stream: &mut Stream,
+    stream: &mut Wire<'_>,
     buffer: &[u8],
     sent: &mut usize,
     attached: &mut VecDeque<Attachment>,
@@ -175,6 +175,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::transport::stream::Stream;
 
     #[tokio::test]
     async fn nothing_is_left_for_the_next_client_of_one_that_is_gone() {
@@ -182,7 +183,7 @@ mod tests {
         let address = listener.local_addr().expect("an address");
         let peer = TcpStream::connect(address).await.expect("a connection");
         let (stream, _) = listener.accept().await.expect("the other end");
-        let mut stream = Stream::Tcp(stream);
+        let mut stream = Wire::Resp(Stream::Tcp(stream));
         drop(peer);
         let (mut output, mut replies) = (Output::default(), Vec::new());
         // The first bytes are refused by the other side, and the next by this one.

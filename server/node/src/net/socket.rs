@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::input::Input;
 use super::output::Output;
+use super::wire::Wire;
 use crate::clients::pubsub::commit::Uncommitted;
 use crate::clients::{Client, Limit};
 use crate::dispatch::expiry::wait_for_memory;
@@ -66,7 +67,7 @@ pub(super) enum OnEof {
 pub(super) struct Socket<'a> {
     thread: &'a Thread,
     client: Arc<Client>,
-    stream: Stream,
+    stream: Wire<'a>,
     pub(super) input: Input,
     output: Output,
     /// What that output must wait for.
@@ -83,8 +84,8 @@ impl<'a> Socket<'a> {
     pub(super) fn new(thread: &'a Thread, client: Arc<Client>, stream: Stream) -> Self {
         Self {
             thread,
+            stream: Wire::new(thread, &client, stream),
             client,
-            stream,
             input: Input::default(),
             output: Output::default(),
             uncommitted: None,
@@ -109,7 +110,7 @@ impl<'a> Socket<'a> {
 
     /// Waits until a forwarded subscriber has input or pushes. Meanwhile its messages are multicast on its link.
     pub(super) async fn await_work(&self) {
-        let Stream::Forwarded(pipe) = &self.stream else { return };
+        let Wire::Resp(Stream::Forwarded(pipe)) = &self.stream else { return };
         poll_fn(|cx| {
             if self.client.is_killed() || self.client.is_pushed() || pipe.poll_read(cx, 0, |_| {}).is_ready()
             {
@@ -229,7 +230,7 @@ impl<'a> Socket<'a> {
 
     /// Ends a forwarded client's channel as if its link had failed.
     pub(super) fn reset(&self) -> Closed {
-        if let Stream::Forwarded(pipe) = &self.stream {
+        if let Wire::Resp(Stream::Forwarded(pipe)) = &self.stream {
             pipe.end(End::Broken);
         }
         Closed
@@ -332,6 +333,18 @@ impl<'a> Socket<'a> {
         self.input.starts_with(CANCEL) || (self.input.starts_with(FINISH) && !is_delayed())
     }
 
+    /// Has the translation for a Memcached client accept only a login.
+    pub(super) fn require_login(&mut self) {
+        if let Wire::Memcached(translator) = &mut self.stream {
+            translator.require_login();
+        }
+    }
+
+    /// Whether every request that was read has run.
+    pub(super) fn is_between_requests(&self) -> bool {
+        self.input.len() == 0 && !matches!(&self.stream, Wire::Memcached(translator) if !translator.is_idle())
+    }
+
     pub(super) fn has_eof(&self) -> bool {
         self.eof.is_some()
     }
@@ -345,8 +358,9 @@ impl<'a> Socket<'a> {
     /// and the client could lose its last replies.
     pub(super) async fn linger(&mut self) {
         let mut discarded = vec![0; 4096];
-        if let Ok(Ok(())) = timeout(LINGER, self.stream.shutdown()).await {
-            while let Ok(Ok(1..)) = timeout(LINGER, self.stream.read(&mut discarded)).await {}
+        let stream = self.stream.untranslated();
+        if let Ok(Ok(())) = timeout(LINGER, stream.shutdown()).await {
+            while let Ok(Ok(1..)) = timeout(LINGER, stream.read(&mut discarded)).await {}
         }
     }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use tokio::time::timeout;
 
-use crate::clients::ListenerKind;
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
 use crate::transport::stream::Stream;
@@ -19,7 +18,7 @@ pub(crate) async fn await_first_join(node: &Node, stream: &Stream) -> bool {
     else {
         return true;
     };
-    if stream.addresses().is_ok_and(|(_, local)| node.clients.listener_at(&local) != ListenerKind::Proxy) {
+    if stream.addresses().is_ok_and(|(_, local)| !node.clients.listener_at(&local).forwards()) {
         return true;
     }
     let limit = node.config.settings().service.proxy.timeout;
@@ -37,9 +36,6 @@ pub(crate) async fn close_early_logins(node: Arc<Node>, cluster: MetadataHandle)
         && !node.users.is_open()
     {
         let clients = node.clients.all();
-        clients
-            .iter()
-            .filter(|client| client.listener != ListenerKind::Proxy)
-            .for_each(|client| client.kill());
+        clients.iter().filter(|client| !client.listener.forwards()).for_each(|client| client.kill());
     }
 }

@@ -161,18 +161,18 @@ pub(crate) fn stop_writes(node: &Node) {
     node.engine.turns_have_ended(TIMEOUT);
 }
 
-/// Gives the load balancer time to see that readiness fails, and then waits until the proxy port's connections have closed.
+/// Gives the load balancer time to see that readiness fails, and then waits until the connections to the ports that forward have closed.
 async fn drain(node: &Node, cluster: &MetadataHandle) {
-    let proxy = node.config.settings().service.proxy;
-    if proxy.port == 0 && proxy.tls_port == 0 {
+    let ports = node.config.settings().service.forwarding_ports();
+    if ports == [0; 4] {
         return;
     }
     sleep(Duration::from_millis(node.config.value("proxy-drain-delay").parse().unwrap_or(0))).await;
-    node.listening.close(&[proxy.port, proxy.tls_port]);
+    node.listening.close(&ports);
     let moving_id = clock::wall().as_millis() as u64;
     announce_moving(node, moving_id);
     let since = node.draining_since.get_or_init(clock::monotonic);
-    let clients = || node.clients.count_at(ListenerKind::Proxy);
+    let clients = || node.clients.count_at(ListenerKind::Proxy) + node.clients.count_memcached();
     tracing::info!(clients = clients(), "Draining the proxy port");
     loop {
         node.clients.all().iter().filter(|client| client.is_proxied()).for_each(|client| client.interrupt());

@@ -259,10 +259,14 @@ impl Session {
         Ok(())
     }
 
-    fn log_in_by_default(&mut self, users: &Users) {
+    pub(crate) fn log_out(&mut self) {
         self.client.log_out();
         self.set_login(None);
         self.db = 0;
+    }
+
+    fn log_in_by_default(&mut self, users: &Users) {
+        self.log_out();
         // Otherwise the client must send AUTH.
         let _ = self.log_in(users, DEFAULT_USER.as_bytes(), Credential::None);
     }

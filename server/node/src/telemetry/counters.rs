@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nuthatch_engine::Stats;
+use nuthatch_memcached::Counter as MemcachedCounter;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler};
 
 use super::histogram::Histogram;
@@ -15,6 +16,8 @@ use super::hot_keys::Sampler;
 
 /// Room for every command of the table.
 pub(crate) const COMMANDS_MAX: u16 = Handler::INDEXES;
+
+const MEMCACHED_COUNTERS: usize = MemcachedCounter::NAMES.len();
 
 /// A counter with one writer.
 #[derive(Debug, Default)]
@@ -92,6 +95,7 @@ pub(crate) struct ThreadCounters {
     pub(crate) requests: Counter,
     pub(crate) prefetches: Counter,
     pub(crate) prefetched_keys: Counter,
+    pub(crate) memcached: [Counter; MEMCACHED_COUNTERS],
     by_command: Box<[CommandCounters]>,
 }
 
@@ -122,6 +126,7 @@ impl Default for ThreadCounters {
             requests: Counter::default(),
             prefetches: Counter::default(),
             prefetched_keys: Counter::default(),
+            memcached: Default::default(),
             by_command: (0..COMMANDS_MAX).map(|_| CommandCounters::default()).collect(),
         }
     }
@@ -190,6 +195,9 @@ impl ThreadCounters {
         sums.requests += self.requests.get();
         sums.prefetches += self.prefetches.get();
         sums.prefetched_keys += self.prefetched_keys.get();
+        for (sum, own) in sums.memcached.iter_mut().zip(&self.memcached) {
+            *sum += own.get();
+        }
         for (sum, own) in sums.by_command.iter_mut().zip(&self.by_command) {
             sum.calls += own.calls.get();
             sum.nanoseconds += own.nanoseconds.get();
@@ -237,6 +245,7 @@ pub(crate) struct Sums {
     pub(crate) cycles: u64,
     /// For how long they did not rest, in microseconds.
     pub(crate) busy: u64,
+    pub(crate) memcached: [u64; MEMCACHED_COUNTERS],
     by_command: Vec<CommandSums>,
 }
 
@@ -277,6 +286,7 @@ impl Sums {
             prefetched_keys: 0,
             cycles: 0,
             busy: 0,
+            memcached: [0; MEMCACHED_COUNTERS],
             by_command: Vec::new(),
         }
     }
@@ -318,6 +328,9 @@ impl Sums {
         less(&mut self.prefetched_keys, earlier.prefetched_keys);
         less(&mut self.cycles, earlier.cycles);
         less(&mut self.busy, earlier.busy);
+        for (now, then) in self.memcached.iter_mut().zip(earlier.memcached) {
+            less(now, then);
+        }
         for (now, then) in self.by_command.iter_mut().zip(&earlier.by_command) {
             less(&mut now.calls, then.calls);
             less(&mut now.nanoseconds, then.nanoseconds);

@@ -36,7 +36,10 @@ impl Sockets {
                 .ok()
                 .filter(|sockets| !sockets.is_empty()),
         };
-        Some(Self { plain: listen(settings.port)?, tls: listen(settings.tls.port)? })
+        let mut sockets = Self { plain: listen(settings.port)?, tls: listen(settings.tls.port)? };
+        sockets.plain.extend(listen(settings.service.memcached.port)?);
+        sockets.tls.extend(listen(settings.service.memcached.tls_port)?);
+        Some(sockets)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &TcpListener> {
@@ -95,9 +98,10 @@ impl Listening {
             return Err(refused("port 0 is only allowed at startup"));
         }
         let mut open = self.open.lock();
-        let keeps_a_port = [old.port, old.tls.port]
-            .iter()
-            .any(|&port| port != 0 && [new.port, new.tls.port].contains(&port));
+        let keeps_a_port = new.service.memcached.is_enabled()
+            || [old.port, old.tls.port]
+                .iter()
+                .any(|&port| port != 0 && [new.port, new.tls.port].contains(&port));
         if keeps_a_port {
             open.shut();
         }

@@ -93,7 +93,11 @@ impl Stream {
     /// The peer's address and the local one.
     pub(crate) fn addresses(&self) -> io::Result<(Address, Address)> {
         match self {
-            Self::Tcp(stream) => Ok((stream.peer_addr()?.into(), stream.local_addr()?.into())),
+            Self::Tcp(stream) => {
+                // A connection that was reset has no peer, but its requests can still be read.
+                let peer = stream.peer_addr().unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
+                Ok((peer.into(), stream.local_addr()?.into()))
+            }
             Self::Tls(stream) => {
                 Ok((Address::Tls(stream.socket().peer_addr()?), Address::Tls(stream.socket().local_addr()?)))
             }

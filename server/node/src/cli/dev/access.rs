@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use super::DevError;
 use crate::transport::tls::Context;
 
-/// How far a node's HTTP, proxy and Sentinel ports are from its client port, if they are free.
-const PORT_OFFSETS: [i16; 3] = [1000, -1000, -2000];
+/// How far a node's HTTP, proxy, Sentinel and Memcached ports are from its client port, if they are free.
+const PORT_OFFSETS: [i16; 4] = [1000, -1000, -2000, -3000];
 
 #[derive(Clone, Default)]
 pub(super) struct Access {
@@ -29,10 +29,12 @@ pub(super) struct Access {
     pub(super) is_single: bool,
     /// The first node's proxy port, unless the options turn it off.
     pub(super) proxy: Option<u16>,
+    /// The same for its Memcached port.
+    pub(super) memcached: Option<u16>,
     /// The name that Sentinel clients ask for, if the nodes have the Sentinel ports chosen here.
     pub(super) master_name: Option<String>,
     /// The ports of [`PORT_OFFSETS`] by client port. A restarted node keeps them.
-    ports: Arc<Mutex<HashMap<u16, [u16; 3]>>>,
+    ports: Arc<Mutex<HashMap<u16, [u16; 4]>>>,
     certificates: Option<PathBuf>,
     connector: Option<Connector>,
 }
@@ -59,6 +61,7 @@ impl Access {
                 settings.service.ports().find_map(|(name, port, _)| name.ends_with(wanted).then_some(port))
             };
             access.proxy = own("proxy-port");
+            access.memcached = own("memcached-port");
             access.master_name = (own("sentinel-port") == Some(access.sentinel_port(port)))
                 .then(|| config.value("sentinel-master-name"));
             let scheme = if settings.tls.http { "https" } else { "http" };
@@ -71,7 +74,7 @@ impl Access {
         Ok(access)
     }
 
-    fn ports(&self, port: u16) -> [u16; 3] {
+    fn ports(&self, port: u16) -> [u16; 4] {
         *self.ports.lock().entry(port).or_insert_with(|| {
             PORT_OFFSETS.map(|offset| free_port(port.checked_add_signed(offset).unwrap_or(0)))
         })
@@ -83,12 +86,12 @@ impl Access {
 
     /// The options that make a node listen on that port.
     pub(super) fn listen_options(&self, port: u16) -> Vec<String> {
-        let [http, proxy, sentinel] = self.ports(port);
+        let [http, proxy, sentinel, memcached] = self.ports(port);
         let (tls, only_tls) =
             if self.certificates.is_some() { ("tls-", "--port 0 --tls-cluster yes") } else { ("", "") };
         let options = format!(
             "{only_tls} --{tls}port {port} --{tls}proxy-port {proxy} --{tls}sentinel-port {sentinel} \
-             --http-port {http} --http-bind 127.0.0.1"
+             --{tls}memcached-port {memcached} --http-port {http} --http-bind 127.0.0.1"
         );
         let files = self.certificates.iter().flat_map(|dir| authority::server_options(dir));
         options.split_whitespace().map(str::to_owned).chain(files).collect()

@@ -50,6 +50,7 @@ fn text(nodes: &[Member], access: &Access, dir: &Path, took: Duration) -> String
         None => format!("\n  redis-cli -c -p {port}{flags}\n\n"),
     };
     text.extend(access.proxy.map(|proxy| format!("Clients without cluster support: 127.0.0.1:{proxy}\n")));
+    text.extend(access.memcached.map(|port| format!("Memcached clients: 127.0.0.1:{port}\n")));
     if let Some(name) = access.master_name.as_ref().filter(|_| access.is_single) {
         let sentinels: String =
             nodes.iter().map(|node| format!("127.0.0.1:{} ", access.sentinel_port(node.port))).collect();

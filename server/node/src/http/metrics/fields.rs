@@ -129,6 +129,7 @@ const METRICS: &[(&str, &str)] = &[
     ("nuthatch_data_port_clients", "data_port_clients"),
     ("nuthatch_sentinel_port_clients", "sentinel_port_clients"),
     ("nuthatch_proxy_port_clients", "proxy_port_clients"),
+    ("nuthatch_memcached_port_clients", "memcached_port_clients"),
     ("nuthatch_proxy_requests_total", "proxy_requests"),
     ("nuthatch_proxy_retries_total", "proxy_retries"),
     ("nuthatch_proxy_failed_total", "proxy_failed"),
@@ -184,5 +185,11 @@ pub(super) fn write(out: &mut Exposition, info: &Fields) {
         };
         let kind = if name.ends_with("_total") { Kind::Counter } else { Kind::Gauge };
         out.family(kind, name, format_args!("The field {field} of INFO or CLUSTER INFO.")).sample(&[], value);
+    }
+    for name in nuthatch_memcached::Counter::NAMES {
+        if let Some(value) = info.get(&format!("memcached_{name}")) {
+            let help = format!("The field memcached_{name} of INFO.");
+            out.counter(&format!("nuthatch_memcached_{name}_total"), &help, value);
+        }
     }
 }

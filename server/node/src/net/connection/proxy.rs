@@ -65,7 +65,10 @@ impl Connection<'_> {
             }
             match turn {
                 Turn::Wait(request)
-                    if matches!(request.command, Deferral::Forwarding | Deferral::Renamed) =>
+                    if matches!(
+                        request.command,
+                        Deferral::Forwarding | Deferral::Renamed | Deferral::ItemUpdate
+                    ) =>
                 {
                     postponed = Some(request)
                 }
@@ -84,7 +87,7 @@ impl Connection<'_> {
 
     /// Whether closing the connection cuts no request, transaction or message short.
     fn is_at_rest(&self) -> bool {
-        self.socket.input.len() == 0
+        self.socket.is_between_requests()
             && self.session.queue.is_none()
             && self.session.proxy.as_ref().is_some_and(|proxy| proxy.watch.is_none())
             && !self.session.client.is_pushed()

@@ -137,7 +137,12 @@ impl Host for Entry {
 
     fn policy(&self) -> Policy {
         let timeout_ms = if self.links.is_stranded() { 0 } else { self.links.timeout().as_millis() as u64 };
-        Policy { timeout_ms, resends: self.links.thread.node.config.settings().service.proxy.resends }
+        let service = self.links.thread.node.config.settings().service;
+        let read_timeout_ms = match self.client.listener.is_memcached() {
+            true => timeout_ms.min(service.memcached.read_timeout.as_millis() as u64),
+            false => timeout_ms,
+        };
+        Policy { timeout_ms, read_timeout_ms, resends: service.proxy.resends }
     }
 
     fn random_id(&mut self) -> u64 {

@@ -77,8 +77,7 @@ impl Links {
         let links =
             Rc::new(Self { thread: Rc::clone(thread), cluster, index, serve, silent: RefCell::default() });
         spawn_local(Rc::clone(&links).accept());
-        let proxy = thread.node.config.settings().service.proxy;
-        if index == 0 && (proxy.port != 0 || proxy.tls_port != 0) {
+        if index == 0 && thread.node.config.settings().service.forwarding_ports() != [0; 4] {
             spawn_local(outages::watch(Rc::clone(&links)));
         }
         Some(links)

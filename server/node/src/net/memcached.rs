@@ -1,0 +1,321 @@
+//! Runs the [Memcached codec](nuthatch_memcached) between a client's stream and its connection, as TLS runs a cipher.
+//!
+//! Three rules differ from a plain stream:
+//!
+//! - The end of the input and errors of the output are hidden while a silent write is unanswered, so that it runs to its end.
+//! - While the codec is paused, the client is not read. That pushes back on a bulk loader.
+//! - While the client takes no replies, it is read but not translated, because it may be sending the rest of a long `get` line.
+//!
+//! The thread's buffer holds what is translated. The connection has buffers of its own only for the rest, and is charged for them.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, BytesMut};
+use nuthatch_memcached::{Codec, Counter, Host, Progress, StatsGroup};
+use nuthatch_proto::internal::item::Header;
+use tokio::io::{AsyncRead, ReadBuf};
+
+use crate::admin::info::memcached::stats;
+use crate::clients::{Client, Limit};
+use crate::dispatch::thread::{REPLIES_MAX, Thread};
+use crate::sys::{clock, headroom};
+use crate::transport::stream::Stream;
+
+/// One write translates at most so many bytes, which bounds the copy of a large reply.
+const WRITE_MAX: usize = REPLIES_MAX;
+
+impl Host for Thread {
+    fn count(&self, counter: Counter) {
+        self.counters.memcached[counter as usize].add(1);
+    }
+
+    fn stats(&self, group: StatsGroup) -> Vec<(&'static str, String)> {
+        stats(&self.node, group)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Open,
+    Ended,
+}
+
+/// What the untranslated input holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Backlog {
+    /// At most the start of a request.
+    Incomplete,
+    /// Perhaps requests.
+    Ready,
+    /// The same after a pause of the codec. Other connections run first.
+    Paused,
+}
+
+pub(super) struct Translator<'a> {
+    thread: &'a Thread,
+    client: Arc<Client>,
+    pub(super) stream: Stream,
+    codec: Codec,
+    input: Direction,
+    output: Direction,
+    /// The client's bytes that the codec has not taken.
+    untranslated: BytesMut,
+    backlog: Backlog,
+    /// RESP that the connection has not read.
+    unread: BytesMut,
+    /// Replies that the stream has not taken.
+    unsent: BytesMut,
+    charged: usize,
+}
+
+/// Drops the first bytes. An empty buffer owns no memory.
+fn consume(buffer: &mut BytesMut, count: usize) {
+    buffer.advance(count);
+    if buffer.is_empty() {
+        *buffer = BytesMut::new();
+    }
+}
+
+impl<'a> Translator<'a> {
+    pub(super) fn new(thread: &'a Thread, client: Arc<Client>, stream: Stream) -> Self {
+        let seed = thread.scratch.borrow_mut().engine.rng.next_u64();
+        Self {
+            thread,
+            client,
+            stream,
+            codec: Codec::new(seed),
+            input: Direction::Open,
+            output: Direction::Open,
+            untranslated: BytesMut::new(),
+            backlog: Backlog::Incomplete,
+            unread: BytesMut::new(),
+            unsent: BytesMut::new(),
+            charged: 0,
+        }
+    }
+
+    pub(super) fn require_login(&mut self) {
+        self.codec.require_login();
+    }
+
+    /// Whether every request that has begun to arrive is answered.
+    pub(super) fn is_idle(&self) -> bool {
+        self.codec.is_idle() && self.untranslated.is_empty() && !self.has_unsent()
+    }
+
+    #[inline]
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty() || (self.output == Direction::Open && self.stream.has_unsent())
+    }
+
+    pub(super) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.has_unsent() { self.stream.poll_write_ready(cx) } else { Poll::Ready(Ok(())) }
+    }
+
+    pub(super) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let is_blocked = self.has_unsent() && self.stream.poll_write_ready(cx).is_pending();
+        let is_ready = match self.codec.progress() {
+            _ if !self.unread.is_empty() => true,
+            _ if self.has_unsent() => !is_blocked,
+            Progress::Paused => return Poll::Pending,
+            Progress::Closed => true,
+            Progress::Ready => self.backlog != Backlog::Incomplete || self.has_ended(),
+        };
+        match self.input {
+            _ if is_ready => Poll::Ready(Ok(())),
+            Direction::Open => self.stream.poll_read_ready(cx),
+            Direction::Ended => Poll::Pending,
+        }
+    }
+
+    /// Whether the connection may see the end of the input.
+    fn has_ended(&self) -> bool {
+        self.input == Direction::Ended && !self.codec.has_silent_write()
+    }
+
+    /// Adds RESP to the buffer, or nothing at the end of the input.
+    pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<()> {
+        let polled = self.poll_requests(cx, buffer);
+        self.charge();
+        polled
+    }
+
+    fn poll_requests(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<()> {
+        let start = buffer.filled().len();
+        while buffer.filled().len() == start {
+            if !self.unread.is_empty() {
+                let len = self.unread.len().min(buffer.remaining());
+                buffer.put_slice(&self.unread[..len]);
+                consume(&mut self.unread, len);
+                break;
+            }
+            let is_blocked = self.has_unsent() && self.poll_flush(cx).is_pending();
+            match (self.codec.progress(), self.backlog) {
+                _ if is_blocked => {}
+                (Progress::Closed, _) => break,
+                // The next write lets it go on, and the connection reads again after each.
+                (Progress::Paused, _) => return Poll::Pending,
+                (Progress::Ready, Backlog::Incomplete) => {}
+                (Progress::Ready, Backlog::Ready) => {
+                    self.translate(buffer, start);
+                    continue;
+                }
+                (Progress::Ready, Backlog::Paused) => {
+                    self.backlog = Backlog::Ready;
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+            }
+            if self.input == Direction::Ended {
+                return if self.has_ended() && !is_blocked { Poll::Ready(()) } else { Poll::Pending };
+            }
+            let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+            if read.is_err() || buffer.filled().len() == start {
+                buffer.set_filled(start);
+                self.input = Direction::Ended;
+            } else if is_blocked || !self.untranslated.is_empty() {
+                let is_kept = self.keep(&buffer.filled()[start..]);
+                buffer.set_filled(start);
+                if !is_kept {
+                    break;
+                }
+                self.backlog = Backlog::Ready;
+            } else {
+                self.translate(buffer, start);
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Adds to the untranslated input. `false` if that would exceed a limit, for which the client is disconnected.
+    fn keep(&mut self, bytes: &[u8]) -> bool {
+        let len = self.untranslated.len() + bytes.len();
+        if len as u64 > self.thread.node.config.settings().query_buffer_limit {
+            self.client.disconnect(Limit::QueryBuffer);
+        } else if !headroom::can_buffer(2 * len) {
+            self.client.disconnect(Limit::ProcessMemory);
+        } else {
+            self.untranslated.extend_from_slice(bytes);
+            self.client.set_active(clock::now());
+            self.charge();
+        }
+        !self.client.is_killed()
+    }
+
+    /// Replaces the client's bytes behind `start` with RESP. Without such bytes, it takes the untranslated input.
+    fn translate(&mut self, buffer: &mut ReadBuf<'_>, start: usize) {
+        let max_item_size = {
+            let settings = self.thread.node.config.settings();
+            // A longer argument would close the connection.
+            let longest = (settings.max_bulk_len as usize).saturating_sub(Header::LEN);
+            settings.service.memcached.max_item_size.min(longest)
+        };
+        let resp = &mut *self.thread.translated.borrow_mut();
+        resp.clear();
+        let fresh = &buffer.filled()[start..];
+        if fresh.is_empty() {
+            let taken = self.codec.read_requests(&self.untranslated, max_item_size, resp);
+            consume(&mut self.untranslated, taken);
+        } else {
+            let taken = self.codec.read_requests(fresh, max_item_size, resp);
+            if taken < fresh.len() {
+                self.untranslated.extend_from_slice(&fresh[taken..]);
+            }
+        }
+        let is_paused = self.codec.progress() == Progress::Paused;
+        self.backlog = if is_paused { Backlog::Paused } else { Backlog::Incomplete };
+        buffer.set_filled(start);
+        let (first, rest) = resp.split_at(resp.len().min(buffer.remaining()));
+        buffer.put_slice(first);
+        if !rest.is_empty() {
+            self.unread.extend_from_slice(rest);
+        }
+        if resp.is_empty() {
+            self.client.set_active(clock::now());
+        }
+        resp.clear();
+        self.codec.write_replies(b"", self.thread, resp);
+        self.send(resp);
+    }
+
+    /// Translates replies, and sends them as far as the stream takes them. Returns how many bytes it has translated.
+    pub(super) fn try_write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        if self.has_unsent() && !self.try_flush() {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        let out = &mut *self.thread.translated.borrow_mut();
+        out.clear();
+        let mut taken = 0;
+        for slice in slices {
+            let resp = &slice[..slice.len().min(WRITE_MAX - taken)];
+            self.codec.write_replies(resp, self.thread, out);
+            taken += resp.len();
+        }
+        self.send(out);
+        self.charge();
+        Ok(taken)
+    }
+
+    /// Sends what the thread's buffer holds. No earlier reply may be unsent.
+    #[inline]
+    fn send(&mut self, out: &mut Vec<u8>) {
+        if !out.is_empty() && self.output == Direction::Open {
+            let written = self.stream.try_write(out);
+            if let Some(len) = self.note_write(written)
+                && len < out.len()
+            {
+                self.unsent.extend_from_slice(&out[len..]);
+            }
+        }
+        out.clear();
+        out.shrink_to(2 * WRITE_MAX);
+    }
+
+    /// How many bytes a write has sent. `None` if the client is gone: its replies are then dropped, and its writes still run.
+    #[inline]
+    fn note_write(&mut self, written: io::Result<usize>) -> Option<usize> {
+        match written {
+            Ok(len) => Some(len),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Some(0),
+            Err(_) => {
+                self.output = Direction::Ended;
+                self.unsent = BytesMut::new();
+                self.codec.abandon();
+                None
+            }
+        }
+    }
+
+    /// Writes once. Returns whether nothing is left.
+    #[cold]
+    fn try_flush(&mut self) -> bool {
+        let written = self.stream.try_write(&self.unsent);
+        if let Some(len @ 1..) = self.note_write(written) {
+            consume(&mut self.unsent, len);
+            self.client.set_active(clock::now());
+        }
+        !self.has_unsent()
+    }
+
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while !self.try_flush() {
+            if let Err(error) = ready!(self.stream.poll_write_ready(cx)) {
+                self.note_write(Err(error));
+            }
+        }
+        Poll::Ready(())
+    }
+
+    #[inline]
+    fn charge(&mut self) {
+        let held = self.untranslated.len() + self.unread.len() + self.unsent.len() + self.codec.allocated();
+        if held != self.charged {
+            self.charged = held;
+            self.client.set_translation(held);
+            self.thread.node.clients.enforce_memory_limit();
+        }
+    }
+}
