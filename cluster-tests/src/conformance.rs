@@ -8,6 +8,7 @@
 //! Not here: the checks of our own that CI always runs (`.ci/conformance`, the process tests).
 
 pub mod debian;
+pub mod memcached;
 pub mod programs;
 pub mod redis_py;
 pub mod redis_rs;

@@ -12,6 +12,7 @@
 //! ... -- redis-py-cluster [file ...]   the same against three nodes
 //! ... -- redis-py-modules         its tests of JSON and Bloom filters, without redis-server or a report
 //! ... -- redis-rs [file ...]      redis-rs' tests, which start servers and clusters themselves
+//! ... -- memcached K|all [unit ...]   share K of the suites of memcached and its clients, without a peer or a report
 //! ... -- report                    the report again, from kept results
 //! ```
 //!
@@ -23,7 +24,7 @@ use std::process::ExitCode;
 
 use nuthatch_cluster_tests::conformance::report::{self, Reason};
 use nuthatch_cluster_tests::conformance::{
-    Case, Outcome, Setup, Side, Trouble, redis_py, redis_rs, results, servers, tcl,
+    Case, Outcome, Setup, Side, Trouble, memcached, redis_py, redis_rs, results, servers, tcl,
 };
 
 /// The share of what the peer passes that must pass here, in percent, by the beginning of the suite's name.
@@ -31,6 +32,7 @@ const TARGETS: [(&str, f64); 2] = [("tcl", 92.0), ("redis-", 95.0)];
 
 /// Into how many shares CI divides the Tcl units.
 const TCL_SHARES: usize = 12;
+const MEMCACHED_SHARES: usize = 6;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -73,6 +75,7 @@ fn run(words: &[String]) -> Result<bool, Trouble> {
             return Ok(write_report(&setup, &root)? & run_modules(&setup, &root)?);
         }
         "tcl-share" => return run_tcl_share(&setup, &root, rest),
+        "memcached" => return run_memcached_share(&setup, &root, rest),
         "redis-py" => run_redis_py(&setup, false, rest)?,
         "redis-py-cluster" => run_redis_py(&setup, true, rest)?,
         "redis-py-modules" => return run_modules(&setup, &root),
@@ -81,7 +84,8 @@ fn run(words: &[String]) -> Result<bool, Trouble> {
         other => {
             let Some(suite) = tcl::SUITES.iter().find(|suite| suite.name == other) else {
                 let suites = tcl::SUITES.map(|suite| suite.name).join(", ");
-                let rest = "tcl-share, redis-py, redis-py-cluster, redis-py-modules, redis-rs, report";
+                let rest =
+                    "tcl-share, memcached, redis-py, redis-py-cluster, redis-py-modules, redis-rs, report";
                 return Err(Trouble(format!("what is '{other}'? One of: all, {suites}, {rest}")));
             };
             run_tcl(&setup, &root, suite, rest)?;
@@ -102,19 +106,9 @@ fn run_tcl(setup: &Setup, root: &Path, suite: &tcl::Suite, chosen: &[String]) ->
 fn run_tcl_share(setup: &Setup, root: &Path, words: &[String]) -> Result<bool, Trouble> {
     // A pause of the machine must not cause a failover.
     const OPTIONS: [&str; 2] = ["--cluster-failover-timeout", "5000"];
-    let usage = "tcl-share takes a number or 'all'";
-    let (share, chosen) = words.split_first().ok_or_else(|| Trouble(usage.to_owned()))?;
-    let (first, step) = match share.as_str() {
-        "all" => (0, 1),
-        number => (number.parse::<usize>().map_err(Trouble::when(usage))? % TCL_SHARES, TCL_SHARES),
-    };
     let suites = tcl::SUITES.iter().filter(|suite| suite.is_in_ci());
     let units = suites.flat_map(|suite| suite.units().into_iter().map(move |unit| (suite, unit)));
-    let mut units: Vec<_> = units.skip(first).step_by(step).collect();
-    units.retain(|(_, unit)| chosen.is_empty() || chosen.iter().any(|name| name == unit));
-    if units.is_empty() {
-        return Err(Trouble(format!("share {share} has none of {chosen:?}")));
-    }
+    let units = share_of(units, TCL_SHARES, words, |(_, unit)| unit)?;
     let setup = &Setup { options: &OPTIONS, ..setup.clone() };
     let reasons = reasons(root)?;
     let mut good = true;
@@ -124,6 +118,37 @@ fn run_tcl_share(setup: &Setup, root: &Path, words: &[String]) -> Result<bool, T
         good &= check_cases(&format!("{} {unit}", suite.name), &cases, &reasons);
     }
     Ok(good)
+}
+
+/// Whether every case that fails has a reason.
+fn run_memcached_share(setup: &Setup, root: &Path, words: &[String]) -> Result<bool, Trouble> {
+    let reasons = reasons(root)?;
+    let mut good = true;
+    for unit in share_of(memcached::units(), MEMCACHED_SHARES, words, |unit| unit.name)? {
+        good &= check_cases(&format!("{} {}", unit.suite, unit.name), &unit.run(setup)?, &reasons);
+    }
+    Ok(good)
+}
+
+/// The units that the words `K|all [unit ...]` select.
+fn share_of<U>(
+    units: impl Iterator<Item = U>,
+    shares: usize,
+    words: &[String],
+    name: fn(&U) -> &str,
+) -> Result<Vec<U>, Trouble> {
+    let usage = "a share is a number or 'all'";
+    let (share, chosen) = words.split_first().ok_or_else(|| Trouble(usage.to_owned()))?;
+    let (first, step) = match share.as_str() {
+        "all" => (0, 1),
+        number => (number.parse::<usize>().map_err(Trouble::when(usage))? % shares, shares),
+    };
+    let mut units: Vec<_> = units.skip(first).step_by(step).collect();
+    units.retain(|unit| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name(unit)));
+    if units.is_empty() {
+        return Err(Trouble(format!("share {share} has none of {chosen:?}")));
+    }
+    Ok(units)
 }
 
 /// Whether every case passes or has a reason. Prints the others.

@@ -1,4 +1,4 @@
-//! Fetches the peers' Tcl suites from Debian's source archives, which are pinned by their checksums.
+//! Fetches the peers' suites from Debian's source archives, which are pinned by their checksums.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,15 +14,17 @@ use super::programs::run;
 pub(super) struct Archive {
     pub(super) package: &'static str,
     pub(super) version: &'static str,
+    /// The end of the file's name.
+    pub(super) compression: &'static str,
     /// Names the file at snapshot.debian.org.
     pub(super) sha1: &'static str,
     pub(super) sha256: &'static str,
 }
 
 impl Archive {
-    /// The directory with its `runtest` and `tests`, fetched if it is not in `work` yet.
+    /// The directory with its sources, fetched if it is not in `work` yet.
     pub(super) fn unpack(&self, work: &Path) -> Result<PathBuf, Trouble> {
-        let Self { package, version, sha1, sha256 } = self;
+        let Self { package, version, compression, sha1, sha256 } = self;
         let home = work.join(format!("{package}-{version}"));
         if home.exists() {
             return Ok(home);
@@ -31,17 +33,18 @@ impl Archive {
         let tool = |program: &str, arguments: &[&str]| {
             run(Command::new(program).args(arguments).current_dir(&scratch))
         };
-        let download = |url: &str| tool("curl", &["-fsSL", "--max-time", "300", "-o", "source.tar.gz", url]);
-        let path = format!("pool/main/{}/{package}/{package}_{version}.orig.tar.gz", &package[..1]);
+        let download = |url: &str| tool("curl", &["-fsSL", "--max-time", "300", "-o", "archive", url]);
+        let path =
+            format!("pool/main/{}/{package}/{package}_{version}.orig.tar.{compression}", &package[..1]);
         // A mirror drops a version when the next one arrives.
         if mirror().is_none_or(|mirror| download(&format!("{mirror}/{path}")).is_err()) {
             download(&format!("https://snapshot.debian.org/file/{sha1}"))?;
         }
-        fs::write(scratch.path().join("sum"), format!("{sha256}  source.tar.gz\n"))
+        fs::write(scratch.path().join("sum"), format!("{sha256}  archive\n"))
             .map_err(Trouble::when("writing the checksum"))?;
         tool("sha256sum", &["--check", "sum"])?;
         tool("mkdir", &["source"])?;
-        tool("tar", &["-xf", "source.tar.gz", "-C", "source", "--strip-components", "1"])?;
+        tool("tar", &["-xf", "archive", "-C", "source", "--strip-components", "1"])?;
         fs::rename(scratch.path().join("source"), &home).map_err(Trouble::when("moving the sources"))?;
         Ok(home)
     }

@@ -31,6 +31,7 @@ mod large_values;
 #[cfg(target_os = "linux")]
 mod lifecycle;
 mod listeners;
+mod memcached;
 mod memory;
 mod memory_limit;
 mod module_types;

@@ -67,6 +67,7 @@ const VALKEY: Source = Source {
     archive: Archive {
         package: "valkey",
         version: "9.1.2",
+        compression: "gz",
         sha1: "f9faa46df0782fe6237dd977b3074c5316df3558",
         sha256: "8e8557da7426a51b4e0fb514a65ef6241dc7c85cb408243af389070abf379cec",
     },
@@ -90,6 +91,7 @@ const REDIS: Source = Source {
     archive: Archive {
         package: "redis",
         version: "8.6.3",
+        compression: "gz",
         sha1: "6187b6b0e62284c4d8109cd133cd5b4c2082aeb0",
         sha256: "58d0d1eb49a1ea6c2179659707fec171b1e2e2b8d5157ed2ec59d1d66ad5a654",
     },

@@ -160,7 +160,7 @@ impl Deployment {
     pub(super) fn start_sidecar(&self) -> Node {
         let mut node = self.stopped_node(0, false);
         let CommandLine { binary, flags } = self.command_line(&node, Some(self.primary(0)));
-        let needed = ["--join", "--cluster-port", "--proxy-", "--tls-"];
+        let needed = ["--join", "--cluster-port", "--proxy-", "--tls-", "--memcached-"];
         let pairs = flags.chunks(2).filter(|pair| needed.iter().any(|prefix| pair[0].starts_with(prefix)));
         let flags = pairs.flatten().cloned().chain(["--proxy-only", "yes"].map(str::to_owned)).collect();
         CommandLine { binary, flags }.start(&mut node.server);
@@ -199,6 +199,9 @@ impl Deployment {
         }
         if !node.is_old || self.has(Held) {
             options.entry("memory-limit").or_insert(memory::process_limit(self, 1).to_string());
+        }
+        if !node.is_old {
+            options.insert("memcached-port", node.endpoint.memcached_port.to_string());
         }
         if self.has(Closes) && !node.is_old {
             options.insert("proxy-uncertain", "close".to_owned());

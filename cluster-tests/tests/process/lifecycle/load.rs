@@ -5,6 +5,7 @@
 
 mod client;
 mod history;
+mod memcached;
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -19,6 +20,7 @@ use self::client::{Client, Port};
 pub(super) use self::client::{Directory, Endpoint};
 pub(super) use self::history::{Allowance, Disruption};
 use self::history::{History, Item, Outcome, Sink};
+pub(super) use self::memcached::MemcachedLoad;
 use super::deployment::Deployment;
 use super::model::{TAGS, numbers};
 use super::plan::{Feature, Features};

@@ -11,7 +11,7 @@ use nuthatch_harness::{Server, eventually, wait_for};
 
 use super::application::Application;
 use super::deployment::{Deployment, Node};
-use super::load::{Allowance, Disruption, Load};
+use super::load::{Allowance, Disruption, Load, MemcachedLoad};
 use super::model::{Data, Observation, compare_copies};
 use super::one_server::Shared;
 use super::plan::{Feature, Features};
@@ -82,6 +82,8 @@ impl<'a> Run<'a> {
         memory::fill(&self.deployment, self.rng.next_u64());
         let evictions = memory::evictions(&self.deployment);
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
+        let memcached = (!self.deployment.is_upgrading())
+            .then(|| MemcachedLoad::start(&self.deployment, self.steps_taken()));
         // A standby that has missed the replacement of all nodes needs `follow` with a new address.
         let needs_standby = step.needs == [Feature::Standby] || step.name == "replace_nodes";
         if self.standby.is_some() && !needs_standby && self.rng.below(6) == 0 {
@@ -105,6 +107,9 @@ impl<'a> Run<'a> {
         self.allowance.closes_if_uncertain = is_current && self.deployment.has(Feature::Closes);
         let mut load = self.load.take().expect("it was started");
         load.finish(&self.deployment, &self.allowance);
+        if let Some(memcached) = memcached {
+            memcached.finish(&self.deployment, &self.allowance);
+        }
         if !self.allowance.loses_writes {
             memory::check_evictions(&self.deployment, &evictions);
         }

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use nuthatch_engine::Rng;
-use nuthatch_harness::{Connection, Server, first_error};
+use nuthatch_harness::{Connection, Server, first_error, free_port};
 use nuthatch_proto::resp::{Frame, encode_request};
 use nuthatch_tls::Connector;
 use parking_lot::Mutex;
@@ -31,6 +31,7 @@ pub(crate) struct Endpoint {
     /// In the order of [`Port`], as are the TLS ports.
     ports: Vec<u16>,
     pub(crate) first_tls_port: Option<u16>,
+    pub(crate) memcached_port: u16,
     socket: PathBuf,
     pub(crate) is_standby: bool,
 }
@@ -41,7 +42,8 @@ impl Endpoint {
         if is_member {
             ports.extend([server.proxy_address().port(), server.sentinel_address().port()]);
         }
-        Self { ports, first_tls_port, socket: server.dir().join("socket"), is_standby: false }
+        let socket = server.dir().join("socket");
+        Self { ports, first_tls_port, memcached_port: free_port(), socket, is_standby: false }
     }
 
     /// The data port that other servers use.
@@ -65,6 +67,14 @@ impl Directory {
 
     pub(crate) fn add(&self, endpoint: &Endpoint) {
         self.endpoints.lock().push(endpoint.clone());
+    }
+
+    /// The data port and the Memcached port of the node to dial at this attempt.
+    pub(super) fn memcached_ports(&self, attempt: usize) -> (u16, u16) {
+        let endpoints = self.endpoints.lock();
+        let sidecar = self.sidecar.get().filter(|_| attempt.is_multiple_of(2));
+        let endpoint = sidecar.unwrap_or(&endpoints[attempt / 2 % endpoints.len()]);
+        (endpoint.ports[0], endpoint.memcached_port)
     }
 
     pub(crate) fn remove(&self, endpoint: &Endpoint) {
