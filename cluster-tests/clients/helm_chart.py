@@ -38,6 +38,7 @@ probes = [(n, probe) for n in release.pods for probe in ("livenessProbe", "readi
 release.wait("all probes pass", lambda: all(release.passes(*probe) for probe in probes))
 service = {port["name"]: port["port"] for port in objects["Service", NAME]["spec"]["ports"]}
 assert service.items() <= {port["name"]: port["containerPort"] for port in container["ports"]}.items()
+assert options["--tls-memcached-port" if tls else "--memcached-port"] == str(service["memcached"])
 hosts = HOSTS[: len(release.pods)]
 check_clients(hosts, service["proxy"], service["sentinel"] if single else None, release.environment, release.flags)
 release.uninstall()

@@ -25,7 +25,7 @@ from harness import wait
 
 CHART = Path(__file__).parents[2] / "deploy/helm/nuthatch"
 NAME = "cache-nuthatch"
-PORT, HTTP_PORT, PROXY_PORT, SENTINEL_PORT = range(12790, 12794)
+PORT, HTTP_PORT, PROXY_PORT, SENTINEL_PORT, MEMCACHED_PORT = range(12790, 12795)
 HOSTS = [f"127.0.44.{n + 1}" for n in range(6)]
 TIMEOUT = 180
 
@@ -36,6 +36,7 @@ class Release:
         self.root = Path(tempfile.mkdtemp(prefix="nuthatch-chart-"))
         print(f"A failure leaves its logs in {self.root}", flush=True)
         self.values = ["--set", f"port={PORT},httpPort={HTTP_PORT},proxyPort={PROXY_PORT},config.io-threads=1"]
+        self.values += ["--set", f"memcachedPort={MEMCACHED_PORT}"]
         self.pods, self.templates, self.flags, self.ca = {}, {}, [], self.root / "trust/ca.crt"
         if tls:
             certificates = self.issue("first")

@@ -20,6 +20,8 @@ port: 6379
 proxyPort: 0
 # For Sentinel clients, which ask for config.sentinel-master-name, by default mymaster. 0: none.
 sentinelPort: 0
+# For Memcached clients, usually 11211. Those that cannot log in need config.memcached-user. 0: none.
+memcachedPort: 0
 # Probes, metrics and the console.
 httpPort: 8080
 clusterDomain: cluster.local

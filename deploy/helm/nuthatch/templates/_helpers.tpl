@@ -34,6 +34,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "nuthatch.listeners" -}}
 {{ with .Values.proxyPort }}proxy: {{ . }}{{ end }}
 {{ with .Values.sentinelPort }}sentinel: {{ . }}{{ end }}
+{{ with .Values.memcachedPort }}memcached: {{ . }}{{ end }}
 {{- end -}}
 
 {{- define "nuthatch.ca" -}}

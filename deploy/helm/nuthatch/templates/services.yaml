@@ -15,7 +15,7 @@ spec:
     - { name: {{ $name }}, port: {{ $port }} }
     {{- end }}
 ---
-# Leads to any ready pod, which serves the slot map, the proxy port and the Sentinel port.
+# Leads to any ready pod, which serves the slot map and the optional client ports.
 apiVersion: v1
 kind: Service
 metadata:
