@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::SERVER;
 use crate::compression::hex;
-use crate::subcommands::succeed;
+use crate::subcommands::{nuthatch, succeed};
 
 /// Keys of the first and of the last third of the slots.
 const LOW: &str = "b";
@@ -262,6 +262,41 @@ fn a_full_cache_evicts_or_drops_the_value_that_it_cannot_replace() {
         ("touch counter 100", "TOUCHED"),
         ("delete deleted", "DELETED"),
     ]);
+}
+
+#[test]
+fn the_buffers_of_a_client_that_takes_no_replies_evict_nothing() {
+    let server = start(Kind::Standalone, "--maxmemory 40mb --maxmemory-policy allkeys-lru");
+    let client = &mut connect(&server);
+    assert_eq!(set(client, "large", &"x".repeat(1_000_000)), "STORED");
+    client.send_line(&format!("get{}", " large".repeat(30)));
+    let request = format!("set k 0 0 1000 noreply\r\n{}\r\n", "x".repeat(1000));
+    client.send(request.repeat(80_000));
+    eventually("the backlog shows", || server.number("client_recent_max_input_buffer") > 70_000_000);
+    server.ok("SET other 1");
+    assert_eq!(server.number("evicted_keys"), 0);
+}
+
+#[test]
+fn only_a_primary_that_takes_writes_grants_a_lease() {
+    let primary = start(Kind::Standalone, "--repl-diskless-sync-delay 0");
+    let replica = start(Kind::Standalone, "");
+    let client = &mut connect(&primary);
+    client.talk(&[("ms k 1\r\nx", "HD"), ("md k I", "HD")]);
+    replica.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
+    eventually("the replica has the item", || replica.is_linked());
+    connect(&replica).talk(&[("mg k", "HD X"), ("mg k", "HD X")]);
+    primary.ok("CLIENT PAUSE 600000 WRITE");
+    client.talk(&[("mg k", "HD X")]);
+    primary.ok("CLIENT UNPAUSE");
+    client.talk(&[("mg k", "HD X W"), ("mg k", "HD Z X")]);
+}
+
+#[test]
+fn doctor_notes_a_port_without_eviction() {
+    let server = start(Kind::Standalone, "");
+    let (_, report) = nuthatch(&format!("doctor {}", server.address()));
+    assert!(report.contains("memcached-no-eviction"), "{report}");
 }
 
 #[test]

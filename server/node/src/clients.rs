@@ -425,7 +425,7 @@ impl Client {
     pub(crate) fn held(&self) -> Held {
         let account = self.account.lock();
         Held {
-            input: account.get(Buffer::Input),
+            input: account.get(Buffer::Input) + account.get(Buffer::Translation),
             input_room: account.get(Buffer::InputSpare),
             arguments: account.get(Buffer::Arguments),
             output: account.get(Buffer::Output) + account.get(Buffer::Borrowed) + account.get(Buffer::Pushes),

@@ -427,8 +427,8 @@ fn announce(config: &Config) {
     }
     if settings.service.memcached.is_enabled() && !settings.service.proxy.only && !settings.service.evicts {
         tracing::warn!(
-            "Memcached clients expect a full cache to evict, but this node would refuse their writes; set maxmemory, and \
-             maxmemory-policy allkeys-adaptive"
+            "Memcached clients expect a full cache to evict, but this node would refuse their writes; set \
+             maxmemory-policy allkeys-adaptive, with a memory limit"
         );
     }
     let user = config.value("memcached-user");

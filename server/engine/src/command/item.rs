@@ -217,7 +217,8 @@ impl Request<'_, '_, '_> {
     /// Writes the reply for a hit. `None` for a miss.
     fn get(&mut self, reply: &mut ReplyWriter<'_>) -> Option<()> {
         let idle = if self.has(Options::IDLE_TIME) { self.idle_seconds() } else { 0 };
-        let may_lease = !self.slots.is_passive() && !self.slots.engine().is_frozen();
+        // A replica or a paused node changes nothing for a read.
+        let may_lease = !self.cx.keep_expired && !self.slots.is_passive() && !self.slots.engine().is_frozen();
         let Self { cx, slots, key, operation, .. } = self;
         let no_touch = cx.no_touch;
         cx.no_touch |= operation.options.contains(Options::NO_TOUCH);

@@ -8,7 +8,7 @@ use nuthatch_lua::internal::{declared_flags, names_keyspace_command};
 use nuthatch_lua::{ScriptFlags, Scripts};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{
-    CommandSpec, Flags, Group, Handler, NodeCommand, TransactionCommand, keys, lookup,
+    CommandSpec, DataCommand, Flags, Group, Handler, NodeCommand, TransactionCommand, keys, lookup,
 };
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -105,6 +105,10 @@ fn touches(pause: &Pause, spec: &CommandSpec, args: Args<'_>, concern: Concern) 
 
 /// What a pause asks of a command; EXEC counts as what it would run.
 pub(crate) fn concerned(spec: &CommandSpec, args: Args<'_>, session: &Session, scripts: &Scripts) -> Concern {
+    // Outside a transaction, it grants no lease during a pause.
+    if spec.handler == Handler::Data(DataCommand::McRead) {
+        return Concern::Data;
+    }
     let exec = spec.handler == Handler::Transaction(TransactionCommand::Exec);
     let queued = session.queue.iter().filter(|_| exec).flat_map(|queue| queue.requests());
     let queued = queued.map(|(spec, args)| concern(spec, args, scripts));

@@ -9,11 +9,11 @@
 //! The thread's buffer holds what is translated. The connection has buffers of its own only for the rest, and is charged for them.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, BytesMut};
 use nuthatch_memcached::{Codec, Counter, Host, Progress, StatsGroup};
 use nuthatch_proto::internal::item::Header;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -21,6 +21,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use crate::admin::info::memcached::stats;
 use crate::clients::{Client, Limit};
 use crate::dispatch::thread::{REPLIES_MAX, Thread};
+use crate::sys::allocator::exempt_growth;
 use crate::sys::{clock, headroom};
 use crate::transport::stream::Stream;
 
@@ -62,20 +63,41 @@ pub(super) struct Translator<'a> {
     input: Direction,
     output: Direction,
     /// The client's bytes that the codec has not taken.
-    untranslated: BytesMut,
+    untranslated: Queue,
     backlog: Backlog,
     /// RESP that the connection has not read.
-    unread: BytesMut,
+    unread: Queue,
     /// Replies that the stream has not taken.
-    unsent: BytesMut,
+    unsent: Queue,
     charged: usize,
 }
 
-/// Drops the first bytes. An empty buffer owns no memory.
-fn consume(buffer: &mut BytesMut, count: usize) {
-    buffer.advance(count);
-    if buffer.is_empty() {
-        *buffer = BytesMut::new();
+/// A queue of bytes that owns no memory while it is empty. Unlike `BytesMut`, it knows the size of its allocation.
+#[derive(Default)]
+struct Queue {
+    bytes: Vec<u8>,
+    start: usize,
+}
+
+impl Deref for Queue {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes[self.start..]
+    }
+}
+
+impl Queue {
+    fn push(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// Drops the first bytes.
+    fn consume(&mut self, count: usize) {
+        self.start += count;
+        if self.start > self.bytes.len() / 2 {
+            *self = Self { bytes: self.to_vec(), start: 0 };
+        }
     }
 }
 
@@ -89,10 +111,10 @@ impl<'a> Translator<'a> {
             codec: Codec::new(seed),
             input: Direction::Open,
             output: Direction::Open,
-            untranslated: BytesMut::new(),
+            untranslated: Queue::default(),
             backlog: Backlog::Incomplete,
-            unread: BytesMut::new(),
-            unsent: BytesMut::new(),
+            unread: Queue::default(),
+            unsent: Queue::default(),
             charged: 0,
         }
     }
@@ -138,6 +160,8 @@ impl<'a> Translator<'a> {
 
     /// Adds RESP to the buffer, or nothing at the end of the input.
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<()> {
+        // Until they are charged, the buffers must not count as data and evict keys.
+        let _growth = exempt_growth();
         let polled = self.poll_requests(cx, buffer);
         self.charge();
         polled
@@ -149,7 +173,7 @@ impl<'a> Translator<'a> {
             if !self.unread.is_empty() {
                 let len = self.unread.len().min(buffer.remaining());
                 buffer.put_slice(&self.unread[..len]);
-                consume(&mut self.unread, len);
+                self.unread.consume(len);
                 break;
             }
             let is_blocked = self.has_unsent() && self.poll_flush(cx).is_pending();
@@ -198,7 +222,7 @@ impl<'a> Translator<'a> {
         } else if !headroom::can_buffer(2 * len) {
             self.client.disconnect(Limit::ProcessMemory);
         } else {
-            self.untranslated.extend_from_slice(bytes);
+            self.untranslated.push(bytes);
             self.client.set_active(clock::now());
             self.charge();
         }
@@ -218,11 +242,11 @@ impl<'a> Translator<'a> {
         let fresh = &buffer.filled()[start..];
         if fresh.is_empty() {
             let taken = self.codec.read_requests(&self.untranslated, max_item_size, resp);
-            consume(&mut self.untranslated, taken);
+            self.untranslated.consume(taken);
         } else {
             let taken = self.codec.read_requests(fresh, max_item_size, resp);
             if taken < fresh.len() {
-                self.untranslated.extend_from_slice(&fresh[taken..]);
+                self.untranslated.push(&fresh[taken..]);
             }
         }
         let is_paused = self.codec.progress() == Progress::Paused;
@@ -231,7 +255,7 @@ impl<'a> Translator<'a> {
         let (first, rest) = resp.split_at(resp.len().min(buffer.remaining()));
         buffer.put_slice(first);
         if !rest.is_empty() {
-            self.unread.extend_from_slice(rest);
+            self.unread.push(rest);
         }
         if resp.is_empty() {
             self.client.set_active(clock::now());
@@ -246,6 +270,7 @@ impl<'a> Translator<'a> {
         if self.has_unsent() && !self.try_flush() {
             return Err(ErrorKind::WouldBlock.into());
         }
+        let _growth = exempt_growth();
         let out = &mut *self.thread.translated.borrow_mut();
         out.clear();
         let mut taken = 0;
@@ -267,7 +292,7 @@ impl<'a> Translator<'a> {
             if let Some(len) = self.note_write(written)
                 && len < out.len()
             {
-                self.unsent.extend_from_slice(&out[len..]);
+                self.unsent.push(&out[len..]);
             }
         }
         out.clear();
@@ -282,7 +307,7 @@ impl<'a> Translator<'a> {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Some(0),
             Err(_) => {
                 self.output = Direction::Ended;
-                self.unsent = BytesMut::new();
+                self.unsent = Queue::default();
                 self.codec.abandon();
                 None
             }
@@ -294,7 +319,7 @@ impl<'a> Translator<'a> {
     fn try_flush(&mut self) -> bool {
         let written = self.stream.try_write(&self.unsent);
         if let Some(len @ 1..) = self.note_write(written) {
-            consume(&mut self.unsent, len);
+            self.unsent.consume(len);
             self.client.set_active(clock::now());
         }
         !self.has_unsent()
@@ -311,7 +336,8 @@ impl<'a> Translator<'a> {
 
     #[inline]
     fn charge(&mut self) {
-        let held = self.untranslated.len() + self.unread.len() + self.unsent.len() + self.codec.allocated();
+        let queues = [&self.untranslated, &self.unread, &self.unsent];
+        let held = queues.iter().map(|queue| queue.bytes.capacity()).sum::<usize>() + self.codec.allocated();
         if held != self.charged {
             self.charged = held;
             self.client.set_translation(held);

@@ -138,7 +138,8 @@ pub(super) fn clients(page: &mut Page, source: &Source<'_>) {
     if source.may_lock {
         page.field("total_watched_keys", if watching > 0 { source.node.engine.watched_keys() } else { 0 });
     }
-    if source.node.config.settings().service.ports().next().is_some() {
+    // Tools take these fields on a server without a cluster for the sign of a proxy port.
+    if source.node.in_cluster() && source.node.config.settings().service.ports().next().is_some() {
         page.field("data_port_clients", source.node.clients.count_at(ListenerKind::Data));
         page.field("sentinel_port_clients", source.node.clients.count_at(ListenerKind::Sentinel));
         page.field("proxy_port_clients", source.node.clients.count_at(ListenerKind::Proxy));
