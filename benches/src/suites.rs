@@ -7,6 +7,7 @@ mod counts;
 mod full_cache;
 mod latency;
 mod look_aside;
+mod memcached;
 mod memory;
 mod migration;
 mod plain;
@@ -49,6 +50,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite { name: "counts", columns: &[SERVERS], run: counts::run },
     Suite { name: "latency", columns: &[SERVERS], run: latency::run },
     Suite { name: "capacity", columns: &["memcached", SERVERS, "With compression"], run: capacity::run },
+    Suite { name: "memcached", columns: &["memcached", "RESP port", "Memcached port"], run: memcached::run },
     Suite { name: "collections", columns: &[SERVERS], run: memory::collections },
     Suite { name: "freeing", columns: &[SERVERS], run: memory::freeing },
     Suite { name: "features", columns: &[SERVERS], run: requests::features },

@@ -58,7 +58,7 @@ fn servers(bench: &Bench) -> Vec<ServerSpec> {
 }
 
 /// Debian's package index, each record as a JSON object.
-fn package_records() -> io::Result<Vec<Vec<u8>>> {
+pub(super) fn package_records() -> io::Result<Vec<Vec<u8>>> {
     let index = output(Command::new("apt-cache").arg("dumpavail"))?;
     if index.trim().is_empty() {
         return Err(io::Error::other("the package index is empty: run apt-get update"));
@@ -72,7 +72,7 @@ fn package_records() -> io::Result<Vec<Vec<u8>>> {
     Ok(index.trim().split("\n\n").map(object).collect())
 }
 
-fn zipf_trace(rng: &mut Rng) -> Vec<usize> {
+pub(super) fn zipf_trace(rng: &mut Rng) -> Vec<usize> {
     let mut total = 0;
     let totals = Vec::from_iter((1..=KEYS).map(|rank| {
         total += (1e12 * (rank as f64).powf(-0.8)) as usize;
@@ -102,7 +102,7 @@ fn measure(bench: &Bench, spec: &ServerSpec, values: &[Vec<u8>], trace: &[usize]
 }
 
 /// Returns the number of misses.
-fn replay(client: &mut Client, trace: &[usize], values: &[Vec<u8>]) -> io::Result<usize> {
+pub(super) fn replay(client: &mut Client, trace: &[usize], values: &[Vec<u8>]) -> io::Result<usize> {
     let item =
         |&key: &usize| Item { key: format!("key:{key:08}"), value: &values[key % values.len()], ttl: 0 };
     let mut misses = 0;

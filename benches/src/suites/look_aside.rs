@@ -43,14 +43,21 @@ pub(super) fn look_up(clients: &mut [Client], items: &[Vec<Item<'_>>]) -> io::Re
         stored.push(misses);
     }
     for (client, &misses) in clients.iter_mut().zip(&stored) {
-        for _ in 0..misses {
-            let reply = client.line()?;
-            if reply != "+OK" && reply != "STORED" {
-                return Err(io::Error::other(format!("a write got {reply}")));
-            }
-        }
+        client.await_writes(misses)?;
     }
     Ok(stored.iter().sum())
+}
+
+/// Stores each client's items in one pipeline.
+pub(super) fn store(clients: &mut [Client], items: &[Vec<Item<'_>>]) -> io::Result<()> {
+    for (client, items) in clients.iter_mut().zip(items) {
+        let mut requests = Vec::new();
+        for item in items {
+            client.encode_write(&mut requests, item);
+        }
+        client.stream.get_mut().write_all(&requests)?;
+    }
+    clients.iter_mut().zip(items).try_for_each(|(client, items)| client.await_writes(items.len()))
 }
 
 pub(super) struct Client {
@@ -60,11 +67,15 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn connect(server: &Server) -> io::Result<Self> {
-        let stream = wait_for(|| TcpStream::connect(("127.0.0.1", server.port)))
-            .map_err(|_| server.error(&server.log()))?;
+        Self::connect_at(server, server.port, server.name == MEMCACHED)
+    }
+
+    pub(super) fn connect_at(server: &Server, port: u16, is_memcached: bool) -> io::Result<Self> {
+        let stream =
+            wait_for(|| TcpStream::connect(("127.0.0.1", port))).map_err(|_| server.error(&server.log()))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        Ok(Self { stream: BufReader::with_capacity(1 << 16, stream), is_memcached: server.name == MEMCACHED })
+        Ok(Self { stream: BufReader::with_capacity(1 << 16, stream), is_memcached })
     }
 
     /// The bytes of the keys and values that the server holds of these.
@@ -128,6 +139,16 @@ impl Client {
         } else {
             encode_request(out, &[b"SET", key.as_bytes(), value, b"EX", ttl.to_string().as_bytes()]);
         }
+    }
+
+    fn await_writes(&mut self, count: usize) -> io::Result<()> {
+        for _ in 0..count {
+            let reply = self.line()?;
+            if reply != "+OK" && reply != "STORED" {
+                return Err(io::Error::other(format!("a write got {reply}")));
+            }
+        }
+        Ok(())
     }
 
     fn is_hit(&mut self, expected: &[u8]) -> io::Result<bool> {
