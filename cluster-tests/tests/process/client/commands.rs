@@ -66,7 +66,8 @@ async fn every_data_command_has_a_typed_form(deployment: Deployment) -> Outcome 
     });
     let data = rows.filter(|(_, spec)| matches!(spec.handler, Handler::Data(_) | Handler::Keyspace(_)));
     let unused: Vec<_> = data.map(|(name, _)| name).filter(|name| deployment.calls(0, name) == 0).collect();
-    assert_eq!(unused, ["clusterscan", "pfdebug", "restore-asking"], "one needs a cluster, two are internal");
+    let expected = ["clusterscan", "mc.read", "mc.update", "mc.write", "pfdebug", "restore-asking"];
+    assert_eq!(unused, expected, "the first needs a cluster, and the others are internal");
     Ok(())
 }
 

@@ -237,8 +237,8 @@ mod tests {
         check(&["keyspace", "SERVER", "nonsense"], &[Section::Server, Section::Keyspace]);
         check(&["nonsense"], &[]);
         let names = |names: &[&str]| wanted(names.iter().collect::<OwnedArgs>().as_args());
-        assert_eq!(names(&[]).len(), 13);
-        assert_eq!(names(&["default", "commandstats"]).len(), 14);
+        assert_eq!(names(&[]).len(), 14);
+        assert_eq!(names(&["default", "commandstats"]).len(), 15);
         assert_eq!(names(&["everything"]).len(), SECTIONS.len() - 1);
     }
 
