@@ -50,6 +50,8 @@ mod request_decode;
 #[cfg(test)]
 mod script_source;
 #[cfg(test)]
+mod search;
+#[cfg(test)]
 mod standby;
 #[cfg(test)]
 mod topology;

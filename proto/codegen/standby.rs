@@ -15,7 +15,7 @@ const PUBLIC_FIELDS: [(&str, &[&str]); 6] = [
     ("Batch", &["position", "time", "wall_offset", "behind", "clock", "echo"]),
     ("Checkpoint", &["pair", "state", "source", "offset", "generation", "time", "demotion"]),
     ("Frame", &["body"]),
-    ("Hello", &["version", "pair", "generation", "shard", "fences"]),
+    ("Hello", &["version", "pair", "generation", "shard", "fences", "wants_indexes"]),
     ("Map", &["seeds"]),
     ("Position", &["shard", "history", "epoch", "offset"]),
 ];

@@ -35,6 +35,7 @@ pub mod reply;
 mod routing;
 mod row;
 mod scripting;
+mod search;
 mod server;
 mod set;
 mod sorted_set;
@@ -76,6 +77,7 @@ pub enum Group {
     Cluster,
     Json,
     Bloom,
+    Search,
 }
 
 /// Since when a command is not to be used any more, and what is to be used instead.

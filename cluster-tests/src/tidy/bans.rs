@@ -63,7 +63,9 @@ const FROZEN: [Ban; 4] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 15] = [
+const UNSAFE_FILES: [&str; 16] = [
+    // One call of a function that needs AVX2.
+    "server/search/src/vector/kernel.rs",
     // Pointers of six bytes, for small collections.
     "server/engine/src/value/narrow.rs",
     // One allocation per key, with its value and its deadline.

@@ -104,6 +104,8 @@ bitflags! {
         const JSON = 1 << 21;
         /// `@bloom`
         const BLOOM = 1 << 22;
+        /// `@search`
+        const SEARCH = 1 << 23;
     }
 }
 
@@ -136,7 +138,7 @@ impl Flags {
 }
 
 /// The categories' names without their `@`, in the order of their bits.
-const CATEGORIES: [(Acl, &str); 23] = [
+const CATEGORIES: [(Acl, &str); 24] = [
     (Acl::KEYSPACE, "keyspace"),
     (Acl::READ, "read"),
     (Acl::WRITE, "write"),
@@ -160,6 +162,7 @@ const CATEGORIES: [(Acl, &str); 23] = [
     (Acl::SCRIPTING, "scripting"),
     (Acl::JSON, "json"),
     (Acl::BLOOM, "bloom"),
+    (Acl::SEARCH, "search"),
 ];
 
 impl Acl {

@@ -276,6 +276,15 @@ pub enum KeyspaceCommand {
     Scan,
     ClusterScan,
     SwapDb,
+    // Search. The node runs these in steps.
+    FtAggregate,
+    FtCreate,
+    FtCursorDel,
+    FtCursorRead,
+    FtDropIndex,
+    FtInfo,
+    FtList,
+    FtSearch,
 }
 
 /// Commands on the connection, the server or the cluster: run by the node.
@@ -455,6 +464,7 @@ pub enum NodeCommand {
     ReadOnly,
     ReadWrite,
     // Scripts and functions.
+    FtCursorHelp,
     FunctionDelete,
     FunctionDump,
     FunctionFlush,

@@ -8,11 +8,11 @@
 
 use super::{
     CommandSpec, DataCommand, Handler, acl, bitmap, blocking, bloom, cluster, connection, generic, geo, hash,
-    hyperloglog, item, json, list, monitoring, pubsub, replication, scripting, server, set, sorted_set,
-    stream, string, transaction,
+    hyperloglog, item, json, list, monitoring, pubsub, replication, scripting, search, server, set,
+    sorted_set, stream, string, transaction,
 };
 
-const FAMILIES: [&[CommandSpec]; 23] = [
+const FAMILIES: [&[CommandSpec]; 24] = [
     string::ROWS,
     item::ROWS,
     bitmap::ROWS,
@@ -27,6 +27,7 @@ const FAMILIES: [&[CommandSpec]; 23] = [
     stream::ROWS,
     json::ROWS,
     bloom::ROWS,
+    search::ROWS,
     pubsub::ROWS,
     connection::ROWS,
     server::ROWS,

@@ -40,7 +40,7 @@ What Nuthatch understands today. Syntax, arity, flags, key positions and replies
 version of Redis that brought the command. `COMMAND DOCS` answers the same from a running server.
 ";
 
-const GROUPS: [(Group, &str); 18] = [
+const GROUPS: [(Group, &str); 19] = [
     (Group::String, "Strings"),
     (Group::Bitmap, "Bitmaps"),
     (Group::HyperLogLog, "HyperLogLogs"),
@@ -59,6 +59,7 @@ const GROUPS: [(Group, &str); 18] = [
     (Group::Scripting, "Scripting"),
     (Group::Json, "JSON"),
     (Group::Bloom, "Bloom filters"),
+    (Group::Search, "Search"),
 ];
 
 /// One row; a container has none of its own. Returns how many it wrote.

@@ -12,7 +12,7 @@ pub struct Module {
     pub version: u32,
     /// The ACL category of its commands.
     pub category: Acl,
-    /// Its group in COMMAND DOCS, and the part of its commands' names before the dot.
+    /// The part of its commands' names before the dot.
     pub prefix: &'static str,
 }
 
@@ -20,6 +20,7 @@ pub struct Module {
 pub const MODULES: &[Module] = &[
     Module { name: "ReJSON", version: 20803, category: Acl::JSON, prefix: "json" },
     Module { name: "bf", version: 20802, category: Acl::BLOOM, prefix: "bf" },
+    Module { name: "search", version: 21005, category: Acl::SEARCH, prefix: "ft" },
 ];
 
 impl CommandSpec {

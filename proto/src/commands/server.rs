@@ -179,7 +179,7 @@ const MODULE_SUBCOMMANDS: &[CommandSpec] = &[
         .since("4.0.0")
         .cost("O(1)")
         .tips(&["nondeterministic_output_order"])
-        .about("Lists the built-in JSON and Bloom filter modules."),
+        .about("Lists the built-in JSON, Bloom filter and search modules."),
 ];
 
 const CONFIG_SUBCOMMANDS: &[CommandSpec] = &[

@@ -22,6 +22,16 @@ impl Pattern {
         self.text == "*"
     }
 
+    /// Whether it matches every name that begins with the prefix.
+    pub(crate) fn covers(&self, prefix: &[u8]) -> bool {
+        // A final star takes whatever follows, unless it is escaped or in an open class.
+        let is_open_ended = self.text.strip_suffix('*').is_some_and(|rest| {
+            let escapes = rest.len() - rest.trim_end_matches('\\').len();
+            escapes % 2 == 0 && !rest.contains('[')
+        });
+        is_open_ended && self.matches(prefix)
+    }
+
     #[inline]
     pub(crate) fn matches(&self, name: &[u8]) -> bool {
         match self.text.as_bytes() {

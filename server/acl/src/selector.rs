@@ -154,6 +154,10 @@ impl Selector {
         self.keys.iter().any(|(access, pattern)| access.covers(Access::READ) && pattern.matches(key))
     }
 
+    pub(crate) fn covers_prefix(&self, prefix: &[u8], needed: Access) -> bool {
+        self.keys.iter().any(|(access, pattern)| access.covers(needed) && pattern.covers(prefix))
+    }
+
     pub(crate) fn may_read_all(&self) -> bool {
         self.keys.iter().any(|(access, pattern)| access.covers(Access::READ) && pattern.is_all())
     }

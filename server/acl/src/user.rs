@@ -8,6 +8,7 @@ use std::{fmt, iter};
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::Args;
 
+use crate::patterns::Access;
 use crate::{
     Denial, Dialect, Error, Options, PasswordHash, RuleError, Selector, Violation, is_separator,
     push_bounded, request, words,
@@ -250,6 +251,22 @@ pub fn check(user: &User, spec: &CommandSpec, args: Args<'_>) -> Result<(), Deni
 #[inline]
 pub fn check_in(user: &User, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(), Violation> {
     user.root.check_in(db, spec, args).or_else(|denial| user.check_selectors(db, spec, args, denial))
+}
+
+/// Whether one selector allows the request, and access to every key under every prefix.
+pub fn may_access_prefixes(
+    user: &User,
+    db: usize,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    prefixes: &[Vec<u8>],
+    writes: bool,
+) -> bool {
+    let needed = if writes { Access::FULL } else { Access::READ };
+    [&user.root].into_iter().chain(&user.selectors).any(|selector| {
+        selector.check_in(db, spec, args).is_ok()
+            && prefixes.iter().all(|prefix| selector.covers_prefix(prefix, needed))
+    })
 }
 
 /// Whether it has read access to all keys that a request names, whoever may run that request.

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+use nuthatch_search::Definitions;
 use parking_lot::Mutex;
 
 use crate::error::Error;
@@ -50,13 +51,14 @@ pub struct RestoreReport {
     keys: u64,
     expired: u64,
     libraries: Libraries,
+    indexes: Definitions,
     /// How many keys the target has afterwards; none after a dry run.
     held: Option<u64>,
 }
 
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { keys, expired, held, ref libraries } = *self;
+        let Self { keys, expired, held, ref libraries, ref indexes } = *self;
         let verb = if held.is_some() { "Restored" } else { "The files are intact. Would restore" };
         write!(f, "{verb} {keys} keys")?;
         if expired > 0 {
@@ -64,6 +66,9 @@ impl fmt::Display for RestoreReport {
         }
         if !libraries.is_empty() {
             write!(f, "; function libraries: {}", libraries.iter().len())?;
+        }
+        if !indexes.is_empty() {
+            write!(f, "; search indexes: {}", indexes.iter().len())?;
         }
         if let Some(held) = held.filter(|&held| held < keys) {
             write!(
@@ -100,7 +105,9 @@ impl Restore {
             if !report.libraries.is_empty() {
                 target.restore_libraries(&report.libraries, self.flush)?;
             }
-            let held = self.write(&files, &target).map_err(|error| Error::PartlyRestored(Box::new(error)))?;
+            let held = self
+                .write(&files, &report.indexes, &target)
+                .map_err(|error| Error::PartlyRestored(Box::new(error)))?;
             report.held = Some(held);
         }
         Ok(report)
@@ -117,6 +124,7 @@ impl Restore {
         let bar = progress::bar("Verifying", files.iter().map(|file| file.size).sum());
         let (keys, expired) = (AtomicU64::new(0), AtomicU64::new(0));
         let libraries = Mutex::new(Libraries::default());
+        let indexes = Mutex::new(Definitions::default());
         // A named user may be limited to some keys.
         let is_restricted = target.check_writable()? || self.options.login.user.is_some();
         let compresses = target.compressing_slots()?;
@@ -124,7 +132,7 @@ impl Restore {
         workers::try_for_each(self.options.jobs, files, |file| {
             let (mut probe, mut types) = (Batch::probe(target), BTreeSet::new());
             let mut bytes = vec![0; usize::from(SLOT_COUNT)];
-            let found = file.for_each_key(&bar, |key| {
+            let (found, found_indexes) = file.for_each_key(&bar, |key| {
                 if target.has_expired(key) {
                     expired.fetch_add(1, Ordering::Relaxed);
                     return Ok(());
@@ -144,6 +152,10 @@ impl Restore {
                 most.fetch_max(bytes, Ordering::Relaxed);
             }
             libraries.lock().merge(&found);
+            for (db, _) in found_indexes.iter() {
+                target.client(db)?;
+            }
+            indexes.lock().merge(found_indexes);
             probe.send()
         })?;
         target.check_capacity(&Vec::from_iter(slot_bytes.into_iter().map(AtomicU64::into_inner)))?;
@@ -151,12 +163,13 @@ impl Restore {
             keys: keys.into_inner(),
             expired: expired.into_inner(),
             libraries: libraries.into_inner(),
+            indexes: indexes.into_inner(),
             held: None,
         })
     }
 
     /// Returns how many keys the target has afterwards.
-    fn write(&self, files: &[SourceFile], target: &Target<'_>) -> Result<u64, Error> {
+    fn write(&self, files: &[SourceFile], indexes: &Definitions, target: &Target<'_>) -> Result<u64, Error> {
         let bar = progress::bar("Restoring", files.iter().map(|file| file.size).sum());
         if self.flush {
             target.flush()?;
@@ -167,6 +180,8 @@ impl Restore {
             file.for_each_key(&bar, |key| if target.has_expired(key) { Ok(()) } else { batch.push(key) })?;
             batch.send()
         })?;
+        // Last, so that a target without search still gets the keys.
+        target.restore_indexes(indexes)?;
         let after = target.counters()?;
         match after.evicted_since(&before) {
             0 => Ok(after.keys),

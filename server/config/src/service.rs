@@ -1,5 +1,7 @@
 //! The typed form of the options for running as a service.
 
+use std::time::Duration;
+
 use nuthatch_engine::ModuleTuning;
 
 use crate::listeners::{MemcachedSettings, ProxySettings, SentinelSettings};
@@ -48,6 +50,10 @@ pub struct ServiceSettings {
     pub modules: ModuleTuning,
     /// The Memcached port.
     pub memcached: MemcachedSettings,
+    /// `search-timeout`.
+    pub search_timeout: Duration,
+    /// `search-max-result-size`.
+    pub search_max_bytes: usize,
 }
 
 impl Values {
@@ -83,6 +89,8 @@ impl Values {
             proxy: self.proxy(),
             memcached: self.memcached(),
             modules: self.modules(),
+            search_timeout: Duration::from_millis(self.number("search-timeout")),
+            search_max_bytes: self.number("search-max-result-size"),
             evicts: self.memory_rules().is_ok_and(|rules| rules.policies().next().is_some()),
             idempotency_window: (self.number("stream-idmp-duration"), self.number("stream-idmp-maxsize")),
         }

@@ -3,7 +3,9 @@
 //! Shared by all data threads. A command on one slot takes one lock; one on several takes them in ascending order of
 //! (database, slot), so that no two commands wait for each other in a circle. Higher layers add methods to [`Engine`].
 
+pub(crate) mod documents;
 pub(crate) mod everywhere;
+pub(crate) mod indexes;
 pub(crate) mod locked;
 pub(crate) mod locking;
 pub(crate) mod observer;
@@ -20,6 +22,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use parking_lot::{Mutex, RwLock};
 
+use crate::engine::indexes::Catalog;
 use crate::engine::locked::Guard;
 use crate::engine::locking::Reservations;
 use crate::engine::observer::Observer;
@@ -97,6 +100,7 @@ pub struct Engine {
     attending: AtomicU64,
     /// The database and slot at which [`Self::count_memory`] goes on.
     pub(crate) uncounted: Mutex<Option<(usize, usize)>>,
+    catalog: Catalog,
 }
 
 impl Engine {
@@ -116,6 +120,7 @@ impl Engine {
             swapping: RwLock::default(),
             attending: AtomicU64::new(0),
             uncounted: Mutex::default(),
+            catalog: Catalog::default(),
         }
     }
 
@@ -341,9 +346,10 @@ impl Engine {
         self.databases.forget_empty(&self.hash.occupied);
     }
 
-    /// Removes all keys of all databases; they are freed later. To be called while no thread has a turn.
+    /// Removes all keys of all databases, and the indexes that are stored with them; they are freed later. To be called while no thread has a turn.
     pub fn clear(&self, cx: &mut Context<'_>) {
         self.preserve_all();
+        self.change_stored_definitions(|all| all.clear(0..self.databases()));
         self.flush(cx, 0..self.databases());
     }
 

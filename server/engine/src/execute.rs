@@ -14,6 +14,7 @@ use nuthatch_proto::internal::command_table::{DataCommand, KeyspaceCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
+use crate::base::error::CommandError;
 use crate::command::{self, cluster_scan, keyspace};
 use crate::engine::locked::LockedSlots;
 use crate::engine::{Engine, Refused};
@@ -99,6 +100,7 @@ pub fn wants_moment(engine: &Engine, db: usize, command: KeyspaceCommand) -> boo
 
 /// Runs a command on a whole database, slot after slot. Slots whose gate is shut are passed over. One that
 /// [wants a moment](wants_moment) is to be run while no other thread has a turn.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the node runs the search commands")]
 pub fn execute_keyspace(
     engine: &Engine,
     cx: &mut Context<'_>,
@@ -123,6 +125,7 @@ pub fn execute_keyspace(
         KeyspaceCommand::ClusterScan => cluster_scan::cluster_scan(engine, cx, db, args, reply),
         KeyspaceCommand::Scan => keyspace::scan(engine, cx, db, args, reply),
         KeyspaceCommand::SwapDb => swap::swapdb(engine, cx, args, reply),
+        _ => Err(CommandError::Other("ERR Search indexes are not imported. Create them with FT.CREATE")),
     };
     cx.note_read(None);
     if heard {

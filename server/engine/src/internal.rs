@@ -8,14 +8,18 @@ use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::store::account::cost;
 use crate::store::context::{Context, Stats};
+use crate::store::slot::{Hashed, Place};
 
 pub use crate::base::charge::codec_bytes;
 pub use crate::base::json_dialect::JsonDialect;
+pub use crate::engine::documents::Documents;
+pub use crate::engine::indexes::check_paths;
 pub use crate::execute::propagation::Unit;
 pub use crate::execute::reservation::reserve_for;
 pub use crate::execute::transaction::{add_places, execute_in};
 pub use crate::execute::waiting::execute_or_wait;
 pub use crate::execute::{execute, execute_keyspace, wants_moment};
+pub use crate::format::rdb::file::INDEXES_FIELD;
 pub use crate::format::record;
 pub use crate::store::effect::{Effect, EffectSink, Running};
 pub use crate::store::entry::use_slabs;
@@ -69,6 +73,14 @@ impl Engine {
 
     pub fn set_source_dialect(&self, dialect: JsonDialect) {
         self.hash().tuned.modules.set_source_dialect(dialect);
+    }
+
+    /// When a key was last used. Unlike `now` less its idle time, it stays the same until the next use.
+    pub fn last_use(&self, db: usize, key: &[u8], now: Timestamp) -> Option<Timestamp> {
+        let hasher = self.hash();
+        let slot = self.slot(Place { db, slot: Slot::of_key(key) }).lock();
+        let entry = slot.get(Hashed { bytes: key, hash: hasher.of(key), hasher })?;
+        (hasher.uses(db) == Uses::Time).then(|| hasher.usage(db, entry, Uses::Time, now).last_use(now))
     }
 
     /// The memory of one slot's keys in all databases, from a pass over them.

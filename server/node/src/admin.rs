@@ -29,6 +29,7 @@ pub(crate) mod queries;
 mod replication;
 pub(crate) mod resolve;
 pub(crate) mod script;
+pub(crate) mod search;
 pub(crate) mod sentinel;
 pub(crate) mod server;
 pub(crate) mod shared;
@@ -188,6 +189,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         | C::ObjectHelp
         | C::XGroupHelp
         | C::XInfoHelp
+        | C::FtCursorHelp
         | C::FunctionHelp
         | C::ScriptHelp
         | C::PubsubHelp => help(args, reply),
@@ -341,10 +343,16 @@ pub(crate) async fn wait(
         | Deferral::Interpreter
         | Deferral::Script
         | Deferral::Migrate
+        | Deferral::SearchStep
+        | Deferral::RemoteSearch
         | Deferral::ClusterExec => {}
         Deferral::Flush => {
+            let dropped = flush::drop_cluster_indexes(node, session, args).await;
             flush::wait(&node.engine, &node.freeing).await;
-            reply.ok();
+            match dropped {
+                Ok(()) => reply.ok(),
+                Err(error) => reply.error(&error),
+            }
         }
         Deferral::Wait => return wait::wait(node, waiting, session, args, &mut reply).await,
         Deferral::WaitAof => return wait::wait_aof(node, session, args, &mut reply).await,

@@ -47,6 +47,7 @@ mod block;
 mod execute;
 mod request;
 mod script;
+mod search;
 mod transaction;
 
 // Running a batch.

@@ -7,6 +7,7 @@ pub(crate) mod clock;
 pub(crate) mod cluster_options;
 pub(crate) mod failover;
 pub(crate) mod import;
+pub(crate) mod indexes;
 pub(crate) mod inspect;
 pub(crate) mod libraries;
 pub(crate) mod maintenance;

@@ -379,6 +379,7 @@ async fn serve(
         tasks.spawn(crate::ops::cluster_options::watch(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::proxy_only::close_early_logins(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::reconnect::run(Arc::clone(node), handle.clone()).boxed());
+        tasks.spawn(crate::ops::indexes::follow(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::libraries::follow(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(shared::follow::run(Arc::clone(node), handle.clone()).boxed());
     }

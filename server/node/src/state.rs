@@ -10,6 +10,7 @@ pub(crate) mod proxy;
 pub(crate) mod queue;
 pub(crate) mod redirect;
 pub(crate) mod role;
+pub(crate) mod search;
 pub(crate) mod session;
 pub(crate) mod shared;
 pub(crate) mod shutdown;
@@ -98,6 +99,8 @@ pub struct Node {
     pub(crate) shared: shared::SharedConfig,
     /// Tells the commands that wait for a script that one has released its slots.
     pub(crate) released: tokio::sync::Notify,
+    /// Those of `FT.AGGREGATE`.
+    pub(crate) cursors: search::OpenCursors,
     /// The code of the function libraries.
     pub(crate) libraries: Mutex<LibraryStore>,
     /// The address of [`LibraryStore::records`].
@@ -138,6 +141,9 @@ impl Node {
         clients.configure(&config.settings());
         effects.tracking.set_max_keys(config.settings().tracking_max_keys);
         engine.observe(effects.tracking.clone());
+        if cluster.is_some() {
+            engine.ignore_stored_definitions();
+        }
         pubsub.set_classes(config.settings().notice_classes);
         // What replicates holds commands back as well.
         let pause = cluster.as_ref().map(|cluster| Arc::clone(&cluster.replication().pause));
@@ -171,6 +177,7 @@ impl Node {
             scripts: Scripts::default(),
             shared: shared::SharedConfig::default(),
             released: tokio::sync::Notify::new(),
+            cursors: search::OpenCursors::default(),
             libraries: Mutex::default(),
             library_records: 0.into(),
             listening: Listening::default(),
@@ -257,6 +264,7 @@ impl Node {
                 clock: self.effects.clock.reading(),
                 stream: self.effects.stream_position(),
                 libraries: self.libraries(),
+                indexes: self.engine.definitions().encode(),
                 ..Contents::default()
             };
         };
@@ -269,6 +277,7 @@ impl Node {
             hidden,
             served: Some(served.collect()),
             libraries: self.libraries(),
+            indexes: search::of_topology(&view.topology).encode(),
             ..Contents::default()
         }
     }

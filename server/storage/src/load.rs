@@ -11,7 +11,8 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use nuthatch_engine::{BadPiece, Context, Engine, Loaded, NoEffects, RdbReader, Rng, Stats};
+use nuthatch_engine::internal::INDEXES_FIELD;
+use nuthatch_engine::{BadPiece, Context, Engine, LoadError, Loaded, NoEffects, RdbReader, Rng, Stats};
 use nuthatch_proto::ids::Timestamp;
 use parking_lot::Mutex;
 
@@ -94,6 +95,18 @@ pub struct Loader<'a> {
     pub progress: &'a LoadProgress,
 }
 
+/// Replaces the search indexes with those that are stored at that offset.
+fn set_definitions(engine: &Engine, bytes: &[u8], at: u64) -> Result<(), Problem> {
+    match engine.decode_definitions(bytes) {
+        Ok(definitions) => {
+            engine.change_stored_definitions(|all| *all = definitions);
+            Ok(())
+        }
+        Err(LoadError::NoDatabase(db)) => Err(Problem::Database(db as usize)),
+        Err(error) => Err(Problem::damaged(at, error)),
+    }
+}
+
 impl Loader<'_> {
     /// Finds out what wrote an RDB file.
     pub fn origin(path: &Path) -> Result<Origin, Error> {
@@ -163,6 +176,9 @@ impl Loader<'_> {
             Ok(())
         })
         .in_file(path)?;
+        if let Some(bytes) = Self::snapshot_field(path, INDEXES_FIELD) {
+            set_definitions(self.engine, &bytes, 0).in_file(path)?;
+        }
         Ok((position, Loaded { libraries: reader.into_libraries(), ..total.into_inner() }))
     }
 

@@ -170,6 +170,7 @@ fn group(group: Group) -> &'static str {
         Group::Cluster => "cluster",
         Group::Json => "json",
         Group::Bloom => "bf",
+        Group::Search => "search",
     }
 }
 

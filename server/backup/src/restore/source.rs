@@ -3,9 +3,11 @@
 use std::io::{self, BufReader, Read};
 
 use indicatif::ProgressBar;
+use nuthatch_engine::internal::INDEXES_FIELD;
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{LoadError, RdbKey, RdbReader};
 use nuthatch_proto::slot::Slot;
+use nuthatch_search::Definitions;
 
 use crate::error::Error;
 use crate::manifest::{self, FileEntry, Manifest};
@@ -96,17 +98,21 @@ impl SourceFile {
         }
     }
 
-    /// Visits every key, and returns the function libraries. The checksums are compared at the end.
+    /// Visits every key, and returns the function libraries and search indexes. The checksums are compared at the end.
     pub(super) fn for_each_key(
         &self,
         bar: &ProgressBar,
         mut visit: impl FnMut(&RdbKey<'_>) -> Result<(), Error>,
-    ) -> Result<Libraries, Error> {
+    ) -> Result<(Libraries, Definitions), Error> {
         let file = || self.location.to_string();
         let unreadable = |source| self.unreadable(source);
         let input = Hashed::new(bar.wrap_read(self.location.read(self.size)));
         let mut input = BufReader::with_capacity(READ_BUFFER, input);
         let mut reader = RdbReader::new(&mut input).map_err(unreadable)?;
+        let indexes =
+            Definitions::decode(reader.aux(INDEXES_FIELD).unwrap_or_default()).map_err(|error| {
+                unreadable(LoadError::Unknown { what: "a search index", place: error.to_string() })
+            })?;
         let (mut keys, mut in_slots) = (0, true);
         while let Some(key) = reader.next_key().map_err(unreadable)? {
             keys += 1;
@@ -120,7 +126,7 @@ impl SourceFile {
             Some(entry) if entry.keys != keys => "number of keys",
             Some(_) if !in_slots => "set of slots",
             _ if trailing > 0 => return Err(Error::TrailingData { file: file(), bytes: trailing }),
-            _ => return Ok(libraries),
+            _ => return Ok((libraries, indexes)),
         };
         Err(Error::Mismatch { file: file(), what })
     }

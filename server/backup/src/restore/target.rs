@@ -8,6 +8,7 @@ use nuthatch_engine::RdbKey;
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
+use nuthatch_search::Definitions;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -130,6 +131,19 @@ impl<'a> Target<'a> {
         // A Redis cluster needs it on every primary.
         for node in self.client.nodes() {
             self.runtime.block_on(self.client.command_at(&node, &command)).map_err(Error::Libraries)?;
+        }
+        Ok(())
+    }
+
+    /// Creates search indexes in place of those of the same names.
+    pub(super) fn restore_indexes(&self, indexes: &Definitions) -> Result<(), Error> {
+        for (db, schema) in indexes.iter() {
+            let (client, arguments) = (self.client(db)?, schema.arguments());
+            let primary = client.owner(Slot::of_key(b"")).unwrap_or_else(|| self.options.address.clone());
+            let run = |command: &[&[u8]]| self.runtime.block_on(client.command_at(&primary, command));
+            // It usually does not exist. If it stays, the creation fails.
+            let _ = run(&[b"FT.DROPINDEX", schema.name()]);
+            run(&Vec::from_iter([&b"FT.CREATE"[..]].into_iter().chain(arguments.as_args().iter())))?;
         }
         Ok(())
     }

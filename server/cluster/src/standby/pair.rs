@@ -232,7 +232,8 @@ impl fmt::Display for Pair {
 impl Topology {
     /// Refuses a change that the role forbids.
     pub(crate) fn check_pair(&self, change: &TopologyChange) -> Result<(), Refusal> {
-        if matches!(change, TopologyChange::SetLibraries { .. }) && self.pair().role == Role::Demoting {
+        let is_copied = matches!(change, TopologyChange::SetLibraries { .. }) || change.sets_search_index();
+        if is_copied && self.pair().role == Role::Demoting {
             return Err(Refusal::Switchover);
         }
         let imports = if let Some(next) = change.new_pair() {

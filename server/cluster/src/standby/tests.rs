@@ -217,7 +217,14 @@ fn frames_of_version_1() {
         echo: 12,
     };
     let bodies = [
-        Body::Hello(Hello { version: 1, pair: 7, generation: 4, shard: Some(POSITION.shard), fences: true }),
+        Body::Hello(Hello {
+            version: 1,
+            pair: 7,
+            generation: 4,
+            shard: Some(POSITION.shard),
+            fences: true,
+            wants_indexes: false,
+        }),
         Body::Request(Request { number: 9, cancelled: one(1), wanted, lineage: lineage(), end: 50 }),
         Body::Clock(60),
         Body::Map(map),

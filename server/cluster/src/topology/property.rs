@@ -63,6 +63,8 @@ pub enum Property {
     /// An option that was set on a proxy port: the proposer's log index, and the value. The index shows a member that skips
     /// topologies that a value was changed and changed back.
     SharedOption(String, Option<(LogIndex, String)>),
+    /// A search index: its database, its encoded name, and its encoded definition. Refused if it would replace another.
+    SearchIndex(usize, String, Option<String>),
     /// The index that a lost metadata log had reached.
     RolledBack(Option<LogIndex>),
     /// The register of DEBUG METADATA.
@@ -98,6 +100,7 @@ impl Property {
             Self::StandbyHistory(_) | Self::Handovers(..) | Self::Recovered(..) | Self::SharedOption(..) => {
                 ClusterVersion::V5
             }
+            Self::SearchIndex(..) => ClusterVersion::V6,
         }
     }
 }

@@ -239,4 +239,6 @@ pub(crate) enum Refusal {
     Switchover,
     #[error("ERR A cluster cannot be a standby and run CLUSTER IMPORT at the same time")]
     StandbyImport,
+    #[error("Index already exists")]
+    IndexExists,
 }

@@ -29,7 +29,7 @@ impl ClusterVersion {
     /// Adds what standbys, replicas and imports need to recognise a source that has gone back in time.
     pub const V5: Self = Self(5);
     /// Adds one copy of a message for all subscribers of an entry node, reports of messages that a node has missed,
-    /// and the commands on Memcached items.
+    /// the commands on Memcached items, and search indexes.
     pub const V6: Self = Self(6);
     /// The highest version that this build supports. It supports all lower ones too.
     pub const LATEST: Self = Self::V6;
@@ -117,7 +117,8 @@ fn needs_v5(rules: &str) -> bool {
 
 fn needs_v6(rules: &str) -> bool {
     names_any(rules, &["blmovem", "client|maint_notifications", "lmovem", "sdiffcard", "sunioncard"])
-        || names_any(rules, &["mc.read", "mc.update", "mc.write"])
+        || names_any(rules, &["mc.read", "mc.update", "mc.write", "@search", "ft._list", "ft.aggregate"])
+        || names_any(rules, &["ft.create", "ft.cursor", "ft.dropindex", "ft.info", "ft.search"])
 }
 
 /// Whether ACL rules name one of the commands, or a subcommand of one.

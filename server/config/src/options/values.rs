@@ -9,7 +9,7 @@ const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
 const SIZE: Kind = Kind::Memory(0);
 
 /// The rows.
-pub(super) static OPTIONS: [OptionSpec; 21] = [
+pub(super) static OPTIONS: [OptionSpec; 23] = [
     works("hash-max-listpack-entries", COUNT, "512", "Maximum number of fields in a compact hash.")
         .alias("hash-max-ziplist-entries"),
     works("hash-max-listpack-value", SIZE, "64", "Maximum size of a field or value in a compact hash.")
@@ -62,6 +62,18 @@ pub(super) static OPTIONS: [OptionSpec; 21] = [
         Kind::Integer(0, 32_768),
         "2",
         "Default factor by which each sub-filter exceeds the one before. 0: filters do not scale.",
+    ),
+    works(
+        "search-timeout",
+        Kind::Integer(1, 3_600_000),
+        "2000",
+        "Milliseconds after which a search fails. Its `TIMEOUT` can only shorten that.",
+    ),
+    works(
+        "search-max-result-size",
+        Kind::MemoryWithin(1024, 1 << 29),
+        "134217728",
+        "The most memory of one search's result, and of all cursors of a node together.",
     ),
     works(
         "compatibility-version",

@@ -29,6 +29,7 @@ const FEW_SLOTS: usize = 1000;
 const SLOT_DRAWS: usize = 16;
 
 /// Whether a command is to see or change the whole database at one moment.
+#[expect(clippy::wildcard_enum_match_arm, reason = "few commands need it")]
 pub(crate) fn is_momentary(engine: &Engine, db: usize, command: KeyspaceCommand) -> bool {
     match command {
         KeyspaceCommand::FlushDb | KeyspaceCommand::FlushAll => true,
@@ -36,10 +37,8 @@ pub(crate) fn is_momentary(engine: &Engine, db: usize, command: KeyspaceCommand)
             engine.hash().occupied.count() <= FEW_SLOTS
                 && engine.slots(db).map(|(_, slot)| slot.len()).sum::<usize>() <= FEW
         }
-        // It locks all slots by itself.
-        KeyspaceCommand::SwapDb => false,
-        // One call says little of the next.
-        KeyspaceCommand::Scan | KeyspaceCommand::ClusterScan | KeyspaceCommand::RandomKey => false,
+        // SWAPDB locks all slots by itself. Of the others, one call says little of the next.
+        _ => false,
     }
 }
 

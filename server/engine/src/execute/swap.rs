@@ -70,6 +70,7 @@ impl Engine {
             self.wheels(db).into_iter().for_each(|wheels| wheels.swap(&loaded.wheels));
             self.hash().compression.reset(db);
         }
+        self.change_stored_definitions(|all| *all = other.definitions());
         self.hash().had_streams.fetch_or(other.hash().had_streams.load(Ordering::Relaxed), Ordering::Relaxed);
         self.hash().occupied.from(0).for_each(|slot| self.serve_anew(cx, slot));
     }

@@ -30,7 +30,7 @@ use std::ops::RangeInclusive;
 use nuthatch_proto::slot::Slot;
 
 pub(crate) use append::append_used;
-pub use append::{TooLong, append, append_library};
+pub use append::{TooLong, append, append_indexes, append_library};
 pub use group::Group;
 pub(crate) use read::module_effect;
 pub use read::{Change, Malformed, Record};
@@ -42,7 +42,7 @@ pub const VERSION: u8 = 1;
 /// The longest record, without its length. A reader waits for the rest of no longer one.
 pub const RECORD_MAX: u64 = 1 << 32;
 
-/// The slot that the records of function libraries name.
+/// The slot that the records of function libraries and search indexes name.
 pub const LIBRARY_SLOT: Slot = Slot::new(0).expect("0 is a slot");
 
 /// The subkind of a module record that holds a whole value.
@@ -89,11 +89,13 @@ mod kind {
     pub(super) const LIBRARY: u8 = 26;
     /// No effect: the next records belong together.
     pub(super) const GROUP: u8 = 27;
+    /// No effect. Subkind 0, bytes: the definitions of all search indexes of a standalone node.
+    pub(super) const DEFINITIONS: u8 = 28;
     /// Key, subkind, bytes: a whole value of a module type (subkind 0), or a change in the format of the type with that number.
     pub(super) const MODULE: u8 = 29;
     /// A key's eviction history (optional idle seconds, optional counter), then any effect from its head on.
     pub(super) const HISTORY: u8 = 30;
-    // Only 28 and 31 are free. A new kind must begin with a subkind byte, so that later ones can share it.
+    // Only 31 is free. A new kind must begin with a subkind byte, so that later ones can share it.
 }
 
 #[cfg(test)]

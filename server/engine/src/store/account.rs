@@ -55,12 +55,24 @@ impl Account {
         &self.stripes[OWN.with(|own| *own) % STRIPES]
     }
 
-    fn add(&self, slot: Slot, bytes: i64) {
+    pub(super) fn add(&self, slot: Slot, bytes: i64) {
         let (slot, pending) = (&self.slots[slot.index()], &self.stripe().pending);
         slot.store(slot.load(Relaxed) + bytes, Relaxed);
         if (pending.fetch_add(bytes, Relaxed) + bytes).abs() >= BATCH {
             self.total.fetch_add(pending.swap(0, Relaxed), Relaxed);
         }
+    }
+
+    /// Takes a slot's total out.
+    pub(super) fn take(&self, slot: Slot) -> i64 {
+        let bytes = self.slots[slot.index()].load(Relaxed);
+        self.add(slot, -bytes);
+        bytes
+    }
+
+    #[inline]
+    pub(super) fn count(&self, event: Event) {
+        self.stripe().events[event as usize].fetch_add(1, Relaxed);
     }
 
     /// The bytes in use, without the last batch of each other thread.
@@ -93,48 +105,4 @@ impl Account {
 /// The bytes that an entry counts for.
 pub(crate) fn cost(entry: &Entry) -> i64 {
     entry.memory_bytes() as i64 + TABLE_SHARE
-}
-
-/// Books the changes to one locked slot. Does nothing if the slot is not counted.
-#[derive(Clone, Copy)]
-pub(crate) struct Meter<'a> {
-    pub(super) account: Option<&'a Account>,
-    pub(super) slot: Slot,
-}
-
-impl Meter<'_> {
-    #[inline]
-    pub(crate) fn size(self, entry: &Entry) -> i64 {
-        self.account.map_or(0, |_| cost(entry))
-    }
-
-    #[inline]
-    pub(crate) fn add(self, bytes: i64) {
-        if let Some(account) = self.account.filter(|_| bytes != 0) {
-            account.add(self.slot, bytes);
-        }
-    }
-
-    /// Every change to a stored entry that can alter its size goes through here.
-    #[inline]
-    pub(crate) fn change<R>(self, entry: &mut Entry, change: impl FnOnce(&mut Entry) -> R) -> R {
-        let before = self.size(entry);
-        let result = change(entry);
-        self.add(self.size(entry) - before);
-        result
-    }
-
-    /// Takes the slot's total out of the account.
-    pub(crate) fn take(self) -> Option<i64> {
-        let bytes = self.account?.slots[self.slot.index()].load(Relaxed);
-        self.add(-bytes);
-        Some(bytes)
-    }
-
-    #[inline]
-    pub(crate) fn count(self, event: Event) {
-        if let Some(account) = self.account {
-            account.stripe().events[event as usize].fetch_add(1, Relaxed);
-        }
-    }
 }

@@ -6,7 +6,7 @@
 //! under a lock that orders "a database is born" and "a gate is set".
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::mark::{Backoff, Holder};
+use super::meter::Hooks;
 use super::occupied::Occupied;
 use super::slot::{Gate, SlotCell};
 use super::weights::CachedWeights;
@@ -40,6 +41,8 @@ pub(crate) struct Databases {
     gates: Mutex<Holder>,
     /// Whether the memory of new databases is counted. Changes under `gates`.
     counts_new: AtomicBool,
+    /// How often a gate was opened or shut.
+    gate_changes: AtomicU64,
 }
 
 impl Databases {
@@ -49,6 +52,7 @@ impl Databases {
             shut: (0..SLOT_COUNT).map(|_| AtomicBool::new(false)).collect(),
             gates: Mutex::default(),
             counts_new: AtomicBool::new(false),
+            gate_changes: AtomicU64::new(0),
         };
         if count > 0 {
             databases.create(0);
@@ -107,7 +111,7 @@ impl Databases {
                 slots.iter().for_each(|slot| slot.lock().mark.take(*holder));
             }
             if self.counts_new.load(Ordering::Relaxed) {
-                slots.iter().for_each(|slot| slot.lock().is_counted = true);
+                slots.iter().for_each(|slot| slot.lock().hooks = Hooks::ACCOUNT);
             }
             Database { slots, wheels: Wheels::default(), weights: Mutex::default() }
         })
@@ -129,6 +133,17 @@ impl Databases {
         self.shut[slot.index()].load(Ordering::Acquire)
     }
 
+    /// A number that changes before [`Self::is_shut`] does.
+    pub(crate) fn gate_changes(&self) -> u64 {
+        self.gate_changes.load(Ordering::Acquire)
+    }
+
+    fn note_gate(&self, slot: Slot, gate: Gate) {
+        if self.is_shut(slot) != (gate == Gate::Shut) {
+            self.gate_changes.fetch_add(1, Ordering::Release);
+        }
+    }
+
     /// Shuts a slot in every database, unless a command keeps it for longer than that; whether it did.
     pub(crate) fn shut_within(&self, slot: Slot, time: Duration) -> bool {
         let Some(_gates) = self.gates.try_lock_for(time) else { return false };
@@ -138,6 +153,7 @@ impl Databases {
             .filter_map(OnceLock::get)
             .map(|database| database.slots[slot.index()].lock_within(time));
         let Some(slots) = slots.collect::<Option<SmallVec<[_; 4]>>>() else { return false };
+        self.note_gate(slot, Gate::Shut);
         slots.into_iter().for_each(|mut slot| slot.gate = Gate::Shut);
         self.shut[slot.index()].store(true, Ordering::Release);
         true
@@ -147,6 +163,7 @@ impl Databases {
     /// in all of them, because a script has reserved it.
     pub(crate) fn set_gate(&self, slot: Slot, gate: Gate) -> Option<()> {
         let (_gates, shut) = (self.gates.lock(), &self.shut[slot.index()]);
+        self.note_gate(slot, gate);
         shut.fetch_and(gate == Gate::Shut, Ordering::Release);
         for cell in self.each.iter().filter_map(OnceLock::get).map(|database| &database.slots[slot.index()]) {
             match gate {

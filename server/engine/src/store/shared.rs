@@ -1,7 +1,7 @@
 //! State that all slots of an engine share.
 
 use std::hash::{BuildHasher, Hasher};
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::FixedState;
@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use crate::store::account::Account;
 use crate::store::compression::Compression;
 use crate::store::entry::Entry;
+use crate::store::indexes::Indexes;
 use crate::store::occupied::Occupied;
 use crate::store::reclaim::Reclaim;
 use crate::store::slot::Place;
@@ -32,6 +33,7 @@ pub(crate) struct KeyHash {
     pub(crate) reclaim: Reclaim,
     pub(crate) adopter: Mutex<Option<Arc<dyn Adopter>>>,
     pub(crate) occupied: Occupied,
+    pub(crate) indexes: Indexes,
     /// For all databases, unless they are counted separately.
     queues: Queues,
     databases: Box<[PerDatabase]>,
@@ -50,6 +52,7 @@ struct PerDatabase {
     /// Set by the first conversion of usage bits, because the engine has no clock when the policy is changed.
     policy_change: Mutex<Option<PolicyChange>>,
     account: OnceLock<Box<Account>>,
+    index_bytes: Arc<AtomicUsize>,
 }
 
 const TIME: u8 = 1;
@@ -65,6 +68,7 @@ impl KeyHash {
             reclaim: Reclaim::default(),
             adopter: Mutex::new(None),
             occupied: Occupied::default(),
+            indexes: Indexes::default(),
             queues: Queues::default(),
             databases: (0..databases).map(|_| PerDatabase::default()).collect(),
             counts_databases: AtomicBool::new(false),
@@ -149,6 +153,12 @@ impl KeyHash {
     #[inline]
     pub(crate) fn existing_account(&self, db: usize) -> Option<&Account> {
         self.databases.get(db)?.account.get().map(Box::as_ref)
+    }
+
+    /// The memory of a database's search indexes.
+    #[inline]
+    pub(crate) fn index_bytes(&self, db: usize) -> &Arc<AtomicUsize> {
+        &self.databases[db].index_bytes
     }
 
     #[inline]

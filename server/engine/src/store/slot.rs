@@ -15,12 +15,14 @@ use parking_lot::{Mutex, MutexGuard};
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
+use nuthatch_search::{Change, KeyType};
 use smallvec::SmallVec;
 
-use super::account::{Meter, cost};
+use super::account::cost;
 use super::attention::Attention;
 use super::entry::{Entry, ValueRef};
 use super::mark::{Backoff, Holder, Mark};
+use super::meter::{Hooks, Meter};
 use super::stamp::{Stamp, Used};
 use super::standing::Standing;
 use super::table::{self, Table};
@@ -104,8 +106,7 @@ pub(crate) struct Hashed<'a> {
 pub(crate) struct SlotData {
     pub(crate) gate: Gate,
     pub(crate) mark: Mark,
-    /// Whether its entries are in the database's account.
-    pub(super) is_counted: bool,
+    pub(crate) hooks: Hooks,
     table: Table,
     /// How many entries have a deadline, and the sum of those deadlines, each cut off at [`DEADLINE_CUT`].
     expiring: u32,
@@ -209,18 +210,18 @@ fn show_hidden_fields(hasher: &KeyHash, entry: &mut Entry) {
 impl SlotData {
     #[inline]
     pub(crate) fn meter<'h>(&self, hasher: &'h KeyHash, at: Place) -> Meter<'h> {
-        Meter { account: self.is_counted.then(|| hasher.account(at.db)), slot: at.slot }
+        Meter { hasher, at, hooks: self.hooks }
     }
 
     /// Adds its entries to the database's account, or takes them out.
     pub(crate) fn set_counted(&mut self, hasher: &KeyHash, at: Place, is_counted: bool) {
         let known = self.meter(hasher, at).take();
-        self.is_counted = is_counted;
+        self.hooks.set(Hooks::ACCOUNT, is_counted);
         self.book(hasher, at, known);
     }
 
     fn book(&self, hasher: &KeyHash, at: Place, known: Option<i64>) {
-        if self.is_counted {
+        if self.hooks.contains(Hooks::ACCOUNT) {
             self.meter(hasher, at).add(known.unwrap_or_else(|| self.iter().map(cost).sum()));
         }
     }
@@ -351,6 +352,15 @@ impl SlotData {
         self.table.get_mut(place)
     }
 
+    /// Counts a key as used, and changes nothing else.
+    pub(crate) fn note_use(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) {
+        if let Some(entry) =
+            self.table.locate(key.hash, key.bytes).and_then(|place| self.table.get_mut(place))
+        {
+            renew(cx, key.hasher, at.db, entry);
+        }
+    }
+
     /// Whether a key is still stored although its time has come, and is ours to remove.
     pub(crate) fn is_overdue(&self, now: Timestamp, key: Hashed<'_>) -> bool {
         let entry = self.table.locate(key.hash, key.bytes).and_then(|place| self.table.get(place));
@@ -426,7 +436,8 @@ impl SlotData {
         let meter = self.meter(key.hasher, at);
         let Some(entry) = self.table.get_mut(place) else { return true };
         let only_hides = cx.keep_expired || key.hasher.is_passive();
-        let is_empty = meter.change(entry, |entry| {
+        // Every read of such a hash comes here, so indexes hear only of removals.
+        let is_empty = meter.change_as(None, entry, |entry| {
             let hash = entry.object_mut()?.expiring_mut()?;
             if cx.sees_expired || hash.hides_live_field(cx.now) {
                 hash.show_hidden(&key.hasher.tuned.limits());
@@ -447,6 +458,7 @@ impl SlotData {
         if only_hides {
             return !is_empty;
         }
+        meter.mark(Some(KeyType::Hash), key.bytes, Change::Value);
         self.touch(key.bytes);
         cx.notify(at.db, Classes::HASH, "hexpired", key.bytes);
         if is_empty {
@@ -525,8 +537,7 @@ impl SlotData {
 
     fn remove_at(&mut self, hasher: &KeyHash, place: table::Place, at: Place) -> Option<Entry> {
         let entry = self.table.remove(hasher, place)?;
-        let meter = self.meter(hasher, at);
-        meter.add(-meter.size(&entry));
+        self.meter(hasher, at).remove(&entry);
         self.count_deadline(entry.deadline(), None);
         self.count_field_deadlines(entry.has_field_deadlines(), false);
         if let Some(attention) = &self.attention {
@@ -608,7 +619,7 @@ impl SlotData {
     ) -> Option<&Entry> {
         let meter = self.meter(key.hasher, at);
         key.hasher.compression.insert(at.db, &mut entry);
-        meter.add(meter.size(&entry));
+        meter.insert(&entry);
         entry.set_stamp(match key.hasher.uses(at.db) {
             Uses::Time => Stamp::time(cx.now),
             Uses::Count(_) => Stamp::first(cx.now),
@@ -667,7 +678,7 @@ impl SlotData {
         let Some(place) = self.table.locate(key.hash, key.bytes) else { return false };
         let Some(entry) = self.table.get_mut(place) else { return false };
         let before = entry.deadline();
-        meter.change(entry, |entry| entry.set_deadline(deadline));
+        meter.change_as(Some(Change::Expiry), entry, |entry| entry.set_deadline(deadline));
         self.count_deadline(before, deadline);
         true
     }
@@ -682,7 +693,7 @@ impl SlotData {
     ) {
         let meter = self.meter(hasher, at);
         if let Some(entry) = self.table.get_mut(place) {
-            meter.change(entry, change);
+            meter.change_as(None, entry, change);
         }
     }
 
@@ -743,11 +754,16 @@ impl SlotData {
         std::mem::swap(&mut self.with_field_deadlines, &mut other.with_field_deadlines);
         self.book(hasher, here, arriving);
         other.book(other_hasher, there, leaving);
+        self.meter(hasher, here).mark_slot();
+        other.meter(other_hasher, there).mark_slot();
     }
 
     /// Removes everything.
     pub(crate) fn clear(&mut self, hasher: &KeyHash, at: Place) -> Table {
         self.meter(hasher, at).take();
+        if self.len() > 0 {
+            self.meter(hasher, at).mark_slot();
+        }
         if self.gate == Gate::Open && self.len() > 0 {
             hasher.compression.note_cleared_slot(at.db);
         }

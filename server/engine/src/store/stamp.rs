@@ -172,6 +172,11 @@ impl Stamp {
         u64::from(units) << UNIT_BITS
     }
 
+    /// The start of the unit of time that it names.
+    pub(crate) fn last_use(self, now: Timestamp) -> Timestamp {
+        Timestamp((now.0 >> UNIT_BITS << UNIT_BITS).saturating_sub(self.idle(now)))
+    }
+
     fn minute(now: Timestamp) -> u32 {
         (now.0 / MINUTE) as u32 & 0xFFFF
     }
@@ -213,6 +218,7 @@ mod tests {
             for later in [0, 999, 3_000, 10_000_000] {
                 let idle = stamp.idle(Timestamp(now + later));
                 assert!(idle.abs_diff(later) <= 1 << UNIT_BITS, "{now} {later} {idle}");
+                assert_eq!(stamp.last_use(Timestamp(now + later)), stamp.last_use(Timestamp(now)));
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::base::json_dialect::JsonDialect;
 use crate::engine::Engine;
 use crate::engine::locked::LockedSlots;
 use crate::format::libraries::Libraries;
-use crate::format::rdb::file::{LoadError, RdbKey, RdbReader};
+use crate::format::rdb::file::{INDEXES_FIELD, LoadError, RdbKey, RdbReader};
 use crate::format::rdb::{Value, printable};
 use crate::store::context::Context;
 use crate::store::slot::{Gate, Place};
@@ -55,6 +55,7 @@ impl Engine {
         wanted: Wanted,
     ) -> Result<Loaded, LoadError> {
         let mut reader = RdbReader::new(input)?;
+        let definitions = self.decode_definitions(reader.aux(INDEXES_FIELD).unwrap_or_default())?;
         self.preserve_all();
         reader.skip_unsupported(wanted.known_only);
         let mut loaded = Loaded::default();
@@ -66,6 +67,7 @@ impl Engine {
         loaded.stream_db = stream_db.filter(|&db| db < self.usable_databases());
         loaded.passed_over += reader.skipped();
         loaded.libraries.clone_from(reader.libraries());
+        self.change_stored_definitions(|all| all.merge(definitions));
         self.hash().occupied.from(0).for_each(|slot| self.serve_anew(cx, slot));
         Ok(loaded)
     }
@@ -73,6 +75,7 @@ impl Engine {
     /// Fails exactly when [`Self::load_some`] would, and changes nothing. Commands may run meanwhile.
     pub fn verify_rdb(&self, input: impl Read, wanted: Wanted) -> Result<(), LoadError> {
         let mut reader = RdbReader::new(input)?;
+        self.decode_definitions(reader.aux(INDEXES_FIELD).unwrap_or_default())?;
         reader.skip_unsupported(wanted.known_only);
         while let Some(key) = reader.next_key()? {
             self.decode_key(&key, wanted)?;

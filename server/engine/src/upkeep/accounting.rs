@@ -15,7 +15,7 @@ use crate::store::slot::Place;
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DatabaseUsage {
-    /// The memory of its keys and values, also in slots that are not served.
+    /// The memory of its keys, values and search indexes, also in slots that are not served.
     pub bytes: u64,
     /// Reads that found their key.
     pub hits: u64,
@@ -58,7 +58,7 @@ impl Engine {
     /// A database's counters. Takes no lock.
     pub fn database_usage(&self, db: usize) -> DatabaseUsage {
         self.hash().existing_account(db).map_or_else(DatabaseUsage::default, |account| DatabaseUsage {
-            bytes: account.bytes(),
+            bytes: account.bytes() + self.index_memory(db),
             hits: account.events(Event::Hit),
             misses: account.events(Event::Miss),
             evicted_keys: account.events(Event::Eviction),
@@ -68,13 +68,23 @@ impl Engine {
     /// [`DatabaseUsage::bytes`] to within 8 KiB per other thread, and cheap enough for every write.
     #[inline]
     pub fn estimate_memory(&self, db: usize) -> u64 {
-        self.hash().existing_account(db).map_or(0, Account::estimate)
+        self.hash().existing_account(db).map_or(0, |account| account.estimate() + self.index_memory(db))
     }
 
     /// Whether [`DatabaseUsage::bytes`] is above a bound.
     #[inline]
     pub fn memory_exceeds(&self, db: usize, bound: u64) -> bool {
-        self.hash().existing_account(db).is_some_and(|account| account.exceeds(bound))
+        let exceeds = |account: &Account| {
+            bound.checked_sub(self.index_memory(db)).is_none_or(|rest| account.exceeds(rest))
+        };
+        self.hash().existing_account(db).is_some_and(exceeds)
+    }
+
+    /// The memory of a database's search indexes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn index_memory(&self, db: usize) -> u64 {
+        self.hash().index_bytes(db).load(Relaxed) as u64
     }
 
     /// What [`DatabaseUsage::bytes`] should be, from a pass over all keys.
@@ -84,7 +94,8 @@ impl Engine {
             .occupied
             .from(0)
             .map(|slot| slots[slot.index()].lock().iter().map(cost).sum::<i64>() as u64)
-            .sum()
+            .sum::<u64>()
+            + self.index_memory(db)
     }
 
     /// Sets the hits, misses and evictions of all databases to zero.

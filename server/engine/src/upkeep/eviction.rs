@@ -133,6 +133,9 @@ impl Engine {
         }
         self.end_unit(cx);
         settle(cx, &mut slots);
+        drop(slots);
+        // The caller measures memory next, and would evict too much if the key's rows were left.
+        self.refresh_own_marks();
     }
 }
 

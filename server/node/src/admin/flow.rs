@@ -66,6 +66,10 @@ pub(crate) enum Deferral {
     Element,
     /// Its own script, which is suspended.
     Script,
+    /// Other clients' turn, between two steps of an `FT.*` command. The session has its progress.
+    SearchStep,
+    /// Other nodes, for an `FT.*` command.
+    RemoteSearch,
     /// A change of the cluster's users.
     Users(edit::Command),
     /// A change of the cluster's function libraries.
@@ -80,7 +84,7 @@ impl Deferral {
     /// ACL SETUSER in a cluster.
     pub(crate) const SET_USER: Self = Self::Users(edit::Command::SetUser);
 
-    /// Whether the request has done nothing yet, and starts over after the wait.
+    /// Whether the request is not answered by the wait, but runs again after it.
     pub(crate) fn is_retry(self) -> bool {
         matches!(
             self,
@@ -93,6 +97,7 @@ impl Deferral {
                 | Self::Forwarding
                 | Self::Position
                 | Self::Memory
+                | Self::SearchStep
         )
     }
 
@@ -110,6 +115,7 @@ impl Deferral {
             | Self::SentinelFailover
             | Self::Users(_)
             | Self::Libraries
+            | Self::RemoteSearch
             | Self::Cluster(_) => true,
             Self::Wait
             | Self::WaitAof
@@ -126,6 +132,7 @@ impl Deferral {
             | Self::Forwarding
             | Self::Position
             | Self::Memory
+            | Self::SearchStep
             | Self::Script
             | Self::Receipts
             | Self::ClusterExec => false,

@@ -8,6 +8,7 @@
 //!
 //! In a cluster they also end the migrations of the node ([`note`]).
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -19,7 +20,9 @@ use nuthatch_proto::resp::Args;
 use tokio::time::sleep;
 
 use crate::clients::Client;
+use crate::ops::indexes;
 use crate::state::Node;
+use crate::state::session::Session;
 use crate::sys::freeing::Freeing;
 use crate::sys::mutation::is_broken;
 
@@ -51,6 +54,41 @@ pub(crate) fn note(command: KeyspaceCommand, node: &Node, client: &Client) {
     {
         cluster.give_up_moves();
     }
+}
+
+/// The databases that a command empties.
+pub(crate) fn databases(command: KeyspaceCommand, db: usize) -> Range<usize> {
+    if command == KeyspaceCommand::FlushAll {
+        0..usize::MAX
+    } else {
+        db..db + usize::from(command == KeyspaceCommand::FlushDb)
+    }
+}
+
+/// Whether a flush drops indexes of the cluster. On a shard's own port it does not, because the other shards keep their keys.
+pub(crate) fn drops_cluster_indexes(command: KeyspaceCommand, node: &Node, session: &Session) -> bool {
+    let databases = databases(command, session.db);
+    !databases.is_empty()
+        && (node.is_single() || session.client.forwarded.is_some())
+        && indexes::exist_in(node, &databases)
+}
+
+/// The error is the reply.
+pub(super) async fn drop_cluster_indexes(
+    node: &Node,
+    session: &Session,
+    args: Args<'_>,
+) -> Result<(), String> {
+    let is_all = args.at(0).eq_ignore_ascii_case(b"flushall");
+    let command = if is_all { KeyspaceCommand::FlushAll } else { KeyspaceCommand::FlushDb };
+    let Some(cluster) = node.cluster.as_ref().filter(|_| drops_cluster_indexes(command, node, session))
+    else {
+        return Ok(());
+    };
+    let dropped = indexes::replace(node, cluster, |all| all.clear(databases(command, session.db))).await;
+    dropped.map_err(|_| {
+        "UNCERTAIN The keys were deleted, but the cluster has not dropped their search indexes".to_owned()
+    })
 }
 
 /// Waits until what waits now is free.

@@ -70,6 +70,9 @@ pub(super) fn unknown_command(args: Args<'_>) -> Vec<u8> {
         words.extend([b"'", echo(argument, room), b"' "].concat());
     }
     let name = echo(args.get(0).unwrap_or_default(), ECHO_MAX);
+    if name.get(..3).is_some_and(|family| family.eq_ignore_ascii_case(b"ft.")) {
+        return [b"ERR unknown command '", name, b"': it is not supported by Nuthatch's search"].concat();
+    }
     [b"ERR unknown command '", name, b"', with args beginning with: ", &words].concat()
 }
 

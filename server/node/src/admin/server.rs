@@ -128,7 +128,7 @@ fn parse_shutdown(args: Args<'_>) -> Option<Option<Wish>> {
     }
 }
 
-/// Clients look here for JSON and Bloom filters.
+/// Clients look here for JSON, Bloom filters and search.
 pub(super) fn module_list(reply: &mut ReplyWriter<'_>) {
     reply.array(MODULES.len());
     for module in MODULES {

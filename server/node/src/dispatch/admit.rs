@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{
-    CommandSpec, Flags, Handler, NodeCommand, ScriptCommand, TransactionCommand,
+    CommandSpec, Flags, Group, Handler, NodeCommand, ScriptCommand, TransactionCommand,
 };
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Protocol;
@@ -362,7 +362,10 @@ fn runs_any(session: &Session, spec: &CommandSpec, is_such: fn(&CommandSpec) -> 
 
 /// Whether a command changes keys without naming any.
 fn is_about_all_keys(spec: &CommandSpec) -> bool {
-    spec.flags.contains(Flags::WRITE) && matches!(spec.handler, Handler::Keyspace(_))
+    // Any member can change the cluster's search indexes.
+    spec.flags.contains(Flags::WRITE)
+        && matches!(spec.handler, Handler::Keyspace(_))
+        && spec.group != Group::Search
 }
 
 /// Whether a transaction may be over after the command.

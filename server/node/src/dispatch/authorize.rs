@@ -62,7 +62,10 @@ fn allows(
     origin: &Origin<'_, '_>,
 ) -> bool {
     session.check(command.spec, command.args).is_ok()
-        && (origin.is_nested() || login.try_charge(env.now) || is_exempt_from_rate(command.spec))
+        && (origin.is_nested()
+            || session.search.is_some()
+            || login.try_charge(env.now)
+            || is_exempt_from_rate(command.spec))
 }
 
 #[cold]

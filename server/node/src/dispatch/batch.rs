@@ -17,6 +17,7 @@ use super::{receipt, reject};
 use crate::admin::{Flow, shared};
 use crate::clients::pushes;
 use crate::cluster::control::MetadataHandle;
+use crate::ops::indexes;
 use crate::state::session::{Replies, Session};
 use crate::sys::{clock, headroom, memory};
 
@@ -50,6 +51,7 @@ impl<'a> Batch<'a> {
         {
             batch.engine.topology_change = view.topology.changed();
             shared::follow::refresh(node);
+            indexes::refresh(node);
             batch.engine.refresh_settings(node);
         }
         let settings = &batch.engine.settings;
@@ -167,6 +169,7 @@ impl Drop for Batch<'_> {
     fn drop(&mut self) {
         // Before the replies are sent, and before anybody else has the turn.
         self.log_writes();
+        self.env.thread.node.engine.refresh_own_marks();
         memory::release_working();
         headroom::release();
         if let Some(from) = self.charged_from

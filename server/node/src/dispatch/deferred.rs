@@ -10,6 +10,8 @@ use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::sync::oneshot;
+use tokio::task::yield_now;
+use tokio::time::timeout;
 
 use super::account;
 use super::admit::freshness;
@@ -72,14 +74,20 @@ impl Deferred {
         held: &mut Option<Held>,
     ) -> Flow {
         let args = self.args.as_args();
-        let begin = replies.len();
         let flow = if let Some(outcome) = self.script.take() {
             outcome.await.map_or(Flow::Close, |done| {
                 (*replies, *held, session.db) = (done.reply, done.held, done.db);
                 done.flow
             })
         } else if let Deferral::Conflict(_) | Deferral::Draining | Deferral::Interpreter = self.command {
-            wait_for_scripts(thread, self.command).await;
+            let scripts = wait_for_scripts(thread, self.command);
+            match &session.search {
+                Some(search) => _ = timeout(search.time_left(), scripts).await,
+                None => _ = scripts.await,
+            }
+            Flow::Done
+        } else if self.command == Deferral::SearchStep {
+            yield_now().await;
             Flow::Done
         } else if self.command == Deferral::Position {
             freshness::wait(&thread.node, session).await;
@@ -102,7 +110,7 @@ impl Deferred {
             && !self.command.is_retry()
             && let Ok(spec) = resolve(args.get(0).and_then(lookup), args)
         {
-            audit::command(&thread.node, session, spec, args, flow, &replies[begin..]);
+            audit::command(&thread.node, session, spec, args, flow, replies);
         }
         flow
     }

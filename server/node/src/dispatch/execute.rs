@@ -1,10 +1,10 @@
 //! The execute phase: hands a command to the engine or to `admin`.
 
 use nuthatch_config::Settings;
-use nuthatch_engine::Conflict;
 use nuthatch_engine::internal::{execute, execute_in, execute_keyspace, wants_moment};
+use nuthatch_engine::{Conflict, Context};
 use nuthatch_proto::internal::command_table::{
-    CommandSpec, DataCommand, Flags, Handler, KeyspaceCommand, NodeCommand, keys,
+    CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, keys,
 };
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
@@ -17,9 +17,11 @@ use super::env::Env;
 use super::receipt;
 use super::refusal::Refusal;
 use super::route::{self, Unserved};
-use super::thread::EngineSide;
+use super::search::{self, Mode};
+use super::thread::{EngineSide, Thread};
 use crate::admin::{self, Call, Deferral, Flow, flush};
 use crate::clients::monitors::Sender;
+use crate::ops::indexes;
 use crate::state::Node;
 use crate::state::session::Session;
 use crate::sys::headroom;
@@ -103,8 +105,12 @@ pub(super) fn keyspace(
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
     let Command { spec, args, .. } = command;
-    batch.debug_assert_admitted(spec);
     note_replica_reader(&batch.env);
+    if spec.group == Group::Search {
+        let mode = if batch.engine.sees_expired { Mode::AtOnce(Sender::Client, None) } else { Mode::InSteps };
+        return search::run(batch, command, mode, reply);
+    }
+    batch.debug_assert_admitted(spec);
     let begin = reply.mark();
     serve(batch, reply, |batch, reply| {
         if which == KeyspaceCommand::ClusterScan {
@@ -202,11 +208,14 @@ pub(super) fn nested(
         Handler::Keyspace(_) if sender == Sender::Script && batch.env.in_handover => {
             reply.error(&Redirect::TryAgain.to_string());
         }
+        Handler::Keyspace(_) if spec.group == Group::Search => {
+            return search::run(batch, Command { spec, args, slot }, Mode::AtOnce(sender, held), reply);
+        }
         Handler::Keyspace(command) => {
             let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
             cx.hold_back(held);
             cx.keep_expired = keep_expired;
-            execute_keyspace(&node.engine, &mut cx, db, command, args, reply);
+            run_on_databases(batch.env.thread, &mut cx, db, command, args, reply);
             if !reply.since(begin).starts_with(b"-") {
                 flush::note(command, node, &batch.session.client);
             }
@@ -265,7 +274,7 @@ fn on_databases(
     let run = |side: &mut EngineSide, reply: &mut ReplyWriter<'_>| {
         let mut cx = side.context(thread, now);
         cx.keep_expired = keep_expired;
-        execute_keyspace(engine, &mut cx, db, command, args, reply);
+        run_on_databases(thread, &mut cx, db, command, args, reply);
     };
     if command != KeyspaceCommand::SwapDb && !wants_moment(engine, db, command) {
         let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
@@ -297,6 +306,27 @@ fn on_databases(
     flow.unwrap_or(Flow::Defer(Deferral::Conflict(Conflict::SUSPENDED)))
 }
 
+/// A standalone node's flush drops the search indexes in the same moment.
+fn run_on_databases(
+    thread: &Thread,
+    cx: &mut Context<'_>,
+    db: usize,
+    command: KeyspaceCommand,
+    args: Args<'_>,
+    reply: &mut ReplyWriter<'_>,
+) {
+    let (node, begin, flushed) = (&*thread.node, reply.mark(), flush::databases(command, db));
+    execute_keyspace(&node.engine, cx, db, command, args, reply);
+    if !flushed.is_empty()
+        && !node.in_cluster()
+        && !reply.since(begin).starts_with(b"-")
+        && indexes::exist_in(node, &flushed)
+    {
+        thread.tap.log_writes();
+        indexes::clear(node, flushed);
+    }
+}
+
 /// Whether the answer that begins at `begin` waits until the memory of what was flushed is free.
 fn after_keyspace(
     node: &Node,
@@ -311,7 +341,9 @@ fn after_keyspace(
         return Flow::Done;
     }
     flush::note(command, node, &session.client);
-    if !flush::waits(command, args, settings, &node.engine) {
+    if !flush::waits(command, args, settings, &node.engine)
+        && !flush::drops_cluster_indexes(command, node, session)
+    {
         return Flow::Done;
     }
     reply.rewind(begin);

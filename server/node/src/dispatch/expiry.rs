@@ -12,6 +12,8 @@ use nuthatch_proto::ids::Timestamp;
 use tokio::time::{sleep_until, timeout};
 
 use super::thread::{EngineSide, Thread};
+use crate::admin::search::SLICE;
+use crate::ops::indexes;
 use crate::state::Node;
 use crate::sys::activity::IDLE_PERIOD;
 use crate::sys::memory::plan;
@@ -56,7 +58,10 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
         while expire_some(&thread) >= EXPIRE_BUDGET {
             tokio::task::yield_now().await;
         }
-        while thread.node.engine.count_memory(COUNT_BUDGET) || evict_some(&thread) {
+        while thread.node.engine.count_memory(COUNT_BUDGET)
+            || evict_some(&thread)
+            || refresh_indexes(&thread.node)
+        {
             tokio::task::yield_now().await;
         }
         allocator::collect();
@@ -64,6 +69,15 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
             thread.node.freeing.wake();
         }
     }
+}
+
+/// Builds and refreshes search indexes for a millisecond; whether more is left.
+fn refresh_indexes(node: &Node) -> bool {
+    if !node.engine.has_index_work() || !node.effects.disk.is_loaded() {
+        return false;
+    }
+    let began = clock::monotonic();
+    node.engine.refresh_indexes(&|db| indexes::has_capacity(node, db), &mut || began.elapsed() < SLICE)
 }
 
 /// Evicts what is due, and then waits for the memory controller's next step.
@@ -79,7 +93,10 @@ pub(crate) async fn wait_for_memory(thread: &Thread) {
 /// Whether nothing is due before the next request, or the end of an idle period.
 fn may_sleep(node: &Node) -> bool {
     let soon = || Timestamp(node.time().0.saturating_add(IDLE_PERIOD.subsec_millis().into()));
-    node.activity.is_idle() && !node.effects.tracking.is_on() && !node.engine.may_expire_by(soon())
+    node.activity.is_idle()
+        && !node.effects.tracking.is_on()
+        && !node.engine.may_expire_by(soon())
+        && !node.engine.has_index_work()
 }
 
 /// Whether another node may be accepting writes to this node's keys without it.

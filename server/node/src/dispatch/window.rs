@@ -157,6 +157,7 @@ impl Window {
                 | Group::Stream
                 | Group::Json
                 | Group::Bloom
+                | Group::Search
                 | Group::Cluster => return None,
             };
             Some(Sought { slot: request.slot, key: args.get(1)?, element, score })

@@ -386,7 +386,12 @@ impl<'a> Connection<'a> {
             None => Vec::new(),
         };
         let flow = {
-            let mut wait = pin!(deferred.run(thread, session, &definitions, &mut replies, &mut held));
+            let mut wait = pin!(async {
+                if let Some(links) = links.filter(|_| deferred.command == Deferral::RemoteSearch) {
+                    Box::pin(links.search(session, deferred.args.as_args(), &mut replies)).await;
+                }
+                deferred.run(thread, session, &definitions, &mut replies, &mut held).await
+            });
             loop {
                 let waited = socket.wait(on_eof, |cx| match wait.as_mut().poll(cx) {
                     Poll::Pending if may_push && client.is_pushed() => Poll::Ready(None),
@@ -427,6 +432,7 @@ impl<'a> Connection<'a> {
         let turn = self.turn_of_request(args);
         if !matches!(turn, Turn::Wait(_)) {
             self.session.memory_wait = None;
+            self.session.search = None;
         }
         if !self.may_send() {
             self.hold().await?;

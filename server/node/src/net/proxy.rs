@@ -14,6 +14,7 @@ mod query;
 mod redirect;
 mod replies;
 mod requests;
+mod search;
 mod shared;
 mod split;
 mod users;

@@ -95,6 +95,7 @@ pub(crate) async fn watch(node: &Arc<Node>) {
                 node.clients.kill_idle(now, timeout);
             }
             node.clients.kill_over_limit();
+            node.cursors.review();
             if let Some(cluster) = &node.cluster
                 && node.engine.is_passive()
                 && has_listeners(node)

@@ -115,6 +115,8 @@ pub(crate) struct Session {
     pub(crate) resumption: Option<Box<Resumption>>,
     /// Since when the next command has waited for memory.
     pub(crate) memory_wait: Option<Instant>,
+    /// Its `FT.*` request, while that waits for its next step.
+    pub(crate) search: Option<Box<super::search::Search>>,
     /// For a forwarded client's next PUBLISH.
     pub(crate) next_stamp: Option<Box<Stamp>>,
     pub(crate) stamped: Stamped,
@@ -193,6 +195,7 @@ impl Session {
             blocked: None,
             resumption: None,
             memory_wait: None,
+            search: None,
             next_stamp: None,
             stamped: Stamped::default(),
             proxy: None,

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use nuthatch_engine::internal::INDEXES_FIELD;
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Engine, Outline, SnapshotSink, TimeShift, snapshot_bytes};
 use nuthatch_proto::REDIS_VERSION;
@@ -56,6 +57,8 @@ pub(crate) struct Contents {
     /// The slots that a cluster node serves, in ascending order.
     pub(crate) served: Option<Vec<Slot>>,
     pub(crate) libraries: Libraries,
+    /// The encoded definitions of the search indexes.
+    pub(crate) indexes: String,
     pub(crate) clock: ClockReading,
     /// Set if keys carry their eviction history.
     pub(crate) history_time: Option<Timestamp>,
@@ -318,6 +321,7 @@ fn begin<W: Write>(file: W, outline: &Outline, contents: &Contents) -> io::Resul
     let stream = contents.stream.as_ref().map(stream_position::fields);
     fields.extend(stream.iter().flatten().map(|(name, value)| (*name, value.as_str())));
     fields.extend(contents.checkpoints.as_deref().map(|text| (CHECKPOINTS_FIELD, text)));
+    fields.extend((!contents.indexes.is_empty()).then_some((INDEXES_FIELD, contents.indexes.as_str())));
     fields.extend(contents.history_time.map(|_| HISTORY_FIELD));
     let clock = contents.position.as_ref().map(|_| contents.clock.to_string());
     fields.extend(clock.as_deref().map(|reading| (ClockReading::FIELD, reading)));

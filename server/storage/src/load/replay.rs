@@ -4,11 +4,12 @@
 
 use std::path::Path;
 
+use nuthatch_engine::Engine;
 use nuthatch_engine::internal::record::{Group, LIBRARY_SLOT, Record};
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Divergence, Unapplied};
 
-use super::{Loader, workers};
+use super::{Loader, set_definitions, workers};
 use crate::Position;
 use crate::error::Problem;
 use crate::frame::FrameReader;
@@ -39,6 +40,7 @@ fn partition(
     frame_at: u64,
     partitions: &mut [Partition],
     libraries: &mut Libraries,
+    engine: &Engine,
 ) -> Result<(), Problem> {
     while !records.is_empty() {
         let record = Record::slot_of(records).map_err(|error| Problem::damaged(frame_at, error))?;
@@ -53,6 +55,14 @@ fn partition(
                 Record::library(records).map_err(|error| Problem::damaged(frame_at, error))?
         {
             libraries.set(name, code.map(Into::into));
+            records = &records[len..];
+            continue;
+        }
+        if slot == LIBRARY_SLOT
+            && let Some(bytes) =
+                Record::indexes(records).map_err(|error| Problem::damaged(frame_at, error))?
+        {
+            set_definitions(engine, bytes, frame_at)?;
             records = &records[len..];
             continue;
         }
@@ -90,7 +100,7 @@ impl Loader<'_> {
                     overlap.ok_or_else(|| Problem::damaged(frame.at, "earlier records are missing"))?;
                 let records = usize::try_from(overlap).ok().and_then(|overlap| frame.records.get(overlap..));
                 let Some(records) = records else { continue };
-                partition(records, frame.at, partitions, libraries)?;
+                partition(records, frame.at, partitions, libraries, self.engine)?;
                 replayed(position.offset, records);
                 len += records.len();
                 position.offset += records.len() as u64;

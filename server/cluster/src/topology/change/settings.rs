@@ -6,8 +6,8 @@
 use nuthatch_proto::ids::{Incarnation, NodeId};
 
 use super::super::node::{Node, NodeState, Role};
-use super::super::property::codec::is_scoped;
 use super::super::property::codec::read::recovered_in;
+use super::super::property::codec::{is_scoped, is_search_index};
 use super::super::{FAILOVER_TIMEOUT, MAX_NODES, MAX_SETTINGS, Rejected, Topology};
 
 /// The longest name of a setting.
@@ -18,12 +18,21 @@ pub(in crate::topology) const MAX_VALUE: usize = 4096;
 /// How many settings may describe single members and shards, besides each shard's `Property::Recovered`.
 pub(super) const MAX_MEMBER_SETTINGS: usize = 24 * MAX_NODES;
 
+/// Search indexes have lower limits where they are created. These hold for concurrent proposals.
+const MAX_SEARCH_INDEXES: usize = 512;
+const MAX_SEARCH_INDEX_BYTES: usize = 2 << 20;
+
 impl Topology {
     pub(in crate::topology) fn settings_fit(&self) -> bool {
+        let indexes = self.settings.iter().filter(|(key, _)| is_search_index(key));
+        let index_bytes: usize = indexes.clone().map(|(key, value)| key.len() + value.len()).sum();
+        let indexes = indexes.count();
         let of_members = self.settings.keys().filter(|key| is_scoped(key)).count();
         let exempt = || self.shards.iter().filter(|shard| recovered_in(self, shard.id).0 > 0).count();
         (of_members <= MAX_MEMBER_SETTINGS || of_members <= MAX_MEMBER_SETTINGS + exempt())
-            && self.settings.len() - of_members <= MAX_SETTINGS
+            && self.settings.len() - of_members - indexes <= MAX_SETTINGS
+            && indexes <= MAX_SEARCH_INDEXES
+            && index_bytes <= MAX_SEARCH_INDEX_BYTES
     }
 
     pub(super) fn set_role(&mut self, id: NodeId, role: Role) -> Result<(), Rejected> {
@@ -73,7 +82,7 @@ impl Topology {
             self.settings.remove(key);
             return Ok(());
         };
-        if key.is_empty() || key.len() > MAX_KEY || value.len() > MAX_VALUE {
+        if !is_search_index(key) && (key.is_empty() || key.len() > MAX_KEY || value.len() > MAX_VALUE) {
             return Err(Rejected::InvalidSetting);
         }
         self.settings.insert(key.to_owned(), value.to_owned());

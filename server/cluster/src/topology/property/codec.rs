@@ -25,6 +25,7 @@ const IMPORT: &str = "import";
 const PARTIAL_IMPORT: &str = "import-part";
 const CONFIGURED: &str = "configured";
 const SHARED: &str = "shared";
+const SEARCH_INDEX: &str = "search-index";
 const ROLLED_BACK: &str = "metadata-rolled-back";
 const REGISTER: &str = "debug-metadata";
 const BARRIER: &str = "barrier";
@@ -70,6 +71,11 @@ pub(crate) fn is_scoped(key: &str) -> bool {
     after(MEMBER, key).or(after(SHARD, key)).or(after(SHARED, key)).is_some()
 }
 
+/// Whether it defines a search index. These settings have limits of their own too.
+pub(crate) fn is_search_index(key: &str) -> bool {
+    after(SEARCH_INDEX, key).is_some()
+}
+
 /// The setting's name, and its value unless it is removed.
 pub(crate) fn encode(property: &Property) -> (String, Option<String>) {
     fn text(value: &Option<impl ToString>) -> Option<String> {
@@ -112,6 +118,9 @@ pub(crate) fn encode(property: &Property) -> (String, Option<String>) {
         Property::SharedOption(option, value) => {
             (format!("{SHARED} {option}"), value.as_ref().map(|(index, value)| format!("{index} {value}")))
         }
+        Property::SearchIndex(db, name, definition) => {
+            (format!("{SEARCH_INDEX} {db} {name}"), definition.clone())
+        }
         Property::RolledBack(index) => (ROLLED_BACK.to_owned(), text(index)),
         Property::DebugRegister(value) => (REGISTER.to_owned(), Some(value.clone())),
         Property::Barrier => (BARRIER.to_owned(), None),
@@ -144,6 +153,9 @@ fn parse(key: &str, value: Option<&str>) -> Option<Property> {
             rest.to_owned(),
             value.and_then(indexed).map(|(index, value)| (index, value.to_owned())),
         ),
+        (SEARCH_INDEX, _) => {
+            Property::SearchIndex(id.parse().ok()?, name.to_owned(), value.map(str::to_owned))
+        }
         (ROLLED_BACK, _) => Property::RolledBack(value.and_then(log_index)),
         (REGISTER, _) => Property::DebugRegister(value?.to_owned()),
         (BARRIER, _) => Property::Barrier,
@@ -225,6 +237,7 @@ fn order_text(order: Order) -> String {
 /// The cluster version that a setting needs if it is not an option and did not decode.
 pub(crate) fn min_version(key: &str) -> ClusterVersion {
     match key {
+        _ if is_search_index(key) => ClusterVersion::V6,
         HISTORY => ClusterVersion::V5,
         _ if after(SHARD, key).is_some_and(|rest| rest.ends_with(HANDOVERS) || rest.ends_with(RECOVERED)) => {
             ClusterVersion::V5
@@ -251,6 +264,11 @@ impl TopologyChange {
             || matches!(self, Self::Config { key, .. } if key == REVISION)
     }
 
+    pub(crate) fn sets_search_index(&self) -> bool {
+        matches!(self, Self::Set(Property::SearchIndex(..)))
+            || matches!(self, Self::Config { key, .. } if is_search_index(key))
+    }
+
     pub(crate) fn starts_import(&self) -> bool {
         matches!(self, Self::Set(Property::ImportSource(_, Some(_))))
             || matches!(self, Self::Config { key, value: Some(_) } if after(IMPORT, key).is_some())
@@ -261,6 +279,12 @@ impl Topology {
     pub(in crate::topology) fn set_property(&mut self, property: &Property) -> Result<(), Rejected> {
         let (key, value) = encode(property);
         self.set_config(&key, value.as_deref())
+    }
+
+    /// Whether the change defines a search index whose name is taken.
+    pub(in crate::topology) fn is_replaced_index(&self, change: &TopologyChange) -> bool {
+        let TopologyChange::Set(property @ Property::SearchIndex(.., Some(_))) = change else { return false };
+        self.settings.contains_key(&encode(property).0)
     }
 
     /// Stores [`Property::Recovered`]. It cannot be refused, because it does not count against the limit of settings.

@@ -45,6 +45,11 @@ fn fixtures() -> Vec<(Property, String, Option<String>)> {
         (Property::Unanimous("o".into(), "v".into()), "configured o=v"),
         (Property::SharedOption("o".into(), None), "shared o"),
         (Property::SharedOption("o".into(), Some((LogIndex(2), "v w".into()))), "shared o=2 v w"),
+        (Property::SearchIndex(3, "a%20b".into(), None), "search-index 3 a%20b"),
+        (
+            Property::SearchIndex(0, "i".into(), Some("1 i SCHEMA t TAG".into())),
+            "search-index 0 i=1 i SCHEMA t TAG",
+        ),
         (Property::RolledBack(Some(LogIndex(8))), "metadata-rolled-back=8"),
         (Property::DebugRegister("x".into()), "debug-metadata=x"),
         (Property::Barrier, "barrier"),

@@ -2,12 +2,12 @@
 
 use super::{LockedSlots, count_lookup, tell_miss};
 use crate::base::error::CommandError;
-use crate::store::account::Meter;
 use crate::store::codec::Buffer;
 use crate::store::compression::Compression;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::entry::{Entry, Origin, Plain, Streak};
+use crate::store::meter::Meter;
 use crate::store::slot::Place;
 use crate::value::Kind;
 

@@ -30,6 +30,9 @@ const VERSION: u16 = 9;
 /// The version of files with such hashes: Redis 7.4's.
 const VERSION_EXPIRING_HASHES: u16 = 12;
 
+/// The header field that holds the definitions of search indexes. Redis and earlier releases skip it.
+pub const INDEXES_FIELD: &str = "nuthatch-indexes";
+
 /// How many keys a database has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size {

@@ -49,6 +49,15 @@ pub fn append_library(out: &mut Vec<u8>, name: &str, code: Option<&[u8]>) {
     make_room(out, begin, (out.len() - begin - 1) as u64);
 }
 
+/// Appends the record of all search indexes' definitions. Only append logs have these.
+pub fn append_indexes(out: &mut Vec<u8>, definitions: &[u8]) {
+    let begin = out.len();
+    let mut body = Body { out: &mut *out, small: 0, used: 8, db: 0, slot: LIBRARY_SLOT };
+    body.of(kind::DEFINITIONS).byte(0).bytes(definitions);
+    body.flush();
+    make_room(out, begin, (out.len() - begin - 1) as u64);
+}
+
 pub(super) fn append_within(
     limit: u64,
     out: &mut Vec<u8>,

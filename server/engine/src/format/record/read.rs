@@ -101,6 +101,23 @@ impl<'a> Record<'a> {
         Ok(Some((fields.begin()?.2, taken)))
     }
 
+    /// The definitions in the record that the bytes begin with, if that is a whole record of search indexes.
+    pub fn indexes(bytes: &'a [u8]) -> Result<Option<&'a [u8]>, Malformed> {
+        let Some((mut fields, _)) = frame(bytes)? else { return Ok(None) };
+        if fields.begin()?.0 != VERSION << KIND_BITS | kind::DEFINITIONS {
+            return Ok(None);
+        }
+        if fields.byte("subkind")? != 0 {
+            return Err(Malformed::Value("subkind"));
+        }
+        let definitions = fields.bytes("definitions")?;
+        if fields.rest.is_empty() {
+            Ok(Some(definitions))
+        } else {
+            Err(Malformed::Trailing(fields.rest.len()))
+        }
+    }
+
     /// The name and code in the record that the bytes begin with, if that is a whole record of a function library.
     #[expect(clippy::type_complexity, reason = "a name, and code that may be absent")]
     pub fn library(bytes: &'a [u8]) -> Result<Option<(&'a str, Option<&'a [u8]>)>, Malformed> {

@@ -49,6 +49,11 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
     ]);
     page.bytes("total_system_memory", system::total_memory());
     scripts(page, &source.node.scripts);
+    let engine = &source.node.engine;
+    page.field(
+        "used_memory_search_indexes",
+        (0..engine.databases()).map(|db| engine.index_memory(db)).sum::<u64>(),
+    );
     page.bytes("lua_memory_limit", settings.lua_memory_limit as u64);
     page.bytes("maxmemory", settings.maxmemory);
     page.field("maxmemory_policy", &settings.maxmemory_policy);

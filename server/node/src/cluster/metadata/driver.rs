@@ -328,8 +328,8 @@ impl Driver {
         self.machine.halt().map_or(Ok(()), |halt| Err(halt.clone().into()))
     }
 
-    /// Stores what a restart must not undo: a higher version, which locks older releases out, and changed users, libraries
-    /// or shared options.
+    /// Stores what a restart must not undo: a higher version, which locks older releases out, and changed users, libraries,
+    /// search indexes or shared options.
     fn persist_before_use(&self, topology: &Topology) -> Result<(), Fatal> {
         let version = topology.version();
         if version > self.shared.view().topology.version() {
@@ -339,6 +339,7 @@ impl Driver {
         let current = &self.shared.view().topology;
         let has_changed = topology.users() != current.users()
             || topology.libraries().revision != current.libraries().revision
+            || property::search_indexes(topology).ne(property::search_indexes(current))
             || property::shared_options(topology).ne(property::shared_options(current));
         if topology.applied() > current.applied() && has_changed {
             self.log.set_followed(topology)?;

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use nuthatch_cluster::forwarding::control::{Control, SessionState};
 use nuthatch_lua::{Digest, Retention, Source};
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, Routing, Targets};
+use nuthatch_proto::internal::command_table::{
+    CommandSpec, Handler, KeyspaceCommand, NodeCommand, Routing, Targets,
+};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
@@ -58,6 +60,10 @@ pub(in crate::dispatch) fn admit(
         return Ok(());
     }
     let may_run = matches!(spec.handler, Handler::Data(_))
+        || matches!(
+            spec.handler,
+            Handler::Keyspace(KeyspaceCommand::FtCursorRead | KeyspaceCommand::FtCursorDel)
+        )
         || matches!(spec.routing, Routing::FanOut(Targets::Members, _))
         || thread.served_slots().is_some();
     if may_run && !session.is_fenced { Ok(()) } else { Err(Redirect::TryAgain.into()) }

@@ -63,6 +63,8 @@ pub(super) fn target(
             Target::Alone(FIRST_SLOT, Kind::Position)
         }
         Routing::Connection => Target::Local,
+        // `net/proxy/search` forwards them, as it does for the other ports.
+        _ if spec.group == Group::Search => Target::Local,
         // Unlike a query, a request to the only primary waits for a client that is moving there.
         _ if spec.handler == Handler::Node(NodeCommand::ClientUnblock)
             && env.thread.node.is_sharded()

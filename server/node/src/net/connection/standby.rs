@@ -17,6 +17,7 @@ use nuthatch_cluster::standby::position::shard_key;
 use nuthatch_engine::effect::record::LIBRARY_SLOT;
 use nuthatch_proto::framing;
 use nuthatch_proto::ids::{Epoch, LogIndex, ShardId};
+use nuthatch_search::Definitions;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::{sleep_until, timeout};
 
@@ -26,7 +27,7 @@ use crate::cluster::replication::standby::source::Source;
 use crate::cluster::replication::standby::{LocalPrimary, own_shard};
 use crate::net::socket::OnEof;
 use crate::ops::standby::{LINK_TIMEOUT, unix_ms};
-use crate::state::Node;
+use crate::state::{Node, search};
 use crate::sys::memory::Exempt;
 use crate::sys::{allocator, clock, timer};
 
@@ -49,6 +50,8 @@ struct Link {
     /// The revisions that were sent last.
     map: Option<LogIndex>,
     libraries: Option<LogIndex>,
+    /// The definitions that were sent last, and the last topology that had them.
+    indexes: Option<(LogIndex, Definitions)>,
 }
 
 impl Drop for Link {
@@ -95,6 +98,18 @@ impl Link {
         } else if self.libraries.replace(revision) != Some(revision) {
             frames.extend(encode(Body::Libraries(revision.0), &node.libraries().dump()));
         }
+        if !self.source.is_streaming(LIBRARY_SLOT) {
+            self.indexes = None;
+        } else if self.hello.wants_indexes
+            && self.indexes.as_ref().is_none_or(|(seen, _)| *seen != topology.changed())
+        {
+            let definitions = search::of_topology(topology);
+            if self.indexes.as_ref().is_none_or(|(_, sent)| *sent != definitions) {
+                let body = Body::Indexes(definitions.iter().len() as u64);
+                frames.extend(encode(body, definitions.encode().as_bytes()));
+            }
+            self.indexes = Some((topology.changed(), definitions));
+        }
         frames.extend(encode(Body::Batch(Box::new(batch)), &records));
         node.effects.standby.count_bytes(records.len(), frames.iter().map(Vec::len).sum());
         Ok(frames)
@@ -139,9 +154,17 @@ impl Connection<'_> {
             own_shard(&view).filter(|(id, _)| hello.shard == Some(shard_key(*id)) && !hello.fences)
         {
             node.effects.standby.senders.fetch_add(1, Ordering::Relaxed);
-            let (source, map, libraries) = Default::default();
-            let mut link =
-                Box::new(Link { node: Arc::clone(node), hello, is_tls, shard, source, map, libraries });
+            let (source, map, libraries, indexes) = Default::default();
+            let mut link = Box::new(Link {
+                node: Arc::clone(node),
+                hello,
+                is_tls,
+                shard,
+                source,
+                map,
+                libraries,
+                indexes,
+            });
             while own_shard(&view) == Some(link.shard) {
                 check(&link.hello, &view.topology.pair())?;
                 if self.read_requests(&mut input, &mut link.source)? {

@@ -31,7 +31,7 @@ use crate::cluster::metadata::shared::View;
 use crate::cluster::replication::standby::staging::{MemoryLimit, Staging};
 use crate::cluster::replication::standby::{LocalPrimary, own_shard};
 use crate::effects::standby::Links;
-use crate::ops::libraries;
+use crate::ops::{indexes, libraries};
 use crate::state::Node;
 use crate::sys::memory::plan;
 use crate::sys::{allocator, clock, memory};
@@ -199,6 +199,7 @@ impl Follower {
                 self.apply(source, &batch, records)
             }
             Ok((Body::Libraries(_), dump, _exempt)) => self.set_libraries(&dump).await,
+            Ok((Body::Indexes(_), text, _exempt)) => self.set_indexes(&text).await,
             Ok(_) => Err(io::Error::other("unexpected message")),
             Err(error) => Err(error),
         };
@@ -231,6 +232,16 @@ impl Follower {
         if wanted != self.node.libraries() && self.cluster.topology().pair() == self.pair {
             let edit = Edit::Restore(wanted, Policy::Flush);
             libraries::propose(&self.node, &self.cluster, &edit, Conflicts::Overwrite)
+                .await
+                .map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    async fn set_indexes(&self, text: &[u8]) -> io::Result<()> {
+        let wanted = self.node.engine.decode_definitions(text).map_err(io::Error::other)?;
+        if self.cluster.topology().pair() == self.pair {
+            indexes::replace(&self.node, &self.cluster, |all| *all = wanted)
                 .await
                 .map_err(io::Error::other)?;
         }

@@ -36,6 +36,7 @@ pub(super) fn hello(topology: &Topology, shard: Option<u64>) -> Hello {
     let (pair, mut hello) = (topology.pair(), Hello::default());
     (hello.version, hello.pair, hello.generation) = (VERSION, pair.id, pair.generation);
     (hello.shard, hello.fences) = (shard, pair.must_fence);
+    hello.wants_indexes = true;
     hello
 }
 

@@ -128,6 +128,12 @@ pub fn shared_option<'a>(topology: &'a Topology, option: &str) -> Option<&'a str
     Some(indexed(topology.setting(&format!("{SHARED} {option}"))?)?.1)
 }
 
+/// The search indexes, each with its database and its encoded definition.
+pub fn search_indexes(topology: &Topology) -> impl Iterator<Item = (usize, &str)> {
+    let all = below(topology, format!("{SEARCH_INDEX} "));
+    all.filter_map(|(key, definition)| Some((key.split_once(' ')?.0.parse().ok()?, definition)))
+}
+
 /// The index that a lost metadata log had reached, until an operator dismisses the warning.
 pub fn rolled_back(topology: &Topology) -> Option<LogIndex> {
     log_index(topology.setting(ROLLED_BACK)?)

@@ -3,11 +3,12 @@
 use std::io::{self, Read, Write};
 
 use super::{RdbKey, RdbReader};
+use crate::format::rdb::file::INDEXES_FIELD;
 use crate::format::rdb::file::{RdbWriter, history, opcode};
 use crate::format::rdb::{CRC64, save};
 
 /// The header fields that stay true when only some keys are copied.
-const KEPT_FIELDS: [&str; 4] = ["redis-ver", "valkey-ver", "redis-bits", "ctime"];
+const KEPT_FIELDS: [&str; 5] = ["redis-ver", "valkey-ver", "redis-bits", "ctime", INDEXES_FIELD];
 
 impl<W: Write> RdbWriter<W> {
     /// Begins a file of the same version as `source`, which can therefore hold any of its keys.

@@ -1,0 +1,269 @@
+//! Hashes and JSON documents as search indexes read them. A read changes nothing: it passes over what has expired.
+
+use std::cell::Cell;
+
+use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::slot::Slot;
+use nuthatch_search::{Document, Halt, Item, KeyType, NEVER, Schema, Store, Visit};
+
+use super::Engine;
+use super::locked::Guard;
+use crate::base::json_dialect::JsonDialect;
+use crate::store::context::Context;
+use crate::store::entry::{Entry, ValueRef};
+use crate::store::mark::{Conflict, Holder};
+use crate::store::slot::{Hashed, Place};
+use crate::value::json::{self, Budget, Path, Value};
+use crate::value::module::{ModuleType, Variant};
+use crate::value::{Collection, Hash, IntegerText};
+
+/// The keys of one database.
+pub struct Documents<'a> {
+    engine: &'a Engine,
+    db: usize,
+    now: Timestamp,
+    /// The script whose reservations do not keep it out.
+    holder: Holder,
+    conflict: Cell<Option<Conflict>>,
+    has_capacity: &'a dyn Fn(usize) -> bool,
+    can_allocate: fn(usize) -> bool,
+}
+
+struct HashView<'a> {
+    entry: &'a Entry,
+    hash: &'a Hash,
+    now: Timestamp,
+}
+
+struct JsonView<'a> {
+    entry: &'a Entry,
+    document: &'a json::Document,
+}
+
+impl<'a> Documents<'a> {
+    pub(super) fn new(
+        engine: &'a Engine,
+        db: usize,
+        now: Timestamp,
+        has_capacity: &'a dyn Fn(usize) -> bool,
+    ) -> Self {
+        Self {
+            engine,
+            db,
+            now,
+            holder: Holder::NONE,
+            conflict: Cell::new(None),
+            has_capacity,
+            can_allocate: |_| true,
+        }
+    }
+
+    /// For a command. `has_capacity` says whether a database's indexes may take in further slots.
+    pub fn of_command(
+        engine: &'a Engine,
+        cx: &Context<'_>,
+        db: usize,
+        has_capacity: &'a dyn Fn(usize) -> bool,
+    ) -> Self {
+        cx.note_read(None);
+        Self {
+            holder: cx.holder,
+            can_allocate: cx.can_allocate,
+            ..Self::new(engine, db, cx.now, has_capacity)
+        }
+    }
+
+    /// The cause of the last [`Halt::Reserved`].
+    pub fn take_conflict(&self) -> Option<Conflict> {
+        self.conflict.take()
+    }
+
+    /// Counts a key as used, for eviction.
+    pub fn note_use(&self, cx: &mut Context<'_>, key: &[u8]) {
+        let place = Place { db: self.db, slot: Slot::of_key(key) };
+        self.engine.slot(place).lock().note_use(cx, self.hashed(key), place);
+    }
+
+    fn hashed<'k>(&'k self, key: &'k [u8]) -> Hashed<'k> {
+        Hashed { bytes: key, hash: self.engine.hash.of(key), hasher: &self.engine.hash }
+    }
+
+    fn lock(&self, slot: Slot) -> Result<Guard<'a>, Halt> {
+        self.engine.lock_slot_unless_reserved(self.holder, Place { db: self.db, slot }).map_err(|conflict| {
+            self.conflict.set(Some(conflict));
+            Halt::Reserved
+        })
+    }
+}
+
+impl Store for Documents<'_> {
+    fn now(&self) -> u64 {
+        self.now.0
+    }
+
+    fn is_open(&self, slot: Slot) -> bool {
+        self.engine.is_open(slot)
+    }
+
+    fn has_capacity(&self) -> bool {
+        (self.has_capacity)(self.db)
+    }
+
+    fn can_allocate(&self, bytes: usize) -> bool {
+        (self.can_allocate)(bytes)
+    }
+
+    fn read(
+        &self,
+        key_type: KeyType,
+        key: &[u8],
+        now: u64,
+        visit: &mut dyn FnMut(&dyn Document),
+    ) -> Result<(), Halt> {
+        if let Some(entry) = self.lock(Slot::of_key(key))?.get(self.hashed(key)) {
+            view(entry, key_type, Timestamp(now), visit);
+        }
+        Ok(())
+    }
+
+    fn scan(
+        &self,
+        schema: &Schema,
+        slot: Slot,
+        cursor: u64,
+        now: u64,
+        visit: Visit<'_>,
+    ) -> Result<u64, Halt> {
+        Ok(self.lock(slot)?.scan(cursor, |entry| {
+            if schema.covers(entry.key()) {
+                view(entry, schema.key_type(), Timestamp(now), &mut |document| visit(entry.key(), document));
+            }
+        }))
+    }
+}
+
+/// Visits the entry if it has that type and has not expired.
+fn view(entry: &Entry, key_type: KeyType, now: Timestamp, visit: &mut dyn FnMut(&dyn Document)) {
+    if entry.deadline().is_some_and(|expiry| expiry <= now) {
+        return;
+    }
+    match (key_type, entry.value()) {
+        (KeyType::Hash, ValueRef::Object(object)) => {
+            if let Some(hash) = Hash::of(object).filter(|hash| !hash.is_over(now)) {
+                visit(&HashView { entry, hash, now });
+            }
+        }
+        (KeyType::Json, ValueRef::Module(module)) => {
+            if let Some(document) = json::Document::of(module) {
+                visit(&JsonView { entry, document });
+            }
+        }
+        _ => {}
+    }
+}
+
+impl HashView<'_> {
+    fn is_live(&self, field: &[u8]) -> bool {
+        self.hash.deadline(field).is_none_or(|expiry| expiry > self.now)
+    }
+}
+
+impl Document for HashView<'_> {
+    fn expiry(&self) -> u64 {
+        self.entry.deadline().map_or(NEVER, |expiry| expiry.0)
+    }
+
+    fn field_expiry(&self) -> u64 {
+        self.hash.next_deadline().map_or(NEVER, |expiry| expiry.0)
+    }
+
+    fn items(&self, identifier: &[u8], visit: &mut dyn FnMut(Item<'_>)) {
+        if let Some(value) = self.hash.get(identifier).filter(|_| self.is_live(identifier)) {
+            visit(Item::Bytes(value.bytes(&mut IntegerText::new())));
+        }
+    }
+
+    fn text(&self, identifier: &[u8]) -> Option<Vec<u8>> {
+        Some(self.hash.get(identifier).filter(|_| self.is_live(identifier))?.to_vec())
+    }
+
+    fn fields(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let all = self.hash.iter().map(|(field, value)| (field.to_vec(), value));
+        all.filter(|(field, _)| self.is_live(field)).map(|(field, value)| (field, value.to_vec())).collect()
+    }
+
+    fn bytes(&self) -> usize {
+        self.hash.memory_bytes() + 64 * self.hash.len()
+    }
+}
+
+/// An identifier without `$` names nothing in a JSON document.
+fn path(identifier: &[u8]) -> Option<Path<'_>> {
+    identifier.starts_with(b"$").then(|| Path::parse(identifier, JsonDialect::Current).ok())?
+}
+
+fn item(value: Value<'_>) -> Item<'_> {
+    match value {
+        Value::Null => Item::Null,
+        Value::Bool(value) => Item::Bool(value),
+        Value::Integer(number) => Item::Number(number as f64),
+        Value::Float(number) => Item::Number(number),
+        Value::String(text) => Item::String(text),
+        Value::Array(_) | Value::Object(_) => Item::Other,
+    }
+}
+
+fn print(value: Value<'_>) -> Vec<u8> {
+    let mut text = Vec::new();
+    value.print(|bytes| text.extend_from_slice(bytes));
+    text
+}
+
+impl Document for JsonView<'_> {
+    fn expiry(&self) -> u64 {
+        self.entry.deadline().map_or(NEVER, |expiry| expiry.0)
+    }
+
+    fn field_expiry(&self) -> u64 {
+        NEVER
+    }
+
+    fn items(&self, identifier: &[u8], visit: &mut dyn FnMut(Item<'_>)) {
+        let Some(path) = path(identifier) else { return };
+        let budget = Budget::new();
+        let outcome = path.values(self.document.root(), &budget, |value| {
+            let Value::Array(array) = value else {
+                visit(item(value));
+                return Ok(());
+            };
+            budget.spend(array.len(), 0)?;
+            visit(Item::Array);
+            for element in array.elements() {
+                visit(item(element));
+            }
+            Ok(())
+        });
+        if outcome.is_err() {
+            visit(Item::Other);
+        }
+    }
+
+    fn text(&self, identifier: &[u8]) -> Option<Vec<u8>> {
+        match path(identifier)?.first(self.document.root(), &Budget::new()).ok()?? {
+            Value::Null => None,
+            Value::Bool(value) => Some(vec![b'0' + u8::from(value)]),
+            Value::String(text) => Some(text.to_vec()),
+            value @ (Value::Integer(_) | Value::Float(_) | Value::Array(_) | Value::Object(_)) => {
+                Some(print(value))
+            }
+        }
+    }
+
+    fn fields(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        vec![(b"$".to_vec(), print(self.document.root()))]
+    }
+
+    fn bytes(&self) -> usize {
+        self.document.memory_bytes()
+    }
+}

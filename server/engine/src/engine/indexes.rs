@@ -1,0 +1,180 @@
+//! Creates and drops search indexes, and refreshes them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::slot::Slot;
+use nuthatch_search::{Definitions, Error, Extent, Halt, Index, KeyType, Schema};
+use parking_lot::Mutex;
+
+use super::Engine;
+use super::documents::Documents;
+use crate::base::json_dialect::JsonDialect;
+use crate::format::rdb::file::LoadError;
+use crate::store::indexes::{has_own_marks, take_own_marks};
+use crate::store::meter::Hooks;
+use crate::store::slot::Place;
+use crate::value::json::Path;
+
+/// The most keys that a writer refreshes at once. Upkeep does the rest.
+const OWN_MARKS_MAX: usize = 4096;
+
+#[derive(Default)]
+pub(super) struct Catalog {
+    /// Held while indexes are created or dropped. It is locked before any slot.
+    definitions: Mutex<Definitions>,
+    /// A cluster keeps the definitions, so files and resyncs do not change them.
+    is_external: AtomicBool,
+    /// Indexes whose memory is still to be freed.
+    dropped: Mutex<Vec<Arc<Index>>>,
+}
+
+/// Checks the JSON paths that a definition or a request names.
+pub fn check_paths<'a>(schema: &Schema, paths: impl Iterator<Item = &'a [u8]>) -> Result<(), Error> {
+    for path in paths.filter(|_| schema.key_type() == KeyType::Json) {
+        if let Err(error) = Path::parse(path, JsonDialect::Current) {
+            return Err(Error::Invalid(error.to_string().trim_start_matches("ERR ").to_owned()));
+        }
+    }
+    Ok(())
+}
+
+#[doc(hidden)]
+impl Engine {
+    /// From now on, only [`Self::change_definitions`] creates and drops indexes.
+    pub fn ignore_stored_definitions(&self) {
+        self.catalog.is_external.store(true, Relaxed);
+    }
+
+    pub fn definitions(&self) -> Definitions {
+        self.catalog.definitions.lock().clone()
+    }
+
+    pub fn index(&self, db: usize, name: &[u8]) -> Option<Arc<Index>> {
+        let list = self.hash.indexes.list();
+        list.iter()
+            .find(|(own, index)| *own == db && index.schema().name() == name)
+            .map(|(_, index)| Arc::clone(index))
+    }
+
+    /// Runs one change at a time. An index whose definition stays is kept. The caller holds no slot's lock.
+    pub fn change_definitions<R>(&self, change: impl FnOnce(&mut Definitions) -> R) -> R {
+        let mut definitions = self.catalog.definitions.lock();
+        let result = change(&mut definitions);
+        let old = self.hash.indexes.list();
+        let mut new = Vec::new();
+        for (db, schema) in definitions.iter().filter(|(db, _)| *db < self.databases()) {
+            let index = match old.iter().find(|(own, index)| *own == db && index.schema() == schema) {
+                Some((_, index)) => Arc::clone(index),
+                None => {
+                    let account = Arc::clone(self.hash.index_bytes(db));
+                    Arc::new(Index::new(Arc::clone(schema), self.hash.tuned.limits().hash_seed, account))
+                }
+            };
+            new.push((db, index));
+        }
+        let [had, has] = [&old[..], &new].map(|list| BTreeSet::from_iter(list.iter().map(|(db, _)| *db)));
+        // Before a refresh can see a new index, so that no write falls between a slot's scan and its first mark.
+        for &db in has.difference(&had) {
+            self.set_index_hooks(db, true);
+        }
+        for (_, index) in
+            old.iter().filter(|(_, index)| !new.iter().any(|(_, kept)| Arc::ptr_eq(index, kept)))
+        {
+            index.close();
+            self.catalog.dropped.lock().push(Arc::clone(index));
+        }
+        self.hash.indexes.set(new.into());
+        for &db in had.difference(&has) {
+            self.set_index_hooks(db, false);
+        }
+        result
+    }
+
+    /// The same for a change that comes with the keys: from a file, a log or a primary's snapshot.
+    pub fn change_stored_definitions(&self, change: impl FnOnce(&mut Definitions)) {
+        if !self.catalog.is_external.load(Relaxed) {
+            self.change_definitions(change);
+        }
+    }
+
+    /// Reads the definitions in a file or a log.
+    pub fn decode_definitions(&self, bytes: &[u8]) -> Result<Definitions, LoadError> {
+        let unknown = |error: Error| LoadError::Unknown { what: "a search index", place: error.to_string() };
+        let definitions = Definitions::decode(bytes).map_err(unknown)?;
+        let last = definitions.iter().map(|(db, _)| db).max();
+        match last.filter(|&db| db >= self.databases() && !self.catalog.is_external.load(Relaxed)) {
+            Some(db) => Err(LoadError::NoDatabase(db as u64)),
+            None => Ok(definitions),
+        }
+    }
+
+    fn set_index_hooks(&self, db: usize, is_on: bool) {
+        for slot in Slot::all() {
+            self.slot(Place { db, slot }).lock().hooks.set(Hooks::INDEXES, is_on);
+        }
+    }
+
+    /// Refreshes about as many keys as this thread has marked. It follows a batch of writes, and holds no slot's lock.
+    #[inline]
+    pub fn refresh_own_marks(&self) {
+        if has_own_marks() {
+            self.refresh_keys(take_own_marks());
+        }
+    }
+
+    #[cold]
+    fn refresh_keys(&self, marks: usize) {
+        // More than its own, in case another writer has found a part locked.
+        let mut left = 2 * marks.min(OWN_MARKS_MAX);
+        self.refresh(Extent::Keys, &|_| false, &mut || {
+            left -= 1;
+            left > 0
+        });
+    }
+
+    /// Whether [`Self::refresh_indexes`] has work.
+    pub fn has_index_work(&self) -> bool {
+        !self.catalog.dropped.lock().is_empty()
+            || self.hash.indexes.list().iter().any(|(_, index)| index.is_dirty())
+    }
+
+    /// Frees dropped indexes, and applies marks for as long as `proceed` allows. Returns whether it was stopped.
+    /// `has_capacity` says whether a database's indexes may take in further slots.
+    pub fn refresh_indexes(
+        &self,
+        has_capacity: &dyn Fn(usize) -> bool,
+        proceed: &mut dyn FnMut() -> bool,
+    ) -> bool {
+        loop {
+            let Some(index) = self.catalog.dropped.lock().pop() else { break };
+            if index.free_part() {
+                self.catalog.dropped.lock().push(index);
+            }
+            if !proceed() {
+                return true;
+            }
+        }
+        self.refresh(Extent::All, has_capacity, proceed)
+    }
+
+    fn refresh(
+        &self,
+        extent: Extent,
+        has_capacity: &dyn Fn(usize) -> bool,
+        proceed: &mut dyn FnMut() -> bool,
+    ) -> bool {
+        let mut proceed = || if proceed() { Ok(()) } else { Err(Halt::Yield) };
+        self.hash.indexes.list().iter().filter(|(_, index)| index.is_dirty()).any(|(db, index)| {
+            let documents = Documents::new(self, *db, Timestamp(0), has_capacity);
+            index.refresh(extent, &documents, &mut proceed).is_err()
+        })
+    }
+
+    /// A number that changes whenever a slot's gate does.
+    pub fn gate_changes(&self) -> u64 {
+        self.databases.gate_changes()
+    }
+}

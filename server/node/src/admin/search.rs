@@ -1,0 +1,153 @@
+//! What the `FT.*` commands share wherever they run: their arguments, permissions and cursors.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_acl::internal::may_access_prefixes;
+use nuthatch_acl::{Denial, Violation};
+use nuthatch_engine::internal::check_paths;
+use nuthatch_proto::ids::NodeId;
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, KeyspaceCommand};
+use nuthatch_proto::resp::number::parse_integer;
+use nuthatch_proto::resp::{Args, ReplyWriter};
+use nuthatch_search::{Answer, Error, Limits, Owner, Request, Schema};
+
+use super::audit;
+use crate::clients::monitors::Sender;
+use crate::state::Node;
+use crate::state::search::Task;
+use crate::state::session::Session;
+use crate::sys::clock;
+
+/// A step yields its thread after so long.
+pub(crate) const SLICE: Duration = Duration::from_millis(1);
+
+/// Checks a request. The error is its reply.
+pub(crate) fn prepare(
+    node: &Node,
+    session: &Session,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    sender: Sender,
+) -> Result<Task, String> {
+    let (task, schema) = parse(node, session.db, spec, args).map_err(|error| error.to_string())?;
+    let Some((login, schema)) = session.restrictions().zip(schema) else { return Ok(task) };
+    let writes = matches!(task, Task::DropWithDocuments(_));
+    if may_access_prefixes(&login.user, session.db, spec, args, schema.prefixes(), writes) {
+        return Ok(task);
+    }
+    let position = if matches!(task, Task::ReadCursor(..) | Task::DeleteCursor(_)) { 2 } else { 1 };
+    audit::denial(node, session, spec, args, Violation::Other(Denial::Key(position)), sender);
+    Err(format!(
+        "NOPERM User {} has no permissions to access all keys under the index's prefixes",
+        login.name()
+    ))
+}
+
+/// Also returns the index that the request is about.
+fn parse(
+    node: &Node,
+    db: usize,
+    spec: &CommandSpec,
+    args: Args<'_>,
+) -> Result<(Task, Option<Arc<Schema>>), Error> {
+    use KeyspaceCommand as C;
+    let is = |command| spec.handler == Handler::Keyspace(command);
+    if is(C::FtList) {
+        return Ok((Task::List, None));
+    }
+    if is(C::FtCreate) {
+        let schema = Arc::new(Schema::parse(args.skip(1))?);
+        check_paths(&schema, schema.identifiers())?;
+        return Ok((Task::Create(Arc::clone(&schema)), Some(schema)));
+    }
+    let is_cursor = is(C::FtCursorRead) || is(C::FtCursorDel);
+    let index = node.engine.index(db, args.at(1 + usize::from(is_cursor))).ok_or(Error::UnknownIndex)?;
+    let schema = Arc::clone(index.schema());
+    let number =
+        |position| args.get(position).and_then(parse_integer).and_then(|number| u64::try_from(number).ok());
+    let is_word = |position, word: &str| args.at(position).eq_ignore_ascii_case(word.as_bytes());
+    let syntax_error = || Error::Invalid("syntax error".to_owned());
+    let task = if is_cursor {
+        let id = number(3).ok_or_else(|| Error::Invalid("Bad cursor ID".to_owned()))?;
+        match args.len() {
+            4 if is(C::FtCursorDel) => Task::DeleteCursor(id),
+            4 => Task::ReadCursor(id, 0),
+            6 if is_word(4, "COUNT") => Task::ReadCursor(id, number(5).ok_or_else(syntax_error)? as usize),
+            _ => return Err(syntax_error()),
+        }
+    } else if is(C::FtDropIndex) {
+        match args.len() {
+            2 => Task::Drop(Arc::clone(&schema)),
+            // Older releases of redis-py send an empty word in place of DD.
+            3 if is_word(2, "") => Task::Drop(Arc::clone(&schema)),
+            3 if is_word(2, "DD") => Task::DropWithDocuments(Arc::clone(&schema)),
+            _ => return Err(syntax_error()),
+        }
+    } else if is(C::FtInfo) {
+        Task::Info(index)
+    } else {
+        let service = node.config.settings().service;
+        let limits = Limits { timeout: service.search_timeout, bytes: service.search_max_bytes };
+        let parse = if is(C::FtSearch) { Request::search } else { Request::aggregate };
+        let request = parse(Arc::clone(&schema), args.skip(2), limits)?;
+        check_paths(&schema, request.identifiers().filter(|identifier| identifier.starts_with(b"$")))?;
+        Task::Query(index, request.into())
+    };
+    Ok((task, Some(schema)))
+}
+
+/// How long a task may take.
+pub(crate) fn timeout(node: &Node, task: &Task) -> Duration {
+    match task {
+        Task::Query(_, request) => request.timeout(),
+        Task::Info(_) | Task::ReadCursor(..) | Task::DeleteCursor(_) => {
+            node.config.settings().service.search_timeout
+        }
+        Task::List | Task::Create(_) | Task::Drop(_) | Task::DropWithDocuments(_) => Duration::MAX,
+    }
+}
+
+/// The upper bits of the numbers of a node's cursors. A whole number has 52 bits, so that JavaScript can hold it.
+fn cursor_prefix(NodeId([a, b, c, ..]): NodeId) -> u64 {
+    u64::from_be_bytes([0, a & 0xF, b, c, 0, 0, 0, 0])
+}
+
+/// The other nodes that may hold a cursor.
+pub(crate) fn cursor_holders(node: &Node, id: u64) -> Vec<NodeId> {
+    let Some(view) = node.cluster.as_ref().map(|cluster| cluster.view()) else { return Vec::new() };
+    let others = view.topology.all_nodes().map(|node| node.id).filter(|&other| other != view.me);
+    others.filter(|&other| cursor_prefix(other) >> 32 == id >> 32).collect()
+}
+
+pub(crate) fn cursor_owner(node: &Node, session: &Session, index: &[u8], id: u64) -> Owner {
+    Owner {
+        id,
+        user: session.user_name().to_owned(),
+        index: (session.db, index.to_vec()),
+        now: Duration::from_millis(clock::now().0),
+        bytes_max: node.config.settings().service.search_max_bytes,
+    }
+}
+
+/// Writes the reply to `FT.SEARCH` or `FT.AGGREGATE`.
+pub(crate) fn answer(
+    node: &Node,
+    session: &Session,
+    index: &[u8],
+    answer: Answer,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), Error> {
+    let mut has_cursor = false;
+    let owner = || {
+        has_cursor = true;
+        let prefix = node.cluster.as_ref().map_or(0, |cluster| cursor_prefix(cluster.view().me));
+        let random = clock::seed().unwrap_or(session.client.id) as u32;
+        cursor_owner(node, session, index, prefix | u64::from(random.max(1)))
+    };
+    answer.write(&node.cursors.all, owner, reply)?;
+    if has_cursor {
+        node.cursors.review();
+    }
+    Ok(())
+}

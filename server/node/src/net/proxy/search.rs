@@ -1,0 +1,166 @@
+//! The part of `FT.*` commands that needs other nodes, for a client of any port.
+//!
+//! Each request has channels of its own, so it can be abandoned at its timeout, and the client's other state stays where it is.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use nuthatch_cluster::forwarding::control::{Control, SessionState};
+use nuthatch_cluster::forwarding::entry::{
+    Caller, Channel, Exchange, FanOut, Gathered, Halt, Host, Profile, ReadRules, Scope, Step,
+};
+use nuthatch_cluster::forwarding::replies::string;
+use nuthatch_proto::resp::{Args, ReplyWriter, encode_request};
+use nuthatch_search::{self as search, Error, Merge, Summary, Timer};
+use tokio::task::yield_now;
+use tokio::time::timeout;
+
+use super::host::Entry;
+use super::{Channels, Links, query};
+use crate::admin::search::{SLICE, answer, cursor_holders};
+use crate::ops::indexes;
+use crate::state::search::{Job, Search, Task};
+use crate::state::session::Session;
+use crate::sys::memory::Exempt;
+
+const UNAVAILABLE: &str = "CLUSTERDOWN A shard's primary is unavailable (see proxy-timeout)";
+const NOT_ACTIVE: &str = "READONLY This cluster is not the active one. See `nuthatch standby status`";
+
+impl Links {
+    /// Answers the request that the session's search holds.
+    pub(in crate::net) async fn search(
+        self: &Rc<Self>,
+        session: &mut Session,
+        args: Args<'_>,
+        replies: &mut Vec<u8>,
+    ) {
+        let Some(search) = session.search.take() else { return };
+        let reply = &mut ReplyWriter::new(replies, session.protocol());
+        let outcome = timeout(search.time_left(), self.run_task(&search, session, args, reply)).await;
+        if let Err(error) = outcome.unwrap_or_else(|_| Err(Error::Timeout.to_string())) {
+            reply.error(&error);
+        }
+    }
+
+    /// The error is the reply.
+    async fn run_task(
+        self: &Rc<Self>,
+        search: &Search,
+        session: &Session,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), String> {
+        let (node, db) = (&*self.thread.node, session.db);
+        let Job::Remote(task) = &search.job else { return Ok(()) };
+        let mut request = Vec::new();
+        encode_request(&mut request, &Vec::from_iter(args.iter()));
+        let change = match task {
+            Task::List => return Ok(()),
+            Task::ReadCursor(id, _) | Task::DeleteCursor(id) => {
+                return self.ask_holder(session, *id, &request, reply).await;
+            }
+            Task::Info(index) => {
+                let summary = Summary::of_shards(&self.gather(session, &request).await?);
+                summary.map_err(|error| error.to_string())?.write(index.schema(), reply);
+                return Ok(());
+            }
+            Task::Query(_, plan) => {
+                let mut merge = Merge::of_shards(Arc::clone(plan), self.gather(session, &request).await?);
+                let (elapsed, mut exempt) = (|| search.started.elapsed(), Exempt::default());
+                loop {
+                    exempt.resize(merge.bytes());
+                    match merge.step(&Timer::new(&elapsed, SLICE, search.timeout)) {
+                        Ok(result) => {
+                            return answer(node, session, args.at(1), result, reply)
+                                .map_err(|error| error.to_string());
+                        }
+                        Err(search::Halt::Failed(error)) => return Err(error.to_string()),
+                        Err(_) => yield_now().await,
+                    }
+                }
+            }
+            _ if !self.cluster.topology().pair().role.is_writable() => return Err(NOT_ACTIVE.to_owned()),
+            Task::Create(schema) => {
+                node.engine
+                    .definitions()
+                    .create(db, Arc::clone(schema))
+                    .map_err(|error| error.to_string())?;
+                indexes::creation(db, schema)
+            }
+            Task::Drop(schema) => indexes::removal(db, schema),
+            Task::DropWithDocuments(schema) => {
+                self.gather(session, &request).await?;
+                indexes::removal(db, schema)
+            }
+        };
+        indexes::commit(node, &self.cluster, vec![change]).await.map(|()| reply.ok())
+    }
+
+    /// Sends the request to primaries that serve each slot once, and returns their shares. It may reach one twice.
+    async fn gather(self: &Rc<Self>, session: &Session, request: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+        let mut channels = Channels::new(Entry::new(Rc::clone(self), Arc::clone(&session.client)).await);
+        channels.update(Profile { session: login(session), ..Profile::default() }, ReadRules::default(), &[]);
+        let mut exchange =
+            Exchange::new(FanOut::new(Scope::Slots, request, false, false), &channels.host, None);
+        loop {
+            let stepped = poll_fn(|_| match exchange.step(&mut channels, Caller::PRESENT) {
+                Err(Halt::ForInput) => Poll::Pending,
+                stepped => Poll::Ready(stepped),
+            });
+            match stepped.await {
+                Ok(Step::Done) => break,
+                Ok(_) | Err(Halt::ForInput) => {}
+                Err(Halt::Until(time)) => {
+                    self.next_topology(Duration::from_millis(time.since(channels.host.now()))).await
+                }
+                Err(Halt::Disconnect) => return Err(UNAVAILABLE.to_owned()),
+            }
+        }
+        let Gathered::Replies(replies) = &exchange.job.result else { return Err(UNAVAILABLE.to_owned()) };
+        let share = |reply: &[u8]| match reply {
+            [b'-', error @ ..] => Err(String::from_utf8_lossy(error.trim_ascii_end()).into_owned()),
+            [b'$', ..] => Ok(string(reply).to_vec()),
+            _ => Ok(Vec::new()),
+        };
+        replies.iter().map(|reply| share(&channels.kept[reply.clone()])).collect()
+    }
+
+    /// Passes a request on to the node that has the cursor.
+    async fn ask_holder(
+        self: &Rc<Self>,
+        session: &Session,
+        id: u64,
+        request: &[u8],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), String> {
+        let unknown = Error::UnknownCursor.to_string();
+        let mut host = Entry::new(Rc::clone(self), Arc::clone(&session.client)).await;
+        for holder in cursor_holders(&self.thread.node, id) {
+            let mut channel = Channel::for_queries(&mut host, holder);
+            channel.send(&login(session), 0);
+            let answer = query::ask(&mut channel, &mut host, request, 1).await;
+            if let Some(answer) = answer
+                .filter(|answer| answer.get(1..).is_some_and(|text| !text.starts_with(unknown.as_bytes())))
+            {
+                reply.raw(&answer);
+                return Ok(());
+            }
+        }
+        Err(unknown)
+    }
+}
+
+/// The state of the client that matters to these commands.
+fn login(session: &Session) -> Vec<u8> {
+    let state = SessionState {
+        db: session.db,
+        protocol: session.protocol(),
+        no_touch: session.no_touch,
+        durability: session.durability,
+        ..SessionState::of_user(session.user_name().as_bytes())
+    };
+    Control::Session(state).encode()
+}

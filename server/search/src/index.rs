@@ -1,0 +1,323 @@
+//! An index: its parts with their locks, and the refresh that makes them follow the keys.
+//!
+//! The lock order is a part's rows, then a slot, then a part's marks. So a writer only marks its key, and refreshes after it has
+//! unlocked the slot.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::Duration;
+
+use foldhash::fast::FixedState;
+use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+
+use crate::document::Store;
+use crate::error::Error;
+use crate::marks::{Change, Keys, Marks, SLOTS_PER_PART, Slots};
+use crate::part::Part;
+use crate::schema::Schema;
+use crate::timer::{Halt, Timer};
+
+pub(crate) const PARTS: usize = SLOT_COUNT as usize / SLOTS_PER_PART;
+
+/// A query yields its thread if another one keeps a part locked for so long.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
+
+/// A refresh reads keys as of this time. A replica's key may have expired and yet get a later expiry time from its primary.
+const NOTHING_EXPIRED: u64 = 0;
+
+/// The rows of one schema in one database.
+pub struct Index {
+    schema: Arc<Schema>,
+    parts: Box<[Shared]>,
+    /// A bit for each part that needs a refresh. It changes under the lock of the part's marks.
+    dirty: AtomicU64,
+    is_dropped: AtomicBool,
+    /// The memory of all indexes of the database.
+    account: Arc<AtomicUsize>,
+}
+
+struct Shared {
+    marks: Mutex<Marks>,
+    /// How many marks it has got.
+    marked: AtomicU64,
+    /// How many of those the rows reflect for certain.
+    applied: AtomicU64,
+    state: RwLock<State>,
+}
+
+pub(crate) struct State {
+    pub(crate) part: Part,
+    backlog: Backlog,
+    /// What the account has for it.
+    bytes: usize,
+}
+
+/// The marks that a refresh has taken over and not yet applied.
+#[derive(Default)]
+struct Backlog {
+    keys: Keys,
+    slots: Slots,
+    /// The slot that is being read, and the cursor.
+    scan: Option<(Slot, u64)>,
+    /// [`Shared::marked`] when they were taken.
+    through: u64,
+}
+
+/// Which marks a refresh applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// Those of single keys. A writer does not build indexes.
+    Keys,
+    /// Also those of slots.
+    All,
+}
+
+/// The number of each part's marks at one moment.
+pub(crate) struct Version([u64; PARTS]);
+
+impl State {
+    /// How many slots are still to be read.
+    pub(crate) fn unread_slots(&self) -> usize {
+        self.backlog.slots.len() + usize::from(self.backlog.scan.is_some())
+    }
+}
+
+impl Index {
+    /// An index whose slots are all marked. `seed` keeps clients from choosing terms that collide.
+    pub fn new(schema: Arc<Schema>, seed: u64, account: Arc<AtomicUsize>) -> Self {
+        let shared = |_| Shared {
+            marks: Mutex::default(),
+            marked: 1.into(),
+            applied: 0.into(),
+            state: RwLock::new(State {
+                part: Part::new(&schema, FixedState::with_seed(seed)),
+                backlog: Backlog { slots: Slots::ALL, ..Backlog::default() },
+                bytes: 0,
+            }),
+        };
+        let parts = (0..PARTS).map(shared).collect();
+        Self { schema, parts, dirty: u64::MAX.into(), is_dropped: false.into(), account }
+    }
+
+    /// Its definition.
+    #[inline]
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    /// Notes a change to a key. The caller holds the slot's lock.
+    pub fn mark(&self, slot: Slot, key: &[u8], change: Change) {
+        self.add_mark(slot, |marks| marks.add(slot, key, change));
+    }
+
+    /// Notes that any key of the slot may have changed.
+    pub fn mark_slot(&self, slot: Slot) {
+        self.add_mark(slot, |marks| marks.slots.insert(slot));
+    }
+
+    fn add_mark(&self, slot: Slot, add: impl FnOnce(&mut Marks)) {
+        let number = slot.index() / SLOTS_PER_PART;
+        let mut marks = self.parts[number].marks.lock();
+        add(&mut marks);
+        self.parts[number].marked.fetch_add(1, Release);
+        self.dirty.fetch_or(1 << number, Relaxed);
+    }
+
+    /// Whether it needs a refresh.
+    #[inline]
+    pub fn is_dirty(&self) -> bool {
+        self.dirty.load(Relaxed) != 0
+    }
+
+    /// Refreshes the parts whose lock is free. `proceed` follows each key, and its error ends the refresh.
+    pub fn refresh(
+        &self,
+        extent: Extent,
+        store: &dyn Store,
+        proceed: &mut dyn FnMut() -> Result<(), Halt>,
+    ) -> Result<(), Halt> {
+        let mut dirty = self.dirty.load(Relaxed);
+        while dirty != 0 {
+            let number = dirty.trailing_zeros() as usize;
+            dirty &= dirty - 1;
+            if let Some(mut state) = self.parts[number].state.try_write() {
+                match self.refresh_part(number, &mut state, extent, store, proceed) {
+                    Ok(()) | Err(Halt::Reserved | Halt::Full) => {}
+                    Err(halt @ (Halt::Yield | Halt::Outdated | Halt::Failed(_))) => return Err(halt),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        Version(std::array::from_fn(|number| self.parts[number].marked.load(Acquire)))
+    }
+
+    /// Refreshes a part until it reflects the changes before `version`.
+    pub(crate) fn catch_up(
+        &self,
+        number: usize,
+        version: &Version,
+        store: &dyn Store,
+        timer: &Timer<'_>,
+    ) -> Result<(), Halt> {
+        let shared = &self.parts[number];
+        while shared.applied.load(Acquire) < version.0[number] {
+            let mut state = shared.state.try_write_for(LOCK_TIMEOUT).ok_or(Halt::Yield)?;
+            self.check_live()?;
+            match self.refresh_part(number, &mut state, Extent::All, store, &mut || timer.check()) {
+                Err(Halt::Failed(Error::Timeout)) if state.unread_slots() > 0 => {
+                    Err(Error::TimeoutInBuild.into())
+                }
+                outcome => outcome,
+            }?;
+        }
+        Ok(())
+    }
+
+    /// A part's rows, and the number of marks that they reflect.
+    pub(crate) fn read(&self, number: usize) -> Result<(RwLockReadGuard<'_, State>, u64), Halt> {
+        let state = self.parts[number].state.try_read_for(LOCK_TIMEOUT).ok_or(Halt::Yield)?;
+        self.check_live()?;
+        Ok((state, self.parts[number].applied.load(Acquire)))
+    }
+
+    /// Whether a part has got no more than so many marks. Under a slot's lock, that proves that the slot's keys are as their rows say.
+    pub(crate) fn is_unchanged(&self, number: usize, marks: u64) -> bool {
+        self.parts[number].marked.load(Acquire) == marks
+    }
+
+    fn check_live(&self) -> Result<(), Halt> {
+        if self.is_dropped.load(Acquire) { Err(Halt::Outdated) } else { Ok(()) }
+    }
+
+    fn refresh_part(
+        &self,
+        number: usize,
+        state: &mut State,
+        extent: Extent,
+        store: &dyn Store,
+        proceed: &mut dyn FnMut() -> Result<(), Halt>,
+    ) -> Result<(), Halt> {
+        let shared = &self.parts[number];
+        if state.backlog.keys.is_empty() {
+            take_marks(shared, state);
+        }
+        let mut outcome = self.read_keys(state, store, proceed);
+        if outcome.is_ok() && extent == Extent::All {
+            outcome = self.read_slots(number, state, store, proceed);
+        }
+        self.book(state);
+        if state.backlog.keys.is_empty() && state.unread_slots() == 0 {
+            shared.applied.store(state.backlog.through, Release);
+            let _marks = shared.marks.lock();
+            if shared.marked.load(Relaxed) == state.backlog.through {
+                self.dirty.fetch_and(!(1 << number), Relaxed);
+            }
+        }
+        outcome
+    }
+
+    fn read_keys(
+        &self,
+        State { part, backlog, .. }: &mut State,
+        store: &dyn Store,
+        proceed: &mut dyn FnMut() -> Result<(), Halt>,
+    ) -> Result<(), Halt> {
+        let schema = &*self.schema;
+        while let Some((key, change)) = backlog.keys.front() {
+            let mut exists = false;
+            store.read(schema.key_type(), key, NOTHING_EXPIRED, &mut |document| {
+                exists = true;
+                match part.find(key).filter(|_| change == Change::Expiry) {
+                    Some(row) => part.rows[row as usize].expiry = document.expiry(),
+                    None => part.put(schema, key, document),
+                }
+            })?;
+            if !exists {
+                part.remove(schema, key);
+            }
+            backlog.keys.pop_front();
+            proceed()?;
+        }
+        Ok(())
+    }
+
+    fn read_slots(
+        &self,
+        number: usize,
+        State { part, backlog, .. }: &mut State,
+        store: &dyn Store,
+        proceed: &mut dyn FnMut() -> Result<(), Halt>,
+    ) -> Result<(), Halt> {
+        let schema = &*self.schema;
+        loop {
+            if backlog.scan.is_none() {
+                backlog.scan = backlog.slots.pop(number).map(|slot| (slot, 0));
+            }
+            let Some((slot, cursor)) = backlog.scan else { return Ok(()) };
+            let mut is_full = false;
+            let next = store.scan(schema, slot, cursor, NOTHING_EXPIRED, &mut |key, document| {
+                is_full = is_full || (part.find(key).is_none() && !store.has_capacity());
+                if !is_full {
+                    part.put(schema, key, document);
+                }
+            })?;
+            if is_full {
+                return Err(Halt::Full);
+            }
+            backlog.scan = (next != 0).then_some((slot, next));
+            proceed()?;
+        }
+    }
+
+    fn book(&self, state: &mut State) {
+        let bytes = state.part.bytes();
+        self.account.fetch_add(bytes.wrapping_sub(std::mem::replace(&mut state.bytes, bytes)), Relaxed);
+    }
+
+    /// Ends running queries. [`Self::free_part`] gives the memory back.
+    pub fn close(&self) {
+        self.is_dropped.store(true, Release);
+    }
+
+    /// Frees one part of a closed index. Returns `false` if none is left.
+    pub fn free_part(&self) -> bool {
+        for shared in &self.parts {
+            let Some(mut state) = shared.state.try_write() else { return true };
+            if !state.part.rows.is_empty() {
+                state.part = Part::new(&self.schema, state.part.hasher.clone());
+                self.book(&mut state);
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Moves a part's marks to its backlog, whose keys are done.
+fn take_marks(shared: &Shared, State { part, backlog, .. }: &mut State) {
+    let mut marks = shared.marks.lock();
+    std::mem::swap(&mut marks.keys, &mut backlog.keys);
+    let slots = std::mem::take(&mut marks.slots);
+    backlog.through = shared.marked.load(Relaxed);
+    drop(marks);
+    if slots != Slots::default() {
+        // A scan does not find the keys that are gone. The rows stay meanwhile, because a query may be between two steps.
+        for row in part.rows.iter().filter(|row| slots.contains(row.slot)) {
+            backlog.keys.push(&row.key, Change::Expiry);
+        }
+        backlog.slots.extend(slots);
+    }
+}
+
+impl Drop for Index {
+    fn drop(&mut self) {
+        for shared in &mut self.parts {
+            self.account.fetch_sub(shared.state.get_mut().bytes, Relaxed);
+        }
+    }
+}

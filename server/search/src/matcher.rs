@@ -1,0 +1,310 @@
+//! Evaluates a query on the rows of one part. Postings only narrow the rows down, and each row is then checked by itself.
+
+use std::ops::RangeBounds;
+
+use nuthatch_proto::glob::{self, Case};
+use smallvec::SmallVec;
+
+use crate::part::{Column, Dictionary, GAP, Part};
+use crate::query::{Leaf, Node, Pattern, Proximity, Query};
+use crate::text;
+use crate::timer::Timer;
+use crate::value::Point;
+use crate::vector::Bounds;
+
+/// The distance between the words of two values of one field.
+const GAP_WIDTH: i64 = 100;
+
+/// Whether a row matches. Only a distance can leave that open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Truth {
+    No,
+    Maybe,
+    Yes,
+}
+
+/// A row, with what is known of its distance for each vector clause.
+#[derive(Clone, Copy)]
+pub(crate) struct Subject<'a> {
+    pub(crate) row: u32,
+    pub(crate) distances: &'a [Option<Bounds>],
+}
+
+/// The terms of one field that a leaf matches.
+struct Found<'a> {
+    field: usize,
+    dictionary: &'a Dictionary,
+    /// In ascending order.
+    words: SmallVec<[u32; 4]>,
+    stem: Option<u32>,
+}
+
+pub(crate) struct Matcher<'a> {
+    pub(crate) query: &'a Query,
+    pub(crate) part: &'a Part,
+    /// By leaf.
+    found: SmallVec<[SmallVec<[Found<'a>; 1]>; 4]>,
+    timer: &'a Timer<'a>,
+}
+
+impl From<bool> for Truth {
+    fn from(is_true: bool) -> Self {
+        if is_true { Self::Yes } else { Self::No }
+    }
+}
+
+impl Found<'_> {
+    #[inline]
+    fn contains(&self, term: u32) -> bool {
+        self.words.binary_search(&term).is_ok()
+            || self.stem.is_some_and(|stem| self.dictionary.stem_of(term) == stem)
+    }
+
+    fn terms(&self) -> impl Iterator<Item = u32> {
+        self.words.iter().copied().chain(self.stem)
+    }
+}
+
+impl<'a> Matcher<'a> {
+    /// Nothing that it returns counts unless [`Timer::check_spent`] succeeds afterwards.
+    pub(crate) fn new(query: &'a Query, part: &'a Part, timer: &'a Timer<'a>) -> Self {
+        let resolve =
+            |leaf: &Leaf| leaf.fields.iter().filter_map(|&field| find(leaf, part, field, timer)).collect();
+        Self { query, part, found: query.leaves.iter().map(resolve).collect(), timer }
+    }
+
+    /// A superset of the rows that match, in ascending order. `None` stands for all rows.
+    pub(crate) fn candidates(&self) -> Option<Vec<u32>> {
+        self.estimate(&self.query.root).filter(|&rows| rows < self.part.rows.len())?;
+        let mut rows = Vec::new();
+        self.collect(&self.query.root, &mut rows);
+        rows.sort_unstable();
+        rows.dedup();
+        Some(rows)
+    }
+
+    /// At least how many rows [`Self::collect`] gives, if postings can narrow the node down.
+    fn estimate(&self, node: &Node) -> Option<usize> {
+        match node {
+            Node::Nothing => Some(0),
+            Node::Terms(leaf) => {
+                let sizes = |found: &Found<'_>| {
+                    found.terms().map(|term| found.dictionary.rows(term).len()).sum::<usize>()
+                };
+                Some(self.found[*leaf].iter().map(sizes).sum())
+            }
+            Node::And(nodes, _) => nodes.iter().filter_map(|node| self.estimate(node)).min(),
+            Node::Or(nodes) => nodes.iter().map(|node| self.estimate(node)).sum(),
+            Node::Weighted(_, node) => self.estimate(node),
+            Node::All | Node::Not(_) | Node::Optional(_) => None,
+            Node::Range(..) | Node::Radius { .. } | Node::Missing(_) | Node::Near(_) => None,
+        }
+    }
+
+    /// For a node that has an estimate.
+    fn collect(&self, node: &Node, rows: &mut Vec<u32>) {
+        if let Node::Terms(leaf) = node {
+            for found in &self.found[*leaf] {
+                for term in found.terms() {
+                    found.dictionary.rows(term).append_to(rows);
+                }
+            }
+        } else if let Node::And(nodes, _) = node {
+            if let Some(rarest) = nodes.iter().min_by_key(|node| self.estimate(node).unwrap_or(usize::MAX)) {
+                self.collect(rarest, rows);
+            }
+        } else if let Node::Or(nodes) = node {
+            for node in nodes {
+                self.collect(node, rows);
+            }
+        } else if let Node::Weighted(_, node) = node {
+            self.collect(node, rows);
+        }
+    }
+
+    /// How many rows match a leaf.
+    pub(crate) fn frequency(&self, leaf: usize) -> usize {
+        let mut rows = Vec::new();
+        self.collect(&Node::Terms(leaf), &mut rows);
+        if !self.timer.spend(rows.len()) {
+            return 0;
+        }
+        rows.sort();
+        rows.dedup();
+        rows.len()
+    }
+
+    pub(crate) fn truth(&self, node: &Node, subject: Subject<'_>) -> Truth {
+        let row = subject.row;
+        match node {
+            Node::All | Node::Optional(_) => Truth::Yes,
+            Node::Nothing => Truth::No,
+            Node::Weighted(_, node) => self.truth(node, subject),
+            Node::Not(node) => match self.truth(node, subject) {
+                Truth::No => Truth::Yes,
+                Truth::Maybe => Truth::Maybe,
+                Truth::Yes => Truth::No,
+            },
+            Node::And(nodes, proximity) => {
+                let mut truth = Truth::Yes;
+                for node in nodes {
+                    truth = truth.min(self.truth(node, subject));
+                    if truth == Truth::No {
+                        return truth;
+                    }
+                }
+                truth.min(
+                    (*proximity == Proximity::default() || self.are_close(nodes, *proximity, subject)).into(),
+                )
+            }
+            Node::Or(nodes) => {
+                let mut truth = Truth::No;
+                for node in nodes {
+                    truth = truth.max(self.truth(node, subject));
+                    if truth == Truth::Yes {
+                        break;
+                    }
+                }
+                truth
+            }
+            Node::Terms(leaf) => self
+                .sections(*leaf, row)
+                .any(|(found, terms)| terms.iter().any(|&term| found.contains(term)))
+                .into(),
+            Node::Range(field, range) => {
+                self.numbers(*field, row).iter().any(|&bits| range.contains(&f64::from_bits(bits))).into()
+            }
+            Node::Radius { field, centre, metres } => {
+                let points = self.numbers(*field, row);
+                self.timer.spend(32 * points.len());
+                points.iter().any(|&bits| Point::from_bits(bits).metres_to(*centre) <= *metres).into()
+            }
+            Node::Missing(field) => match &self.part.columns[*field] {
+                Column::Terms(_) => self.part.rows[row as usize].sections().all(|(other, _)| other != *field),
+                Column::Numbers(numbers) => numbers.get(row).is_empty(),
+                Column::Vectors(vectors) => !vectors.has(row),
+            }
+            .into(),
+            Node::Near(clause) => match (subject.distances[*clause], self.query.vectors[*clause].radius) {
+                (Some(bounds), radius) if bounds.high <= radius => Truth::Yes,
+                (Some(bounds), radius) if bounds.low <= radius => Truth::Maybe,
+                (Some(_) | None, _) => Truth::No,
+            },
+        }
+    }
+
+    #[inline]
+    pub(crate) fn numbers(&self, field: usize, row: u32) -> &'a [u64] {
+        let Column::Numbers(numbers) = &self.part.columns[field] else { return &[] };
+        let values = numbers.get(row);
+        if self.timer.spend(4 + values.len()) { values } else { &[] }
+    }
+
+    /// The row's terms in each field in which the leaf can match.
+    fn sections(&self, leaf: usize, row: u32) -> impl Iterator<Item = (&Found<'a>, &'a [u32])> {
+        let found = &self.found[leaf];
+        let sections =
+            (self.timer.spend(4) && !found.is_empty()).then(|| self.part.rows[row as usize].sections());
+        sections.into_iter().flatten().filter_map(move |(field, terms)| {
+            let found = &found[found.binary_search_by_key(&field, |found| found.field).ok()?];
+            self.timer.spend(terms.len()).then_some((found, terms))
+        })
+    }
+
+    /// Each field in which the row matches the leaf, and how often.
+    pub(crate) fn occurrences(&self, leaf: usize, row: u32) -> impl Iterator<Item = (usize, usize)> {
+        let count =
+            |found: &Found<'_>, terms: &[u32]| terms.iter().filter(|&&term| found.contains(term)).count();
+        self.sections(leaf, row).map(move |(found, terms)| (found.field, count(found, terms)))
+    }
+
+    fn add_positions(&self, node: &Node, subject: Subject<'_>, positions: &mut Vec<i64>) {
+        if let Node::Terms(leaf) = node
+            && self.query.leaves[*leaf].is_text
+        {
+            for (found, terms) in self.sections(*leaf, subject.row) {
+                // Words of different fields are farther apart than any slop.
+                let mut position = (found.field as i64) << 40;
+                for &term in terms {
+                    position += if term == GAP { GAP_WIDTH } else { 1 };
+                    if found.contains(term) {
+                        positions.push(position);
+                    }
+                }
+            }
+        } else if let Node::And(nodes, _) | Node::Or(nodes) = node {
+            for node in nodes.iter().filter(|node| self.truth(node, subject) != Truth::No) {
+                self.add_positions(node, subject, positions);
+                positions.sort();
+                positions.dedup();
+            }
+        } else if let Node::Weighted(_, node) = node {
+            self.add_positions(node, subject, positions);
+        }
+    }
+
+    /// Whether the words of these nodes, which all match, stand as they must.
+    fn are_close(&self, nodes: &[Node], proximity: Proximity, subject: Subject<'_>) -> bool {
+        let mut lists = Vec::new();
+        for node in nodes {
+            let mut positions = Vec::new();
+            self.add_positions(node, subject, &mut positions);
+            if !positions.is_empty() {
+                lists.push(positions);
+            }
+        }
+        let span_max = proximity.slop.map_or(i64::MAX, |slop| i64::from(slop) + lists.len() as i64 - 1);
+        // Each round tries the earliest arrangement that is left, and then drops its first word.
+        let mut lists: Vec<&[i64]> = lists.iter().map(Vec::as_slice).collect();
+        while lists.len() > 1 && self.timer.spend(lists.len()) {
+            let (mut first, mut last) = (0, i64::MIN);
+            for index in 0..lists.len() {
+                if proximity.is_ordered {
+                    lists[index] =
+                        &lists[index][lists[index].partition_point(|&position| position <= last)..];
+                }
+                let Some(&position) = lists[index].first() else { return false };
+                last = last.max(position);
+                if position < lists[first][0] {
+                    first = index;
+                }
+            }
+            if last - lists[first][0] <= span_max {
+                return true;
+            }
+            lists[first] = &lists[first][1..];
+        }
+        true
+    }
+}
+
+/// `None` if the field has no such term.
+fn find<'a>(leaf: &Leaf, part: &'a Part, field: usize, timer: &Timer<'_>) -> Option<Found<'a>> {
+    let Column::Terms(dictionary) = &part.columns[field] else { return None };
+    let mut found = Found { field, dictionary, words: SmallVec::new(), stem: None };
+    for pattern in leaf.patterns.iter().take_while(|_| timer.spend(16)) {
+        let mut expand = |len: usize, fits: &dyn Fn(&[u8]) -> bool| {
+            let words = dictionary.words().take_while(|(_, word)| timer.spend(len * word.len()));
+            found.words.extend(words.filter(|(_, word)| fits(word)).map(|(number, _)| number));
+            found.words.sort();
+            found.words.dedup();
+        };
+        match pattern {
+            Pattern::Exact(word) => found.words.extend(dictionary.find(word)),
+            Pattern::Stem(stem) if dictionary.has_stems() => {
+                found.words.extend(dictionary.find(stem));
+                found.stem = dictionary.find_stem(stem);
+            }
+            Pattern::Stem(_) => {}
+            Pattern::Glob(pattern) => {
+                expand(pattern.len(), &|word| glob::matches(pattern, word, Case::Sensitive))
+            }
+            Pattern::Fuzzy(letters, edits) => {
+                expand(letters.len(), &|word| text::is_similar(letters, word, *edits))
+            }
+        }
+    }
+    found.words.sort_unstable();
+    found.words.dedup();
+    (!found.words.is_empty() || found.stem.is_some()).then_some(found)
+}

@@ -1,0 +1,285 @@
+//! The rows of an index for 256 slots.
+//!
+//! Row numbers are dense: the last row takes the place of one that is removed, so nothing of that row stays. A row number is
+//! therefore valid only under the part's lock.
+
+mod dictionary;
+mod numbers;
+mod vectors;
+
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashTable;
+use nuthatch_proto::slot::Slot;
+
+pub(crate) use self::dictionary::Dictionary;
+use self::numbers::Numbers;
+use self::vectors::Vectors;
+use crate::document::{self, Cell, DOCUMENT_MAX, Document, NEVER};
+use crate::schema::{FIELDS_MAX, Field, Kind, Options, Schema};
+use crate::text;
+
+/// Stands between the terms of two values of a text field.
+pub(crate) const GAP: u32 = u32::MAX;
+
+/// A header in [`Row::terms`] has a field's number above a count of so many bits.
+const COUNT_BITS: u32 = 22;
+const _: () = assert!(DOCUMENT_MAX <= 1 << COUNT_BITS && FIELDS_MAX <= 1 << (32 - COUNT_BITS));
+
+pub(crate) struct Row {
+    pub(crate) key: Box<[u8]>,
+    /// For each text or tag field that the document has: a header, and the numbers of its terms in order.
+    terms: Box<[u32]>,
+    pub(crate) expiry: u64,
+    pub(crate) slot: Slot,
+    /// Otherwise the row has no values, and matches no query.
+    pub(crate) is_valid: bool,
+}
+
+pub(crate) enum Column {
+    Terms(Dictionary),
+    Numbers(Numbers),
+    Vectors(Vectors),
+}
+
+pub(crate) struct Part {
+    pub(crate) rows: Vec<Row>,
+    by_key: HashTable<u32>,
+    /// One for each field of the schema.
+    pub(crate) columns: Vec<Column>,
+    /// The rows that have a field with an expiry time. From the earliest on, only the key says what they match.
+    pub(crate) field_expiry: BTreeMap<u32, u64>,
+    /// The sum of [`Row::length`].
+    pub(crate) length: f64,
+    /// The memory that the rows point to.
+    row_bytes: usize,
+    pub(crate) hasher: FixedState,
+}
+
+impl Row {
+    /// Each text or tag field that the document has, and its terms.
+    #[inline]
+    pub(crate) fn sections(&self) -> impl Iterator<Item = (usize, &[u32])> {
+        let mut rest = &self.terms[..];
+        std::iter::from_fn(move || {
+            let (header, after) = rest.split_first()?;
+            let terms;
+            (terms, rest) = after.split_at(count(*header));
+            Some(((header >> COUNT_BITS) as usize, terms))
+        })
+    }
+
+    /// The number of its words, weighted by their fields.
+    pub(crate) fn length(&self, schema: &Schema) -> f64 {
+        self.sections().map(|(field, terms)| schema.fields[field].weight() * terms.len() as f64).sum()
+    }
+
+    fn bytes(&self) -> usize {
+        allocated(self.key.len()) + allocated(4 * self.terms.len())
+    }
+}
+
+impl Part {
+    pub(crate) fn new(schema: &Schema, hasher: FixedState) -> Self {
+        let column = |field: &Field| match field.kind {
+            Kind::Text { .. } => {
+                Column::Terms(Dictionary::new(hasher.clone(), !field.options.contains(Options::NOSTEM)))
+            }
+            Kind::Tag { .. } => Column::Terms(Dictionary::new(hasher.clone(), false)),
+            Kind::Numeric | Kind::Geo => Column::Numbers(Numbers::default()),
+            Kind::Vector(vector) => Column::Vectors(Vectors::new(vector)),
+        };
+        Self {
+            rows: Vec::new(),
+            by_key: HashTable::new(),
+            columns: schema.fields.iter().map(column).collect(),
+            field_expiry: BTreeMap::new(),
+            length: 0.0,
+            row_bytes: 0,
+            hasher,
+        }
+    }
+
+    pub(crate) fn find(&self, key: &[u8]) -> Option<u32> {
+        self.by_key.find(self.hasher.hash_one(key), |&row| *self.rows[row as usize].key == *key).copied()
+    }
+
+    /// Makes the key's row show this document.
+    pub(crate) fn put(&mut self, schema: &Schema, key: &[u8], document: &dyn Document) {
+        self.remove(schema, key);
+        let number = self.rows.len() as u32;
+        let cells = document::extract(schema, document);
+        let mut terms = Vec::new();
+        for (field, column) in self.columns.iter_mut().enumerate() {
+            match (column, cells.as_ref().map(|cells| &cells[field])) {
+                (Column::Terms(dictionary), Some(Cell::Strings(values))) if !values.is_empty() => {
+                    let header = terms.len();
+                    terms.push((field as u32) << COUNT_BITS);
+                    add_terms(schema, &schema.fields[field], values, &mut terms, |term| {
+                        dictionary.add(term, number)
+                    });
+                    terms[header] |= (terms.len() - header - 1) as u32;
+                }
+                (Column::Terms(_), _) => {}
+                (Column::Numbers(numbers), Some(Cell::Words(words))) => numbers.push(words),
+                (Column::Numbers(numbers), _) => numbers.push(&[]),
+                (Column::Vectors(vectors), Some(Cell::Vectors(elements))) => vectors.push(elements),
+                (Column::Vectors(vectors), _) => vectors.push(&[]),
+            }
+        }
+        let row = Row {
+            key: key.into(),
+            terms: terms[..].into(),
+            expiry: document.expiry(),
+            slot: Slot::of_key(key),
+            is_valid: cells.is_some(),
+        };
+        if document.field_expiry() != NEVER {
+            self.field_expiry.insert(number, document.field_expiry());
+        }
+        self.length += row.length(schema);
+        self.row_bytes += row.bytes();
+        push(&mut self.rows, row);
+        let Self { by_key, rows, hasher, .. } = self;
+        by_key.insert_unique(hasher.hash_one(key), number, |&row| hasher.hash_one(&*rows[row as usize].key));
+    }
+
+    pub(crate) fn remove(&mut self, schema: &Schema, key: &[u8]) {
+        let Self { rows, by_key, columns, hasher, .. } = self;
+        let Ok(entry) = by_key.find_entry(hasher.hash_one(key), |&row| *rows[row as usize].key == *key)
+        else {
+            return;
+        };
+        let number = entry.remove().0;
+        let removed = swap_remove(rows, number as usize);
+        let last = rows.len() as u32;
+        for (field, terms) in removed.sections() {
+            if let Column::Terms(dictionary) = &mut columns[field] {
+                dictionary.remove(terms, number);
+            }
+        }
+        self.field_expiry.remove(&number);
+        if let Some(moved) = rows.get(number as usize) {
+            for (field, terms) in moved.sections() {
+                if let Column::Terms(dictionary) = &mut columns[field] {
+                    dictionary.move_row(terms, last, number);
+                }
+            }
+            if let Some(row) = by_key.find_mut(hasher.hash_one(&*moved.key), |&row| row == last) {
+                *row = number;
+            }
+            if let Some(expiry) = self.field_expiry.remove(&last) {
+                self.field_expiry.insert(number, expiry);
+            }
+        }
+        for (field, column) in columns.iter_mut().enumerate() {
+            match column {
+                Column::Terms(dictionary) if dictionary.is_sparse(rows.len()) => {
+                    renumber(rows, field, &dictionary.compact());
+                }
+                Column::Terms(_) => {}
+                Column::Numbers(numbers) => numbers.swap_remove(number),
+                Column::Vectors(vectors) => vectors.swap_remove(number),
+            }
+        }
+        if by_key.capacity() > 4 * rows.len() {
+            by_key.shrink_to_fit(|&row| hasher.hash_one(&*rows[row as usize].key));
+        }
+        self.length = if rows.is_empty() { 0.0 } else { self.length - removed.length(schema) };
+        self.row_bytes -= removed.bytes();
+    }
+
+    /// About the memory that it points to.
+    pub(crate) fn bytes(&self) -> usize {
+        let columns = self.columns.iter().map(|column| match column {
+            Column::Terms(dictionary) => dictionary.bytes(),
+            Column::Numbers(numbers) => numbers.bytes(),
+            Column::Vectors(vectors) => vectors.bytes(),
+        });
+        let tables = self.by_key.allocation_size() + 24 * self.field_expiry.len();
+        columns.sum::<usize>() + capacity(&self.columns) + capacity(&self.rows) + self.row_bytes + tables
+    }
+
+    pub(crate) fn vector_bytes(&self) -> usize {
+        let of_column =
+            |column: &Column| if let Column::Vectors(vectors) = column { vectors.bytes() } else { 0 };
+        self.columns.iter().map(of_column).sum()
+    }
+}
+
+fn count(header: u32) -> usize {
+    (header & ((1 << COUNT_BITS) - 1)) as usize
+}
+
+fn add_terms(
+    schema: &Schema,
+    field: &Field,
+    values: &[Vec<u8>],
+    terms: &mut Vec<u32>,
+    mut add: impl FnMut(&[u8]) -> u32,
+) {
+    let indexes_empty = field.options.contains(Options::INDEXEMPTY);
+    for (index, value) in values.iter().enumerate() {
+        if let Kind::Tag { separator } = field.kind {
+            for tag in value.split(|&byte| Some(byte) == separator).map(<[u8]>::trim_ascii) {
+                if tag.is_empty() && !indexes_empty {
+                    continue;
+                }
+                let is_exact = field.options.contains(Options::CASESENSITIVE);
+                terms.push(if is_exact { add(tag) } else { add(&text::lowercase(tag)) });
+            }
+            continue;
+        }
+        if index > 0 {
+            terms.push(GAP);
+        }
+        if value.is_empty() && indexes_empty {
+            terms.push(add(b""));
+        }
+        text::each_term(value, &schema.stopwords, |term| terms.push(add(term)));
+    }
+}
+
+/// Gives the terms of one field their new numbers.
+fn renumber(rows: &mut [Row], field: usize, numbers: &[u32]) {
+    for row in rows {
+        let mut rest = &mut row.terms[..];
+        while let Some((&mut header, after)) = rest.split_first_mut() {
+            let terms;
+            (terms, rest) = after.split_at_mut(count(header));
+            if (header >> COUNT_BITS) as usize == field {
+                for term in terms.iter_mut().filter(|term| **term != GAP) {
+                    *term = numbers[*term as usize];
+                }
+            }
+        }
+    }
+}
+
+/// Grows by an eighth, because a cache's memory is scarcer than its time.
+fn push<T>(list: &mut Vec<T>, item: T) {
+    if list.len() == list.capacity() {
+        list.reserve_exact(list.len() / 8 + 1);
+    }
+    list.push(item);
+}
+
+/// Gives memory back as the list shrinks, so that eviction sees its effect.
+fn swap_remove<T>(list: &mut Vec<T>, index: usize) -> T {
+    let item = list.swap_remove(index);
+    if list.capacity() > list.len() + list.len() / 4 + 1 {
+        list.shrink_to(list.len() + list.len() / 16);
+    }
+    item
+}
+
+fn capacity<T>(list: &Vec<T>) -> usize {
+    list.capacity() * size_of::<T>()
+}
+
+/// About what the allocator takes for so many bytes.
+fn allocated(bytes: usize) -> usize {
+    bytes.next_multiple_of(16)
+}
