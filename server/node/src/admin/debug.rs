@@ -232,10 +232,11 @@ fn object(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
             .unwrap_or(0);
     let idle = ask(call, DataCommand::ObjectIdleTime, &[b"object", b"idletime", key], key);
     let idle = text(&idle).trim().trim_start_matches(':').parse::<u64>().unwrap_or(0);
+    let last_use = call.node.engine.last_use(call.session.db, key, call.node.time()).unwrap_or(call.now);
     reply.simple(&format!(
         "Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{} lru:{} lru_seconds_idle:{idle}",
         length.saturating_sub(DUMP_FRAME),
-        (call.now.0 / 1000).saturating_sub(idle) & 0xff_ffff,
+        (last_use.0 / 1000) & 0xff_ffff,
     ));
 }
 
