@@ -43,6 +43,7 @@ mod proxy;
 mod replica_reads;
 mod restarts;
 mod scripts;
+mod search;
 mod sentinel;
 mod service;
 mod single_layout;

@@ -13,6 +13,7 @@ use nuthatch_harness::{Server, Shape, eventually};
 
 use self::load::{Load, missing, unix_ms};
 use self::region::Region;
+use crate::search::show;
 use crate::subcommands::nuthatch;
 
 const RECOPIES: &str = "standby_recopied_slots";
@@ -62,6 +63,24 @@ fn three_shards_replicate_to_five_while_both_sides_reshard_and_fail_over() {
     assert_eq!(missing(&standby, acknowledged), []);
     assert!(standby.count(RECOPIES) <= 2000, "only a slot that has moved may lack its position");
     assert!(!standby.is_writable());
+}
+
+#[test]
+fn a_standby_has_the_search_indexes_of_the_active_cluster() {
+    let [active, standby] = [1, 2].map(|shards| Region::start(shards, 0, 0, &[]));
+    let (source, copy) = (&active.nodes[0], &standby.nodes[1]);
+    copy.ok("FT.CREATE own SCHEMA n NUMERIC");
+    source.run_all(&["FT.CREATE first SCHEMA n NUMERIC", "HSET a n 1", "HSET b n 2"]);
+    standby.run("follow", &active.address());
+    let answers =
+        |line: &str, expected: &str| copy.connect().ask(line).is_ok_and(|reply| show(&reply) == expected);
+    eventually("the standby has the index", || answers("FT.SEARCH first * NOCONTENT", "[2 a b]"));
+    copy.refuses("FT.DROPINDEX first", "READONLY");
+    source.run_all(&["FT.CREATE second SCHEMA t TAG", "FT.DROPINDEX first"]);
+    eventually("the standby follows the changes", || answers("FT._LIST", "[second]"));
+    standby.run("switchover", "");
+    copy.ok("FT.DROPINDEX second");
+    source.await_reply("FT._LIST", "Array([])");
 }
 
 #[test]

@@ -65,6 +65,8 @@ async fn every_data_command_has_a_typed_form(deployment: Deployment) -> Outcome 
         subcommands.chain([(spec.name.to_owned(), spec)])
     });
     let data = rows.filter(|(_, spec)| matches!(spec.handler, Handler::Data(_) | Handler::Keyspace(_)));
+    // The client sends the commands of search only as raw ones.
+    let data = data.filter(|(name, _)| !name.starts_with("ft."));
     let unused: Vec<_> = data.map(|(name, _)| name).filter(|name| deployment.calls(0, name) == 0).collect();
     let expected = ["clusterscan", "mc.read", "mc.update", "mc.write", "pfdebug", "restore-asking"];
     assert_eq!(unused, expected, "the first needs a cluster, and the others are internal");

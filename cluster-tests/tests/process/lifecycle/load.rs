@@ -6,6 +6,7 @@
 mod client;
 mod history;
 mod memcached;
+mod search;
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -21,6 +22,7 @@ pub(super) use self::client::{Directory, Endpoint};
 pub(super) use self::history::{Allowance, Disruption};
 use self::history::{History, Item, Outcome, Sink};
 pub(super) use self::memcached::MemcachedLoad;
+pub(super) use self::search::SearchLoad;
 use super::deployment::Deployment;
 use super::model::{TAGS, numbers};
 use super::plan::{Feature, Features};

@@ -11,7 +11,7 @@ use nuthatch_harness::{Server, eventually, wait_for};
 
 use super::application::Application;
 use super::deployment::{Deployment, Node};
-use super::load::{Allowance, Disruption, Load, MemcachedLoad};
+use super::load::{Allowance, Disruption, Load, MemcachedLoad, SearchLoad};
 use super::model::{Data, Observation, compare_copies};
 use super::one_server::Shared;
 use super::plan::{Feature, Features};
@@ -81,6 +81,8 @@ impl<'a> Run<'a> {
         let shared = is_current.then(|| Shared::change(&self.deployment, self.steps_taken()));
         memory::fill(&self.deployment, self.rng.next_u64());
         let evictions = memory::evictions(&self.deployment);
+        let search = (!self.deployment.is_upgrading())
+            .then(|| SearchLoad::start(&self.deployment, self.steps_taken()));
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
         let memcached = (!self.deployment.is_upgrading())
             .then(|| MemcachedLoad::start(&self.deployment, self.steps_taken()));
@@ -109,6 +111,9 @@ impl<'a> Run<'a> {
         load.finish(&self.deployment, &self.allowance);
         if let Some(memcached) = memcached {
             memcached.finish(&self.deployment, &self.allowance);
+        }
+        if let Some(search) = search {
+            search.finish(&self.deployment, &self.allowance);
         }
         if !self.allowance.loses_writes {
             memory::check_evictions(&self.deployment, &evictions);
