@@ -26,6 +26,9 @@ const BUFFER_SHARE: u64 = 8;
 /// Eviction holds the data this close to its limit.
 const EVICTION_SLACK: u64 = MIB / 4;
 
+/// mimalloc reuses the holes of a full page only once this part of it is free.
+const UNUSABLE_SHARE: u64 = 8;
+
 /// Compaction is not started for less.
 const COMPACTION_MIN: u64 = MIB / 4;
 
@@ -280,6 +283,8 @@ pub(crate) struct Controller {
     pub(crate) overhead: u64,
     /// The overhead that the last defragmentation left.
     defragmented: u64,
+    /// Kept free for holes that neither writes nor defragmentation can use yet, as scattered evictions of collections leave them.
+    unusable: u64,
     /// The sparse slabs that the last compaction could not empty.
     stuck: u64,
     remedy: Remedy,
@@ -293,6 +298,7 @@ impl Controller {
         overhead: 0,
         // About what code, stacks and partly filled slabs take.
         defragmented: 24 * MIB,
+        unusable: 0,
         stuck: 0,
         remedy: Remedy::None,
         stall: Stall { resident: 0, allocated: 0, demand: 0 },
@@ -300,7 +306,9 @@ impl Controller {
 
     /// The memory for all allocations.
     pub(crate) fn budget(&self, limits: Limits, demand: u64) -> u64 {
-        Marks::new(limits.process, demand).planned.saturating_sub(self.overhead + limits.allowed_holes())
+        Marks::new(limits.process, demand)
+            .planned
+            .saturating_sub(self.overhead + self.unusable + limits.allowed_holes())
     }
 
     /// Whether the controller has found that it cannot make room for a request of so many bytes.
@@ -322,6 +330,9 @@ impl Controller {
         self.data = self.data.next(usage);
         self.stuck = self.stuck.min(sparse);
         let movable = sparse - self.stuck;
+        if usage.data < self.unusable {
+            self.unusable = 0;
+        }
 
         let stalled = if footprint > marks.gate { Exhausted } else { Tight };
         self.process = match (self.process, event) {
@@ -414,6 +425,15 @@ impl Controller {
         {
             self.remedy = Remedy::Defragmented(then);
             Some(ProcessState::Defragmenting)
+        } else if limits.may_compact
+            && usage.can_evict
+            && usage.resident > Marks::new(limits.process, usage.demand).gate
+            && self.unusable < usage.data / 4
+        {
+            // A cache that refused writes would never fill its holes, so it makes them large enough to be moved into.
+            self.unusable += usage.data / UNUSABLE_SHARE;
+            self.remedy = Remedy::Evicted(usage.resident);
+            Some(ProcessState::Evicting)
         } else {
             None
         }
