@@ -37,7 +37,7 @@ fn with_keys(work: impl FnOnce(&Engine, &Documents<'_>)) {
                     .expect("it runs");
             }
         }
-        work(engine, &Documents::of_command(engine, &cx, 0, &|_| true));
+        work(engine, &Documents::of_command(engine, &cx, 0, &|_, _| true));
     });
 }
 
@@ -70,7 +70,7 @@ fn check(data: &[u8]) {
     with_keys(|engine, documents| {
         let index = engine.index(0, b"i").expect("it was created");
         let timer = Timer::new(&|| Duration::ZERO, Duration::MAX, Duration::MAX);
-        let limits = Limits { timeout: Duration::MAX, bytes: 1 << 20 };
+        let limits = Limits { timeout: Duration::MAX, bytes: 1 << 20, can_allocate: |_| true };
         for parse in [Request::search, Request::aggregate] {
             let Ok(request) = parse(Arc::clone(index.schema()), args.as_args(), limits).map(Arc::new) else {
                 continue;

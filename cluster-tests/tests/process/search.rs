@@ -216,7 +216,36 @@ fn expensive_queries_end_with_errors() {
             ("FT.SEARCH i ab", "-ERR The result exceeds"),
             ("FT.SEARCH i ab NOCONTENT", "[1 doc:long]"),
             ("FT.AGGREGATE i * LOAD 1 n", "-ERR The result exceeds"),
+            (
+                &format!("FT.AGGREGATE i * LIMIT 0 10 SORTBY 2000{}", " @n".repeat(2000)),
+                "-ERR The result exceeds",
+            ),
             ("FT.AGGREGATE i * LOAD 1 n LIMIT 1 1", "[1 [n 1]]"),
+        ],
+    );
+}
+
+#[test]
+fn the_work_on_one_document_is_bounded() {
+    let server = Server::standalone(SERVER, &["--search-timeout", "600000"]);
+    let client = &mut server.connect();
+    server.ok("FT.CREATE j ON JSON SCHEMA $.n NUMERIC");
+    client.run_words(&["JSON.SET", "json", "$", &format!("[{}0]", r#"{"a":1},"#.repeat(50_000))]);
+    let paths = Vec::from_iter((0..2000).map(|n| format!("$..z{n}"))).join(" ");
+    check(client, &[(&format!("FT.SEARCH j * RETURN 2000 {paths}"), "-ERR The query's JSON paths exceed")]);
+
+    server.ok(CREATE);
+    let words = Vec::from_iter((0..70_000).map(|n| format!("w{n}"))).join(" ");
+    client.run_words(&["HSET", "doc:words", "body", &words]);
+    client.run_words(&["HSET", "doc:digits", "b", &"1".repeat(3 << 20)]);
+    assert_eq!(info(client, "i", "hash_indexing_failures"), "1");
+    let apply =
+        |term: &str| format!("FT.AGGREGATE i * LOAD 1 b APPLY {} AS x TIMEOUT 20", [term; 1500].join("+"));
+    check(
+        client,
+        &[
+            (&apply("(@b==@b)"), "-ERR Timeout limit"),
+            ("FT.AGGREGATE i * LOAD 1 b APPLY @b+1 AS x", "-ERR Cannot convert"),
         ],
     );
 }

@@ -92,7 +92,7 @@ mod tests {
         // A client of the proxy port cannot send these to each primary itself.
         "bgrewriteaof bgsave lastsave save client|pause client|unblock client|unpause",
         // These have no tips.
-        "json.mget json.mset",
+        "ft.aggregate ft.info ft.search json.mget json.mset",
     ];
 
     fn agrees_with_tips(spec: &CommandSpec) -> bool {

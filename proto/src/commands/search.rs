@@ -18,13 +18,13 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[READONLY])
         .routing(ALL_SHARDS)
         .cost("O(N), N the number of documents")
-        .syntax("index query [option ...]")
+        .syntax("index query [option [option ...]]")
         .about("Groups, transforms and sorts the documents that match a query."),
     search("ft.create", KeyspaceCommand::FtCreate, -2)
         .flags(&[WRITE, DENYOOM, NOSCRIPT])
         .routing(Routing::Connection)
         .cost("O(1), and O(N) in the background, N the number of keys in the database")
-        .syntax("index [option ...] SCHEMA field [field ...]")
+        .syntax("index [option [option ...]] SCHEMA field [field ...]")
         .about("Creates an index over hashes or JSON documents."),
     row("ft.cursor", Handler::Container, -2, Group::Search)
         .since("8.0.0")
@@ -47,7 +47,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&[READONLY])
         .routing(ALL_SHARDS)
         .cost("O(N), N the number of documents that have the query's rarest tag or word, or else of all documents")
-        .syntax("index query [option ...]")
+        .syntax("index query [option [option ...]]")
         .about("Returns the documents that match a query."),
 ];
 

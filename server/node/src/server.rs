@@ -195,6 +195,8 @@ impl Prepared {
         node.listening.set(&listeners)?;
         if let Some(control) = &control {
             shared::follow::restore(&node, Arc::clone(&control.stored));
+            // Before the keys, so that the indexes do not count as new ones.
+            crate::ops::indexes::refresh(&node);
         }
         announce(&node.config);
         match Loading::start(&node) {

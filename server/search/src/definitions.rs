@@ -9,7 +9,7 @@ use crate::error::{Error, Result, invalid};
 use crate::schema::Schema;
 
 /// Each write to a hash or a JSON document is compared with the prefixes of its database's indexes.
-const COUNT_MAX: usize = 256;
+const COUNT_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
 
 /// Schemas by database and name.

@@ -52,6 +52,18 @@ pub trait Document {
 
     /// About the size of [`Self::fields`].
     fn bytes(&self) -> usize;
+
+    /// Whether the paths have taken more work than one visit may. Values are then missing.
+    fn has_exceeded_work(&self) -> bool;
+}
+
+/// Why an index needs more memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Growth {
+    /// It is new, and reads the keys that were there before it. It may never fit.
+    FirstBuild,
+    /// It follows keys that were written, loaded or copied, and admitted there.
+    Following,
 }
 
 /// The keys of one database. A visit runs under the slot's lock, and sees no key or field that has expired by `now`.
@@ -62,11 +74,8 @@ pub trait Store {
     /// Whether this node serves the slot.
     fn is_open(&self, slot: Slot) -> bool;
 
-    /// Whether an index may take in further slots.
-    fn has_capacity(&self) -> bool;
-
-    /// Whether a query may hold so many bytes.
-    fn can_allocate(&self, bytes: usize) -> bool;
+    /// Whether an index may take more memory.
+    fn has_capacity(&self, growth: Growth) -> bool;
 
     /// Visits the key if it has that type.
     fn read(

@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 
 use crate::error::{Error, Result, invalid, quote};
 use crate::text;
+use crate::timer::Timer;
 use crate::value::Value;
 use crate::words::parse_number;
 
@@ -51,7 +52,7 @@ impl Expression {
         Ok(Self(parser.operations))
     }
 
-    pub(crate) fn evaluate(&self, row: &[Value]) -> Result<Value> {
+    pub(crate) fn evaluate(&self, row: &[Value], timer: &Timer<'_>) -> Result<Value> {
         // Operands are borrowed, because a column may hold a long text.
         let mut stack: Vec<Cow<'_, Value>> = Vec::new();
         for operation in &self.0 {
@@ -63,6 +64,8 @@ impl Expression {
                 Operation::Not => Cow::Owned(boolean(!is_true(&pop()))),
                 Operation::Binary(operator) => {
                     let right = pop();
+                    timer.spend(right.bytes() / 16);
+                    timer.check_spent()?;
                     Cow::Owned(binary(operator, &pop(), &right)?)
                 }
             };

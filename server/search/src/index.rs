@@ -12,7 +12,7 @@ use foldhash::fast::FixedState;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use crate::document::Store;
+use crate::document::{Growth, Store};
 use crate::error::Error;
 use crate::marks::{Change, Keys, Marks, SLOTS_PER_PART, Slots};
 use crate::part::Part;
@@ -26,6 +26,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// A refresh reads keys as of this time. A replica's key may have expired and yet get a later expiry time from its primary.
 const NOTHING_EXPIRED: u64 = 0;
+
+/// A document of more bytes is indexed only while the process has memory to spare.
+const LARGE_DOCUMENT: usize = 256 * 1024;
 
 /// The rows of one schema in one database.
 pub struct Index {
@@ -50,6 +53,7 @@ struct Shared {
 pub(crate) struct State {
     pub(crate) part: Part,
     backlog: Backlog,
+    growth: Growth,
     /// What the account has for it.
     bytes: usize,
 }
@@ -86,7 +90,7 @@ impl State {
 
 impl Index {
     /// An index whose slots are all marked. `seed` keeps clients from choosing terms that collide.
-    pub fn new(schema: Arc<Schema>, seed: u64, account: Arc<AtomicUsize>) -> Self {
+    pub fn new(schema: Arc<Schema>, seed: u64, growth: Growth, account: Arc<AtomicUsize>) -> Self {
         let shared = |_| Shared {
             marks: Mutex::default(),
             marked: 1.into(),
@@ -94,6 +98,7 @@ impl Index {
             state: RwLock::new(State {
                 part: Part::new(&schema, FixedState::with_seed(seed)),
                 backlog: Backlog { slots: Slots::ALL, ..Backlog::default() },
+                growth,
                 bytes: 0,
             }),
         };
@@ -212,6 +217,7 @@ impl Index {
         }
         self.book(state);
         if state.backlog.keys.is_empty() && state.unread_slots() == 0 {
+            state.growth = Growth::Following;
             shared.applied.store(state.backlog.through, Release);
             let _marks = shared.marks.lock();
             if shared.marked.load(Relaxed) == state.backlog.through {
@@ -229,16 +235,20 @@ impl Index {
     ) -> Result<(), Halt> {
         let schema = &*self.schema;
         while let Some((key, change)) = backlog.keys.front() {
-            let mut exists = false;
+            let mut outcome = None;
             store.read(schema.key_type(), key, NOTHING_EXPIRED, &mut |document| {
-                exists = true;
-                match part.find(key).filter(|_| change == Change::Expiry) {
-                    Some(row) => part.rows[row as usize].expiry = document.expiry(),
-                    None => part.put(schema, key, document),
+                outcome = Some(Ok(()));
+                if let Some(row) = part.find(key).filter(|_| change == Change::Expiry) {
+                    part.rows[row as usize].expiry = document.expiry();
+                } else if document.bytes() < LARGE_DOCUMENT || store.has_capacity(Growth::Following) {
+                    part.put(schema, key, document);
+                } else {
+                    outcome = Some(Err(Halt::Full));
                 }
             })?;
-            if !exists {
-                part.remove(schema, key);
+            match outcome {
+                Some(outcome) => outcome?,
+                None => part.remove(schema, key),
             }
             backlog.keys.pop_front();
             proceed()?;
@@ -249,7 +259,7 @@ impl Index {
     fn read_slots(
         &self,
         number: usize,
-        State { part, backlog, .. }: &mut State,
+        State { part, backlog, growth, .. }: &mut State,
         store: &dyn Store,
         proceed: &mut dyn FnMut() -> Result<(), Halt>,
     ) -> Result<(), Halt> {
@@ -261,7 +271,7 @@ impl Index {
             let Some((slot, cursor)) = backlog.scan else { return Ok(()) };
             let mut is_full = false;
             let next = store.scan(schema, slot, cursor, NOTHING_EXPIRED, &mut |key, document| {
-                is_full = is_full || (part.find(key).is_none() && !store.has_capacity());
+                is_full = is_full || (part.find(key).is_none() && !store.has_capacity(*growth));
                 if !is_full {
                     part.put(schema, key, document);
                 }

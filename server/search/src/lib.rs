@@ -20,6 +20,7 @@ mod merge;
 mod part;
 mod pipeline;
 mod query;
+mod quota;
 mod request;
 mod scan;
 mod schema;
@@ -33,7 +34,7 @@ mod words;
 
 pub use cursors::{Cursors, Owner};
 pub use definitions::Definitions;
-pub use document::{Document, Item, NEVER, Store, Visit};
+pub use document::{Document, Growth, Item, NEVER, Store, Visit};
 pub use error::Error;
 pub use hits::Hits;
 pub use index::{Extent, Index};

@@ -72,7 +72,7 @@ impl Merge {
             run.push(record);
             timer.check()?;
         }
-        run.step(pipeline, request.limits.bytes, timer).map(Answer::Aggregate)
+        run.step(pipeline, &request.limits, timer).map(Answer::Aggregate)
     }
 }
 

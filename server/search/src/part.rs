@@ -7,7 +7,7 @@ mod dictionary;
 mod numbers;
 mod vectors;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
@@ -27,6 +27,9 @@ pub(crate) const GAP: u32 = u32::MAX;
 /// A header in [`Row::terms`] has a field's number above a count of so many bits.
 const COUNT_BITS: u32 = 22;
 const _: () = assert!(DOCUMENT_MAX <= 1 << COUNT_BITS && FIELDS_MAX <= 1 << (32 - COUNT_BITS));
+
+/// The most different terms of one document. Each new one takes about 100 bytes.
+const TERMS_MAX: usize = 1 << 16;
 
 pub(crate) struct Row {
     pub(crate) key: Box<[u8]>,
@@ -110,7 +113,8 @@ impl Part {
     pub(crate) fn put(&mut self, schema: &Schema, key: &[u8], document: &dyn Document) {
         self.remove(schema, key);
         let number = self.rows.len() as u32;
-        let cells = document::extract(schema, document);
+        let cells = document::extract(schema, document)
+            .filter(|cells| !has_too_many_terms(schema, cells, &self.hasher));
         let mut terms = Vec::new();
         for (field, column) in self.columns.iter_mut().enumerate() {
             match (column, cells.as_ref().map(|cells| &cells[field])) {
@@ -143,7 +147,7 @@ impl Part {
         self.row_bytes += row.bytes();
         push(&mut self.rows, row);
         let Self { by_key, rows, hasher, .. } = self;
-        by_key.insert_unique(hasher.hash_one(key), number, |&row| hasher.hash_one(&*rows[row as usize].key));
+        insert(by_key, number, |&row| hasher.hash_one(&*rows[row as usize].key));
     }
 
     pub(crate) fn remove(&mut self, schema: &Schema, key: &[u8]) {
@@ -213,6 +217,27 @@ fn count(header: u32) -> usize {
     (header & ((1 << COUNT_BITS) - 1)) as usize
 }
 
+fn has_too_many_terms(schema: &Schema, cells: &[Cell], hasher: &FixedState) -> bool {
+    let strings = schema.fields.iter().zip(cells).filter_map(|(field, cell)| match cell {
+        Cell::Strings(values) => Some((field, values)),
+        Cell::Words(_) | Cell::Vectors(_) => None,
+    });
+    let bytes: usize = strings.clone().flat_map(|(_, values)| values).map(|value| value.len() + 1).sum();
+    if bytes <= TERMS_MAX {
+        return false;
+    }
+    let mut seen = BTreeSet::new();
+    for (field, values) in strings {
+        add_terms(schema, field, values, &mut Vec::new(), |term| {
+            if seen.len() <= TERMS_MAX {
+                seen.insert(hasher.hash_one((&field.name, term)));
+            }
+            0
+        });
+    }
+    seen.len() > TERMS_MAX
+}
+
 fn add_terms(
     schema: &Schema,
     field: &Field,
@@ -264,6 +289,17 @@ fn push<T>(list: &mut Vec<T>, item: T) {
         list.reserve_exact(list.len() / 8 + 1);
     }
     list.push(item);
+}
+
+/// Rebuilds a table that deletions have filled with tombstones. By itself it would double.
+fn insert(table: &mut HashTable<u32>, number: u32, hash: impl Fn(&u32) -> u64) {
+    if table.len() == table.capacity() {
+        let capacity = table.len() + table.len() / 32 + 1;
+        for old in std::mem::replace(table, HashTable::with_capacity(capacity)) {
+            table.insert_unique(hash(&old), old, &hash);
+        }
+    }
+    table.insert_unique(hash(&number), number, &hash);
 }
 
 /// Gives memory back as the list shrinks, so that eviction sees its effect.

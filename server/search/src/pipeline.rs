@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::expression::{Expression, is_true};
 use crate::hits::Record;
 use crate::merge::{write_envelope, write_fields};
-use crate::request::Sort;
+use crate::quota::Quota;
+use crate::request::{Limits, Sort};
 use crate::timer::{Halt, Timer};
 use crate::value::{Direction, SortKey, Value};
 
@@ -78,6 +79,7 @@ pub(crate) struct Run {
     output: VecDeque<Record>,
     /// The memory of the three.
     pub(crate) bytes: usize,
+    quota: Quota,
 }
 
 impl Default for CursorOptions {
@@ -101,27 +103,26 @@ impl Run {
         self.input.push_back(row);
     }
 
-    /// Goes on until the last step is done. The rows may take `limit` bytes.
+    /// Goes on until the last step is done. It can be continued after [`Error::NoMemory`](crate::Error::NoMemory).
     pub(crate) fn step(
         &mut self,
         pipeline: &Pipeline,
-        limit: usize,
+        limits: &Limits,
         timer: &Timer<'_>,
     ) -> Result<Table, Halt> {
         while let Some(step) = pipeline.steps.get(self.step) {
+            self.quota.ensure(limits, self.bytes + self.input.front().map_or(0, |row| step.copies(row)))?;
             if let Some(row) = self.input.pop_front() {
                 self.bytes -= row.bytes();
-                self.take(step, row)?;
+                self.take(step, row, timer)?;
                 self.taken += 1;
-            } else if let Some((_, (row, counts))) = self.held.pop_first() {
+            } else if let Some((keys, (row, counts))) = self.held.pop_first() {
+                self.bytes -= key_bytes(&keys);
                 self.output.push_back(finish(step, row, &counts));
             } else {
                 self.input = std::mem::take(&mut self.output);
                 self.step += 1;
                 self.taken = 0;
-            }
-            if self.bytes > limit {
-                return Err(Error::TooLarge.into());
             }
             timer.check()?;
         }
@@ -135,17 +136,17 @@ impl Run {
         })
     }
 
-    fn take(&mut self, step: &Step, mut row: Record) -> Result<()> {
+    fn take(&mut self, step: &Step, mut row: Record, timer: &Timer<'_>) -> Result<()> {
         let sort_key = |column: usize, direction| {
             row.values.get(column).map_or(SortKey::Missing, |value| value.sort_key(direction))
         };
         match step {
             Step::Apply(expression, column) => {
-                let value = expression.evaluate(&row.values)?;
+                let value = expression.evaluate(&row.values, timer)?;
                 row.values.resize(row.values.len().max(column + 1), Value::Null);
                 row.values[*column] = value;
             }
-            Step::Filter(expression) if !is_true(&expression.evaluate(&row.values)?) => return Ok(()),
+            Step::Filter(expression) if !is_true(&expression.evaluate(&row.values, timer)?) => return Ok(()),
             Step::Limit { offset, count } if self.taken < *offset || self.taken - offset >= *count => {
                 return Ok(());
             }
@@ -153,25 +154,28 @@ impl Run {
             Step::Sort { keys, max } => {
                 // The position in the input breaks ties.
                 let keys = keys.iter().map(|sort| sort_key(sort.column, sort.direction));
-                let keys = keys.chain([SortKey::Number(self.taken as u64)]).collect();
-                self.bytes += row.bytes();
+                let keys = Vec::from_iter(keys.chain([SortKey::Number(self.taken as u64)]));
+                self.bytes += key_bytes(&keys) + row.bytes();
                 self.held.insert(keys, (row, Vec::new()));
                 if self.held.len() > *max {
-                    self.bytes -= self.held.pop_last().map_or(0, |(_, (row, _))| row.bytes());
+                    self.bytes -=
+                        self.held.pop_last().map_or(0, |(keys, (row, _))| key_bytes(&keys) + row.bytes());
                 }
                 return Ok(());
             }
             Step::Group { keys, reducers } => {
                 let group = keys.iter().map(|&column| sort_key(column, Direction::Ascending)).collect();
-                let (group, counts) = self.held.entry(group).or_insert_with(|| {
-                    let keys = keys.iter().map(|&column| row.values.get(column).cloned().unwrap_or_default());
-                    let group = Record {
-                        values: keys.chain(reducers.iter().map(|_| Value::Null)).collect(),
-                        fields: Vec::new(),
-                    };
-                    self.bytes += group.bytes();
-                    (group, vec![0; reducers.len()])
-                });
+                let (group, counts) =
+                    self.held.entry(group).or_insert_with_key(|sort_keys: &Vec<SortKey>| {
+                        let keys =
+                            keys.iter().map(|&column| row.values.get(column).cloned().unwrap_or_default());
+                        let group = Record {
+                            values: keys.chain(reducers.iter().map(|_| Value::Null)).collect(),
+                            fields: Vec::new(),
+                        };
+                        self.bytes += key_bytes(sort_keys) + group.bytes();
+                        (group, vec![0; reducers.len()])
+                    });
                 for ((reducer, result), count) in
                     reducers.iter().zip(&mut group.values[keys.len()..]).zip(counts)
                 {
@@ -184,6 +188,22 @@ impl Run {
         self.output.push_back(row);
         Ok(())
     }
+}
+
+impl Step {
+    /// About the memory of the values that it copies from a row.
+    fn copies(&self, row: &Record) -> usize {
+        let bytes = |column: usize| row.values.get(column).map_or(0, Value::bytes);
+        match self {
+            Self::Sort { keys, .. } => keys.iter().map(|sort| bytes(sort.column)).sum(),
+            Self::Group { keys, .. } => keys.iter().map(|&column| 2 * bytes(column)).sum(),
+            Self::Apply(..) | Self::Filter(_) | Self::Limit { .. } => 0,
+        }
+    }
+}
+
+fn key_bytes(keys: &[SortKey]) -> usize {
+    keys.iter().map(SortKey::bytes).sum()
 }
 
 impl Reducer {

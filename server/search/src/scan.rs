@@ -12,11 +12,12 @@ use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
 use crate::document::{self, Cell, DOCUMENT_MAX, Document, Store};
-use crate::error::{Error, Result};
+use crate::error::{Result, invalid};
 use crate::hits::{Hits, Record};
 use crate::index::{Index, PARTS, Version};
 use crate::matcher::{Matcher, Subject, Truth};
 use crate::part::{Column, Part};
+use crate::quota::Quota;
 use crate::request::{Request, Source};
 use crate::score::{Scoring, Statistics};
 use crate::text;
@@ -36,6 +37,7 @@ pub struct Scan {
     statistics: Statistics,
     pending: Pending,
     hits: Hits,
+    quota: Quota,
 }
 
 /// With the number of the next part.
@@ -78,8 +80,8 @@ impl Scan {
         let has_words = request.query.leaves.iter().any(|leaf| leaf.is_text);
         let phase =
             if has_words && request.needs_scores() { Phase::Statistics(0) } else { Phase::Matching(0) };
-        let (statistics, pending, hits) = Default::default();
-        Self { version: index.version(), index, request, phase, statistics, pending, hits }
+        let (statistics, pending, hits, quota) = Default::default();
+        Self { version: index.version(), index, request, phase, statistics, pending, hits, quota }
     }
 
     /// What it answers.
@@ -194,7 +196,7 @@ impl Scan {
     }
 
     fn load_pending(&mut self, store: &dyn Store, timer: &Timer<'_>) -> Result<(), Halt> {
-        let Self { index, request, statistics, pending, hits, .. } = self;
+        let Self { index, request, statistics, pending, hits, quota, .. } = self;
         while let Some(Reverse(candidate)) = pending.candidates.peek() {
             let key = &pending.keys[candidate.key()];
             if candidate.score.is_some() && !hits.admits(request.keep, &candidate.bound, key) {
@@ -213,9 +215,12 @@ impl Scan {
                 let score = candidate.score.filter(|_| is_current).map(f64::from_bits);
                 outcome =
                     match score.or_else(|| loader.match_again(statistics, pending.hasher.clone(), timer)) {
-                        Some(score) => loader.load(score, hits, store).map(|()| true),
+                        Some(score) => loader.load(score, hits, quota).map(|()| true),
                         None => Ok(false),
                     };
+                if document.has_exceeded_work() {
+                    outcome = invalid("The query's JSON paths exceed the work limit; use narrower ones");
+                }
             })?;
             timer.check_spent()?;
             hits.total = hits.total + usize::from(outcome?) - usize::from(candidate.score.is_some());
@@ -317,7 +322,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Adds the document to the hits, if it is among the best.
-    fn load(&self, score: f64, hits: &mut Hits, store: &dyn Store) -> Result<()> {
+    fn load(&self, score: f64, hits: &mut Hits, quota: &mut Quota) -> Result<()> {
         let request = self.request;
         let sort_key = request.rank.map_or(SortKey::Missing, |sort| {
             self.value(&request.columns[sort.column].source, score).sort_key(sort.direction)
@@ -325,21 +330,19 @@ impl<'a> Loader<'a> {
         if !hits.admits(request.keep, &sort_key, self.key) {
             return Ok(());
         }
-        // The reply and its encoding between nodes are further copies.
-        let check = |bytes: usize| match bytes {
-            _ if bytes > request.limits.bytes => Err(Error::TooLarge),
-            _ if !store.can_allocate(3 * (hits.bytes + bytes)) => Err(Error::NoMemory),
-            _ => Ok(()),
-        };
-        let (mut record, mut bytes) = (Record::default(), 0);
+        // The hit that it displaces does not count.
+        let displaced = hits.best.last_key_value().filter(|_| hits.best.len() == request.keep);
+        let mut bytes = hits.bytes - displaced.map_or(0, |(_, record)| record.bytes());
+        let mut record = Record::default();
+        quota.ensure(&request.limits, bytes)?;
         for column in &request.columns {
             let value = self.value(&column.source, score);
             bytes += value.bytes();
-            check(bytes)?;
+            quota.ensure(&request.limits, bytes)?;
             record.values.push(value);
         }
         if request.loads_all {
-            check(bytes + self.document.bytes())?;
+            quota.ensure(&request.limits, bytes + self.document.bytes())?;
             record.fields = self.document.fields();
         }
         hits.insert(request, self.key.to_vec(), record)

@@ -35,6 +35,14 @@ pub(crate) enum SortKey {
 }
 
 impl SortKey {
+    /// About its memory.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Ascending(text) | Self::Descending(Reverse(text)) => size_of::<Self>() + text.len(),
+            Self::Unknown | Self::Number(_) | Self::Missing => size_of::<Self>(),
+        }
+    }
+
     #[inline]
     pub(crate) fn of_number(number: f64, direction: Direction) -> Self {
         // The addition turns -0 into 0. Flipping the bits makes them ascend with the number.

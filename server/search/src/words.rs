@@ -6,6 +6,9 @@ use nuthatch_proto::resp::Args;
 
 use crate::error::{Error, Result, invalid, quote};
 
+/// A longer text is no number. An aggregation may convert one value many times.
+const NUMBER_MAX: usize = 1024;
+
 #[derive(Clone, Copy)]
 pub(crate) struct Words<'a>(pub(crate) Args<'a>);
 
@@ -65,6 +68,9 @@ pub(crate) fn parse<T: FromStr>(word: &[u8]) -> Option<T> {
 
 /// A number that can be compared: infinite perhaps, but not NaN.
 pub(crate) fn parse_number(word: &[u8]) -> Option<f64> {
+    if word.len() > NUMBER_MAX {
+        return None;
+    }
     parse::<f64>(word.trim_ascii()).filter(|number| !number.is_nan())
 }
 

@@ -126,6 +126,21 @@ fn a_build_that_does_not_fit_pauses_or_evicts() {
 }
 
 #[test]
+fn a_node_above_its_limit_gets_its_index_back_after_a_restart() {
+    for persistence in [["--appendonly", "yes"], ["--save", "3600 1"]] {
+        let options =
+            [&persistence[..], &["--search-timeout", "600000", "--database-maxmemory", "0 1mb"]].concat();
+        let mut server = Server::standalone(SERVER, &options);
+        server.ok("CONFIG SET database-maxmemory '0 1gb'");
+        write(&mut server.connect(), 0..4000, None);
+        server.ok(CREATE);
+        server.stop();
+        server.restart();
+        check(&mut server.connect(), &[("FT.SEARCH i * LIMIT 0 0", "[4000]"), ("SET k v", "-OOM")]);
+    }
+}
+
+#[test]
 fn only_returned_hits_count_as_used() {
     let server = Server::standalone(SERVER, &["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"]);
     let client = &mut server.connect();

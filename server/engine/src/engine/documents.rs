@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
-use nuthatch_search::{Document, Halt, Item, KeyType, NEVER, Schema, Store, Visit};
+use nuthatch_search::{Document, Growth, Halt, Item, KeyType, NEVER, Schema, Store, Visit};
 
 use super::Engine;
 use super::locked::Guard;
@@ -25,8 +25,7 @@ pub struct Documents<'a> {
     /// The script whose reservations do not keep it out.
     holder: Holder,
     conflict: Cell<Option<Conflict>>,
-    has_capacity: &'a dyn Fn(usize) -> bool,
-    can_allocate: fn(usize) -> bool,
+    has_capacity: &'a dyn Fn(usize, Growth) -> bool,
 }
 
 struct HashView<'a> {
@@ -38,6 +37,9 @@ struct HashView<'a> {
 struct JsonView<'a> {
     entry: &'a Entry,
     document: &'a json::Document,
+    /// All paths share it, because the slot is locked meanwhile.
+    budget: Budget,
+    has_exceeded_work: Cell<bool>,
 }
 
 impl<'a> Documents<'a> {
@@ -45,32 +47,20 @@ impl<'a> Documents<'a> {
         engine: &'a Engine,
         db: usize,
         now: Timestamp,
-        has_capacity: &'a dyn Fn(usize) -> bool,
+        has_capacity: &'a dyn Fn(usize, Growth) -> bool,
     ) -> Self {
-        Self {
-            engine,
-            db,
-            now,
-            holder: Holder::NONE,
-            conflict: Cell::new(None),
-            has_capacity,
-            can_allocate: |_| true,
-        }
+        Self { engine, db, now, holder: Holder::NONE, conflict: Cell::new(None), has_capacity }
     }
 
-    /// For a command. `has_capacity` says whether a database's indexes may take in further slots.
+    /// For a command. `has_capacity` says whether a database's indexes may take more memory.
     pub fn of_command(
         engine: &'a Engine,
         cx: &Context<'_>,
         db: usize,
-        has_capacity: &'a dyn Fn(usize) -> bool,
+        has_capacity: &'a dyn Fn(usize, Growth) -> bool,
     ) -> Self {
         cx.note_read(None);
-        Self {
-            holder: cx.holder,
-            can_allocate: cx.can_allocate,
-            ..Self::new(engine, db, cx.now, has_capacity)
-        }
+        Self { holder: cx.holder, ..Self::new(engine, db, cx.now, has_capacity) }
     }
 
     /// The cause of the last [`Halt::Reserved`].
@@ -105,12 +95,8 @@ impl Store for Documents<'_> {
         self.engine.is_open(slot)
     }
 
-    fn has_capacity(&self) -> bool {
-        (self.has_capacity)(self.db)
-    }
-
-    fn can_allocate(&self, bytes: usize) -> bool {
-        (self.can_allocate)(bytes)
+    fn has_capacity(&self, growth: Growth) -> bool {
+        (self.has_capacity)(self.db, growth)
     }
 
     fn read(
@@ -155,7 +141,7 @@ fn view(entry: &Entry, key_type: KeyType, now: Timestamp, visit: &mut dyn FnMut(
         }
         (KeyType::Json, ValueRef::Module(module)) => {
             if let Some(document) = json::Document::of(module) {
-                visit(&JsonView { entry, document });
+                visit(&JsonView { entry, document, budget: Budget::new(), has_exceeded_work: false.into() });
             }
         }
         _ => {}
@@ -195,6 +181,10 @@ impl Document for HashView<'_> {
     fn bytes(&self) -> usize {
         self.hash.memory_bytes() + 64 * self.hash.len()
     }
+
+    fn has_exceeded_work(&self) -> bool {
+        false
+    }
 }
 
 /// An identifier without `$` names nothing in a JSON document.
@@ -230,13 +220,12 @@ impl Document for JsonView<'_> {
 
     fn items(&self, identifier: &[u8], visit: &mut dyn FnMut(Item<'_>)) {
         let Some(path) = path(identifier) else { return };
-        let budget = Budget::new();
-        let outcome = path.values(self.document.root(), &budget, |value| {
+        let outcome = path.values(self.document.root(), &self.budget, |value| {
             let Value::Array(array) = value else {
                 visit(item(value));
                 return Ok(());
             };
-            budget.spend(array.len(), 0)?;
+            self.budget.spend(array.len(), 0)?;
             visit(Item::Array);
             for element in array.elements() {
                 visit(item(element));
@@ -244,12 +233,14 @@ impl Document for JsonView<'_> {
             Ok(())
         });
         if outcome.is_err() {
+            self.has_exceeded_work.set(true);
             visit(Item::Other);
         }
     }
 
     fn text(&self, identifier: &[u8]) -> Option<Vec<u8>> {
-        match path(identifier)?.first(self.document.root(), &Budget::new()).ok()?? {
+        let first = path(identifier)?.first(self.document.root(), &self.budget);
+        match first.inspect_err(|_| self.has_exceeded_work.set(true)).ok()?? {
             Value::Null => None,
             Value::Bool(value) => Some(vec![b'0' + u8::from(value)]),
             Value::String(text) => Some(text.to_vec()),
@@ -265,5 +256,9 @@ impl Document for JsonView<'_> {
 
     fn bytes(&self) -> usize {
         self.document.memory_bytes()
+    }
+
+    fn has_exceeded_work(&self) -> bool {
+        self.has_exceeded_work.get()
     }
 }

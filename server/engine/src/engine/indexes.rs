@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
-use nuthatch_search::{Definitions, Error, Extent, Halt, Index, KeyType, Schema};
+use nuthatch_search::{Definitions, Error, Extent, Growth, Halt, Index, KeyType, Schema};
 use parking_lot::Mutex;
 
 use super::Engine;
 use super::documents::Documents;
 use crate::base::json_dialect::JsonDialect;
 use crate::format::rdb::file::LoadError;
-use crate::store::indexes::{has_own_marks, take_own_marks};
+use crate::store::indexes::{List, has_own_marks, take_own_marks};
 use crate::store::meter::Hooks;
 use crate::store::slot::Place;
 use crate::value::json::Path;
@@ -41,6 +41,11 @@ pub fn check_paths<'a>(schema: &Schema, paths: impl Iterator<Item = &'a [u8]>) -
     Ok(())
 }
 
+fn find<'a>(list: &'a List, db: usize, name: &[u8]) -> Option<&'a Arc<Index>> {
+    let at = list.binary_search_by(|(own, index)| (*own, index.schema().name()).cmp(&(db, name))).ok()?;
+    Some(&list[at].1)
+}
+
 #[doc(hidden)]
 impl Engine {
     /// From now on, only [`Self::change_definitions`] creates and drops indexes.
@@ -53,24 +58,32 @@ impl Engine {
     }
 
     pub fn index(&self, db: usize, name: &[u8]) -> Option<Arc<Index>> {
-        let list = self.hash.indexes.list();
-        list.iter()
-            .find(|(own, index)| *own == db && index.schema().name() == name)
-            .map(|(_, index)| Arc::clone(index))
+        find(&self.hash.indexes.list(), db, name).cloned()
     }
 
     /// Runs one change at a time. An index whose definition stays is kept. The caller holds no slot's lock.
     pub fn change_definitions<R>(&self, change: impl FnOnce(&mut Definitions) -> R) -> R {
+        self.change_indexes(Growth::FirstBuild, change)
+    }
+
+    fn change_indexes<R>(&self, growth: Growth, change: impl FnOnce(&mut Definitions) -> R) -> R {
         let mut definitions = self.catalog.definitions.lock();
         let result = change(&mut definitions);
         let old = self.hash.indexes.list();
         let mut new = Vec::new();
         for (db, schema) in definitions.iter().filter(|(db, _)| *db < self.databases()) {
-            let index = match old.iter().find(|(own, index)| *own == db && index.schema() == schema) {
-                Some((_, index)) => Arc::clone(index),
+            let index = match find(&old, db, schema.name()).filter(|index| index.schema() == schema) {
+                Some(index) => Arc::clone(index),
                 None => {
                     let account = Arc::clone(self.hash.index_bytes(db));
-                    Arc::new(Index::new(Arc::clone(schema), self.hash.tuned.limits().hash_seed, account))
+                    let has_keys = self.slots(db).any(|(_, slot)| slot.len() > 0);
+                    let growth = if has_keys { growth } else { Growth::Following };
+                    Arc::new(Index::new(
+                        Arc::clone(schema),
+                        self.hash.tuned.limits().hash_seed,
+                        growth,
+                        account,
+                    ))
                 }
             };
             new.push((db, index));
@@ -80,11 +93,11 @@ impl Engine {
         for &db in has.difference(&had) {
             self.set_index_hooks(db, true);
         }
-        for (_, index) in
-            old.iter().filter(|(_, index)| !new.iter().any(|(_, kept)| Arc::ptr_eq(index, kept)))
-        {
-            index.close();
-            self.catalog.dropped.lock().push(Arc::clone(index));
+        for (db, index) in old.iter() {
+            if definitions.get(*db, index.schema().name()) != Some(index.schema()) {
+                index.close();
+                self.catalog.dropped.lock().push(Arc::clone(index));
+            }
         }
         self.hash.indexes.set(new.into());
         for &db in had.difference(&has) {
@@ -96,7 +109,7 @@ impl Engine {
     /// The same for a change that comes with the keys: from a file, a log or a primary's snapshot.
     pub fn change_stored_definitions(&self, change: impl FnOnce(&mut Definitions)) {
         if !self.catalog.is_external.load(Relaxed) {
-            self.change_definitions(change);
+            self.change_indexes(Growth::Following, change);
         }
     }
 
@@ -129,7 +142,8 @@ impl Engine {
     fn refresh_keys(&self, marks: usize) {
         // More than its own, in case another writer has found a part locked.
         let mut left = 2 * marks.min(OWN_MARKS_MAX);
-        self.refresh(Extent::Keys, &|_| false, &mut || {
+        // Large documents are left to upkeep, which knows the limits.
+        self.refresh(Extent::Keys, &|_, _| false, &mut || {
             left -= 1;
             left > 0
         });
@@ -142,10 +156,10 @@ impl Engine {
     }
 
     /// Frees dropped indexes, and applies marks for as long as `proceed` allows. Returns whether it was stopped.
-    /// `has_capacity` says whether a database's indexes may take in further slots.
+    /// `has_capacity` says whether a database's indexes may take more memory.
     pub fn refresh_indexes(
         &self,
-        has_capacity: &dyn Fn(usize) -> bool,
+        has_capacity: &dyn Fn(usize, Growth) -> bool,
         proceed: &mut dyn FnMut() -> bool,
     ) -> bool {
         loop {
@@ -163,7 +177,7 @@ impl Engine {
     fn refresh(
         &self,
         extent: Extent,
-        has_capacity: &dyn Fn(usize) -> bool,
+        has_capacity: &dyn Fn(usize, Growth) -> bool,
         proceed: &mut dyn FnMut() -> bool,
     ) -> bool {
         let mut proceed = || if proceed() { Ok(()) } else { Err(Halt::Yield) };

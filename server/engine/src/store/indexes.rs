@@ -12,7 +12,7 @@ use crate::value::json::Document;
 use crate::value::module::Variant;
 use crate::value::{Collection, Hash};
 
-/// Each index with its database.
+/// Each index with its database, ascending by database and name.
 pub(crate) type List = Arc<[(usize, Arc<Index>)]>;
 
 thread_local! {

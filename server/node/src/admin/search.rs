@@ -17,7 +17,7 @@ use crate::clients::monitors::Sender;
 use crate::state::Node;
 use crate::state::search::Task;
 use crate::state::session::Session;
-use crate::sys::clock;
+use crate::sys::{clock, memory};
 
 /// A step yields its thread after so long.
 pub(crate) const SLICE: Duration = Duration::from_millis(1);
@@ -88,7 +88,11 @@ fn parse(
         Task::Info(index)
     } else {
         let service = node.config.settings().service;
-        let limits = Limits { timeout: service.search_timeout, bytes: service.search_max_bytes };
+        let limits = Limits {
+            timeout: service.search_timeout,
+            bytes: service.search_max_bytes,
+            can_allocate: memory::admit_working,
+        };
         let parse = if is(C::FtSearch) { Request::search } else { Request::aggregate };
         let request = parse(Arc::clone(&schema), args.skip(2), limits)?;
         check_paths(&schema, request.identifiers().filter(|identifier| identifier.starts_with(b"$")))?;

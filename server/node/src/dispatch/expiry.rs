@@ -77,7 +77,9 @@ fn refresh_indexes(node: &Node) -> bool {
         return false;
     }
     let began = clock::monotonic();
-    node.engine.refresh_indexes(&|db| indexes::has_capacity(node, db), &mut || began.elapsed() < SLICE)
+    node.engine.refresh_indexes(&|db, growth| indexes::has_capacity(node, db, growth), &mut || {
+        began.elapsed() < SLICE
+    })
 }
 
 /// Evicts what is due, and then waits for the memory controller's next step.

@@ -1,6 +1,6 @@
 //! Replies that cannot be sent as they are: those that are too large, and invitations to retry what has already written.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Group, Handler};
 use nuthatch_proto::resp::{Attachments, Mark, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -65,7 +65,8 @@ fn can_run_again(session: &Session, spec: &CommandSpec, reply: &ReplyWriter<'_>,
     } else {
         reply.since(begin).starts_with(b"-OOM")
     };
-    has_failed && matches!(spec.handler, Handler::Data(_)) && session.may_wait_for_memory()
+    let is_query = spec.group == Group::Search && spec.flags.contains(Flags::READONLY) && !reply.is_cut();
+    has_failed && (is_query || matches!(spec.handler, Handler::Data(_))) && session.may_wait_for_memory()
 }
 
 /// Drops a reply that was cut. A client that is over a configured limit is disconnected; any other gets an error.

@@ -264,7 +264,7 @@ fn step(
     if let Mode::AtOnce(_, held) = mode {
         cx.hold_back(held);
     }
-    let has_capacity = |db| indexes::has_capacity(node, db);
+    let has_capacity = |db, growth| indexes::has_capacity(node, db, growth);
     let documents = Documents::of_command(&node.engine, &cx, db, &has_capacity);
     let gate_changes = search.gate_changes;
     let check_slots = || {

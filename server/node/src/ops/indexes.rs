@@ -8,16 +8,12 @@ use std::sync::Arc;
 
 use nuthatch_cluster::internal::{Property, TopologyChange, property};
 use nuthatch_engine::internal::record;
-use nuthatch_search::{Definitions, Error, Schema};
+use nuthatch_search::{Definitions, Error, Growth, Schema};
 
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
 use crate::state::search::of_topology;
 use crate::sys::memory::{self, plan};
-
-/// A build may exceed a memory limit by this fraction of it. A full cache that evicts nothing is always a little above its limit,
-/// and must still get its indexes back after a restart.
-const OVERSHOOT: u64 = 32;
 
 /// Who asks for a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,16 +23,22 @@ pub(crate) enum Author {
     Primary,
 }
 
-/// Whether a database's indexes may take in further slots.
-pub(crate) fn has_capacity(node: &Node, db: usize) -> bool {
+/// Whether a database's indexes may take more memory. The limits of the data hold back only a first build: a full node
+/// that evicts nothing is often above them, and must still get its indexes back after a restart.
+pub(crate) fn has_capacity(node: &Node, db: usize, growth: Growth) -> bool {
     if plan::must_pause_applying() || plan::is_exhausted() {
         return false;
     }
-    // Its primary keeps the data within the limits.
-    if node.role.is_replica() || node.engine.is_passive() || node.engine.is_frozen() {
+    // A replica's primary keeps the data within the limits.
+    if growth == Growth::Following
+        || node.role.is_replica()
+        || node.engine.is_passive()
+        || node.engine.is_frozen()
+    {
         return true;
     }
-    let extended = |limit: u64| limit.saturating_add(limit / OVERSHOOT);
+    // Eviction keeps a full cache only about at its limit.
+    let extended = |limit: u64| limit.saturating_add(limit / 32);
     let own_limit = node.config.memory_rules().databases.get(db).map_or(0, |rules| rules.limit);
     memory::counted() <= extended(memory::limit(node.config.settings().maxmemory))
         && (own_limit == 0 || node.engine.estimate_memory(db) <= extended(own_limit))

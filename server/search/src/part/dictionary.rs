@@ -6,7 +6,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use roaring::RoaringBitmap;
 
-use super::{GAP, allocated, capacity, push};
+use super::{GAP, allocated, capacity, insert, push};
 use crate::text;
 
 /// Values of [`Term::stem`] that are no term's number.
@@ -163,14 +163,13 @@ impl Dictionary {
 
     fn create(&mut self, text: &[u8], stem: u32) -> u32 {
         let term = Term { text: text.into(), rows: Posting::Empty, stem };
-        let hash = term.hash(&self.hasher);
         let number = self.free.pop().unwrap_or(self.terms.len() as u32);
         match self.terms.get_mut(number as usize) {
             Some(free) => *free = term,
             None => push(&mut self.terms, term),
         }
         self.term_bytes += allocated(text.len());
-        self.by_text.insert_unique(hash, number, |&other| self.terms[other as usize].hash(&self.hasher));
+        insert(&mut self.by_text, number, |&other| self.terms[other as usize].hash(&self.hasher));
         number
     }
 
@@ -221,7 +220,7 @@ impl Dictionary {
 
     /// Whether enough numbers are free to pay for a pass over so many rows.
     pub(super) fn is_sparse(&self, rows: usize) -> bool {
-        self.free.len() > (self.terms.len() / 4).max(rows / 8)
+        self.free.len() > (self.terms.len() / 16).max(rows / 16)
     }
 
     /// Drops the free numbers. Returns the new number of each term.

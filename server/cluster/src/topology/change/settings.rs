@@ -19,7 +19,7 @@ pub(in crate::topology) const MAX_VALUE: usize = 4096;
 pub(super) const MAX_MEMBER_SETTINGS: usize = 24 * MAX_NODES;
 
 /// Search indexes have lower limits where they are created. These hold for concurrent proposals.
-const MAX_SEARCH_INDEXES: usize = 512;
+const MAX_SEARCH_INDEXES: usize = 2048;
 const MAX_SEARCH_INDEX_BYTES: usize = 2 << 20;
 
 impl Topology {

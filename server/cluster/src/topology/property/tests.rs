@@ -66,7 +66,7 @@ fn proposal(change: TopologyChange) -> Proposal {
 
 #[test]
 fn each_property_is_sent_gated_and_stored_as_its_setting() {
-    let topology = alone().at_version(ClusterVersion::V5);
+    let topology = alone().at_version(ClusterVersion::V6);
     for (property, key, value) in fixtures() {
         let typed = TopologyChange::Set(property);
         let setting = TopologyChange::Config { key, value };

@@ -33,7 +33,11 @@ fn dump_and_restore(bench: &mut Bench) -> String {
 fn every_row_has_a_handler() {
     for spec in commands().iter().filter(|spec| spec.module().is_some()) {
         let mut rows = spec.subcommands.iter().chain([spec]);
-        assert!(rows.any(|row| matches!(row.handler, Handler::Data(_))), "{}", spec.name);
+        assert!(
+            rows.any(|row| matches!(row.handler, Handler::Data(_) | Handler::Keyspace(_))),
+            "{}",
+            spec.name
+        );
     }
 }
 

@@ -21,10 +21,12 @@ use tokio::time::timeout;
 use super::host::Entry;
 use super::{Channels, Links, query};
 use crate::admin::search::{SLICE, answer, cursor_holders};
+use crate::dispatch::expiry::wait_for_memory;
 use crate::ops::indexes;
 use crate::state::search::{Job, Search, Task};
 use crate::state::session::Session;
-use crate::sys::memory::Exempt;
+use crate::sys::headroom;
+use crate::sys::memory::{self, Exempt};
 
 const UNAVAILABLE: &str = "CLUSTERDOWN A shard's primary is unavailable (see proxy-timeout)";
 const NOT_ACTIVE: &str = "READONLY This cluster is not the active one. See `nuthatch standby status`";
@@ -72,10 +74,16 @@ impl Links {
                 let (elapsed, mut exempt) = (|| search.started.elapsed(), Exempt::default());
                 loop {
                     exempt.resize(merge.bytes());
-                    match merge.step(&Timer::new(&elapsed, SLICE, search.timeout)) {
+                    let outcome = merge.step(&Timer::new(&elapsed, SLICE, search.timeout));
+                    memory::release_working();
+                    headroom::release();
+                    match outcome {
                         Ok(result) => {
                             return answer(node, session, args.at(1), result, reply)
                                 .map_err(|error| error.to_string());
+                        }
+                        Err(search::Halt::Failed(Error::NoMemory)) if headroom::take_pending() => {
+                            Box::pin(wait_for_memory(&self.thread)).await;
                         }
                         Err(search::Halt::Failed(error)) => return Err(error.to_string()),
                         Err(_) => yield_now().await,

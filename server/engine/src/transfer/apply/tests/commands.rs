@@ -370,6 +370,8 @@ fn every_command_that_writes_is_among_them() {
     let rows = command_table::commands().iter().filter(|row| {
         matches!(row.handler, Handler::Data(_) | Handler::Keyspace(_))
             && row.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE)
+            // The node runs these, and deletes an index's documents with UNLINK.
+            && !row.name.starts_with("ft.")
     });
     for row in rows {
         let is_it = |template: &&&str| {
