@@ -17,6 +17,7 @@ use crate::hits::{Hits, Record};
 use crate::index::{Index, PARTS, Version};
 use crate::matcher::{Matcher, Subject, Truth};
 use crate::part::{Column, Part};
+use crate::query::Node;
 use crate::quota::Quota;
 use crate::request::{Request, Source};
 use crate::score::{Scoring, Statistics};
@@ -142,17 +143,11 @@ impl Scan {
             add(&part.rows[row as usize].key, SortKey::Unknown, None);
         }
 
-        // A KNN query that has enough hits only looks for nearer ones.
-        let cutoff =
-            query.knn.filter(|knn| hits.total >= knn.count && hits.best.len() == request.keep).map(|knn| {
-                let worst = hits.best.last_key_value().zip(request.rank);
-                (
-                    knn.clause,
-                    worst
-                        .and_then(|((_, record), sort)| record.values[sort.column].number())
-                        .unwrap_or(f64::NEG_INFINITY),
-                )
-            });
+        let cutoff = cutoff(request, hits).and_then(|(clause, farthest)| {
+            let clause = &query.vectors[clause];
+            let Column::Vectors(vectors) = &part.columns[clause.field] else { return None };
+            Some((vectors, &clause.target, farthest))
+        });
         let work: usize = query.vectors.iter().map(|clause| clause.target.dim() / 16).sum();
         let mut distances: Distances = query.vectors.iter().map(|_| None).collect();
         let narrowed = matcher.candidates();
@@ -161,14 +156,15 @@ impl Scan {
             if !timer.spend(4 + work) {
                 break;
             }
+            if let Some((vectors, target, farthest)) = cutoff
+                && vectors.bounds(row, target).is_none_or(|bounds| bounds.low > farthest)
+            {
+                continue;
+            }
             for (clause, bounds) in query.vectors.iter().zip(&mut distances) {
                 if let Column::Vectors(vectors) = &part.columns[clause.field] {
                     *bounds = vectors.bounds(row, &clause.target);
                 }
-            }
-            if cutoff.is_some_and(|(clause, worst)| distances[clause].is_none_or(|bounds| bounds.low > worst))
-            {
-                continue;
             }
             let subject = Subject { row, distances: &distances };
             let truth = truth(matcher, subject);
@@ -229,6 +225,24 @@ impl Scan {
         }
         Ok(())
     }
+}
+
+/// A vector clause, and the distance beyond which no row can enter the result. Most rows then need no other check.
+fn cutoff(request: &Request, hits: &Hits) -> Option<(usize, f64)> {
+    let query = &request.query;
+    if let Some(knn) = query.knn.filter(|knn| hits.total >= knn.count && hits.best.len() == request.keep) {
+        let worst = hits.best.last_key_value().zip(request.rank);
+        let distance = worst.and_then(|((_, record), sort)| record.values[sort.column].number());
+        return Some((knn.clause, distance.unwrap_or(f64::NEG_INFINITY)));
+    }
+    let required =
+        if let Node::And(nodes, _) = &query.root { &nodes[..] } else { std::slice::from_ref(&query.root) };
+    for node in required {
+        if let Node::Near(clause) = node {
+            return Some((*clause, query.vectors[*clause].radius));
+        }
+    }
+    None
 }
 
 #[inline]
