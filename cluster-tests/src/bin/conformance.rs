@@ -31,7 +31,7 @@ use nuthatch_cluster_tests::conformance::{
 const TARGETS: [(&str, f64); 2] = [("tcl", 92.0), ("redis-", 95.0)];
 
 /// Into how many shares CI divides the Tcl units.
-const TCL_SHARES: usize = 12;
+const TCL_SHARES: usize = 16;
 const MEMCACHED_SHARES: usize = 6;
 
 fn main() -> ExitCode {

@@ -1,0 +1,1 @@
+"""Runs outside suites and real libraries against the search commands."""

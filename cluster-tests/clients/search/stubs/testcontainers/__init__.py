@@ -1,0 +1,1 @@
+"""Stands in for the library of this name. Every container is the server under test."""
