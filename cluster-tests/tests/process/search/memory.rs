@@ -102,7 +102,7 @@ fn a_build_that_does_not_fit_pauses_or_evicts() {
         write(client, 0..10_000, None);
         let (db, used) = match option {
             "maxmemory" => ("", server.number("used_memory")),
-            _ => ("0 ", server.info("database_0").split(['=', ',']).nth(1).unwrap().parse().unwrap()),
+            _ => ("0 ", server.run("INFO databasestats").split(['=', ',']).nth(1).unwrap().parse().unwrap()),
         };
         client.run(&format!("CONFIG SET {policy} '{db}noeviction' {option} '{db}{}'", used + MB));
         check(
@@ -131,7 +131,7 @@ fn a_node_above_its_limit_gets_its_index_back_after_a_restart() {
         let options =
             [&persistence[..], &["--search-timeout", "600000", "--database-maxmemory", "0 1mb"]].concat();
         let mut server = Server::standalone(SERVER, &options);
-        server.ok("CONFIG SET database-maxmemory '0 1gb'");
+        server.connect().run_words(&["CONFIG", "SET", "database-maxmemory", "0 1gb"]);
         write(&mut server.connect(), 0..4000, None);
         server.ok(CREATE);
         server.stop();
