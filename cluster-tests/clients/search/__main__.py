@@ -31,7 +31,8 @@ MORE_PACKAGES = ["langchain", "langchain-openai", "langmem", "pytest-mock", "pyt
 MODEL = "Xenova/all-MiniLM-L6-v2"
 TOOLS = CACHE / "search"
 PYTHON = TOOLS / "bin" / "python"
-BASE_PORT = 24400
+# Its cluster port must lie below the ephemeral ports.
+BASE_PORT = 22400
 
 REDISVL_TESTS = """aggregation async_search_index bulk_operations embedcache field_modifier_ordering_integration flow
     flow_async key_separator_handling llmcache message_history multi_field_sorting_integration multi_prefix query

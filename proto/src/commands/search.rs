@@ -20,7 +20,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(N), N the number of documents")
         .syntax("index query [option [option ...]]")
         .about("Groups, transforms and sorts the documents that match a query."),
-    search("ft.create", KeyspaceCommand::FtCreate, -2)
+    search("ft.create", KeyspaceCommand::FtCreate, -4)
         .flags(&[WRITE, DENYOOM, NOSCRIPT])
         .routing(Routing::Connection)
         .cost("O(1), and O(N) in the background, N the number of keys in the database")
