@@ -1,6 +1,10 @@
 //! `CLUSTER FAILOVER` waits out transient obstacles and names lasting ones.
 
-use nuthatch_harness::{Cluster, Server, Shape};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use nuthatch_harness::{Cluster, Kind, Relay, Server, Shape, Shaper};
 
 use crate::{SERVER, await_everywhere, blank, join, shard};
 
@@ -27,6 +31,41 @@ fn replies_that_wait_for_another_replica_are_sent_after_the_handover() {
     nodes[1].await_reply("DBSIZE", "1");
     nodes.fail_over(1);
     assert_eq!([producer.reply(), worker.reply()], [":1", "job"]);
+}
+
+/// Once it is on, delays every new connection, as the TLS handshake of a busy node does.
+struct SlowAccept(Arc<AtomicBool>);
+
+impl Shaper for SlowAccept {
+    async fn admit(&self) -> bool {
+        if self.0.load(SeqCst) {
+            tokio::time::sleep(Duration::from_millis(700)).await;
+        }
+        true
+    }
+}
+
+#[test]
+fn replicas_wait_for_a_new_primary_that_accepts_connections_slowly() {
+    let is_slow = Arc::new(AtomicBool::new(false));
+    let mut relays = Vec::new();
+    let nodes = Cluster::start_with(Shape::Single(3), |_| {
+        let mut node = Server::stopped(Kind::Node, SERVER, &["--cluster-failover-timeout", "10000"]);
+        let (ip, is_slow) = (node.address().ip(), Arc::clone(&is_slow));
+        let shapers = move |_| [(); 2].map(|()| SlowAccept(Arc::clone(&is_slow)));
+        let relay =
+            Relay::shaped((ip, 0).into(), (ip, node.port + 10_000).into(), shapers).expect("a port is free");
+        node.add_options(&["--cluster-announce-bus-port", &relay.address().port().to_string()]);
+        relays.push(relay);
+        node
+    });
+    is_slow.store(true, SeqCst);
+    nodes.fail_over(1);
+    nodes[1].await_reply("SET key value", "OK");
+    for replica in [0, 2] {
+        nodes[replica].await_reply("DBSIZE", "1");
+    }
+    assert_eq!(nodes[1].info("role"), "master");
 }
 
 #[test]

@@ -420,6 +420,17 @@ impl Member {
         self.own.assert_follows(before);
     }
 
+    /// Tells a replica, just before a tick, that the primary has neither answered nor refused that handshake.
+    /// A new attempt would discard the connection, so one that is slower than the backoff would never complete.
+    #[doc(hidden)]
+    pub fn await_handshake(&mut self, now: Time, session: Session) {
+        if let Part::Replica(part) = &mut self.part
+            && session == self.own.session
+        {
+            part.await_handshake(now);
+        }
+    }
+
     /// Its timers.
     pub fn timings(&self) -> &Timings {
         self.own.timings()

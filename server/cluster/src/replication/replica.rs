@@ -36,15 +36,17 @@ use crate::mutation::Mutation;
 /// ones later and later.
 const FIRST_WAIT_MS: u64 = 5;
 
-/// How many times [`Timings::retry_ms`] it waits at most. Each greeting takes the place of the one before, and has to find the primary's
-/// address, reach it and be answered in that time, in another region too.
+/// The longest backoff between two handshakes, in multiples of [`Timings::retry_ms`].
 const LAST_WAIT: u64 = 5;
+
+/// The timeout of a handshake, in leases. With TLS it takes three round trips, and a lease can be kept with two.
+const HANDSHAKE_LEASES: u64 = 2;
 
 /// How a replica stands with its primary.
 #[derive(Debug)]
 enum Link {
-    /// It has greeted, or is about to, and greets again at that time.
-    Greeting { again: Time, wait_ms: u64 },
+    /// The next handshake is due at `again`. An open connection delays it, at most until `timeout`.
+    Greeting { again: Time, wait_ms: u64, timeout: Time },
     /// Its driver fetches what it lacks of that log.
     Copying { source: Log },
     /// It takes appends.
@@ -70,7 +72,7 @@ pub(super) struct Replica {
 
 impl Replica {
     pub(super) fn new(now: Time) -> Self {
-        let link = Link::Greeting { again: now, wait_ms: FIRST_WAIT_MS };
+        let link = Link::Greeting { again: now, wait_ms: FIRST_WAIT_MS, timeout: now };
         Self { link, heard: now, heard_back: now, suspected: None, withholds_until: now, failed_resyncs: 0 }
     }
 
@@ -110,12 +112,21 @@ impl Replica {
             }
             Link::Copying { .. } | Link::Streaming | Link::Backoff { .. } => FIRST_WAIT_MS,
         };
-        self.link = Link::Greeting { again: now.after(wait_ms), wait_ms };
+        let timeout = now.after(own.timings().lease_ms.saturating_mul(HANDSHAKE_LEASES));
+        self.link = Link::Greeting { again: now.after(wait_ms), wait_ms, timeout };
         // While the shard may still return from the copy that this node reported, no resync may replace it.
         let is_reported = own.shard.has_restarted(own.me.node);
         if own.fence <= own.shard.epoch && own.has_member(own.me.node) && !own.leaves && !is_reported {
             let hello = member::greeting(own);
             out.push(Output::Send { to: own.shard.primary, message: Message::Hello(hello) });
+        }
+    }
+
+    pub(super) fn await_handshake(&mut self, now: Time) {
+        if let Link::Greeting { again, timeout, .. } = &mut self.link
+            && now < *timeout
+        {
+            *again = now.after(FIRST_WAIT_MS).max(*again);
         }
     }
 

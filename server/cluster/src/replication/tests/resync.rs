@@ -1,4 +1,4 @@
-//! Resyncs that fail.
+//! Resyncs and handshakes that fail.
 
 use super::*;
 
@@ -15,4 +15,28 @@ fn failed_resyncs_back_off_and_the_next_good_one_succeeds() {
     group.pass(6_000);
     group.decide();
     assert_eq!(group.shard.isr.len(), 2);
+}
+
+#[test]
+fn a_pending_handshake_is_repeated_only_after_its_timeout() {
+    let attempts_at = |is_pending: bool| {
+        let mut out = Vec::new();
+        let mut replica = Member::new(Time(0), grant(2), Settings::default(), shard(1, 1, &[1], 0), &mut out);
+        let (mut attempts, mut session) = (Vec::new(), None);
+        for ms in (0..=2_000).step_by(10) {
+            if let Some(session) = session.filter(|_| is_pending) {
+                replica.await_handshake(Time(ms), session);
+            }
+            replica.step(Time(ms), Input::Tick, &mut out);
+            for output in out.drain(..) {
+                if let Output::Send { message: Message::Hello(hello), .. } = output {
+                    session = Some(hello.session);
+                    attempts.push(ms);
+                }
+            }
+        }
+        attempts
+    };
+    assert_eq!(attempts_at(true), [0, 1_000, 2_000]);
+    assert_eq!(attempts_at(false), [0, 10, 30, 70, 150, 310, 630, 1_130, 1_630]);
 }

@@ -377,7 +377,14 @@ fn tick(core: &Shares) -> Instant {
         core.trim_backlog();
     }
     if !core.borrow().is_in_grace(began) {
-        step(core, Input::Tick);
+        let pending = core.borrow().link.as_ref().and_then(Link::pending_handshake);
+        drive(core, |member, out| {
+            let now = now();
+            if let Some(session) = pending {
+                member.await_handshake(now, session);
+            }
+            member.step(now, Input::Tick, out);
+        });
     }
     failover::tick(core);
     migration::tick(core);

@@ -136,6 +136,11 @@ impl Link {
             .is_some_and(|out| out.say(ReplicaFrame { frame: Some(frame), ..Default::default() }))
     }
 
+    /// The session, while the primary has neither answered nor closed the connection.
+    pub(super) fn pending_handshake(&self) -> Option<Session> {
+        (self.heard == 0 && !self.task.is_finished()).then_some(self.session)
+    }
+
     /// Whether it takes appends.
     pub(super) fn is_whole(&self) -> bool {
         self.whole
