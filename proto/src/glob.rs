@@ -36,6 +36,7 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
             if stars > STARS_MAX {
                 return false;
             }
+            left = skip_to_literal(after, left, case);
             (rest, retry) = (after, Some((after, left)));
             continue;
         }
@@ -47,11 +48,22 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
         (rest, left) = match (step, retry) {
             (Some(next), _) => next,
             (None, Some((after, [_, behind @ ..]))) => {
+                let behind = skip_to_literal(after, behind, case);
                 retry = Some((after, behind));
                 (after, behind)
             }
             (None, _) => return false,
         };
+    }
+}
+
+/// If the pattern after a star begins with a literal, the star takes all text before that byte at once.
+fn skip_to_literal<'t>(pattern: &[u8], text: &'t [u8], case: Case) -> &'t [u8] {
+    match (pattern, case) {
+        ([] | [b'*' | b'?' | b'[' | b'\\', ..], _) | (_, Case::Insensitive) => text,
+        ([literal, ..], Case::Sensitive) => {
+            &text[text.iter().position(|byte| byte == literal).unwrap_or(text.len())..]
+        }
     }
 }
 
