@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::thread;
 
-use nuthatch_harness::{Server, eventually};
+use nuthatch_harness::{Cluster, Kind, Server, Shape, eventually};
 use nuthatch_proto::resp::encode_request;
 
 use crate::subcommands::nuthatch;
@@ -101,6 +101,20 @@ fn a_long_request_on_the_proxy_port_waits_for_eviction() {
         client.run_pipeline(&[vec!["PING"], vec!["SET", key, &value]]);
     }
     assert!(server.peak_resident() <= 128 << 20, "{}", server.run("INFO memory"));
+}
+
+#[test]
+fn a_replica_above_its_limit_forwards_replies_that_are_not_large() {
+    let nodes = Cluster::start_with(Shape::Single(2), |_| {
+        let mut node = Server::stopped(Kind::Node, SERVER, &["--cluster-failover-timeout", "30000"]);
+        node.add_listeners();
+        node
+    });
+    assert_eq!(write(&nodes[0], "key", 40, 900_000), [""; 0]);
+    nodes[1].await_reply("DBSIZE", &nodes[0].run("DBSIZE"));
+    nodes[1].ok("CONFIG SET memory-limit 32mb");
+    nodes[1].await_text("INFO memory", "memory_state:exhausted");
+    assert_eq!(nodes[1].connect_proxy().query("GET key0").len(), 900_000);
 }
 
 #[test]

@@ -219,7 +219,7 @@ impl<'a> Translator<'a> {
         let len = self.untranslated.len() + bytes.len();
         if len as u64 > self.thread.node.config.settings().query_buffer_limit {
             self.client.disconnect(Limit::QueryBuffer);
-        } else if !headroom::can_buffer(2 * len) {
+        } else if !headroom::can_buffer_copies(len, 2) {
             self.client.disconnect(Limit::ProcessMemory);
         } else {
             self.untranslated.push(bytes);

@@ -61,6 +61,12 @@ pub(crate) fn can_buffer(estimate: usize) -> bool {
     plan::ask_for_reply(estimate as u64) && estimate <= available_in_system() && estimate / 2 <= available()
 }
 
+/// The same for a message that is copied on its way. One that is not large is exempt from `memory-limit`, as on the data port.
+pub(crate) fn can_buffer_copies(len: usize, copies: usize) -> bool {
+    let estimate = len.saturating_mul(copies);
+    can_buffer(estimate) || (len < LARGE && estimate <= available_in_system())
+}
+
 /// Whether this thread may allocate so many bytes. If so, they are reserved until it has, or until [`release`].
 ///
 /// A thread's reservations overlap: the largest counts.

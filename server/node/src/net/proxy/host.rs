@@ -261,7 +261,7 @@ pub(super) fn may_hold(client: &Client, bytes: usize) -> bool {
     if bytes > headroom::LARGE / 4 {
         client.end_if_holds(bytes);
         // They are copied on their way, into buffers that double.
-        if !headroom::can_buffer(bytes.saturating_mul(4)) {
+        if !headroom::can_buffer_copies(bytes, 4) {
             client.disconnect(Limit::ProcessMemory);
         }
     }
