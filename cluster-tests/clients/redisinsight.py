@@ -208,8 +208,8 @@ def session(protocol):
     check("CLIENT SETNAME", connection.call("CLIENT", "SETNAME", "redisinsight-browser-12345678") == "OK", "no OK")
     fallbacks = [
         refused_or("CLIENT SETINFO", lambda: connection.call("CLIENT", "SETINFO", "LIB-NAME", "ioredis"), lambda r: r == "OK"),
-        refused_or("MODULE LIST", lambda: connection.call("MODULE", "LIST"), lambda r: [m["name" if protocol == 3 else 1] for m in r] == ["ReJSON", "bf"]),
-        refused_or("COMMAND INFO", lambda: connection.call("COMMAND", "INFO", "ft.info", "get"), lambda r: r[0] is None and r[1][0] == "get"),
+        refused_or("MODULE LIST", lambda: connection.call("MODULE", "LIST"), lambda r: [m["name" if protocol == 3 else 1] for m in r] == ["ReJSON", "bf", "search"]),
+        refused_or("COMMAND INFO", lambda: connection.call("COMMAND", "INFO", "ft.info", "ts.info"), lambda r: r[0][0].lower() == "ft.info" and r[1] is None),
         refused_or("ACL CAT", lambda: connection.call("ACL", "CAT", "dangerous"), lambda r: "flushall" in r),
         refused_or("ACL WHOAMI", lambda: connection.call("ACL", "WHOAMI"), lambda r: r == "default"),
     ]
