@@ -89,6 +89,15 @@ static void schedulefullgc (global_State *g) {
   if (g->GCthreshold > g->fullgcat) g->GCthreshold = g->fullgcat;
 }
 
+#define GROWTHSTEP (1 << 20)
+
+/* Tells the host of a block that is about to be allocated, and of a further step. */
+static void announcegrowth (global_State *g, size_t bytes) {
+  if (bytes > g->heaplimit || g->ongrowth == NULL) return;
+  g->announced = g->totalbytes + bytes + GROWTHSTEP;
+  g->ongrowth(g->growthud, bytes + GROWTHSTEP);
+}
+
 static const char *readnothing (lua_State *L, void *data, size_t *size) {
   UNUSED(L); UNUSED(data); UNUSED(size);
   return NULL;
@@ -133,6 +142,13 @@ int nuthatch_sandbox (lua_State *L) {
 void nuthatch_setheaplimit (lua_State *L, size_t bytes) {
   G(L)->heaplimit = bytes;
   schedulefullgc(G(L));
+}
+
+/* Sets the function that hears of growth beyond the heap's present size, or none. */
+void nuthatch_setongrowth (lua_State *L, void (*ongrowth) (void *, size_t), void *ud) {
+  G(L)->ongrowth = ongrowth;
+  G(L)->growthud = ud;
+  G(L)->announced = ongrowth ? G(L)->totalbytes + GROWTHSTEP/4 : MAX_LUMEM;
 }
 
 /* Sets the lowest address of the native stack that scripts run on. */

@@ -70,7 +70,6 @@ const UNSAFE_FILES: [&str; 16] = [
     "server/engine/src/value/narrow.rs",
     // One allocation per key, with its value and its deadline.
     "server/engine/src/store/entry.rs",
-    "server/engine/src/store/entry/allocation.rs",
     // One call of zstd that has no safe wrapper.
     "server/engine/src/store/codec.rs",
     // Hints to the processor.
@@ -82,6 +81,7 @@ const UNSAFE_FILES: [&str; 16] = [
     "server/node/src/sys/allocator.rs",
     "server/node/src/sys/slabs.rs",
     // The slab allocator, and its tests.
+    "server/slab/src/pages.rs",
     "server/slab/src/slabs.rs",
     "server/slab/src/slabs/tests.rs",
     // The kernel is asked to copy memory into huge pages.

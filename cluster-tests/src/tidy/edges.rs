@@ -48,9 +48,15 @@ const ROOMS: &[Room] = &[
         why: "proto is codecs and values: nothing of ours, no runtime",
     },
     Room {
-        name: "nuthatch-slab",
+        name: "nuthatch-budget",
         ours: &[],
         others: Some(&["parking_lot"]),
+        why: "the budget does no IO, so that a model can drive it",
+    },
+    Room {
+        name: "nuthatch-slab",
+        ours: &[],
+        others: Some(&[]),
         why: "the slab allocator calls no C code, so that Miri can run it",
     },
     Room {
@@ -156,6 +162,7 @@ const ROOMS: &[Room] = &[
             "nuthatch-memcached",
             "nuthatch-search",
             "nuthatch-slab",
+            "nuthatch-budget",
             "nuthatch-storage",
             "nuthatch-client",
         ],

@@ -22,6 +22,9 @@ const HEADER_MAX: usize = 23;
 /// Taking back more than this frees its memory at once.
 const SHRINK_FROM: usize = 1 << 20;
 
+/// From this capacity on, a metered buffer grows by a quarter instead of doubling.
+const SMALL_STEPS_FROM: usize = 4 << 20;
+
 /// The protocol version a connection speaks.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
@@ -40,12 +43,20 @@ pub struct Mark {
     failed: bool,
 }
 
+/// What a writer asks before its buffer grows.
+#[derive(Clone, Copy)]
+enum Admission {
+    None,
+    Capacity(fn(usize) -> bool),
+    Growth(fn(usize) -> bool),
+}
+
 /// Writes replies to the end of a buffer.
 pub struct ReplyWriter<'a> {
     out: &'a mut Vec<u8>,
     protocol: Protocol,
     pub(crate) most: usize,
-    can_allocate: Option<fn(usize) -> bool>,
+    admission: Admission,
     /// Output was dropped because the buffer could not grow.
     failed: bool,
     attaches: bool,
@@ -61,7 +72,7 @@ impl<'a> ReplyWriter<'a> {
             out,
             protocol,
             most: usize::MAX,
-            can_allocate: None,
+            admission: Admission::None,
             failed: false,
             attaches: false,
             attachments: Attachments::default(),
@@ -80,7 +91,15 @@ impl<'a> ReplyWriter<'a> {
     #[inline]
     #[must_use]
     pub fn fallible(self, can_allocate: fn(usize) -> bool) -> Self {
-        Self { can_allocate: Some(can_allocate), ..self }
+        Self { admission: Admission::Capacity(can_allocate), ..self }
+    }
+
+    /// Like [`Self::fallible`], but asks only for the added bytes. For an allocator that grows a block without holding it twice.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn metered(self, can_grow: fn(usize) -> bool) -> Self {
+        Self { admission: Admission::Growth(can_grow), ..self }
     }
 
     /// Whether [`Self::bulk_lent`] attaches strings instead of copying them. If so, the caller must send
@@ -110,17 +129,22 @@ impl<'a> ReplyWriter<'a> {
 
     #[cold]
     fn grow(&mut self, more: usize) -> bool {
-        let Some(can_allocate) = self.can_allocate else {
-            self.out.reserve(more);
-            return true;
-        };
         let (len, capacity) = (self.out.len(), self.out.capacity());
-        // When memory is short, a smaller step may still fit.
-        let steps = [capacity, capacity / 4].map(|step| (capacity + step).min(self.most).max(len + more));
+        let (can_allocate, admitted, steps): (_, _, &[usize]) = match self.admission {
+            Admission::None => {
+                self.out.reserve(more);
+                return true;
+            }
+            // When memory is short, a smaller step may still fit.
+            Admission::Capacity(ask) => (ask, 0, &[capacity, capacity / 4]),
+            Admission::Growth(ask) if capacity < SMALL_STEPS_FROM => (ask, capacity, &[capacity]),
+            Admission::Growth(ask) => (ask, capacity, &[capacity / 4]),
+        };
         self.failed = self.is_cut()
-            || !steps
-                .into_iter()
-                .any(|new| can_allocate(new) && self.out.try_reserve_exact(new - len).is_ok());
+            || !steps.iter().any(|step| {
+                let new = (capacity + step).min(self.most).max(len + more);
+                can_allocate(new - admitted) && self.out.try_reserve_exact(new - len).is_ok()
+            });
         !self.failed
     }
 

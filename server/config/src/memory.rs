@@ -8,7 +8,7 @@ use crate::error::ConfigError;
 use crate::options;
 use crate::values::Values;
 
-/// `memory-limit auto` leaves this part of the cgroup's limit to the kernel, for socket buffers, page tables and files being written.
+/// `memory-limit auto` leaves this part of the cgroup's limit to the kernel, for files being written and for bursts in sockets.
 const KERNEL_SHARE: u64 = 32;
 
 /// `memory-limit`.
@@ -101,6 +101,54 @@ impl SystemMemory {
     }
 }
 
+/// What a cgroup is charged, and the kernel cannot reclaim. Page cache is left out: it always fills the limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CgroupUsage {
+    /// The anonymous memory of all its processes.
+    pub anonymous: u64,
+    /// Sockets, other kernel memory, and files in memory.
+    pub other: u64,
+}
+
+impl CgroupUsage {
+    /// The directory of the cgroup that sets [`SystemMemory::cgroup`].
+    pub fn directory() -> Option<PathBuf> {
+        let files = cgroup_limit_files(&fs::read_to_string("/proc/self/cgroup").ok()?);
+        let limit = |file: &PathBuf| fs::read_to_string(file).ok()?.trim().parse::<u64>().ok();
+        // Of equal limits, the outermost cgroup's is reached first.
+        let (_, file) = files
+            .iter()
+            .rev()
+            .filter_map(|file| Some((limit(file)?, file)))
+            .min_by_key(|&(limit, _)| limit)?;
+        file.parent().map(Path::to_owned)
+    }
+
+    /// As it is now. What cannot be read is 0.
+    pub fn read(directory: &Path) -> Self {
+        Self::parse(&fs::read_to_string(directory.join("memory.stat")).unwrap_or_default())
+    }
+
+    fn parse(stat: &str) -> Self {
+        let field = |name| {
+            stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<u64>().ok())
+        };
+        let sum = |names: &[&'static str]| {
+            names.iter().filter_map(|&name| field(name)).fold(0, u64::saturating_add)
+        };
+        if let Some(anonymous) = field("total_rss") {
+            // Cgroup v1 has a separate limit for sockets, and does not say how much kernel memory is reclaimable. Page tables are not.
+            return Self { anonymous, other: sum(&["total_shmem"]).saturating_add(anonymous / 512) };
+        }
+        let kernel = match field("kernel") {
+            Some(kernel) => kernel.saturating_sub(sum(&["slab_reclaimable"])),
+            // Before Linux 5.18.
+            None => sum(&["kernel_stack", "pagetables", "percpu", "slab_unreclaimable"]),
+        };
+        Self { anonymous: sum(&["anon"]), other: kernel.saturating_add(sum(&["sock", "shmem"])) }
+    }
+}
+
 /// The files with the memory limits of the process's cgroup and its ancestors, in cgroup v2 or v1.
 fn cgroup_limit_files(memberships: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
@@ -160,6 +208,22 @@ impl Values {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cgroup_uses_what_the_kernel_cannot_reclaim() {
+        for (stat, anonymous, other) in [
+            (
+                "anon_thp 7\nanon 1000\nfile 9000\nkernel_stack 5\nkernel 300\nsock 20\nshmem 1\nslab_reclaimable 100\n",
+                1000,
+                221,
+            ),
+            ("anon 1000\nkernel_stack 5\nsock 20\nslab_reclaimable 100\nslab_unreclaimable 40\n", 1000, 65),
+            ("rss 1\ntotal_cache 9000\ntotal_rss 1024\ntotal_shmem 30\n", 1024, 32),
+            ("anon x\nsock\n", 0, 0),
+        ] {
+            assert_eq!(CgroupUsage::parse(stat), CgroupUsage { anonymous, other }, "{stat}");
+        }
+    }
 
     #[test]
     fn the_lowest_limit_counts() {

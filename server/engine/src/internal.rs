@@ -22,13 +22,12 @@ pub use crate::execute::{execute, execute_keyspace, wants_moment};
 pub use crate::format::rdb::file::INDEXES_FIELD;
 pub use crate::format::record;
 pub use crate::store::effect::{Effect, EffectSink, Running};
-pub use crate::store::entry::use_slabs;
 pub use crate::store::tuning::Uses;
 pub use crate::transfer::apply::apply_record;
 pub use crate::upkeep::accounting::destination_database;
 pub use crate::upkeep::compaction::Compaction;
 pub use crate::upkeep::compression::{CompressionStats, Compressor, Demand, Pressure};
-pub use crate::upkeep::eviction::{Eviction, First, evict};
+pub use crate::upkeep::eviction::{Eviction, First, SlotsInUse, evict};
 
 #[doc(hidden)]
 impl<'a> Context<'a> {

@@ -52,6 +52,7 @@ pub use stream::Stream;
 pub(crate) use lendable::{LONG, Loan};
 pub(crate) use links::PartHash;
 pub(crate) use list::LooseElement;
+use nuthatch_slab::movable;
 use table::Table;
 pub(crate) use table::{LooseRecord, ScanOrder};
 
@@ -315,7 +316,7 @@ impl Collection for Stream {
     }
 
     fn into_object(self) -> Object {
-        Object::Stream(Box::new(self))
+        Object::Stream(movable(|| Box::new(self)))
     }
 
     fn size(&self) -> usize {

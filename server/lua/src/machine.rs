@@ -39,7 +39,32 @@ unsafe extern "C-unwind" {
     fn nuthatch_sandbox(state: *mut lua_State) -> c_int;
     fn nuthatch_setglobal(state: *mut lua_State);
     fn nuthatch_setheaplimit(state: *mut lua_State, bytes: usize);
+    fn nuthatch_setongrowth(
+        state: *mut lua_State,
+        hook: Option<unsafe extern "C" fn(*const c_void, usize)>,
+        growth: *const c_void,
+    );
     fn nuthatch_setstackend(state: *mut lua_State, address: usize);
+}
+
+/// Asks the host before the heap grows.
+struct Growth {
+    lua: Lua,
+    can_allocate: fn(usize) -> bool,
+    /// The heap's limit, while a refusal has lowered it.
+    limit: Cell<Option<usize>>,
+}
+
+/// # Safety
+///
+/// The pointer is to a [`Growth`].
+unsafe extern "C" fn on_growth(growth: *const c_void, bytes: usize) {
+    // SAFETY: the caller says so.
+    let Growth { lua, can_allocate, limit } = unsafe { &*growth.cast() };
+    if !can_allocate(bytes) {
+        // Only mlua knows where an allocation may fail, so its limit does the refusing. The rest is for the error.
+        limit.set(limit.get().or(lua.set_memory_limit(lua.used_memory() + BUFFER_KEPT).ok()));
+    }
 }
 
 /// What a script stops for.
@@ -114,7 +139,8 @@ pub(crate) struct Machine {
     /// The height of Lua's stack between scripts.
     base: c_int,
     /// Keeps `state` alive.
-    _lua: Lua,
+    lua: Lua,
+    growth: Option<Rc<Growth>>,
 }
 
 /// Marks a new state as one that runs scripts. Fails on stock Lua, which the other functions of `interpreter.c` would corrupt.
@@ -179,8 +205,23 @@ impl Machine {
             handler: lua.create_registry_value(handler)?,
             names: Box::new(Names::new(lua)?),
             base,
-            _lua: lua.clone(),
+            growth: None,
+            lua: lua.clone(),
         })
+    }
+
+    /// Has `can_allocate` asked before the heap grows beyond its present size, and forgets its last refusal.
+    #[inline]
+    pub(crate) fn meter_growth(&mut self, can_allocate: fn(usize) -> bool) {
+        let growth = self.growth.get_or_insert_with(|| {
+            self.lua.set_app_data(crate::output::Meter(can_allocate));
+            Rc::new(Growth { lua: self.lua.clone(), can_allocate, limit: Cell::new(None) })
+        });
+        if let Some(limit) = growth.limit.take() {
+            self.lua.set_memory_limit(limit).ok();
+        }
+        // SAFETY: the state is alive, and the hook is removed before its argument is dropped.
+        unsafe { nuthatch_setongrowth(self.state, Some(on_growth), Rc::as_ptr(growth).cast()) }
     }
 
     /// Has the collector run before garbage fills a heap of so many bytes.
@@ -263,8 +304,11 @@ impl Drop for Machine {
     fn drop(&mut self) {
         self.exchange.is_killed.set(true);
         while self.resume().is_some() {}
-        // SAFETY: the state is alive, and this only sets a number in it. It may outlive the stack.
-        unsafe { nuthatch_setstackend(self.state, 0) }
+        // SAFETY: the state is alive, and this only sets fields in it. It may outlive the stack and the hook.
+        unsafe {
+            nuthatch_setstackend(self.state, 0);
+            nuthatch_setongrowth(self.state, None, ptr::null());
+        }
     }
 }
 

@@ -24,6 +24,9 @@ pub(super) const NO_MEMORY: &str = "not enough memory";
 /// The heap's limit, kept as application data of the interpreter.
 pub(super) struct HeapLimit(pub(super) usize);
 
+/// What is asked before the heap or a buffer grows, kept in the same way.
+pub(super) struct Meter(pub(super) fn(usize) -> bool);
+
 pub(super) fn len_max(lua: &Lua) -> usize {
     lua.app_data_ref::<HeapLimit>().map_or(LEN_MAX, |limit| limit.0.min(LEN_MAX))
 }
@@ -33,7 +36,11 @@ pub(super) fn reserve(lua: &Lua, out: &mut Vec<u8>, more: usize) -> Result<()> {
     let needed = more.saturating_add(out.len() + SLACK);
     if needed > out.capacity() {
         let capacity = (2 * out.capacity()).max(needed).min(len_max(lua) + SLACK);
-        if capacity < needed || out.try_reserve_exact(capacity - out.len()).is_err() {
+        let is_admitted = |more| lua.app_data_ref::<Meter>().is_none_or(|meter| meter.0(more));
+        if capacity < needed
+            || !is_admitted(capacity - out.capacity())
+            || out.try_reserve_exact(capacity - out.len()).is_err()
+        {
             return Err(Error::MemoryError(NO_MEMORY.to_owned()));
         }
     }

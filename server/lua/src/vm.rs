@@ -178,6 +178,13 @@ impl Vm {
         self.memory()
     }
 
+    /// Has a function asked before the heap grows, always the same one. To be called before each run, and before [`Self::set_limit`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn meter_growth(&mut self, can_allocate: fn(usize) -> bool) {
+        self.machine.meter_growth(can_allocate);
+    }
+
     /// Limits the heap to so many bytes.
     pub fn set_limit(&mut self, bytes: usize) {
         if std::mem::replace(&mut self.limit, bytes) != bytes {

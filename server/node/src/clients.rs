@@ -15,6 +15,7 @@ pub(crate) mod pause;
 pub(crate) mod pubsub;
 pub(crate) mod pushes;
 mod registry;
+mod reservation;
 pub(crate) mod tracking;
 pub(crate) mod users;
 
@@ -34,10 +35,8 @@ pub(crate) use self::listener::{Forwarded, ListenerKind};
 use self::pubsub::Subscriptions;
 use self::pushes::{Class, OutputLimits, Pushes, Take};
 pub(crate) use self::registry::Clients;
-use crate::sys::clock;
-use crate::sys::headroom;
-use crate::sys::memory::Exempt;
-use crate::sys::memory::plan;
+use crate::sys::memory::{BUDGET, Exempt};
+use crate::sys::{clock, headroom};
 use crate::telemetry::counters::Counter;
 use crate::transport::stream::Address;
 
@@ -92,6 +91,7 @@ pub(crate) struct Client {
     no_touch: AtomicBool,
     identity: Mutex<users::Identity>,
     account: Mutex<Account>,
+    reserved: reservation::Reserved,
     /// The limit that it is disconnected for.
     exceeded: OnceLock<Limit>,
     /// Whether a command of it waits.
@@ -213,6 +213,7 @@ impl Client {
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
             identity: Mutex::default(),
+            reserved: reservation::Reserved::default(),
             account: Mutex::new(Account::new(Arc::clone(&clients.budget))),
             exceeded: OnceLock::new(),
             waits: AtomicBool::new(false),
@@ -527,7 +528,9 @@ impl Client {
         if self.may_not_hold(bytes) {
             self.disconnect(Limit::OutputBuffer);
         } else if bytes > headroom::LARGE
-            && (headroom::available_in_system() == 0 || plan::is_buffer_excessive(bytes))
+            && (headroom::available_in_system() == 0
+                || (!self.has_reservation()
+                    && BUDGET.is_excessive(bytes.saturating_sub(self.borrowed_output()))))
         {
             self.disconnect(Limit::ProcessMemory);
         }
@@ -548,7 +551,9 @@ impl Client {
     /// Disconnects the client if the process has no memory for its copy of a message.
     fn make_room(&self, bytes: usize) -> (headroom::Scope, Option<Exempt>) {
         let reserved = headroom::scope();
-        if !headroom::can_allocate(bytes) {
+        // A replica's copy was admitted with the write.
+        let fits = if self.is_follower() { headroom::can_take(bytes) } else { headroom::wait_briefly(bytes) };
+        if !fits {
             self.disconnect(Limit::ProcessMemory);
         }
         (reserved, exempt_copies(bytes))

@@ -39,6 +39,7 @@ mod route;
 // Work between batches.
 pub(crate) mod deferred;
 pub(crate) mod expiry;
+pub(crate) mod memory;
 mod migrate;
 
 // Running one command.

@@ -162,7 +162,7 @@ impl Prepared {
             in_cluster: config.is_sharded(),
             hash_seed: clock::seed()?,
         };
-        crate::sys::slabs::install();
+
         let engine = Arc::new(Engine::new(options));
         engine.tune(settings.tuning);
         config.memory_rules().apply_to(&engine);

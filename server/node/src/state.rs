@@ -6,6 +6,7 @@ pub(crate) mod blocked;
 pub(crate) mod failover;
 pub(crate) mod freshness;
 pub(crate) mod libraries;
+pub(crate) mod memory_wait;
 pub(crate) mod proxy;
 pub(crate) mod queue;
 pub(crate) mod redirect;

@@ -25,6 +25,7 @@ pub(crate) mod reclaim;
 pub(crate) mod slabs;
 pub(crate) mod start_pages;
 pub(crate) mod supervisor;
+mod system_memory;
 pub(crate) mod timer;
 
 /// The commit or other name of this build, from `build.rs`.

@@ -8,26 +8,42 @@ pub(crate) const HEADER: usize = 64;
 
 const USABLE: usize = SLAB - HEADER;
 
-/// The largest block.
-pub const BLOCK_MAX: usize = USABLE / 4;
+/// The unit and the alignment of larger blocks.
+pub const PAGE: usize = 4096;
+
+/// A block whose size is a multiple of an alignment up to this has that alignment.
+pub const ALIGN_MAX: usize = HEADER;
+
+/// The largest block in a slab.
+pub const BLOCK_MAX: usize = USABLE / 4 / ALIGN_MAX * ALIGN_MAX;
 
 /// The alignment of blocks, and the smallest difference between two classes.
 pub(crate) const STEP: usize = 8;
 
 /// Above this size, only the number of blocks in a slab sets the classes.
-const ROUNDED_MAX: usize = 4096;
+const ROUNDED_MAX: usize = 3968;
 
-/// The size to ask for, and to count, for so many bytes. Up to 4 KiB there are 16 sizes per doubling, which waste about 2 %.
+/// The size to ask for. Up to about 4 KiB there are 16 sizes per doubling, which waste about 2 %.
 #[inline]
 pub const fn block_size(bytes: usize) -> usize {
     let step = if bytes <= 256 || bytes > ROUNDED_MAX { STEP } else { 1 << ((bytes - 1).ilog2() - 4) };
     (bytes + step - 1) & !(step - 1)
 }
 
-/// The class after one of that size. It is as large as it can be without a slab holding fewer blocks.
+/// The memory that a block of that size takes: its class, or its pages.
+#[inline]
+pub const fn usable_size(size: usize) -> usize {
+    if size <= BLOCK_MAX { SIZES[class_of(size)] } else { size.next_multiple_of(PAGE) }
+}
+
+/// The class after one of that size. Above 1 KiB, it is as large as it can be without a slab holding fewer blocks.
 const fn next_size(size: usize) -> usize {
-    let blocks = USABLE / block_size(size + STEP);
-    USABLE / blocks / STEP * STEP
+    let least = block_size(size + STEP);
+    if least <= 1024 {
+        return least;
+    }
+    let blocks = USABLE / least.next_multiple_of(ALIGN_MAX);
+    USABLE / blocks / ALIGN_MAX * ALIGN_MAX
 }
 
 pub(crate) const CLASSES: usize = {
@@ -65,8 +81,8 @@ static CLASS_OF: [u8; BLOCK_MAX / STEP + 1] = {
 
 /// The smallest class whose blocks hold `size` bytes. Panics above [`BLOCK_MAX`].
 #[inline]
-pub(crate) fn class_of(size: usize) -> usize {
-    CLASS_OF[size.div_ceil(STEP)].into()
+pub(crate) const fn class_of(size: usize) -> usize {
+    CLASS_OF[size.div_ceil(STEP)] as usize
 }
 
 /// How many blocks a slab holds.
@@ -82,6 +98,7 @@ mod tests {
     fn every_size_gets_the_smallest_class_that_holds_it() {
         for size in 1..=BLOCK_MAX {
             let class = class_of(size);
+            assert!(SIZES[class].is_multiple_of(ALIGN_MAX.min(1 << size.trailing_zeros())), "{size}");
             assert!(SIZES[class] >= size && (class == 0 || SIZES[class - 1] < size), "{size}");
             assert!(block_size(size) >= size && block_size(size) - size <= (size / 16).max(7), "{size}");
         }

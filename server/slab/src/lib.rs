@@ -5,10 +5,21 @@
 //!
 //! All threads share the slabs, so partly filled slabs do not multiply with the threads. A thread's [`Cache`] keeps a few small
 //! blocks, which saves most of the locking.
+//!
+//! A block above [`BLOCK_MAX`] gets whole pages instead, so freeing it leaves no hole.
 #![doc(hidden)]
 
 mod class;
+mod pages;
+mod placement;
 mod slabs;
 
-pub use class::{BLOCK_MAX, SLAB, block_size};
-pub use slabs::{Cache, Slabs, Source, Stats};
+pub use class::{ALIGN_MAX, BLOCK_MAX, PAGE, SLAB, block_size, usable_size};
+pub use pages::{Content, REGION, Source};
+pub use placement::{immovable, is_movable, movable};
+pub use slabs::{Cache, Slabs, Stats};
+
+/// The locks here are the standard library's, because `parking_lot` allocates when a thread first waits.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -1,4 +1,4 @@
-//! The slabs, their pool, and the threads' caches.
+//! The slabs, the threads' caches, and the allocator that joins them with the pages.
 //!
 //! Invariants that the `unsafe` here rests on:
 //!
@@ -6,15 +6,16 @@
 //! - A block is in exactly one place: with its owner, in a cache, on its slab's free list, or in the slab's untouched end.
 //! - A free block's first word links it to the next one of its list.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ptr::NonNull;
+use std::ptr::{self, NonNull};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use parking_lot::Mutex;
+use crate::class::{CLASSES, HEADER, PAGE, SIZES, SLAB, capacity, class_of};
+use crate::lock;
+use crate::pages::{Content, Pages, Source};
 
-use crate::class::{CLASSES, HEADER, SIZES, SLAB, capacity, class_of};
-
-/// How many slabs to take from the source at once, and how many if it cannot give so many.
-const REGION_SLABS: [usize; 2] = if cfg!(test) { [4, 1] } else { [512, 16] };
+/// The most that one call of the source releases. Other threads' page faults may wait for it.
+const RELEASE_STEP: usize = 4 << 20;
 
 /// Slabs with free blocks are listed by quarters of fullness. Filling the fullest first lets the others empty.
 const QUARTERS: usize = 4;
@@ -25,33 +26,6 @@ const DRAINING: usize = QUARTERS;
 const CACHED_BYTES: usize = 2048;
 const CACHED_BLOCKS: usize = 32;
 
-/// How many slabs a drain changes before it lets other threads use their class.
-const DRAIN_BATCH: usize = 256;
-
-/// Where the memory of slabs comes from.
-///
-/// # Safety
-///
-/// [`Self::allocate`] must return memory that is aligned to [`SLAB`], and that nothing else uses until it is freed.
-pub unsafe trait Source {
-    /// A region of `len` bytes that are not resident yet.
-    fn allocate(&self, len: usize) -> Option<NonNull<u8>>;
-
-    /// Takes a region back.
-    ///
-    /// # Safety
-    ///
-    /// It came from [`Self::allocate`] with that length, and is not used any more.
-    unsafe fn free(&self, region: NonNull<u8>, len: usize);
-
-    /// Returns the pages of one slab to the system. The slab stays usable, with any content.
-    ///
-    /// # Safety
-    ///
-    /// It lies in a region, and holds nothing of value.
-    unsafe fn release(&self, slab: NonNull<u8>);
-}
-
 /// What the slabs hold, in bytes.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Stats {
@@ -59,11 +33,11 @@ pub struct Stats {
     pub in_use: u64,
     /// How many of those a drain could empty.
     pub sparse: u64,
-    /// Empty slabs that are still resident.
+    /// Empty slabs and free pages that are still resident.
     pub idle: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy)]
 struct Slab(NonNull<u8>);
 
 // SAFETY: a slab is plain memory, and the lock of its pool or class guards its header.
@@ -108,6 +82,8 @@ struct Class {
     /// By quarter of fullness, then [`DRAINING`].
     lists: [Vec<Slab>; QUARTERS + 1],
     slabs: usize,
+    /// The blocks in use.
+    live: usize,
     /// The free blocks of the slabs that are not draining.
     free: usize,
     capacity: usize,
@@ -167,6 +143,7 @@ impl Class {
             unsafe { slab.0.add(header.untouched - size) }
         });
         header.live += 1;
+        self.live += 1;
         self.free -= 1;
         self.list_by_fullness(slab);
         Some(block)
@@ -190,6 +167,7 @@ impl Class {
             self.free -= if is_empty { self.capacity } else { 0 };
             self.list_by_fullness(slab);
         }
+        self.live -= 1;
         if is_empty {
             self.move_to(slab, None);
             self.slabs -= 1;
@@ -217,55 +195,6 @@ impl Class {
     }
 }
 
-/// The empty slabs. The lowest addresses are used first, so that the highest regions can be freed.
-#[derive(Debug)]
-struct Pool {
-    resident: BTreeSet<Slab>,
-    released: BTreeSet<Slab>,
-    /// The first slab of each region, with how many slabs it has and how many of them are released.
-    regions: BTreeMap<Slab, (usize, usize)>,
-}
-
-impl Pool {
-    fn region_of(&mut self, slab: Slab) -> (&Slab, &mut (usize, usize)) {
-        self.regions.range_mut(..=slab).next_back().expect("every slab lies in a region")
-    }
-
-    fn take(&mut self, source: &impl Source) -> Option<Slab> {
-        if let Some(slab) = self.resident.pop_first() {
-            return Some(slab);
-        }
-        if self.released.is_empty() {
-            let (first, count) =
-                REGION_SLABS.into_iter().find_map(|count| Some((source.allocate(count * SLAB)?, count)))?;
-            self.regions.insert(Slab(first), (count, count));
-            // SAFETY: the region has that many slabs.
-            self.released.extend((0..count).map(|index| Slab(unsafe { first.add(index * SLAB) })));
-        }
-        let slab = self.released.pop_first()?;
-        let (_, (_, released)) = self.region_of(slab);
-        *released -= 1;
-        Some(slab)
-    }
-
-    /// Returns the slab's region and its length if none of its slabs is resident any more. The pool has then forgotten it.
-    fn put_released(&mut self, slab: Slab) -> Option<(Slab, usize)> {
-        self.released.insert(slab);
-        let (&first, (count, released)) = self.region_of(slab);
-        *released += 1;
-        if released < count {
-            return None;
-        }
-        let count = *count;
-        self.regions.remove(&first);
-        for _ in 0..count {
-            let next = *self.released.range(first..).next().expect("all slabs of the region are released");
-            self.released.remove(&next);
-        }
-        Some((first, count * SLAB))
-    }
-}
-
 /// A thread's free blocks. It serves one [`Slabs`], and must be [flushed](Slabs::flush) before it is dropped, or its blocks leak.
 #[derive(Debug)]
 pub struct Cache([(FreeList, usize); CLASSES]);
@@ -288,28 +217,40 @@ fn batch(class: usize) -> usize {
     (CACHED_BYTES / SIZES[class]).min(CACHED_BLOCKS) / 2
 }
 
-/// The allocator. Its regions return to the source only through [`Self::release_idle`].
+fn pointer(address: usize) -> Option<NonNull<u8>> {
+    NonNull::new(ptr::with_exposed_provenance_mut(address))
+}
+
+/// The allocator. It keeps its lists in the global allocator, which must not put those in slabs.
 #[derive(Debug)]
 pub struct Slabs<S> {
     classes: [Locked; CLASSES],
-    /// Locked after any class.
-    pool: Mutex<Pool>,
+    /// The pages of slabs. Without large blocks between them they stay dense, and can become huge pages. Locked after any class.
+    pool: Pages,
+    large: Pages,
+    idle_max: AtomicUsize,
     source: S,
 }
 
 impl<S: Source> Slabs<S> {
     /// One without memory.
     pub const fn new(source: S) -> Self {
-        let pool = Pool { resident: BTreeSet::new(), released: BTreeSet::new(), regions: BTreeMap::new() };
         let classes = [const {
             Locked(Mutex::new(Class {
                 lists: [const { Vec::new() }; QUARTERS + 1],
                 slabs: 0,
+                live: 0,
                 free: 0,
                 capacity: 1,
             }))
         }; CLASSES];
-        Self { classes, pool: Mutex::new(pool), source }
+        Self {
+            classes,
+            pool: Pages::new(),
+            large: Pages::new(),
+            idle_max: AtomicUsize::new(64 << 20),
+            source,
+        }
     }
 
     /// A block of `size` bytes, aligned to 8. `None` if the source has no memory. Panics above [`BLOCK_MAX`](crate::BLOCK_MAX).
@@ -328,9 +269,11 @@ impl<S: Source> Slabs<S> {
 
     #[inline(never)]
     fn refill(&self, class: usize, cached: Option<&mut (FreeList, usize)>) -> Option<NonNull<u8>> {
-        let mut locked = self.classes[class].0.lock();
+        let mut locked = lock(&self.classes[class].0);
         if locked.free == 0 {
-            locked.add(self.pool.lock().take(&self.source)?, class);
+            let (start, content) = self.pool.take(SLAB, &self.source)?;
+            self.offset_growth(content, SLAB);
+            locked.add(Slab(pointer(start)?), class);
         }
         let block = locked.take(SIZES[class]);
         if let Some((list, count)) = cached {
@@ -375,14 +318,15 @@ impl<S: Source> Slabs<S> {
     /// The list has only blocks of this allocator and that class.
     #[inline(never)]
     unsafe fn shrink(&self, class: usize, (list, count): &mut (FreeList, usize), keep: usize) {
-        let mut locked = self.classes[class].0.lock();
+        let mut locked = lock(&self.classes[class].0);
         while *count > keep
             && let Some(block) = list.pop()
         {
             *count -= 1;
             // SAFETY: the block is of this class, and has left the list.
             if let Some(empty) = unsafe { locked.put(block) } {
-                self.pool.lock().resident.insert(empty);
+                // SAFETY: the slab came from the pool, and has left its class.
+                unsafe { self.pool.put(empty.0.addr().get(), SLAB) };
             }
         }
     }
@@ -401,13 +345,86 @@ impl<S: Source> Slabs<S> {
         }
     }
 
+    /// A block of whole pages. `None` if the source has no memory.
+    pub fn allocate_large(&self, size: usize) -> Option<(NonNull<u8>, Content)> {
+        let (start, content) = self.large.take(size.next_multiple_of(PAGE), &self.source)?;
+        self.offset_growth(content, size.next_multiple_of(PAGE));
+        Some((pointer(start)?, content))
+    }
+
+    /// Frees a block of whole pages.
+    ///
+    /// # Safety
+    ///
+    /// It came from this allocator with that size, and is not used any more.
+    pub unsafe fn free_large(&self, block: NonNull<u8>, size: usize) {
+        // SAFETY: the caller gives the pages up.
+        unsafe { self.large.put(block.addr().get(), size.next_multiple_of(PAGE)) }
+    }
+
+    /// Changes the size of a block of whole pages, in place if it can. A block that moves is not resident twice.
+    ///
+    /// # Safety
+    ///
+    /// As for [`Self::free_large`], unless the result is `None`. The new size is not 0.
+    pub unsafe fn resize_large(
+        &self,
+        block: NonNull<u8>,
+        size: usize,
+        new_size: usize,
+    ) -> Option<NonNull<u8>> {
+        let start = block.addr().get();
+        let len = size.next_multiple_of(PAGE);
+        let new_len = new_size.next_multiple_of(PAGE);
+        if new_len < len {
+            // SAFETY: the caller gives up the block's end.
+            unsafe { self.large.put(start + new_len, len - new_len) };
+        } else if let Some(content) = self.large.take_at(start + len, new_len - len) {
+            self.offset_growth(content, new_len - len);
+        } else {
+            let (moved, content) = self.allocate_large(new_size)?;
+            for at in (0..len).step_by(16 * SLAB) {
+                let piece = (len - at).min(16 * SLAB);
+                // SAFETY: both blocks have the piece, and the old one is not read again.
+                unsafe {
+                    block.add(at).copy_to_nonoverlapping(moved.add(at), piece.min(size - at));
+                    self.large.put(start + at, piece);
+                }
+                self.offset_growth(content, piece);
+            }
+            return Some(moved);
+        }
+        pointer(start)
+    }
+
+    /// With more idle bytes than these, the allocator takes no fresh pages without releasing as many.
+    pub fn set_idle_max(&self, bytes: usize) {
+        self.idle_max.store(bytes, Relaxed);
+    }
+
+    fn offset_growth(&self, content: Content, len: usize) {
+        if content == Content::Fresh {
+            self.release(self.idle().saturating_sub(self.idle_max.load(Relaxed)).min(len));
+        }
+    }
+
+    fn idle(&self) -> usize {
+        self.pool.idle() + self.large.idle()
+    }
+
+    /// The bytes that are resident once all blocks have been written.
+    #[inline]
+    pub fn committed(&self) -> u64 {
+        (self.pool.committed() + self.large.committed()) as u64
+    }
+
     /// Takes each class's lock for a moment.
     pub fn stats(&self) -> Stats {
-        let mut stats = Stats { idle: (self.pool.lock().resident.len() * SLAB) as u64, ..Stats::default() };
+        let mut stats = Stats { idle: self.idle() as u64, ..Stats::default() };
         for class in &self.classes {
-            let class = class.0.lock();
+            let class = lock(&class.0);
             stats.in_use += (class.slabs * SLAB) as u64;
-            stats.sparse += (class.free / class.capacity * SLAB) as u64;
+            stats.sparse += ((class.slabs - class.live.div_ceil(class.capacity)) * SLAB) as u64;
         }
         stats
     }
@@ -417,49 +434,42 @@ impl<S: Source> Slabs<S> {
     pub fn begin_drain(&self) -> Vec<usize> {
         let mut addresses = Vec::new();
         for class in &self.classes {
-            let mut locked = class.0.lock();
             let mut promised = 0;
-            while let Some((slab, live)) = locked.drain_one(promised) {
+            while let Some((slab, live)) = { lock(&class.0).drain_one(promised) } {
                 promised += live;
                 addresses.push(slab.0.addr().get());
-                if addresses.len() % DRAIN_BATCH == 0 {
-                    parking_lot::MutexGuard::bump(&mut locked);
-                }
             }
         }
         addresses
     }
 
-    /// Returns the slabs that a drain has not emptied to use. Returns their bytes.
+    /// The bytes of the slabs that the drain has not emptied yet.
+    pub fn draining(&self) -> u64 {
+        self.classes.iter().map(|class| (lock(&class.0).lists[DRAINING].len() * SLAB) as u64).sum()
+    }
+
+    /// Returns those slabs to use. Returns their bytes.
     pub fn end_drain(&self) -> u64 {
         let mut left = 0;
         for class in &self.classes {
-            let mut locked = class.0.lock();
-            while locked.stop_draining_one() {
-                left += 1;
-                if left % DRAIN_BATCH == 0 {
-                    parking_lot::MutexGuard::bump(&mut locked);
-                }
+            while lock(&class.0).stop_draining_one() {
+                left += SLAB as u64;
             }
         }
-        (left * SLAB) as u64
+        left
     }
 
-    /// Returns the memory of empty slabs to the system, except for `keep` bytes.
+    /// Returns idle memory to the system, except for `keep` bytes.
     pub fn release_idle(&self, keep: u64) {
-        loop {
-            let mut pool = self.pool.lock();
-            if (pool.resident.len() * SLAB) as u64 <= keep {
-                return;
-            }
-            let Some(slab) = pool.resident.pop_last() else { return };
-            drop(pool);
-            // SAFETY: the slab is empty, and no thread can take it while it is outside the pool.
-            unsafe { self.source.release(slab.0) };
-            let unused = self.pool.lock().put_released(slab);
-            if let Some((region, len)) = unused {
-                // SAFETY: all its slabs were empty, and the pool has forgotten them.
-                unsafe { self.source.free(region.0, len) };
+        self.release((self.idle() as u64).saturating_sub(keep) as usize);
+    }
+
+    fn release(&self, mut bytes: usize) {
+        while bytes > 0 {
+            let pages = if self.pool.idle() > self.large.idle() { &self.pool } else { &self.large };
+            match pages.release(bytes.next_multiple_of(SLAB).min(RELEASE_STEP), &self.source) {
+                0 => return,
+                released => bytes = bytes.saturating_sub(released),
             }
         }
     }

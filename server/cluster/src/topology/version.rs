@@ -31,8 +31,10 @@ impl ClusterVersion {
     /// Adds one copy of a message for all subscribers of an entry node, reports of messages that a node has missed,
     /// the commands on Memcached items, and search indexes.
     pub const V6: Self = Self(6);
+    /// Adds the memory that a replica asks its primary to free.
+    pub const V7: Self = Self(7);
     /// The highest version that this build supports. It supports all lower ones too.
-    pub const LATEST: Self = Self::V6;
+    pub const LATEST: Self = Self::V7;
 
     /// The version in a message, where a missing one means [`Self::V1`].
     pub fn from_wire(number: Option<u32>) -> Self {

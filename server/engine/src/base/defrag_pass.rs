@@ -1,8 +1,7 @@
 //! One walk over the allocations of the data: it counts them by page, or moves those in sparse pages.
 //!
-//! The allocator does not say how full its pages are, so a first walk adds up the live bytes of each. The second copies every
-//! block of a sparse page to a new allocation. The allocator fills the holes of other sparse pages first, so a page that
-//! receives a block is kept from then on. The data thus gathers without needing more memory.
+//! The slabs say which of them are to be emptied. With another allocator, a first walk adds up the live bytes of each page. The second
+//! copies every block of a sparse page, and keeps a page once it has received a block.
 //!
 //! Values offer their blocks in a fixed order. A value that takes more than one step resumes by skipping as many blocks as it
 //! has offered. If it changed in between, some blocks are missed or offered twice, which costs nothing but precision.
@@ -11,8 +10,9 @@ use std::collections::VecDeque;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use nuthatch_slab::{BLOCK_MAX, SLAB, movable};
 
-use crate::base::size_class::{page_size, size_class};
+use crate::base::size_class::size_class;
 
 /// Copying so many bytes takes about as long as looking at a block.
 const BYTES_PER_EFFORT: usize = 256;
@@ -20,8 +20,12 @@ const BYTES_PER_EFFORT: usize = 256;
 /// A page is sparse if more than this part of it is free.
 const SPARSE_PART: u32 = 16;
 
+fn page(address: *const u8) -> usize {
+    address.addr() & !(SLAB - 1)
+}
+
 /// What a page holds.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Default, Clone, Copy)]
 struct Page {
     live: u32,
     capacity: u32,
@@ -42,14 +46,20 @@ pub(crate) struct Pass {
     is_cut: bool,
     pub(crate) moved: u64,
     pub(crate) kept: u64,
-    #[cfg(test)]
-    moves_everything: bool,
+    /// Tells the addresses outside the slabs. Their blocks move in.
+    is_stray: Option<fn(usize) -> bool>,
 }
 
 impl Pass {
+    /// Empties the slabs at those addresses.
+    pub(crate) fn draining(slabs: Vec<usize>, is_stray: fn(usize) -> bool) -> Self {
+        let pages = slabs.into_iter().map(|slab| (slab, Page::default())).collect();
+        Self { pages, is_moving: true, effort: usize::MAX, is_stray: Some(is_stray), ..Self::default() }
+    }
+
     #[cfg(test)]
     pub(crate) fn moving_everything() -> Self {
-        Self { is_moving: true, moves_everything: true, effort: usize::MAX, ..Self::default() }
+        Self::draining(Vec::new(), |_| true)
     }
 
     pub(crate) fn is_moving(&self) -> bool {
@@ -86,15 +96,20 @@ impl Pass {
             return;
         }
         (self.position, self.effort) = (self.position + 1, self.effort - 1);
-        let Some(page_size) = page_size(size) else { return };
-        let page = |address: *const u8| address.addr() & !(page_size - 1);
+        if !(1..=BLOCK_MAX).contains(&size) {
+            return;
+        }
         if !self.is_moving {
             let class = size_class(size) as u32;
-            let empty = || Page { live: 0, capacity: page_size as u32 / class * class };
+            let empty = || Page { live: 0, capacity: SLAB as u32 / class * class };
             let page = self.pages.entry(page(address)).or_insert_with(empty);
             page.live = page.live.saturating_add(class);
-        } else if self.is_sparse(page(address)) {
-            self.pages.remove(&page(relocate()));
+        } else if self.must_move(address) {
+            let moved = movable(relocate);
+            // A slab that is being drained receives no block.
+            if self.is_stray.is_none() {
+                self.pages.remove(&page(moved));
+            }
             self.effort = self.effort.saturating_sub(size / BYTES_PER_EFFORT);
             self.moved += 1;
         } else {
@@ -102,12 +117,13 @@ impl Pass {
         }
     }
 
-    fn is_sparse(&self, page: usize) -> bool {
-        #[cfg(test)]
-        if self.moves_everything {
-            return true;
-        }
-        self.pages.contains_key(&page)
+    #[inline]
+    pub(crate) fn is_sparse(&self, address: *const u8) -> bool {
+        self.pages.contains_key(&page(address))
+    }
+
+    pub(crate) fn must_move(&self, address: *const u8) -> bool {
+        self.is_sparse(address) || self.is_stray.is_some_and(|is_stray| is_stray(address.addr()))
     }
 
     /// Stands for a block that is absent or cannot move.

@@ -20,7 +20,7 @@ pub(super) const NO_MEMORY: CommandError =
 #[inline]
 pub(super) fn admit(cx: &Context<'_>, bytes: usize) -> Handled {
     // A command from the primary has already run there.
-    let fits = bytes < LARGE || cx.sees_expired || (cx.can_allocate)(bytes.saturating_mul(2));
+    let fits = bytes < LARGE || (cx.can_allocate)(bytes.saturating_mul(2)) || cx.sees_expired;
     if fits { Ok(()) } else { Err(NO_MEMORY) }
 }
 

@@ -18,6 +18,7 @@ use smallvec::SmallVec;
 
 use crate::command;
 use crate::engine::{Engine, Refused};
+use crate::execute::transaction::Transaction;
 use crate::store::context::Context;
 use crate::store::mark::{Cause, Conflict, Holder, Mark};
 use crate::store::slot::{Gate, Place};
@@ -67,6 +68,22 @@ impl Reservation {
             mark.take(self.holder);
             self.places.push(place);
             self.held.holder = self.holder;
+        }
+    }
+}
+
+impl Transaction<'_> {
+    /// How many slots it has locked.
+    #[doc(hidden)]
+    pub fn slot_count(&self) -> usize {
+        self.slots.each().count()
+    }
+
+    /// Before its first command, exchanges the locks for a reservation, under which compaction can reach the slots.
+    #[doc(hidden)]
+    pub fn into_reservation(mut self, reservation: &mut Reservation) {
+        for (place, slot) in self.slots.each_mut() {
+            reservation.add(place, &mut slot.mark);
         }
     }
 }

@@ -29,7 +29,7 @@ pub struct Places(BTreeSet<Place>);
 
 /// Commands that run together. The slots are locked until it ends.
 pub struct Transaction<'e> {
-    slots: LockedSlots<'e>,
+    pub(super) slots: LockedSlots<'e>,
     held: VecDeque<TouchedKey>,
 }
 

@@ -17,10 +17,8 @@
 //!
 //! `unsafe` because of that layout.
 
-mod allocation;
 mod string;
 
-pub use allocation::use_slabs;
 pub(crate) use string::{Encoding, Heat, Plain, Streak, StringRef};
 
 use std::alloc::{self, Layout};
@@ -29,9 +27,8 @@ use std::{mem, slice};
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Loan;
-use nuthatch_slab::block_size;
+use nuthatch_slab::{block_size, movable};
 
-use self::allocation::{allocate, deallocate, slabs_for};
 use super::stamp::Stamp;
 use super::text::{SharedRequest, Text};
 use crate::base::defrag_pass::Pass;
@@ -271,7 +268,7 @@ impl Entry {
         };
         let layout = shape.layout();
         // SAFETY: the layout is not empty: there is always a header.
-        let word = NonNull::new(unsafe { allocate(layout) });
+        let word = NonNull::new(movable(|| unsafe { alloc::alloc(layout) }));
         // An address of more than 48 bits is as useless as none. This ends the process and so never unwinds, which
         // `rebuild` relies on.
         let Some(word) = word.filter(|word| word.addr().get() & !ADDRESS == 0) else {
@@ -638,7 +635,7 @@ impl Entry {
                 }
             }
             INLINE => {
-                let mut value = Vec::with_capacity(end);
+                let mut value = movable(|| Vec::with_capacity(end));
                 value.extend_from_slice(self.string_bytes());
                 write_into(&mut value, offset, bytes);
                 if end <= EDITED_INLINE_MAX {
@@ -667,8 +664,8 @@ impl Entry {
     pub(crate) fn copied(&self, key: &[u8]) -> Self {
         let mut copy = match self.value() {
             ValueRef::String(value) => Self::string(key, &value.bytes(), self.deadline()),
-            ValueRef::Object(object) => Self::object(key, object.clone(), self.deadline()),
-            ValueRef::Module(module) => Self::module(key, module.clone(), self.deadline()),
+            ValueRef::Object(object) => Self::object(key, movable(|| object.clone()), self.deadline()),
+            ValueRef::Module(module) => Self::module(key, movable(|| module.clone()), self.deadline()),
         };
         copy.set_origin(match self.origin() {
             Origin::Given => Origin::Copied,
@@ -687,13 +684,9 @@ impl Entry {
         self.address()
     }
 
-    /// Offers its allocations outside the slabs to a pass of defragmentation.
+    /// Offers its allocations to a pass of defragmentation.
     pub(crate) fn defrag(&mut self, pass: &mut Pass) {
-        let layout = self.shape().layout();
-        match slabs_for(layout) {
-            Some(_) => pass.no_block(),
-            None => pass.block(self.address(), layout.size(), || self.relocate()),
-        }
+        pass.block(self.address(), self.shape().layout().size(), || self.relocate());
         if let Some(object) = self.object_mut() {
             object.defrag(pass);
         } else if let Some(module) = self.module_mut() {
@@ -728,7 +721,7 @@ impl Entry {
         mem::forget(old);
         // SAFETY: the allocation was made with this layout. Its body, if it needs dropping, has moved to the new one,
         // and the old entry was forgotten, so that nothing refers to it.
-        unsafe { deallocate(address, layout) };
+        unsafe { alloc::dealloc(address, layout) };
     }
 
     fn replace(&mut self, new: Self) {
@@ -768,7 +761,7 @@ impl Drop for Entry {
                 MODULE => self.at::<Module>(shape.body_at()).drop_in_place(),
                 _ => self.at::<Object>(shape.body_at()).drop_in_place(),
             }
-            deallocate(self.at(0), shape.layout());
+            alloc::dealloc(self.at(0), shape.layout());
         }
     }
 }

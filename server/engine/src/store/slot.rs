@@ -65,6 +65,11 @@ impl SlotCell {
         self.data.try_lock().filter(|slot| slot.mark.is_free())
     }
 
+    /// None if it stays locked for that time. It may be reserved.
+    pub(crate) fn try_lock_for(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
+        if time.is_zero() { self.data.try_lock() } else { self.data.try_lock_for(time) }
+    }
+
     /// None if it stays locked for that time, or reserved for more than a moment.
     #[inline]
     pub(crate) fn lock_within(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
@@ -698,7 +703,7 @@ impl SlotData {
     }
 
     /// See [`Table::visit_segment`].
-    pub(crate) fn visit_segment(&mut self, index: usize, visit: impl FnMut(&mut Entry)) -> bool {
+    pub(crate) fn visit_segment(&mut self, index: usize, visit: impl FnMut(table::Part<'_>)) -> bool {
         self.table.visit_segment(index, visit)
     }
 

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use nuthatch_proto::resp::Loan;
+use nuthatch_slab::{movable, usable_size};
 
 use crate::base::defrag_pass::Pass;
-use crate::base::size_class::size_class;
 
 /// Shorter strings are cheaper to copy than to share.
 pub(crate) const SHARED_MIN: usize = 16 * 1024;
 
-/// From this length on, the pages of a larger size class that stay untouched are nearly all of the difference.
+/// From this length on, one more page is no reason to copy a value.
 const SPARSE_MIN: usize = 128 * 1024;
 
 /// Process-wide, like the allocator's count that it corrects.
@@ -74,7 +74,7 @@ impl SharedRequest {
         let (all, len) = (&self.0.bytes, value.len());
         let head = value.as_ptr().addr().checked_sub(all.as_ptr().addr())?;
         let tail = all.len().checked_sub(head + len)?;
-        let fits = len >= SPARSE_MIN || size_class(all.capacity()) == size_class(len);
+        let fits = len >= SPARSE_MIN || usable_size(all.capacity()) == usable_size(len);
         let (head, tail) = (head.try_into().ok()?, tail.try_into().ok()?);
         (fits && Self::is_worth_keeping(len, all.capacity())).then(|| Shared {
             buffer: Arc::clone(&self.0),
@@ -140,7 +140,9 @@ impl Deref for Text {
 impl Text {
     /// Copies the value unless it can stay in the request.
     pub(super) fn new(value: &[u8], request: Option<&SharedRequest>) -> Self {
-        request.and_then(|request| request.adopt(value)).map_or_else(|| value.to_vec().into(), Self::Shared)
+        request
+            .and_then(|request| request.adopt(value))
+            .map_or_else(|| movable(|| value.to_vec()).into(), Self::Shared)
     }
 
     /// A loan of a part of it, if it is shared. A small part is better copied: its loan would keep all the rest.
@@ -177,20 +179,10 @@ impl Text {
     }
 
     pub(super) fn defrag(&mut self, pass: &mut Pass) {
-        let buffer = match self {
-            Self::Own(bytes) => return pass.vec(bytes),
-            Self::Shared(shared) => &mut shared.buffer,
-        };
-        let Some(own) = Arc::get_mut(buffer) else { return };
-        pass.vec(&mut own.bytes);
-        // The counts lie before it.
-        let size = size_of::<Buffer>() + 2 * size_of::<usize>();
-        pass.block(Arc::as_ptr(buffer).cast(), size, || {
-            if let Some(own) = Arc::get_mut(buffer) {
-                *buffer = Buffer::new(mem::take(&mut own.bytes));
-            }
-            Arc::as_ptr(buffer).cast()
-        });
+        // A shared string has pages of its own.
+        if let Self::Own(bytes) = self {
+            pass.vec(bytes);
+        }
     }
 }
 

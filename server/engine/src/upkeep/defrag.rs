@@ -5,7 +5,8 @@
 
 use crate::base::defrag_pass::Pass;
 use crate::engine::Engine;
-use crate::store::slot::Place;
+use crate::engine::locked::Guard;
+use crate::store::slot::{Place, SlotCell};
 use crate::store::table::Position;
 
 /// How often a locked slot is tried before the walk goes on without it.
@@ -53,7 +54,7 @@ impl DefragCounts {
 /// One cycle of defragmentation.
 #[derive(Debug, Default)]
 pub struct Defrag {
-    pass: Pass,
+    pub(super) pass: Pass,
     db: usize,
     /// The lowest slot that is not finished.
     slot: usize,
@@ -70,6 +71,17 @@ pub struct Defrag {
 impl Defrag {
     /// Works on one slot, for about as long as it takes to look at `effort` blocks.
     pub fn step(&mut self, engine: &Engine, effort: usize) -> DefragStep {
+        self.step_with(engine, effort, SlotCell::try_lock, ATTEMPTS)
+    }
+
+    /// The same with another way to lock a slot, which is left out after `attempts` failures.
+    pub(super) fn step_with(
+        &mut self,
+        engine: &Engine,
+        effort: usize,
+        lock: impl FnOnce(&SlotCell) -> Option<Guard<'_>>,
+        attempts: u32,
+    ) -> DefragStep {
         if self.db == engine.databases() {
             if self.pass.is_moving() {
                 return DefragStep::Done;
@@ -87,9 +99,9 @@ impl Defrag {
         if slot.index() != self.slot {
             self.go_to(slot.index());
         }
-        let Some(mut data) = cell.try_lock() else {
+        let Some(mut data) = lock(cell) else {
             self.attempts += 1;
-            if self.attempts == ATTEMPTS {
+            if self.attempts == attempts {
                 self.go_to(slot.index() + 1);
             }
             return DefragStep::Locked;
@@ -155,6 +167,8 @@ mod tests {
                 bench.run(&format!("ZADD z{size} {n} m{n}"));
                 bench.run(&format!("RPUSH l{size} element{n}"));
                 bench.run(&format!("XADD x{size} {}-1 field value{n}", n + 1));
+                bench.run(&format!("XGROUP CREATE x{size} g{} 0", n % 2));
+                bench.run(&format!("XREADGROUP GROUP g0 c{} STREAMS x{size} >", n % 2));
                 bench.run(&format!("BF.ADD b{size} {n}"));
                 bench.run(&format!("JSON.MERGE j{size} $ {{\"f{n}\":[{n}]}}"));
                 bench.run(&format!("APPEND a{size} piece{n}"));
@@ -166,7 +180,7 @@ mod tests {
             reads.extend(
                 all.into_iter()
                     .chain(more)
-                    .chain(["DUMP b#", "JSON.GET j#"])
+                    .chain(["DUMP b#", "DUMP x#", "JSON.GET j#"])
                     .map(|read| read.replace('#', &size.to_string())),
             );
         }

@@ -14,10 +14,12 @@
 //! [`standing`](crate::store::standing).
 
 mod chart;
+mod in_use;
 mod policy;
 mod sample;
 
 pub use chart::Chart;
+pub use in_use::SlotsInUse;
 use sample::Candidate;
 
 use crate::base::notice::Classes;
@@ -80,7 +82,7 @@ pub enum Evicted {
     Nothing,
 }
 
-/// Removes one key to make room. To be called between commands. `chart` is the caller's, and always the same. A key's
+/// Removes one key to make room. To be called between commands, or after [`Chart::spare`]. `chart` is the caller's, and always the same. A key's
 /// memory may come back only by [`Engine::reclaim`], if it is much.
 /// [`Stats::evicted_keys`](crate::Stats) counts what was evicted.
 pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) -> Evicted {
@@ -98,7 +100,7 @@ pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &
             chances -= 1;
             continue;
         }
-        engine.evict_key(cx, candidate.place, &key);
+        engine.evict_key(cx, chart, candidate.place, &key);
         engine.hash().compression.note_eviction(Some(candidate.place.db), true);
         return Evicted::Key;
     }
@@ -106,9 +108,10 @@ pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &
 
 impl Engine {
     /// Removes a key, if it is still there and served here.
-    fn evict_key(&self, cx: &mut Context<'_>, place: Place, key: &[u8]) {
-        let guard = self.slot(place).lock();
-        let mut slots = if guard.is_attended() || !guard.mark.is_free() || self.is_followed() {
+    fn evict_key(&self, cx: &mut Context<'_>, chart: &Chart, place: Place, key: &[u8]) {
+        let Some(guard) = chart.lock(self, place) else { return };
+        let may_wait = chart.in_use.is_none();
+        let mut slots = if may_wait && (guard.is_attended() || !guard.mark.is_free() || self.is_followed()) {
             drop(guard);
             let Ok(slots) = self.lock_available(cx, &[], || self.lock_with_destinations(place.db, &[place]))
             else {
@@ -135,7 +138,9 @@ impl Engine {
         settle(cx, &mut slots);
         drop(slots);
         // The caller measures memory next, and would evict too much if the key's rows were left.
-        self.refresh_own_marks();
+        if may_wait {
+            self.refresh_own_marks();
+        }
     }
 }
 
@@ -182,6 +187,37 @@ mod tests {
         assert_eq!(bench.effects(), ["delete b", "delete c"]);
         assert_eq!(bench.notices(), ["evicted b@0", "evicted c@0"]);
         assert_eq!(bench.stats.evicted_keys, 2);
+    }
+
+    #[test]
+    fn eviction_within_a_request_spares_slots_that_are_used_locked_or_reserved() {
+        use nuthatch_proto::internal::command_table::DataCommand;
+        use nuthatch_proto::resp::args::OwnedArgs;
+
+        let mut bench = Bench::new();
+        bench.check("MSET used 1 also 1 locked 1 reserved 1 own 1 free 1", "+OK");
+        let (engine, mut cx) = bench.parts();
+        let mut reservations = ["own", "reserved"].map(|key| {
+            let mut reservation = engine.reservation();
+            engine.reserve_keys(&mut reservation, 0, OwnedArgs::from_iter([key]).as_args()).unwrap().unwrap();
+            reservation
+        });
+        let mut in_use = SlotsInUse::default();
+        in_use.set_holder(reservations[0].held());
+        let read = OwnedArgs::from_iter(["MGET", "used", "also"]);
+        in_use.add(engine, 0, DataCommand::MGet, read.as_args(), Slot::of_key(b"used"));
+        let mut chart = Chart::default();
+        chart.spare(in_use.sorted().into());
+
+        let locked = engine.slot(Place { db: 0, slot: Slot::of_key(b"locked") }).lock();
+        let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };
+        while super::evict(engine, &mut cx, eviction, &mut chart) == Evicted::Key {}
+        drop(locked);
+        for reservation in &mut reservations {
+            engine.end_reservation(&mut cx, reservation);
+        }
+        drop(cx);
+        bench.check("MGET used also locked reserved own free", "[1 1 1 1 nil nil]");
     }
 
     #[test]

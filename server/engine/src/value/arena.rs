@@ -13,8 +13,11 @@
 //! Evacuation moves records, so whoever keeps places must be told: [`Arena::free`] names the chunk that deserves it,
 //! [`Arena::evacuate`] copies, [`Arena::release`] gives the memory back once every place is put right.
 
+use nuthatch_slab::movable;
+
 use super::lendable::{Lendable, Loan};
 use crate::base::defrag_pass::Pass;
+use crate::base::size_class::size_class;
 
 /// Bytes per chunk.
 const CHUNK: usize = 1 << OFFSET_BITS;
@@ -75,7 +78,7 @@ pub(super) struct Single(Vec<u8>);
 impl Single {
     pub(super) fn new(key: &[u8], value: &[u8]) -> Self {
         let header = Header::of(key.len(), value.len());
-        let mut bytes = Vec::with_capacity(header.total());
+        let mut bytes = movable(|| Vec::with_capacity(header.total()));
         header.write(&mut bytes);
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
@@ -216,7 +219,7 @@ impl Arena {
     pub(super) fn release(&mut self, id: ChunkId) {
         self.allocated -= self.chunks[id.0].bytes.capacity();
         self.chunks[id.0] = Chunk::default();
-        self.empty.push(id.0);
+        movable(|| self.empty.push(id.0));
     }
 
     /// The living records, in the order they were written but for reused chunks.
@@ -242,12 +245,12 @@ impl Arena {
             // The tail's buffer grows, so that a collection of a few KiB does not take a whole chunk.
             Some(tail) if tail.bytes.len() + total <= CHUNK => {
                 let before = tail.bytes.capacity();
-                let wanted = (before + before / 2).clamp(tail.bytes.len() + total, CHUNK);
+                let wanted = size_class((before + before / 8).max(tail.bytes.len() + total)).min(CHUNK);
                 let more = wanted - tail.bytes.len();
-                tail.bytes.reserve_exact(more);
+                movable(|| tail.bytes.reserve_exact(more));
                 self.allocated += tail.bytes.capacity() - before;
             }
-            _ => self.tail = self.add_chunk(Vec::with_capacity((held / 4).clamp(total, CHUNK))),
+            _ => self.tail = self.add_chunk(movable(|| Vec::with_capacity((held / 4).clamp(total, CHUNK)))),
         }
         self.tail
     }
@@ -259,7 +262,7 @@ impl Arena {
             self.chunks[number] = chunk;
             number
         } else {
-            self.chunks.push(chunk);
+            movable(|| self.chunks.push(chunk));
             self.chunks.len() - 1
         }
     }

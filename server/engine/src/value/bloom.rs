@@ -8,6 +8,7 @@
 mod encoding;
 mod sizing;
 
+use nuthatch_slab::movable;
 use smallvec::SmallVec;
 
 pub(crate) use self::encoding::{Header, change};
@@ -101,12 +102,12 @@ impl Filter {
 
     /// Appends an empty layer.
     pub(crate) fn grow(&mut self, shape: Shape) {
-        self.push(Layer { shape, items: 0, bits: vec![0; shape.bytes].into() });
+        self.push(Layer { shape, items: 0, bits: movable(|| vec![0; shape.bytes]).into() });
     }
 
     fn push(&mut self, layer: Layer) {
         self.bytes += layer.bits.len();
-        self.layers.push(layer);
+        movable(|| self.layers.push(layer));
     }
 
     /// The layer and the index in it of an offset into all bit arrays.

@@ -6,6 +6,8 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use nuthatch_slab::movable;
+
 use super::bloom::Filter;
 use super::json::Document;
 use crate::base::defrag_pass::Pass;
@@ -186,7 +188,7 @@ macro_rules! module_types {
             }
 
             fn into_module(self) -> Module {
-                Module::$name(Box::new(self))
+                Module::$name(movable(|| Box::new(self)))
             }
         })*
     };

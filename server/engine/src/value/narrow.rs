@@ -10,6 +10,8 @@ use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 use std::{fmt, mem, ptr, slice};
 
+use nuthatch_slab::movable;
+
 use crate::base::defrag_pass::Pass;
 use crate::base::size_class::size_class;
 
@@ -58,7 +60,7 @@ pub(super) struct Boxed<T>(Address, PhantomData<Box<T>>);
 
 impl<T> Boxed<T> {
     pub(super) fn new(value: T) -> Self {
-        Self(Address::new(Box::into_raw(Box::new(value)).cast(), Layout::new::<T>()), PhantomData)
+        Self(Address::new(Box::into_raw(movable(|| Box::new(value))).cast(), Layout::new::<T>()), PhantomData)
     }
 
     /// Offers the box to the pass, and has `within` offer what the value owns.
@@ -155,7 +157,7 @@ impl Bytes {
     fn resize(&mut self, len: usize) {
         let (before, count) = (self.len.get(), Count::new(len));
         if size_class(len) != self.capacity() {
-            self.address = self.reallocate(size_class(len));
+            self.address = movable(|| self.reallocate(size_class(len)));
         }
         self.len = count;
         // SAFETY: the allocation holds the size class of `len`.

@@ -226,6 +226,7 @@ impl Stream {
 
     /// Only its entries move. The B-trees of its groups do not show their nodes.
     pub(super) fn defrag(&mut self, pass: &mut Pass) {
+        group::defrag(&mut self.groups, pass);
         self.entries.defrag(pass);
     }
 

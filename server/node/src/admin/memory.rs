@@ -13,7 +13,7 @@ use super::info::system;
 use super::{Call, Deferral, Flow};
 use crate::state::Node;
 use crate::sys::freeing::Freeing;
-use crate::sys::memory;
+use crate::sys::memory::{self, BUDGET};
 
 /// What memory is used for, in bytes, as far as it is not data.
 pub(super) struct Overhead {
@@ -138,7 +138,7 @@ pub(super) async fn purged(freeing: &Freeing, reply: &mut ReplyWriter<'_>) {
 pub(super) fn doctor(reply: &mut ReplyWriter<'_>) {
     let (used, resident) = (memory::used(), memory::resident());
     // Under `memory-limit`, a full machine is as intended.
-    let total = if memory::plan::process_limit().is_some() { 0 } else { system::total_memory() };
+    let total = if BUDGET.process_limit().is_some() { 0 } else { system::total_memory() };
     reply.verbatim("txt", diagnosis(used, resident, total).as_bytes());
 }
 

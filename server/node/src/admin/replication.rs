@@ -15,6 +15,7 @@ use crate::effects::feed::Follower;
 use crate::effects::feed::time;
 use crate::ops::import;
 use crate::state::role::{Phase, Primary};
+use crate::sys::memory::BUDGET;
 
 const HOST_MAX: usize = 255;
 
@@ -106,6 +107,14 @@ pub(super) fn replconf(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
                 if let (Some(follower), Some(offset)) = (follower, offset) {
                     follower.acknowledge(offset, call.now);
                     call.node.effects.feed.start_streaming(&follower);
+                    if options.at(options.len() - 2).eq_ignore_ascii_case(b"memory")
+                        && let Some(bytes) = parse_integer(options.at(options.len() - 1))
+                    {
+                        BUDGET.note_replica_demand(
+                            bytes.try_into().unwrap_or(0),
+                            crate::sys::clock::since_epoch(),
+                        );
+                    }
                     let has_fack = options.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"fack"));
                     let synced = options.get(3).filter(|_| has_fack).and_then(parse_integer);
                     *follower.synced.lock() = synced.and_then(|offset| u64::try_from(offset).ok());

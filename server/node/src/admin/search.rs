@@ -17,7 +17,7 @@ use crate::clients::monitors::Sender;
 use crate::state::Node;
 use crate::state::search::Task;
 use crate::state::session::Session;
-use crate::sys::{clock, memory};
+use crate::sys::{clock, headroom};
 
 /// A step yields its thread after so long.
 pub(crate) const SLICE: Duration = Duration::from_millis(1);
@@ -91,7 +91,7 @@ fn parse(
         let limits = Limits {
             timeout: service.search_timeout,
             bytes: service.search_max_bytes,
-            can_allocate: memory::admit_working,
+            can_allocate: headroom::admit_working,
         };
         let parse = if is(C::FtSearch) { Request::search } else { Request::aggregate };
         let request = parse(Arc::clone(&schema), args.skip(2), limits)?;

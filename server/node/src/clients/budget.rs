@@ -1,7 +1,7 @@
 //! The memory held for clients, and the limits for which a client is disconnected.
 //!
 //! Query buffers, replies, transactions and pushed messages are exempt from `maxmemory`, so they never evict keys.
-//! `maxmemory-clients` bounds their sum instead, by disconnecting the largest clients. So does their share of `memory-limit`.
+//! `maxmemory-clients` bounds their sum instead, by disconnecting the largest clients. `memory-limit` disconnects only stalled ones.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -12,7 +12,8 @@ use nuthatch_proto::resp::Args;
 use parking_lot::Mutex;
 
 use super::Client;
-use crate::sys::memory::{self, Exempt, plan};
+use crate::sys::memory::{BUDGET, Exempt};
+use crate::sys::{clock, headroom};
 
 /// Usage is published in steps of this size, so that small requests write to no shared counter.
 const STEP: usize = 1024;
@@ -25,7 +26,7 @@ pub(crate) fn registration_cost(count: usize, bytes: usize) -> usize {
 /// Checks that the process has the memory to register each of `names`. The error is the reply.
 pub(crate) fn admit_registrations(names: Args<'_>) -> Result<usize, &'static str> {
     let cost = registration_cost(names.len(), names.bytes());
-    if memory::admit_working(cost) {
+    if headroom::obtain(cost) {
         Ok(cost)
     } else {
         Err("OOM too many keys or channels for the memory available to the server")
@@ -61,6 +62,8 @@ pub(crate) struct Budget {
     used: AtomicUsize,
     /// What clients that cannot be evicted held at the last scan. Without it, they would cause a scan per request.
     unevictable: AtomicUsize,
+    /// The same for `memory-limit`.
+    active: AtomicUsize,
     /// Two concurrent scans would evict twice for the same excess.
     scan: Mutex<()>,
     disconnections: [AtomicU64; 4],
@@ -73,23 +76,16 @@ impl Budget {
 
     #[inline]
     pub(super) fn may_be_exceeded(&self) -> bool {
-        let used = self.used.load(Relaxed).saturating_sub(self.unevictable.load(Relaxed));
-        used > 0 && used > self.limit().0
-    }
-
-    /// The lower of the two limits, and which that is.
-    #[inline]
-    fn limit(&self) -> (usize, Limit) {
-        let share = usize::try_from(plan::buffer_limit()).unwrap_or(usize::MAX);
-        match self.limit.load(Relaxed) {
-            configured if configured != 0 && configured <= share => (configured, Limit::ClientMemory),
-            _ => (share, Limit::ProcessMemory),
-        }
+        let used = self.used.load(Relaxed);
+        used > 0
+            && ((1..used.saturating_sub(self.unevictable.load(Relaxed))).contains(&self.limit.load(Relaxed))
+                || used.saturating_sub(self.active.load(Relaxed)) as u64 > BUDGET.client_limit())
     }
 
     /// Forgets the result of the last scan.
     pub(super) fn invalidate(&self) {
         self.unevictable.store(0, Relaxed);
+        self.active.store(0, Relaxed);
     }
 
     /// Disconnects the largest clients until the others fit.
@@ -107,14 +103,25 @@ impl Budget {
             }
         }
         self.unevictable.store(unevictable, Relaxed);
+        self.active.store(unevictable + used, Relaxed);
         candidates.sort_unstable_by_key(|&(bytes, _)| Reverse(bytes));
-        let (limit, cause) = self.limit();
-        for (bytes, client) in candidates {
-            if used <= limit {
-                break;
+        let now = clock::now();
+        let has_queue = BUDGET.has_queued_clients();
+        let share = BUDGET.client_limit();
+        let mut stalled = 0;
+        for (bytes, client) in &candidates {
+            if (1..used).contains(&self.limit.load(Relaxed)) {
+                client.disconnect(Limit::ClientMemory);
+                used -= bytes;
             }
-            client.disconnect(cause);
-            used -= bytes;
+        }
+        for (bytes, client) in candidates.iter().rev() {
+            if !client.is_killed() && client.is_stalled(now) {
+                stalled += *bytes as u64;
+                if stalled > share || (has_queue && client.has_reservation()) {
+                    client.disconnect(Limit::ProcessMemory);
+                }
+            }
         }
     }
 

@@ -19,6 +19,7 @@ use super::budget::Budget;
 use super::maintenance::Maintenance;
 use super::pushes::{Class, OutputLimits};
 use super::{Client, Forwarded, ListenerKind};
+use crate::sys::memory::BUDGET;
 use crate::transport::direct::LinkId;
 use crate::transport::stream::Address;
 
@@ -229,7 +230,9 @@ impl Clients {
     pub(crate) fn kill_over_limit(&self) {
         self.by_id.iter().for_each(|client| client.end_if_over_limit());
         self.budget.invalidate();
-        self.enforce_memory_limit();
+        if self.budget.may_be_exceeded() || BUDGET.has_queued_clients() {
+            self.budget.evict(self.by_id.iter().map(|client| Arc::clone(&client)));
+        }
     }
 
     /// Ends those that have been silent for longer than that (`timeout`), unless it is for them to listen.

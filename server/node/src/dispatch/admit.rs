@@ -17,7 +17,6 @@ use nuthatch_proto::internal::command_table::{
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Protocol;
 
-use self::memory::memory_needed;
 use super::command::{Caller, Command, Origin};
 use super::env::Env;
 use super::forward::owner;
@@ -32,7 +31,7 @@ use crate::state::Node;
 use crate::state::role::{LOADING, Primary, READ_ONLY};
 use crate::state::session::Session;
 use crate::sys::headroom;
-use crate::sys::memory::plan;
+use crate::sys::memory::BUDGET;
 use crate::telemetry::counters;
 
 /// `Some` if the command has to wait, or the connection ends.
@@ -82,12 +81,11 @@ fn from_client(
     command: Command<'_>,
 ) -> Result<Option<Flow>, Refusal> {
     let (Command { spec, args, .. }, node) = (command, &*env.thread.node);
-    if !headroom::can_allocate(memory_needed(node, spec, args)) {
-        if session.should_wait_for_memory(args) {
-            session.last_command = counters::place(spec);
-            return Ok(Some(Flow::Defer(Deferral::Memory)));
-        }
-        return refuse_here(env, session, command, Refusal::ProcessMemory);
+    if !memory::reserve(env, session, command)
+        .or_else(|refusal| refuse_here(env, session, command, refusal))?
+    {
+        session.last_command = counters::place(spec);
+        return Ok(Some(Flow::Defer(Deferral::Memory)));
     }
     if node.effects.is_closed() {
         // The data has a half of what a script does.
@@ -140,6 +138,12 @@ fn from_client(
     if is_held || (skips_role && !node.pause.is_switching(env.now)) {
         session.last_command = counters::place(spec);
         return Ok(Some(Flow::Defer(Deferral::Paused)));
+    }
+    let is_atomic =
+        matches!(spec.handler, Handler::Script(_) | Handler::Transaction(TransactionCommand::Exec));
+    if is_paused && is_atomic && pause::concerned(spec, args, session, &node.scripts) != Concern::Writes {
+        // The data must stay as it is.
+        env.thread.in_use.borrow_mut().add_all();
     }
     if session.reads.any() { freshness::check(env, session, command) } else { Ok(None) }
 }
@@ -226,7 +230,7 @@ fn refuse_here<T>(
 /// Whether [`check_limits`] has anything to check.
 #[inline]
 pub(super) fn has_limits(env: &Env<'_>, settings: &Settings) -> bool {
-    settings.is_guarded || env.status.unwritable.is_some() || plan::process_limit().is_some()
+    settings.is_guarded || env.status.unwritable.is_some() || BUDGET.process_limit().is_some()
 }
 
 /// Checks memory, the disk and the number of replicas. Queueing a command needs memory too.

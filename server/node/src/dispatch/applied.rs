@@ -26,6 +26,7 @@ use super::window::{Filled, Request, Window};
 use crate::admin::resolve::resolve;
 use crate::admin::{Deferral, Flow, text};
 use crate::ops::libraries::{self, EditError};
+use crate::sys::headroom;
 use crate::telemetry::totals::Total;
 
 /// How long a command waits before it tries again, if a client's script is in its way.
@@ -180,9 +181,10 @@ impl Batch<'_> {
         } else {
             (args, request.slot)
         };
+        headroom::can_apply(2 * args.bytes());
         let errors = self.env.thread.counters.error_replies.get();
         let flow = loop {
-            let mut reply = reply::bounded(replies, self.session.protocol(), usize::MAX);
+            let mut reply = reply::bounded(replies, spec, self.session.protocol(), usize::MAX);
             let flow = self
                 .run_command(Command { spec, args, slot }, Origin::Primary, &mut reply)
                 .map_err(|refusal| unapplied(Some(spec), args, &Vec::from(refusal)))?;

@@ -19,7 +19,7 @@ use crate::clients::pushes;
 use crate::cluster::control::MetadataHandle;
 use crate::ops::indexes;
 use crate::state::session::{Replies, Session};
-use crate::sys::{clock, headroom, memory};
+use crate::sys::{clock, headroom};
 
 /// One run over the requests that one connection sent.
 pub(crate) struct Batch<'a> {
@@ -170,7 +170,7 @@ impl Drop for Batch<'_> {
         // Before the replies are sent, and before anybody else has the turn.
         self.log_writes();
         self.env.thread.node.engine.refresh_own_marks();
-        memory::release_working();
+
         headroom::release();
         if let Some(from) = self.charged_from
             && let Some(login) = self.session.login()

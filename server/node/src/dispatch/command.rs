@@ -59,7 +59,7 @@ impl<'e> Origin<'_, 'e> {
 pub(super) enum Scope<'s, 'e> {
     /// The locks of their slots.
     Locks(&'s mut Transaction<'e>),
-    /// The global lock.
+    /// The global lock, or a reservation of their slots.
     Alone(&'s HeldBack),
     /// The same, or the reservation that has replaced it, with an interpreter.
     Scripts(&'s mut Runner),

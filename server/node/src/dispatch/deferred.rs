@@ -15,7 +15,6 @@ use tokio::time::timeout;
 
 use super::account;
 use super::admit::freshness;
-use super::expiry::wait_for_memory;
 use super::forward::outcome;
 use super::job::Done;
 use super::ledger::Held;
@@ -27,7 +26,6 @@ use crate::admin::{self, Deferral, Flow, audit};
 use crate::clients::Client;
 use crate::clients::users::Definition;
 use crate::state::session::Session;
-use crate::sys::clock;
 use crate::sys::memory::Exempt;
 
 /// A command that has to wait for something.
@@ -93,8 +91,7 @@ impl Deferred {
             freshness::wait(&thread.node, session).await;
             Flow::Done
         } else if self.command == Deferral::Memory {
-            session.memory_wait.get_or_insert_with(clock::monotonic);
-            wait_for_memory(thread).await;
+            super::memory::wait(thread, session).await;
             Flow::Done
         } else if self.command == Deferral::Receipts {
             *held = outcome::answer(&thread.node, args.at(2), replies).await;

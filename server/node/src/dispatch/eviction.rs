@@ -17,7 +17,8 @@
 
 use std::mem;
 
-use nuthatch_engine::internal::{Demand, destination_database, evict};
+use nuthatch_budget::Admission;
+use nuthatch_engine::internal::{Demand, Eviction, destination_database, evict};
 use nuthatch_engine::{Chart, Engine, Evicted};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
@@ -29,9 +30,8 @@ use super::refusal::Full;
 use super::thread::{EngineSide, Thread};
 use crate::state::Node;
 use crate::state::session::Session;
-use crate::sys::memory::controller::Admission;
-use crate::sys::memory::plan;
-use crate::sys::{compression, memory};
+use crate::sys::memory::{self, BUDGET};
+use crate::sys::{compression, headroom};
 
 /// For how many milliseconds a database that had nothing to evict is tried last. Finding that out can lock every slot.
 const RETRY_AFTER: u64 = 100;
@@ -43,7 +43,7 @@ const SHARE: usize = 32;
 const BYTES_PER_KEY: usize = 32;
 
 /// How many allocations of large values are given back in place of evicting a key.
-const FREED_AT_ONCE: usize = 64;
+pub(super) const FREED_AT_ONCE: usize = 64;
 
 /// How many keys that command has to evict at most.
 fn share(args: Args<'_>) -> usize {
@@ -59,9 +59,11 @@ pub(super) fn make_room(
     db: usize,
     args: Args<'_>,
 ) -> Result<(), Full> {
-    memory::release_working();
+    if !session.executing {
+        headroom::end_request();
+    }
     let engine = &env.thread.node.engine;
-    if !side.sees_expired && plan::is_exhausted() {
+    if !side.sees_expired && !session.executing && BUDGET.refuses_writes() {
         return Err(Full::Process);
     }
     if side.is_above_limit(engine, db) || memory::is_eviction_due(&side.settings) {
@@ -74,7 +76,7 @@ pub(super) fn make_room(
         if memory::is_eviction_due(&side.settings)
             && !can_compress(engine, None, args)
             && !side.trim_node(env.thread, env.now, share(args))
-            && memory::is_full(&side.settings)
+            && BUDGET.is_full(side.settings.maxmemory)
             && !side.is_within_reservation(engine, db)
         {
             return Err(side.node_limit());
@@ -99,7 +101,7 @@ fn can_compress(engine: &Engine, db: Option<usize>, args: Args<'_>) -> bool {
 /// Whether a write to a database must wait for the memory controller before it [makes room](make_room).
 #[inline]
 pub(super) fn must_wait(engine: &Engine, side: &EngineSide, db: usize, args: Args<'_>) -> bool {
-    if plan::admit(true) == Admission::Wait {
+    if BUDGET.admit(true) == Admission::Wait {
         return true;
     }
     if !engine.compresses() {
@@ -108,18 +110,16 @@ pub(super) fn must_wait(engine: &Engine, side: &EngineSide, db: usize, args: Arg
     let is_node_short = memory::is_over_limit(&side.settings) || side.takes_reserved(engine, db);
     let is_compressing = is_node_short && can_compress(engine, None, args)
         || side.is_above_limit(engine, db) && can_compress(engine, Some(db), args);
-    is_compressing && plan::controller().data.admit(memory::counted()) == Admission::Wait
+    is_compressing && BUDGET.data_state().admit(BUDGET.data()) == Admission::Wait
 }
 
 /// What a replica has is its primary's to decide; and nothing else may change beside a script or within a transaction.
 fn may_evict(env: &Env<'_>, session: &Session) -> bool {
-    let node = &env.thread.node;
-    !(env.busy
-        || session.executing
-        || node.role.is_loading()
-        || node.role.is_replica()
-        || node.engine.is_frozen()
-        || node.engine.is_passive())
+    !env.busy && !session.executing && owns_data(&env.thread.node)
+}
+
+pub(super) fn owns_data(node: &Node) -> bool {
+    !(node.role.is_loading() || node.role.is_replica() || node.engine.is_frozen() || node.engine.is_passive())
 }
 
 /// Whether there is room in a database, or eviction can make it later.
@@ -141,7 +141,7 @@ pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<()
                 || memory::borrowers(&side.memory_rules, engine).next().is_some()
         }
     };
-    if !may_grow && memory::is_full(&side.settings) && !can_compress(None) {
+    if !may_grow && BUDGET.is_full(side.settings.maxmemory) && !can_compress(None) {
         return Err(side.node_limit());
     }
     if side.takes_reserved(engine, db) && !can_compress(None) { Err(Full::Reserved) } else { Ok(()) }
@@ -195,7 +195,7 @@ impl EngineSide {
 
     /// The lower of the node's two limits.
     fn node_limit(&self) -> Full {
-        if memory::limit(self.settings.maxmemory) == self.settings.maxmemory {
+        if BUDGET.data_limit(self.settings.maxmemory) == self.settings.maxmemory {
             Full::Node
         } else {
             Full::Process
@@ -222,7 +222,7 @@ impl EngineSide {
         let maxmemory = self.settings.maxmemory;
         rules.reserved > 0
             && !self.sees_expired
-            && memory::counted() > memory::limit(maxmemory).saturating_sub(rules.reserved)
+            && BUDGET.data() > BUDGET.data_limit(maxmemory).saturating_sub(rules.reserved)
             && memory::unreserved_usage(rules, maxmemory, engine, db)
                 .is_some_and(|(used, limit)| used > limit)
     }
@@ -270,15 +270,29 @@ impl EngineSide {
         true
     }
 
-    fn evict_any(&mut self, thread: &Thread, now: Timestamp) -> Evicted {
+    pub(super) fn evict_any(&mut self, thread: &Thread, now: Timestamp) -> Evicted {
         if self.has_database_rules() {
             return self.evict_from_borrower(thread, now);
         }
         let Some(eviction) = self.memory_rules.policy(None) else { return Evicted::Nothing };
         let mut chart = mem::take(&mut self.charts.all);
-        let evicted = evict(&thread.node.engine, &mut self.context(thread, now), eviction, &mut chart);
+        let evicted = self.evict_one(thread, now, eviction, &mut chart);
         self.charts.all = chart;
         evicted
+    }
+
+    fn evict_one(
+        &mut self,
+        thread: &Thread,
+        now: Timestamp,
+        eviction: Eviction,
+        chart: &mut Chart,
+    ) -> Evicted {
+        let Some((tap, in_use)) = self.charts.beside.clone() else {
+            return evict(&thread.node.engine, &mut self.context(thread, now), eviction, chart);
+        };
+        chart.spare(in_use);
+        evict(&thread.node.engine, &mut self.context_with(thread, &tap, now), eviction, chart)
     }
 
     fn evict_from_borrower(&mut self, thread: &Thread, now: Timestamp) -> Evicted {
@@ -304,7 +318,7 @@ impl EngineSide {
         let Some(eviction) = self.memory_rules.policy(Some(db)) else { return Evicted::Nothing };
         let mut charts = mem::take(&mut self.charts.databases);
         let chart = charts.entry(db).or_insert_with(|| Chart::of_database(db));
-        let evicted = evict(&thread.node.engine, &mut self.context(thread, now), eviction, chart);
+        let evicted = self.evict_one(thread, now, eviction, chart);
         self.charts.databases = charts;
         evicted
     }

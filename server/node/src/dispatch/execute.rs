@@ -2,7 +2,7 @@
 
 use nuthatch_config::Settings;
 use nuthatch_engine::internal::{execute, execute_in, execute_keyspace, wants_moment};
-use nuthatch_engine::{Conflict, Context};
+use nuthatch_engine::{Conflict, Context, HeldBack};
 use nuthatch_proto::internal::command_table::{
     CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, keys,
 };
@@ -25,6 +25,7 @@ use crate::ops::indexes;
 use crate::state::Node;
 use crate::state::session::Session;
 use crate::sys::headroom;
+use crate::sys::memory::BUDGET;
 
 const NO_MEMORY: &str = "OOM the script or transaction has used up the memory available to the server";
 
@@ -180,15 +181,33 @@ pub(super) fn nested(
     let (node, db, begin) = (&*batch.env.thread.node, batch.session.db, reply.mark());
     let keep_expired = keeps_expired(&batch.env, spec);
     let grows_data = spec.flags.contains(Flags::DENYOOM) && !batch.engine.sees_expired;
+    if let Some(held) = held {
+        note_slots(batch.env.thread, held, db, Command { spec, args, slot });
+    }
+    if spec.flags.contains(Flags::WRITE) {
+        headroom::set_writing(true);
+    }
+    if batch.engine.sees_expired {
+        headroom::pause_applying();
+        headroom::can_apply(args.bytes());
+    }
+    // These write their replies under locks that eviction needs, so the buffer's next step is obtained beforehand.
+    let _no_eviction = (matches!(spec.handler, Handler::Node(_)) || spec.group == Group::Search).then(|| {
+        headroom::obtain(reply.written() / 4 + 2 * args.bytes());
+        headroom::suspend_evictor()
+    });
     match spec.handler {
         // The reply of EXEC is lost already; only its writes still matter.
         _ if reply.is_cut() && spec.flags.contains(Flags::READONLY) => {}
         // `maxmemory` is checked only before the first write.
-        _ if grows_data && headroom::is_exhausted(memory_needed(&batch.env.thread.node, spec, args)) => {
+        _ if grows_data && !headroom::obtain_for_step(memory_needed(node, spec, args)) => {
             reply.error(NO_MEMORY)
         }
         Handler::Data(command) => {
             let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
+            if !cx.sees_expired {
+                cx.can_allocate = headroom::obtain;
+            }
             cx.hold_back(held);
             cx.keep_expired = keep_expired;
             cx.for_script = sender == Sender::Script;
@@ -236,6 +255,21 @@ pub(super) fn nested(
         Handler::Script(_) | Handler::Container => {}
     }
     Flow::Done
+}
+
+/// Keeps eviction from the slots of a command that its script or transaction does not keep locked.
+#[inline]
+fn note_slots(thread: &Thread, held: &HeldBack, db: usize, Command { spec, args, slot }: Command<'_>) {
+    let in_use = &mut *thread.in_use.borrow_mut();
+    in_use.set_holder(held);
+    if BUDGET.process_limit().is_none()
+        || spec.handler == Handler::Keyspace(KeyspaceCommand::SwapDb)
+        || spec.flags.contains(Flags::ADMIN)
+    {
+        in_use.add_all();
+    } else if let Handler::Data(command) = spec.handler {
+        in_use.add(&thread.node.engine, db, command, args, slot);
+    }
 }
 
 fn on_node(

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use nuthatch_engine::internal::Demand;
 use nuthatch_proto::ids::Timestamp;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::sleep_until;
 
 use super::thread::{EngineSide, Thread};
 use crate::admin::search::SLICE;
 use crate::ops::indexes;
 use crate::state::Node;
 use crate::sys::activity::IDLE_PERIOD;
-use crate::sys::memory::plan;
-use crate::sys::{allocator, clock, memory, timer};
+use crate::sys::memory::{self, BUDGET};
+use crate::sys::{allocator, clock, headroom, timer};
 use crate::telemetry::events::{Event, Sample};
 use crate::telemetry::totals::Total;
 
@@ -26,9 +26,6 @@ const EXPIRE_EVERY: Duration = timer::GRID;
 
 /// The same on a replica of a cluster, where no key expires or is evicted.
 const REPLICA_EVERY: Duration = timer::GRID.saturating_mul(4);
-
-/// How long a request waits for one step of the memory controller.
-const STEP_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How many keys it removes before it lets the connections run again.
 const EXPIRE_BUDGET: usize = 256;
@@ -82,14 +79,9 @@ fn refresh_indexes(node: &Node) -> bool {
     })
 }
 
-/// Evicts what is due, and then waits for the memory controller's next step.
-pub(crate) async fn wait_for_memory(thread: &Thread) {
-    while evict_some(thread) {
-        tokio::task::yield_now().await;
-    }
-    allocator::collect();
-    // A step that trains a dictionary takes long, and deletions may free the memory meanwhile.
-    let _ = timeout(STEP_TIMEOUT, plan::next_step()).await;
+/// During a snapshot, eviction first takes memory for copies of the keys.
+pub(super) fn may_evict_now() -> bool {
+    nuthatch_engine::snapshot_bytes() == 0 || BUDGET.may_evict_with_copies()
 }
 
 /// Whether nothing is due before the next request, or the end of an idle period.
@@ -124,6 +116,7 @@ fn between_commands<R>(thread: &Thread, work: impl FnOnce(&mut EngineSide) -> R)
     scratch.engine.refresh(node);
     let done = work(&mut scratch.engine);
     thread.tap.bring_in();
+    headroom::release();
     thread.counters.publish(&scratch.engine.stats);
     Some(done)
 }
@@ -138,7 +131,6 @@ fn expire_some(thread: &Thread) -> usize {
     }
     let began = clock::monotonic();
     let removed = between_commands(thread, |side| {
-        let _reserved = crate::sys::headroom::scope();
         let before = side.stats;
         let mut cx = side.context(thread, clock::now());
         let handled = if follows {
@@ -167,7 +159,7 @@ fn expire_some(thread: &Thread) -> usize {
 }
 
 /// Evicts keys if memory is short although nobody writes; whether more may have to go.
-fn evict_some(thread: &Thread) -> bool {
+pub(super) fn evict_some(thread: &Thread) -> bool {
     let settings = thread.node.config.settings();
     let rules = thread.node.config.memory_rules();
     let over_limit = rules.databases.iter().enumerate().filter(|(db, own)| {
@@ -179,10 +171,10 @@ fn evict_some(thread: &Thread) -> bool {
     let is_over = || memory::is_over_limit(&settings) && !thread.node.engine.can_compress(None, Demand::Load);
     let is_due = || is_over() || over_limit.clone().next().is_some();
     if !settings.service.evicts || !is_due() || thread.node.role.is_replica() {
-        memory::note_exhausted(false);
+        BUDGET.set_nothing_to_evict(false);
         return false;
     }
-    if !plan::may_evict() {
+    if !may_evict_now() {
         return false;
     }
     let removed = between_commands(thread, |side| {
@@ -194,6 +186,8 @@ fn evict_some(thread: &Thread) -> bool {
         }
         removed(side) > before
     });
-    memory::note_exhausted(is_over() && removed == Some(false) && thread.node.engine.lazyfree().pending == 0);
+    BUDGET.set_nothing_to_evict(
+        is_over() && removed == Some(false) && thread.node.engine.lazyfree().pending == 0,
+    );
     is_due() && removed == Some(true)
 }

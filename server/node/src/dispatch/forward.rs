@@ -32,7 +32,6 @@ use crate::state::Node;
 use crate::state::proxy::{Kind, Proxy, Request, Round};
 use crate::state::queue::{Queue, Queued};
 use crate::state::session::{Replies, Session};
-use crate::sys::headroom;
 use crate::telemetry::counters;
 
 /// The most parts after which a round takes another request.
@@ -122,16 +121,12 @@ pub(super) fn add(
             return Err(Refusal::ProxyNeedsUpgrade);
         }
     }
-    // The round and the channel each keep a copy, in a buffer that doubles.
+    // The round and the channel each keep a copy, and the round's buffer doubles.
     let node = &env.thread.node;
     let repeated = if slot.is_none() { split::repeated_bytes(session, command) } else { 0 };
-    if !headroom::can_allocate(
-        4 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes() + repeated),
-    ) {
-        if session.should_wait_for_memory(command.args) {
-            return Ok(Some(Flow::Defer(Deferral::Memory)));
-        }
-        return Err(Refusal::ProcessMemory);
+    let copies = 3 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes() + repeated);
+    if !super::admit::memory::obtain(env, session, copies)? {
+        return Ok(Some(Flow::Defer(Deferral::Memory)));
     }
     let queue = session.queue.take();
     if queue.is_some() {

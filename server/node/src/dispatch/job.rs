@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
+use nuthatch_engine::internal::SlotsInUse;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
@@ -22,6 +23,7 @@ use crate::state::queue::Queued;
 use crate::state::session::Session;
 use crate::sys::clock;
 use crate::sys::memory::Exempt;
+use crate::sys::memory::Reservation;
 
 /// The suspended scripts of one thread.
 #[derive(Default)]
@@ -57,9 +59,13 @@ pub(super) struct Conditions {
     pub(super) in_handover: bool,
     pub(super) stake: Option<Stake>,
     pub(super) deed: Option<Deed>,
+    pub(super) in_use: SlotsInUse,
+    pub(super) is_writing: bool,
 }
 
 pub(super) struct Job {
+    /// Large scripts take turns, because together they might not fit.
+    pub(super) memory: Option<Reservation>,
     pub(super) runner: Box<Runner>,
     pub(super) work: Work,
     pub(super) session: Session,

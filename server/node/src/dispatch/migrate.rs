@@ -19,9 +19,8 @@ use super::thread::Thread;
 use super::wait::wait_for_scripts;
 use crate::admin::{Deferral, NOT_INTEGER, SYNTAX_ERROR, text};
 use crate::state::session::Session;
-use crate::sys::clock;
-use crate::sys::headroom;
 use crate::sys::memory::Exempt;
+use crate::sys::{clock, headroom};
 use crate::transport::outgoing::{self, Connection};
 
 /// How often a key that changes meanwhile is sent.
@@ -276,7 +275,7 @@ fn pack<'a>(thread: &'a Thread, session: &Session, key: &[u8]) -> Result<Option<
     let mut scratch = thread.scratch.borrow_mut();
     let mut cx = scratch.engine.context(thread, clock::now());
     let _reserved = headroom::scope();
-    cx.can_allocate = headroom::can_allocate;
+    cx.can_allocate = headroom::wait_briefly;
     // Otherwise every migrated key would look recently used.
     cx.no_touch = true;
     if !thread.node.engine.can_pack(&mut cx, session.db, slot, key) {

@@ -24,7 +24,9 @@ use super::window::{Filled, Request, Window};
 use super::{admit, authorize, block, execute, reply, request, resolve, scheduler, track};
 use crate::admin::{Deferral, Flow};
 use crate::clients::Progress;
+use crate::state::memory_wait::Demand;
 use crate::state::session::Replies;
+use crate::sys::headroom;
 use crate::sys::memory::Exempt;
 
 /// How a batch ended.
@@ -196,6 +198,14 @@ impl Batch<'_> {
         if self.session.tracker.is_some() {
             track::before_request(&self.env, self.session, self.engine, replies);
         }
+        match self.session.memory_wait.demand() {
+            Demand::Granted(bytes) => {
+                headroom::resume_after_wait(bytes);
+                self.session.client.spend(bytes);
+            }
+            Demand::Refused => headroom::resume_after_wait(0),
+            Demand::None | Demand::Asked(_) => {}
+        }
         let request = Request::alone(args.as_args());
         let (begin, args) = (replies.len(), args.as_args());
         self.tally.counted = false;
@@ -242,8 +252,8 @@ impl Batch<'_> {
         }
         let attaches = self.may_attach() && matches!(command.spec.handler, Handler::Data(_));
         let begin = replies.len();
-        let mut reply =
-            reply::bounded(replies, self.session.protocol(), self.env.replies_max).attaching(attaches);
+        let mut reply = reply::bounded(replies, command.spec, self.session.protocol(), self.env.replies_max)
+            .attaching(attaches);
         let flow = self
             .run_command(command, Origin::Client, &mut reply)
             .unwrap_or_else(|refusal| self.refuse(refusal, Some(command.spec), replies));
@@ -271,8 +281,16 @@ impl Batch<'_> {
                 Handler::Data(which) => execute::data(batch, command, which, reply),
                 Handler::Keyspace(which) => execute::keyspace(batch, command, which, reply),
                 Handler::Node(which) => execute::node(batch, command, which, reply),
-                Handler::Transaction(which) => batch.transact(which, command, reply),
-                Handler::Script(which) => batch.run_script(which, command, reply),
+                Handler::Transaction(which) => {
+                    let flow = batch.transact(which, command, reply);
+                    batch.env.thread.end_atomic();
+                    flow
+                }
+                Handler::Script(which) => {
+                    let flow = batch.run_script(which, command, reply);
+                    batch.env.thread.end_atomic();
+                    flow
+                }
                 Handler::Container => Flow::Done,
             }
         })

@@ -1,6 +1,7 @@
 //! Replies that cannot be sent as they are: those that are too large, and invitations to retry what has already written.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Group, Handler};
+use nuthatch_budget::Share;
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Group, Handler, TransactionCommand};
 use nuthatch_proto::resp::{Attachments, Mark, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -11,15 +12,53 @@ use super::thread::{EngineSide, REPLIES_MAX};
 use crate::admin::{Deferral, Flow};
 use crate::clients::{Limit, pushes};
 use crate::state::Node;
+use crate::state::memory_wait::Demand;
 use crate::state::session::Session;
-use crate::sys::{headroom, memory};
+use crate::sys::headroom;
+use crate::sys::memory::BUDGET;
 use crate::telemetry::slot_usage::Cost;
 
 /// A writer for one reply of at most `most` bytes.
 #[inline]
-pub(super) fn bounded(replies: &mut Vec<u8>, protocol: Protocol, most: usize) -> ReplyWriter<'_> {
+pub(super) fn bounded<'r>(
+    replies: &'r mut Vec<u8>,
+    spec: &CommandSpec,
+    protocol: Protocol,
+    most: usize,
+) -> ReplyWriter<'r> {
+    let can_grow = match spec.handler {
+        Handler::Data(_) => return for_data(replies, spec, protocol, most),
+        Handler::Keyspace(_) if can_repeat(spec) => headroom::admit_reply,
+        Handler::Transaction(TransactionCommand::Exec) | Handler::Script(_) | Handler::Keyspace(_) => {
+            headroom::obtain
+        }
+        Handler::Transaction(_) | Handler::Node(_) | Handler::Container => {
+            |bytes| headroom::can_allocate_working(bytes) || headroom::wait_briefly(bytes)
+        }
+    };
     let end = replies.len().saturating_add(most);
-    ReplyWriter::new(replies, protocol).up_to(end).fallible(memory::admit_working)
+    ReplyWriter::new(replies, protocol).up_to(end).metered(can_grow)
+}
+
+/// The same for a command on keys.
+#[inline]
+pub(super) fn for_data<'r>(
+    replies: &'r mut Vec<u8>,
+    spec: &CommandSpec,
+    protocol: Protocol,
+    most: usize,
+) -> ReplyWriter<'r> {
+    let can_grow =
+        if spec.flags.contains(Flags::READONLY) { headroom::admit_reply } else { headroom::obtain_to_finish };
+    let end = replies.len().saturating_add(most);
+    ReplyWriter::new(replies, protocol).up_to(end).metered(can_grow)
+}
+
+/// Whether a command may run again after it has begun its reply. A query has advanced its cursor by then.
+fn can_repeat(spec: &CommandSpec) -> bool {
+    matches!(spec.handler, Handler::Data(_) | Handler::Keyspace(_))
+        && spec.flags.contains(Flags::READONLY)
+        && spec.group != Group::Search
 }
 
 /// Turns an error after which clients repeat the request into a plain one.
@@ -46,7 +85,12 @@ pub(super) fn complete(
     begin: Mark,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    if headroom::take_pending() && flow == Flow::Done && can_run_again(session, command.spec, reply, begin) {
+    let lacked = headroom::take_lacked();
+    if lacked > 0
+        && flow == Flow::Done
+        && let Some(bytes) = next_demand(session, command.spec, lacked, reply, begin)
+    {
+        session.memory_wait.set_demand(Demand::Asked(bytes));
         reply.rewind(begin);
         return Flow::Defer(Deferral::Memory);
     }
@@ -57,16 +101,30 @@ pub(super) fn complete(
     flow
 }
 
-/// Whether a command lacked the memory that the node is now freeing, and has changed nothing.
+/// The memory to wait for, if a command has failed for lack of it and has changed nothing.
 #[cold]
-fn can_run_again(session: &Session, spec: &CommandSpec, reply: &ReplyWriter<'_>, begin: Mark) -> bool {
-    let has_failed = if reply.is_cut() {
-        spec.flags.contains(Flags::READONLY)
+fn next_demand(
+    session: &Session,
+    spec: &CommandSpec,
+    lacked: usize,
+    reply: &ReplyWriter<'_>,
+    begin: Mark,
+) -> Option<usize> {
+    let read_max = BUDGET.share(Share::Read);
+    let written = reply.since(begin);
+    let may_repeat = if reply.is_cut() {
+        can_repeat(spec) && written.len() + written.len() / 4 <= read_max
     } else {
-        reply.since(begin).starts_with(b"-OOM")
+        let is_query = spec.group == Group::Search && spec.flags.contains(Flags::READONLY);
+        written.starts_with(b"-OOM") && (is_query || matches!(spec.handler, Handler::Data(_)))
     };
-    let is_query = spec.group == Group::Search && spec.flags.contains(Flags::READONLY) && !reply.is_cut();
-    has_failed && (is_query || matches!(spec.handler, Handler::Data(_))) && session.may_wait_for_memory()
+    // The whole need is still unknown, so the demand grows with each attempt.
+    let least = match session.memory_wait.demand() {
+        Demand::None | Demand::Asked(_) => lacked,
+        Demand::Granted(before) => lacked.max(before + before / 4),
+        Demand::Refused => return None,
+    };
+    (may_repeat && least <= BUDGET.share(Share::Estimate)).then(|| least.max(read_max.min(2 * least)))
 }
 
 /// Drops a reply that was cut. A client that is over a configured limit is disconnected; any other gets an error.

@@ -82,7 +82,7 @@ pub(super) fn run_fast(
             return batch.refuse(refusal, Some(command.spec), replies);
         }
     }
-    let mut reply = reply::bounded(replies, batch.session.protocol(), batch.env.replies_max)
+    let mut reply = reply::for_data(replies, command.spec, batch.session.protocol(), batch.env.replies_max)
         .attaching(batch.may_attach());
     let begin = reply.mark();
     let flow = execute::data(batch, command, data, &mut reply);

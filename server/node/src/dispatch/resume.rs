@@ -6,7 +6,9 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::task::Waker;
 
+use nuthatch_budget::{Admission, Lane};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 use tokio::task::yield_now;
@@ -25,15 +27,17 @@ use super::wait::POLL;
 use crate::admin::Flow;
 use crate::clients::monitors::Sender;
 use crate::state::queue::NO_SLOT;
-use crate::sys::clock;
+use crate::sys::memory::BUDGET;
+use crate::sys::{clock, headroom};
 
 impl Batch<'_> {
     /// Resumes the script, and runs the rest of its transaction if it ends.
     fn go_on(&mut self, runner: &mut Runner, work: &mut Work) -> Flow {
         let mut replies = std::mem::take(&mut work.reply);
         let most = self.env.replies_max.saturating_sub(replies.len());
-        let mut reply = bounded(&mut replies, self.session.protocol(), most);
+        let mut reply = bounded(&mut replies, work.spec, self.session.protocol(), most);
         let begin = reply.mark();
+        headroom::resume_script(runner.rules.growth);
         runner.limit_heap(&self.engine.settings);
         let mut flow = self.interpret(runner, None, &mut reply);
         if flow != SUSPENDED {
@@ -61,15 +65,22 @@ impl Batch<'_> {
 }
 
 impl Job {
-    fn is_waiting(&self, thread: &Thread) -> bool {
+    fn is_waiting(&mut self, thread: &Thread) -> bool {
         let is_ended = self.runner.progress.is_killed() || thread.node.scripts.running.is_stopped();
-        !is_ended
-            && self.runner.rules.conflict.is_some_and(|conflict| thread.node.engine.is_in_conflict(conflict))
+        let rules = &self.runner.rules;
+        let is_in_conflict =
+            rules.conflict.is_some_and(|conflict| thread.node.engine.is_in_conflict(conflict));
+        if is_ended || is_in_conflict || rules.growth < headroom::LARGE || BUDGET.process_limit().is_none() {
+            self.memory = None;
+            return is_in_conflict && !is_ended;
+        }
+        let memory = self.memory.get_or_insert_with(|| BUDGET.reservation(Lane::Script));
+        memory.poll(rules.growth as u64, 0, clock::since_epoch(), Waker::noop()) == Admission::Wait
     }
 
     /// Runs one time slice. Returns the job if it is not done.
     fn run_slice(self, thread: &Thread) -> Option<Self> {
-        let Self { mut runner, mut work, mut session, conditions, gathered, done, exempt } = self;
+        let Self { mut runner, mut work, mut session, conditions, gathered, done, exempt, memory } = self;
         let mut scratch = thread.scratch.borrow_mut();
         let mut batch = Batch::new(thread, &mut session, &mut scratch.engine);
         // The global lock backs off while a script is suspended.
@@ -85,7 +96,7 @@ impl Job {
             receipt::release_messages(thread, batch.session);
             let gathered = thread.tap.set_aside();
             drop(batch);
-            return Some(Self { runner, work, session, conditions, gathered, done, exempt });
+            return Some(Self { runner, work, session, conditions, gathered, done, exempt, memory });
         }
         receipt::end_with(thread, batch.session, (!work.is_cut).then_some(&work.reply));
         drop(together);
@@ -112,10 +123,11 @@ fn run_round(thread: &Thread) -> bool {
     let (jobs, mut has_run) = (&thread.suspended.jobs, false);
     let count = jobs.borrow().len();
     for _ in 0..count {
-        let Some(job) = jobs.borrow_mut().pop_front() else { break };
+        let Some(mut job) = jobs.borrow_mut().pop_front() else { break };
         let is_waiting = job.is_waiting(thread);
         has_run |= !is_waiting;
         let left = if is_waiting { Some(job) } else { job.run_slice(thread) };
+        thread.end_atomic();
         jobs.borrow_mut().extend(left);
     }
     has_run

@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use nuthatch_budget::{Account, Share};
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, Reservation};
 use nuthatch_lua::{Progress, Retention, Script, Scripts, Source, Vm};
@@ -13,7 +14,8 @@ use nuthatch_proto::slot::Slot;
 
 use super::refusal::Full;
 use crate::state::Node;
-use crate::sys::{allocator, headroom, memory};
+use crate::sys::memory::BUDGET;
+use crate::sys::{allocator, headroom};
 
 /// How many scripts one thread has under way at most.
 const RUNNERS_MAX: usize = 4;
@@ -54,6 +56,8 @@ pub(super) struct Rules {
     pub(super) was_redirected: bool,
     /// It has run a read-only command.
     pub(super) has_read: bool,
+    /// The memory that it has taken in its earlier time slices.
+    pub(super) growth: usize,
     /// What it is suspended for; none if its slice was over.
     pub(super) conflict: Option<Conflict>,
 }
@@ -94,7 +98,7 @@ impl Runners {
         runner.isolation = Isolation::Reservation;
         if let Some(surplus) = self.idle.replace(Some(runner)) {
             surplus.vm.retire(&node.scripts);
-            memory::note_scripts(node.scripts.bounded_bytes());
+            BUDGET.set(Account::Scripts, node.scripts.bounded_bytes());
         }
     }
 }
@@ -113,10 +117,13 @@ impl Runner {
 
     pub(super) fn limit_heap(&mut self, settings: &Settings) {
         // The interpreter aborts if the allocator fails. Its buffers and the reply each need as much again as the heap.
-        let available = headroom::available().saturating_add(self.vm.memory());
+        let available = headroom::available_in_system().saturating_add(self.vm.memory());
         let least = HEAP_MIN.min(available / 3 * 2).max(HEAP_MIN / 4);
+        let most = (available / 3).max(least).min(BUDGET.share(Share::Request).max(HEAP_MIN / 4));
+
+        self.vm.meter_growth(|bytes| headroom::obtain(bytes) || headroom::growth() + bytes <= HEAP_MIN / 4);
         // In steps, so that it seldom changes.
-        self.vm.set_limit(settings.lua_memory_limit.min((available / 3).max(least) & !((1 << 20) - 1)));
+        self.vm.set_limit(settings.lua_memory_limit.min(most & !((1 << 20) - 1)));
     }
 
     #[cold]
@@ -129,7 +136,7 @@ impl Runner {
         let _growth = allocator::exempt_growth();
         let script = self.vm.compile(source, scripts, retention);
         self.vm.report(scripts);
-        memory::note_scripts(scripts.bounded_bytes());
+        BUDGET.set(Account::Scripts, scripts.bounded_bytes());
         script
     }
 
@@ -144,7 +151,7 @@ impl Runner {
     /// Exempts what the heap takes now from `maxmemory`.
     pub(super) fn account(&mut self, scripts: &Scripts) {
         if self.vm.report(scripts) {
-            memory::note_scripts(scripts.bounded_bytes());
+            BUDGET.set(Account::Scripts, scripts.bounded_bytes());
         }
     }
 

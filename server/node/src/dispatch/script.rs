@@ -33,7 +33,7 @@ use super::{account, execute, receipt, track};
 use crate::admin::{Deferral, Flow};
 use crate::clients::monitors::Sender;
 use crate::state::session::Session;
-use crate::sys::allocator;
+use crate::sys::{allocator, headroom};
 use crate::telemetry::slowlog::abridged;
 
 impl Batch<'_> {
@@ -201,6 +201,7 @@ impl Batch<'_> {
         };
         self.session.executing = executing;
         let Outcome::Done { counted } = outcome else {
+            rules.growth = headroom::growth();
             runner.account(&node.scripts);
             return SUSPENDED;
         };

@@ -2,7 +2,7 @@
 //!
 //! IO threads and the link to a Redis primary each have one.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::forwarding::entry::Routes;
 use nuthatch_config::{Config, MemoryRules, Settings};
+use nuthatch_engine::internal::SlotsInUse;
 use nuthatch_engine::{Chart, Context, Rng, Seat, SharedRequest, Stats};
 use nuthatch_proto::ids::{LogIndex, Timestamp};
 use nuthatch_proto::resp::Attachments;
@@ -25,7 +26,7 @@ use crate::cluster::shard::waiting::Waiting;
 use crate::effects::tap::Tap;
 use crate::state::Node;
 use crate::sys::data_clock::Offsets;
-use crate::sys::{headroom, memory};
+use crate::sys::headroom;
 use crate::telemetry::counters::ThreadCounters;
 
 /// What the tasks of one thread share.
@@ -49,6 +50,10 @@ pub(crate) struct Thread {
     pub(crate) suspended: Suspended,
     pub(crate) scheduler: Scheduler,
     pub(crate) routes: RefCell<Option<Rc<Routes>>>,
+    /// Of the running script or transaction.
+    pub(crate) in_use: RefCell<SlotsInUse>,
+    /// For transactions with many slots.
+    pub(crate) reservation: Cell<Option<nuthatch_engine::Reservation>>,
 }
 
 impl Thread {
@@ -67,8 +72,17 @@ impl Thread {
             suspended: Suspended::default(),
             scheduler: Scheduler::default(),
             routes: RefCell::default(),
+            in_use: RefCell::default(),
+            reservation: Cell::default(),
             node,
         }
+    }
+
+    /// A script or transaction has ended, or is suspended.
+    #[inline]
+    pub(super) fn end_atomic(&self) {
+        self.in_use.borrow_mut().clear();
+        headroom::set_writing(false);
     }
 
     /// The routes by the newest topology.
@@ -102,6 +116,8 @@ pub(super) struct Charts {
     pub(super) all: Chart,
     pub(super) databases: BTreeMap<usize, Chart>,
     pub(super) retry_at: BTreeMap<usize, u64>,
+    /// For eviction in the middle of a request: where its effects go, and the slots that it spares.
+    pub(super) beside: Option<(Rc<Tap>, Arc<SlotsInUse>)>,
 }
 
 /// What a thread lends the engine with every batch.
@@ -132,7 +148,7 @@ pub(crate) struct EngineSide {
 }
 
 impl EngineSide {
-    fn new(seed: u64, config: &Config) -> Self {
+    pub(super) fn new(seed: u64, config: &Config) -> Self {
         let (stats, ledger, charts) = Default::default();
         Self {
             stats,
@@ -170,18 +186,26 @@ impl EngineSide {
     /// The surroundings of commands that run now, by the steady clock.
     #[inline]
     pub(crate) fn context<'a>(&'a mut self, thread: &'a Thread, now: Timestamp) -> Context<'a> {
+        self.context_with(thread, &thread.tap, now)
+    }
+
+    #[inline]
+    pub(super) fn context_with<'a>(
+        &'a mut self,
+        thread: &'a Thread,
+        tap: &'a Tap,
+        now: Timestamp,
+    ) -> Context<'a> {
         let (no_touch, sees_expired) = (self.no_touch, self.sees_expired);
         let mut cx = self
             .clock
-            .context(now, &thread.tap, &mut self.stats, &mut self.rng)
+            .context(now, tap, &mut self.stats, &mut self.rng)
             .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
         cx.can_allocate = match thread.node.effects.disk.is_logging() {
             _ if sees_expired => headroom::can_apply,
             // The engine asks for a result and one copy. The append log makes another.
-            true => |bytes| {
-                headroom::can_allocate(bytes.saturating_add(bytes / 8 * 5)) && memory::admit_working(bytes)
-            },
-            false => memory::admit_working,
+            true => |bytes| headroom::admit_working(bytes.saturating_add(bytes / 8 * 5)),
+            false => headroom::admit_working,
         };
         cx.request = self.request.as_ref();
         cx.report_reads(thread.node.effects.is_recorded());

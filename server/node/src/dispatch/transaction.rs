@@ -15,6 +15,7 @@
 //! [`Engine::begin`]: nuthatch_engine::Engine::begin
 //! [`Engine::stand_still`]: nuthatch_engine::Engine::stand_still
 
+use nuthatch_budget::Share;
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, HeldBack, Transaction, Watching};
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, TransactionCommand};
@@ -38,9 +39,14 @@ use crate::admin::{Deferral, Flow};
 use crate::clients::admit_registrations;
 use crate::state::queue::{NO_SLOT, Queue, Queued};
 use crate::state::session::{Replies, Session};
-use crate::sys::clock;
+use crate::sys::memory::BUDGET;
+use crate::sys::{clock, headroom};
 
 const EXEC_ABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
+
+/// In a full node, a transaction reserves more slots than these as a script does. Locked, their blocks would be in every slab, and
+/// no compaction could free memory for it.
+const LOCKED_MAX: usize = 16;
 
 impl<'a> Batch<'a> {
     /// Runs one of the commands that are never queued, or UNWATCH.
@@ -146,6 +152,7 @@ impl<'a> Batch<'a> {
             let watching = self.session.watching.take();
             let begin = reply.mark();
             self.session.executing = true;
+            headroom::set_writing(queue.writes());
             let flow = execute::serve(self, reply, |batch, reply| {
                 route::queue_here(&batch.env, batch.session, &queue)?;
                 match queue.fits_under_locks() {
@@ -181,6 +188,20 @@ impl<'a> Batch<'a> {
         let begin = open_reply(self.session, queue.len(), reply);
         let together = thread.tap.gather();
         receipt::begin(thread, self.session);
+        if transaction.slot_count() > LOCKED_MAX && BUDGET.available() < BUDGET.share(Share::Request) as u64 {
+            let engine = &thread.node.engine;
+            let mut reservation = thread.reservation.take().unwrap_or_else(|| engine.reservation());
+            transaction.into_reservation(&mut reservation);
+            let (flow, _) =
+                self.run_all(&queue.commands, queue.writes(), Scope::Alone(reservation.held()), reply);
+            receipt::end(thread, self.session, reply, begin);
+            drop(together);
+            if engine.end_reservation(&mut self.engine.context(thread, self.env.now), &mut reservation) {
+                thread.node.released.notify_waiters();
+            }
+            thread.reservation.set(Some(reservation));
+            return Ok(flow);
+        }
         let (flow, _) = self.run_all(&queue.commands, queue.writes(), Scope::Locks(&mut transaction), reply);
         receipt::end(thread, self.session, reply, begin);
         drop(together);

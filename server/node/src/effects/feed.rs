@@ -24,6 +24,7 @@ pub(crate) mod time;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
+use nuthatch_budget::Account;
 use nuthatch_config::ReplicationSettings;
 use nuthatch_engine::Engine;
 use nuthatch_engine::internal::Unit;
@@ -35,8 +36,9 @@ use self::local_expiry::LocalExpiry;
 use super::log::retention::Retention;
 use crate::clients::Client;
 use crate::clients::pushes::Chain;
+use crate::sys::clock;
 use crate::sys::data_clock::DataClock;
-use crate::sys::{clock, memory};
+use crate::sys::memory::BUDGET;
 
 /// Effects are rendered as commands, for followers or for the backlog.
 pub(super) const FOLLOWED: u8 = 1;
@@ -186,7 +188,8 @@ impl Stream {
     }
 
     fn note_memory(&self) {
-        memory::note_followers(self.backlog.memory(), self.unsent());
+        BUDGET.set(Account::Stream, self.backlog.memory() as u64);
+        BUDGET.set(Account::Resyncs, self.unsent() as u64);
     }
 
     fn disconnect(&self) {
@@ -271,12 +274,11 @@ impl Feed {
         let mut stream = self.stream.lock();
         let place = stream.followers.iter_mut().find(|place| place.follower.client.id == follower.client.id);
         let Some(kept) = place.and_then(|place| place.kept.take()) else { return };
-        let backlog = stream.backlog.memory();
         let mut unsent = kept.len() + stream.unsent();
         for chunk in kept.into_chunks() {
             follower.client.push(&chunk);
             unsent -= chunk.len();
-            memory::note_followers(backlog, unsent);
+            BUDGET.set(Account::Resyncs, unsent as u64);
         }
     }
 
@@ -290,6 +292,11 @@ impl Feed {
             stream.followers.retain(|place| place.follower.client.id != client.id);
             self.update_rendering(engine, &stream);
         })
+    }
+
+    /// How many copies of a batch are kept: one in the backlog, and one for each replica.
+    pub(super) fn copies(&self) -> usize {
+        1 + self.stream.lock().followers.len()
     }
 
     /// Writes what a unit says. Called under the locks of its slots.

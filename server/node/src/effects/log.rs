@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use nuthatch_budget::Account;
 use nuthatch_cluster::standby::checkpoint::Table;
 use nuthatch_engine::internal::record::{Group, Record};
 use nuthatch_proto::ids::ReplicationOffset;
@@ -36,7 +37,7 @@ use tokio::sync::Notify;
 
 use self::lane::{Lane, Records, SlotStatus};
 use self::ring::{CHUNK, LONG, Ring};
-use crate::sys::memory;
+use crate::sys::memory::BUDGET;
 
 /// See the module.
 #[derive(Debug)]
@@ -285,7 +286,7 @@ impl EffectLog {
 
     /// Says how large it is, and where it ends.
     fn note(&self, ring: &Ring) {
-        memory::note_log(ring.memory());
+        BUDGET.set(Account::Log, ring.memory() as u64);
         self.tip.store(ring.end, Ordering::Release);
     }
 

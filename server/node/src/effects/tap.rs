@@ -22,7 +22,7 @@ use self::receipts::Group;
 use super::Effects;
 use super::invalidator::Invalidator;
 use crate::effects::log::lane::Lane;
-use crate::sys::{headroom, memory};
+use crate::sys::headroom;
 use crate::telemetry::counters::ThreadCounters;
 
 /// What changes more than so many bytes of records is not kept together.
@@ -31,7 +31,7 @@ const GATHERED_MAX: usize = 16 * 1024 * 1024;
 /// The same with groups, or with the append log, which must not store a part of a transaction. Beyond it the log takes a new base.
 const STORED_GATHERED_MAX: usize = if cfg!(test) { GATHERED_MAX } else { 1 << 30 };
 
-/// A unit's buffer doubles as it grows, and is then copied into the stream and into a follower's queue.
+/// A batch's buffer doubles as it grows, and is then copied into the stream and into a replica's queue.
 const UNIT_COPIES: usize = 4;
 
 /// See the module.
@@ -145,8 +145,12 @@ impl Tap {
     fn gather_large(&self, gathered: &mut Group, db: usize, slot: Slot, effect: &Effect<'_>) {
         let (disk, len) = (&self.effects.disk, gathered.records.len() + effect.weight());
         // The append log's queue takes a copy, with an eighth to spare.
+        let copy = if disk.is_logging() { len + len / 8 } else { 0 };
         let fits = (disk.is_logging() || self.effects.logs_groups() || gathered.is_stamped())
-            && headroom::can_allocate(gathered.records.growth_for(effect).unwrap_or(0) + len + len / 8);
+            && headroom::obtain_to_finish(
+                copy.next_multiple_of(headroom::LARGE)
+                    + gathered.records.growth_for(effect).map_or(0, |size| size - gathered.records.len()),
+            );
         if disk.is_logging() && !fits {
             disk.log.detach();
             self.log_piece(gathered);
@@ -165,6 +169,8 @@ impl Tap {
         if self.effects.is_closed() || effect.lacks_value() {
             return;
         }
+        // The record is written either way, and `pass_on` checks for Redis replicas.
+        headroom::obtain_to_finish(effect.weight());
         if self.effects.is_recorded() && self.joined.load(Ordering::Relaxed) > 0 {
             let mut gathered = self.gathered.lock();
             self.has_gathered.store(true, Ordering::Relaxed);
@@ -195,16 +201,28 @@ impl Tap {
     /// Appends the unit to the stream, unless its request is still running.
     #[inline]
     fn pass_on(&self, unit: &mut Unit) {
-        if !memory::admit_working(unit.bytes() * UNIT_COPIES) {
+        if unit.bytes() >= headroom::LARGE / UNIT_COPIES {
+            self.admit_large(unit, !unit.is_running());
+        }
+        if !unit.is_running() && !unit.is_empty() {
+            self.effects.feed.append(unit);
+        }
+    }
+
+    /// Obtains the memory for a batch to grow, or for its copies once it `is_complete`. Without that, the replicas must resync.
+    #[cold]
+    fn admit_large(&self, unit: &mut Unit, is_complete: bool) {
+        let bytes = unit.bytes();
+        let needed = if is_complete { bytes * self.effects.feed.copies() } else { headroom::LARGE };
+        let fits = bytes * UNIT_COPIES <= headroom::available_in_system()
+            && (headroom::obtain_to_finish(needed) || bytes < headroom::LARGE);
+        if !fits {
             tracing::warn!(
-                bytes = unit.bytes(),
+                bytes,
                 "Disconnecting Redis replicas: the changes of one request do not fit in memory"
             );
             self.effects.feed.dismiss();
             unit.clear();
-        }
-        if !unit.is_running() && !unit.is_empty() {
-            self.effects.feed.append(unit);
         }
     }
 }
@@ -245,6 +263,9 @@ impl EffectSink for Tap {
         if joined == 0 && self.has_gathered.load(Ordering::Relaxed) {
             self.has_gathered.store(false, Ordering::Relaxed);
             let mut gathered = self.gathered.lock();
+            if self.effects.disk.is_logging() {
+                headroom::obtain_to_finish(gathered.records.len());
+            }
             match self.effects.is_closed() {
                 true => *gathered = Group::default(),
                 false => self.log_group(&mut gathered, self.effects.logs_groups()),
@@ -282,6 +303,9 @@ impl EffectSink for Tap {
 
     fn end(&self) {
         let mut unit = self.unit.lock();
+        if unit.bytes() >= headroom::LARGE / UNIT_COPIES {
+            self.admit_large(&mut unit, true);
+        }
         if unit.is_empty() || !self.effects.feed.is_on() || self.effects.is_closed() {
             unit.clear();
         } else {

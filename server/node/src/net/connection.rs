@@ -43,6 +43,7 @@ use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Scratch, Thread};
 use crate::dispatch::{Batch, Turn};
 use crate::ops::proxy_only;
+use crate::state::memory_wait::MemoryWait;
 use crate::state::outwait_scripts;
 use crate::state::session::Session;
 use crate::sys::clock;
@@ -94,6 +95,7 @@ pub(super) fn spawn_forwarded(thread: Rc<Thread>, client: Arc<Client>, pipe: Pip
 async fn end(connection: &mut Connection<'_>) {
     let (thread, client) = (connection.thread, Arc::clone(&connection.session.client));
     client.close();
+    client.settle();
     // Its charges fall before the memory behind them is freed.
     let _exempt = Exempt::new(client.memory());
     connection.session.end(&thread.node.engine);
@@ -204,6 +206,7 @@ impl<'a> Connection<'a> {
     /// Waits for requests or pushes, and runs one batch.
     #[inline]
     async fn next_turn(&mut self) -> Result<Turn, Closed> {
+        self.socket.settle();
         if self.socket.input.is_ready() {
             self.socket.check_open()?;
         } else if self.socket.input.len() == 0 {
@@ -241,6 +244,7 @@ impl<'a> Connection<'a> {
                     continue;
                 }
                 Turn::Wait(deferred) if deferred.command == Deferral::Element => {
+                    self.socket.settle();
                     Box::pin(self.blocked(deferred.into_args())).await?
                 }
                 Turn::Wait(deferred) => Box::pin(self.wait(deferred)).await?,
@@ -323,7 +327,11 @@ impl<'a> Connection<'a> {
     fn turn_of_request(&mut self, args: &OwnedArgs) -> Turn {
         let Self { thread, session, .. } = self;
         let Scratch { replies, engine, .. } = &mut *thread.scratch.borrow_mut();
-        Batch::new(thread, session, engine).run_again(args, replies)
+        let turn = Batch::new(thread, session, engine).attaching().run_again(args, replies);
+        if !matches!(&turn, Turn::Wait(deferred) if deferred.command == Deferral::Memory) {
+            session.memory_wait = MemoryWait::default();
+        }
+        turn
     }
 
     /// Sends the replies of the turn, and what was pushed meanwhile.
@@ -376,7 +384,12 @@ impl<'a> Connection<'a> {
         let stake = deferred.stake.or_else(|| self.stake()).filter(|_| writes);
         let Self { thread, links, socket, session, .. } = self;
         let client = Arc::clone(&session.client);
-        let on_eof = if deferred.only_waits() { OnEof::Close } else { OnEof::Continue };
+        let on_eof = if deferred.command == Deferral::Memory {
+            OnEof::Unnoticed
+        } else {
+            socket.settle();
+            if deferred.only_waits() { OnEof::Close } else { OnEof::Continue }
+        };
         // What a script publishes comes behind its reply, also to its own client, who is told of nothing else meanwhile.
         let may_push = deferred.command != Deferral::Script;
         let (mut replies, mut held) = (Vec::new(), None);
@@ -431,7 +444,6 @@ impl<'a> Connection<'a> {
     async fn run_again(&mut self, args: &OwnedArgs) -> Result<Turn, Closed> {
         let turn = self.turn_of_request(args);
         if !matches!(turn, Turn::Wait(_)) {
-            self.session.memory_wait = None;
             self.session.search = None;
         }
         if !self.may_send() {

@@ -12,13 +12,14 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 
 use bytes::BufMut;
+use nuthatch_budget::RESERVED_FROM;
 use nuthatch_engine::SharedRequest;
 use tokio::io::AsyncReadExt;
 
 use super::wire::Wire;
 use crate::dispatch::thread::READ_LEN;
 use crate::sys::headroom;
-use crate::sys::memory::Exempt;
+use crate::sys::memory::{BUDGET, Exempt};
 
 /// The most that one read adds, and that one batch is offered beyond an incomplete request.
 const SLICE: usize = 256 * 1024;
@@ -28,6 +29,9 @@ const TAIL: usize = 128;
 
 /// A large request gets its whole buffer once this part of it has arrived, so that announcing one reserves nothing.
 const ARRIVED_PART: usize = 16;
+
+/// A buffer of this size needs a reservation.
+pub(super) const RESERVES_FROM: usize = 2 * RESERVED_FROM;
 
 #[derive(Debug, Default)]
 pub(super) struct Input {
@@ -40,6 +44,8 @@ pub(super) struct Input {
     interrupted: bool,
     /// The size of the buffer that the first request wants, if it is a large one.
     large: Option<usize>,
+    /// The last batch found the first request incomplete.
+    pub(super) is_arriving: bool,
 }
 
 impl Input {
@@ -70,8 +76,11 @@ impl Input {
     pub(super) fn keep(&mut self, rest: &[u8], interrupted: bool, pending: Option<Range<usize>>) {
         *self = Self { offered: rest.len(), interrupted, ..Self::default() };
         self.expect(pending);
+        let is_free = |size| size < RESERVES_FROM || BUDGET.process_limit().is_none();
         self.bytes.reserve_exact(
-            self.large.filter(|&size| size <= ARRIVED_PART * rest.len()).unwrap_or(rest.len()),
+            self.large
+                .filter(|&size| size <= ARRIVED_PART * rest.len() && is_free(size))
+                .unwrap_or(rest.len()),
         );
         self.bytes.extend_from_slice(rest);
     }
@@ -106,6 +115,7 @@ impl Input {
         self.start += count;
         self.offered -= count;
         self.interrupted = interrupted;
+        self.is_arriving = count == 0;
         self.large = self.large.filter(|_| count == 0);
         if self.len() == 0 {
             *self = Self::default();
@@ -118,12 +128,15 @@ impl Input {
         }
     }
 
-    /// The size of the new buffer that the next read needs, if it needs one.
-    pub(super) fn next_buffer(&self) -> Option<usize> {
+    /// How many bytes the next read allocates.
+    pub(super) fn growth(&self) -> usize {
         let len = self.bytes.len();
         match self.large.filter(|&size| self.len() < size && size <= ARRIVED_PART * self.len()) {
-            Some(size) => (self.start > 0 || self.bytes.capacity() != size).then_some(size),
-            None => (self.bytes.capacity() - len < READ_LEN / 4).then_some(2 * len),
+            Some(size) if self.start > 0 || self.bytes.capacity() != size => size,
+            None if self.bytes.capacity() - len < READ_LEN / 4 => {
+                len.clamp(READ_LEN / 4, 4 * SLICE).max(len / 4)
+            }
+            Some(_) | None => 0,
         }
     }
 
@@ -136,12 +149,13 @@ impl Input {
         {
             return self.reserve_large(size);
         }
-        let len = self.bytes.len();
-        if self.bytes.capacity() - len >= READ_LEN / 4 {
+        let more = self.growth();
+        if more == 0 {
             return Some(Exempt::default());
         }
-        let fits = |more: &usize| headroom::can_allocate(len + more);
-        let more = [len, len / 8].into_iter().map(|more| more.max(READ_LEN / 4)).find(fits)?;
+        if !headroom::can_take(more) {
+            return None;
+        }
         let growth = Exempt::new(more);
         self.bytes.try_reserve_exact(more).ok().map(|()| growth)
     }
@@ -151,7 +165,7 @@ impl Input {
             return Some(Exempt::default());
         }
         let (growth, mut bytes) = (Exempt::new(size), Vec::new());
-        if !headroom::can_allocate(size) || bytes.try_reserve_exact(size).is_err() {
+        if !headroom::can_take(size) || bytes.try_reserve_exact(size).is_err() {
             return None;
         }
         bytes.extend_from_slice(&self.bytes[self.start..]);

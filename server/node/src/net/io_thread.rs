@@ -103,6 +103,7 @@ async fn serve(
     count: Arc<AtomicUsize>,
 ) {
     spawn_local(expiry::expire(Rc::clone(&thread)));
+    spawn_local(crate::dispatch::memory::serve_demand(Rc::clone(&thread)));
     spawn_local(resume::run(Rc::clone(&thread)));
     let own = Rc::clone(&thread);
     spawn_local(async move { own.scheduler.run().await });

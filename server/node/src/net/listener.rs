@@ -10,6 +10,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nuthatch_budget::Share;
 use nuthatch_config::Config;
 use nuthatch_config::Settings;
 use socket2::{SockRef, TcpKeepalive};
@@ -19,6 +20,7 @@ use tokio::task::JoinSet;
 
 use super::io_thread::IoThread;
 use crate::clients::users::Users;
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, limits};
 use crate::telemetry::Telemetry;
 use crate::transport::stream::Accepted;
@@ -195,6 +197,13 @@ fn denial(settings: &Settings, kind: Clients, is_open: bool, peer: IpAddr) -> Op
 fn prepare(stream: &Accepted, keepalive: u32) -> io::Result<()> {
     let (Accepted::Tcp(stream) | Accepted::Tls(stream)) = stream else { return Ok(()) };
     stream.set_nodelay(true)?;
+    if BUDGET.process_limit().is_some() {
+        // A container pays for them, and slow readers fill their sockets faster than the node can measure.
+        let _ = crate::sys::os::limit_unsent(
+            &SockRef::from(stream),
+            BUDGET.share(Share::Socket).clamp(16 << 10, 4 << 20) as u32,
+        );
+    }
     if keepalive > 0 {
         let idle = Duration::from_secs(keepalive.into());
         let between = Duration::from_secs((keepalive / 3).max(1).into());

@@ -14,6 +14,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use nuthatch_budget::RESERVED_FROM;
 use nuthatch_memcached::{Codec, Counter, Host, Progress, StatsGroup};
 use nuthatch_proto::internal::item::Header;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -196,6 +197,14 @@ impl<'a> Translator<'a> {
             if self.input == Direction::Ended {
                 return if self.has_ended() && !is_blocked { Poll::Ready(()) } else { Poll::Pending };
             }
+            let kept = self.untranslated.len();
+            if kept >= RESERVED_FROM
+                && !ready!(self.client.poll_reserve(cx.waker(), kept, kept))
+                && kept > headroom::LARGE
+            {
+                self.client.disconnect(Limit::ProcessMemory);
+                break;
+            }
             let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
             if read.is_err() || buffer.filled().len() == start {
                 buffer.set_filled(start);
@@ -219,7 +228,7 @@ impl<'a> Translator<'a> {
         let len = self.untranslated.len() + bytes.len();
         if len as u64 > self.thread.node.config.settings().query_buffer_limit {
             self.client.disconnect(Limit::QueryBuffer);
-        } else if !headroom::can_buffer_copies(len, 2) {
+        } else if !headroom::can_buffer(2 * len) {
             self.client.disconnect(Limit::ProcessMemory);
         } else {
             self.untranslated.push(bytes);

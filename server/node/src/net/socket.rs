@@ -3,6 +3,8 @@
 //! Many clients write a whole pipeline before they read a reply, so a server that stops reading would deadlock with them.
 //! Every wait of a connection therefore goes through [`Socket::wait`], which keeps reading. The requests are only
 //! buffered: none runs until earlier replies are sent, which keeps the output small.
+//!
+//! A client that must wait for memory is not read from.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -11,23 +13,22 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use nuthatch_budget::{Admission, Share};
 use nuthatch_cluster::forwarding::control::{CANCEL, FINISH};
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
 use nuthatch_proto::resp::Attachments;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::{sleep, timeout};
 
-use super::input::Input;
+use super::input::{Input, RESERVES_FROM};
 use super::output::Output;
 use super::wire::Wire;
 use crate::clients::pubsub::commit::Uncommitted;
 use crate::clients::{Client, Limit};
-use crate::dispatch::expiry::wait_for_memory;
 use crate::dispatch::logged_copies;
-use crate::dispatch::thread::Thread;
-use crate::sys::clock;
-use crate::sys::headroom;
-use crate::sys::memory::plan;
+use crate::dispatch::thread::{READ_LEN, Thread};
+use crate::sys::memory::BUDGET;
+use crate::sys::{clock, headroom};
 use crate::telemetry::totals::Total;
 use crate::transport::pipe::End;
 use crate::transport::stream::Stream;
@@ -36,6 +37,9 @@ use crate::transport::stream::Stream;
 /// push back on a bulk loader that writes faster than the node executes, instead of driving it into the limit.
 const READ_AHEAD_AT_ONCE: usize = 1024 * 1024;
 const READ_AHEAD_DELAY: Duration = Duration::from_millis(50);
+
+/// While writes wait for memory, a read takes only so much, because what it brings may have to be kept.
+const SHORT_READ: usize = 4096;
 
 /// Replies up to this length are sent before anybody asks whether the client may hold so much.
 const LIMIT_CHECKED: usize = 16 * 1024;
@@ -62,6 +66,8 @@ pub(super) enum OnEof {
     Continue,
     /// The wait could last for ever, or hand an element to a client that is gone.
     Close,
+    /// The wait is for memory, so nothing is read.
+    Unnoticed,
 }
 
 pub(super) struct Socket<'a> {
@@ -78,6 +84,11 @@ pub(super) struct Socket<'a> {
     pub(super) reads: u32,
     /// If a wait has met the end of the input, whether the client had been silent before.
     eof: Option<bool>,
+}
+
+#[inline]
+fn is_short_of_memory() -> bool {
+    BUDGET.admit(true) == Admission::Wait
 }
 
 impl<'a> Socket<'a> {
@@ -131,7 +142,8 @@ impl<'a> Socket<'a> {
         poll_fn(|cx| {
             self.check_open()?;
             let mut scratch = self.thread.scratch.borrow_mut();
-            let mut read = ReadBuf::new(&mut scratch.input);
+            let len = if is_short_of_memory() { SHORT_READ } else { READ_LEN };
+            let mut read = ReadBuf::new(&mut scratch.input[..len]);
             match Pin::new(&mut self.stream).poll_read(cx, &mut read)? {
                 // Others run before the next round of pushes, and more of them gather meanwhile.
                 Poll::Pending if self.client.is_pushed() || !may_wait => Poll::Ready(Ok(None)),
@@ -149,18 +161,15 @@ impl<'a> Socket<'a> {
     /// Waits for more bytes of an incomplete request; `false` if there are none but pushes.
     #[cold]
     pub(super) async fn read_more(&mut self) -> Result<bool, Closed> {
-        // The request is also copied into the store and the log, and has no chance to wait for that memory later.
-        if let Some(size) = self.input.next_buffer().filter(|&size| size >= headroom::LARGE / 4) {
-            let began = clock::monotonic();
-            let needed = (2 * size + logged_copies(&self.thread.node) * (size + size / 8)) as u64;
-            while began.elapsed() < plan::DEMAND_TIMEOUT && plan::ask_for_request(needed, needed) {
-                self.check_open()?;
-                Box::pin(wait_for_memory(self.thread)).await;
-            }
-        }
+        // The request is also copied into the store and the logs.
+        let copies = 1 + logged_copies(&self.thread.node);
         poll_fn(|cx| {
             self.check_open()?;
-            match self.poll_fill(cx)? {
+            let filled = match self.poll_reserve(cx, copies)? {
+                Poll::Ready(()) => self.poll_fill(cx)?,
+                Poll::Pending => Poll::Pending,
+            };
+            match filled {
                 Poll::Pending if self.client.is_pushed() => Poll::Ready(Ok(false)),
                 Poll::Pending => Poll::Pending,
                 Poll::Ready(0) => Poll::Ready(Err(Closed)),
@@ -273,6 +282,8 @@ impl<'a> Socket<'a> {
             return Ok(());
         }
         self.client.set_borrowed_output(self.output.borrowed());
+        self.client.set_active(clock::now());
+        self.client.settle();
         self.client.end_if_over_limit();
         if let Some(uncommitted) = self.uncommitted.take() {
             Box::pin(self.await_commit(*uncommitted)).await?;
@@ -311,8 +322,20 @@ impl<'a> Socket<'a> {
             if on_eof == OnEof::Close && self.client.forwarded.is_some() && self.is_cancelled() {
                 return Poll::Ready(Err(Closed));
             }
+            // Only a wait for the client could deadlock, so no other one evicts keys to read ahead.
+            let size = self.input.len() + self.input.growth();
+            if on_eof == OnEof::Unnoticed
+                || (self.is_flushed()
+                    && size >= RESERVES_FROM
+                    && size as u64 > BUDGET.spare().saturating_sub(BUDGET.buffers()))
+            {
+                return Poll::Pending;
+            }
             if self.input.len() >= READ_AHEAD_AT_ONCE {
                 ready!(delay.get_or_insert_with(|| Box::pin(sleep(READ_AHEAD_DELAY))).as_mut().poll(cx));
+            }
+            if !self.is_flushed() {
+                ready!(self.poll_reserve(cx, 0))?;
             }
             if ready!(self.poll_fill(cx))? > 0 {
                 self.client.set_active(clock::now());
@@ -361,6 +384,34 @@ impl<'a> Socket<'a> {
         let stream = self.stream.untranslated();
         if let Ok(Ok(())) = timeout(LINGER, stream.shutdown()).await {
             while let Ok(Ok(1..)) = timeout(LINGER, stream.read(&mut discarded)).await {}
+        }
+    }
+
+    /// Waits until there is input, and `memory-limit` admits the buffer for it with so many copies.
+    fn poll_reserve(&mut self, cx: &mut Context<'_>, copies: usize) -> Poll<Result<(), Closed>> {
+        let growth = self.input.growth();
+        let size = self.input.len() + growth;
+        if growth == 0 || (size < RESERVES_FROM && !is_short_of_memory()) {
+            return Poll::Ready(Ok(()));
+        }
+        ready!(self.stream.poll_read_ready(cx))?;
+        let is_free = if growth > BUDGET.share(Share::Request) {
+            growth as u64 <= BUDGET.unreserved()
+        } else {
+            ready!(self.client.poll_reserve(cx.waker(), growth, copies * size))
+        };
+        if !is_free && growth >= headroom::LARGE {
+            return Poll::Ready(Err(self.disconnect(Limit::ProcessMemory)));
+        }
+        self.client.spend(growth);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Ends the reservation of a request that has run.
+    #[inline]
+    pub(super) fn settle(&self) {
+        if self.client.has_reservation() && !self.input.is_arriving {
+            self.client.settle();
         }
     }
 

@@ -13,7 +13,8 @@ use nuthatch_search::{Definitions, Error, Growth, Schema};
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
 use crate::state::search::of_topology;
-use crate::sys::memory::{self, plan};
+use crate::sys::headroom;
+use crate::sys::memory::BUDGET;
 
 /// Who asks for a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +27,7 @@ pub(crate) enum Author {
 /// Whether a database's indexes may take more memory. The limits of the data hold back only a first build: a full node
 /// that evicts nothing is often above them, and must still get its indexes back after a restart.
 pub(crate) fn has_capacity(node: &Node, db: usize, growth: Growth) -> bool {
-    if plan::must_pause_applying() || plan::is_exhausted() {
+    if headroom::must_pause_applying() || BUDGET.refuses_writes() {
         return false;
     }
     // A replica's primary keeps the data within the limits.
@@ -40,7 +41,7 @@ pub(crate) fn has_capacity(node: &Node, db: usize, growth: Growth) -> bool {
     // Eviction keeps a full cache only about at its limit.
     let extended = |limit: u64| limit.saturating_add(limit / 32);
     let own_limit = node.config.memory_rules().databases.get(db).map_or(0, |rules| rules.limit);
-    memory::counted() <= extended(memory::limit(node.config.settings().maxmemory))
+    BUDGET.data() <= extended(BUDGET.data_limit(node.config.settings().maxmemory))
         && (own_limit == 0 || node.engine.estimate_memory(db) <= extended(own_limit))
 }
 

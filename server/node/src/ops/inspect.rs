@@ -33,7 +33,8 @@ use super::readiness::Readiness;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::Inspect;
 use crate::state::Node;
-use crate::sys::{clock, memory, timer};
+use crate::sys::memory::{self, BUDGET};
+use crate::sys::{clock, timer};
 
 /// How many entries of the slow log a node reports.
 const SLOW_COMMANDS_MAX: usize = 32;
@@ -68,7 +69,7 @@ impl Census {
 fn resident_memory() -> ResidentMemory {
     let memory::Parts { data, backlog, buffers, reclaimable, overhead } =
         memory::Parts::of(memory::used(), memory::resident());
-    let limit = memory::plan::process_limit().unwrap_or(0);
+    let limit = BUDGET.process_limit().unwrap_or(0);
     ResidentMemory { limit, data, backlog, buffers, reclaimable, overhead }
 }
 

@@ -30,7 +30,7 @@ use crate::ops::libraries::{self, EditError};
 use crate::state::Node;
 use crate::state::role::Phase;
 use crate::state::session::Session;
-use crate::sys::memory::plan;
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 use crate::transport::outgoing;
 
@@ -171,7 +171,7 @@ impl Reading<'_, '_, '_> {
             if self.session.client.is_killed() {
                 return Err(Broken::Killed.into());
             }
-            plan::pause_applying();
+            headroom::pause_applying();
             self.apply(&mut pulse)?;
             let patience = self.patience();
             match pulse.beat(clock::monotonic(), patience) {
@@ -199,11 +199,17 @@ impl Reading<'_, '_, '_> {
 
     fn acknowledge(&mut self, pulse: &mut Pulse) -> Result<(), Broken> {
         let offset = self.place.position.offset.to_string();
-        let request = match self.synced_offset() {
-            Some(synced) => outgoing::request(&["REPLCONF", "ACK", &offset, "FACK", &synced.to_string()]),
-            None => outgoing::request(&["REPLCONF", "ACK", &offset]),
-        };
-        self.wire.send(&request, self.patience())?;
+        let synced = self.synced_offset().map(|synced| synced.to_string());
+        let demand = BUDGET.demand_for_primary().to_string();
+        let mut words = vec!["REPLCONF", "ACK", &offset];
+        if let Some(synced) = &synced {
+            words.extend(["FACK", synced]);
+        }
+        // Redis and earlier releases ignore further pairs.
+        if demand != "0" && !self.thread.node.in_cluster() {
+            words.extend(["MEMORY", &demand]);
+        }
+        self.wire.send(&outgoing::request(&words), self.patience())?;
         pulse.spoke(clock::monotonic());
         Ok(())
     }

@@ -164,7 +164,7 @@ impl<R: Read> Read for WithinMemory<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let is_due = self.unchecked >= READ_LEN;
         self.unchecked %= READ_LEN;
-        if is_due && headroom::is_system_exhausted(0) {
+        if is_due && headroom::is_system_exhausted() {
             return Err(io::Error::other(
                 "it does not fit in memory beside the old data; set repl-diskless-load disabled",
             ));

@@ -6,7 +6,6 @@
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
-use std::time::Instant;
 
 use nuthatch_acl::internal::check_in;
 use nuthatch_acl::{DEFAULT_USER, Violation};
@@ -17,6 +16,7 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use super::blocked::{Blocked, Resumption};
 use super::freshness::{LastWrite, ReadConditions};
+use super::memory_wait::MemoryWait;
 use super::proxy::Proxy;
 use super::queue::Queue;
 use super::stamped::Stamped;
@@ -24,8 +24,6 @@ use crate::clients::pubsub::{Kind, Stamp};
 use crate::clients::tracking::{Tracker, Tracking};
 use crate::clients::users::{Credential, Login, LoginError, Users};
 use crate::clients::{Client, NO_COMMAND, TransactionState, registration_cost};
-use crate::sys::headroom;
-use crate::sys::memory::plan;
 
 /// Whether commands are replied to (`CLIENT REPLY`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,8 +111,7 @@ pub(crate) struct Session {
     pub(crate) blocked: Option<Box<Blocked>>,
     /// Present if the next command has waited before.
     pub(crate) resumption: Option<Box<Resumption>>,
-    /// Since when the next command has waited for memory.
-    pub(crate) memory_wait: Option<Instant>,
+    pub(crate) memory_wait: MemoryWait,
     /// Its `FT.*` request, while that waits for its next step.
     pub(crate) search: Option<Box<super::search::Search>>,
     /// For a forwarded client's next PUBLISH.
@@ -194,7 +191,7 @@ impl Session {
             watching: None,
             blocked: None,
             resumption: None,
-            memory_wait: None,
+            memory_wait: MemoryWait::default(),
             search: None,
             next_stamp: None,
             stamped: Stamped::default(),
@@ -385,16 +382,6 @@ impl Session {
     /// How many bytes the commands that wait for EXEC hold.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| queue.bytes())
-    }
-
-    /// False once the next command has waited too long for a large amount of memory.
-    pub(crate) fn may_wait_for_memory(&self) -> bool {
-        self.memory_wait.is_none_or(|since| since.elapsed() < plan::DEMAND_TIMEOUT)
-    }
-
-    /// Whether a request that was just refused memory should wait, because the controller is freeing it. Waiting copies the request.
-    pub(crate) fn should_wait_for_memory(&self, args: Args<'_>) -> bool {
-        headroom::take_pending() && args.bytes() < headroom::LARGE && self.may_wait_for_memory()
     }
 
     /// How many bytes the watched keys take.

@@ -28,7 +28,7 @@ use crate::effects::Effects;
 use crate::effects::disk::ownership::{loads_log, owner};
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
 use crate::sys::clock;
-use crate::sys::memory::plan;
+use crate::sys::memory::BUDGET;
 
 /// One thread reads the file, and cannot keep more than about this many busy.
 const THREADS_MAX: usize = 16;
@@ -140,9 +140,9 @@ fn load_log(
     let loader = &on_stored_clock(loader, effects, Loader::log_clock(&path).map_err(CannotLoad::log)?);
     let backlog =
         if in_cluster { usize::try_from(settings.replication.backlog).unwrap_or(usize::MAX) } else { 0 };
-    let size = plan::backlog_size(backlog);
+    let size = BUDGET.backlog_size(backlog);
     // Under `memory-limit`, the data that is being loaded may need the rest.
-    effects.log.set_capacity(if plan::process_limit().is_some() { size.history } else { size.most });
+    effects.log.set_capacity(if BUDGET.process_limit().is_some() { size.history } else { size.most });
     let checkpoints = Loader::log_field(&path, CHECKPOINTS_FIELD).map_err(CannotLoad::log)?;
     effects.log.load_checkpoints(checkpoints).map_err(|error| CannotLoad::dump(&path, error))?;
     // A refilled backlog lets replicas resume by partial resync.

@@ -54,7 +54,7 @@ impl Pipe {
 impl Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let len = bytes.len().min(PIECE_MAX);
-        if *self.gauge.queued.lock() > 2 * QUEUED_MAX && headroom::is_exhausted(len) {
+        if *self.gauge.queued.lock() > 2 * QUEUED_MAX && headroom::available() < headroom::LARGE + len {
             let reason = "no memory is left for what the replica has yet to read; set repl-diskless-sync no";
             return Err(io::Error::new(io::ErrorKind::OutOfMemory, reason));
         }

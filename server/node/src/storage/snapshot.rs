@@ -25,7 +25,7 @@ use super::pipe::Pipe;
 use super::stream_position;
 use crate::effects::feed::backlog;
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
-use crate::sys::memory::plan;
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 
 /// About what a snapshot's thread, buffers and pipe take.
@@ -102,7 +102,7 @@ impl<W: Write + Send> SnapshotSink for Sink<W> {
         // Any thread may get here, and not all of them end their reservations.
         let _scope = headroom::scope();
         let mut fits = headroom::can_allocate(bytes);
-        if !fits && bytes <= headroom::available_in_system() && plan::ask_for_snapshot(bytes as u64) {
+        if !fits && bytes <= headroom::available_in_system() {
             // The value is encoded in slices, and the next one waits.
             self.lacks_memory.store(true, Ordering::Relaxed);
             fits = true;
@@ -116,7 +116,7 @@ impl<W: Write + Send> SnapshotSink for Sink<W> {
 
     /// What waits is copied once more on its way to a replica, and that must fit above the gate.
     fn backlog_max(&self) -> usize {
-        plan::process_limit().and_then(|limit| usize::try_from(limit / 256).ok()).unwrap_or(usize::MAX)
+        BUDGET.process_limit().and_then(|limit| usize::try_from(limit / 256).ok()).unwrap_or(usize::MAX)
     }
 
     fn time_shift(&self) -> TimeShift {
@@ -235,8 +235,8 @@ impl Snapshots {
     ) -> io::Result<SnapshotWriter<W>> {
         let _one = self.running.lock();
         // After the other threads have stopped, none would evict.
-        if !self.has_stopped.load(Ordering::Relaxed) && plan::ask_for_snapshot(WORKING_MEMORY) {
-            plan::wait_for_demand();
+        if !self.has_stopped.load(Ordering::Relaxed) {
+            headroom::wait_until_free(WORKING_MEMORY as usize);
         }
         let (mut sink, mut databases) = (None, Vec::new());
         self.engine.stand_still(|| {
@@ -267,7 +267,7 @@ impl Snapshots {
             self.engine.copy_slot_paced(slot, || {
                 yield_core(&mut yield_at);
                 if sink.lacks_memory.swap(false, Ordering::Relaxed) {
-                    plan::wait_for_demand();
+                    headroom::pause_applying();
                 }
                 self.still_wanted().and_then(|()| pace(slot, &sink.contents))
             })?;

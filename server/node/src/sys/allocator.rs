@@ -1,10 +1,10 @@
-//! The process's allocator: mimalloc, asked in the way that wastes least.
+//! The process's allocator. The data and all large blocks lie in the [slabs](super::slabs), which know their holes. mimalloc has
+//! the other small blocks, which cannot move and would keep slabs from emptying.
 //!
 //! The `mimalloc` crate asks for an alignment with every allocation, and mimalloc then makes room for it in all size
 //! classes that are not powers of two: 96 bytes become 112, 640 become 768. But its blocks lie at multiples of their
 //! class from the start of a page, so that nearly every block is aligned as it is. Here it is asked for the plain size
-//! first, and for the alignment only if the block's address shows that it is needed. That is worth a tenth of the
-//! memory of small keys, and the plain path is the shorter one.
+//! first, and for the alignment only if the block's address shows that it is needed.
 //!
 //! It also counts the bytes that were asked for and not given back ([`allocated`]), because a limit on memory needs a
 //! figure that falls when something is freed, which the size of the process does not. Each thread adds up its own and
@@ -15,30 +15,29 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::ffi::{c_int, c_long, c_void};
-use std::ops::RangeInclusive;
-use std::ptr;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicPtr, AtomicUsize};
+use std::ffi::{c_int, c_long};
+use std::ptr::{self, NonNull};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicIsize, AtomicUsize};
 
-use libmimalloc_sys::{
-    mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
-};
+use libmimalloc_sys::{mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned};
+use nuthatch_slab::{ALIGN_MAX, BLOCK_MAX, PAGE, is_movable, movable, usable_size};
+
+use super::slabs;
 
 unsafe extern "C" {
     // mimalloc's own, which the crate declares only together with all the rest of its interface.
     fn mi_collect(force: bool);
-    fn mi_usable_size(block: *const c_void) -> usize;
     fn mi_option_set_default(option: c_int, value: c_long);
 }
 
 /// `mi_option_purge_delay`: after how many milliseconds whichever thread frees or allocates next gives all free memory back.
 const PURGE_DELAY: c_int = 15;
 
-/// `mi_option_page_max_reclaim`: how many pages of a size class a thread takes back for itself by freeing a block in them.
-const PAGE_MAX_RECLAIM: c_int = 41;
+/// `mi_option_arena_reserve`: how many KiB of address space mimalloc takes at once.
+const ARENA_RESERVE: c_int = 23;
 
-/// mimalloc, as the global allocator.
+/// The global allocator of a node.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Allocator;
 
@@ -47,19 +46,6 @@ const PLAIN_ALIGN: usize = 8;
 
 /// From how many bytes on, more or fewer, a thread tells.
 const TELL_FROM: usize = 64 * 1024;
-
-/// The sizes whose page mimalloc frees together with its last block.
-const LARGE_BLOCKS: RangeInclusive<usize> = 64 * 1024..=512 * 1024;
-
-/// The last such block that was freed, for each doubling of the size. It keeps its page, so a loop that needs a temporary buffer
-/// takes no page faults under [`Purging::AtOnce`].
-static HELD_BACK: [AtomicPtr<u8>; 4] = [const { AtomicPtr::new(ptr::null_mut()) }; 4];
-
-/// The sizes that are too large for a slab, and still share a page.
-const DISCARDED_BLOCKS: RangeInclusive<usize> = nuthatch_slab::BLOCK_MAX + 1..=*LARGE_BLOCKS.end();
-
-/// Set under [`Purging::ByBlock`].
-static DISCARDS_BLOCKS: AtomicBool = AtomicBool::new(false);
 
 /// What the threads have told.
 static TOLD: AtomicIsize = AtomicIsize::new(0);
@@ -80,30 +66,42 @@ static COLLECTIONS: AtomicUsize = AtomicUsize::new(0);
 static GROWTH: AtomicIsize = AtomicIsize::new(0);
 
 thread_local! {
-    /// This thread's part of that, while it holds one.
-    static OWN_GROWTH: Cell<Option<isize>> = const { Cell::new(None) };
+    /// This thread's part of that, and how many it holds.
+    static OWN_GROWTH: Cell<isize> = const { Cell::new(0) };
+    static EXEMPTIONS: Cell<usize> = const { Cell::new(0) };
 }
 
 /// While it lasts, what the thread allocates is reported by [`exempt_bytes`].
 #[derive(Debug)]
-pub(crate) struct ExemptGrowth {
-    is_outermost: bool,
-}
+pub(crate) struct ExemptGrowth(());
 
 pub(crate) fn exempt_growth() -> ExemptGrowth {
-    let outer = OWN_GROWTH.get();
-    OWN_GROWTH.set(outer.or(Some(0)));
-    ExemptGrowth { is_outermost: outer.is_none() }
+    EXEMPTIONS.set(EXEMPTIONS.get() + 1);
+    ExemptGrowth(())
 }
 
 impl Drop for ExemptGrowth {
     fn drop(&mut self) {
-        if self.is_outermost
-            && let Some(growth) = OWN_GROWTH.take().filter(|&growth| growth != 0)
-        {
-            GROWTH.fetch_sub(growth, Relaxed);
+        EXEMPTIONS.set(EXEMPTIONS.get() - 1);
+        if EXEMPTIONS.get() == 0 && OWN_GROWTH.get() != 0 {
+            GROWTH.fetch_sub(OWN_GROWTH.take().max(0), Relaxed);
         }
     }
+}
+
+/// By how much this thread has grown under its exemptions.
+pub(crate) fn own_growth() -> isize {
+    OWN_GROWTH.get()
+}
+
+/// Does work that is no part of that growth.
+pub(super) fn without_exemption<R>(work: impl FnOnce() -> R) -> R {
+    let exemptions = EXEMPTIONS.take();
+    let growth = OWN_GROWTH.take();
+    let result = work();
+    EXEMPTIONS.set(EXEMPTIONS.get() + exemptions);
+    GROWTH.fetch_sub(OWN_GROWTH.replace(growth).max(0), Relaxed);
+    result
 }
 
 pub(crate) fn exempt_bytes() -> u64 {
@@ -123,8 +121,9 @@ pub(super) fn own_reserved() -> usize {
     OWN_RESERVED.get()
 }
 
-pub(super) fn reserved_by_others() -> u64 {
-    RESERVED.load(Acquire).saturating_sub(OWN_RESERVED.get()) as u64
+#[inline]
+pub(super) fn reserved() -> u64 {
+    RESERVED.load(Acquire) as u64
 }
 
 #[cold]
@@ -137,13 +136,6 @@ pub(super) fn set_own_reserved(bytes: usize) {
 pub(crate) fn allocated() -> u64 {
     // A sum below zero is one whose parts are not all told.
     u64::try_from(TOLD.load(Relaxed)).unwrap_or(0)
-}
-
-/// Whether this is the process's global allocator.
-pub(super) fn is_installed() -> bool {
-    let before = TURNOVER.get();
-    drop(std::hint::black_box(Box::new(0_u8)));
-    TURNOVER.get() != before
 }
 
 /// Whether this thread has allocated so many bytes since this last returned true. The process cannot have grown by more for it.
@@ -161,87 +153,24 @@ pub(super) fn unpublished() -> u64 {
     u64::try_from(UNTOLD.get()).unwrap_or(0)
 }
 
-/// Whether a block of that size can be had now. It is neither touched nor counted.
-pub(crate) fn can_provide(bytes: usize) -> bool {
-    // SAFETY: any size may be asked for, and what is freed is null or was just allocated.
-    unsafe {
-        let block = mi_malloc(bytes);
-        mi_free(block);
-        !block.is_null()
-    }
-}
-
-/// Gives memory that is free back to the kernel, at once and on this thread; does nothing if the process uses another
-/// allocator.
+/// Returns mimalloc's free memory to the kernel, at once and on this thread.
 pub(crate) fn give_back() {
-    for held in &HELD_BACK {
-        // SAFETY: the block was freed by its owner, and the swap gives it to this thread alone. Null is ignored.
-        unsafe { mi_free(held.swap(ptr::null_mut(), AcqRel).cast()) }
-    }
     // SAFETY: it is declared as mimalloc's header has it, may be called at any time, and touches nothing that is allocated.
     unsafe { mi_collect(true) }
 }
 
-/// Frees a large buffer, and returns its pages to the system. mimalloc would keep them while any block in the same 4 MiB is in use.
-pub(crate) fn free_and_discard(mut buffer: Vec<u8>) {
-    // SAFETY: the buffer's content is not read again.
-    unsafe { discard(buffer.as_mut_ptr(), buffer.capacity()) }
-}
-
-/// Returns the whole pages within a block to the system.
-///
-/// # Safety
-///
-/// The block is the caller's, and holds nothing of value.
-#[cold]
-unsafe fn discard(block: *mut u8, size: usize) {
-    let page = rustix::param::page_size();
-    let skipped = block.align_offset(page);
-    let len = size.saturating_sub(skipped) / page * page;
-    if len > 0 {
-        // SAFETY: the pages lie within the block. If the advice fails, they stay resident.
-        unsafe { libc::madvise(block.add(skipped).cast(), len, libc::MADV_DONTNEED) };
-    }
-}
-
-#[inline]
-fn is_discarded(size: usize) -> bool {
-    DISCARDED_BLOCKS.contains(&size) && DISCARDS_BLOCKS.load(Relaxed)
-}
-
-/// When free memory returns to the system.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purging {
-    /// At [`give_back`]. By itself mimalloc has that done by the thread that happens to need memory next. For half a gigabyte that
-    /// is 25 ms in the middle of a command, and in a node without clients it is never.
-    OnRequest,
-    /// As it is freed, which costs page faults. Otherwise mimalloc lays new pages of up to 4 MiB over resident memory, which then
-    /// stays resident for the sake of a single block.
-    AtOnce,
-    /// Also each of the [`DISCARDED_BLOCKS`] by itself. One long-lived block otherwise keeps the free blocks of its whole page
-    /// resident, for each thread and size class, so that eviction frees nothing.
-    ByBlock,
-}
-
-pub(crate) fn set_purging(purging: Purging) {
+/// Leaves that to [`give_back`]. By itself mimalloc has it done in the middle of a command, and in a node without clients never.
+pub(super) fn purge_on_request() {
     // Not "never": that is -1, and would keep `give_back` from working as well.
     const HOUR: c_long = 3_600_000;
-    DISCARDS_BLOCKS.store(purging == Purging::ByBlock, Relaxed);
-    if purging != Purging::OnRequest {
-        // Afterwards mimalloc no longer looks for what it has put off.
-        give_back();
-    }
-    // SAFETY: it is declared as mimalloc's header has it, and stores a number; both its old value and this one are valid to who reads it.
-    unsafe { mi_option_set_default(PURGE_DELAY, if purging == Purging::OnRequest { HOUR } else { 0 }) }
+    // SAFETY: it is declared as mimalloc's header has it, and stores a number.
+    unsafe { mi_option_set_default(PURGE_DELAY, HOUR) }
 }
 
-/// Has threads share the pages in which they free blocks, beyond some for their own use.
-///
-/// By default a thread that deletes keys keeps all the pages. Then no other thread, and so no defragmentation, can fill their
-/// holes.
-pub(crate) fn share_sparse_pages() {
-    // SAFETY: as in `set_purging`.
-    unsafe { mi_option_set_default(PAGE_MAX_RECLAIM, 64) }
+/// Before the first allocation. mimalloc would take a gigabyte of the address space, which `ulimit -v` may bound.
+pub(super) fn configure() {
+    // SAFETY: as in `purge_on_request`.
+    unsafe { mi_option_set_default(ARENA_RESERVE, 64 * 1024) }
 }
 
 /// Asks all threads to [`collect`]: only its owner can release a page that another thread has emptied.
@@ -254,21 +183,21 @@ pub(crate) fn ask_threads_to_collect() {
 pub(crate) fn collect() {
     let asked = COLLECTIONS.load(Relaxed);
     if COLLECTED.replace(asked) != asked {
-        super::slabs::flush_cache();
+        slabs::flush_cache();
         // SAFETY: as in `give_back`.
         unsafe { mi_collect(false) }
     }
 }
 
 #[inline]
-pub(super) fn count_allocation(bytes: usize) {
+fn count_allocation(bytes: usize) {
     TURNOVER.set(TURNOVER.get().wrapping_add(bytes));
     count(bytes.cast_signed());
 }
 
 /// Counts bytes that were allocated, or freed if they are negative. Sizes of blocks are below `isize::MAX`.
 #[inline]
-pub(super) fn count(bytes: isize) {
+fn count(bytes: isize) {
     let sum = UNTOLD.get().wrapping_add(bytes);
     if sum.unsigned_abs() < TELL_FROM {
         UNTOLD.set(sum);
@@ -279,9 +208,10 @@ pub(super) fn count(bytes: isize) {
 
 #[cold]
 fn publish(sum: isize) {
-    if let Some(growth) = OWN_GROWTH.get() {
-        OWN_GROWTH.set(Some(growth.wrapping_add(sum)));
-        GROWTH.fetch_add(sum, Relaxed);
+    if EXEMPTIONS.get() > 0 {
+        // A thread that has freed data must not offset the growth of another.
+        let before = OWN_GROWTH.replace(OWN_GROWTH.get().wrapping_add(sum));
+        GROWTH.fetch_add(OWN_GROWTH.get().max(0) - before.max(0), Relaxed);
     }
     TOLD.fetch_add(sum, Relaxed);
     UNTOLD.set(0);
@@ -290,17 +220,45 @@ fn publish(sum: isize) {
     }
 }
 
-/// Keeps a freed block, and returns the one that was kept before, or null.
-#[cold]
-fn hold_back(block: *mut u8, size: usize) -> *mut u8 {
-    HELD_BACK[(size / LARGE_BLOCKS.start()).ilog2() as usize].swap(block, AcqRel)
+#[inline]
+fn belongs_in_slabs(layout: Layout) -> bool {
+    if layout.size() > BLOCK_MAX {
+        return layout.align() <= PAGE;
+    }
+    is_movable() && layout.align() <= ALIGN_MAX && layout.size() & (layout.align() - 1) == 0
 }
 
-// SAFETY: blocks come from mimalloc, hold at least the layout's size, and are aligned as it says: an address that is not
-// is given back at once and asked for again with the alignment. mimalloc's own functions never unwind.
+/// Counts a block of the slabs with its rounding, so that evicting it frees what it counts.
+#[inline]
+fn count_block(block: Option<NonNull<u8>>, size: usize) -> *mut u8 {
+    let Some(block) = block else { return ptr::null_mut() };
+    count_allocation(usable_size(size));
+    block.as_ptr()
+}
+
+#[inline(never)]
+fn allocate_in_slabs(size: usize) -> *mut u8 {
+    count_block(slabs::allocate(size), size)
+}
+
+/// # Safety
+///
+/// As for [`slabs::free`].
+#[inline(never)]
+unsafe fn free_in_slabs(block: *mut u8, size: usize) {
+    count(-usable_size(size).cast_signed());
+    // SAFETY: the caller says so, and no block is null.
+    unsafe { slabs::free(NonNull::new_unchecked(block), size) }
+}
+
+// SAFETY: blocks hold at least the layout's size, and return to the allocator that their address belongs to. The slabs get only
+// layouts that they align, and an address from mimalloc that is not aligned is asked for again. Neither unwinds.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if belongs_in_slabs(layout) {
+            return allocate_in_slabs(layout.size());
+        }
         // SAFETY: any size may be asked for, and the layout's alignment is a power of two. What is freed was just
         // allocated and is not returned.
         unsafe {
@@ -319,62 +277,80 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as in `alloc`. Every block has the plain alignment.
-        let block: *mut u8 = unsafe {
-            if layout.align() <= PLAIN_ALIGN {
-                mi_zalloc(layout.size()).cast()
-            } else {
-                mi_zalloc_aligned(layout.size(), layout.align()).cast()
-            }
-        };
-        if !block.is_null() {
-            count_allocation(layout.size());
+        if layout.size() > BLOCK_MAX && belongs_in_slabs(layout) {
+            return count_block(slabs::allocate_zeroed(layout.size()), layout.size());
         }
-        block
+        // SAFETY: the caller's layout is passed on, and the block has its size.
+        unsafe {
+            let block = self.alloc(layout);
+            if !block.is_null() {
+                block.write_bytes(0, layout.size());
+            }
+            block
+        }
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        count(-layout.size().cast_signed());
-        let mut block = block;
-        if is_discarded(layout.size()) {
-            // SAFETY: the caller gives up the block.
-            unsafe { discard(block, layout.size()) }
-        } else if LARGE_BLOCKS.contains(&layout.size()) {
-            block = hold_back(block, layout.size());
+        // SAFETY: the caller gives back a block that it got from here.
+        unsafe {
+            if slabs::contains(block.addr()) {
+                return free_in_slabs(block, layout.size());
+            }
+            count(-layout.size().cast_signed());
+            mi_free(block.cast());
         }
-        // SAFETY: the caller, or an earlier one, gives back a block it got from here. Null is ignored.
-        unsafe { mi_free(block.cast()) }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller gives a live block it got from here, and a size that is valid with its alignment.
+        // SAFETY: the caller gives a live block that it got from here, and a size that is valid with its alignment.
         unsafe {
-            // mimalloc would move the block and leave the old one resident.
-            if is_discarded(layout.size()) && !(layout.size()..=mi_usable_size(block.cast())).contains(&size)
-            {
-                let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
-                if !moved.is_null() {
-                    ptr::copy_nonoverlapping(block, moved, size.min(layout.size()));
-                    self.dealloc(block, layout);
-                }
-                return moved;
+            let new = Layout::from_size_align_unchecked(size, layout.align());
+            if slabs::contains(block.addr()) || belongs_in_slabs(new) {
+                return resize_with_slabs(block, layout, new);
             }
-        }
-        // SAFETY: the caller gives a block it got from here; the alignment is a power of two.
-        let block: *mut u8 = unsafe {
-            if layout.align() <= PLAIN_ALIGN {
-                mi_realloc(block.cast(), size).cast()
+            let block = if layout.align() <= PLAIN_ALIGN {
+                mi_realloc(block.cast(), size)
             } else {
-                mi_realloc_aligned(block.cast(), size, layout.align()).cast()
+                mi_realloc_aligned(block.cast(), size, layout.align())
+            };
+            if !block.is_null() {
+                TURNOVER.set(TURNOVER.get().wrapping_add(size));
+                count(size.cast_signed().wrapping_sub(layout.size().cast_signed()));
             }
-        };
-        if !block.is_null() {
-            TURNOVER.set(TURNOVER.get().wrapping_add(size));
-            count(size.cast_signed().wrapping_sub(layout.size().cast_signed()));
+            block.cast()
         }
-        block
+    }
+}
+
+/// # Safety
+///
+/// As for [`GlobalAlloc::realloc`].
+#[inline(never)]
+unsafe fn resize_with_slabs(block: *mut u8, old: Layout, new: Layout) -> *mut u8 {
+    let is_in_slabs = slabs::contains(block.addr());
+    let growth = usable_size(new.size()).wrapping_sub(usable_size(old.size())).cast_signed();
+    if is_in_slabs && growth == 0 {
+        return block;
+    }
+    // SAFETY: the block is live with the old layout, and is given up only if there is a new one.
+    unsafe {
+        if is_in_slabs && old.size().min(new.size()) > BLOCK_MAX {
+            let Some(block) = slabs::resize(NonNull::new_unchecked(block), old.size(), new.size()) else {
+                return ptr::null_mut();
+            };
+            TURNOVER.set(TURNOVER.get().wrapping_add(new.size()));
+            count(growth);
+            return block.as_ptr();
+        }
+        let moved =
+            if old.size() <= BLOCK_MAX { movable(|| Allocator.alloc(new)) } else { Allocator.alloc(new) };
+        if !moved.is_null() {
+            moved.copy_from_nonoverlapping(block, old.size().min(new.size()));
+            Allocator.dealloc(block, old);
+        }
+        moved
     }
 }
 
@@ -395,7 +371,7 @@ mod tests {
         // SAFETY: the layout is not empty, and the block is freed once with the size it then has.
         unsafe {
             let block = Allocator.alloc(layout);
-            assert_eq!(told() - before, 100_000);
+            assert_eq!(told() - before, 102_400);
             let block = Allocator.realloc(block, layout, 10);
             assert_eq!(told() - before, 10);
             Allocator.dealloc(block, Layout::from_size_align(10, 8).expect("a small layout"));
@@ -406,8 +382,13 @@ mod tests {
     #[test]
     fn blocks_are_aligned_and_keep_their_bytes() {
         let _alone = ALONE.lock();
-        for align in [1, 2, 8, 16, 64, 4096] {
-            for size in [1, 8, 9, 16, 24, 88, 96, 640, 1280, 5000, 100_000] {
+        check_layouts();
+        movable(check_layouts);
+    }
+
+    fn check_layouts() {
+        for align in [1, 2, 8, 16, 64, 4096, 8192] {
+            for size in [1, 8, 9, 16, 24, 88, 96, 640, 1280, 1536, 5000, 9000, 100_000, 1_100_000] {
                 let layout = Layout::from_size_align(size, align).expect("a small layout");
                 // SAFETY: the layouts are not empty; each block is written within its size and freed once.
                 unsafe {
@@ -428,12 +409,14 @@ mod tests {
 
     #[test]
     fn a_nested_exemption_leaves_the_growth_to_the_outer_one() {
+        let _alone = ALONE.lock();
         let outer = exempt_growth();
         publish(7);
         drop(exempt_growth());
-        assert_eq!(OWN_GROWTH.get(), Some(7));
-        publish(-7);
+        assert_eq!(own_growth(), 7);
+        without_exemption(|| publish(-7));
+        assert_eq!(own_growth(), 7);
         drop(outer);
-        assert_eq!(OWN_GROWTH.get(), None);
+        assert_eq!(own_growth(), 0);
     }
 }

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use nuthatch_budget::{DataState, UNLIMITED};
 use nuthatch_config::MemoryRules;
 use nuthatch_engine::Engine;
 use nuthatch_engine::internal::{Compressor, Demand, Pressure};
 use parking_lot::Mutex;
 
-use super::memory::controller::{DataState, UNLIMITED};
-use super::memory::plan;
-use super::{clock, headroom, memory};
+use super::memory::{self, BUDGET};
+use super::{clock, headroom};
 
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Loaded data is recompressed until this part of the limit is free, so that the first client evicts nothing.
@@ -28,13 +28,13 @@ static MIGRATION_WAITS_UNTIL: AtomicU64 = AtomicU64::new(0);
 /// Asks for memory for arriving slots. Returns whether compression may still free some.
 pub(crate) fn free_for_migration(engine: &Engine) -> bool {
     MIGRATION_WAITS_UNTIL.store(clock::now().0 + u64::from(POLL_EVERY.subsec_millis()), Relaxed);
-    plan::wake();
+    memory::wake();
     engine.can_compress(None, Demand::Load)
 }
 
 /// What a client's write attributes an excess to.
 pub(crate) fn write_demand() -> Demand {
-    match plan::controller().data {
+    match BUDGET.data_state() {
         DataState::Loading | DataState::Settling { .. } => Demand::Load,
         DataState::Serving | DataState::Compressing { .. } => Demand::Write,
     }
@@ -113,8 +113,8 @@ impl Control {
 }
 
 fn pressure(engine: &Engine, maxmemory: u64, rules: &MemoryRules, db: usize) -> Pressure {
-    let used = memory::counted();
-    let limit = match memory::limit(maxmemory) {
+    let used = BUDGET.data();
+    let limit = match BUDGET.data_limit(maxmemory) {
         UNLIMITED => used.saturating_add(headroom::available() as u64),
         limit => limit,
     };
@@ -125,7 +125,7 @@ fn pressure(engine: &Engine, maxmemory: u64, rules: &MemoryRules, db: usize) -> 
     let unreserved = memory::unreserved_usage(rules, maxmemory, engine, db);
     let (used, limit) = own.into_iter().chain(unreserved).fold((used, limit), tighter);
     let margin =
-        if matches!(plan::controller().data, DataState::Settling { .. }) { limit / LOAD_MARGIN } else { 0 };
+        if matches!(BUDGET.data_state(), DataState::Settling { .. }) { limit / LOAD_MARGIN } else { 0 };
     let is_short = used > limit - margin || clock::now().0 < MIGRATION_WAITS_UNTIL.load(Relaxed);
     Pressure { used, limit, evicts: rules.policy(Some(db)).is_some(), is_short }
 }

@@ -1,41 +1,30 @@
-//! When defragmentation runs, and how much CPU it takes. The engine does the work ([`Defrag`]).
+//! When compaction runs, and how much CPU it takes. The engine does the work ([`Compaction`]).
 //!
-//! Resident memory beyond what is used starts a cycle. Some of that excess is not fragmentation (code, stacks, size classes),
-//! so a cycle moves nothing unless the pages it counted are sparse too. After a cycle that gained little, the next waits until
-//! the excess has grown. `MEMORY PURGE` asks for one cycle whatever the options say.
-//!
-//! [`reclaim`](super::reclaim) drives it, in slices with pauses between them. Entries lie in slabs, so a cycle for the whole process begins with their compaction.
+//! The memory controller, `activedefrag` and `MEMORY PURGE` start a cycle. [`reclaim`](super::reclaim) drives it, in slices with
+//! pauses between them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nuthatch_config::DefragSettings;
-use nuthatch_engine::{Defrag, DefragCounts, DefragStep, Engine};
+use nuthatch_engine::internal::Compaction;
+use nuthatch_engine::{DefragCounts, Engine};
 use parking_lot::Mutex;
 
-use super::slabs::SLABS;
+use super::slabs::{self, SLABS};
 use super::{allocator, clock, memory};
 
-/// How often fragmentation is measured between cycles.
-const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// The values are walked if the keys leave more than this part of the slabs in use.
+const LEFT_PART: u64 = 4;
 
-/// How long the other threads get to hand in the pages that a cycle has emptied.
-const SETTLE: Duration = Duration::from_millis(150);
-
-/// How long a locked slot is left alone.
-const LOCKED_PAUSE: Duration = Duration::from_millis(1);
-
-/// A node with a memory limit starts a cycle at this percentage of waste.
-const AUTOMATIC_THRESHOLD: u64 = 3;
-
-/// What starts a cycle, besides `MEMORY PURGE`.
+/// What the controller asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// Only the options.
+    /// Nothing, so the options decide.
     Configured,
-    /// Also more than `allowed` bytes of waste outside the slabs.
-    Automatic { allowed: u64 },
-    /// The process is near `memory-limit`, so a cycle runs now and without pauses.
+    /// A cycle that takes half of a core.
+    Routine,
+    /// A cycle without pauses, because the process is near `memory-limit`.
     Urgent,
 }
 
@@ -44,7 +33,10 @@ pub(super) enum Step {
     Idle,
     /// The cycle goes on after this time.
     Paused(Duration),
-    Finished,
+    /// Another cycle would not empty so many bytes of slabs either.
+    Finished {
+        stuck: u64,
+    },
 }
 
 /// What INFO shows.
@@ -72,14 +64,6 @@ struct State {
 pub(crate) struct Control(Arc<Mutex<State>>);
 
 impl Control {
-    pub(super) fn count_moved_keys(&self, keys: u64) {
-        self.0.lock().progress.counts.add(DefragCounts {
-            hits: keys,
-            key_hits: keys,
-            ..DefragCounts::default()
-        });
-    }
-
     pub(crate) fn progress(&self) -> Progress {
         self.0.lock().progress
     }
@@ -101,14 +85,6 @@ impl Control {
     }
 }
 
-/// What a cycle answers for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Scope {
-    Process,
-    /// Under a memory limit, the controller looks after the slabs.
-    OutsideSlabs,
-}
-
 #[derive(Debug, Clone, Copy)]
 struct Fragmentation {
     bytes: u64,
@@ -116,14 +92,9 @@ struct Fragmentation {
 }
 
 impl Fragmentation {
-    fn now(scope: Scope) -> Self {
+    fn now() -> Self {
         let used = memory::used();
-        let mut bytes = memory::resident().saturating_sub(used);
-        if scope == Scope::OutsideSlabs {
-            let slabs = SLABS.stats();
-            bytes = bytes.saturating_sub(memory::resident_files() + slabs.sparse + slabs.idle);
-        }
-        Self { bytes, used }
+        Self { bytes: memory::resident().saturating_sub(used), used }
     }
 
     fn percent(self) -> u64 {
@@ -143,158 +114,126 @@ impl Fragmentation {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Walk {
+    Keys,
+    Values,
+    Done,
+}
+
 #[derive(Debug)]
 struct Cycle {
-    /// None once the data is walked.
-    walk: Option<Defrag>,
-    scope: Scope,
+    compaction: Compaction,
+    walk: Walk,
+    /// The bytes of the slabs that it is to empty.
+    drained: u64,
     /// The purges that it answers, counted from the start of the process.
     purges: u64,
-    /// The excess when it began, and the latest.
-    before: u64,
     fragmentation: Fragmentation,
-    measured: Instant,
     began: Instant,
+    due: Instant,
 }
 
 #[derive(Debug)]
 pub(super) struct Scheduler {
     control: Control,
     cycle: Option<Cycle>,
-    /// The excess that defragmentation could not remove.
-    floor: u64,
-    due: Instant,
-    wants_compaction: bool,
+    stuck: u64,
 }
 
 impl Scheduler {
     pub(super) fn new(control: Control) -> Self {
-        Self { control, cycle: None, floor: 0, due: clock::monotonic(), wants_compaction: false }
+        Self { control, cycle: None, stuck: 0 }
     }
 
-    /// Whether a cycle for the whole process has begun since the last call.
-    pub(super) fn take_wants_compaction(&mut self) -> bool {
-        std::mem::take(&mut self.wants_compaction)
-    }
-
-    /// Has the running cycle move nothing more.
-    pub(super) fn stop_moving(&mut self) {
-        if let Some(cycle) = &mut self.cycle {
-            cycle.walk = None;
-        }
-    }
-
-    pub(super) fn is_moving(&self) -> bool {
-        self.cycle.as_ref().is_some_and(|cycle| cycle.walk.is_some())
+    /// Code, stacks and rounding count as fragmentation too, so the slabs must hold a fair part of it.
+    fn is_worthwhile(&mut self, settings: &DefragSettings) -> bool {
+        let fragmentation = Fragmentation::now();
+        let sparse = SLABS.stats().sparse;
+        self.stuck = self.stuck.min(sparse);
+        fragmentation.is_high(settings) && sparse - self.stuck > fragmentation.bytes / 8
     }
 
     /// Does what is due.
     pub(super) fn run(&mut self, engine: &Engine, settings: DefragSettings, pace: Pace) -> Step {
         let now = clock::monotonic();
-        let (asked, is_purging) = {
-            let state = self.control.0.lock();
-            (state.asked, state.asked > state.purged)
-        };
-        let is_forced = is_purging || pace == Pace::Urgent;
-        let is_enabled = settings.enabled || pace != Pace::Configured;
-        let Some(cycle) = &mut self.cycle else {
-            if is_forced || (is_enabled && now >= self.due) {
-                let scope =
-                    if is_purging || pace == Pace::Configured { Scope::Process } else { Scope::OutsideSlabs };
-                self.begin(&settings, pace, scope, asked, is_forced);
-            }
-            return if self.cycle.is_some() { Step::Paused(Duration::ZERO) } else { Step::Idle };
-        };
-        if now < self.due && (pace != Pace::Urgent || cycle.walk.is_none()) {
-            return Step::Paused(self.due - now);
+        let State { asked, purged, .. } = *self.control.0.lock();
+        let is_purging = asked > purged;
+        let is_forced = is_purging || pace != Pace::Configured;
+        if self.cycle.is_none() && !is_forced && !(settings.enabled && self.is_worthwhile(&settings)) {
+            return Step::Idle;
         }
-        let lasted = now - cycle.began;
-        if cycle.walk.is_none() || !(is_enabled || is_purging) {
-            self.finish(lasted);
-            return Step::Finished;
-        }
-        if now - cycle.measured >= MEASURE_EVERY {
-            (cycle.fragmentation, cycle.measured) = (Fragmentation::now(cycle.scope), now);
+        let cycle = self.cycle.get_or_insert_with(|| Cycle::begin(asked, now));
+        if now < cycle.due && pace != Pace::Urgent {
+            return Step::Paused(cycle.due - now);
         }
         let cpu = match pace {
             Pace::Urgent => 100,
-            Pace::Configured | Pace::Automatic { .. } if is_purging => settings.cpu[1],
-            Pace::Configured | Pace::Automatic { .. } => cycle.fragmentation.cpu(&settings),
+            Pace::Routine => 50,
+            Pace::Configured if is_purging => settings.cpu[1],
+            Pace::Configured => cycle.fragmentation.cpu(&settings),
         };
         let cpu_before = clock::thread_cpu();
-        let (counts, least) = cycle.work(engine, &settings, is_forced);
-        let pause = (clock::thread_cpu().saturating_sub(cpu_before) * (100 - cpu) / cpu).max(least);
-        self.due = clock::monotonic() + pause;
+        cycle.work(engine, &settings, is_purging);
+        let pause = clock::thread_cpu().saturating_sub(cpu_before) * (100 - cpu) / cpu;
+        cycle.due = clock::monotonic() + pause;
 
-        let progress = &mut self.control.0.lock().progress;
+        let is_over = cycle.walk == Walk::Done || !(is_forced || settings.enabled);
+        if is_over {
+            // The threads' caches and locked slots keep a few slabs, which the next cycle empties.
+            let left = SLABS.end_drain();
+            self.stuck = if cycle.walk == Walk::Done && left > cycle.drained - cycle.drained / LEFT_PART {
+                left
+            } else {
+                0
+            };
+            if pace == Pace::Configured || is_purging {
+                SLABS.release_idle(0);
+                allocator::give_back();
+            }
+        }
+        let State { progress, purged, .. } = &mut *self.control.0.lock();
+        let lasted = cycle.began.elapsed();
         progress.total += lasted.saturating_sub(progress.current);
-        (progress.cpu, progress.current) = (cpu, lasted);
-        progress.counts.add(counts);
-        Step::Paused(pause)
-    }
-
-    fn begin(&mut self, settings: &DefragSettings, pace: Pace, scope: Scope, purges: u64, is_forced: bool) {
-        let now = clock::monotonic();
-        let fragmentation = Fragmentation::now(scope);
-        let before = fragmentation.bytes;
-        self.floor = self.floor.min(before);
-        let mut is_high = settings.enabled && fragmentation.is_high(settings);
-        if let Pace::Automatic { allowed } = pace {
-            is_high |= before > allowed && fragmentation.percent() >= AUTOMATIC_THRESHOLD;
+        progress.counts.add(cycle.compaction.take_counts());
+        progress.cpu = if is_over { 0 } else { cpu };
+        progress.current = if is_over { Duration::ZERO } else { lasted };
+        if !is_over {
+            return Step::Paused(pause);
         }
-        if is_forced || (is_high && before > self.floor + self.floor / 4) {
-            self.wants_compaction = scope == Scope::Process;
-            let walk = Some(Defrag::default());
-            self.cycle =
-                Some(Cycle { walk, scope, purges, before, fragmentation, measured: now, began: now });
-            self.due = now;
-        } else {
-            self.due = now + MEASURE_EVERY / 2;
-        }
-    }
-
-    fn finish(&mut self, lasted: Duration) {
-        let Some(Cycle { walk, scope, purges, before, .. }) = self.cycle.take() else { return };
-        if scope == Scope::Process {
-            SLABS.release_idle(0);
-        }
-        allocator::give_back();
-        let after = Fragmentation::now(scope).bytes;
-        // An excess that has changed much says nothing of what is left to gain: the cycle worked, or the data changed.
-        let is_futile = walk.is_none() && after.abs_diff(before) <= before / 8;
-        self.floor = if is_futile { after } else { 0 };
-        tracing::debug!(before, after, ms = lasted.as_millis(), "Defragmentation finished");
-
-        let state = &mut *self.control.0.lock();
-        state.purged = purges;
-        state.progress.total += lasted.saturating_sub(state.progress.current);
-        (state.progress.cpu, state.progress.current) = (0, Duration::ZERO);
+        *purged = cycle.purges;
+        self.cycle = None;
+        Step::Finished { stuck: self.stuck }
     }
 }
 
 impl Cycle {
-    /// Works for one slice. Returns what it did, and the shortest pause that may follow.
-    fn work(
-        &mut self,
-        engine: &Engine,
-        settings: &DefragSettings,
-        is_forced: bool,
-    ) -> (DefragCounts, Duration) {
-        let Some(walk) = &mut self.walk else { return Default::default() };
-        let began = clock::monotonic();
-        loop {
-            match walk.step(engine, settings.effort) {
-                DefragStep::More if began.elapsed() < settings.slice => {}
-                DefragStep::More => return (walk.take_counts(), Duration::ZERO),
-                DefragStep::Locked => return (walk.take_counts(), LOCKED_PAUSE),
-                DefragStep::Counted { sparse_bytes } if is_forced || sparse_bytes > self.before / 8 => {}
-                DefragStep::Counted { .. } | DefragStep::Done => break,
-            }
-        }
-        let counts = walk.take_counts();
-        self.walk = None;
+    fn begin(purges: u64, now: Instant) -> Self {
+        let compaction = Compaction::new(SLABS.begin_drain(), |address| !slabs::contains(address));
         allocator::ask_threads_to_collect();
-        (counts, SETTLE)
+        let fragmentation = Fragmentation::now();
+        Self {
+            compaction,
+            walk: Walk::Keys,
+            drained: SLABS.draining(),
+            purges,
+            fragmentation,
+            began: now,
+            due: now,
+        }
+    }
+
+    /// Works for one slice.
+    fn work(&mut self, engine: &Engine, settings: &DefragSettings, is_thorough: bool) {
+        let began = clock::monotonic();
+        while self.walk != Walk::Done && began.elapsed() < settings.slice {
+            self.walk = match self.walk {
+                Walk::Keys if self.compaction.move_keys(engine, settings.effort) => Walk::Keys,
+                Walk::Keys if is_thorough || SLABS.draining() > self.drained / LEFT_PART => Walk::Values,
+                Walk::Values if self.compaction.move_values(engine, settings.effort) => Walk::Values,
+                Walk::Keys | Walk::Values | Walk::Done => Walk::Done,
+            };
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use nuthatch_config::Config;
 use nuthatch_engine::Engine;
 
 use super::full_memory::FullMemory;
-use super::memory::plan;
+use super::memory::BUDGET;
 use super::reclaim::{Control, PERIOD, Reclaimer};
 use super::{allocator, clock, slabs};
 
@@ -53,20 +53,20 @@ impl std::fmt::Debug for Freeing {
 impl Freeing {
     /// Starts the thread.
     pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> io::Result<Self> {
-        allocator::set_purging(allocator::Purging::OnRequest);
-        allocator::share_sparse_pages();
+        allocator::purge_on_request();
         let control = Arc::new(Control::new(config));
         let mut reclaimer = Reclaimer::new(Arc::clone(&control));
         let ended = Arc::new(AtomicBool::new(false));
         let slots_move = Arc::new(AtomicBool::new(false));
         let (seen, is_restless) = (Arc::clone(&ended), Arc::clone(&slots_move));
         let handle = Builder::new().name("nuthatch-free".to_owned()).spawn(move || {
-            plan::register();
+            *BUDGET.process.reclaimer.lock() = Some(thread::current());
             slabs::disable_cache();
             let (mut full, mut looked) = (FullMemory::new(), clock::monotonic());
             while !seen.load(Ordering::Acquire) {
                 let freed = free(&engine, &seen, &is_restless);
                 if freed >= GIVE_BACK_FROM {
+                    slabs::SLABS.release_idle(0);
                     allocator::give_back();
                 }
                 // It is woken far more often where much is deleted.

@@ -22,7 +22,8 @@ use rustix::param::page_size;
 
 use super::before_main::huge_pages_were_on;
 use super::mappings::{self, Mapping};
-use super::{clock, huge_pages, memory, os};
+use super::memory::{self, BUDGET};
+use super::{clock, huge_pages, os};
 
 /// The size of a huge page, where small ones have [`SMALL`].
 const HUGE: usize = 2 * 1024 * 1024;
@@ -36,7 +37,7 @@ const NOTE: usize = 8;
 const AT_ONCE: usize = HUGE;
 
 /// How long it works at a time.
-const BUDGET: Duration = Duration::from_millis(10);
+const SLICE: Duration = Duration::from_millis(10);
 
 /// Memory that was given back and taken again has small pages: after this long all of it is looked at anew.
 const ANEW: Duration = Duration::from_secs(600);
@@ -70,7 +71,7 @@ impl FullMemory {
     pub(super) fn work(&mut self) {
         let began = clock::monotonic();
         // The backlog is read in order, so it gains nothing from huge pages, and each costs milliseconds.
-        let is_mostly_backlog = memory::backlog() > memory::counted();
+        let is_mostly_backlog = BUDGET.backlog() > BUDGET.data();
         if self.pages.is_none() || (is_mostly_backlog && self.seen.is_empty()) {
             return;
         }
@@ -96,7 +97,7 @@ impl FullMemory {
         for Mapping { start, end, .. } in own {
             let mut at = start.next_multiple_of(HUGE).max(self.next);
             while at + HUGE <= end {
-                if began.elapsed() > BUDGET {
+                if began.elapsed() > SLICE {
                     self.next = at;
                     return;
                 }

@@ -1,113 +1,88 @@
-//! How much more memory the process can get before the system refuses it or kills the process.
+//! The memory that a thread takes in the middle of its work. The engine and the interpreter ask through plain function pointers, so
+//! the state of the running request is the thread's.
 //!
-//! `maxmemory` bounds the data between commands. This bounds what one request allocates on top of it. The ceiling is the lowest
-//! of the machine's memory, the cgroup's limit and the resource limits, less a reserve for what the allocator does not count.
-//! Under `memory-limit` a request must also fit the [`plan`], which a refused request asks for more.
+//! A thread is promised a large amount before it allocates, and its allocations use the promise up. If the memory is not free:
 //!
-//! A thread reserves a large amount before it allocates, so that two threads never count on the same free memory.
+//! - work that has changed nothing [fails](can_allocate), and its client waits for a reservation and runs it again;
+//! - work that cannot be repeated [blocks its thread](obtain), which evicts keys in other slots meanwhile.
 
-use std::cell::Cell;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::cell::{Cell, RefCell};
+use std::task::Waker;
+use std::thread;
+use std::time::Duration;
 
-use nuthatch_config::SystemMemory;
-use parking_lot::Mutex;
-use rustix::process::{Resource, getrlimit};
+pub(crate) use nuthatch_budget::LARGE;
 
-use super::allocator;
-use super::memory::plan;
+use nuthatch_budget::{Admission, Lane, Load, ProcessState, RESERVED_FROM, Share};
 
-/// Smaller allocations are always admitted; the reserve covers them.
-pub(crate) const LARGE: usize = 1 << 20;
+use super::allocator::{self, ExemptGrowth};
+use super::memory::{self, BUDGET, Reservation};
+use super::{clock, slabs};
 
-/// Address space taken by code, stacks and the allocator's unused reservations.
-const MAPPINGS: u64 = 768 << 20;
+/// A blocked thread looks again after this time.
+const PAUSE: Duration = Duration::from_micros(500);
 
-/// 0 until it is first needed.
-static CEILING: AtomicU64 = AtomicU64::new(0);
-/// The resource limit from which it was computed.
-static ADDRESS_SPACE: AtomicU64 = AtomicU64::new(u64::MAX);
+/// One that applies another node's data goes on after so many pauses.
+const APPLY_PAUSES_MAX: usize = 1000;
+
+/// How long it waits for other threads to evict what it cannot.
+const EVICTION_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Evicts beside the thread's running request for a while. Returns false if no key that must go is within its reach.
+pub(crate) type Evictor = Box<dyn FnMut() -> bool>;
+
+/// What a request keeps once it has asked for much.
+struct Request {
+    /// It may yet fail, so `maxmemory` evicts no key for it.
+    _exempt: ExemptGrowth,
+    reservation: Option<Reservation>,
+    /// Its growth in earlier time slices.
+    earlier: usize,
+    /// Nothing more could be freed for it.
+    has_waited_in_vain: bool,
+}
 
 thread_local! {
-    /// Whether the controller is making room for the last reservation that this thread was refused.
-    static IS_PENDING: Cell<bool> = const { Cell::new(false) };
+    static REQUEST: RefCell<Option<Request>> = const { RefCell::new(None) };
+    /// Whether that is present. Unlike it, this is read without a check for the thread's end.
+    static HAS_REQUEST: Cell<bool> = const { Cell::new(false) };
+    /// What the request would have needed in all when it was last refused.
+    static LACKED: Cell<usize> = const { Cell::new(0) };
+    /// The batch is one request, whose client has waited for its reservation.
+static IS_ADMITTED: Cell<bool> = const { Cell::new(false) };
+/// The running script or transaction has begun to write.
+    static IS_WRITING: Cell<bool> = const { Cell::new(false) };
+    static EVICTOR: Cell<Option<Evictor>> = const { Cell::new(None) };
 }
 
-/// Whether a refusal since the last call is worth another attempt after a wait.
+fn request<R>(work: impl FnOnce(&mut Request) -> R) -> R {
+    HAS_REQUEST.set(true);
+    let new = || Request {
+        _exempt: allocator::exempt_growth(),
+        reservation: None,
+        earlier: 0,
+        has_waited_in_vain: false,
+    };
+    REQUEST.with_borrow_mut(|request| work(request.get_or_insert_with(new)))
+}
+
+/// This thread's commands are done: what they left counts as data from now on.
 #[inline]
-pub(crate) fn take_pending() -> bool {
-    IS_PENDING.take()
-}
-
-/// How many more bytes may be allocated.
-pub(crate) fn available() -> usize {
-    available_in_system().min(usize::try_from(plan::available()).unwrap_or(usize::MAX))
-}
-
-/// The same without regard to `memory-limit`.
-pub(crate) fn available_in_system() -> usize {
-    if CEILING.load(Relaxed) == 0 {
-        follow(SystemMemory::read());
+pub(crate) fn end_request() {
+    if HAS_REQUEST.take() {
+        REQUEST.take();
     }
-    let taken = allocator::reserved_by_others().saturating_add(allocator::allocated());
-    usize::try_from(CEILING.load(Relaxed).saturating_sub(taken)).unwrap_or(usize::MAX)
 }
 
-/// Whether a client's buffers may grow to an `estimate` that allows for their doubling.
-pub(crate) fn can_buffer(estimate: usize) -> bool {
-    if estimate <= LARGE || estimate <= available() {
-        return true;
-    }
-    // The untouched half of a buffer is not resident, so the node has some time to evict.
-    plan::ask_for_reply(estimate as u64) && estimate <= available_in_system() && estimate / 2 <= available()
-}
-
-/// The same for a message that is copied on its way. One that is not large is exempt from `memory-limit`, as on the data port.
-pub(crate) fn can_buffer_copies(len: usize, copies: usize) -> bool {
-    let estimate = len.saturating_mul(copies);
-    can_buffer(estimate) || (len < LARGE && estimate <= available_in_system())
-}
-
-/// Whether this thread may allocate so many bytes. If so, they are reserved until it has, or until [`release`].
-///
-/// A thread's reservations overlap: the largest counts.
-#[inline]
-pub(crate) fn can_allocate(bytes: usize) -> bool {
-    bytes < LARGE || reserve_large(bytes, available)
-}
-
-/// The same for a primary's data or a file's, which `memory-limit` must not refuse.
-pub(crate) fn can_apply(bytes: usize) -> bool {
-    bytes < LARGE || reserve_large(bytes, available_in_system)
-}
-
-#[cold]
-fn reserve_large(bytes: usize, available: fn() -> usize) -> bool {
-    static ADMISSION: Mutex<()> = Mutex::new(());
-    let _one = ADMISSION.lock();
-    if plan::process_limit().is_some() {
-        plan::measure();
-    }
-    let address_space = address_space();
-    if address_space.unwrap_or(u64::MAX) != ADDRESS_SPACE.load(Relaxed) {
-        follow(SystemMemory::read());
-    }
-    // Free address space may be fragmented, which only the allocator knows.
-    let is_admitted = fits(bytes, available) && (address_space.is_none() || allocator::can_provide(bytes));
-    if is_admitted {
-        allocator::set_own_reserved(bytes.max(allocator::own_reserved()));
-    } else {
-        IS_PENDING.set(plan::available() < bytes as u64 && plan::ask_for_reply(bytes as u64));
-    }
-    is_admitted
-}
-
-/// Ends this thread's reservations. Every batch of commands ends with it.
+/// Also ends the thread's promises. Every batch of commands ends with it.
 #[inline]
 pub(crate) fn release() {
+    end_request();
+    IS_ADMITTED.set(false);
     drop(Scope(0));
 }
 
-/// When dropped, ends the reservations made since [`scope`]. For code outside a batch; not to be held across an await.
+/// When dropped, ends the promises made since [`scope`]. For code outside a batch; not to be held across an await.
 #[derive(Debug)]
 pub(crate) struct Scope(usize);
 
@@ -125,62 +100,250 @@ impl Drop for Scope {
     }
 }
 
-/// Whether a script or transaction must stop storing data, if its next command needs `bytes`. Otherwise reserves them.
-pub(crate) fn is_exhausted(bytes: usize) -> bool {
-    plan::measure_if_due();
-    if !fits(LARGE + bytes, available) {
-        plan::ask_for_scripts();
+pub(crate) fn set_evictor(evictor: Evictor) {
+    EVICTOR.set(Some(evictor));
+}
+
+/// While it lasts, the thread evicts nothing in the middle of a request.
+pub(crate) struct SuspendedEvictor(Option<Evictor>);
+
+pub(crate) fn suspend_evictor() -> SuspendedEvictor {
+    SuspendedEvictor(EVICTOR.take())
+}
+
+impl Drop for SuspendedEvictor {
+    fn drop(&mut self) {
+        EVICTOR.set(self.0.take());
+    }
+}
+
+#[inline]
+pub(crate) fn set_writing(is_writing: bool) {
+    IS_WRITING.set(is_writing);
+}
+
+pub(crate) fn is_writing() -> bool {
+    IS_WRITING.get()
+}
+
+/// The request runs again, after its client has waited for so many bytes.
+pub(crate) fn resume_after_wait(bytes: usize) {
+    IS_ADMITTED.set(true);
+    promise(bytes, || BUDGET.available());
+}
+
+/// A script that has grown by so much gets its next time slice.
+pub(crate) fn resume_script(growth: usize) {
+    request(|request| request.earlier = growth);
+}
+
+/// By how much the request has grown since it first asked for much, or since its script began.
+pub(crate) fn growth() -> usize {
+    request(|request| request.earlier.saturating_add_signed(allocator::own_growth()))
+}
+
+/// How much the request needs, if it was refused since the last call; otherwise 0.
+#[inline]
+pub(crate) fn take_lacked() -> usize {
+    LACKED.take()
+}
+
+/// How many more bytes this thread may allocate at once.
+pub(crate) fn available() -> usize {
+    available_in_system().min(allocator::own_reserved().saturating_add(BUDGET.available() as usize))
+}
+
+/// The same without regard to `memory-limit`.
+pub(crate) fn available_in_system() -> usize {
+    BUDGET.process.system.available()
+}
+
+pub(crate) fn is_system_exhausted() -> bool {
+    BUDGET.process.system.is_exhausted()
+}
+
+/// Whether a client's buffers may grow to an `estimate`, now or after a wait.
+pub(crate) fn can_buffer(estimate: usize) -> bool {
+    estimate <= LARGE
+        || estimate <= available()
+        || estimate <= available_in_system().min(BUDGET.share(Share::Estimate))
+}
+
+/// Callers ask for their whole remaining need, so a new promise includes the thread's last one.
+#[cold]
+fn promise(bytes: usize, free: fn() -> u64) -> bool {
+    let more = bytes.saturating_sub(allocator::own_reserved());
+    if more == 0 {
         return true;
     }
-    !can_allocate(bytes) || is_system_exhausted(bytes)
-}
-
-/// The same without regard to `memory-limit`, and without a reservation.
-pub(crate) fn is_system_exhausted(bytes: usize) -> bool {
-    // Fragmentation can use up the address space before the ceiling is reached. Asking the allocator costs a system call.
-    let is_tight = || (available_in_system() as u64) < CEILING.load(Relaxed) / 2 && address_space().is_some();
-    !fits(LARGE + bytes, available_in_system) || (is_tight() && !allocator::can_provide(64 * LARGE + bytes))
-}
-
-fn fits(bytes: usize, available: fn() -> usize) -> bool {
-    if bytes > available_in_system() {
-        // A container's limit can be raised while it runs.
-        follow(SystemMemory::read());
+    let _one = BUDGET.process.admission.lock();
+    BUDGET.measure();
+    let fits = more as u64 <= free() && BUDGET.process.system.has(bytes);
+    if fits {
+        allocator::set_own_reserved(bytes);
     }
-    bytes <= available()
+    fits
 }
 
-/// Takes over the system's limits as they are now.
+/// Whether this thread may allocate so many bytes without a wait. If so, they are promised until it has, or until [`release`].
+#[inline]
+pub(crate) fn can_allocate(bytes: usize) -> bool {
+    bytes < LARGE || promise(bytes, || BUDGET.unreserved())
+}
+
+/// The same for bytes that `memory-limit` has admitted already, or must not refuse.
+#[inline]
+pub(crate) fn can_take(bytes: usize) -> bool {
+    bytes < LARGE || promise(bytes, || u64::MAX)
+}
+
+/// Like [`can_allocate`], for memory that the running command can do without.
+pub(crate) fn can_allocate_working(bytes: usize) -> bool {
+    bytes < LARGE || request(|_| can_allocate(bytes))
+}
+
+/// The same for the working memory of a command that can run again.
+#[inline]
+pub(crate) fn admit_working(bytes: usize) -> bool {
+    bytes < LARGE || admit_or_note(bytes)
+}
+
+/// The same for the growth of its reply. Small replies add up too if their clients are slow.
+pub(crate) fn admit_reply(bytes: usize) -> bool {
+    bytes < RESERVED_FROM || admit_or_note(bytes)
+}
+
 #[cold]
-pub(super) fn follow(system: SystemMemory) {
-    let address_space = address_space();
-    ADDRESS_SPACE.store(address_space.unwrap_or(u64::MAX), Relaxed);
-    CEILING.store(ceiling(system, address_space), Relaxed);
+fn admit_or_note(bytes: usize) -> bool {
+    let must_queue = !IS_ADMITTED.get() && BUDGET.has_load(Load::Full);
+    let fits = !must_queue && request(|_| can_allocate(bytes));
+    if !fits && BUDGET.process_limit().is_some() {
+        LACKED.set(bytes.saturating_add_signed(allocator::own_growth().max(0)));
+    }
+    fits
 }
 
-fn address_space() -> Option<u64> {
-    [Resource::As, Resource::Data].into_iter().filter_map(|resource| getrlimit(resource).current).min()
+/// Like [`can_allocate`], but evicts and blocks until the bytes are free. The thread holds its execution guard.
+#[inline]
+pub(crate) fn obtain(bytes: usize) -> bool {
+    bytes < LARGE || obtain_large(bytes, IS_WRITING.get())
 }
 
-fn ceiling(system: SystemMemory, address_space: Option<u64>) -> u64 {
-    let machine = system.physical.map(|physical| physical + system.swap);
-    let physical = system.cgroup.into_iter().chain(machine).map(|limit| limit - limit / 16);
-    let mapped = address_space.map(|limit| limit - MAPPINGS.clamp(limit / 8, limit / 2));
-    physical.chain(mapped).min().unwrap_or(u64::MAX)
+/// The same for a command that has begun to write.
+#[inline]
+pub(crate) fn obtain_to_finish(bytes: usize) -> bool {
+    bytes < LARGE || obtain_large(bytes, true)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The same before each command of a script or transaction, whose small allocations add up.
+#[inline]
+pub(crate) fn obtain_for_step(bytes: usize) -> bool {
+    let is_short = BUDGET.process_limit().is_some() && {
+        BUDGET.measure_if_due();
+        available() < LARGE + bytes
+    };
+    obtain(if is_short { 2 * LARGE + bytes } else { bytes }) && !is_system_exhausted()
+}
 
-    #[test]
-    fn the_lowest_limit_sets_the_ceiling() {
-        let megabytes = |cgroup, address_space| {
-            ceiling(SystemMemory { physical: Some(15 << 30), swap: 1 << 30, cgroup }, address_space) >> 20
+#[cold]
+fn obtain_large(bytes: usize, is_writing: bool) -> bool {
+    let growth = growth();
+    if promise(bytes, || BUDGET.available()) {
+        return true;
+    }
+    // Estimates are up to twice the need.
+    let is_too_large =
+        bytes / 2 > BUDGET.share(Share::Request) || growth + bytes / 2 > BUDGET.share(Share::Estimate);
+    if is_too_large || BUDGET.process_limit().is_none() {
+        return false;
+    }
+    if !request(|request| request.has_waited_in_vain) {
+        let mut reservation = request(|request| request.reservation.take())
+            .unwrap_or_else(|| BUDGET.reservation(Lane::Running));
+        if block(&mut reservation, growth, bytes, suspend_evictor().0.as_mut(), Duration::MAX) {
+            request(|request| request.reservation = Some(reservation));
+            return true;
+        }
+        request(|request| request.has_waited_in_vain = true);
+    }
+    is_writing && promise(bytes, || BUDGET.overdraft())
+}
+
+/// Like [`obtain`], for a thread that may hold any lock or renew a lease. It evicts nothing itself.
+pub(crate) fn wait_briefly(bytes: usize) -> bool {
+    bytes < LARGE || wait(bytes, EVICTION_TIMEOUT)
+}
+
+/// The same for a primary's data, which `memory-limit` delays until the primary's evictions have freed their memory.
+pub(crate) fn can_apply(bytes: usize) -> bool {
+    bytes < LARGE || wait(bytes, Duration::MAX) || can_take(bytes)
+}
+
+/// The same for a background thread that holds no lock, and takes the bytes bit by bit.
+pub(crate) fn wait_until_free(bytes: usize) {
+    let _promised = scope();
+    wait(bytes, Duration::MAX);
+}
+
+fn wait(bytes: usize, timeout: Duration) -> bool {
+    promise(bytes, || BUDGET.available())
+        || (BUDGET.process_limit().is_some()
+            && bytes <= BUDGET.share(Share::Estimate)
+            && block(&mut BUDGET.reservation(Lane::Running), 0, bytes, None, timeout))
+}
+
+fn block(
+    reservation: &mut Reservation,
+    held: usize,
+    bytes: usize,
+    mut evictor: Option<&mut Evictor>,
+    timeout: Duration,
+) -> bool {
+    let began = clock::monotonic();
+    let mut last_progress = began;
+    let mut least_data = u64::MAX;
+    while began.elapsed() < timeout && last_progress.elapsed() < EVICTION_TIMEOUT {
+        let more = bytes.saturating_sub(allocator::own_reserved()) as u64;
+        match reservation.poll(held as u64, more, clock::since_epoch(), Waker::noop()) {
+            Admission::Run if promise(bytes, || BUDGET.available()) => {
+                reservation.spend(more);
+                return true;
+            }
+            Admission::Run if !BUDGET.process.system.has(bytes) => return false,
+            Admission::Refuse => return false,
+            Admission::Run | Admission::Wait => {}
+        }
+        let can_evict = match &mut evictor {
+            Some(evict) => allocator::without_exemption(evict),
+            None => false,
         };
-        assert_eq!(megabytes(None, None), 15 * 1024);
-        assert_eq!(megabytes(Some(1 << 30), None), 960);
-        assert_eq!(megabytes(None, Some(2 << 30)), 1280);
-        assert_eq!(ceiling(SystemMemory { physical: None, swap: 0, cgroup: None }, None), u64::MAX);
+        if can_evict || BUDGET.data() < least_data || BUDGET.process_state() != ProcessState::Evicting {
+            least_data = least_data.min(BUDGET.data().saturating_sub(RESERVED_FROM as u64));
+            last_progress = clock::monotonic();
+        }
+        slabs::flush_cache();
+        thread::sleep(PAUSE);
+    }
+    false
+}
+
+/// Whether another node's data should wait, because the controller is freeing memory. Such data is never refused.
+#[inline]
+pub(crate) fn must_pause_applying() -> bool {
+    let must_pause = BUDGET.admit(true) == Admission::Wait;
+    if must_pause {
+        memory::wake();
+    }
+    must_pause
+}
+
+/// Blocks for that. Not for a thread that serves clients or renews a lease.
+pub(crate) fn pause_applying() {
+    for _ in 0..APPLY_PAUSES_MAX {
+        if !must_pause_applying() {
+            return;
+        }
+        slabs::flush_cache();
+        thread::sleep(PAUSE);
     }
 }

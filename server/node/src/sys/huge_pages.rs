@@ -8,6 +8,8 @@
 //! The switch is the whole process's and holds for memory touched later, so it was thrown before `main`
 //! ([`crate::sys::before_main`]), and is thrown back here if the options say so. Children of the process inherit it.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use parking_lot::Mutex;
 
 use super::before_main::huge_pages_were_on;
@@ -16,10 +18,18 @@ use super::os;
 /// Who throws the switch for a moment holds it.
 static SWITCH: Mutex<()> = Mutex::new(());
 
+/// `disable-thp no`.
+static ARE_WANTED: AtomicBool = AtomicBool::new(false);
+
+pub(super) fn are_wanted() -> bool {
+    ARE_WANTED.load(Relaxed)
+}
+
 /// Has the kernel give this process small pages only, or what it gave when the process was started. A kernel that does
 /// not know how is told of, not fatal.
 pub(crate) fn set(disable: bool) {
     let _one_at_a_time = SWITCH.lock();
+    ARE_WANTED.store(!disable, Relaxed);
     if !disable && !huge_pages_were_on() {
         return;
     }

@@ -4,6 +4,8 @@ use std::alloc::{self, Layout};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 
+use parking_lot::Mutex;
+
 use super::*;
 use crate::BLOCK_MAX;
 
@@ -21,23 +23,23 @@ fn layout(len: usize) -> Layout {
 
 // SAFETY: the regions are allocations of their own, with that alignment.
 unsafe impl Source for Heap {
-    fn allocate(&self, len: usize) -> Option<NonNull<u8>> {
+    fn allocate(&self, len: usize) -> Option<usize> {
         self.bytes
             .fetch_update(Relaxed, Relaxed, |bytes| Some(bytes + len).filter(|&sum| sum <= self.limit))
             .ok()?;
         // SAFETY: the length is not 0.
-        NonNull::new(unsafe { alloc::alloc(layout(len)) })
+        Some(NonNull::new(unsafe { alloc::alloc(layout(len)) })?.as_ptr().expose_provenance())
     }
 
-    unsafe fn free(&self, region: NonNull<u8>, len: usize) {
+    unsafe fn free(&self, region: usize, len: usize) {
         self.bytes.fetch_sub(len, Relaxed);
         // SAFETY: it was allocated with that layout.
-        unsafe { alloc::dealloc(region.as_ptr(), layout(len)) };
+        unsafe { alloc::dealloc(pointer(region).unwrap().as_ptr(), layout(len)) };
     }
 
-    unsafe fn release(&self, slab: NonNull<u8>) {
-        // SAFETY: the slab is unused. Overwriting it shows if it was not.
-        unsafe { slab.write_bytes(0xdd, SLAB) };
+    unsafe fn release(&self, start: usize, len: usize) {
+        // SAFETY: the pages are unused. Overwriting them shows if they were not.
+        unsafe { pointer(start).unwrap().write_bytes(0xdd, len) };
     }
 }
 
@@ -57,7 +59,8 @@ unsafe impl Send for Block {}
 
 impl Block {
     fn new(slabs: &Slabs<Heap>, size: usize, byte: u8, cache: Option<&mut Cache>) -> Option<Self> {
-        let address = slabs.allocate(size, cache)?;
+        let address =
+            if size > BLOCK_MAX { slabs.allocate_large(size)?.0 } else { slabs.allocate(size, cache)? };
         assert_eq!(address.addr().get() % 8, 0);
         // SAFETY: the block has that size.
         unsafe { address.write_bytes(byte, size) };
@@ -70,7 +73,11 @@ impl Block {
             assert!(
                 std::slice::from_raw_parts(self.address.as_ptr(), self.size) == vec![self.byte; self.size]
             );
-            slabs.free(self.address, self.size, cache);
+            if self.size > BLOCK_MAX {
+                slabs.free_large(self.address, self.size);
+            } else {
+                slabs.free(self.address, self.size, cache);
+            }
         }
     }
 }
@@ -112,7 +119,7 @@ fn threads_share_blocks_beside_drains_and_releases() {
             let cache = (step % 7 > 0).then_some(&mut cache);
             // The blocks grow and shrink in waves, so that slabs empty.
             if random(&mut seed, 10) < if (step / (100 * SCALE)).is_multiple_of(2) { 8 } else { 2 } {
-                let largest = [24, 1100, BLOCK_MAX][random(&mut seed, 3)];
+                let largest = [24, 1100, BLOCK_MAX, 21_000][random(&mut seed, 4)];
                 let size = largest - random(&mut seed, largest.min(24 * SCALE));
                 let block = Block::new(&slabs, size, step as u8, cache).unwrap();
                 blocks.lock().push(block);
@@ -190,6 +197,39 @@ fn many_threads_need_no_more_slabs_than_one() {
     assert_eq!(slabs.stats().in_use, 4 * SLAB as u64);
     for cache in &mut caches {
         flush(&slabs, cache);
+    }
+    free_all(&slabs, blocks);
+}
+
+#[test]
+fn large_blocks_keep_their_bytes_and_leave_no_holes() {
+    let slabs = slabs(usize::MAX);
+    slabs.set_idle_max(2 * SLAB);
+    let mut seed = 1;
+    let mut blocks = Vec::<Block>::new();
+    let mut peak = 0;
+    for step in 0..100 * SCALE {
+        let spread = if step % 50 == 0 { 40 * SLAB } else { SLAB };
+        let size = BLOCK_MAX + 1 + random(&mut seed, spread);
+        let index = random(&mut seed, 40);
+        if index >= blocks.len() {
+            blocks.push(Block::new(&slabs, size, step as u8, None).unwrap());
+        } else if step % 3 == 0 {
+            blocks.swap_remove(index).free(&slabs, None);
+        } else {
+            let block = &mut blocks[index];
+            let kept = block.size.min(size);
+            // SAFETY: the block has its old size before, and the new one afterwards.
+            unsafe {
+                block.address = slabs.resize_large(block.address, block.size, size).unwrap();
+                block.address.add(kept).write_bytes(block.byte, size - kept);
+            }
+            block.size = size;
+        }
+        let in_use: usize = blocks.iter().map(|block| crate::usable_size(block.size)).sum();
+        peak = peak.max(in_use);
+        assert_eq!(slabs.committed() - slabs.stats().idle, in_use as u64);
+        assert!(slabs.committed() <= (peak + 3 * SLAB) as u64, "step {step}");
     }
     free_all(&slabs, blocks);
 }

@@ -39,17 +39,18 @@ impl Part<'_> {
 }
 
 impl Table {
-    /// Visits the entries of one segment without touching them. Returns whether another segment follows.
-    pub(crate) fn visit_segment(&mut self, index: usize, mut visit: impl FnMut(&mut Entry)) -> bool {
+    /// Visits the buckets and entries of one segment without touching the entries. Returns whether another segment follows.
+    pub(crate) fn visit_segment(&mut self, index: usize, mut visit: impl FnMut(Part<'_>)) -> bool {
         let segments = match &mut self.0 {
             Form::One(segment) => std::slice::from_mut(segment),
             Form::Many(directory) => &mut directory.segments,
         };
         let Some(segment) = segments.get_mut(index) else { return false };
+        visit(Part::Buckets(segment));
         for bucket in 0..segment.buckets() {
             for position in 0..WIDTH {
                 if let Some(entry) = segment.at_mut(bucket, position) {
-                    visit(entry);
+                    visit(Part::Key(entry));
                 }
             }
         }

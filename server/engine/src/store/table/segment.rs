@@ -5,6 +5,8 @@
 //! and tags are in the buckets. The number of buckets follows the allocator's size classes, a fifth to a quarter more
 //! each time, and the buckets are at most [`LIMIT`] so that laying them out takes microseconds.
 
+use nuthatch_slab::movable;
+
 use super::super::entry::Entry;
 use super::bucket::{Bucket, WIDTH};
 use crate::base::defrag_pass::Pass;
@@ -222,7 +224,7 @@ impl Segment {
 
     /// Moves all entries into that many buckets.
     fn lay_out(&mut self, buckets: usize) {
-        let fresh = std::iter::repeat_with(Bucket::default).take(buckets).collect();
+        let fresh = movable(|| std::iter::repeat_with(Bucket::default).take(buckets).collect());
         for mut bucket in std::mem::replace(&mut self.buckets, fresh) {
             for (tag, entry) in (0..WIDTH).filter_map(|position| bucket.take(position)) {
                 self.put(tag, entry);

@@ -4,9 +4,13 @@
 //! of the keys it knows of, and is then drawn anew. That costs a few nanoseconds for each key that it serves for, and
 //! at most a lock for each slot that has any. A chart belongs to one thread.
 
+use std::sync::Arc;
+
+use super::SlotsInUse;
 use super::{Among, Candidate, Eviction, policy};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
+use crate::engine::locked::Guard;
 use crate::store::slot::{Gate, Place, SlotCell};
 use crate::store::tuning::Uses;
 use crate::store::weights::Weights;
@@ -33,12 +37,28 @@ pub struct Chart {
     pub(super) candidates: Vec<Candidate>,
     pub(super) sampled_for: Option<Eviction>,
     pub(super) policy: policy::State,
+    pub(super) in_use: Option<Arc<SlotsInUse>>,
 }
 
 impl Chart {
     /// For evicting from one database only. The default covers all.
     pub fn of_database(db: usize) -> Self {
         Self { db: Some(db), ..Self::default() }
+    }
+
+    /// For evicting in the middle of a request, whose [sorted](SlotsInUse::sorted) slots these are.
+    #[doc(hidden)]
+    pub fn spare(&mut self, in_use: Arc<SlotsInUse>) {
+        self.in_use = Some(in_use);
+    }
+
+    /// Locks a slot, unless it is to be spared.
+    #[inline]
+    pub(super) fn lock<'e>(&self, engine: &'e Engine, place: Place) -> Option<Guard<'e>> {
+        match &self.in_use {
+            Some(in_use) => in_use.try_lock(engine, place),
+            None => engine.existing_slot(place).map(SlotCell::lock),
+        }
     }
 
     /// Has it drawn anew with the next use.
@@ -74,7 +94,10 @@ impl Chart {
             |db: &usize| among == Among::All || engine.wheels(*db).is_some_and(|wheels| !wheels.is_empty());
         for db in self.db.map_or(0..engine.databases(), |db| db..db + 1).filter(has_any) {
             for place in engine.hash().occupied.from(0).map(|slot| Place { db, slot }) {
-                let Some(data) = engine.existing_slot(place).map(SlotCell::lock) else { break };
+                if engine.existing_slot(place).is_none() {
+                    break;
+                }
+                let Some(data) = self.lock(engine, place) else { continue };
                 let own = match among {
                     Among::All => data.len(),
                     Among::Expiring => data.expiring(),
@@ -89,7 +112,7 @@ impl Chart {
         let keys = self.keys();
         self.left = (keys / SERVES).max(SERVES_MIN);
         let db = self.db.unwrap_or(0);
-        if keys > 0 {
+        if keys > 0 && self.in_use.is_none() {
             match engine.hash().uses(db) {
                 Uses::Queue => engine.hash().queues(db).suit(keys),
                 Uses::Density => engine.hash().queues(db).model().resize(keys),

@@ -54,7 +54,7 @@ impl First {
     ) -> bool {
         match self {
             Self::LeastRecent | Self::LeastFrequent | Self::Soonest | Self::Any => {}
-            Self::Unpromising => return s3fifo::confirm(engine, candidate, key, chart.keys(), may_stay),
+            Self::Unpromising => return s3fifo::confirm(engine, candidate, key, chart, may_stay),
             Self::LeastDense => adaptive::confirm(engine, chart, candidate, rng),
         }
         true

@@ -111,7 +111,7 @@ impl Engine {
                 self.sample(cx, eviction, chart);
             }
             let candidate = chart.candidates.pop()?;
-            let Some(key) = self.key_of(&candidate, is_fresh) else { continue };
+            let Some(key) = self.key_of(chart, &candidate, is_fresh) else { continue };
             if !key.contains(&b'{') {
                 chart.independent = chart.independent.saturating_sub(1);
             } else if std::mem::replace(&mut chart.independent, INDEPENDENT_SAMPLES) == 0 {
@@ -123,8 +123,8 @@ impl Engine {
     }
 
     /// `None` if the key is gone, or has changed since an earlier call sampled it.
-    fn key_of(&self, candidate: &Candidate, is_fresh: bool) -> Option<Key> {
-        let slot = self.slot(candidate.place).lock();
+    fn key_of(&self, chart: &Chart, candidate: &Candidate, is_fresh: bool) -> Option<Key> {
+        let slot = chart.lock(self, candidate.place)?;
         let mut key = None;
         slot.near(Table::leading(candidate.hash, u32::BITS) as u32, u32::BITS, |entry| {
             let is_unchanged = entry.stamp() == candidate.stamp && entry.deadline() == candidate.expiry;
@@ -151,7 +151,8 @@ impl Engine {
             for draw @ &Draw { place, .. } in &draws {
                 misses += 1;
                 let uses = self.hash().uses(place.db);
-                draw.visit(&self.slot(place).lock(), eviction.among, |entry| {
+                let Some(slot) = chart.lock(self, place) else { continue };
+                draw.visit(&slot, eviction.among, |entry| {
                     misses = 0;
                     seen += 1;
                     let usage = self.hash().usage(place.db, entry, uses, cx.now);

@@ -10,6 +10,8 @@
 
 use std::ops::Range;
 
+use nuthatch_slab::movable;
+
 use super::{BYTES_MAX, Filter, ItemHash, LAYERS_MAX, Layer, Parameters, Shape, Sizing};
 use crate::base::defrag_pass::Pass;
 use crate::value::module::{Field, FieldReader, ModuleType};
@@ -115,7 +117,7 @@ impl Header {
     pub(crate) fn allocate(self) -> Filter {
         let mut filter = self.without_layers;
         for (shape, items) in self.layers {
-            filter.push(Layer { shape, items, bits: vec![0; shape.bytes].into() });
+            filter.push(Layer { shape, items, bits: movable(|| vec![0; shape.bytes]).into() });
         }
         filter
     }
@@ -198,7 +200,7 @@ impl ModuleType for Filter {
             let shape =
                 Shape { bits, hashes, bytes: array.len(), capacity, error_rate, bits_per_item, log_bits };
             let shape = shape.checked().filter(|shape| filter.fits(shape))?;
-            filter.push(Layer { shape, items, bits: array.into() });
+            filter.push(Layer { shape, items, bits: movable(|| array.into()) });
         }
         Some(filter)
     }

@@ -16,6 +16,7 @@
 use std::hash::BuildHasher;
 
 use foldhash::quality::FixedState;
+use nuthatch_slab::movable;
 
 use super::view::Container;
 use super::{Document, Value};
@@ -136,7 +137,7 @@ pub(super) fn member_bytes((name, value): (&[u8], Value<'_>)) -> usize {
 
 impl Document {
     pub(super) fn with_capacity(bytes: usize, hash_seed: u64) -> Self {
-        let mut heap = Vec::with_capacity(size_class(WORD + bytes));
+        let mut heap = movable(|| Vec::with_capacity(size_class(WORD + bytes)));
         heap.resize(WORD, 0);
         Self { heap, ..Self::new(hash_seed) }
     }
@@ -249,7 +250,7 @@ impl Document {
     fn reserve(&mut self, bytes: usize) -> usize {
         let end = self.heap.len();
         if end + bytes > self.heap.capacity() {
-            self.heap.reserve_exact(size_class(end + bytes) - end);
+            movable(|| self.heap.reserve_exact(size_class(end + bytes) - end));
         }
         end
     }

@@ -4,6 +4,8 @@
 //! Buckets are searched from the home one on until one with an empty slot. A link removed from a full bucket leaves a
 //! gravestone, since others may stand further on for its sake; a rebuild clears them.
 
+use nuthatch_slab::movable;
+
 use super::{Link, PartHash, Place, SEGMENT_BITS};
 use crate::base::defrag_pass::Pass;
 
@@ -248,5 +250,5 @@ impl Segment {
 
 /// Empty buckets for so many links.
 fn buckets(capacity: usize) -> Box<[Bucket]> {
-    vec![Bucket::EMPTY; capacity.div_ceil(LINKS - 1).next_power_of_two()].into()
+    movable(|| vec![Bucket::EMPTY; capacity.div_ceil(LINKS - 1).next_power_of_two()]).into()
 }

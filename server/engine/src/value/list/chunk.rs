@@ -10,6 +10,8 @@
 
 mod middle;
 
+use nuthatch_slab::movable;
+
 use super::super::item::Item;
 use super::super::lendable::{Lendable, Loan};
 use crate::base::End;
@@ -31,7 +33,7 @@ impl Chunk {
             End::Left => capacity as u32,
             End::Right => 0,
         };
-        Self { buffer: vec![0; capacity].into_boxed_slice().into(), start, end: start, items: 0 }
+        Self { buffer: movable(|| vec![0; capacity]).into_boxed_slice().into(), start, end: start, items: 0 }
     }
 
     /// The buffer, with where the elements start and end and how many they are.
@@ -170,7 +172,7 @@ impl Chunk {
     fn buffer(needed: usize, limit: usize) -> Box<[u8]> {
         // By an eighth: there may be millions of short lists.
         let wanted = (needed + needed / 8).next_multiple_of(16).min(limit.max(needed));
-        vec![0; wanted].into_boxed_slice()
+        movable(|| vec![0; wanted]).into_boxed_slice()
     }
 }
 

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use nuthatch_slab::movable;
 use smallvec::SmallVec;
 
 use super::Found;
@@ -19,7 +20,9 @@ use crate::value::item::Item;
 use crate::value::lendable::Loan;
 
 /// How large a chunk of a row grows.
-pub(super) const CHUNK: usize = 4096;
+///
+/// Sixteen of them fill a slab.
+pub(super) const CHUNK: usize = 4032;
 
 /// Neighbours are joined if they take no more than this, half a chunk, so that the next insertion does not part them.
 const JOINED: usize = CHUNK / 2;
@@ -38,7 +41,7 @@ impl From<Chunk> for Row {
         if chunk.len() > 0 {
             row.items = chunk.len();
             row.memory = chunk.memory_bytes();
-            row.chunks.push_back(chunk);
+            movable(|| row.chunks.push_back(chunk));
         }
         row
     }
@@ -130,10 +133,10 @@ impl Row {
     /// Adds a chunk that is not empty at an end.
     pub(super) fn push_chunk(&mut self, end: End, chunk: Chunk) {
         (self.items, self.memory) = (self.items + chunk.len(), self.memory + chunk.memory_bytes());
-        match end {
+        movable(|| match end {
             End::Left => self.chunks.push_front(chunk),
             End::Right => self.chunks.push_back(chunk),
-        }
+        })
     }
 
     /// Takes the element at an end away.

@@ -4,6 +4,8 @@
 
 use std::ops::Range;
 
+use nuthatch_slab::movable;
+
 use super::super::arena::Place;
 use crate::base::defrag_pass::Pass;
 use crate::base::prefetch;
@@ -326,18 +328,18 @@ impl<T> Nodes<T> {
 
     /// Adds a node.
     pub(super) fn add(&mut self, node: T) -> u32 {
-        let node = Some(Box::new(node));
+        let node = Some(movable(|| Box::new(node)));
         if let Some(number) = self.free.pop() {
             self.nodes[number as usize] = node;
             return number;
         }
-        self.nodes.push(node);
+        movable(|| self.nodes.push(node));
         (self.nodes.len() - 1) as u32
     }
 
     /// Takes a node away; its number may be used again.
     pub(super) fn take(&mut self, number: u32) -> Box<T> {
-        self.free.push(number);
+        movable(|| self.free.push(number));
         self.nodes[number as usize].take().expect("numbers of freed nodes are kept nowhere")
     }
 }

@@ -14,6 +14,7 @@
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
 
+use nuthatch_slab::movable;
 use smallvec::SmallVec;
 
 use super::fields::LONG_ENTRY;
@@ -101,7 +102,7 @@ impl Node {
         let at = bytes.len();
         let end = at + item.packed_len();
         if end > bytes.capacity() {
-            bytes.reserve_exact(size_class(end) - at);
+            movable(|| bytes.reserve_exact(size_class(end) - at));
         }
         bytes.resize(end, 0);
         item.pack(&mut bytes[at..]);
@@ -264,7 +265,7 @@ impl Entries {
         if weight > LONG_ENTRY || !self.nodes.back().is_some_and(|node| node.has_room(weight, limits)) {
             let node = Node::new(id, fields);
             self.memory += node.bytes.capacity();
-            self.nodes.push_back(node);
+            movable(|| self.nodes.push_back(node));
         }
         self.edit(self.nodes.len() - 1, |node| node.push(id, fields));
         true
@@ -275,7 +276,7 @@ impl Entries {
         let fits = node.last > self.last_id();
         if fits {
             (self.len, self.memory) = (self.len + 1, self.memory + node.bytes.capacity());
-            self.nodes.push_back(node);
+            movable(|| self.nodes.push_back(node));
         }
         fits
     }

@@ -10,6 +10,7 @@ use nuthatch_proto::ids::Timestamp;
 
 use super::change::Part;
 use super::{StreamChange, StreamId};
+use crate::base::defrag_pass::Pass;
 use crate::base::time_shift::TimeShift;
 
 /// About how many bytes a consumer or a pending entry takes in trees that are half full.
@@ -109,7 +110,42 @@ pub(crate) struct Group {
     names: usize,
 }
 
+/// Groups with more parts than this stay where they are: copying them would hold the lock too long.
+const MOVED_PARTS_MAX: usize = 4096;
+
+/// Offers a stream's groups as one block. A B-tree cannot move a node, so all of them are copied if any must move.
+pub(super) fn defrag(groups: &mut BTreeMap<Box<[u8]>, Group>, pass: &mut Pass) {
+    let parts = groups.iter().flat_map(|(name, group)| group.addresses().chain([name.as_ptr()]));
+    let mut misplaced = None;
+    let mut count = 0;
+    for address in parts.take(MOVED_PARTS_MAX) {
+        count += 1;
+        if pass.must_move(address) {
+            misplaced = Some(address);
+        }
+    }
+
+    let Some(address) = misplaced.filter(|_| count < MOVED_PARTS_MAX) else { return pass.no_block() };
+    pass.block(address, (count * size_of::<Pending>()).min(nuthatch_slab::BLOCK_MAX), || {
+        *groups = groups.clone();
+        std::ptr::null()
+    });
+}
+
 impl Group {
+    /// An address in each node of its trees.
+    fn addresses(&self) -> impl Iterator<Item = *const u8> {
+        fn address<T>(part: &T) -> *const u8 {
+            std::ptr::from_ref(part).cast()
+        }
+        let consumers = self.consumers.values();
+        consumers
+            .flat_map(|consumer| consumer.pending.iter().map(address).chain([address(consumer)]))
+            .chain(self.pending.values().map(address))
+            .chain(self.by_time.get().into_iter().flatten().map(address))
+            .chain([address(self)])
+    }
+
     pub(super) fn new(cursor: Cursor) -> Self {
         Self { cursor, ..Self::default() }
     }

@@ -5,13 +5,13 @@
 
 use std::sync::atomic::Ordering;
 
+use nuthatch_budget::{Account, UNLIMITED};
 use nuthatch_config::SystemMemory;
 use nuthatch_lua::Scripts;
 
 use super::{Page, Source, system};
 use crate::admin::memory::Overhead;
-use crate::sys::memory::controller::UNLIMITED;
-use crate::sys::memory::{self, plan};
+use crate::sys::memory::{self, BUDGET};
 
 pub(super) fn database_stats(page: &mut Page, source: &Source<'_>) {
     page.section("Databasestats");
@@ -73,9 +73,9 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
         clients.iter().filter(|client| client.is_follower()).map(|client| client.memory() as u64).sum();
     let lazyfree = source.node.engine.lazyfree();
     page.fields(&[
-        ("mem_not_counted_for_evict", &memory::exempted()),
+        ("mem_not_counted_for_evict", &(BUDGET.backlog() + BUDGET.buffers())),
         ("mem_replication_backlog", &overhead.backlog),
-        ("mem_total_replication_buffers", &memory::for_replicas()),
+        ("mem_total_replication_buffers", &(BUDGET.backlog() + BUDGET.get(Account::Resyncs))),
         ("mem_clients_slaves", &replicas),
         ("mem_clients_normal", &overhead.clients.saturating_sub(replicas)),
         ("mem_clients_normal_shared", &clients.iter().map(|client| client.borrowed_output()).sum::<usize>()),
@@ -100,17 +100,18 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
 /// `memory-limit`, and the parts that resident memory consists of.
 fn process(page: &mut Page, maxmemory: u64, used: u64, resident: u64) {
     let parts = memory::Parts::of(used, resident);
-    let data_limit = Some(memory::limit(maxmemory)).filter(|&limit| limit != UNLIMITED);
-    page.bytes("memory_limit", plan::process_limit().unwrap_or(0));
+    let data_limit = Some(BUDGET.data_limit(maxmemory)).filter(|&limit| limit != UNLIMITED);
+    page.bytes("memory_limit", BUDGET.process_limit().unwrap_or(0));
     page.fields(&[
         ("system_memory_limit", &SystemMemory::read().limit().unwrap_or(0)),
-        ("memory_state", &plan::controller().process.name()),
+        ("memory_state", &BUDGET.process_state().name()),
         ("mem_data_limit", &data_limit.unwrap_or(0)),
         ("mem_data", &parts.data),
         ("mem_backlog", &parts.backlog),
         ("mem_buffers", &parts.buffers),
         ("mem_reclaimable", &parts.reclaimable),
         ("mem_process_overhead", &parts.overhead),
+        ("mem_external", &BUDGET.limits().external),
     ]);
 }
 

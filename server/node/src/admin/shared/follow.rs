@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use nuthatch_budget::Account;
 use nuthatch_cluster::internal::{ScriptRecords, property};
 use nuthatch_cluster::topology::Topology;
 use nuthatch_config::{Config, SetError, Settings};
@@ -14,7 +15,8 @@ use tokio::task::spawn_blocking;
 use crate::admin::config;
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
-use crate::sys::{limits, memory};
+use crate::sys::limits;
+use crate::sys::memory::BUDGET;
 
 /// Restores the options under which the node wrote its files, before it loads them. A newer `appendonly` could select the wrong ones.
 pub(crate) fn restore(node: &Node, stored: Arc<Topology>) {
@@ -109,6 +111,6 @@ fn apply_scripts(node: &Node, cluster: &MetadataHandle) {
     for source in records.texts[known..].iter().filter_map(|text| Source::new(Digest::of(text), text).ok()) {
         node.scripts.keep(Arc::new(source), Retention::Pinned);
     }
-    memory::note_scripts(node.scripts.bounded_bytes());
+    BUDGET.set(Account::Scripts, node.scripts.bounded_bytes());
     *applied = records;
 }

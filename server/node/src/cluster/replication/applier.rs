@@ -27,7 +27,7 @@ use tokio::task::spawn_blocking;
 use super::driver::give_up;
 use crate::clients::pubsub::Pubsub;
 use crate::effects::Effects;
-use crate::sys::memory::plan;
+use crate::sys::headroom;
 
 /// What is longer is a large value, or has one: no more short records are sent at a time.
 pub(super) const AT_ONCE: usize = 256 * 1024;
@@ -81,7 +81,7 @@ struct Waiting {
 
 impl Waiting {
     fn is_full(&self) -> bool {
-        self.work.len() > 1 && (self.bytes > ROOM || plan::must_pause_applying())
+        self.work.len() > 1 && (self.bytes > ROOM || headroom::must_pause_applying())
     }
 }
 
@@ -126,7 +126,7 @@ impl Applier {
         let last = ReplicationOffset(start.0 + records.len() as u64);
         // A wait for memory happens on the other thread, so that this one still answers the primary.
         if !busy
-            && !plan::must_pause_applying()
+            && !headroom::must_pause_applying()
             && records.len() <= AT_ONCE
             && !has_long_runs(&records)
             && let Some(_turn) = self.seat.turn_within(PATIENCE)
@@ -233,7 +233,10 @@ impl Target {
     fn work_off(&self, queue: &Queue) {
         let (seat, staging_seat) = (self.engine.seat(), self.engine.hidden_seat());
         while let Some(work) = queue.next() {
-            plan::pause_applying();
+            headroom::pause_applying();
+            let _promised = headroom::scope();
+            // Collections take more than their records.
+            headroom::can_apply(2 * work.len());
             match work {
                 Work::Resync(step) => {
                     let _turn = seat.turn();

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use nuthatch_budget::BacklogSize;
 use nuthatch_cluster::replication::Role;
 use nuthatch_proto::ids::ReplicationOffset;
 
@@ -9,11 +10,11 @@ use super::driver::Core;
 use super::link::Link;
 use crate::effects::log::retention::Consumers;
 use crate::sys::clock;
-use crate::sys::memory::plan::{self, BacklogSize};
+use crate::sys::memory::BUDGET;
 
 impl Core {
     pub(super) fn backlog_size(&self) -> BacklogSize {
-        plan::backlog_size(self.backlog_wanted())
+        BUDGET.backlog_size(self.backlog_wanted())
     }
 
     pub(super) fn set_capacity(&self) {

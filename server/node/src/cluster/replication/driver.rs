@@ -55,7 +55,7 @@ use crate::cluster::shard::{Event, ReplicaReport, Report};
 use crate::effects::Effects;
 use crate::effects::log::retention::Retention;
 use crate::sys::failpoints::Failpoints;
-use crate::sys::memory::plan;
+use crate::sys::memory::BUDGET;
 use crate::sys::{allocator, clock, timer};
 
 /// If a tick is so late, this thread did not run, or had something long to apply.
@@ -604,7 +604,7 @@ impl Core {
             member.standing().map(|standing| Rule {
                 shard: place.shard,
                 history,
-                backlog: plan::backlog_size(rules.backlog).history,
+                backlog: BUDGET.backlog_size(rules.backlog).history,
                 standing,
                 has_replicas,
             })

@@ -50,6 +50,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_replica_names_its_demand_for_memory() {
+        assert_eq!(
+            ReplicaFrame::decode(&b"\x12\x00\x68\x80\x01"[..]).unwrap().memory_demand,
+            128,
+            "the encoding of version 7"
+        );
+    }
+
+    #[test]
     fn a_replica_has_readers_unless_its_frame_says_otherwise() {
         let has_no_readers = |bytes: &[u8]| ReplicaFrame::decode(bytes).unwrap().has_no_readers;
         assert!(has_no_readers(b"\x12\x00\x70\x01"), "the encoding of version 6");

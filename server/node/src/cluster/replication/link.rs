@@ -40,6 +40,7 @@ use super::timed_frame::loaded_position;
 use super::wire;
 use crate::clients::pause::Switch;
 use crate::sys::clock;
+use crate::sys::memory::BUDGET;
 use crate::telemetry::totals::Total;
 use crate::transport::direct::{Reader, Writer};
 use crate::transport::peers::PeerAddress;
@@ -368,13 +369,17 @@ impl Core {
         let lease_ms = self.timings().lease_ms;
         let has_no_readers = !self.shared.replication.has_readers()
             && self.shared.view().topology.version() >= ClusterVersion::V6;
+        let memory_demand = match BUDGET.demand_for_primary() {
+            bytes @ 1.. if self.shared.view().topology.version() >= ClusterVersion::V7 => bytes,
+            _ => 0,
+        };
         if let Some(Link { out: Some(out), .. }) =
             self.link.as_mut().filter(|link| link.session == ack.session)
         {
             let held = self.applier.held();
             let offset = ack.offset.map(|offset| held.map_or(offset, |held| held.min(offset)));
             let ack = wire::ack_out(&Ack { offset, ..*ack });
-            out.say(ReplicaFrame { has_no_readers, ..leased_frame(Said::Ack(ack), lease_ms) });
+            out.say(ReplicaFrame { has_no_readers, memory_demand, ..leased_frame(Said::Ack(ack), lease_ms) });
         }
     }
 

@@ -39,8 +39,9 @@ use super::driver::{Core, Shares, now};
 use super::pace::Pace;
 use crate::cluster::metadata::shared::{Shared, View};
 use crate::effects::Departures;
+use crate::sys::clock;
 use crate::sys::failpoints::{Failpoints, Place};
-use crate::sys::{clock, memory};
+use crate::sys::memory::{self, BUDGET};
 
 /// How often it is looked which copies are not needed any more, in milliseconds: the group decides on all of them at once.
 const FINISH_EVERY_MS: u64 = 1_000;
@@ -233,7 +234,7 @@ impl Core {
     /// went: keys that are served would be evicted or refused for that.
     fn given_up(&self, shard: ShardId) -> impl Iterator<Item = &Migration> {
         let limit = memory::current_limit_for_slots(self.shared.rules().memory_limit);
-        let is_short = limit.is_some_and(|limit| memory::counted() >= limit);
+        let is_short = limit.is_some_and(|limit| BUDGET.data() >= limit);
         let swept = self.migrations.swept.iter().filter(|_| self.migrations.unswept.is_empty());
         swept
             .flat_map(|topology| topology.migrations())

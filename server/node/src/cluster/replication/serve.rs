@@ -32,6 +32,7 @@ use super::wire;
 use crate::effects::Effects;
 use crate::effects::log::Found;
 use crate::sys::clock;
+use crate::sys::memory::BUDGET;
 use crate::telemetry::totals::Total;
 use crate::transport::direct::{Line, Reader};
 
@@ -293,6 +294,9 @@ fn hear(core: &Shares, to: Grant, session: Session, said: ReplicaFrame, more: &m
                 let ack = wire::ack(ack).map_err(unsound)?;
                 if (ack.member, ack.session) != (to, session) {
                     return Err(io::Error::other("the message names a different replica"));
+                }
+                if said.memory_demand > 0 {
+                    BUDGET.note_replica_demand(said.memory_demand, clock::since_epoch());
                 }
                 core.borrow_mut().note_ack(&ack, !said.has_no_readers);
                 drive(core, |member, out| member.step_ack(now(), ack, lease_ms, out));

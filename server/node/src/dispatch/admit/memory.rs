@@ -1,17 +1,21 @@
 //! The memory that a request needs before it runs, and whether it must wait for that.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
+use nuthatch_budget::{Admission, Load, Share};
+use nuthatch_proto::internal::command_table::{
+    CommandSpec, Flags, Group, Handler, NodeCommand, TransactionCommand,
+};
 use nuthatch_proto::resp::Args;
 
+use crate::clients::pubsub::Kind;
 use crate::dispatch::command::Command;
 use crate::dispatch::env::Env;
 use crate::dispatch::eviction;
+use crate::dispatch::refusal::Refusal;
 use crate::dispatch::thread::EngineSide;
 use crate::state::Node;
 use crate::state::session::Session;
 use crate::sys::headroom;
-use crate::sys::memory::controller::Admission;
-use crate::sys::memory::plan;
+use crate::sys::memory::BUDGET;
 
 /// A shorter request takes the fast path, which reserves nothing.
 pub(in crate::dispatch) const RESERVES_FROM: usize = headroom::LARGE / 4;
@@ -39,6 +43,63 @@ pub(crate) fn logged_copies(node: &Node) -> usize {
         + 2 * usize::from(effects.feed.is_on())
 }
 
+/// What a client's request needs before it begins. EXEC counts as the commands that it would run.
+#[inline]
+fn needed_to_begin(node: &Node, session: &Session, Command { spec, args, .. }: Command<'_>) -> usize {
+    match (spec.handler, session.queue.as_deref()) {
+        _ if args.bytes() + PER_ELEMENT * args.len() + session.queued_bytes() < RESERVES_FROM => 0,
+        (Handler::Transaction(TransactionCommand::Exec), Some(queue)) if session.proxy.is_none() => {
+            let stores = queue.requests().filter(|(spec, _)| spec.flags.contains(Flags::DENYOOM));
+            stores.map(|(_, args)| args.bytes() + PER_ELEMENT * args.len()).sum::<usize>()
+                * (1 + logged_copies(node))
+        }
+        (Handler::Node(NodeCommand::Publish), None) => message_copies(node, Kind::Channel, args),
+        (Handler::Node(NodeCommand::SPublish), None) => message_copies(node, Kind::ShardChannel, args),
+        (_, None) if session.proxy.is_none() => memory_needed(node, spec, args),
+        (_, Some(_) | None) => args.bytes(),
+    }
+}
+
+/// Subscribers beyond the share of one request get their copies only if the memory is free.
+fn message_copies(node: &Node, kind: Kind, args: Args<'_>) -> usize {
+    let all = args.bytes() * (2 + node.pubsub.subscribers(kind, args.at(1)));
+    all.min(BUDGET.share(Share::Request)).min(headroom::available_in_system()).max(args.bytes())
+}
+
+/// Takes that memory. `Ok(false)` if the request must wait for it.
+#[inline]
+pub(super) fn reserve(env: &Env<'_>, session: &Session, command: Command<'_>) -> Result<bool, Refusal> {
+    let needed = needed_to_begin(&env.thread.node, session, command);
+    // A long queue grows in small steps, each of which would pass.
+    let queued = session.queued_bytes();
+    let is_discarded = command.spec.handler == Handler::Transaction(TransactionCommand::Discard);
+    if queued >= RESERVES_FROM
+        && command.args.bytes() < headroom::LARGE
+        && !is_discarded
+        && session.memory_wait.must_wait_for(&session.client, needed.max(RESERVES_FROM))
+    {
+        return Ok(false);
+    }
+    obtain(env, session, needed)
+}
+
+/// The same for so many bytes. A large request has waited while it was read, and deferring it would copy it.
+#[inline]
+pub(in crate::dispatch) fn obtain(env: &Env<'_>, session: &Session, bytes: usize) -> Result<bool, Refusal> {
+    if bytes < headroom::LARGE {
+        return Ok(true);
+    }
+    session.client.spend(usize::MAX);
+    let may_evict = env.guard.is_some() && !env.thread.node.pause.is_on(env.now);
+    if headroom::can_allocate(bytes) || (may_evict && headroom::obtain(bytes)) {
+        Ok(true)
+    } else if session.memory_wait.must_wait_for(&session.client, bytes) {
+        Ok(false)
+    } else {
+        Err(Refusal::ProcessMemory)
+    }
+}
+
 /// Whether a client's command must wait for the memory controller. Logins, deletions and commands about the node never do.
 #[inline]
 pub(in crate::dispatch) fn must_wait(
@@ -52,14 +113,16 @@ pub(in crate::dispatch) fn must_wait(
         (Handler::Script(_), None) => Flags::DENYOOM,
         _ => spec.flags,
     };
-    let is_script = session.queue.is_none() && matches!(spec.handler, Handler::Script(_));
-    let atomic_bytes = if is_script { args.bytes() } else { session.queued_bytes() };
-    if atomic_bytes >= RESERVES_FROM && must_wait_for_batch(&env.thread.node, session, atomic_bytes as u64) {
+    if BUDGET.has_load(Load::Overfull)
+        && may_force_reply(spec)
+        && session.memory_wait.must_wait_for(&session.client, RESERVES_FROM)
+    {
         return true;
     }
     if flags.contains(Flags::DENYOOM) {
         // The backlog is about to shrink.
-        if plan::is_exhausted() && plan::shrinkable_backlog() > 0 && session.may_wait_for_memory() {
+        if BUDGET.refuses_writes() && BUDGET.shrinkable_backlog() > 0 && !session.memory_wait.has_timed_out()
+        {
             return true;
         }
         let node = &env.thread.node;
@@ -67,12 +130,18 @@ pub(in crate::dispatch) fn must_wait(
             if side.has_database_rules() { eviction::target(node, session.db, spec, args) } else { None };
         return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args);
     }
-    flags.contains(Flags::READONLY) && plan::admit(false) == Admission::Wait && session.may_wait_for_memory()
+    flags.contains(Flags::READONLY)
+        && BUDGET.admit(false) == Admission::Wait
+        && !session.memory_wait.has_timed_out()
 }
 
-/// Nothing is evicted during EXEC or a script, so the memory for a long one is freed before it runs.
-#[cold]
-fn must_wait_for_batch(node: &Node, session: &Session, bytes: u64) -> bool {
-    let needed = headroom::LARGE as u64 + bytes * (2 + 2 * logged_copies(node) as u64);
-    session.may_wait_for_memory() && plan::ask_for_request(bytes, needed)
+/// Whether a command may have a large reply, and cannot be repeated once it knows.
+fn may_force_reply(spec: &CommandSpec) -> bool {
+    match spec.handler {
+        Handler::Data(_) => {
+            !spec.flags.intersects(Flags::READONLY.union(Flags::DENYOOM)) && spec.group != Group::Generic
+        }
+        Handler::Script(_) | Handler::Transaction(TransactionCommand::Exec) => true,
+        Handler::Transaction(_) | Handler::Keyspace(_) | Handler::Node(_) | Handler::Container => false,
+    }
 }

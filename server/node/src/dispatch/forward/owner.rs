@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_budget::Account;
 use nuthatch_cluster::forwarding::control::{Control, SessionState};
 use nuthatch_lua::{Digest, Retention, Source};
 use nuthatch_proto::internal::command_table::{
@@ -26,7 +27,8 @@ use crate::dispatch::thread::{EngineSide, Thread};
 use crate::state::Node;
 use crate::state::blocked::Resumption;
 use crate::state::session::Session;
-use crate::sys::{clock, memory};
+use crate::sys::clock;
+use crate::sys::memory::BUDGET;
 
 /// The message that gives a channel the state of this session.
 pub(crate) fn session(session: &Session) -> Vec<u8> {
@@ -197,6 +199,6 @@ pub(super) fn keep_script(node: &Node, digest: Digest, text: &[u8]) {
         && let Ok(source) = Source::new(digest, text)
     {
         node.scripts.keep(Arc::new(source), Retention::Evictable);
-        memory::note_scripts(node.scripts.bounded_bytes());
+        BUDGET.set(Account::Scripts, node.scripts.bounded_bytes());
     }
 }

@@ -61,11 +61,6 @@ impl<'r, 'a> Commands<'r, 'a> {
     }
 }
 
-/// The reply of a command is copied into the Lua heap.
-fn fits_beside_heap(bytes: usize) -> bool {
-    headroom::can_allocate(bytes.saturating_mul(2))
-}
-
 impl Host for Commands<'_, '_> {
     fn is_permitted(&self, args: Args<'_>) -> Option<bool> {
         let renamed = self.batch.env.thread.node.config.declared().renames.resolve(args);
@@ -104,7 +99,7 @@ impl Host for Commands<'_, '_> {
             isolation: self.isolation,
         });
         let most = self.batch.engine.settings.lua_memory_limit;
-        let mut writer = ReplyWriter::new(reply, protocol).up_to(most).fallible(fits_beside_heap);
+        let mut writer = ReplyWriter::new(reply, protocol).up_to(most).metered(headroom::obtain);
         let begin = writer.mark();
         let outcome = request::run(self.batch, command, &mut origin, &mut writer, |batch, origin, reply| {
             execute::nested(batch, command, origin, reply)

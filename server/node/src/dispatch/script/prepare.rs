@@ -55,7 +55,7 @@ pub(super) fn prepare<'r>(
             (count_keys(args, "ERR Bad number of keys provided")?, function)
         }
     };
-    // It evicts nothing while it runs: one that begins with enough memory has enough.
+    // `maxmemory` is checked only here.
     let full = eviction::make_room(env, session, side, session.db, args).err();
     let (flags, read_only) = (
         script.source.flags,

@@ -9,6 +9,7 @@ use crate::dispatch::env::Env;
 use crate::dispatch::job::{Conditions, Job, Work};
 use crate::dispatch::runner::{Isolation, Runner};
 use crate::state::session::Session;
+use crate::sys::headroom;
 use crate::sys::memory::Exempt;
 
 impl Batch<'_> {
@@ -31,6 +32,7 @@ impl Batch<'_> {
         let (conditions, gathered) = (self.conditions(), self.env.thread.tap.set_aside());
         let suspended = &self.env.thread.suspended;
         suspended.jobs.borrow_mut().push_back(Job {
+            memory: None,
             runner,
             work,
             session,
@@ -48,12 +50,17 @@ impl Batch<'_> {
         let frozen_time = self.engine.frozen_time;
         let (view, ledger) = (self.env.view.clone(), &self.engine.ledger);
         let (stake, deed) = (ledger.basis(), ledger.within());
-        Conditions { now, frozen_time, view, status, in_handover, stake, deed }
+        let in_use = self.env.thread.in_use.borrow().clone();
+        let is_writing = headroom::is_writing();
+        Conditions { now, frozen_time, view, status, in_handover, stake, deed, in_use, is_writing }
     }
 
     pub(in crate::dispatch) fn restore(&mut self, conditions: Conditions) {
+        headroom::set_writing(conditions.is_writing);
         let (stake, deed);
         Conditions {
+            in_use: *self.env.thread.in_use.borrow_mut(),
+            is_writing: _,
             now: self.env.now,
             frozen_time: self.engine.frozen_time,
             view: self.env.view,

@@ -16,7 +16,7 @@ use super::{FOLLOWED, Feed, Follower, Place, RELAYED, REPLICA, Stream};
 use crate::clients::pushes::Chain;
 use crate::effects::log::retention::Consumers;
 use crate::sys::clock;
-use crate::sys::memory::plan;
+use crate::sys::memory::BUDGET;
 
 impl Feed {
     /// Whether the node is a standalone replica.
@@ -40,7 +40,7 @@ impl Feed {
 
     /// Applies `repl-backlog-size`, and drops what no follower needs.
     pub(crate) fn resize_backlog(&self, bytes: u64) {
-        let size = plan::backlog_size(usize::try_from(bytes).unwrap_or(usize::MAX));
+        let size = BUDGET.backlog_size(usize::try_from(bytes).unwrap_or(usize::MAX));
         let stream = &mut *self.stream.lock();
         stream.backlog.resize(size.most);
         let Some(span) = stream.backlog.span() else { return };

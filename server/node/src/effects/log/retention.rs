@@ -4,9 +4,8 @@
 
 use std::ops::Range;
 
+use nuthatch_budget::BacklogSize;
 use nuthatch_proto::ids::Timestamp;
-
-use crate::sys::memory::plan::BacklogSize;
 
 /// A delayed position is between one and two times so many milliseconds old.
 const DELAY_MS: u64 = 1000;

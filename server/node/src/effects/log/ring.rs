@@ -15,7 +15,6 @@ use bytes::{Bytes, BytesMut};
 use nuthatch_proto::ids::ReplicationOffset;
 
 use super::Found;
-use crate::sys::allocator;
 
 /// How many bytes a chunk has room for. What a replica is sent at a time is at most one, and each message costs.
 pub(crate) const CHUNK: usize = 256 * 1024;
@@ -182,7 +181,7 @@ impl Ring {
         if bytes.len() <= CHUNK && bytes.is_unique() {
             // Nobody reads it, so this is the memory itself, and not a copy.
             bytes.clear();
-            allocator::free_and_discard(std::mem::replace(&mut self.spare, bytes.into()));
+            self.spare = bytes.into();
         }
         true
     }

@@ -9,7 +9,6 @@ use super::{Closed, Connection};
 use crate::admin::Deferral;
 use crate::dispatch::Turn;
 use crate::dispatch::deferred::Deferred;
-use crate::dispatch::expiry::wait_for_memory;
 use crate::net::proxy::{Forwarder, Links};
 use crate::state::shutdown::{
     DRAIN_BUSY_AFTER, DRAIN_FORCED_AFTER, DRAIN_IDLE, MOVING_BUSY_AFTER, MOVING_TIMEOUT,
@@ -73,12 +72,10 @@ impl Connection<'_> {
                     postponed = Some(request)
                 }
                 Turn::Wait(request) if request.command == Deferral::Memory => {
-                    self.session.memory_wait.get_or_insert_with(clock::monotonic);
-                    Box::pin(wait_for_memory(self.thread)).await;
+                    Box::pin(crate::dispatch::memory::wait(self.thread, &self.session)).await;
                     postponed = Some(request);
                 }
                 Turn::Wait(_) | Turn::Done { .. } | Turn::Flush | Turn::Close => {
-                    self.session.memory_wait = None;
                     self.after(turn).await?;
                 }
             }

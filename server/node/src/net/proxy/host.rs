@@ -3,8 +3,10 @@
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::ready;
 use std::task::{Context, Poll, Waker};
 
+use nuthatch_budget::RESERVED_FROM;
 use nuthatch_cluster::forwarding::annotation::MessageId;
 use nuthatch_cluster::forwarding::control::Control;
 use nuthatch_cluster::forwarding::entry::{
@@ -24,6 +26,7 @@ use crate::clients::tracking::invalidated_keys;
 use crate::clients::{Client, Limit};
 use crate::cluster::metadata::broadcast::Sender;
 use crate::cluster::metadata::reattach::Attachment;
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 use crate::transport::mux::Status;
 use crate::transport::pipe::{Buffer, Pipe};
@@ -53,6 +56,7 @@ enum Link {
 
 pub(super) struct Streams {
     links: Rc<Links>,
+    client: Arc<Client>,
     pipe: Pipe,
     waker: Waker,
     /// None if the channel leads to this node.
@@ -152,7 +156,13 @@ impl Host for Entry {
     fn open(&mut self, node: NodeId) -> Streams {
         let (Link::Free(index) | Link::Bound(index)) = self.link;
         let (pipe, link) = self.links.open(index, node, &self.client);
-        Streams { links: Rc::clone(&self.links), pipe, waker: self.waker.clone(), link }
+        Streams {
+            links: Rc::clone(&self.links),
+            client: Arc::clone(&self.client),
+            pipe,
+            waker: self.waker.clone(),
+            link,
+        }
     }
 
     fn subscriptions(&self) -> Vec<(Kind, Arc<[u8]>)> {
@@ -181,6 +191,9 @@ impl Host for Entry {
 
     #[inline]
     fn may_hold(&self, bytes: usize) -> bool {
+        if bytes >= RESERVED_FROM && BUDGET.process_limit().is_some() && !self.client.is_restricted() {
+            self.client.note_received(bytes);
+        }
         may_hold(&self.client, bytes)
     }
 
@@ -230,6 +243,23 @@ impl Host for Entry {
     }
 }
 
+impl Streams {
+    /// Waits for the memory to copy the replies on their way. The owner holds back the rest of them meanwhile.
+    #[cold]
+    fn poll_reserve(&self) -> Poll<Result<(), End>> {
+        let received = self.client.note_received(0);
+        if received == 0 || ready!(self.client.poll_reserve(&self.waker, received, received)) {
+            return Poll::Ready(Ok(()));
+        }
+        // The request may have written, so its reply is worth an overdraft.
+        if received < headroom::LARGE || received as u64 <= BUDGET.overdraft() {
+            return Poll::Ready(Ok(()));
+        }
+        self.client.disconnect(Limit::ProcessMemory);
+        Poll::Ready(Err(End::Closed))
+    }
+}
+
 impl entry::Pipe for Streams {
     type Buffer = Buffer;
 
@@ -240,6 +270,9 @@ impl entry::Pipe for Streams {
 
     #[inline]
     fn read(&self, into: &mut Buffer) -> Poll<Result<(), End>> {
+        if self.client.has_reservation() {
+            ready!(self.poll_reserve())?;
+        }
         self.pipe.poll_take(&Context::from_waker(&self.waker), into)
     }
 
@@ -261,7 +294,7 @@ pub(super) fn may_hold(client: &Client, bytes: usize) -> bool {
     if bytes > headroom::LARGE / 4 {
         client.end_if_holds(bytes);
         // They are copied on their way, into buffers that double.
-        if !headroom::can_buffer_copies(bytes, 4) {
+        if 4 * bytes > headroom::available_in_system() {
             client.disconnect(Limit::ProcessMemory);
         }
     }

@@ -21,12 +21,11 @@ use tokio::time::timeout;
 use super::host::Entry;
 use super::{Channels, Links, query};
 use crate::admin::search::{SLICE, answer, cursor_holders};
-use crate::dispatch::expiry::wait_for_memory;
 use crate::ops::indexes;
 use crate::state::search::{Job, Search, Task};
 use crate::state::session::Session;
 use crate::sys::headroom;
-use crate::sys::memory::{self, Exempt};
+use crate::sys::memory::Exempt;
 
 const UNAVAILABLE: &str = "CLUSTERDOWN A shard's primary is unavailable (see proxy-timeout)";
 const NOT_ACTIVE: &str = "READONLY This cluster is not the active one. See `nuthatch standby status`";
@@ -75,15 +74,22 @@ impl Links {
                 loop {
                     exempt.resize(merge.bytes());
                     let outcome = merge.step(&Timer::new(&elapsed, SLICE, search.timeout));
-                    memory::release_working();
+
                     headroom::release();
                     match outcome {
                         Ok(result) => {
                             return answer(node, session, args.at(1), result, reply)
                                 .map_err(|error| error.to_string());
                         }
-                        Err(search::Halt::Failed(Error::NoMemory)) if headroom::take_pending() => {
-                            Box::pin(wait_for_memory(&self.thread)).await;
+                        Err(search::Halt::Failed(Error::NoMemory)) => {
+                            let lacked = headroom::take_lacked();
+                            if lacked == 0
+                                || !poll_fn(|cx| session.client.poll_reserve(cx.waker(), lacked, 0)).await
+                            {
+                                return Err(Error::NoMemory.to_string());
+                            }
+                            headroom::resume_after_wait(lacked);
+                            session.client.spend(lacked);
                         }
                         Err(search::Halt::Failed(error)) => return Err(error.to_string()),
                         Err(_) => yield_now().await,

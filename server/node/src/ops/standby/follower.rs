@@ -33,8 +33,8 @@ use crate::cluster::replication::standby::{LocalPrimary, own_shard};
 use crate::effects::standby::Links;
 use crate::ops::{indexes, libraries};
 use crate::state::Node;
-use crate::sys::memory::plan;
-use crate::sys::{allocator, clock, memory};
+use crate::sys::memory::BUDGET;
+use crate::sys::{allocator, clock, headroom};
 
 /// How often links and slots are reviewed while a slot waits for a link, and otherwise.
 const BUSY_TICK: Duration = Duration::from_millis(20);
@@ -167,7 +167,7 @@ impl Follower {
     fn check_memory(&mut self) -> MemoryLimit {
         let maxmemory = self.node.config.settings().maxmemory;
         let within = Some(if maxmemory == 0 { u64::MAX } else { maxmemory })
-            .filter(|_| memory::counted() <= memory::limit(maxmemory));
+            .filter(|_| BUDGET.data() <= BUDGET.data_limit(maxmemory));
         if std::mem::replace(&mut self.within, within) < within {
             self.receiver.end_backoff();
         }
@@ -178,7 +178,7 @@ impl Follower {
         let log = &self.node.effects.log;
         let window = UNCONFIRMED_MAX.min(log.capacity() / 4) as u64;
         let commit = self.primary(&self.node, view).and_then(|primary| primary.commit());
-        commit.is_some_and(|commit| log.tip().0 <= commit + window) && !plan::must_pause_applying()
+        commit.is_some_and(|commit| log.tip().0 <= commit + window) && !headroom::must_pause_applying()
     }
 
     async fn take(&mut self, (source, number, message): Event) {

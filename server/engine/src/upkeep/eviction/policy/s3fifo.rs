@@ -6,6 +6,7 @@
 use crate::engine::Engine;
 use crate::store::stamp::Stamp;
 use crate::store::standing::{Queues, Standing};
+use crate::upkeep::eviction::Chart;
 use crate::upkeep::eviction::sample::{Candidate, EXPIRED};
 
 /// The share of keys that may be newcomers.
@@ -42,17 +43,25 @@ impl Ranker {
     }
 }
 
-/// Returns whether the candidate, one of so many keys, goes.
-pub(super) fn confirm(engine: &Engine, candidate: &Candidate, key: &[u8], keys: u64, may_stay: bool) -> bool {
+/// Returns whether the candidate goes.
+pub(super) fn confirm(
+    engine: &Engine,
+    candidate: &Candidate,
+    key: &[u8],
+    chart: &Chart,
+    may_stay: bool,
+) -> bool {
     if candidate.staleness == EXPIRED {
         return true;
     }
     let queues = engine.hash().queues(candidate.place.db);
     let position = Standing::of(candidate.usage);
     if position.uses > 0 && may_stay {
-        engine.slot(candidate.place).lock().set_stamp(engine.hash(), key, queues.go_on(position));
+        if let Some(mut slot) = chart.lock(engine, candidate.place) {
+            slot.set_stamp(engine.hash(), key, queues.go_on(position));
+        }
         return false;
     }
-    queues.leave(position, candidate.hash, keys);
+    queues.leave(position, candidate.hash, chart.keys());
     true
 }

@@ -3,6 +3,7 @@
 //! An element is found from the nearer end; a gap is opened or closed by moving the shorter side, if there is room on it.
 //! So the cost is that of half the chunk at most, and a chunk has a bound.
 
+use nuthatch_slab::movable;
 use smallvec::SmallVec;
 
 use super::{Chunk, write_element};
@@ -108,7 +109,7 @@ impl Chunk {
     /// Takes the elements from an index on away, into a chunk of their own.
     pub(in crate::value::list) fn split_off(&mut self, index: usize) -> Self {
         let at = self.offset(index);
-        let bytes: Box<[u8]> = self.buffer[at..self.end as usize].into();
+        let bytes: Box<[u8]> = movable(|| self.buffer[at..self.end as usize].into());
         let items = self.items - index as u32;
         let end = bytes.len() as u32;
         self.end = at as u32;
@@ -120,7 +121,7 @@ impl Chunk {
     pub(in crate::value::list) fn append(&mut self, other: &Self) {
         let (used, added) = (self.used(), other.used());
         if self.buffer.len() - (self.end as usize) < added {
-            let mut buffer = vec![0; used + added].into_boxed_slice();
+            let mut buffer = movable(|| vec![0; used + added]).into_boxed_slice();
             buffer[..used].copy_from_slice(&self.buffer[self.start as usize..self.end as usize]);
             (self.buffer, self.start, self.end) = (buffer.into(), 0, used as u32);
         }
@@ -134,7 +135,8 @@ impl Chunk {
     /// Gives room back, if more than half is free.
     pub(in crate::value::list) fn fit(&mut self) {
         if self.buffer.len() > 2 * self.used() + 64 {
-            self.buffer = Box::<[u8]>::from(&self.buffer[self.start as usize..self.end as usize]).into();
+            self.buffer =
+                movable(|| Box::<[u8]>::from(&self.buffer[self.start as usize..self.end as usize])).into();
             (self.start, self.end) = (0, self.buffer.len() as u32);
         }
     }

@@ -8,6 +8,7 @@
 use bytes::Bytes;
 
 use super::Ended;
+use crate::sys::headroom;
 
 /// The beginning of something.
 #[derive(Debug, Default)]
@@ -21,6 +22,8 @@ impl Parts {
     /// So many bytes are to come.
     pub(super) fn expect(&mut self, length: u64) -> Result<(), Ended> {
         let length = usize::try_from(length).ok();
+        let _promised = headroom::scope();
+        headroom::wait_briefly(length.unwrap_or(0));
         let room = length.and_then(|length| self.0.try_reserve_exact(length).ok());
         room.ok_or(Ended::Misfit("message too large for the available memory"))
     }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use nuthatch_budget::Account;
 use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::migration::Limits;
 use nuthatch_cluster::migration::source::Said;
@@ -40,9 +41,9 @@ use crate::cluster::replication::applier::{self, AT_ONCE};
 use crate::cluster::replication::driver::{Core, Shares, grown, now, step};
 use crate::cluster::replication::{recovery, wire};
 use crate::sys::failpoints::Place;
-use crate::sys::memory::plan;
+use crate::sys::memory::{self, BUDGET};
 use crate::sys::mutation::is_broken;
-use crate::sys::{clock, compression, memory};
+use crate::sys::{clock, compression, headroom};
 use crate::telemetry::totals::Total;
 
 /// How long to wait before slots are emptied that cannot be now.
@@ -202,7 +203,7 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
     match frame {
         Frame::Records(records) => {
             let began = now();
-            while (core.borrow().awaits_compression(records.records.len()) || plan::must_pause_applying())
+            while (core.borrow().awaits_compression(records.records.len()) || headroom::must_pause_applying())
                 && now().since(began) < COMPRESSION_WAIT_MS
             {
                 sleep(PAUSE).await;
@@ -280,11 +281,12 @@ impl Core {
 
     /// By how much so many bytes more would leave clients too little memory.
     fn excess(&self, bytes: usize) -> u64 {
-        self.limit().map_or(0, |limit| memory::counted().saturating_add(bytes as u64).saturating_sub(limit))
+        self.limit().map_or(0, |limit| BUDGET.data().saturating_add(bytes as u64).saturating_sub(limit))
     }
 
     fn lacks_room(&self, bytes: usize) -> bool {
-        self.excess(bytes) > 0 && !compression::free_for_migration(&self.engine) || memory::is_exhausted()
+        self.excess(bytes) > 0 && !compression::free_for_migration(&self.engine)
+            || BUDGET.has_nothing_to_evict()
     }
 
     fn awaits_compression(&self, bytes: usize) -> bool {
@@ -295,17 +297,17 @@ impl Core {
     fn allow_for_growth(&mut self, id: MigrationId) -> u64 {
         if let Some(incoming) = self.migrations.incoming.get(&id).filter(|_| self.limit().is_some()) {
             self.migrations.allowance.begin(id, incoming.machine.taken());
-            memory::note_arriving(self.migrations.allowance.bytes());
+            BUDGET.set(Account::Arriving, self.migrations.allowance.bytes());
         }
-        memory::counted()
+        BUDGET.data()
     }
 
     /// It is applied. If that was too much the slots will go again, and until then this last step does not count.
     fn note_growth(&mut self, id: MigrationId, before: u64) {
-        let (grown, excess) = (memory::counted().saturating_sub(before), self.excess(0));
+        let (grown, excess) = (BUDGET.data().saturating_sub(before), self.excess(0));
         self.migrations.allowance.end(id, grown, excess);
         self.migrations.leftovers = None;
-        memory::note_arriving(self.migrations.allowance.bytes());
+        BUDGET.set(Account::Arriving, self.migrations.allowance.bytes());
     }
 
     /// Ends that when nothing comes, and what came in vain has been freed. After a sweep.
@@ -319,7 +321,7 @@ impl Core {
         if is_gone && self.engine.is_paid(*migrations.leftovers.get_or_insert_with(|| self.engine.debt())) {
             (migrations.allowance, migrations.leftovers) = Default::default();
         }
-        memory::note_arriving(migrations.allowance.bytes());
+        BUDGET.set(Account::Arriving, migrations.allowance.bytes());
     }
 
     /// Applies records to slots that nobody sees yet, and has the replicas do the same. What may take long is done aside: then those

@@ -20,7 +20,7 @@ use nuthatch_proto::slot::Slot;
 use super::LocalPrimary;
 use super::ingest::next_record;
 use crate::clients::pubsub::Pubsub;
-use crate::sys::memory::{self, Exempt, plan};
+use crate::sys::memory::{BUDGET, Exempt};
 use crate::sys::{clock, headroom};
 
 /// A replacement becomes one group, which the replicas and the append log must take in one piece.
@@ -45,7 +45,7 @@ impl MemoryLimit {
     }
 
     pub(crate) fn is_reached(self) -> bool {
-        memory::counted() > self.0 || headroom::available_in_system() < HEADROOM_MIN || plan::is_exhausted()
+        BUDGET.data() > self.0 || headroom::available_in_system() < HEADROOM_MIN || BUDGET.refuses_writes()
     }
 }
 

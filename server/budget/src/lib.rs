@@ -1,0 +1,17 @@
+//! The memory budget of a node. Only Nuthatch's own crates use it, and any release may change it.
+//!
+//! A [`Budget`] says how much the data may take, and which requests may run. It does no IO: the [`Process`] supplies the
+//! measurements, and callers supply the time. The data gets what everything else leaves, so a cache meets every other need by evicting.
+#![doc(hidden)]
+
+mod budget;
+mod controller;
+mod limits;
+mod reservation;
+#[cfg(test)]
+mod tests;
+
+pub use budget::{Account, BacklogSize, Budget, Process};
+pub use controller::{Admission, DataState, Event, ProcessState, Report};
+pub use limits::{LARGE, Limits, RESERVED_FROM, STALL_TIMEOUT, Share, UNLIMITED};
+pub use reservation::{Lane, Load, Reservation};

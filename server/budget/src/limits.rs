@@ -1,0 +1,178 @@
+//! The limits, and every fraction of them.
+//!
+//! ```text
+//! memory-limit ┬ margin for growth between two measurements
+//! ceiling      ┼ reads wait above this, and large requests must fit below it
+//! gate         ┼ writes wait above this
+//! target       ┼ reclaiming starts above this; reservations lower it
+//! planned      ┼ data + backlog + buffers + overhead + allowed holes
+//! ```
+
+use std::time::Duration;
+
+pub(crate) const MIB: u64 = 1 << 20;
+
+/// Stands for the absence of a limit.
+pub const UNLIMITED: u64 = u64::MAX;
+
+/// A smaller allocation is never refused; the margin covers it.
+pub const LARGE: usize = 1 << 20;
+
+/// A request with smaller buffers needs no reservation.
+pub const RESERVED_FROM: usize = 64 * 1024;
+
+/// What a thread may allocate unnoticed.
+const THREAD_MARGIN: u64 = MIB / 4;
+
+/// A client that neither sends nor reads for this long may lose its buffers to others.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// For how long a cache that cannot free memory has requests wait, before it refuses them.
+pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The parts of a limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Share {
+    /// The most that a request may need, and still be sure to finish.
+    Request,
+    /// The most that is evicted for it. Estimates and spare capacity make that more than it needs.
+    Estimate,
+    /// The same for a read: a tenth, and the last step of its reply's growth.
+    Read,
+    /// The buffers of all clients in a full node.
+    Clients,
+    /// The reservations that are admitted beside one of any size.
+    SmallRequests,
+    /// The buffers without a reservation for which keys are evicted.
+    Buffers,
+    /// The default backlog at its largest.
+    Backlog,
+    /// What it keeps beyond the needs of its consumers.
+    History,
+    /// The distance between two marks, and the holes that are not worth a walk over all keys.
+    Step,
+    /// The margin above the ceiling.
+    Margin,
+    /// What writers may add while compression works.
+    Overshoot,
+    /// What arriving slots leave to clients.
+    BesideSlots,
+    /// What the kernel may take before the data gives way: half of what `memory-limit auto` leaves it.
+    Kernel,
+    /// What the node keeps, whatever else runs in its container.
+    Own,
+    /// The unsent bytes in one client's socket.
+    Socket,
+}
+
+impl Share {
+    /// That part of so many bytes.
+    #[inline]
+    pub const fn of(self, bytes: u64) -> u64 {
+        bytes
+            / match self {
+                Self::Estimate | Self::Buffers | Self::Backlog => 2,
+                Self::Request => 3,
+                Self::Own => 4,
+                Self::Read | Self::Clients => 8,
+                Self::SmallRequests | Self::BesideSlots => 32,
+                Self::Overshoot | Self::Kernel => 64,
+                Self::Step => 96,
+                Self::History => 128,
+                Self::Margin => 256,
+                Self::Socket => 16_384,
+            }
+    }
+}
+
+const _: () =
+    assert!(Share::Read.of(MIB) >= MIB / 10 / 4 * 5, "a reply of a tenth fits with its spare capacity");
+const _: () = assert!(
+    Share::Estimate.of(MIB) + 2 * Share::Clients.of(MIB) < MIB,
+    "the largest request fits beside the others"
+);
+
+/// The limits, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    pub maxmemory: u64,
+    /// `memory-limit`.
+    pub process: u64,
+    /// What `memory-limit auto` would be.
+    pub container: u64,
+    /// What the container is charged beside this process's own pages.
+    pub external: u64,
+    pub threads: u64,
+    /// False with an explicit `activedefrag no`.
+    pub may_compact: bool,
+    /// False with an explicit `repl-backlog-size`.
+    pub has_default_backlog: bool,
+    /// Whether any policy evicts.
+    pub evicts: bool,
+}
+
+impl Limits {
+    pub const NONE: Self = Self {
+        maxmemory: UNLIMITED,
+        process: UNLIMITED,
+        container: UNLIMITED,
+        external: 0,
+        threads: 1,
+        may_compact: true,
+        has_default_backlog: true,
+        evicts: true,
+    };
+
+    pub fn lowest(self) -> u64 {
+        self.maxmemory.min(self.process)
+    }
+
+    /// What is always kept free. A node that cannot evict for its buffers needs their share in advance, unless `maxmemory`
+    /// says how much it may hold.
+    pub(crate) fn reserve(self) -> u64 {
+        let is_needed = self.process != UNLIMITED && self.maxmemory == UNLIMITED && !self.evicts;
+        if is_needed { Share::Clients.of(self.process) } else { 0 }
+    }
+
+    pub fn allowed_holes(self) -> u64 {
+        Share::Step.of(self.lowest()).max(MIB)
+    }
+
+    /// A smaller change between two measurements counts as none.
+    pub(crate) fn noise(self) -> u64 {
+        self.allowed_holes() / 2
+    }
+
+    /// What the container leaves of a limit for the process. A `memory-limit` above the container's is taken as it is.
+    pub(crate) fn within_container(self, limit: u64) -> u64 {
+        if self.container == UNLIMITED || self.process > self.container {
+            return limit;
+        }
+        let taken = self.external.saturating_sub(Share::Kernel.of(self.container));
+        limit.min(self.container.saturating_sub(taken).max(Share::Own.of(self.container)))
+    }
+
+    pub(crate) fn ceiling(self, limit: u64) -> u64 {
+        let limit = self.within_container(limit);
+        let threads = (2 * MIB + self.threads * THREAD_MARGIN).min(Share::Clients.of(limit));
+        limit.saturating_sub(Share::Margin.of(limit).max(threads).max(4 * MIB))
+    }
+
+    /// `demand` is the memory that requests have reserved, and not allocated yet.
+    pub(crate) fn marks(self, demand: u64) -> Marks {
+        let step = Share::Step.of(self.process).max(2 * MIB);
+        let ceiling = self.ceiling(self.process);
+        let gate = ceiling.saturating_sub(step);
+        let target = gate.saturating_sub(step.max(demand).max(self.reserve()));
+        Marks { ceiling, gate, target, planned: target.saturating_sub(step) }
+    }
+}
+
+/// Without `memory-limit`, all are far above any usage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Marks {
+    pub(crate) ceiling: u64,
+    pub(crate) gate: u64,
+    pub(crate) target: u64,
+    pub(crate) planned: u64,
+}

@@ -1,0 +1,348 @@
+//! The budget with a seeded model of a process: its slabs, its clients and the background thread.
+
+use std::cell::Cell;
+use std::task::Waker;
+use std::time::Duration;
+
+use super::*;
+use crate::limits::MIB;
+
+/// The most that a short command allocates.
+const WRITE: u64 = 64 * 1024;
+
+/// What becomes of the memory of evicted keys.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Workload {
+    /// New values take it.
+    #[default]
+    Uniform,
+    /// It is left as holes in slabs, because new values have other sizes.
+    ShiftingSizes,
+    /// It is left as holes that nothing can remove.
+    Immovable,
+}
+
+#[derive(Debug, Default)]
+struct Heap {
+    allocated: Cell<u64>,
+    idle: Cell<u64>,
+    sparse: Cell<u64>,
+    fixed: Cell<u64>,
+    workload: Cell<Workload>,
+    /// How many steps the running walk has left.
+    walk: Cell<u64>,
+    steps: Cell<u32>,
+    evicted: Cell<u64>,
+}
+
+impl Process for Heap {
+    fn allocated(&self) -> u64 {
+        self.allocated.get()
+    }
+
+    fn exempt(&self) -> u64 {
+        0
+    }
+
+    fn committed(&self) -> u64 {
+        self.allocated.get() + self.idle.get() + self.sparse.get()
+    }
+
+    fn promised(&self) -> u64 {
+        0
+    }
+
+    fn resident(&self) -> u64 {
+        self.committed() + self.fixed.get()
+    }
+
+    fn take_turnover(&self, _bytes: u64) -> bool {
+        true
+    }
+
+    fn wake(&self) {}
+}
+
+type Model = Budget<Heap>;
+
+fn random(seed: &mut u64, below: u64) -> u64 {
+    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    (*seed >> 33) % below
+}
+
+impl Model {
+    fn with_limit(process: u64, evicts: bool) -> Self {
+        let model = Self::new(Heap { fixed: Cell::new(18 * MIB), ..Heap::default() });
+        model.configure(Limits { process, evicts, ..Limits::NONE });
+        model
+    }
+
+    fn full(process: u64, evicts: bool) -> Self {
+        let model = Self::with_limit(process, evicts);
+        model.fill();
+        model
+    }
+
+    fn now(&self) -> Duration {
+        Duration::from_millis(10) * self.process.steps.get()
+    }
+
+    fn allocate(&self, bytes: u64) {
+        self.process.allocated.update(|all| all + bytes);
+        self.process.idle.update(|idle| idle.saturating_sub(bytes));
+        assert!(self.process.resident() <= self.limits().process, "{self:?}");
+    }
+
+    fn free(&self, bytes: u64, workload: Workload) {
+        self.process.allocated.update(|all| all - bytes);
+        let holes = match workload {
+            Workload::Uniform => &self.process.idle,
+            Workload::ShiftingSizes => &self.process.sparse,
+            Workload::Immovable => &self.process.fixed,
+        };
+        holes.update(|holes| holes + bytes);
+    }
+
+    fn evict(&self, most: u64) {
+        if self.limits().evicts {
+            let bytes = self.data().saturating_sub(self.data_limit(0)).min(most);
+            self.free(bytes, self.process.workload.get());
+            self.process.evicted.update(|evicted| evicted + bytes);
+        }
+    }
+
+    fn write(&self) -> Admission {
+        let admission = self.admit(true);
+        if admission == Admission::Run {
+            self.evict(2 * WRITE);
+            if !self.limits().evicts && self.is_full(0) {
+                return Admission::Refuse;
+            }
+            self.allocate(WRITE);
+        }
+        admission
+    }
+
+    /// One round of the background thread.
+    fn work(&self) {
+        let heap = &self.process;
+        self.evict(MIB);
+        let before = self.process_state();
+        heap.steps.update(|steps| steps + 1);
+        heap.walk.update(|walk| walk.saturating_sub(1));
+        let event = if before == ProcessState::Compacting && heap.walk.get() == 0 {
+            heap.idle.update(|idle| idle + heap.sparse.take());
+            Event::Compacted { stuck: 0 }
+        } else if before == ProcessState::Releasing || heap.steps.get().is_multiple_of(100) {
+            heap.idle.set(0);
+            Event::Released
+        } else {
+            Event::Progress
+        };
+        let report =
+            Report { now: self.now(), idle: heap.idle.get(), sparse: heap.sparse.get(), ..Report::default() };
+        if self.step(&report, event) != before {
+            heap.walk.set(20);
+        }
+    }
+
+    fn settle(&self) {
+        for _ in 0..2050 {
+            self.work();
+        }
+    }
+
+    fn fill(&self) {
+        for _ in 0..2 * self.limits().process / WRITE {
+            self.write();
+            self.work();
+        }
+    }
+}
+
+/// A large request, which learns its size only as it grows.
+struct Request<'m> {
+    model: &'m Model,
+    reservation: Reservation<'m, Heap>,
+    held: u64,
+    size: u64,
+}
+
+impl<'m> Request<'m> {
+    fn new(model: &'m Model, size: u64) -> Self {
+        Self { model, reservation: model.reservation(Lane::Client), held: 0, size }
+    }
+
+    fn grow(&mut self, most: u64) -> Admission {
+        let more = most.min(self.size - self.held);
+        let admission = self.reservation.poll(self.held, more, self.model.now(), Waker::noop());
+        if admission == Admission::Run {
+            self.reservation.spend(more);
+            self.model.replace(Account::Buffers, 0, more);
+            self.model.allocate(more);
+            self.held += more;
+        }
+        admission
+    }
+}
+
+impl Drop for Request<'_> {
+    fn drop(&mut self) {
+        self.model.replace(Account::Buffers, self.held, 0);
+        self.model.free(self.held, Workload::Uniform);
+    }
+}
+
+#[test]
+fn the_process_stays_within_its_limit_and_a_cache_serves_every_request() {
+    for seed in 0..100 {
+        let rng = &mut { seed };
+        let limit = [96, 160, 512][random(rng, 3) as usize] * MIB;
+        let evicts = seed % 4 > 0;
+        let model = Model::with_limit(limit, evicts);
+        let mut requests = Vec::new();
+        let mut waited = 0;
+        for step in 0..9000 {
+            if step % 500 == 0 && step < 6000 {
+                model
+                    .process
+                    .workload
+                    .set([Workload::Uniform, Workload::ShiftingSizes][random(rng, 2) as usize]);
+                model.free(model.data() * [0, 0, 0, 3][random(rng, 4) as usize] / 4, Workload::ShiftingSizes);
+                for _ in 0..random(rng, 12) {
+                    let most = if random(rng, 8) == 0 { limit / 3 } else { limit / 10 };
+                    requests.push(Request::new(&model, 1 + random(rng, most)));
+                }
+            }
+            requests.retain_mut(|request| {
+                let is_done = request.held == request.size && random(rng, 10) == 0;
+                let is_refused = request.grow(request.held.max(WRITE)) == Admission::Refuse;
+                assert!(!(is_refused && evicts), "seed {seed}: a cache refuses a request: {model:?}");
+                !is_done && !is_refused
+            });
+            let evicted = model.process.evicted.get();
+            let needed = model.data() + model.reservations.size.get() + model.process.fixed.get();
+            // The background thread may get little CPU time.
+            for _ in 0..random(rng, 40) {
+                match model.write() {
+                    Admission::Run => waited = 0,
+                    Admission::Wait => {
+                        waited += 1;
+                        break;
+                    }
+                    Admission::Refuse => {
+                        assert!(!evicts, "seed {seed}: a cache refuses a write: {model:?}");
+                        waited = 0;
+                    }
+                }
+            }
+            model.work();
+            assert!(waited < 300, "seed {seed}: a writer waits without end: {model:?}");
+            let is_full = needed + limit / 20 + 10 * MIB > limit;
+            assert!(
+                model.process.evicted.get() == evicted || is_full,
+                "seed {seed}: memory is free: {model:?}"
+            );
+        }
+        assert!(requests.is_empty() || !evicts, "seed {seed}: a request waits without end: {model:?}");
+        drop(requests);
+        assert_eq!((model.reservations.size.get(), model.reservations.wanted.get()), (0, 0));
+    }
+}
+
+#[test]
+fn a_full_cache_uses_most_of_its_limit_and_gives_way_to_its_container() {
+    let model = Model::full(512 * MIB, true);
+    assert!(model.data() > 460 * MIB, "{model:?}");
+    model.configure(Limits { container: 512 * MIB, external: 100 * MIB, ..model.limits() });
+    model.settle();
+    assert!((380..412).contains(&(model.process.resident() / MIB)), "{model:?}");
+    assert_eq!(model.overdraft(), model.available());
+    model.configure(Limits { external: 0, ..model.limits() });
+    model.fill();
+    assert!(model.data() > 460 * MIB, "{model:?}");
+}
+
+#[test]
+fn large_requests_take_turns_and_small_ones_pass_them() {
+    use Admission::{Run, Wait};
+    let model = Model::full(256 * MIB, true);
+    let full = model.data();
+    let mut requests = Vec::from([25, 25, 25, 2].map(|size| Request::new(&model, size * MIB)));
+    let run = |requests: &mut [Request<'_>], steps| {
+        let mut admissions = Vec::new();
+        for _ in 0..steps {
+            model.work();
+            admissions = Vec::from_iter(requests.iter_mut().map(|request| request.grow(UNLIMITED)));
+        }
+        admissions
+    };
+    assert_eq!(run(&mut requests, 100), [Run, Wait, Wait, Run]);
+    assert!(model.data() >= full - 28 * MIB, "{model:?}");
+    requests.remove(0);
+    assert_eq!(run(&mut requests, 100), [Run, Wait, Run]);
+    // A slow leader does not keep the next one waiting for good.
+    assert_eq!(run(&mut requests, 600), [Run; 3]);
+}
+
+#[test]
+fn a_primary_evicts_for_the_clients_of_its_replica() {
+    let [primary, replica] = [(); 2].map(|()| Model::full(256 * MIB, true));
+    let full = primary.data_limit(0);
+    let mut request = Request::new(&replica, 25 * MIB);
+    assert_eq!(request.grow(UNLIMITED), Admission::Wait);
+    primary.note_replica_demand(replica.demand_for_primary(), primary.now());
+    primary.note_replica_demand(MIB, primary.now());
+    assert_eq!((full - primary.data_limit(0)) / MIB, 22);
+    primary.settle();
+    assert_eq!(primary.data_limit(0), full);
+}
+
+#[test]
+fn eviction_that_frees_nothing_stops() {
+    let model = Model::full(160 * MIB, true);
+    let full = model.data();
+    model.process.workload.set(Workload::Immovable);
+    model.process.fixed.update(|fixed| fixed + 7 * MIB);
+    model.settle();
+    assert!(model.data() > full - 8 * MIB, "{model:?}");
+    assert!(model.process_state().is_stalled(), "{model:?}");
+}
+
+#[test]
+fn a_store_refuses_writes_at_its_limit_and_recovers_after_deletions() {
+    let model = Model::full(160 * MIB, false);
+    assert_eq!(model.write(), Admission::Refuse);
+    assert_eq!(Request::new(&model, 20 * MIB).grow(UNLIMITED), Admission::Run);
+    let mut request = Request::new(&model, 30 * MIB);
+    assert_eq!(request.grow(UNLIMITED), Admission::Wait);
+    model.settle();
+    assert_eq!(request.grow(UNLIMITED), Admission::Refuse);
+    model.free(model.data() / 2, Workload::ShiftingSizes);
+    model.settle();
+    assert_eq!((model.write(), model.process.sparse.get()), (Admission::Run, 0));
+}
+
+#[test]
+fn maxmemory_alone_keeps_holes_small_unless_that_is_turned_off() {
+    for may_compact in [true, false] {
+        let model = Model::with_limit(UNLIMITED, true);
+        model.configure(Limits { maxmemory: 640 * MIB, may_compact, ..Limits::NONE });
+        model.process.sparse.set(11 * MIB);
+        model.settle();
+        assert_eq!(model.process.sparse.get() == 0, may_compact);
+    }
+}
+
+#[test]
+fn writers_go_on_as_fast_as_compression_frees_memory() {
+    let report = &Report { compressing_for: Some(64 * MIB), is_compressing: true, ..Report::default() };
+    assert_eq!(DataState::Serving.admit(200 * MIB), Admission::Wait);
+    let state = DataState::Serving.next(200 * MIB, report).next(150 * MIB, report).next(151 * MIB, report);
+    assert_eq!([151, 152].map(|data| state.admit(data * MIB)), [Admission::Run, Admission::Wait]);
+    assert_eq!(state.next(64 * MIB, &Report { compressing_for: None, ..*report }), DataState::Serving);
+
+    let loaded = DataState::Loading.next(64 * MIB, report).next(65 * MIB, report);
+    assert_eq!(loaded, DataState::Settling { ceiling: 65 * MIB });
+    assert_eq!(loaded.next(66 * MIB, report), DataState::Compressing { ceiling: 67 * MIB });
+}

@@ -1,0 +1,106 @@
+//! Frees memory for requests that wait: between the commands of an IO thread, or in the middle of one.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_engine::Evicted;
+use tokio::task::yield_now;
+use tokio::time::timeout;
+
+use super::eviction::{FREED_AT_ONCE, owns_data};
+use super::expiry::{evict_some, may_evict_now};
+use super::thread::{EngineSide, Thread};
+use crate::effects::tap::Tap;
+use crate::state::memory_wait::Demand;
+use crate::state::session::Session;
+use crate::sys::memory::{self, BUDGET};
+use crate::sys::{allocator, clock, headroom};
+use crate::telemetry::counters::ThreadCounters;
+
+/// How long a request waits for one step of the memory controller.
+const STEP_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// How many keys a blocked thread evicts before it looks whether it can go on.
+const BLOCKED_ROUND: usize = 1024;
+
+/// Evicts for reservations. Runs on every IO thread.
+pub(crate) async fn serve_demand(thread: Rc<Thread>) {
+    let own = Rc::downgrade(&thread);
+    let mut beside = None;
+    headroom::set_evictor(Box::new(move || {
+        own.upgrade().is_some_and(|thread| beside.get_or_insert_with(|| Beside::new(&thread)).evict(&thread))
+    }));
+    loop {
+        BUDGET.process.eviction_due.notified().await;
+        evict_excess(&thread).await;
+    }
+}
+
+async fn evict_excess(thread: &Thread) {
+    while evict_some(thread) {
+        yield_now().await;
+    }
+    allocator::collect();
+}
+
+/// Waits until a deferred request has its reservation, or else for the controller's next step.
+pub(crate) async fn wait(thread: &Thread, session: &Session) {
+    let mut demand = session.memory_wait.demand();
+    if !matches!(demand, Demand::Asked(_)) {
+        evict_excess(thread).await;
+        let stepped = BUDGET.process.stepped.notified();
+        memory::wake();
+        // A step that trains a dictionary takes long, and deletions may free the memory meanwhile.
+        let _ = timeout(STEP_TIMEOUT, stepped).await;
+    }
+    if let Demand::Asked(bytes) | Demand::Granted(bytes) = demand {
+        let is_free = poll_fn(|cx| session.client.poll_reserve(cx.waker(), bytes, 0)).await;
+        demand = if is_free { Demand::Granted(bytes) } else { Demand::Refused };
+    }
+    session.memory_wait.set_demand(demand);
+}
+
+/// Evicts in the middle of a request, under its execution guard. With effects of its own it acts like another thread, so replicas
+/// get the deletions before the writes that needed their memory.
+struct Beside {
+    side: EngineSide,
+    tap: Rc<Tap>,
+    counters: Arc<ThreadCounters>,
+}
+
+impl Beside {
+    fn new(thread: &Thread) -> Self {
+        let counters = thread.node.telemetry.thread();
+        let tap = Rc::new(Tap::new(Arc::clone(&counters), Arc::clone(&thread.node.effects)));
+        Self {
+            side: EngineSide::new(clock::since_epoch().subsec_nanos().into(), &thread.node.config),
+            tap,
+            counters,
+        }
+    }
+
+    /// Returns false if the data is above its limit, and no key is within reach.
+    fn evict(&mut self, thread: &Thread) -> bool {
+        let node = &*thread.node;
+        if !owns_data(node) || !node.effects.disk.is_loaded() {
+            return false;
+        }
+        self.side.refresh(node);
+        self.side.charts.beside = Some((Rc::clone(&self.tap), Arc::new(thread.in_use.borrow().sorted())));
+        let now = clock::now();
+        let mut evicted = Evicted::Key;
+        for _ in 0..BLOCKED_ROUND {
+            if evicted != Evicted::Key || !BUDGET.is_above_limit(0, 0) || !may_evict_now() {
+                break;
+            }
+            if node.engine.reclaim(FREED_AT_ONCE) == 0 {
+                evicted = self.side.evict_any(thread, now);
+            }
+        }
+        self.tap.bring_in();
+        self.counters.publish(&self.side.stats);
+        evicted == Evicted::Key
+    }
+}
