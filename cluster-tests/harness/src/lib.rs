@@ -8,6 +8,7 @@
 
 mod cluster;
 mod connection;
+pub mod data;
 pub mod launch;
 mod machine;
 mod peer;

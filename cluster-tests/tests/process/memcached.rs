@@ -49,7 +49,7 @@ fn socket(server: &Server, option: &str) -> TcpStream {
     socket
 }
 
-fn connect(server: &Server) -> Connection {
+pub(crate) fn connect(server: &Server) -> Connection {
     Connection::new(socket(server, "memcached-port"))
 }
 

@@ -23,6 +23,8 @@ mod endpoints;
 mod failover;
 mod following_redis;
 mod forming;
+#[cfg(target_os = "linux")]
+mod full_cache;
 mod functions;
 mod http;
 mod inspection;
