@@ -227,7 +227,7 @@ impl Group {
             if client.is_connected() && client.rng.below(4) == 0 {
                 let lines = memory::pressure(&self.features, self.tag, &mut client.rng);
                 let replies = client.send(&Form::Plain.requests(&lines));
-                let error = first_error(&replies).map(|error| (client.entry, error.to_owned()));
+                let error = first_error(&replies).map(|error| (client.entry, cause(error)));
                 self.history.lock().errors.extend(error);
             }
             if begun > burst_end {
@@ -256,8 +256,6 @@ impl Group {
             [0, 1, 2, 3].map(|sink| if is_atomic { first_error(&replies) } else { replies[sink].as_error() });
         let mut history = self.history.lock();
         history.items[item].outcomes = errors.map(Outcome::of);
-        let cause =
-            |error: &str| error.trim_start_matches("EXECABORT Transaction discarded because of: ").to_owned();
         history.errors.extend(errors.into_iter().flatten().map(|error| (client.entry, cause(error))));
     }
 
@@ -295,4 +293,8 @@ impl Group {
             }
         }
     }
+}
+
+fn cause(error: &str) -> String {
+    error.trim_start_matches("EXECABORT Transaction discarded because of: ").to_owned()
 }

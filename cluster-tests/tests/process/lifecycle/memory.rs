@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use nuthatch_engine::Rng;
+use nuthatch_harness::data::{DataType, Generator, Mix};
 use nuthatch_harness::{Server, eventually, wait_for};
 
 use super::deployment::{Deployment, configure};
@@ -76,23 +77,24 @@ pub(super) fn draw_policy(deployment: &Deployment, rng: &mut Rng) -> [(&'static 
     }
 }
 
-fn cache_write(features: &Features, tag: &str, rng: &mut Rng) -> String {
+/// A transaction, because a key that a fault leaves without its expiry time could not be evicted.
+fn cache_write(tag: &str, rng: &mut Rng) -> Vec<String> {
     let number = rng.next_u64();
-    let len = 2000 << rng.below(5);
-    // Padding would shrink to nothing, and never fill the cache.
-    let value = if features.contains(&Compressed) { hex(number, len) } else { padded(0, len) };
-    format!("SET {tag}cached:{number} {value} EX 100000000")
+    let key = format!("{tag}cached:{number}");
+    let mix = Mix { types: DataType::ALL.into(), median: 10_000, sigma: 1.0, max: 64_000 };
+    let mut lines = vec!["MULTI".to_owned(), format!("DEL {key}")];
+    lines.extend(Generator::new(number).item(&mix, key.clone()).writes().iter().map(|words| words.join(" ")));
+    lines.extend([format!("EXPIRE {key} 100000000"), "EXEC".to_owned()]);
+    lines
 }
 
 /// Commands that a writer sends between its items.
 pub(super) fn pressure(features: &Features, tag: char, rng: &mut Rng) -> Vec<String> {
     let mut lines = Vec::new();
     if features.contains(&Full) || features.contains(&Quotas) {
-        lines.extend([
-            "SELECT 2".to_owned(),
-            cache_write(features, &format!("{{{tag}}}"), rng),
-            "SELECT 0".to_owned(),
-        ]);
+        lines.push("SELECT 2".to_owned());
+        lines.extend(cache_write(&format!("{{{tag}}}"), rng));
+        lines.push("SELECT 0".to_owned());
     }
     if features.contains(&Large) && tag == TAGS[0] {
         lines.push(hash_write(rng.below(HASH_FIELDS), rng));
@@ -125,14 +127,15 @@ pub(super) fn fill(deployment: &Deployment, seed: u64) {
         for primary in deployment.primaries().into_iter().map(|index| &deployment.nodes[index].server) {
             let evicted = primary.info("evicted_keys");
             eventually("the cache evicts", || {
-                Form::Plain.run(&mut client, &[(); 32].map(|()| cache_write(&deployment.features, "", rng)));
+                Form::Plain.run(&mut client, &[(); 32].map(|()| cache_write("", rng)).concat());
                 primary.info("evicted_keys") != evicted
             });
             check_is_full(deployment, primary);
         }
     }
     if deployment.has(Compressed) {
-        owner.run_all(&["SELECT 2", &cache_write(&deployment.features, &format!("{{{}}}", TAGS[0]), rng)]);
+        let write = format!("SET {{{}}}cached:{seed} {} EX 100000000", TAGS[0], hex(seed, 8000));
+        owner.run_all(&["SELECT 2", &write]);
         for &member in &deployment.shards[deployment.shard_of(TAGS[0])].members {
             eventually("values are compressed", || {
                 deployment.nodes[member].server.number("compressed_values") > 0
