@@ -4,13 +4,13 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-use nuthatch_harness::{Kind, Server, eventually, lock_released_ports, wait_for};
+use nuthatch_harness::{Kind, Server, eventually, free_port, lock_released_ports, wait_for};
 use nuthatch_proto::resp::Frame;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use crate::subcommands::succeed;
-use crate::{SERVER, blank, copy_directory};
+use crate::{SERVER, blank, copy_directory, memcached};
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/released");
 const LOGGED: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
@@ -170,6 +170,26 @@ fn a_killed_cluster_keeps_what_its_proxy_port_took() {
             "3",
             "{fixture:?}"
         );
+    }
+}
+
+#[test]
+fn a_killed_cluster_keeps_its_search_index_and_memcached_items() {
+    let _lock = lock_ports();
+    for (fixture, _) in fixtures("indexed") {
+        let port = free_port().to_string();
+        let [node] = start_cluster(&fixture, [PORTS[0]], &[LOGGED, &["--memcached-port", &port]].concat());
+        let _others = start_cluster(&fixture, [PORTS[1], PORTS[2]], LOGGED);
+        eventually("the index has the documents of all shards", || {
+            let reply = node.connect().ask("FT.SEARCH birds @colour:{c1} LIMIT 0 0").unwrap();
+            to_json(&reply) == json!([20])
+        });
+        let vector = [41.2_f32, 1.0].map(f32::to_le_bytes).concat();
+        let query =
+            ["FT.SEARCH", "birds", "*=>[KNN 1 @v $v]", "NOCONTENT", "DIALECT", "2", "PARAMS", "2", "v"];
+        let nearest = node.connect().run_words(&[&query.map(str::as_bytes)[..], &[&vector]].concat());
+        assert_eq!(to_json(&nearest), json!([1, "bird:41"]), "{fixture:?}");
+        memcached::connect(&node).check("gets item\r\n", fs::read(fixture.join("item")).unwrap());
     }
 }
 

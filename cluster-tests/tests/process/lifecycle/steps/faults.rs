@@ -100,15 +100,13 @@ pub(super) fn lose_primary(run: &mut Run<'_>) {
 
 /// A rolling restart with this release.
 pub(super) fn upgrade(run: &mut Run<'_>) {
-    let version = |server: &Server| server.cluster_info("cluster_version");
-    let old = (run.deployment.is_cluster() && run.deployment.is_upgrading()).then(|| version(run.server(0)));
     for index in 0..run.deployment.nodes.len() {
         run.restart_nodes(&[index], "TERM", |node| node.is_old = false);
         run.deployment.settle();
     }
-    if let Some(old) = old {
-        eventually("the cluster version rises", || {
-            run.deployment.servers().all(|server| version(server) != old)
+    if run.deployment.is_cluster() {
+        eventually("the cluster has the latest version", || {
+            run.deployment.servers().all(|server| server.cluster_info("cluster_version") == "6")
         });
     }
 }
