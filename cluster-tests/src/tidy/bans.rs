@@ -98,8 +98,9 @@ const UNSAFE_FILES: [&str; 16] = [
 pub fn check(sources: &[Source]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for source in sources {
-        let inner =
-            ["server/engine/src/", "server/cluster/src/"].iter().any(|room| source.path.starts_with(room));
+        let inner = ["server/engine/src/", "server/cluster/src/", "server/budget/src/"]
+            .iter()
+            .any(|room| source.path.starts_with(room));
         if inner {
             search(source, &INNER, false, &mut findings);
         }

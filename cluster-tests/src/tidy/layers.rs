@@ -26,7 +26,7 @@ const DISPATCH_LAYERS: &[&str] = &[
     "asked", "window", "gather", "intake", "scheduler", "ledger", "refusal", "status", "runner", "job", "thread",
     "command", "env", "wait", "eviction", "receipt", "reply", "track",
     "account", "reject", "resolve", "authorize", "forward", "route", "admit",
-    "expiry", "migrate", "deferred",
+    "expiry", "memory", "migrate", "deferred",
     "batch", "search", "execute", "block", "request", "script", "transaction",
     "resume", "pipeline", "large", "applied", "tests",
 ];

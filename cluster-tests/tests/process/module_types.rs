@@ -102,7 +102,7 @@ fn writes_rules_and_imports_wait_for_the_cluster_version() {
     node.await_text("INFO replication", "needs cluster version 4");
 
     node.ok("CONFIG SET cluster-max-version 0");
-    eventually("the version rises", || node.cluster_info("cluster_version") == "6");
+    eventually("the version rises", || node.cluster_info("cluster_version") == "7");
     node.run(&import);
     eventually("the import runs", || node.info("import_link_status") == "up");
     write(&source, 2);

@@ -18,10 +18,10 @@ fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
 
     nodes[3].ok("CONFIG SET cluster-max-version 0");
     eventually("the latest version is in use", || {
-        nodes.iter().all(|node| node.cluster_info("cluster_version") == "6" && shows_zones(node))
+        nodes.iter().all(|node| node.cluster_info("cluster_version") == "7" && shows_zones(node))
     });
     nodes[3].restart();
-    assert_eq!(nodes[3].cluster_info("cluster_version"), "6");
+    assert_eq!(nodes[3].cluster_info("cluster_version"), "7");
 }
 
 /// Every later release must open these files.

@@ -162,7 +162,7 @@ fn an_import_keeps_its_keys_when_the_source_restarts_empty() {
     let before = index();
     node.ok("CONFIG SET cluster-max-version 0");
     eventually("the version and the source's history are committed", || {
-        node.cluster_info("cluster_version") == "6" && index() >= before + 2
+        node.cluster_info("cluster_version") == "7" && index() >= before + 2
     });
     assert!(node.run(&import).starts_with("OK Already"));
     source.restart();

@@ -106,7 +106,7 @@ pub(super) fn upgrade(run: &mut Run<'_>) {
     }
     if run.deployment.is_cluster() {
         eventually("the cluster has the latest version", || {
-            run.deployment.servers().all(|server| server.cluster_info("cluster_version") == "6")
+            run.deployment.servers().all(|server| server.cluster_info("cluster_version") == "7")
         });
     }
 }
