@@ -65,12 +65,12 @@ def dev_grows(guest: Guest) -> None:
 
     start_dev(guest, 1)
     alone = info(guest, 7001, "memory_limit")
-    guest.run(f"inside nuthatch dev add-node -- {CLUSTER} >>log 2>&1 & added=$!; retry grep balanced log")
+    guest.run(f"inside nuthatch dev add-node -- {CLUSTER} >>log 2>&1 & added=$!; retry grep joined log")
     limits = [info(guest, port, "memory_limit") for port in (7001, 7002)]
     assert 0 < limits[0] == limits[1] <= alone // 2, f"the limits are {limits}, after {alone} for one node"
     guest.run(f"kill -KILL {info(guest, 7001, 'process_id')}; retry grep 'back online' log")
     await_limit(limits[0])
-    guest.run("kill $added; wait $added")
+    guest.run("kill $added")
     await_limit(alone)
 
 
