@@ -5,11 +5,13 @@
 mod capacity;
 mod counts;
 mod full_cache;
+mod items;
 mod latency;
 mod look_aside;
 mod memcached;
 mod memory;
 mod migration;
+mod mixed_cache;
 mod plain;
 mod requests;
 mod reshard;
@@ -45,6 +47,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite { name: "cluster", columns: &[SERVERS], run: requests::cluster },
     Suite { name: "memory", columns: &[SERVERS], run: memory::keys },
     Suite { name: "full-cache", columns: &["memcached", SERVERS], run: full_cache::run },
+    Suite { name: "items", columns: &[SERVERS], run: items::run },
     Suite { name: "floor", columns: &["Floor", SERVERS], run: requests::floor },
     Suite { name: "size", columns: &[SERVERS], run: requests::size },
     Suite { name: "counts", columns: &[SERVERS], run: counts::run },
@@ -91,6 +94,9 @@ pub struct Options {
     /// Keys or elements in the scenarios about memory, migration and restart
     #[arg(long, default_value_t = 1_000_000)]
     memkeys: usize,
+    /// The memory limit in the rows `mixed-*` [default: 256] and `items-*` [default: 1024]
+    #[arg(long)]
+    cache_mib: Option<usize>,
     /// Rounds per scenario
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,

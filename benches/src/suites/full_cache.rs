@@ -40,6 +40,11 @@ const ROWS: [(&str, &str); 5] = [
 ];
 
 pub(super) fn run(bench: &Bench) -> io::Result<()> {
+    strings(bench)?;
+    super::mixed_cache::run(bench)
+}
+
+fn strings(bench: &Bench) -> io::Result<()> {
     if !bench.wants(&ROWS.map(|(name, _)| name)) {
         return Ok(());
     }
