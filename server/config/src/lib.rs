@@ -229,10 +229,12 @@ impl Config {
             }
         }
         changed.make_paths_absolute();
-        let (settings, memory_rules) = changed
+        let (mut settings, memory_rules) = changed
             .settings()
             .and_then(|settings| Ok((settings, changed.memory_rules()?)))
             .map_err(|error| SetError::Refused { name: pairs[0].0.clone(), reason: error.to_string() })?;
+        // The threads are running, whatever number would fit a new limit.
+        settings.io_threads = old.io_threads;
         prepare(&old, &settings)?;
         self.memory_rules.store(Arc::new(memory_rules));
         *values = changed;
@@ -272,8 +274,9 @@ impl Config {
         let mut changed = values.clone();
         let Some(id) = options::find(name) else { return };
         if changed.set(id, value).is_ok()
-            && let Ok(settings) = changed.settings()
+            && let Ok(mut settings) = changed.settings()
         {
+            settings.io_threads = self.settings().io_threads;
             *values = changed;
             self.settings.store(Arc::new(settings));
         }
@@ -386,6 +389,11 @@ mod tests {
             _ => Ok(()),
         };
         config.set(&pairs, false, prepare).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_given_number_of_threads_wins_over_the_memory_limit() {
+        assert_eq!(config("--memory-limit 32mb --io-threads 8").settings().io_threads, 8);
     }
 
     #[test]

@@ -130,7 +130,10 @@ impl Values {
             return Err(ConfigError::Conflict { name: "replicaof", reason });
         }
         let io_threads = match self.number("io-threads") {
-            0 => thread::available_parallelism().map_or(1, usize::from),
+            0 => default_io_threads(
+                thread::available_parallelism().map_or(1, usize::from),
+                self.process_memory().limit.bytes(crate::SystemMemory::read()),
+            ),
             threads => threads,
         };
         let min_replicas: u32 = self.number("min-replicas-to-write");
@@ -424,6 +427,12 @@ fn save_line(current: &str, words: &[String]) -> String {
     if added.trim().is_empty() || current.is_empty() { added } else { format!("{current} {added}") }
 }
 
+/// One per core, as far as the memory limit allows for their stacks, buffers and allocator caches.
+fn default_io_threads(cores: usize, memory_limit: Option<u64>) -> usize {
+    const MEMORY_PER_THREAD: u64 = 16 << 20;
+    memory_limit.map_or(cores, |limit| (limit / MEMORY_PER_THREAD).clamp(1, cores as u64) as usize)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -449,6 +458,12 @@ mod tests {
     #[track_caller]
     fn refused(lines: &[&str], expected: &str) {
         assert_eq!(values(lines).expect_err("invalid"), expected);
+    }
+
+    #[test]
+    fn the_default_threads_fit_the_memory_limit() {
+        let limits = [None, Some(8 << 30), Some(250 << 20), Some(10 << 20)];
+        assert_eq!(limits.map(|limit| default_io_threads(64, limit)), [64, 64, 15, 1]);
     }
 
     #[test]
