@@ -8,6 +8,7 @@
 
 mod access;
 mod children;
+mod container;
 mod form;
 mod grow;
 mod table;
@@ -191,6 +192,7 @@ fn start(arguments: &Arguments) -> Result<(), DevError> {
     }
     let options = options(arguments);
     let access = Access::new(arguments.port, &home.path, certificates, &options)?;
+    container::warn_if_small(ports.len(), &access);
     // One thread: children are told to end when the thread that started them does.
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let ended = runtime.block_on(run_cluster(&ports, replicas, &home.path, &options, &access));
@@ -338,29 +340,32 @@ async fn stay(
     loop {
         let next = ended.front().copied();
         tokio::select! {
-            died = children.first_death() => match died {
-                ChildError::Died { port, status, .. } => {
-                    let after = AGAIN_AFTER.as_secs();
-                    table::say(&format!("The node at port {port} exited ({status}). Restarting it in {after} s.\n"));
-                    children.remove(port);
-                    ended.push_back((port, Instant::now() + AGAIN_AFTER));
+                    died = children.first_death() => match died {
+                        ChildError::Died { port, status, .. } => {
+                            let after = AGAIN_AFTER.as_secs();
+                            table::say(&format!("The node at port {port} exited ({status}). Restarting it in {after} s.\n"));
+                            children.remove(port);
+                            ended.push_back((port, Instant::now() + AGAIN_AFTER));
+                        }
+                        error @ (ChildError::Start { .. } | ChildError::Watch { .. }) => return Err(error.into()),
+                    },
+                    () = sleep_until(next.map_or_else(Instant::now, |(_, at)| at)), if next.is_some() => {
+                        let Some((port, _)) = ended.pop_front() else { continue };
+                        children.add(start(port)?);
+                        let access = access.clone();
+                        returning.spawn(async move {
+        form::returned(port, &access).await?;
+        container::update(port, &access).await.map(|()| port)
+        });
+                    }
+                    Some(returned) = returning.join_next() => {
+                        // One that ended again meanwhile is reported as such.
+                        if let Ok(Ok(port)) = returned {
+                            table::say(&format!("The node at port {port} is back online.\n"));
+                        }
+                    }
+                    () = signals.first() => return Ok(()),
                 }
-                error @ (ChildError::Start { .. } | ChildError::Watch { .. }) => return Err(error.into()),
-            },
-            () = sleep_until(next.map_or_else(Instant::now, |(_, at)| at)), if next.is_some() => {
-                let Some((port, _)) = ended.pop_front() else { continue };
-                children.add(start(port)?);
-                let access = access.clone();
-                returning.spawn(async move { (port, form::returned(port, &access).await) });
-            }
-            Some(returned) = returning.join_next() => {
-                // One that ended again meanwhile is reported as such.
-                if let Ok((port, Ok(()))) = returned {
-                    table::say(&format!("The node at port {port} is back online.\n"));
-                }
-            }
-            () = signals.first() => return Ok(()),
-        }
     }
 }
 

@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nuthatch_client::Builder;
-use nuthatch_config::{Config, Request};
+use nuthatch_config::internal::MemoryLimit;
+use nuthatch_config::{Config, Request, SystemMemory};
 use nuthatch_tls::{Connector, authority};
 use parking_lot::Mutex;
 
 use super::DevError;
+use super::container::Container;
 use crate::transport::tls::Context;
 
 /// How far a node's HTTP, proxy, Sentinel and Memcached ports are from its client port, if they are free.
@@ -33,6 +35,8 @@ pub(super) struct Access {
     pub(super) memcached: Option<u16>,
     /// The name that Sentinel clients ask for, if the nodes have the Sentinel ports chosen here.
     pub(super) master_name: Option<String>,
+    /// The memory that the nodes share, unless there is no container or the options set `memory-limit`.
+    pub(super) container: Option<Container>,
     /// The ports of [`PORT_OFFSETS`] by client port. A restarted node keeps them.
     ports: Arc<Mutex<HashMap<u16, [u16; 4]>>>,
     certificates: Option<PathBuf>,
@@ -57,6 +61,9 @@ impl Access {
             access.replicas = settings.cluster.replicas;
             access.rebalances = settings.cluster.auto_rebalance != Some(false);
             access.is_single = !config.is_sharded();
+            if config.memory_rules().process().limit == MemoryLimit::Auto {
+                access.container = MemoryLimit::Auto.bytes(SystemMemory::read()).map(Container);
+            }
             let own = |wanted: &str| {
                 settings.service.ports().find_map(|(name, port, _)| name.ends_with(wanted).then_some(port))
             };

@@ -86,6 +86,9 @@ impl Child {
         if !others.is_empty() {
             command.args(["--join", &others.join(",")]);
         }
+        if let Some(container) = access.container {
+            command.args(["--memory-limit", &container.share(all.len()).to_string()]);
+        }
         // A group of its own: Ctrl-C is for the parent, which then ends its children in good order.
         command.args(options).stdin(Stdio::null()).kill_on_drop(true).process_group(0);
         command.stdout(output.try_clone().map_err(failed)?).stderr(output);

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use nuthatch_client::Client;
 use nuthatch_client::nodes::Member;
-use nuthatch_client::{Client, Error};
 use nuthatch_proto::resp::Frame;
 use tokio::time::{sleep, timeout};
 
@@ -18,7 +18,7 @@ use super::access::Access;
 use super::children::{Child, Children};
 use super::form::{FormError, connect, connected, is_refusal, is_single, seen, text, wait_for};
 use super::table::say;
-use super::{CLUSTER_PORT_OFFSET, DevError, FORM_WITHIN, Home, Signals, stay};
+use super::{CLUSTER_PORT_OFFSET, DevError, FORM_WITHIN, Home, Signals, container, stay};
 use crate::sys::clock;
 
 /// Between two looks at how far it is.
@@ -71,6 +71,8 @@ async fn run(arguments: &Arguments, dir: &Path, access: &Access) -> Result<(), D
     let new = free_ports(old.iter().max().copied().unwrap_or(arguments.port), 1 + replicas);
     let all: Vec<u16> = new.iter().chain(&old).copied().collect();
 
+    container::warn_if_small(all.len(), access);
+    container::divide(&old, all.len(), access).await;
     let mut signals = Signals::new()?;
     let mut children = Children::default();
     let start = |port| Child::start(port, &all, dir, access, &arguments.options);
@@ -97,7 +99,7 @@ async fn run(arguments: &Arguments, dir: &Path, access: &Access) -> Result<(), D
     }
     say("Draining the node. Press Ctrl-C again to stop it immediately.\n");
     let left = tokio::select! {
-        left = shard.leave(arguments.port, access) => left.map_err(FormError::Node),
+        left = shard.leave(arguments.port, access) => left,
         () = signals.first() => Ok(()),
     };
     children.stop().await?;
@@ -168,8 +170,14 @@ impl Shard {
     }
 
     /// Gives the slots back, and has the cluster forget the nodes. `port` is of one that stays.
-    async fn leave(&self, port: u16, access: &Access) -> Result<(), Error> {
+    async fn leave(&self, port: u16, access: &Access) -> Result<(), FormError> {
         let other = connect(port, access).await?;
+        // The other nodes need their memory back before they can take the slots.
+        let members = seen(&other).await?;
+        let staying = Vec::from_iter(
+            members.iter().filter(|member| !self.ids.contains(&member.id)).map(|member| member.port),
+        );
+        container::divide(&staying, staying.len(), access).await;
         loop {
             let left = text(&other, &["CLUSTER", "NODE", "DRAIN", &self.ids[0], "SHARD"]).await?;
             if left == "OK" {
@@ -187,7 +195,7 @@ impl Shard {
 }
 
 /// A number of INFO.
-fn field(info: &str, name: &str) -> usize {
+pub(super) fn field(info: &str, name: &str) -> usize {
     let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     line.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
 }
