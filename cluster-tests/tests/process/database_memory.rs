@@ -176,3 +176,18 @@ fn contradictions_are_refused_by_name() {
     }
     assert_eq!(stat(&server, 1, "maxmemory"), 10 * MB);
 }
+
+#[test]
+fn reservations_beyond_memory_limit_warn_at_startup_and_cannot_grow() {
+    const EXCESS: &str = "exceeds 'memory-limit'";
+    let server =
+        Server::standalone(SERVER, &["--memory-limit", "1gb", "--database-reserved-memory", "0 2gb"]);
+    eventually("the node warns", || server.log().contains(EXCESS));
+    let reserve = |sizes| server.connect().say(&format!("CONFIG SET database-reserved-memory '{sizes}'"));
+    server.ok("CONFIG SET maxmemory-samples 7");
+    assert!(reserve("0 3gb").contains(EXCESS));
+    assert_eq!(reserve("0 2gb"), "+OK");
+    assert_eq!(reserve("0 600mb"), "+OK");
+    assert!(reserve("0 600mb 1 50%").contains(EXCESS));
+    server.refuses("CONFIG SET memory-limit 500mb", EXCESS);
+}

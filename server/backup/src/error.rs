@@ -77,7 +77,7 @@ pub enum Error {
     ValueTooLarge { key: String, size: usize },
     #[error("cannot restore key '{key}': {source}")]
     Key { key: String, source: nuthatch_client::Error },
-    #[error("the target evicted {0} keys: raise maxmemory or add shards")]
+    #[error("the target evicted {0} keys: raise memory-limit or maxmemory, or add shards")]
     Evicted(u64),
     #[error("{0}\nThe restore is incomplete. Fix the cause, then run it again with --flush or --merge")]
     PartlyRestored(Box<Self>),
@@ -92,7 +92,7 @@ pub enum Error {
     #[error("{node} refuses the restore, so nothing was changed: {source}")]
     Refused { node: String, source: nuthatch_client::Error },
     #[error(
-        "the keys for {node} need at least {needed} bytes, and its maxmemory is {limit}: raise it or add shards"
+        "the keys for {node} need at least {needed} bytes, and its limit for data is {limit}: raise memory-limit or maxmemory, or add shards"
     )]
     TargetTooSmall { node: String, needed: u64, limit: u64 },
 }

@@ -4,6 +4,7 @@ use nuthatch_engine::internal::Eviction;
 
 use crate::databases::MemoryRules;
 pub use crate::memory::{CgroupUsage, MemoryLimit, ProcessMemory};
+use crate::{Config, SetError, SystemMemory, options};
 
 #[doc(hidden)]
 impl MemoryRules {
@@ -21,5 +22,40 @@ impl MemoryRules {
     /// The eviction policies in use.
     pub fn policies(&self) -> impl Iterator<Item = Eviction> {
         self.in_use().filter_map(|rules| rules.current_eviction)
+    }
+
+    /// Says so if the reservations exceed `memory-limit`. Release 0.1.4 accepted that, so it does not prevent a start.
+    pub fn reservation_warning(&self) -> Option<String> {
+        let excess = self.excess_reserved();
+        (excess > 0).then(|| {
+            format!("the sum of 'database-reserved-memory' exceeds 'memory-limit' by {excess} bytes")
+        })
+    }
+
+    fn excess_reserved(&self) -> u64 {
+        self.process.limit.bytes(SystemMemory::read()).map_or(0, |limit| self.reserved.saturating_sub(limit))
+    }
+}
+
+#[doc(hidden)]
+impl Config {
+    /// Refuses a client's change that takes the reservations further beyond `memory-limit`.
+    ///
+    /// [`Self::set`] reports all other errors. It omits this check, because it also applies what a cluster has stored.
+    pub fn check_reservations(&self, pairs: &[(String, String)]) -> Result<(), SetError> {
+        let mut changed = self.values.lock().clone();
+        for (name, value) in pairs {
+            if options::find(name).is_none_or(|id| changed.set(id, value).is_err()) {
+                return Ok(());
+            }
+        }
+        if let Ok(rules) = changed.memory_rules()
+            && let Some(reason) = rules.reservation_warning()
+            && rules.excess_reserved() > self.memory_rules().excess_reserved()
+            && let Some((name, _)) = pairs.first()
+        {
+            return Err(SetError::Refused { name: name.clone(), reason });
+        }
+        Ok(())
     }
 }

@@ -168,6 +168,20 @@ mod tests {
     }
 
     #[test]
+    fn reservations_must_fit_what_the_data_may_take() {
+        for (sizes, expected) in [("0 40 1 30%", ""), ("0 40 1 50%", "memory-limit-too-low")] {
+            let checks = found("ab ca", |cluster| {
+                let node = &mut cluster.shards[0].primary;
+                node.info.add(&Frame::bulk(
+                    "maxmemory:0\nmemory_limit:100\nmem_data_limit:80\nmaxmemory_policy:noeviction",
+                ));
+                node.config.add(&Frame::bulk(format!("database-reserved-memory:{sizes}")));
+            });
+            assert_eq!(checks, expected, "{sizes}");
+        }
+    }
+
+    #[test]
     fn layouts_are_checked() {
         for (layout, expected) in [
             ("ab ca", ""),

@@ -132,7 +132,7 @@ impl Comparison {
         }
     }
 
-    fn memory(&mut self, sides: [&[Rules<'_>]; 2], used: u64) {
+    fn memory(&mut self, sides: [&[Rules<'_>]; 2], overflows: bool) {
         let total = |bytes: &dyn Fn(&Rules<'_>) -> u64| {
             sides.map(|side| side.iter().map(bytes).fold(0, u64::saturating_add))
         };
@@ -157,9 +157,9 @@ impl Comparison {
         let bytes = total(&|rules| limit(rules.maxmemory));
         self.add(
             Topic::Maxmemory,
-            "`maxmemory`",
+            "the memory limit",
             bytes.map(size),
-            any_evicts && bytes[1] < bytes[0].min(used),
+            any_evicts && bytes[1] < bytes[0] && overflows,
         );
     }
 
@@ -175,6 +175,13 @@ impl Comparison {
     }
 }
 
+/// The sum of the node's `database-reserved-memory`.
+pub(crate) fn reserved(node: &Node) -> u64 {
+    let Some(rules) = Rules::of(node, true) else { return 0 };
+    let reserving = rules.databases.keys().filter(|(option, _)| *option == RESERVED);
+    reserving.map(|&(option, db)| rules.bytes(option, Some(db))).fold(0, u64::saturating_add)
+}
+
 /// Whether the node has answered CONFIG GET.
 pub(crate) fn is_known(node: &Node) -> bool {
     node.config.get("appendonly").is_some()
@@ -188,8 +195,10 @@ pub(crate) fn of_nodes(present: &[&Node], successors: &[&Node]) -> Vec<Differenc
     let rules =
         sides.map(|side| side.iter().map(|node| Rules::of(node, has_config)).collect::<Option<Vec<_>>>());
     if let [Some(before), Some(after)] = &rules {
-        let used = successors.iter().filter_map(|node| node.info.number("used_memory"));
-        comparison.memory([before, after], used.fold(0, u64::saturating_add));
+        let overflows = successors
+            .iter()
+            .any(|node| node.data_limit().is_some_and(|limit| node.data_bytes() > Some(limit)));
+        comparison.memory([before, after], overflows);
     }
     comparison.durability(sides);
     comparison.0
@@ -242,6 +251,8 @@ mod tests {
             ("appendonly:yes,appendfsync:always", "appendonly:yes", &[false]),
             ("", "maxmemory:700", &[false]),
             ("", "maxmemory:500", &[true]),
+            ("", "memory_limit:700,mem_data:550,mem_data_limit:500", &[true]),
+            ("", "memory_limit:700,mem_data:450,mem_data_limit:500", &[false]),
             ("", "maxmemory_policy:allkeys-lfu", &[false]),
             ("maxmemory_policy:volatile-lru", "", &[true]),
             ("maxmemory_policy:noeviction", "maxmemory:0", &[false, false]),

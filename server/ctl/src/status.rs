@@ -59,6 +59,8 @@ struct NodeStatus<'a> {
     used_memory: Option<u64>,
     maxmemory: Option<u64>,
     memory_limit: Option<u64>,
+    mem_data: Option<u64>,
+    mem_data_limit: Option<u64>,
     clients: Option<u64>,
     ops_per_sec: Option<u64>,
     version: Option<&'a str>,
@@ -143,6 +145,8 @@ impl<'a> NodeStatus<'a> {
             used_memory: node.info.number("used_memory"),
             maxmemory: node.info.number("maxmemory").filter(|&limit| limit > 0),
             memory_limit: node.info.number("memory_limit").filter(|&limit| limit > 0),
+            mem_data: node.data_bytes(),
+            mem_data_limit: node.data_limit(),
             clients: node.info.number("connected_clients"),
             ops_per_sec: node.info.number("instantaneous_ops_per_sec"),
             version: node.info.get("nuthatch_version"),
@@ -161,8 +165,10 @@ impl<'a> NodeStatus<'a> {
             let both = [plain.map(|port| port.to_string()), tls.map(|port| format!("{port}/tls"))];
             both.into_iter().flatten().collect::<Vec<_>>().join(",")
         };
-        let limit = self.maxmemory.into_iter().chain(self.memory_limit).min();
-        let share = self.used_memory.zip(limit).map(|(used, max)| used.saturating_mul(100) / max);
+        let share = self
+            .mem_data
+            .zip(self.mem_data_limit)
+            .map(|(used, max)| used.saturating_mul(100).checked_div(max).unwrap_or(100));
         [
             format!("{}{}", if slots.is_some() { "" } else { "  " }, self.address),
             self.id.chars().take(8).collect(),
@@ -238,6 +244,19 @@ impl fmt::Display for Report<'_> {
 mod tests {
     use super::*;
     use crate::survey::example;
+
+    #[test]
+    fn the_percentage_is_of_what_the_data_may_take() {
+        for (info, expected) in [
+            ("used_memory:60\nmemory_limit:100\nmem_data:45\nmem_data_limit:50", "60 B (90%)"),
+            ("used_memory:60\nmaxmemory:100", "60 B (60%)"),
+        ] {
+            let mut cluster = example("a");
+            cluster.shards[0].primary.info.add(&nuthatch_client::Frame::bulk(info));
+            let text = report(&cluster).0.to_string();
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 
     #[test]
     fn a_lost_replica_degrades_and_a_lost_primary_is_down() {

@@ -102,10 +102,21 @@ impl Node {
         by_port || self.address == name || is_host(name) || (name.len() >= 4 && self.id.starts_with(name))
     }
 
-    /// The lower of `maxmemory` and `memory-limit`, if it has either.
+    /// The lower of `maxmemory` and `memory-limit`, if it has either. Unlike [`Self::data_limit`], it is the same on
+    /// nodes with the same options.
     pub(crate) fn memory_limit(&self) -> Option<u64> {
         let limits = ["maxmemory", "memory_limit"].into_iter().filter_map(|name| self.info.number(name));
         limits.filter(|&limit| limit > 0).min()
+    }
+
+    /// What the data may take now. Redis and releases before 0.1.4 have only `maxmemory`.
+    pub(crate) fn data_limit(&self) -> Option<u64> {
+        self.memory_limit().map(|configured| self.info.number("mem_data_limit").unwrap_or(configured))
+    }
+
+    /// What counts towards [`Self::data_limit`].
+    pub(crate) fn data_bytes(&self) -> Option<u64> {
+        self.info.number("mem_data").or_else(|| self.info.number("used_memory"))
     }
 
     pub(crate) fn is_draining(&self) -> bool {

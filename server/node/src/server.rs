@@ -434,6 +434,9 @@ fn announce(config: &Config) {
              maxmemory-policy allkeys-adaptive, with a memory limit"
         );
     }
+    if let Some(problem) = config.memory_rules().reservation_warning() {
+        tracing::warn!(%problem, "The node cannot keep its reservations; lower them, or raise memory-limit");
+    }
     let user = config.value("memcached-user");
     if !user.is_empty()
         && !settings.cluster.enabled

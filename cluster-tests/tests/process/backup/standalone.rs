@@ -174,7 +174,7 @@ fn a_target_that_is_too_small_fails_the_restore() {
     assert_eq!(target.run("SETRANGE live 3999999 x"), "4000000");
     let limit = target.number("used_memory") + 3_000_000;
     target.ok("CONFIG SET maxmemory 6000000");
-    fails(tool("restore --flush", &target, source.dir()), "its maxmemory is 6000000");
+    fails(tool("restore --flush", &target, source.dir()), "its limit for data is 6000000");
     assert_eq!(target.run("EXISTS live"), "1");
     target.ok(&format!("CONFIG SET maxmemory {limit}"));
     fails(tool("restore --merge", &target, source.dir()), "OOM");
@@ -182,6 +182,21 @@ fn a_target_that_is_too_small_fails_the_restore() {
     assert_eq!(target.run("SETRANGE live 3999999 x"), "4000000");
     target.ok("CONFIG SET maxmemory-policy allkeys-lru");
     fails(tool("restore --merge", &target, source.dir()), "the target evicted");
+}
+
+#[test]
+fn a_restore_beyond_what_memory_limit_leaves_deletes_nothing() {
+    let source = Server::standalone(SERVER, &["--rdbcompression", "no"]);
+    // Less than the limit, which also covers the process's overhead.
+    set_large_values(&source, 58);
+    source.ok("SAVE");
+    let target = Server::standalone(SERVER, &[]);
+    target.run_all(&["SET kept 1", "CONFIG SET memory-limit 64mb"]);
+    target.await_text("INFO memory", "\nmemory_limit:67108864");
+    for line in ["restore --flush --dry-run", "restore --flush"] {
+        fails(tool(line, &target, source.dir()), "its limit for data is");
+    }
+    assert_eq!(target.run("GET kept"), "1");
 }
 
 #[test]

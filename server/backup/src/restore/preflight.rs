@@ -65,20 +65,28 @@ impl Target<'_> {
             .collect())
     }
 
-    /// Compares the bytes that each slot needs with the `maxmemory` of its owner.
+    /// Compares the bytes that each slot needs with the data limit of its owner.
     pub(super) fn check_capacity(&self, bytes: &[u64]) -> Result<(), Error> {
         let (client, mut by_node) = (self.client(0)?, BTreeMap::<_, u64>::new());
         for (slot, bytes) in Slot::all().zip(bytes) {
             *by_node.entry(client.owner(slot).unwrap_or_default()).or_default() += bytes;
         }
         for (node, info) in self.on_primaries(&["INFO", "memory"])? {
-            let (limit, needed) = (number(&info, "maxmemory:"), by_node.get(&node).copied().unwrap_or(0));
-            if limit > 0 && needed > limit {
+            let needed = by_node.get(&node).copied().unwrap_or(0);
+            if let Some(limit) = data_limit(&info).filter(|&limit| needed > limit) {
                 return Err(Error::TargetTooSmall { node, needed, limit });
             }
         }
         Ok(())
     }
+}
+
+/// Redis and releases before 0.1.4 have only `maxmemory`.
+fn data_limit(info: &Frame) -> Option<u64> {
+    if number(info, "memory_limit:") > 0 {
+        return Some(number(info, "mem_data_limit:"));
+    }
+    Some(number(info, "maxmemory:")).filter(|&limit| limit > 0)
 }
 
 fn number(info: &Frame, field: &str) -> u64 {

@@ -142,14 +142,15 @@ pub(super) const NODE: &[Check<Node>] = &[
     check(
         "memory-limit-too-low",
         Warning,
-        "`memory-limit` leaves the data less than `maxmemory`, or less than half of the limit.",
-        "Raise `memory-limit`, or unset `maxmemory` and `repl-backlog-size`. `INFO memory` shows what takes the rest.",
+        "`memory-limit` leaves the data less than `maxmemory` or the databases' reservations, or less than half of the limit.",
+        "Raise `memory-limit`, reserve less, or unset `maxmemory` and `repl-backlog-size`. `INFO memory` shows what takes the rest.",
         |node| {
             let process = bytes(node, "memory_limit");
             let expected = match bytes(node, "maxmemory") {
                 0 => process / 2,
                 maxmemory => maxmemory,
             };
+            let expected = expected.max(crate::retention::reserved(node));
             process > 0 && bytes(node, "mem_data_limit") < expected && !node.is_witness()
         },
     ),

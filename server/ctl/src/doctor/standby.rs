@@ -73,7 +73,8 @@ struct Profile {
     databases: Option<usize>,
     /// Of all primaries; `None` if one has no limit or does not answer.
     maxmemory: Option<u64>,
-    used_memory: u64,
+    data_limit: Option<u64>,
+    data_bytes: u64,
     compresses: bool,
     lacks_compression: bool,
     /// The rules without passwords, which may differ; `None` if the user may not list them.
@@ -102,8 +103,9 @@ const PAIR: &[Check<[Profile; 2]>] = &[
         Warning,
         "The standby has less memory than the active cluster. It never evicts, and stops following when it is full.",
         "Raise its maxmemory or memory-limit, or add shards.",
-        |[active, standby]| {
-            standby.maxmemory.is_some_and(|limit| limit < active.maxmemory.unwrap_or(active.used_memory))
+        |[active, standby]| match active.maxmemory {
+            Some(needed) => standby.maxmemory.is_some_and(|limit| limit < needed),
+            None => standby.data_limit.is_some_and(|limit| limit < active.data_bytes),
         },
     ),
     check(
@@ -138,9 +140,8 @@ const PAIR: &[Check<[Profile; 2]>] = &[
 
 impl Profile {
     fn new(side: &Side, cluster: &Cluster, users: Option<Frame>) -> Self {
-        let total = |field| {
-            let mut values = cluster.owners().map(|shard| shard.primary.info.number::<u64>(field));
-            values.try_fold(0, |sum: u64, value| sum.checked_add(value.filter(|value| *value > 0)?))
+        let total = |bytes: fn(&Node) -> Option<u64>| {
+            cluster.owners().try_fold(0, |sum: u64, shard| sum.checked_add(bytes(&shard.primary)?))
         };
         let rules =
             |line: &str| Vec::from_iter(line.split(' ').filter(|word| !word.starts_with('#'))).join(" ");
@@ -151,11 +152,9 @@ impl Profile {
             databases: cluster.databases(),
             compresses: super::compression::is_used(cluster),
             lacks_compression: super::compression::lacking(cluster).next().is_some(),
-            maxmemory: cluster
-                .owners()
-                .map(|shard| shard.primary.memory_limit())
-                .try_fold(0, |sum: u64, limit| sum.checked_add(limit?)),
-            used_memory: total("used_memory").unwrap_or(0),
+            maxmemory: total(Node::memory_limit),
+            data_limit: total(Node::data_limit),
+            data_bytes: total(Node::data_bytes).unwrap_or(0),
             users: lines.map(|lines| lines.iter().filter_map(Frame::as_text).map(rules).collect()),
             time: side.now(),
         }

@@ -125,7 +125,7 @@ fn state(sides: &[&Side], standby: Option<&Side>) -> (&'static str, Exit, &'stat
             (
                 "lagging",
                 Warning,
-                "Some slots do not follow, because the standby is full. Raise its maxmemory.",
+                "Some slots do not follow, because the standby is full. Raise its memory-limit or maxmemory.",
             )
         }
         Some(side) if side.count("incomplete") > 0 => ("copying", Warning, ""),

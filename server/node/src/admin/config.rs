@@ -74,8 +74,10 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     // Setting a TLS option to its current value reloads the files, as in Redis.
     let tls_option =
         pairs.iter().map(|(name, _)| name.as_str()).find(|name| name.to_lowercase().starts_with("tls-"));
-    match call.node.config.set(&pairs, protected, |old, new| prepare(call.node, &pairs, old, new, tls_option))
-    {
+    let set = |()| {
+        call.node.config.set(&pairs, protected, |old, new| prepare(call.node, &pairs, old, new, tls_option))
+    };
+    match call.node.config.check_reservations(&pairs).and_then(set) {
         Ok(()) => {
             apply(call.node);
             let is_set =

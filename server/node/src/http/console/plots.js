@@ -75,8 +75,8 @@ export function showPlots(cluster, history) {
   const [hits, misses, p50, p99] = [total('hits'), total('misses'), worst('p50_ns'), worst('p99_ns')];
   const [commands, memory] = [total('commands'), total('memory_bytes')];
   const ratio = hits.map((hit, index) => hit / (hit + misses[index]));
-  const limits = cluster.shards.flatMap((shard) => shard.nodes).map(({ status }) => status?.max_memory_bytes || status?.resident?.limit_bytes);
-  const limit = limits.every(Boolean) ? `of ${bytes(sum(limits))}` : 'with replicas';
+  const limits = cluster.shards.flatMap((shard) => shard.nodes).map(({ status }) => Math.min(status?.max_memory_bytes || Infinity, status?.resident?.limit_bytes || Infinity));
+  const limit = limits.every(Number.isFinite) ? `of ${bytes(sum(limits))}` : 'with replicas';
   const saved = sum(cluster.shards.flatMap((shard) => shard.nodes).map((node) => node.status?.compression_saved_bytes ?? 0));
   const saving = saved > 0 ? `, ${bytes(saved)} saved by compression` : '';
   const plots = {

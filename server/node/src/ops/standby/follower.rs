@@ -46,7 +46,7 @@ const SILENCE_MS: u64 = 1_000;
 const UNCONFIRMED_MAX: usize = 2 * 1024 * 1024;
 const REQUESTS_MAX: usize = 32;
 const LOOKUPS_MAX: usize = 4;
-const FULL: &str = "paused: some slots do not fit in this node's maxmemory";
+const FULL: &str = "paused: some slots do not fit in this node's memory-limit or maxmemory";
 
 /// A source, the number of the link to it, and what has arrived there.
 type Event = (u64, u64, link::Received);
