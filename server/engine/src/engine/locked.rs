@@ -539,6 +539,9 @@ impl<'a> LockedSlots<'a> {
 
     /// Stores a string that a command has made, whatever was there before, and without a deadline.
     pub(crate) fn put_string(&mut self, cx: &mut Context<'_>, key: &[u8], value: Vec<u8>) {
+        if self.put_padded_string(cx, key, &value) {
+            return;
+        }
         let mut entry = Entry::owned_string(key, value, None);
         entry.set_origin(Origin::Edited);
         self.put(cx, self.db, key, entry, Replacing::Value);
@@ -607,7 +610,7 @@ impl<'a> LockedSlots<'a> {
         used: Used,
     ) {
         let entry = match value {
-            Value::String(value) => Entry::string(key, &value, deadline),
+            Value::String(value) => Entry::owned_string(key, value, deadline),
             Value::Module(module) => Entry::module(key, module, deadline),
             Value::Object(mut object) => {
                 object.shift_times(-cx.wall_offset, &self.limits());

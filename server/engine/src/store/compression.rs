@@ -23,6 +23,9 @@ pub(crate) const LENGTHS: RangeInclusive<usize> = 64..=1 << 20;
 const FAILURES_MAX: u8 = 64;
 const PROBE_EVERY: u64 = 127;
 
+/// A plain string asks for memory each time that it has grown past a multiple of this.
+const GROWTH_STEP: usize = 4096;
+
 /// As [`Signals::written`], makes training due whatever the size of the database.
 pub(crate) const UNKNOWN: u64 = 1 << 62;
 
@@ -79,6 +82,10 @@ impl Signals {
             1 => Phase::Recompressing,
             _ => Phase::Finished,
         }
+    }
+
+    fn take_credit(&self, bytes: u64) -> bool {
+        self.credit.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 
     /// Does nothing if another thread has changed the phase meanwhile.
@@ -169,7 +176,10 @@ impl Compression {
     #[cold]
     pub(crate) fn read(&self, db: usize, now: Timestamp, entry: &mut Entry) {
         if entry.streak_mut().is_some_and(|streak| streak.count(now)) && self.take_credit(db, entry) {
-            self.edit(db, entry, Entry::decompress);
+            entry.decompress();
+            if self.is_on() {
+                self.keep_plain(db, entry, 0);
+            }
         }
     }
 
@@ -186,7 +196,12 @@ impl Compression {
         let result = set(entry);
         if let Some((hot_len, streak)) = before {
             let mut streak = streak.unwrap_or_default();
-            if hot_len > 0 || streak.count(now) && self.take_credit(db, entry) {
+            let stays_plain = if hot_len > 0 {
+                self.may_grow(db, entry, hot_len)
+            } else {
+                streak.count(now) && self.take_credit(db, entry)
+            };
+            if stays_plain {
                 self.keep_plain(db, entry, hot_len);
             } else {
                 self.store(db, entry, streak);
@@ -206,15 +221,36 @@ impl Compression {
         if is_allowed || self.take_credit(db, entry) { None } else { Some(streak) }
     }
 
-    /// Lets `change` edit a string. It stays plain, because more edits tend to follow.
+    /// Lets `change` edit a string. It stays plain, because more edits tend to follow. If there is no memory for its growth, a
+    /// streak is returned as by [`Self::must_recompress`].
     #[inline]
-    pub(crate) fn edit<R>(&self, db: usize, entry: &mut Entry, change: impl FnOnce(&mut Entry) -> R) -> R {
-        let before = self.is_on().then(|| hot_len(entry));
+    pub(crate) fn edit<R>(
+        &self,
+        db: usize,
+        entry: &mut Entry,
+        change: impl FnOnce(&mut Entry) -> R,
+    ) -> (R, Option<Streak>) {
+        let before = self.is_on().then(|| (entry.as_string().len(), hot_len(entry)));
         let result = change(entry);
-        if let Some(hot_len) = before {
+        if let Some((len, hot_len)) = before {
+            if !self.may_grow(db, entry, len) {
+                return (result, Some(Streak::default()));
+            }
             self.keep_plain(db, entry, hot_len);
         }
-        result
+        (result, None)
+    }
+
+    /// Whether a string that had `before` bytes may stay plain. One SETBIT can add a megabyte, far faster than a sweep frees it.
+    fn may_grow(&self, db: usize, entry: &Entry, before: usize) -> bool {
+        let len = entry.as_string().len();
+        let growth = ((len / GROWTH_STEP).saturating_sub(before / GROWTH_STEP) * GROWTH_STEP) as u64;
+        if growth == 0 || !LENGTHS.contains(&len) {
+            return true;
+        }
+        let signals = &self.database(db).signals;
+        signals.take_credit(growth)
+            || signals.uncompressed.load(Relaxed).saturating_add(growth) < signals.allowance.load(Relaxed)
     }
 
     /// `counted` bytes of the value are counted as uncompressed already.
@@ -227,8 +263,7 @@ impl Compression {
     }
 
     fn take_credit(&self, db: usize, entry: &Entry) -> bool {
-        let len = entry.as_string().len() as u64;
-        self.database(db).signals.credit.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(len)).is_ok()
+        self.database(db).signals.take_credit(entry.as_string().len() as u64)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{LockedSlots, count_lookup, tell_miss};
 use crate::base::error::CommandError;
 use crate::store::codec::Buffer;
-use crate::store::compression::Compression;
+use crate::store::compression::{Compression, LENGTHS};
 use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::entry::{Entry, Origin, Plain, Streak};
@@ -11,13 +11,16 @@ use crate::store::meter::Meter;
 use crate::store::slot::Place;
 use crate::value::Kind;
 
+/// The zeros at the start of a new string stay out of its effects in steps of this length.
+static PADDING: [u8; 16 * 1024] = [0; 16 * 1024];
+
 /// A string that is in the store, to change it.
 pub(crate) struct StringMut<'s> {
     key: &'s [u8],
     entry: &'s mut Entry,
     /// A compressed string stays so until it is edited.
     decompressed: Option<Buffer>,
-    /// Set by the first edit if the string must be compressed again after the last one.
+    /// Set by an edit if the string must be compressed again after the last one.
     recompress: Option<Streak>,
     meter: Meter<'s>,
     compression: &'s Compression,
@@ -42,7 +45,11 @@ impl StringMut<'_> {
         }
         self.meter.change(self.entry, |entry| match self.recompress {
             Some(_) => change(entry),
-            None => self.compression.edit(self.place.db, entry, change),
+            None => {
+                let (result, recompress) = self.compression.edit(self.place.db, entry, change);
+                self.recompress = recompress;
+                result
+            }
         })
     }
 
@@ -77,6 +84,27 @@ impl StringMut<'_> {
 }
 
 impl LockedSlots<'_> {
+    /// Stores a string that begins with many zeros as an empty one and an edit. Returns `false` for any other string.
+    ///
+    /// Compressed, it takes almost no memory, so no limit would stop a pipeline of SETBIT that logs a megabyte for each key.
+    pub(super) fn put_padded_string(&mut self, cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> bool {
+        if !LENGTHS.contains(&value.len()) {
+            return false;
+        }
+        let steps =
+            value[..value.len() - 1].chunks(PADDING.len()).take_while(|step| **step == PADDING).count();
+        if steps == 0 {
+            return false;
+        }
+        self.put_string(cx, key, Vec::new());
+        let Ok(Some(mut string)) = self.string_mut(cx, key) else { return false };
+        // Like any new value, it is not hot.
+        string.recompress = string.compression.is_on().then(Streak::default);
+        let offset = steps * PADDING.len();
+        string.write_at(cx, offset, &value[offset..]);
+        true
+    }
+
     /// The entry of the string at a key, to read its bytes.
     #[inline]
     pub(crate) fn string_entry(

@@ -183,11 +183,13 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
             if entry.encoding().is_some() {
                 compression.read(db, self.cx.now, entry);
             }
-            let Some(streak) = compression.must_recompress(db, entry) else {
-                return compression.edit(db, entry, change);
+            let (applied, recompress) = match compression.must_recompress(db, entry) {
+                Some(streak) => (change(entry), Some(streak)),
+                None => compression.edit(db, entry, change),
             };
-            let applied = change(entry);
-            compression.store(db, entry, streak);
+            if let Some(streak) = recompress {
+                compression.store(db, entry, streak);
+            }
             applied
         })
     }

@@ -218,3 +218,31 @@ fn large_random_values_do_not_keep_small_ones_from_their_dictionary() {
     }
     assert_eq!(cache.fill(1).dictionaries, 1);
 }
+
+#[test]
+fn plain_strings_grow_only_within_the_granted_memory() {
+    let overwrite = format!("SET # {}", "0".repeat(100_000));
+    for grow in ["SETBIT # 800000 1", "BITFIELD # SET u8 800000 1 SET u8 0 1", &overwrite] {
+        let mut cache = Cache::new();
+        for n in 0..40 {
+            cache.bench.check_all(&[(&format!("SET {n} x"), "+OK"), (&format!("SETBIT {n} 800 1"), ":0")]);
+        }
+        cache.settle(Pressure { used: 0, ..FULL });
+        for n in 0..40 {
+            cache.bench.run(&grow.replace('#', &n.to_string()));
+        }
+        let plain = 40 - cache.bench.engine.compression_stats().values;
+        assert!((1..=5).contains(&plain), "{plain} values are plain after {grow:.20}");
+    }
+}
+
+#[test]
+fn a_new_sparse_bitmap_is_compressed_and_has_short_effects() {
+    for command in ["SETBIT k 7864320 1", "SETRANGE k 983040 @", "BITFIELD k SET u8 7864320 1"] {
+        let mut cache = Cache::new();
+        cache.bench.run(command);
+        assert!(cache.bench.effects().concat().len() < 100, "{command}");
+        assert_eq!(cache.bench.engine.compression_stats().values, 1, "{command}");
+        cache.bench.check_all(&[("STRLEN k", ":983041"), ("BITCOUNT k -1 -1", ":1"), ("BITCOUNT k", ":1")]);
+    }
+}
