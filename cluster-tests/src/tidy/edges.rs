@@ -86,7 +86,6 @@ const ROOMS: &[Room] = &[
             "half",
             "hashbrown",
             "itoa",
-            "lzf",
             "parking_lot",
             "regex-automata",
             "regex-syntax",

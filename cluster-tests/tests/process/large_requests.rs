@@ -100,7 +100,9 @@ fn a_save_that_lacks_memory_fails_and_keeps_the_last_snapshot() {
     let mut server = Server::standalone(SERVER, &["--io-threads", "1"]);
     server.ok("SET small 1");
     server.ok("SAVE");
-    assert_eq!(server.run("SETRANGE large 399999999 x"), "400000000");
+    // A filter of 400 MB, which is copied whole.
+    server.ok("CONFIG SET bf-max-filter-size 500000000");
+    server.ok("BF.RESERVE large 0.01 290000000");
     limit_memory(&mut server, 1_200_000);
     assert!(server.error("SAVE").starts_with("ERR") && server.log().contains("free memory"));
     assert_eq!(server.run("DBSIZE"), "2");

@@ -49,6 +49,7 @@ mod search;
 mod sentinel;
 mod service;
 mod single_layout;
+mod snapshot_memory;
 mod standby;
 mod standby_cli;
 mod standby_roles;

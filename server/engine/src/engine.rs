@@ -96,6 +96,7 @@ pub struct Engine {
     pub(crate) turns: Turns,
     pub(crate) reservations: Reservations,
     pub(crate) observer: OnceLock<Arc<dyn Observer>>,
+    pub(crate) loading_pause: OnceLock<fn()>,
     /// How many times clients have begun to watch keys or to wait for them.
     attending: AtomicU64,
     /// The database and slot at which [`Self::count_memory`] goes on.
@@ -115,6 +116,7 @@ impl Engine {
             turns: Turns::default(),
             reservations: Reservations::default(),
             observer: OnceLock::new(),
+            loading_pause: OnceLock::new(),
             in_cluster: options.in_cluster.into(),
             usable_databases: options.databases.into(),
             swapping: RwLock::default(),

@@ -14,6 +14,7 @@ pub use crate::base::charge::codec_bytes;
 pub use crate::base::json_dialect::JsonDialect;
 pub use crate::engine::documents::Documents;
 pub use crate::engine::indexes::check_paths;
+pub use crate::engine::snapshot::PartSink;
 pub use crate::execute::propagation::Unit;
 pub use crate::execute::reservation::reserve_for;
 pub use crate::execute::transaction::{add_places, execute_in};

@@ -7,6 +7,7 @@ pub(crate) mod digest;
 mod history;
 pub(crate) mod legacy_copy;
 pub(crate) mod load;
+mod pace;
 pub(crate) mod parcel;
 pub(crate) mod piece;
 mod staging;

@@ -45,6 +45,12 @@ impl TempFile {
         self.0.as_file()
     }
 
+    /// The directory that it is in.
+    #[doc(hidden)]
+    pub fn directory(&self) -> &Path {
+        parent(self.0.path())
+    }
+
     /// Atomically and durably replaces `path`, which is in the same directory.
     pub fn persist(self, path: &Path) -> io::Result<()> {
         self.file().sync_all()?;

@@ -94,6 +94,9 @@ pub struct Frame<'a> {
     pub complete: bool,
 }
 
+/// A longer buffer serves one frame, because the data that follows may need its memory.
+const REUSED_MAX: usize = 1 << 20;
+
 /// Reads the frames of one segment. It never allocates more than the file holds.
 #[derive(Debug)]
 pub struct FrameReader<R> {
@@ -139,7 +142,11 @@ impl<R: Read + Seek> FrameReader<R> {
         if payload_len > left {
             return Err(Problem::Torn(at));
         }
-        self.payload.resize(usize::try_from(payload_len).map_err(io::Error::other)?, 0);
+        let len = usize::try_from(payload_len).map_err(io::Error::other)?;
+        if len.max(self.payload.capacity()) > REUSED_MAX {
+            self.payload = Vec::new();
+        }
+        self.payload.resize(len, 0);
         self.input.read_exact(&mut self.payload)?;
         if crc32fast::hash(&self.payload) != checksum {
             return Err(self.classify(payload_at + payload_len)?);

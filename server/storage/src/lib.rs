@@ -24,6 +24,8 @@ pub use load::{LoadProgress, Loader, Recovered};
 pub use lock::SnapshotLock;
 pub use log::{AppendLog, Durability, Event, Fsync, Rewrite, Status, Ticket};
 pub use owner::Owner;
+#[doc(hidden)]
+pub use snapshot::Spool;
 pub use snapshot::{Block, HISTORY_FIELD, Origin, SnapshotReader, SnapshotWriter};
 
 /// Where stored data stands in the history of its shard.

@@ -8,6 +8,7 @@ mod workers;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -25,6 +26,9 @@ use crate::{Block, ClockReading, Origin, Position, SnapshotReader};
 
 const READ_BUFFER: usize = 256 * 1024;
 const CLOCK_MAX: u64 = 4096;
+
+/// A longer block has a large value. Its worker reads it from the file again, so that it is never in memory whole.
+const HELD_BLOCK_MAX: u64 = 2 << 20;
 
 /// The progress of a load, shared with other threads.
 #[derive(Debug, Default)]
@@ -46,21 +50,25 @@ impl LoadProgress {
 
     /// Opens a buffered file whose reads are counted and can be cancelled.
     pub fn open(&self, path: &Path) -> io::Result<impl io::BufRead + Seek + use<'_>> {
-        Ok(BufReader::with_capacity(READ_BUFFER, Counted { file: File::open(path)?, progress: self }))
+        Ok(BufReader::with_capacity(
+            READ_BUFFER,
+            Counted { file: File::open(path)?, read: &self.read, cancelled: &self.cancelled },
+        ))
     }
 }
 
 struct Counted<'a> {
     file: File,
-    progress: &'a LoadProgress,
+    read: &'a AtomicU64,
+    cancelled: &'a AtomicBool,
 }
 
 impl Read for Counted<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.progress.cancelled.load(Relaxed) {
+        if self.cancelled.load(Relaxed) {
             return Err(io::Error::other("the server is shutting down"));
         }
-        self.file.read(out).inspect(|&len| _ = self.progress.read.fetch_add(len as u64, Relaxed))
+        self.file.read(out).inspect(|&len| _ = self.read.fetch_add(len as u64, Relaxed))
     }
 }
 
@@ -154,10 +162,21 @@ impl Loader<'_> {
         };
         let wall_offset = Self::snapshot_clock(path).unwrap_or_default().wall_offset;
         let total = Mutex::new(Loaded::default());
-        let insert = |block: Block| match self.with_context(|cx| {
+        let insert = |(block, keys): (Block, Range<u64>)| match self.with_context(|cx| {
             cx.wall_offset = wall_offset;
-            self.engine.load_piece(cx, block.db, &block.keys, exact)
-        }) {
+            if !block.keys.is_empty() {
+                return Ok(self.engine.load_piece(cx, block.db, &block.keys, exact));
+            }
+            // The progress has counted these bytes already.
+            let mut file = Counted {
+                file: File::open(path)?,
+                read: &AtomicU64::new(0),
+                cancelled: &self.progress.cancelled,
+            };
+            file.seek(SeekFrom::Start(keys.start))?;
+            let input = BufReader::with_capacity(READ_BUFFER, file);
+            self.engine.load_piece_from(cx, block.db, input, keys.end - keys.start, exact)
+        })? {
             Ok(loaded) => {
                 let mut total = total.lock();
                 total.keys += loaded.keys;
@@ -168,9 +187,9 @@ impl Loader<'_> {
             Err(error) => Err(Problem::damaged(block.at, error)),
         };
         workers::run(self.threads, insert, |workers| {
-            while let Some(block) = reader.next_block()? {
+            while let Some((block, keys)) = reader.next_block_within(HELD_BLOCK_MAX)? {
                 if exact || !block.hidden {
-                    workers.send_to_next(block)?;
+                    workers.send_to_next((block, keys))?;
                 }
             }
             Ok(())

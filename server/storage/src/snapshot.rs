@@ -5,6 +5,8 @@
 //! that the shard does not own are wrapped in a third field, which hides them from other readers.
 
 mod read;
+mod scratch;
+mod spool;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -13,6 +15,7 @@ use nuthatch_engine::{Outline, RdbWriter};
 
 use crate::Position;
 pub use read::{Block, Origin, SnapshotReader};
+pub use spool::Spool;
 
 /// Version 2 adds function libraries, and 3 eviction history. A file gets the lowest version that fits, for older releases.
 const VERSION: u64 = 3;
@@ -91,17 +94,28 @@ impl<W: Write> SnapshotWriter<W> {
     }
 
     fn write_block(&mut self, db: usize, keys: &[u8], hidden: bool) -> io::Result<()> {
-        if self.has_fields {
-            let text = format!("{} {} {}", keys.len(), crc32fast::hash(keys), u8::from(hidden));
-            let mut prefix = field(BLOCK_FIELD, &text);
-            if hidden {
-                prefix.extend(field_prefix(HIDDEN_FIELD, keys.len() as u64));
-            }
-            self.rdb.put(db, &prefix)?;
-        } else if hidden {
-            return Ok(());
+        if self.begin_block(db, keys.len() as u64, || crc32fast::hash(keys), hidden)? {
+            self.rdb.put(db, keys)?;
         }
-        self.rdb.put(db, keys)
+        Ok(())
+    }
+
+    /// Writes what precedes the keys of a block. Returns whether they belong in this file.
+    fn begin_block(
+        &mut self,
+        db: usize,
+        len: u64,
+        checksum: impl FnOnce() -> u32,
+        hidden: bool,
+    ) -> io::Result<bool> {
+        if !self.has_fields {
+            return Ok(!hidden);
+        }
+        let mut prefix = field(BLOCK_FIELD, &format!("{len} {} {}", checksum(), u8::from(hidden)));
+        if hidden {
+            prefix.extend(field_prefix(HIDDEN_FIELD, len));
+        }
+        self.rdb.put(db, &prefix).map(|()| true)
     }
 }
 

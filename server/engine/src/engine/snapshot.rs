@@ -15,10 +15,11 @@
 //! moment where a replica is to follow.
 
 mod changes;
+mod parts;
 mod progress;
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use nuthatch_proto::ids::Timestamp;
@@ -27,6 +28,8 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::{Mutex, MutexGuard};
 
+use self::parts::Joiner;
+pub use self::parts::PartSink;
 use self::progress::{Piece, Progress, Source};
 use crate::base::charge::Charge;
 use crate::base::time_shift::TimeShift;
@@ -80,11 +83,20 @@ pub trait SnapshotSink: Send + Sync {
     fn backlog_max(&self) -> usize {
         usize::MAX
     }
+
+    /// What takes large keys in parts. Without it, each is joined in memory and taken whole.
+    #[doc(hidden)]
+    fn parts(&self) -> Option<&dyn PartSink> {
+        None
+    }
 }
 
 /// A snapshot that is being taken.
 pub(crate) struct Snapshot {
     sink: Arc<dyn SnapshotSink>,
+    joiner: Joiner,
+    /// For the next large key.
+    next_id: AtomicU64,
     /// Of each database that there was, how far each slot is. Whoever looks holds the slot's lock.
     slots: Vec<Option<Box<[Mutex<State>]>>>,
     order: ScanOrder,
@@ -138,6 +150,8 @@ impl Snapshot {
                 slice: SLICE,
                 version,
                 history_time,
+                takes_parts: self.sink.parts().is_some(),
+                next_id: &self.next_id,
                 admit: &|bytes| self.sink.admit(bytes),
                 out: &out,
             },
@@ -153,9 +167,18 @@ impl Snapshot {
     fn hand_on(&self) {
         let _one = self.handing_on.lock();
         let (pieces, _) = std::mem::take(&mut *self.backlog.lock());
-        for (place, piece) in pieces {
-            let piece = piece.into_bytes();
-            self.sink.take_from_slot(place.db, place.slot, &piece.0);
+        let parts = self.sink.parts().unwrap_or(&self.joiner);
+        for (Place { db, slot }, piece) in pieces {
+            match piece {
+                Piece::Keys(keys, _charge) => self.sink.take_from_slot(db, slot, &keys),
+                Piece::Part { id, rank, bytes, _charge } => parts.take_part(id, rank, bytes),
+                Piece::End { id, rest } => {
+                    if let Some(rest) = rest {
+                        rest.finish(&|rank, bytes| parts.take_part(id, rank, bytes));
+                    }
+                    parts.end_key(id, db, slot);
+                }
+            }
         }
     }
 
@@ -259,6 +282,8 @@ impl Engine {
         let (order, (history_time, backlog, handing_on)) =
             (ScanOrder::new(self.hash().tuned.limits().hash_seed), Default::default());
         let snapshot = Arc::new(Snapshot {
+            joiner: Joiner::new(Arc::clone(&sink)),
+            next_id: AtomicU64::new(0),
             sink,
             slots: left,
             order,

@@ -171,6 +171,7 @@ impl Replayer<'_> {
         slot: Slot,
         args: Args<'_>,
     ) -> Result<(), String> {
+        self.engine.pause_loading();
         self.reply.clear();
         let reply = &mut ReplyWriter::new(&mut self.reply, Protocol::Resp2);
         match handler {

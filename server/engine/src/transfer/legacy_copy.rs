@@ -98,7 +98,7 @@ impl Engine {
         }
         let SlotCopy { slot, databases } = copy;
         let data = databases.entry(db).or_default();
-        for key in file::keys(piece, &self.hash().tuned.limits()) {
+        for key in file::keys(piece, &self.hash().tuned.limits(), &|_| true) {
             let (key, value, deadline, _) = key.ok_or(BadPiece::Malformed)?;
             if Slot::of_key(&key) != *slot {
                 return Err(BadPiece::OtherSlot(Slot::of_key(&key)));

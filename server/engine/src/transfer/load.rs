@@ -8,10 +8,11 @@ use crate::base::json_dialect::JsonDialect;
 use crate::engine::Engine;
 use crate::engine::locked::LockedSlots;
 use crate::format::libraries::Libraries;
-use crate::format::rdb::file::{INDEXES_FIELD, LoadError, RdbKey, RdbReader};
+use crate::format::rdb::file::{Decoded, INDEXES_FIELD, LoadError, Purpose, RdbReader};
 use crate::format::rdb::{Value, printable};
 use crate::store::context::Context;
 use crate::store::slot::{Gate, Place};
+use crate::transfer::pace::paced;
 
 /// The word about a file that says which database is selected in the stream that goes on from it.
 const STREAM_DB: &str = "repl-stream-db";
@@ -59,8 +60,13 @@ impl Engine {
         self.preserve_all();
         reader.skip_unsupported(wanted.known_only);
         let mut loaded = Loaded::default();
-        while let Some(key) = reader.next_key()? {
-            self.load_key(cx, &key, wanted, &mut loaded)?;
+        let limits = self.hash().tuned.limits();
+        let pace = paced(|| self.pause_loading());
+        while let Some(key) = reader.next_decoded(&limits, Purpose::Load, &pace)? {
+            let module_bytes =
+                if let Ok(Value::Module(module)) = &key.value { module.memory_bytes() } else { 0 };
+            pace(key.key.len() + module_bytes);
+            self.load_key(cx, key, wanted, &mut loaded)?;
         }
         self.hash().tuned.modules.set_source_dialect(JsonDialect::of_snapshot(|name| reader.aux(name)));
         let stream_db = reader.aux(STREAM_DB).and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
@@ -72,34 +78,42 @@ impl Engine {
         Ok(loaded)
     }
 
-    /// Fails exactly when [`Self::load_some`] would, and changes nothing. Commands may run meanwhile.
+    /// Fails when [`Self::load_some`] would, and changes nothing. Commands may run meanwhile.
+    ///
+    /// A large collection is checked about 512 KiB at a time, so a conflict between distant elements, such as a duplicate, may pass.
     pub fn verify_rdb(&self, input: impl Read, wanted: Wanted) -> Result<(), LoadError> {
         let mut reader = RdbReader::new(input)?;
         self.decode_definitions(reader.aux(INDEXES_FIELD).unwrap_or_default())?;
         reader.skip_unsupported(wanted.known_only);
-        while let Some(key) = reader.next_key()? {
-            self.decode_key(&key, wanted)?;
+        let limits = self.hash().tuned.limits();
+        while let Some(key) = reader.next_decoded(&limits, Purpose::Verify, &|_| true)? {
+            self.check_key(key.db, key.key, key.value, wanted)?;
         }
         Ok(())
     }
 
     /// `None` for a key that is skipped.
-    fn decode_key(&self, key: &RdbKey<'_>, wanted: Wanted) -> Result<Option<Value>, LoadError> {
-        if key.db >= self.usable_databases() {
-            return Err(LoadError::NoDatabase(key.db as u64));
+    fn check_key(
+        &self,
+        db: usize,
+        key: &[u8],
+        value: Result<Value, LoadError>,
+        wanted: Wanted,
+    ) -> Result<Option<Value>, LoadError> {
+        if db >= self.usable_databases() {
+            return Err(LoadError::NoDatabase(db as u64));
         }
-        match self.decode_value(key) {
+        match value.and_then(|value| self.check_type(key, value)) {
             Err(LoadError::Unknown { .. }) if wanted.known_only => Ok(None),
             value => value.map(Some),
         }
     }
 
-    fn decode_value(&self, key: &RdbKey<'_>) -> Result<Value, LoadError> {
-        let value = key.decode(&self.hash().tuned.limits())?;
+    fn check_type(&self, key: &[u8], value: Value) -> Result<Value, LoadError> {
         if let Value::Module(module) = &value
             && !self.hash().tuned.modules.is_enabled()
         {
-            let place = format!("the key '{}', type {}", printable(key.key), module.kind().name());
+            let place = format!("the key '{}', type {}", printable(key), module.kind().name());
             return Err(LoadError::Unknown { what: "a type that needs cluster version 4", place });
         }
         Ok(value)
@@ -109,11 +123,11 @@ impl Engine {
     fn load_key(
         &self,
         cx: &mut Context<'_>,
-        key: &RdbKey<'_>,
+        key: Decoded<'_>,
         wanted: Wanted,
         loaded: &mut Loaded,
     ) -> Result<(), LoadError> {
-        let Some(value) = self.decode_key(key, wanted)? else {
+        let Some(value) = self.check_key(key.db, key.key, key.value, wanted)? else {
             loaded.passed_over += 1;
             return Ok(());
         };

@@ -3,15 +3,23 @@
 //! Pieces are independent, so several threads may load them at once. Their keys come slot by slot, so a slot is locked
 //! once for a run of keys and its table stays in the cache.
 
+use std::cell::Cell;
+use std::io::{self, Read};
+
 use nuthatch_proto::slot::Slot;
 
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
-use crate::format::rdb::{Value, file};
+use crate::format::rdb::Value;
+use crate::format::rdb::file::{self, Key, LoadError};
 use crate::store::context::Context;
 use crate::store::entry::Entry;
 use crate::store::slot::{Hashed, Place};
 use crate::transfer::load::Loaded;
+use crate::transfer::pace::paced;
+
+/// The slot of the last key, which stays locked for the next one.
+type Locked<'e> = Cell<Option<(Place, Guard<'e>)>>;
 
 /// Why a piece is none of the slot's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -39,13 +47,55 @@ impl Engine {
         piece: &[u8],
         keep_expired: bool,
     ) -> Result<Loaded, BadPiece> {
+        let locked = Locked::default();
+        let pace = self.pace_unlocked(&locked);
+        let limits = self.hash().tuned.limits();
+        self.load_keys(cx, db, file::keys(piece, &limits, &pace), keep_expired, &locked)
+    }
+
+    /// The same for `len` bytes of a buffered input, which are decoded as they are read.
+    #[doc(hidden)]
+    pub fn load_piece_from(
+        &self,
+        cx: &Context<'_>,
+        db: usize,
+        input: impl Read,
+        len: u64,
+        keep_expired: bool,
+    ) -> io::Result<Result<Loaded, BadPiece>> {
+        let locked = Locked::default();
+        let pace = self.pace_unlocked(&locked);
+        let limits = self.hash().tuned.limits();
+        let mut failure = None;
+        let keys = file::streamed_keys(input, len, &limits, &pace)
+            .map(|key| key.map_err(|error| failure = Some(error)).ok());
+        let loaded = self.load_keys(cx, db, keys, keep_expired, &locked);
+        if let Some(LoadError::Unreadable(error)) = failure { Err(error) } else { Ok(loaded) }
+    }
+
+    /// A pause may wait for compaction, which needs the slot.
+    fn pace_unlocked(&self, locked: &Locked<'_>) -> impl Fn(usize) -> bool {
+        paced(move || {
+            locked.set(None);
+            self.pause_loading();
+        })
+    }
+
+    fn load_keys<'e, 'k>(
+        &'e self,
+        cx: &Context<'_>,
+        db: usize,
+        keys: impl Iterator<Item = Option<Key<'k>>>,
+        keep_expired: bool,
+        locked: &Locked<'e>,
+    ) -> Result<Loaded, BadPiece> {
         if db >= self.databases() {
             return Err(BadPiece::NoDatabase(db));
         }
         let mut loaded = Loaded::default();
-        let mut locked: Option<(Place, Guard<'_>)> = None;
+        let pace = self.pace_unlocked(locked);
         let (limits, shift) = (self.hash().tuned.limits(), -cx.wall_offset);
-        for key in file::keys(piece, &limits) {
+        for key in keys {
             let (key, mut value, expiry, used) = key.ok_or(BadPiece::Malformed)?;
             let expiry = expiry.map(|time| shift.apply(time));
             if let Value::Object(object) = &mut value {
@@ -56,8 +106,8 @@ impl Engine {
                 continue;
             }
             let place = Place { db, slot: Slot::of_key(&key) };
-            drop(locked.take_if(|(held, _)| *held != place));
-            let (_, slot) = locked.get_or_insert_with(|| (place, self.slot(place).lock()));
+            let held = locked.take().filter(|(held, _)| *held == place);
+            let mut slot = held.map_or_else(|| self.slot(place).lock(), |(_, slot)| slot);
             let hashed = Hashed { bytes: &key, hash: self.hash().of(&key), hasher: self.hash() };
             if slot.get(hashed).is_some() {
                 return Err(BadPiece::Twice);
@@ -70,10 +120,13 @@ impl Engine {
                     Entry::object(&key, object, expiry),
                 ),
             };
+            let bytes = entry.memory_bytes();
             slot.insert(cx, hashed, place, entry);
             slot.set_used(hashed, place, cx.now, used);
             expiry.into_iter().chain(field_expiry).for_each(|at| self.push_hint(cx, place, hashed.hash, at));
             loaded.keys += 1;
+            locked.set(Some((place, slot)));
+            pace(bytes);
         }
         Ok(loaded)
     }

@@ -1,6 +1,6 @@
 //! All data of the primary: it comes in, is decoded as it comes, and replaces what was here.
 //!
-//! Memory holds one key of it at a time. A node that has keys keeps them until the snapshot is verified ([`super::staging`]).
+//! Memory holds little of its encoding. A node that has keys keeps them until the snapshot is verified ([`super::staging`]).
 //! Clients are answered LOADING from the deletion until all new data is there. A load that fails leaves nothing behind: a part
 //! of the data would be taken for all of it.
 //!
@@ -35,6 +35,7 @@ use crate::ops::{import, libraries};
 use crate::state::Node;
 use crate::state::role::{Phase, Transfer};
 use crate::sys::data_clock::Offsets;
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 
 /// Why the data did not come in.
@@ -217,7 +218,11 @@ pub(super) fn receive(
     let engine = &node.engine;
     // A slow replica of this node must not hold the load up with a snapshot of the old data.
     node.effects.feed.disconnect();
-    if !node.in_cluster() && has_keys(engine) && node.config.value("repl-diskless-load") == "swapdb" {
+    if !node.in_cluster()
+        && has_keys(engine)
+        && node.config.value("repl-diskless-load") == "swapdb"
+        && may_hold_two_copies()
+    {
         return swap(thread, position, time, |aside| {
             download(node, wire, extent, patience, |input| {
                 let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
@@ -245,6 +250,17 @@ pub(super) fn receive(
     })
 }
 
+/// Whether `memory-limit` leaves space for new data of the size of the old.
+fn may_hold_two_copies() -> bool {
+    let fits = BUDGET.process_limit().is_none() || BUDGET.data() <= headroom::available() as u64;
+    if !fits {
+        tracing::warn!(
+            "Not using repl-diskless-load swapdb because two copies of the data exceed memory-limit"
+        );
+    }
+    fits
+}
+
 /// Lets `load` fill a second engine, and replaces the node's data with it in one step.
 fn swap(
     thread: &Thread,
@@ -256,6 +272,7 @@ fn swap(
     node.role.is_loading_aside.store(true, Ordering::Relaxed);
     let Ok((aside, ())) = node.engine.load_aside(|_| Ok::<_, Infallible>(()));
     let aside = Arc::new(aside);
+    aside.set_loading_pause(headroom::pause_applying);
     aside.tune(node.config.settings().tuning);
     node.config.memory_rules().apply_to(&aside);
     let received = node.freeing.control.compression.while_loading(&aside, || load(&aside));

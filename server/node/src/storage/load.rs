@@ -27,11 +27,14 @@ use super::stream_position;
 use crate::effects::Effects;
 use crate::effects::disk::ownership::{loads_log, owner};
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
-use crate::sys::clock;
 use crate::sys::memory::BUDGET;
+use crate::sys::{clock, headroom};
 
 /// One thread reads the file, and cannot keep more than about this many busy.
 const THREADS_MAX: usize = 16;
+
+/// Each thread has a few megabytes of queue and buffers, so it needs so much of `memory-limit`.
+const LIMIT_PER_THREAD: u64 = 128 << 20;
 
 const REPLACE_FILE: &str = "move the file away to start without its data, or put a good copy in its place";
 
@@ -84,7 +87,11 @@ pub(crate) fn load(
     renames: &Renames,
     progress: &LoadProgress,
 ) -> Result<Option<Source>, CannotLoad> {
-    let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
+    // Also for the snapshots of a primary, later.
+    engine.set_loading_pause(headroom::pause_applying);
+    let affordable =
+        BUDGET.process_limit().map_or(THREADS_MAX, |limit| limit.div_ceil(LIMIT_PER_THREAD) as usize);
+    let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX).min(affordable);
     let loader = Loader { engine, now: clock::now(), threads, progress };
     let (root, directory) = (settings.append_log_path(), effects.disk.files.log_path(settings));
     if Directory::has_log(&directory) {

@@ -1,8 +1,7 @@
-//! Carries a snapshot from the threads that write it to a replica's connection, without a file.
+//! Carries a snapshot from the thread that writes it to a replica's connection, without a file.
 //!
-//! Writing never blocks: commands write under slot locks, possibly on the very thread that has to send. Instead the copier
-//! waits between slices ([`Gauge::wait`]). Keys that commands save ahead of it queue up, each at most once, and fail the
-//! transfer before they exhaust the memory.
+//! Writing never blocks, because the header is written under the global lock. Instead the copier waits between its steps
+//! ([`Gauge::wait`]). Once it no longer waits, the transfer fails before the queue exhausts the memory.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use crate::sys::memory::Exempt;
 const PIECE_MAX: usize = 256 * 1024;
 
 /// The copier waits while more bytes than this are queued.
-const QUEUED_MAX: usize = 4 << 20;
+const QUEUED_MAX: usize = 2 << 20;
 
 /// How often a waiting copier checks whether to abort.
 const ABORT_CHECK: Duration = Duration::from_millis(50);

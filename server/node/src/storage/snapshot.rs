@@ -2,8 +2,10 @@
 //! also get one through a [`Pipe`].
 //!
 //! The calling thread copies slot after slot while commands run; a command that is about to change a key that is not in the
-//! file yet adds it first ([`Engine::begin_snapshot`]). Little may pile up in memory: beyond that, a slow disk slows the
-//! writers down. One snapshot is taken at a time.
+//! file yet encodes it first ([`Engine::begin_snapshot`]). Only the calling thread writes the file, and what waits for it is in
+//! the [`Sink`]. One snapshot is taken at a time.
+
+mod sink;
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -13,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use nuthatch_engine::internal::INDEXES_FIELD;
 use nuthatch_engine::libraries::Libraries;
-use nuthatch_engine::{Engine, Outline, SnapshotSink, TimeShift, snapshot_bytes};
+use nuthatch_engine::{Engine, Outline, snapshot_bytes};
 use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
@@ -21,19 +23,19 @@ use nuthatch_storage::{ClockReading, HISTORY_FIELD, Position, SnapshotWriter, Te
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use self::sink::Sink;
 use super::pipe::Pipe;
 use super::stream_position;
 use crate::effects::feed::backlog;
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
-use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 
 /// About what a snapshot's thread, buffers and pipe take.
-const WORKING_MEMORY: u64 = 8 << 20;
+const WORKING_MEMORY: usize = 8 << 20;
 
 /// Files are synced in steps of about this size: one huge sync at the end would stall those of the append log.
 const SYNC_STEP: u64 = 32 << 20;
-const SLOTS_PER_SIZE_CHECK: usize = 64;
+const STEPS_PER_SIZE_CHECK: usize = 64;
 
 /// The kernel lets a waking IO thread wait milliseconds for a busy core, so the copying thread yields this often.
 const YIELD_EVERY: Duration = Duration::from_micros(150);
@@ -73,62 +75,6 @@ pub(crate) struct Contents {
 impl Contents {
     fn hides(&self, slot: Slot) -> bool {
         self.hidden.get(slot.index()) == Some(&true)
-    }
-}
-
-struct Sink<W> {
-    /// The writer, or its first error.
-    writer: Mutex<io::Result<SnapshotWriter<W>>>,
-    contents: Arc<Contents>,
-    /// A large value was admitted for which keys have yet to be evicted.
-    lacks_memory: AtomicBool,
-}
-
-impl<W: Write> Sink<W> {
-    fn put(&self, db: usize, keys: &[u8], hidden: bool) {
-        let mut writer = self.writer.lock();
-        if let Err(error) = writer.as_mut().map_or(Ok(()), |writer| writer.put(db, keys, hidden)) {
-            *writer = Err(error);
-        }
-    }
-}
-
-impl<W: Write + Send> SnapshotSink for Sink<W> {
-    fn is_for_valkey(&self) -> bool {
-        self.contents.for_valkey
-    }
-
-    fn admit(&self, bytes: usize) -> bool {
-        // Any thread may get here, and not all of them end their reservations.
-        let _scope = headroom::scope();
-        let mut fits = headroom::can_allocate(bytes);
-        if !fits && bytes <= headroom::available_in_system() {
-            // The value is encoded in slices, and the next one waits.
-            self.lacks_memory.store(true, Ordering::Relaxed);
-            fits = true;
-        }
-        if !fits {
-            let reason = format!("a large value needs {bytes} bytes of free memory to be saved");
-            *self.writer.lock() = Err(io::Error::new(io::ErrorKind::OutOfMemory, reason));
-        }
-        fits
-    }
-
-    /// What waits is copied once more on its way to a replica, and that must fit above the gate.
-    fn backlog_max(&self) -> usize {
-        BUDGET.process_limit().and_then(|limit| usize::try_from(limit / 256).ok()).unwrap_or(usize::MAX)
-    }
-
-    fn time_shift(&self) -> TimeShift {
-        self.contents.clock.wall_offset
-    }
-
-    fn take(&self, db: usize, keys: &[u8]) {
-        self.put(db, keys, false);
-    }
-
-    fn take_from_slot(&self, db: usize, slot: Slot, keys: &[u8]) {
-        self.put(db, keys, self.contents.hides(slot));
     }
 }
 
@@ -199,46 +145,52 @@ impl Snapshots {
         at_the_moment: impl FnOnce() -> io::Result<Contents>,
     ) -> io::Result<Taken> {
         let (handle, mut synced, mut memory) = (file.file().try_clone()?, 0, 0);
-        let sync = |slot: Slot, contents: &Contents| {
-            if contents.position.is_some() && slot.index().is_multiple_of(SLOTS_PER_SIZE_CHECK) {
+        let directory = file.directory().to_owned();
+        let mut steps = 0_usize;
+        let sync = |sink: &Sink| {
+            steps += 1;
+            if sink.contents.position.is_some() && steps.is_multiple_of(STEPS_PER_SIZE_CHECK) {
                 let len = handle.metadata()?.len();
                 if len >= synced + SYNC_STEP {
                     handle.sync_data()?;
                     synced = len;
                 }
             }
-            memory = memory.max(snapshot_bytes());
+            memory = memory.max(snapshot_bytes() + sink.spool.memory());
             check()
         };
-        finish(self.write(file, at_the_moment, sync)?).map(|taken| Taken { memory, ..taken })
+        finish(self.write(file, &directory, at_the_moment, sync)?).map(|taken| Taken { memory, ..taken })
     }
 
-    /// The same into a pipe, as fast as that is read, and for as long as `check` succeeds.
+    /// The same into a pipe, as fast as that is read, and for as long as `check` succeeds. `directory` is for a scratch file.
     pub(crate) fn stream(
         &self,
         pipe: Pipe,
+        directory: &Path,
         at_the_moment: impl FnOnce() -> io::Result<Contents>,
         check: impl Fn() -> io::Result<()>,
     ) -> io::Result<()> {
         let gauge = Arc::clone(&pipe.gauge);
-        let pace =
-            |_, _: &Contents| gauge.wait(&self.is_copied, || self.still_wanted().and_then(|()| check()));
-        self.write(pipe, at_the_moment, pace)?.finish().map(drop)
+        let pace = |_: &Sink| gauge.wait(&self.is_copied, || self.still_wanted().and_then(|()| check()));
+        self.write(pipe, directory, at_the_moment, pace)?.finish().map(drop)
     }
 
     /// Writes all keys. `pace` runs after each slice, and delays no command.
-    fn write<W: Write + Send + 'static>(
+    fn write<W: Write>(
         &self,
         file: W,
+        directory: &Path,
         at_the_moment: impl FnOnce() -> io::Result<Contents>,
-        mut pace: impl FnMut(Slot, &Contents) -> io::Result<()>,
+        mut pace: impl FnMut(&Sink) -> io::Result<()>,
     ) -> io::Result<SnapshotWriter<W>> {
         let _one = self.running.lock();
         // After the other threads have stopped, none would evict.
         if !self.has_stopped.load(Ordering::Relaxed) {
-            headroom::wait_until_free(WORKING_MEMORY as usize);
+            let _promised = headroom::scope();
+            headroom::wait_for(WORKING_MEMORY);
         }
-        let (mut sink, mut databases) = (None, Vec::new());
+        let mut begun = None;
+        let mut databases = Vec::new();
         self.engine.stand_still(|| {
             self.is_copied.store(false, Ordering::Relaxed);
             let contents =
@@ -247,41 +199,35 @@ impl Snapshots {
             self.engine.begin_snapshot(includes, |outline| {
                 self.progress.lock().keys = outline.keys();
                 databases.extend(outline.databases.iter().map(|size| size.db));
-                let writer = Mutex::new(begin(file, outline, &contents));
-                sink.insert(Arc::new(Sink {
-                    writer,
-                    contents: Arc::clone(&contents),
-                    lacks_memory: AtomicBool::new(false),
-                }))
-                .clone()
+                let sink = Arc::new(Sink::new(Arc::clone(&contents), directory));
+                begun = Some((Arc::clone(&sink), begin(file, outline, &contents)));
+                sink
             });
             if contents.history_time.is_some() {
                 self.engine.include_history(contents.clock.data);
             }
             io::Result::Ok(())
         })?;
-        let busy = || io::Error::other("another snapshot is being taken");
-        let sink = sink.ok_or_else(busy)?;
+        let (sink, writer) = begun.ok_or_else(|| io::Error::other("another snapshot is being taken"))?;
         let mut yield_at = clock::monotonic();
-        let copied = Slot::all().take_while(|_| sink.writer.lock().is_ok()).try_for_each(|slot| {
-            self.engine.copy_slot_paced(slot, || {
-                yield_core(&mut yield_at);
-                if sink.lacks_memory.swap(false, Ordering::Relaxed) {
-                    headroom::pause_applying();
-                }
-                self.still_wanted().and_then(|()| pace(slot, &sink.contents))
-            })?;
-            let keys: usize = databases.iter().map(|&db| self.engine.count_keys_in_slot(db, slot)).sum();
-            let mut progress = self.progress.lock();
-            progress.saved = progress.keys.min(progress.saved + keys);
-            progress.peak_memory = progress.peak_memory.max(snapshot_bytes());
-            io::Result::Ok(())
+        let mut step = || {
+            yield_core(&mut yield_at);
+            self.still_wanted().and_then(|()| pace(&sink))
+        };
+        let written = writer.and_then(|mut writer| {
+            for slot in Slot::all() {
+                self.engine.copy_slot_paced(slot, || sink.write_to(&mut writer, &mut step))?;
+                let keys: usize = databases.iter().map(|&db| self.engine.count_keys_in_slot(db, slot)).sum();
+                let held = snapshot_bytes() + sink.spool.memory();
+                let mut progress = self.progress.lock();
+                progress.saved = progress.keys.min(progress.saved + keys);
+                progress.peak_memory = progress.peak_memory.max(held);
+            }
+            Ok(writer)
         });
         self.engine.end_snapshot();
         *self.progress.lock() = Progress::default();
-        // A command may still hold the sink for an instant.
-        let writer = std::mem::replace(&mut *sink.writer.lock(), Err(busy()))?;
-        copied.map(|()| writer)
+        written
     }
 
     /// Takes a snapshot without keys.

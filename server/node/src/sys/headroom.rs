@@ -276,13 +276,12 @@ pub(crate) fn wait_briefly(bytes: usize) -> bool {
 
 /// The same for a primary's data, which `memory-limit` delays until the primary's evictions have freed their memory.
 pub(crate) fn can_apply(bytes: usize) -> bool {
-    bytes < LARGE || wait(bytes, Duration::MAX) || can_take(bytes)
+    wait_for(bytes) || can_take(bytes)
 }
 
-/// The same for a background thread that holds no lock, and takes the bytes bit by bit.
-pub(crate) fn wait_until_free(bytes: usize) {
-    let _promised = scope();
-    wait(bytes, Duration::MAX);
+/// The same for as long as other threads make progress.
+pub(crate) fn wait_for(bytes: usize) -> bool {
+    bytes < LARGE || wait(bytes, Duration::MAX)
 }
 
 fn wait(bytes: usize, timeout: Duration) -> bool {

@@ -4,18 +4,24 @@
 
 use std::path::Path;
 
-use nuthatch_engine::Engine;
 use nuthatch_engine::internal::record::{Group, LIBRARY_SLOT, Record};
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Divergence, Unapplied};
 
-use super::{Loader, set_definitions, workers};
+use super::workers::{self, Workers};
+use super::{Loader, set_definitions};
 use crate::Position;
 use crate::error::Problem;
 use crate::frame::FrameReader;
 
-/// How many bytes of records are partitioned before the workers get them.
-const ROUND_LEN: usize = 1 << 20;
+/// How many bytes of records a worker gets at once.
+const PARTITION_LEN: usize = 128 * 1024;
+
+/// A longer record is applied where it was read, so that no copies of it queue up.
+const QUEUED_RECORD_MAX: usize = 512 * 1024;
+
+/// How many records are applied between two pauses. Their length does not count, because a short one can make a long string.
+const RECORDS_PER_STEP: usize = 32;
 
 /// Neighbouring slots share cache lines and an expiry wheel, so they go to the same worker.
 const SLOTS_PER_RUN: usize = 256;
@@ -26,12 +32,34 @@ struct Partition {
     records: Vec<u8>,
     /// For error messages: where in `records` each frame starts, and its offset in the file.
     frames: Vec<(usize, u64)>,
+    count: usize,
+    /// Where in `records` each full step ends.
+    steps: Vec<usize>,
 }
 
 impl Partition {
-    fn damaged(&self, at: usize, reason: impl ToString) -> Problem {
-        let frame = self.frames.iter().rfind(|(start, _)| *start <= at);
-        Problem::damaged(frame.map_or(0, |(_, offset)| *offset), reason)
+    fn push(&mut self, record: &[u8], frame_at: u64) {
+        if self.frames.last().is_none_or(|(_, at)| *at != frame_at) {
+            self.frames.push((self.records.len(), frame_at));
+        }
+        self.records.extend_from_slice(record);
+        self.count += 1;
+        if self.count.is_multiple_of(RECORDS_PER_STEP) {
+            self.steps.push(self.records.len());
+        }
+    }
+
+    fn apply(&self, loader: &Loader<'_>) -> Result<(), Problem> {
+        let mut start = 0;
+        for end in self.steps.iter().copied().chain([self.records.len()]) {
+            loader.apply(&self.records[start..end], |at| self.frame_at(start + at))?;
+            start = end;
+        }
+        Ok(())
+    }
+
+    fn frame_at(&self, at: usize) -> u64 {
+        self.frames.iter().rfind(|(start, _)| *start <= at).map_or(0, |(_, offset)| *offset)
     }
 }
 
@@ -40,7 +68,8 @@ fn partition(
     frame_at: u64,
     partitions: &mut [Partition],
     libraries: &mut Libraries,
-    engine: &Engine,
+    loader: &Loader<'_>,
+    workers: &Workers<Partition>,
 ) -> Result<(), Problem> {
     while !records.is_empty() {
         let record = Record::slot_of(records).map_err(|error| Problem::damaged(frame_at, error))?;
@@ -62,15 +91,21 @@ fn partition(
             && let Some(bytes) =
                 Record::indexes(records).map_err(|error| Problem::damaged(frame_at, error))?
         {
-            set_definitions(engine, bytes, frame_at)?;
+            set_definitions(loader.engine, bytes, frame_at)?;
             records = &records[len..];
             continue;
         }
-        let partition = &mut partitions[slot.index() / SLOTS_PER_RUN % partitions.len()];
-        if partition.frames.last().is_none_or(|(_, at)| *at != frame_at) {
-            partition.frames.push((partition.records.len(), frame_at));
+        let worker = slot.index() / SLOTS_PER_RUN % partitions.len();
+        let partition = &mut partitions[worker];
+        if !partition.records.is_empty() && partition.records.len() + len > PARTITION_LEN {
+            workers.send_to(worker, std::mem::take(partition))?;
         }
-        partition.records.extend_from_slice(&records[..len]);
+        if len > QUEUED_RECORD_MAX {
+            workers.wait_for(worker)?;
+            loader.apply(&records[..len], |_| frame_at)?;
+        } else {
+            partition.push(&records[..len], frame_at);
+        }
         records = &records[len..];
     }
     Ok(())
@@ -88,11 +123,8 @@ impl Loader<'_> {
         replayed: &mut impl FnMut(u64, &[u8]),
     ) -> Result<(), Problem> {
         let mut reader = FrameReader::new(self.progress.open(path)?, number)?;
-        // Returns whether more frames may follow.
-        let mut read_round = |partitions: &mut [Partition]| {
-            let mut len = 0;
-            while len < ROUND_LEN {
-                let Some(frame) = reader.next_frame()? else { return Ok(false) };
+        let mut read = |partitions: &mut [Partition], workers: &Workers<Partition>| {
+            while let Some(frame) = reader.next_frame()? {
                 // A segment starts a moment before its base is taken, so the base includes the first few records.
                 let overlap = position.offset.checked_sub(frame.start);
                 let overlap = overlap.filter(|&overlap| overlap == 0 || position.offset == base_offset);
@@ -100,41 +132,40 @@ impl Loader<'_> {
                     overlap.ok_or_else(|| Problem::damaged(frame.at, "earlier records are missing"))?;
                 let records = usize::try_from(overlap).ok().and_then(|overlap| frame.records.get(overlap..));
                 let Some(records) = records else { continue };
-                partition(records, frame.at, partitions, libraries, self.engine)?;
+                partition(records, frame.at, partitions, libraries, self, workers)?;
                 replayed(position.offset, records);
-                len += records.len();
                 position.offset += records.len() as u64;
                 position.complete = frame.complete;
                 if !frame.label.is_empty() {
                     position.label = frame.label.to_vec();
                 }
             }
-            Ok::<_, Problem>(true)
+            Ok(())
         };
-        let apply = |partition| self.apply(&partition);
+        let apply = |partition: Partition| partition.apply(self);
         workers::run(self.threads, apply, |workers| {
-            loop {
-                let mut partitions = vec![Partition::default(); self.threads.max(1)];
-                let more = read_round(&mut partitions);
-                partitions.into_iter().try_for_each(|partition| workers.send_to_next(partition))?;
-                if !more? {
-                    return Ok(());
-                }
+            let mut partitions = vec![Partition::default(); self.threads.max(1)];
+            let outcome = read(&mut partitions, workers);
+            for (worker, partition) in partitions.into_iter().enumerate() {
+                workers.send_to(worker, partition)?;
             }
+            outcome
         })
     }
 
-    fn apply(&self, partition: &Partition) -> Result<(), Problem> {
-        let applied = self.with_context(|cx| self.engine.apply(cx, &partition.records));
+    /// `frame_at` gives the offset of the frame that has a byte of `records`.
+    fn apply(&self, records: &[u8], frame_at: impl Fn(usize) -> u64) -> Result<(), Problem> {
+        self.engine.pause_loading();
+        let applied = self.with_context(|cx| self.engine.apply(cx, records));
         // Otherwise everything that the log ever deleted would stay in memory until the load ends.
         self.engine.reclaim(usize::MAX);
         match applied {
             Ok(_) => Ok(()),
             Err(Unapplied::Diverged { why: Divergence::NoDatabase(db), .. }) => Err(Problem::Database(db)),
             Err(Unapplied::Diverged { at, why }) => {
-                Err(partition.damaged(at, format!("a record does not apply: {why}")))
+                Err(Problem::damaged(frame_at(at), format!("a record does not apply: {why}")))
             }
-            Err(Unapplied::Malformed { at, why }) => Err(partition.damaged(at, why)),
+            Err(Unapplied::Malformed { at, why }) => Err(Problem::damaged(frame_at(at), why)),
         }
     }
 }

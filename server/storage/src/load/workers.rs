@@ -11,16 +11,30 @@ use crate::error::Problem;
 const QUEUE_LEN: usize = 2;
 
 pub(super) struct Workers<T> {
-    queues: Vec<SyncSender<T>>,
+    /// `None` only fills a queue.
+    queues: Vec<SyncSender<Option<T>>>,
     next: usize,
 }
 
 impl<T> Workers<T> {
     /// Hands a job to the workers in rotation.
     pub(super) fn send_to_next(&mut self, job: T) -> io::Result<()> {
-        let queue = &self.queues[self.next];
-        self.next = (self.next + 1) % self.queues.len();
-        queue.send(job).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        let worker = self.next;
+        self.next = (worker + 1) % self.queues.len();
+        self.send_to(worker, job)
+    }
+
+    pub(super) fn send_to(&self, worker: usize, job: T) -> io::Result<()> {
+        self.send(worker, Some(job))
+    }
+
+    /// Waits until a worker has done its jobs: only then can it take more than its queue holds.
+    pub(super) fn wait_for(&self, worker: usize) -> io::Result<()> {
+        (0..=QUEUE_LEN).try_for_each(|_| self.send(worker, None))
+    }
+
+    fn send(&self, worker: usize, job: Option<T>) -> io::Result<()> {
+        self.queues[worker].send(job).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
@@ -33,9 +47,9 @@ pub(super) fn run<T: Send>(
     thread::scope(|scope| {
         let (mut workers, mut threads) = (Workers { queues: Vec::new(), next: 0 }, Vec::new());
         for _ in 0..count.max(1) {
-            let (queue, jobs) = sync_channel(QUEUE_LEN);
+            let (queue, jobs) = sync_channel::<Option<T>>(QUEUE_LEN);
             let builder = thread::Builder::new().name("nuthatch-load".to_owned());
-            threads.push(builder.spawn_scoped(scope, || jobs.into_iter().try_for_each(&work))?);
+            threads.push(builder.spawn_scoped(scope, || jobs.into_iter().flatten().try_for_each(&work))?);
             workers.queues.push(queue);
         }
         let produced = produce(&mut workers);

@@ -3,6 +3,7 @@
 //! An RDB file without a position has no blocks; the engine's sequential reader loads those.
 
 use std::io::{self, Read};
+use std::ops::Range;
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 use nuthatch_engine::libraries::Libraries;
@@ -20,6 +21,9 @@ const FUNCTION: u8 = 0xF5;
 const RESIZE: u8 = 0xFB;
 const SELECT: u8 = 0xFE;
 const END: u8 = 0xFF;
+
+/// How many bytes of a block that is not kept are read at once.
+const VERIFIED_AT_ONCE: u64 = 256 * 1024;
 
 /// What wrote an RDB file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,6 +96,14 @@ impl<R: Read> SnapshotReader<R> {
 
     /// The next block, or `None` after the checksum of the whole file has been verified.
     pub fn next_block(&mut self) -> Result<Option<Block>, Problem> {
+        Ok(self.next_block_within(u64::MAX)?.map(|(block, _)| block))
+    }
+
+    /// The same, with where its keys are in the file. If they exceed `held_max` bytes, they are verified but left out.
+    pub(crate) fn next_block_within(
+        &mut self,
+        held_max: u64,
+    ) -> Result<Option<(Block, Range<u64>)>, Problem> {
         let (at, item) = loop {
             let (at, item) = (self.at, self.item()?);
             let Item::Library = item else { break (at, item) };
@@ -111,11 +123,17 @@ impl<R: Read> SnapshotReader<R> {
         if hidden == 1 {
             self.bytes(field_prefix(HIDDEN_FIELD, len).len() as u64)?;
         }
-        let keys = self.bytes(len)?;
-        if u64::from(crc32fast::hash(&keys)) != checksum {
+        let start = self.at;
+        let keys = self.bytes(if len <= held_max { len } else { 0 })?;
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(&keys);
+        while self.at - start < len {
+            hasher.update(&self.bytes(VERIFIED_AT_ONCE.min(len - (self.at - start)))?);
+        }
+        if u64::from(hasher.finalize()) != checksum {
             return Err(Problem::damaged(at, "checksum mismatch"));
         }
-        Ok(Some(Block { at, db: self.db, hidden: hidden == 1, keys }))
+        Ok(Some((Block { at, db: self.db, hidden: hidden == 1, keys }, start..self.at)))
     }
 
     fn verify(&mut self) -> Result<(), Problem> {

@@ -4,11 +4,13 @@
 //! the scan passes over it. Large values take several slices of their own (`rdb/sliced`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use nuthatch_proto::ids::Timestamp;
 
 use crate::base::charge::Charge;
 use crate::base::time_shift::TimeShift;
+use crate::format::rdb::parts::Output;
 use crate::format::rdb::sliced::{Change, Sliced};
 use crate::format::rdb::{Version, file};
 use crate::store::entry::{Entry, ValueRef};
@@ -23,6 +25,9 @@ const BUCKETS: usize = 1024;
 /// After so many remembered names a writer saves a short slice too, so that the names stay a small part of the data.
 const NAMES_PER_SLICE: usize = 16;
 
+/// Many large values may be begun at once, so each keeps at most this part of a slice.
+const PARTS_PER_SLICE: usize = 16;
+
 /// What a slot takes once it remembers a name, and what each name takes beside its bytes.
 const SLOT_OVERHEAD: usize = 320;
 const NAME_OVERHEAD: usize = 32;
@@ -31,7 +36,18 @@ const NAME_OVERHEAD: usize = 32;
 #[derive(Debug)]
 pub(super) enum Piece {
     Keys(Vec<u8>, Charge),
-    Large(Box<Sliced>),
+    /// A part of the large key with that ID.
+    Part {
+        id: u64,
+        rank: u64,
+        bytes: Vec<u8>,
+        _charge: Charge,
+    },
+    /// The key with that ID has no more parts but those that `rest` holds.
+    End {
+        id: u64,
+        rest: Option<Box<Sliced>>,
+    },
 }
 
 impl Piece {
@@ -42,21 +58,8 @@ impl Piece {
 
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Keys(keys, _) => keys.len(),
-            Self::Large(value) => value.len(),
-        }
-    }
-
-    pub(super) fn into_bytes(self) -> (Vec<u8>, Charge) {
-        match self {
-            Self::Keys(keys, charge) => (keys, charge),
-            Self::Large(value) => {
-                // For the joined parts, and for compressing a string.
-                let _copies = Charge::new(2 * value.len());
-                let bytes = value.finish();
-                let charge = Charge::new(bytes.capacity());
-                (bytes, charge)
-            }
+            Self::Keys(bytes, _) | Self::Part { bytes, .. } => bytes.len(),
+            Self::End { rest, .. } => rest.as_deref().map_or(0, Sliced::len),
         }
     }
 }
@@ -72,6 +75,9 @@ pub(super) struct Source<'a> {
     pub(super) slice: usize,
     pub(super) version: Version,
     pub(super) history_time: Option<Timestamp>,
+    /// Whether the sink takes large keys in parts.
+    pub(super) takes_parts: bool,
+    pub(super) next_id: &'a AtomicU64,
     pub(super) admit: &'a dyn Fn(usize) -> bool,
     pub(super) out: &'a dyn Fn(Piece),
 }
@@ -79,6 +85,28 @@ pub(super) struct Source<'a> {
 impl<'a> Source<'a> {
     pub(super) fn entry(&self, key: &[u8]) -> Option<&'a Entry> {
         self.slot.get(Hashed { bytes: key, hash: self.hash.of(key), hasher: self.hash })
+    }
+
+    /// Lets `work` hand out parts of the large key with that ID.
+    fn with_output<R>(&self, id: u64, work: impl FnOnce(Output<'_>) -> R) -> R {
+        let take = |rank, bytes: Vec<u8>| {
+            (self.out)(Piece::Part { id, rank, _charge: Charge::new(bytes.capacity()), bytes });
+        };
+        work(Output { part_len: self.slice / PARTS_PER_SLICE, take: &take })
+    }
+
+    /// About how many bytes of a large value are in memory at once, encoded.
+    fn held_bytes(&self, entry: &Entry) -> usize {
+        match entry.value() {
+            ValueRef::String(_) | ValueRef::Object(_) if self.takes_parts => self.slice_bytes(entry),
+            ValueRef::String(_) | ValueRef::Object(_) | ValueRef::Module(_) => entry.plain_bytes(),
+        }
+    }
+
+    /// A slice is at least one element, however long that is.
+    fn slice_bytes(&self, entry: &Entry) -> usize {
+        let ValueRef::Object(object) = entry.value() else { return self.slice };
+        self.slice + object.memory_bytes() / object.len().max(1)
     }
 }
 
@@ -90,7 +118,8 @@ pub(super) struct Progress {
     is_scanned: bool,
     /// The same for these, unless they did not exist at the snapshot's moment.
     early: BTreeSet<Box<[u8]>>,
-    large: BTreeMap<Box<[u8]>, Sliced>,
+    /// With the ID of their parts.
+    large: BTreeMap<Box<[u8]>, (u64, Sliced)>,
     /// The values among `large` that were removed from the slot. A key of the same name there is a later one.
     adopted: BTreeMap<Box<[u8]>, (Entry, Charge)>,
     /// For `early`.
@@ -106,8 +135,8 @@ impl Progress {
     /// Saves the next slice.
     pub(super) fn advance(&mut self, source: &Source<'_>) {
         match self.large.keys().next().cloned() {
-            Some(key) => self.with_large(source, &key, |value, entry| {
-                value.advance(entry, source.order, source.slice);
+            Some(key) => self.with_large(source, &key, |value, entry, output| {
+                value.advance(entry, source.order, source.slice, output);
             }),
             None => self.scan(source, source.slice),
         }
@@ -133,11 +162,11 @@ impl Progress {
             return;
         }
         let mut remembered = self.remembered;
-        self.with_large(source, key, |value, entry| {
-            if value.prepare(entry, change, source.order, source.slice) {
+        self.with_large(source, key, |value, entry, output| {
+            if value.prepare(entry, change, source.order, source.slice, output) {
                 remembered += 1;
                 if remembered.is_multiple_of(NAMES_PER_SLICE) {
-                    value.advance(entry, source.order, source.slice / NAMES_PER_SLICE + 1);
+                    value.advance(entry, source.order, source.slice / NAMES_PER_SLICE + 1, output);
                 }
             }
         });
@@ -180,38 +209,44 @@ impl Progress {
     }
 
     fn save(&mut self, source: &Source<'_>, entry: &Entry, keys: &mut Vec<u8>) {
-        let size = entry.plain_bytes();
-        // A large value without slices is encoded at once, into a buffer that doubles.
-        let large = (size > source.slice).then(|| Charge::new(2 * size));
-        if large.is_some() && !(source.admit)(2 * size) {
+        let used = source.hash.history(source.db, entry, source.history_time);
+        if entry.plain_bytes() <= source.slice {
+            return file::entry(keys, entry, used, source.version, source.shift);
+        }
+        // Buffers grow by doubling.
+        let needed = 2 * source.held_bytes(entry);
+        let _charge = Charge::new(needed);
+        if !(source.admit)(needed) {
             return;
         }
-        let used = source.hash.history(source.db, entry, source.history_time);
-        match large.as_ref().and_then(|_| Sliced::begin(entry, used, source.shift)) {
-            Some(value) => _ = self.large.insert(entry.key().into(), value),
-            None => file::entry(keys, entry, used, source.version, source.shift),
-        }
+        let id = source.next_id.fetch_add(1, Relaxed);
+        source.with_output(id, |output| match Sliced::begin(entry, used, source.shift, output) {
+            Some(value) => _ = self.large.insert(entry.key().into(), (id, value)),
+            None => {
+                file::entry_in_parts(output, entry, used, source.version, source.shift);
+                (source.out)(Piece::End { id, rest: None });
+            }
+        });
     }
 
     /// Works on a large value, if `key` is one, and hands it on when it is complete.
-    fn with_large(&mut self, source: &Source<'_>, key: &[u8], work: impl FnOnce(&mut Sliced, &Entry)) {
-        let Some(value) = self.large.get_mut(key) else { return };
+    fn with_large(
+        &mut self,
+        source: &Source<'_>,
+        key: &[u8],
+        work: impl FnOnce(&mut Sliced, &Entry, Output<'_>),
+    ) {
+        let Some((id, value)) = self.large.get_mut(key) else { return };
         let entry = self.adopted.get(key).map(|(entry, _)| entry).or_else(|| source.entry(key));
         debug_assert!(entry.is_some(), "the removal of a key was not announced");
         if let Some(entry) = entry {
-            // A slice is at least one element, however long that is.
-            let average = if let ValueRef::Object(object) = entry.value() {
-                object.memory_bytes() / object.len().max(1)
-            } else {
-                0
-            };
-            let _slice = Charge::new(2 * (source.slice + average));
-            work(value, entry);
+            let _slice = Charge::new(2 * source.slice_bytes(entry));
+            source.with_output(*id, |output| work(value, entry, output));
         }
         if (entry.is_none() || value.is_complete())
-            && let Some(value) = self.large.remove(key).filter(Sliced::is_complete)
+            && let Some((id, value)) = self.large.remove(key).filter(|(_, value)| value.is_complete())
         {
-            (source.out)(Piece::Large(Box::new(value)));
+            (source.out)(Piece::End { id, rest: Some(Box::new(value)) });
             self.adopted
                 .remove(key)
                 .into_iter()

@@ -7,7 +7,7 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 
-use super::SnapshotSink;
+use super::{PartSink, SnapshotSink};
 use crate::Engine;
 use crate::Rng;
 use crate::SlotDigest;
@@ -43,9 +43,12 @@ impl Pieces {
         engine.hash().adopter.lock().take();
         engine.note_followers();
         let mut loaded = Node::new(9);
-        for (db, keys) in &*self.0.lock() {
+        for (index, (db, keys)) in self.0.lock().iter().enumerate() {
             loaded
-                .with(&Nothing, 0, |engine, cx| engine.load_piece(cx, *db, keys, true))
+                .with(&Nothing, 0, |engine, cx| match index % 2 {
+                    0 => engine.load_piece(cx, *db, keys, true),
+                    _ => engine.load_piece_from(cx, *db, &keys[..], keys.len() as u64, true).unwrap(),
+                })
                 .expect("it is valid");
         }
         loaded.digests()
@@ -236,5 +239,59 @@ fn a_command_copies_little_of_a_large_value_or_a_crowded_slot() {
         pair.primary.engine.running_snapshot().expect("it has begun").hand_on();
         assert!(pieces.0.lock().iter().all(|(_, keys)| keys.len() < 100), "{line}");
         assert!((0..100).all(|_| slice(&pair.primary.engine, 0, TAGS[0])), "{line}");
+    }
+}
+
+/// The lengths of what arrives, at a sink that has memory for nothing long.
+#[derive(Default)]
+struct Lengths(Mutex<Vec<usize>>);
+
+impl SnapshotSink for Lengths {
+    fn take(&self, _: usize, keys: &[u8]) {
+        self.0.lock().push(keys.len());
+    }
+
+    fn admit(&self, bytes: usize) -> bool {
+        bytes < 2000
+    }
+
+    fn parts(&self) -> Option<&dyn PartSink> {
+        Some(self)
+    }
+}
+
+impl PartSink for Lengths {
+    fn take_part(&self, _: u64, _: u64, bytes: Vec<u8>) {
+        self.0.lock().push(bytes.len());
+    }
+
+    fn end_key(&self, _: u64, _: usize, _: Slot) {}
+}
+
+#[test]
+fn a_large_value_leaves_in_short_parts_whatever_changes_it() {
+    for (grow, change) in [
+        ("RPUSH k element#", "LPOP k 1900"),
+        ("RPUSH k element#", "RPOP k 1900"),
+        ("SADD k member#", "SPOP k"),
+        ("ZADD k # member#", "ZPOPMIN k"),
+        ("HSET k field# v", "DEL k"),
+        ("HSETEX k EX 99 FIELDS 1 field# v", "HGET k field1"),
+        ("XADD k * f #,XGROUP CREATE k g 0,XREADGROUP GROUP g c STREAMS k >", "XTRIM k MAXLEN 1"),
+        ("APPEND k text#-#", "SETBIT k 0 1"),
+    ] {
+        let mut bench = crate::testing::Bench::new();
+        for number in 0..2000 {
+            for line in grow.split(',') {
+                bench.run(&line.replace('#', &number.to_string()));
+            }
+        }
+        let sink = Arc::<Lengths>::default();
+        bench.engine.begin_snapshot(|_| true, |_| sink.clone());
+        bench.run(change);
+        bench.engine.copy_slot(Slot::of_key(b"k"));
+        let lengths = sink.0.lock();
+        assert!(lengths.iter().sum::<usize>() > 10_000, "{grow}");
+        assert!(lengths.iter().all(|&len| len < 2000), "{change}: {lengths:?}");
     }
 }

@@ -14,7 +14,9 @@ use std::io::{self, Write};
 use crc::{Digest, Table};
 use nuthatch_proto::ids::Timestamp;
 
-use super::read::{Read, Reader};
+use self::load::{Streamed, Tape};
+use super::parts::{HEAD, Output};
+use super::read::{Admit, Input, Read, Reader};
 use super::{CRC64, Value, Version, save};
 use crate::base::time_shift::TimeShift;
 use crate::format::libraries::Libraries;
@@ -22,6 +24,7 @@ use crate::store::entry::Entry;
 use crate::store::stamp::Used;
 use crate::value::Limits;
 
+pub(crate) use load::{Decoded, Purpose};
 pub use load::{LoadError, RdbKey, RdbReader};
 
 /// The version of files without hashes whose fields have deadlines: Redis 5's.
@@ -91,6 +94,21 @@ pub(crate) fn entry(out: &mut Vec<u8>, entry: &Entry, used: Used, version: Versi
     save::value(out, Some(entry.key()), entry.value(), version, shift);
 }
 
+/// The same in parts, for a large value that cannot be [sliced](super::sliced).
+pub(crate) fn entry_in_parts(
+    output: Output<'_>,
+    entry: &Entry,
+    used: Used,
+    version: Version,
+    shift: TimeShift,
+) {
+    output.section(HEAD, |out, flush| {
+        deadline(out, entry, shift);
+        history(out, used);
+        save::value_in_parts(out, Some(entry.key()), entry.value(), version, shift, flush);
+    });
+}
+
 /// Appends what comes before a key that expires.
 pub(super) fn deadline(out: &mut Vec<u8>, entry: &Entry, shift: TimeShift) {
     if let Some(Timestamp(deadline)) = entry.deadline().map(|time| shift.apply(time)) {
@@ -111,7 +129,7 @@ pub(super) fn history(out: &mut Vec<u8>, used: Used) {
 }
 
 /// Reads the history that starts with `code`, if any. Also returns the byte after it.
-fn read_history(reader: &mut Reader<'_>, mut code: u8) -> Read<(Used, u8)> {
+fn read_history<'a>(reader: &mut impl Input<'a>, mut code: u8) -> Read<(Used, u8)> {
     let mut used = Used::default();
     if code == opcode::IDLE {
         (used.idle, code) = (Some(reader.length()?.saturating_mul(1000)), reader.byte()?);
@@ -141,11 +159,15 @@ pub(crate) fn history_entries(bytes: &[u8], mut visit: impl FnMut(usize, &[u8], 
 }
 
 /// A key's name, value, expiry time and eviction history.
-type Key<'a> = (Cow<'a, [u8]>, Value, Option<Timestamp>, Used);
+pub(crate) type Key<'a> = (Cow<'a, [u8]>, Value, Option<Timestamp>, Used);
 
 /// The keys that were appended, with their values and deadlines; `None`, and nothing after it, where the bytes are no key.
-pub(crate) fn keys<'a>(bytes: &'a [u8], limits: &Limits) -> impl Iterator<Item = Option<Key<'a>>> {
-    let mut reader = Reader::new(bytes);
+pub(crate) fn keys<'a>(
+    bytes: &'a [u8],
+    limits: &Limits,
+    admit: Admit<'a>,
+) -> impl Iterator<Item = Option<Key<'a>>> {
+    let mut reader = Reader::admitting(bytes, admit);
     std::iter::from_fn(move || {
         (!reader.is_at_end()).then(|| {
             let key = key(&mut reader, limits).ok();
@@ -157,7 +179,20 @@ pub(crate) fn keys<'a>(bytes: &'a [u8], limits: &Limits) -> impl Iterator<Item =
     })
 }
 
-fn key<'a>(reader: &mut Reader<'a>, limits: &Limits) -> Read<Key<'a>> {
+/// The same for the next `len` bytes of an input. Do not continue after an error.
+pub(crate) fn streamed_keys(
+    input: impl io::Read,
+    len: u64,
+    limits: &Limits,
+    admit: Admit<'_>,
+) -> impl Iterator<Item = Result<Key<'static>, LoadError>> {
+    let mut tape = Tape::new(input.take(len));
+    std::iter::from_fn(move || {
+        (tape.at < len).then(|| Streamed::decode(&mut tape, Purpose::Load, admit, |input| key(input, limits)))
+    })
+}
+
+fn key<'a>(reader: &mut impl Input<'a>, limits: &Limits) -> Read<Key<'a>> {
     let (mut kind, mut deadline) = (reader.byte()?, None);
     if kind == opcode::EXPIRE_MILLISECONDS {
         deadline = Some(Timestamp(u64::from_le_bytes(reader.array()?)));

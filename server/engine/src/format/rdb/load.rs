@@ -4,7 +4,7 @@
 //! written in. A field or member that comes twice, a score that is not a number and a collection without elements are
 //! no value: Redis never writes them.
 
-use super::read::{Malformed, Read, Reader, parse_score};
+use super::read::{Input, Malformed, Read, Reader, parse_score};
 use super::{Value, kind, module, packed, stream};
 use crate::base::End;
 use crate::value::{Collection, Hash, IntegerText, Item, Limits, List, Set, SortedSet};
@@ -23,9 +23,9 @@ pub(super) fn whole(mut reader: Reader<'_>, limits: &Limits) -> Read<Value> {
 }
 
 /// The value of that type that follows.
-pub(super) fn of_kind(reader: &mut Reader<'_>, kind: u8, limits: &Limits) -> Read<Value> {
+pub(super) fn of_kind<'a>(reader: &mut impl Input<'a>, kind: u8, limits: &Limits) -> Read<Value> {
     Ok(match kind {
-        kind::STRING => Value::String(reader.string()?.into_owned()),
+        kind::STRING => Value::String(reader.string_value()?),
         kind::MODULE => Value::Module(module::load(reader, limits.hash_seed)?),
         kind::LIST => plain(reader, Elements::<List>::new(limits))?,
         kind::LIST_ZIPLIST => blob(reader, Elements::<List>::new(limits), packed::ziplist)?,
@@ -46,8 +46,8 @@ pub(super) fn of_kind(reader: &mut Reader<'_>, kind: u8, limits: &Limits) -> Rea
         kind::HASH_METADATA => expiring_hash(reader, limits)?,
         kind::HASH_LISTPACK_EX => expiring_listpack(reader, limits)?,
         kind::HASH_VALKEY => valkey_hash(reader, limits)?,
-        kind::ZSET => sorted_set(reader, limits, Reader::score)?,
-        kind::ZSET_TEXT => sorted_set(reader, limits, Reader::score_text)?,
+        kind::ZSET => sorted_set(reader, limits, Input::score)?,
+        kind::ZSET_TEXT => sorted_set(reader, limits, Input::score_text)?,
         kind::ZSET_ZIPLIST => blob(reader, Elements::<SortedSet>::new(limits), packed::ziplist)?,
         kind::ZSET_LISTPACK => blob(reader, Elements::<SortedSet>::new(limits), packed::listpack)?,
         kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
@@ -130,18 +130,26 @@ impl<'l, C: Gather> Elements<'l, C> {
     }
 }
 
+fn discard_if_due<'a, C: Default>(reader: &mut impl Input<'a>, collection: &mut C) {
+    if reader.should_discard() {
+        *collection = C::default();
+    }
+}
+
 /// A count and so many strings.
-fn plain<C: Gather>(reader: &mut Reader<'_>, mut elements: Elements<'_, C>) -> Read<Value> {
+fn plain<'a, C: Gather>(reader: &mut impl Input<'a>, mut elements: Elements<'_, C>) -> Read<Value> {
     for _ in 0..reader.count()? {
+        discard_if_due(reader, &mut elements.collection);
         elements.add_bytes(&reader.string()?)?;
     }
     elements.finish()
 }
 
 /// A count and so many fields with their values.
-fn hash(reader: &mut Reader<'_>, limits: &Limits) -> Read<Value> {
+fn hash<'a>(reader: &mut impl Input<'a>, limits: &Limits) -> Read<Value> {
     let mut elements = Elements::<Hash>::new(limits);
     for _ in 0..reader.count()? {
+        discard_if_due(reader, &mut elements.collection);
         elements.add_bytes(&reader.string()?)?;
         elements.add_bytes(&reader.string()?)?;
     }
@@ -150,10 +158,11 @@ fn hash(reader: &mut Reader<'_>, limits: &Limits) -> Read<Value> {
 
 /// The earliest deadline, a count and so many fields: each one's deadline after that, one more and 0 for none, its name and
 /// its value.
-fn expiring_hash(reader: &mut Reader<'_>, limits: &Limits) -> Read<Value> {
+fn expiring_hash<'a>(reader: &mut impl Input<'a>, limits: &Limits) -> Read<Value> {
     let earliest = u64::from_le_bytes(reader.array()?);
     let mut hash = Hash::new();
     for _ in 0..reader.count()? {
+        discard_if_due(reader, &mut hash);
         let later = reader.length()?;
         let (field, value) = (reader.string()?, reader.string()?);
         let deadline = match later.checked_sub(1) {
@@ -166,8 +175,8 @@ fn expiring_hash(reader: &mut Reader<'_>, limits: &Limits) -> Read<Value> {
 }
 
 /// The earliest deadline and a listpack of fields, values and deadlines, 0 for none.
-fn expiring_listpack(reader: &mut Reader<'_>, limits: &Limits) -> Read<Value> {
-    reader.take(8)?;
+fn expiring_listpack<'a>(reader: &mut impl Input<'a>, limits: &Limits) -> Read<Value> {
+    reader.array::<8>()?;
     let blob = reader.string()?;
     let (mut hash, mut row) = (Hash::new(), Vec::with_capacity(2));
     packed::listpack(&blob, &mut |item| {
@@ -188,9 +197,10 @@ fn expiring_listpack(reader: &mut Reader<'_>, limits: &Limits) -> Read<Value> {
 }
 
 /// A count, then each field with its value and expiry time, -1 for none.
-fn valkey_hash(reader: &mut Reader<'_>, limits: &Limits) -> Read<Value> {
+fn valkey_hash<'a>(reader: &mut impl Input<'a>, limits: &Limits) -> Read<Value> {
     let mut hash = Hash::new();
     for _ in 0..reader.count()? {
+        discard_if_due(reader, &mut hash);
         let (field, value) = (reader.string()?, reader.string()?);
         let expiry = match i64::from_le_bytes(reader.array()?) {
             -1 => None,
@@ -220,13 +230,14 @@ fn expiring_field(
     Ok(())
 }
 
-fn sorted_set<'a>(
-    reader: &mut Reader<'a>,
+fn sorted_set<'a, I: Input<'a>>(
+    reader: &mut I,
     limits: &Limits,
-    score: impl Fn(&mut Reader<'a>) -> Read<f64>,
+    score: impl Fn(&mut I) -> Read<f64>,
 ) -> Read<Value> {
     let mut set = SortedSet::new();
     for _ in 0..reader.count()? {
+        discard_if_due(reader, &mut set);
         let member = reader.string()?;
         let score = score(reader)?;
         if set.upsert(&member, limits, |_| Some(score)).old.is_some() {
@@ -237,8 +248,8 @@ fn sorted_set<'a>(
 }
 
 /// One packed blob.
-fn blob<C: Gather>(
-    reader: &mut Reader<'_>,
+fn blob<'a, C: Gather>(
+    reader: &mut impl Input<'a>,
     mut elements: Elements<'_, C>,
     form: fn(&[u8], packed::Visit<'_>) -> Read<()>,
 ) -> Read<Value> {
@@ -248,9 +259,10 @@ fn blob<C: Gather>(
 }
 
 /// A count and so many nodes: ziplists, or since Redis 7 listpacks and single elements, as each node says first.
-fn quicklist(reader: &mut Reader<'_>, limits: &Limits, says_form: bool) -> Read<Value> {
+fn quicklist<'a>(reader: &mut impl Input<'a>, limits: &Limits, says_form: bool) -> Read<Value> {
     let mut elements = Elements::<List>::new(limits);
     for _ in 0..reader.count()? {
+        discard_if_due(reader, &mut elements.collection);
         let form = if says_form { reader.length()? } else { 0 };
         let node = reader.string()?;
         match form {

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use super::read::{Malformed, Read, Reader};
+use super::read::{Input, Malformed, Read, Reader};
 use super::{Version, kind, save};
 use crate::value::module::{Field, FieldReader, Module, ModuleKind};
 
@@ -89,7 +89,7 @@ pub(super) fn save(out: &mut Vec<u8>, module: &Module, string: fn(&mut Vec<u8>, 
     save::number(out, tag::END);
 }
 
-pub(super) fn load(reader: &mut Reader<'_>, hash_seed: u64) -> Read<Module> {
+pub(super) fn load<'a>(reader: &mut impl Input<'a>, hash_seed: u64) -> Read<Module> {
     let id = TypeId(reader.length()?);
     let module = id.kind().and_then(|kind| kind.load(id.version(), reader, hash_seed));
     module.filter(|_| reader.length() == Ok(tag::END)).ok_or(Malformed)
@@ -112,23 +112,21 @@ pub(crate) fn payload(encoded: &[u8]) -> Vec<u8> {
     super::with_footer(encoded.to_vec(), Version::Oldest.number())
 }
 
-impl Reader<'_> {
-    fn tagged(&mut self, tag: u64) -> Option<&mut Self> {
-        (self.length() == Ok(tag)).then_some(self)
-    }
+fn tagged<'a, 'i, I: Input<'a>>(input: &'i mut I, tag: u64) -> Option<&'i mut I> {
+    (input.length() == Ok(tag)).then_some(input)
 }
 
-impl<'a> FieldReader<'a> for Reader<'a> {
+impl<'a, I: Input<'a>> FieldReader<'a> for I {
     fn unsigned(&mut self) -> Option<u64> {
-        self.tagged(tag::UNSIGNED)?.length().ok()
+        tagged(self, tag::UNSIGNED)?.length().ok()
     }
 
     fn double(&mut self) -> Option<f64> {
-        self.tagged(tag::DOUBLE)?.array().ok().map(f64::from_le_bytes)
+        tagged(self, tag::DOUBLE)?.array().ok().map(f64::from_le_bytes)
     }
 
     fn bytes(&mut self) -> Option<Cow<'a, [u8]>> {
-        self.tagged(tag::STRING)?.string().ok()
+        tagged(self, tag::STRING)?.string().ok()
     }
 
     fn admit(&self, bytes: usize) -> bool {

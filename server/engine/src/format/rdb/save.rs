@@ -3,7 +3,8 @@
 //! Strings that are small integers are written as integers, longer ones compressed where that makes them shorter, as
 //! Redis does; but not for a copy of ours, which is written under the lock of a slot and soon read again.
 
-use super::{kind, module, stream};
+use super::read::STRING_MAX;
+use super::{kind, lzf, module, stream};
 use crate::base::time_shift::TimeShift;
 use crate::store::entry::ValueRef;
 use crate::value::{Hash, IntegerText, Item, Object};
@@ -41,7 +42,7 @@ pub(super) const COUNTED_STREAMS: u16 = 10;
 /// Shorter strings are not worth compressing.
 const COMPRESS_FROM: usize = 21;
 
-/// The same in files, which have millions of them: the library clears half a megabyte for each that it compresses.
+/// The same in files, which have millions of them: the encoder clears a table of 256 KiB for each that it compresses.
 const COMPRESS_IN_FILES_FROM: usize = 4096;
 
 /// Writes a value with its type, and in a file with its key between them; the number of the format's version.
@@ -52,14 +53,29 @@ pub(super) fn value(
     version: Version,
     shift: TimeShift,
 ) -> u16 {
+    value_in_parts(out, key, value, version, shift, |_| {})
+}
+
+/// The same, and calls a [`Flush`](super::parts::Flush) between the elements of a list, hash, set or sorted set.
+pub(super) fn value_in_parts(
+    out: &mut Vec<u8>,
+    key: Option<&[u8]>,
+    value: ValueRef<'_>,
+    version: Version,
+    shift: TimeShift,
+    flush: impl Fn(&mut Vec<u8>),
+) -> u16 {
     let string = match (version, key) {
         (Version::Ours, _) => plain_string,
         (Version::Current | Version::Oldest | Version::Valkey, Some(_)) => string_of_file,
         (Version::Current | Version::Oldest | Version::Valkey, None) => string,
     };
-    let item = |out: &mut Vec<u8>, item: Item<'_>| match item {
-        Item::Bytes(bytes) => string(out, bytes),
-        Item::Integer(number) => integer(out, number),
+    let item = |out: &mut Vec<u8>, item: Item<'_>| {
+        flush(out);
+        match item {
+            Item::Bytes(bytes) => string(out, bytes),
+            Item::Integer(number) => integer(out, number),
+        }
     };
     let begin = |out: &mut Vec<u8>, kind| {
         out.push(kind);
@@ -171,17 +187,27 @@ pub(super) fn number(out: &mut Vec<u8>, length: u64) {
 }
 
 pub(super) fn string(out: &mut Vec<u8>, bytes: &[u8]) {
-    if bytes.len() >= COMPRESS_FROM
-        && let Ok(packed) = lzf::compress(bytes)
-        && packed.len() + 4 < bytes.len()
-    {
-        out.push(0xC3);
-        length(out, packed.len());
-        length(out, bytes.len());
-        out.extend_from_slice(&packed);
-        return;
+    if is_compressible(bytes.len()) {
+        let mut packed = Vec::with_capacity(bytes.len() + bytes.len().div_ceil(32));
+        lzf::compress(&mut packed, bytes);
+        if packed.len() + 4 < bytes.len() {
+            compressed_head(out, packed.len(), bytes.len());
+            return out.extend_from_slice(&packed);
+        }
     }
     plain_string(out, bytes);
+}
+
+/// Readers refuse a compressed string that claims to be very long.
+pub(super) fn is_compressible(len: usize) -> bool {
+    len >= COMPRESS_FROM && len as u64 <= STRING_MAX
+}
+
+/// What precedes the LZF stream of a string.
+pub(super) fn compressed_head(out: &mut Vec<u8>, packed: usize, len: usize) {
+    out.push(0xC3);
+    length(out, packed);
+    length(out, len);
 }
 
 pub(super) fn string_of_file(out: &mut Vec<u8>, bytes: &[u8]) {

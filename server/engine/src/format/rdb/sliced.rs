@@ -2,10 +2,12 @@
 //!
 //! Before each change the caller says what it may touch ([`Change`]), and that part is encoded first. The format allows this:
 //! the elements of a hash, set or sorted set may come in any order, and the others keep their order by being saved from the ends.
+//! What is encoded leaves in [parts](super::parts).
 
 use std::collections::BTreeSet;
 
-use super::{file, kind, module, save, stream};
+use super::parts::{HEAD, Output, Parts, TRAILER};
+use super::{file, kind, lzf, module, save, stream};
 use crate::base::End;
 use crate::base::charge::Charge;
 use crate::base::time_shift::TimeShift;
@@ -17,6 +19,9 @@ use crate::value::{IntegerText, Item, List, Object, ScanOrder};
 
 /// How many buckets a slice looks at, of which most may be empty.
 const BUCKETS: usize = 1024;
+
+/// A remembered name above this length pays for its memory by saving so many times its length.
+const LONG_NAME: usize = 32;
 
 /// What is about to happen to a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,28 +47,21 @@ pub(crate) enum Change<'a> {
 pub(crate) struct Sliced {
     /// What comes before the elements.
     head: Vec<u8>,
-    body: Chunks,
-    /// What comes after the body, last part first.
-    tail: Vec<Vec<u8>>,
+    parts: Parts,
+    /// For what `position` keeps.
+    charge: Charge,
     /// How many elements, bytes or entries are not encoded yet.
     left: usize,
     position: Position,
 }
 
-/// Bytes in several buffers, so that growth never copies much.
-#[derive(Debug, Default)]
-struct Chunks {
-    full: Vec<Vec<u8>>,
-    last: Vec<u8>,
-    /// For `full`, and for what else the value's encoding keeps.
-    charge: Charge,
-}
-
 /// Where the part begins that is not encoded yet.
 #[derive(Debug)]
 enum Position {
+    /// `packed`: the length of its LZF stream so far, if the first slice was worth compressing.
     String {
         offset: usize,
+        packed: Option<usize>,
     },
     /// `len`: the list's length before a change at its left end, which shifts `index`.
     List {
@@ -88,16 +86,19 @@ enum Position {
 
 impl Sliced {
     /// `None` for a value that has no stable order, or that changes when it is read.
-    pub(crate) fn begin(entry: &Entry, used: Used, shift: TimeShift) -> Option<Self> {
+    pub(crate) fn begin(entry: &Entry, used: Used, shift: TimeShift, output: Output<'_>) -> Option<Self> {
         let scan = || Position::Scan { cursor: 0, early: BTreeSet::new() };
-        let mut tail = Vec::new();
         let (kind, left, position) = match entry.value() {
-            ValueRef::String(bytes) => (kind::STRING, bytes.len(), Position::String { offset: 0 }),
+            ValueRef::String(bytes) => {
+                (kind::STRING, bytes.len(), Position::String { offset: 0, packed: None })
+            }
             ValueRef::Object(Object::List(list)) => {
                 (kind::LIST, list.len(), Position::List { index: 0, len: None })
             }
             ValueRef::Object(Object::Stream(value)) => {
-                stream::save_state(push_empty(&mut tail), value, kind::STREAM_2, save::string_of_file, shift);
+                output.section(TRAILER, |out, flush| {
+                    stream::save_state(out, value, kind::STREAM_2, save::string_of_file, shift, flush);
+                });
                 (kind::STREAM_2, value.entries().len(), Position::Stream { from: StreamId::MIN, nodes: 0 })
             }
             ValueRef::Module(value) if value.divisible_bytes() == 0 => return None,
@@ -117,7 +118,7 @@ impl Sliced {
         if matches!(position, Position::List { .. } | Position::Scan { .. }) {
             save::length(&mut head, left);
         }
-        Some(Self { head, body: Chunks::default(), tail, left, position })
+        Some(Self { head, parts: Parts::default(), charge: Charge::default(), left, position })
     }
 
     /// Whether the value is no longer needed.
@@ -125,10 +126,10 @@ impl Sliced {
         self.left == 0
     }
 
-    /// About how many bytes are encoded.
+    /// About how many bytes it holds.
     pub(crate) fn len(&self) -> usize {
         let copied = if let Position::Module { offset, .. } = self.position { offset } else { 0 };
-        copied + self.body.full.iter().chain(&self.tail).map(Vec::len).sum::<usize>() + self.body.last.len()
+        copied + self.head.len()
     }
 
     /// Encodes what `change` may touch. Returns whether the change had to be remembered.
@@ -138,6 +139,7 @@ impl Sliced {
         change: Change<'_>,
         order: &ScanOrder,
         slice: usize,
+        output: Output<'_>,
     ) -> bool {
         self.follow_shift(entry.value());
         match (change, entry.value(), &mut self.position) {
@@ -146,45 +148,47 @@ impl Sliced {
                 if order.is_behind(*cursor, name) || !early.insert(name.into()) {
                     return false;
                 }
-                self.left -= usize::from(element(&mut self.body.last, object, name));
-                self.body.charge.add(name.len() + 2 * size_of::<Box<[u8]>>());
-                self.body.seal_from(slice);
+                self.left -= usize::from(element(&mut self.parts.body, object, name));
+                self.charge.add(name.len() + 2 * size_of::<Box<[u8]>>());
+                self.parts.flush(output);
+                if name.len() > LONG_NAME {
+                    self.advance(entry, order, slice.min(LONG_NAME * name.len()), output);
+                }
                 return true;
             }
             (Change::End(end, count), ValueRef::Object(Object::List(list)), _) => {
-                self.list_end(list, end, count)
+                self.list_end(list, end, count, output)
             }
             (Change::Trim(kept), ValueRef::Object(Object::Stream(stream)), _) => {
                 // XADD adds its entry first.
                 let lost = (stream.entries().len() + 1).saturating_sub(kept);
                 if let Some((last, _)) = stream.entries().up_from(StreamId::MIN).take(lost).last() {
-                    self.stream_through(stream, last);
+                    self.stream_through(stream, last, output);
                 }
             }
             (Change::TrimThrough(last), ValueRef::Object(Object::Stream(stream)), _) => {
-                self.stream_through(stream, last)
+                self.stream_through(stream, last, output)
             }
             _ => {
                 while !self.is_complete() {
-                    self.advance(entry, order, slice);
+                    self.advance(entry, order, slice, output);
                 }
             }
         }
-        self.body.seal_from(slice);
         false
     }
 
     /// Encodes about `slice` more bytes.
-    pub(crate) fn advance(&mut self, entry: &Entry, order: &ScanOrder, slice: usize) {
+    pub(crate) fn advance(&mut self, entry: &Entry, order: &ScanOrder, slice: usize, output: Output<'_>) {
         self.follow_shift(entry.value());
-        let Self { body, left, position, .. } = self;
-        let (out, mut is_at_end) = (&mut body.last, false);
+        let Self { parts, charge, left, position, .. } = self;
+        let (out, mut is_at_end) = (&mut parts.body, false);
         let enough = out.len() + slice;
         match (entry.value(), position) {
-            (ValueRef::String(bytes), Position::String { offset }) => {
+            (ValueRef::String(bytes), Position::String { offset, packed }) => {
                 let bytes = bytes.bytes();
                 let part = bytes.get(*offset..*offset + slice.min(*left)).unwrap_or_default();
-                out.extend_from_slice(part);
+                string_slice(out, part, packed, *offset == 0 && save::is_compressible(*left));
                 (*offset, *left, is_at_end) = (*offset + part.len(), *left - part.len(), part.is_empty());
             }
             (ValueRef::Object(Object::List(list)), Position::List { index, .. }) => {
@@ -226,7 +230,7 @@ impl Sliced {
                     None => *copy = value.kind().create(change, 0),
                 });
                 if *offset == 0 {
-                    body.charge.add(*left);
+                    charge.add(*left);
                 }
                 (*offset, *left) = (*offset + len, *left - len);
             }
@@ -236,29 +240,22 @@ impl Sliced {
         if is_at_end {
             *left = 0;
         }
-        body.seal_from(slice);
+        parts.flush(output);
     }
 
-    /// The key as a file has it. This copies everything once more, so the caller should hold no lock.
-    pub(crate) fn finish(self) -> Vec<u8> {
-        let (len, Self { mut head, body, tail, position, .. }) = (self.len(), self);
-        if let Position::Module { copy: Some(copy), .. } = &position {
-            module::save(&mut head, copy, save::string_of_file);
-            return head;
+    /// Hands out the last parts. A module's value is only encoded now, so the caller should hold no lock.
+    pub(crate) fn finish(mut self, take: &dyn Fn(u64, Vec<u8>)) {
+        self.charge.add(2 * self.len());
+        let head = &mut self.head;
+        match self.position {
+            Position::String { offset, packed: Some(packed) } => save::compressed_head(head, packed, offset),
+            Position::String { offset, packed: None } => save::length(head, offset),
+            Position::Stream { nodes, .. } => save::length(head, nodes),
+            Position::Module { copy: Some(copy), .. } => module::save(head, &copy, save::string_of_file),
+            Position::Module { copy: None, .. } | Position::List { .. } | Position::Scan { .. } => {}
         }
-        let parts = body.full.into_iter().chain([body.last]).chain(tail.into_iter().rev());
-        if let Position::Stream { nodes, .. } = position {
-            save::length(&mut head, nodes);
-        }
-        let mut string = Vec::new();
-        let is_string = matches!(position, Position::String { .. });
-        let out = if is_string { &mut string } else { &mut head };
-        out.reserve_exact(len);
-        parts.for_each(|part| out.extend_from_slice(&part));
-        if is_string {
-            save::string_of_file(&mut head, &string);
-        }
-        head
+        take(HEAD, self.head);
+        self.parts.flush(Output { part_len: 1, take });
     }
 
     /// Accounts for the last change at the left end of a list.
@@ -271,57 +268,62 @@ impl Sliced {
         }
     }
 
-    fn list_end(&mut self, list: &List, end: End, popped: usize) {
+    fn list_end(&mut self, list: &List, end: End, popped: usize, output: Output<'_>) {
         let Position::List { index, len } = &mut self.position else { return };
-        let (first, count, out) = match end {
+        match end {
             End::Left => {
                 *len = Some(list.len());
                 let count = popped.saturating_sub(*index).min(self.left);
-                (std::mem::replace(index, *index + count), count, &mut self.body.last)
+                for element in list.iter_from(*index).take(count) {
+                    item(&mut self.parts.body, element);
+                    self.parts.flush(output);
+                }
+                *index += count;
+                self.left -= count;
             }
             End::Right => {
-                let after = *index + self.left;
-                let count = after.saturating_sub(list.len().saturating_sub(popped)).min(self.left);
-                if count == 0 {
-                    return;
+                let kept = list.len().saturating_sub(popped).saturating_sub(*index);
+                while self.left > kept {
+                    let per_part = output.part_len * list.len() / list.memory_bytes().max(1);
+                    let count = per_part.clamp(1, self.left - kept);
+                    self.left -= count;
+                    self.parts.prepend_to_tail(|out| {
+                        for element in list.iter_from(*index + self.left).take(count) {
+                            item(out, element);
+                        }
+                    });
+                    self.parts.flush(output);
                 }
-                (after - count, count, push_empty(&mut self.tail))
             }
-        };
-        list.iter_from(first).take(count).for_each(|element| item(out, element));
-        if end == End::Right {
-            let bytes = out.capacity();
-            self.body.charge.add(bytes);
         }
-        self.left -= count;
     }
 
-    fn stream_through(&mut self, value: &Stream, last: StreamId) {
+    fn stream_through(&mut self, value: &Stream, last: StreamId, output: Output<'_>) {
         let Position::Stream { from, nodes } = &mut self.position else { return };
         let mut entries = value.entries().up_from(*from).take(self.left).peekable();
         while entries.peek().is_some_and(|(id, _)| *id <= last)
             && let Some((id, count)) =
-                stream::save_node(&mut self.body.last, &mut entries, save::string_of_file)
+                stream::save_node(&mut self.parts.body, &mut entries, save::string_of_file)
         {
             (*from, *nodes, self.left) = (id.next().unwrap_or(id), *nodes + 1, self.left - count);
+            self.parts.flush(output);
         }
     }
 }
 
-impl Chunks {
-    fn seal_from(&mut self, len: usize) {
-        if self.last.len() >= len {
-            self.charge.add(self.last.len());
-            self.last.shrink_to_fit();
-            self.full.push(std::mem::take(&mut self.last));
+/// Encodes a slice of a string. With `may_begin_packing`, it decides whether the whole string is compressed.
+fn string_slice(out: &mut Vec<u8>, slice: &[u8], packed: &mut Option<usize>, may_begin_packing: bool) {
+    let before = out.len();
+    if packed.is_some() || may_begin_packing {
+        lzf::compress(out, slice);
+        let len = out.len() - before;
+        if packed.is_some() || len < slice.len() {
+            *packed.get_or_insert(0) += len;
+            return;
         }
+        out.truncate(before);
     }
-}
-
-fn push_empty(parts: &mut Vec<Vec<u8>>) -> &mut Vec<u8> {
-    let index = parts.len();
-    parts.push(Vec::new());
-    &mut parts[index]
+    out.extend_from_slice(slice);
 }
 
 fn item(out: &mut Vec<u8>, item: Item<'_>) {

@@ -20,7 +20,8 @@ use nuthatch_proto::ids::Timestamp;
 
 use super::kind;
 use super::packed::{self, Listpack};
-use super::read::{Malformed, Read, Reader};
+use super::parts::Flush;
+use super::read::{Input, Malformed, Read, Reader};
 use super::save::{length, number};
 use crate::base::time_shift::TimeShift;
 use crate::value::stream::producers::{self, Counts, Message, Window};
@@ -50,7 +51,7 @@ pub(super) fn save(out: &mut Vec<u8>, stream: &Stream, kind: u8, string: WriteSt
     let written = out.len() - begin;
     length(out, nodes);
     out[begin..].rotate_left(written);
-    save_state(out, stream, kind, string, shift);
+    save_state(out, stream, kind, string, shift, &|_| {});
 }
 
 /// Writes the next entries as one node; the last one's ID, and how many they are.
@@ -79,6 +80,7 @@ pub(super) fn save_state(
     kind: u8,
     string: WriteString,
     shift: TimeShift,
+    flush: Flush<'_>,
 ) {
     let (entries, tally) = (stream.entries(), stream.tally());
     length(out, entries.len());
@@ -87,7 +89,7 @@ pub(super) fn save_state(
     length(out, stream.stored_groups().len());
     for (name, group) in stream.stored_groups() {
         string(out, name);
-        save_group(out, group, kind, string, shift);
+        save_group(out, group, kind, string, shift, flush);
     }
 }
 
@@ -117,7 +119,14 @@ fn listpack(entries: &[(StreamId, Fields<'_>)]) -> Vec<u8> {
     pack.finish()
 }
 
-fn save_group(out: &mut Vec<u8>, group: &Group, kind: u8, string: WriteString, shift: TimeShift) {
+fn save_group(
+    out: &mut Vec<u8>,
+    group: &Group,
+    kind: u8,
+    string: WriteString,
+    shift: TimeShift,
+    flush: Flush<'_>,
+) {
     save_id(out, group.cursor.last);
     number(out, group.cursor.read.unwrap_or(NONE));
     length(out, group.pending.len());
@@ -125,6 +134,7 @@ fn save_group(out: &mut Vec<u8>, group: &Group, kind: u8, string: WriteString, s
         out.extend(id.to_bytes());
         out.extend(shift.apply(pending.delivery.time).0.to_le_bytes());
         number(out, pending.delivery.count);
+        flush(out);
     }
     length(out, group.consumers.len());
     for consumer in group.consumers.values() {
@@ -135,24 +145,33 @@ fn save_group(out: &mut Vec<u8>, group: &Group, kind: u8, string: WriteString, s
             out.extend(activity.active.map_or(NONE, |time| time.0).to_le_bytes());
         }
         length(out, consumer.pending.len());
-        out.extend(consumer.pending.iter().flat_map(|id| id.to_bytes()));
+        flush(out);
+        for id in &consumer.pending {
+            out.extend(id.to_bytes());
+            flush(out);
+        }
     }
 }
 
 /// The stream of that type that follows.
-pub(super) fn load(reader: &mut Reader<'_>, kind: u8, limits: &Limits) -> Read<Stream> {
+pub(super) fn load<'a>(reader: &mut impl Input<'a>, kind: u8, limits: &Limits) -> Read<Stream> {
     let mut loading = Loading { stream: Stream::default(), kind, limits };
+    let mut discarded = 0;
     for _ in 0..reader.length()? {
+        if reader.should_discard() {
+            discarded += std::mem::take(&mut loading.stream).entries().len();
+        }
         let base = StreamId::from_bytes(&reader.string()?).ok_or(Malformed)?;
         let (before, blob) = (reader.left(), reader.string()?);
         loading.node(reader, base, &blob, (before - reader.left()).saturating_mul(EXPANSION))?;
     }
+    let len = (discarded + loading.stream.entries().len()) as u64;
     let mut tally = Tally { added: reader.length()?, last: id(reader)?, max_deleted: StreamId::MIN };
-    require(tally.added == loading.stream.entries().len() as u64)?;
+    require(tally.added == len)?;
     if kind != kind::STREAM {
         (_, tally.max_deleted, tally.added) = (id(reader)?, id(reader)?, reader.length()?);
     }
-    require(tally.added >= loading.stream.entries().len() as u64)?;
+    require(tally.added >= len)?;
     loading.apply(StreamChange::Tally(tally))?;
     for _ in 0..reader.length()? {
         loading.group(reader)?;
@@ -167,15 +186,15 @@ fn require(holds: bool) -> Read<()> {
     if holds { Ok(()) } else { Err(Malformed) }
 }
 
-fn id(reader: &mut Reader<'_>) -> Read<StreamId> {
+fn id<'a>(reader: &mut impl Input<'a>) -> Read<StreamId> {
     Ok(StreamId { ms: reader.length()?, seq: reader.length()? })
 }
 
-fn raw_id(reader: &mut Reader<'_>) -> Read<StreamId> {
-    StreamId::from_bytes(reader.take(size_of::<StreamId>())?).ok_or(Malformed)
+fn raw_id<'a>(reader: &mut impl Input<'a>) -> Read<StreamId> {
+    StreamId::from_bytes(&reader.array::<{ size_of::<StreamId>() }>()?).ok_or(Malformed)
 }
 
-fn time(reader: &mut Reader<'_>) -> Read<Timestamp> {
+fn time<'a>(reader: &mut impl Input<'a>) -> Read<Timestamp> {
     Ok(Timestamp(u64::from_le_bytes(reader.array()?)))
 }
 
@@ -200,7 +219,13 @@ impl Loading<'_> {
         require(self.stream.apply(change, self.limits))
     }
 
-    fn node(&mut self, reader: &Reader<'_>, base: StreamId, blob: &[u8], mut allowed: usize) -> Read<()> {
+    fn node<'a>(
+        &mut self,
+        reader: &impl Input<'a>,
+        base: StreamId,
+        blob: &[u8],
+        mut allowed: usize,
+    ) -> Read<()> {
         let items = &mut packed::listpack_items(blob)?;
         let (count, shared) = (integer(items)?.saturating_add(integer(items)?), integer(items)?);
         let names = *items;
@@ -226,7 +251,7 @@ impl Loading<'_> {
     }
 
     /// `seconds | messages | producers: (name, messages: (name, ID)) | added | duplicates`
-    fn producers(&mut self, reader: &mut Reader<'_>) -> Read<()> {
+    fn producers<'a>(&mut self, reader: &mut impl Input<'a>) -> Read<()> {
         let mut limit = |most: u32| reader.length().map(|value| value.clamp(1, most.into()) as u32);
         let window = Window { seconds: limit(Window::MAX.seconds)?, messages: limit(Window::MAX.messages)? };
         let mut names = Vec::from_iter((window != Window::DEFAULT).then(|| (window.name(), Timestamp(0))));
@@ -251,7 +276,7 @@ impl Loading<'_> {
         names.iter().try_for_each(|(name, time)| self.apply(producers::store(name, *time)))
     }
 
-    fn group(&mut self, reader: &mut Reader<'_>) -> Read<()> {
+    fn group<'a>(&mut self, reader: &mut impl Input<'a>) -> Read<()> {
         let (group, last) = (&*reader.string()?, id(reader)?);
         let read = match self.kind {
             kind::STREAM => self.stream.added_through(last),
@@ -259,31 +284,42 @@ impl Loading<'_> {
         };
         self.apply(StreamChange::GroupCreate { group, cursor: Cursor { last, read } })?;
         let mut pending = BTreeMap::new();
+        let mut discarded = 0;
         for _ in 0..reader.length()? {
+            if reader.should_discard() {
+                discarded += std::mem::take(&mut pending).len();
+            }
             require(
                 pending
                     .insert(raw_id(reader)?, Delivery { time: time(reader)?, count: reader.length()? })
                     .is_none(),
             )?;
         }
+        let mut claim = |id| {
+            let entry = pending.remove_entry(&id);
+            if entry.is_none() {
+                discarded = discarded.checked_sub(1).ok_or(Malformed)?;
+            }
+            Ok(entry)
+        };
         for _ in 0..reader.length()? {
             let (consumer, seen) = (&*reader.string()?, time(reader)?);
             let active = if self.kind >= kind::STREAM_3 { time(reader)? } else { seen };
             let activity = Activity { seen, active: Some(active).filter(|time| time.0 != NONE) };
             self.apply(StreamChange::ConsumerCreate { group, consumer, activity })?;
             for _ in 0..reader.length()? {
-                let (id, delivery) = pending.remove_entry(&raw_id(reader)?).ok_or(Malformed)?;
+                let Some((id, delivery)) = claim(raw_id(reader)?)? else { continue };
                 self.apply(StreamChange::Deliver { group, consumer, id, delivery })?;
             }
         }
         let released = if self.kind >= kind::STREAM_5 { reader.length()? } else { 0 };
         for _ in 0..released {
-            let (id, delivery) = pending.remove_entry(&raw_id(reader)?).ok_or(Malformed)?;
+            let Some((id, delivery)) = claim(raw_id(reader)?)? else { continue };
             let (consumer, activity) = (UNOWNED, Activity::NEVER);
             self.stream.apply(StreamChange::ConsumerCreate { group, consumer, activity }, self.limits);
             self.apply(StreamChange::Deliver { group, consumer, id, delivery })?;
         }
-        require(pending.is_empty())
+        require(pending.is_empty() && discarded == 0)
     }
 }
 

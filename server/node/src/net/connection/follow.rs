@@ -228,7 +228,10 @@ fn take_snapshot(
     };
     let file = || TempFile::beside(&follow_links(&node.config.settings().dump_path()));
     match pipe {
-        Some(pipe) => node.snapshots.stream(pipe, || Ok(contents()), check).map(|()| None),
+        Some(pipe) => {
+            let directory = node.config.settings().dir.clone();
+            node.snapshots.stream(pipe, &directory, || Ok(contents()), check).map(|()| None)
+        }
         None if introduction.without_keys => {
             node.snapshots.take_without_keys(file()?, || contents().libraries).map(Some)
         }

@@ -1,7 +1,7 @@
 //! From a file to the keys in it, one after the other.
 //!
-//! The file may come from anywhere and is longer than memory: it is read from the front on, and of one key at a time as
-//! many bytes are held as its value has ([`tape`]). They are then read as a payload is. What a count or a length promises
+//! The file may come from anywhere and is longer than memory: it is read from the front on. A value is decoded as it
+//! comes ([`streamed`]), or held for a caller that wants its bytes ([`tape`]). What a count or a length promises
 //! is believed only as far as there are bytes. Checksums are compared where a file has one.
 //!
 //! Everything that Redis up to 8.8 and Valkey up to 9.1 write for the types that exist here is read. A key of another type or the
@@ -10,11 +10,16 @@
 
 mod foreign;
 mod reader;
+mod streamed;
 mod tape;
 
 use std::io;
 
+pub(crate) use self::reader::Decoded;
 pub use self::reader::{RdbKey, RdbReader};
+pub(crate) use self::streamed::Purpose;
+pub(super) use self::streamed::Streamed;
+pub(super) use self::tape::Tape;
 use super::super::format::{REDIS_NEWEST, VALKEY};
 
 /// Why a file cannot be loaded. The keys before the place are in the engine.

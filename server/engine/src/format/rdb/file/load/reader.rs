@@ -9,12 +9,13 @@ use std::io::Read;
 use nuthatch_proto::ids::Timestamp;
 
 use super::LoadError;
+use super::streamed::{Purpose, Streamed};
 use super::tape::Tape;
 use crate::format::libraries::Libraries;
 use crate::format::rdb::file::opcode;
 use crate::format::rdb::format::Format;
 use crate::format::rdb::module::TypeId;
-use crate::format::rdb::read::Malformed;
+use crate::format::rdb::read::{Admit, Malformed};
 use crate::format::rdb::{self, Value, kind, printable};
 use crate::store::stamp::Used;
 use crate::value::Limits;
@@ -50,6 +51,24 @@ pub struct RdbKey<'a> {
     value: &'a [u8],
     format: Format,
     end_offset: u64,
+}
+
+/// One key of an RDB file, with its value decoded.
+pub(crate) struct Decoded<'a> {
+    pub(crate) db: usize,
+    pub(crate) key: &'a [u8],
+    pub(crate) expiry: Option<Timestamp>,
+    pub(crate) used: Used,
+    /// The reader can go on after this error, which is about a module's value.
+    pub(crate) value: Result<Value, LoadError>,
+}
+
+/// What precedes a value, beside the key's name.
+#[derive(Clone, Copy)]
+struct Head {
+    kind: u8,
+    expiry: Option<Timestamp>,
+    used: Used,
 }
 
 impl RdbKey<'_> {
@@ -159,6 +178,45 @@ impl<R: Read> RdbReader<R> {
 
     /// The next key, or `None` once the file has ended and its checksum matches. Do not continue after an error.
     pub fn next_key(&mut self) -> Result<Option<RdbKey<'_>>, LoadError> {
+        let Some(head) = self.next_head()? else { return Ok(None) };
+        if head.kind != kind::MODULE {
+            self.tape.value(head.kind)?;
+        }
+        Ok(Some(self.held_key(head)))
+    }
+
+    /// The same without holding the value's encoding. `admit` hears of the bytes that decoding makes.
+    pub(crate) fn next_decoded(
+        &mut self,
+        limits: &Limits,
+        purpose: Purpose,
+        admit: Admit<'_>,
+    ) -> Result<Option<Decoded<'_>>, LoadError> {
+        let Some(head) = self.next_head()? else { return Ok(None) };
+        let value = if head.kind == kind::MODULE {
+            self.held_key(head).decode(limits)
+        } else {
+            let start = self.tape.at;
+            match Streamed::decode(&mut self.tape, purpose, admit, |input| {
+                rdb::load::of_kind(input, head.kind, limits)
+            }) {
+                // The decoder refused it without reading a byte.
+                Err(LoadError::Damaged { at, .. }) if at == start => {
+                    return Err(self.tape.unknown_type(head.kind));
+                }
+                value => Ok(value?),
+            }
+        };
+        Ok(Some(Decoded { db: self.db, key: &self.tape.key, expiry: head.expiry, used: head.used, value }))
+    }
+
+    fn held_key(&self, Head { expiry, used, .. }: Head) -> RdbKey<'_> {
+        let Tape { key, held, at, .. } = &self.tape;
+        RdbKey { db: self.db, key, expiry, used, value: held, format: self.format, end_offset: *at }
+    }
+
+    /// Reads up to the next value, or through it if it is a module's.
+    fn next_head(&mut self) -> Result<Option<Head>, LoadError> {
         let (mut expiry, mut used, mut has_metadata) = (None, Used::default(), false);
         while !self.finished {
             let tape = &mut self.tape;
@@ -185,17 +243,7 @@ impl<R: Read> RdbReader<R> {
                 }
                 kind => {
                     if self.read_key(kind, has_metadata)? {
-                        let Self { tape, db, format, .. } = &*self;
-                        let (key, value, end_offset) = (&tape.key, &tape.held, tape.at);
-                        return Ok(Some(RdbKey {
-                            db: *db,
-                            key,
-                            expiry,
-                            used,
-                            value,
-                            format: *format,
-                            end_offset,
-                        }));
+                        return Ok(Some(Head { kind, expiry, used }));
                     }
                     (expiry, used, has_metadata) = (None, Used::default(), false);
                 }
@@ -216,7 +264,7 @@ impl<R: Read> RdbReader<R> {
         Err(LoadError::Unknown { what: "a kind of function library", place })
     }
 
-    /// Reads a key and its value into the tape. Returns `false` if the key was skipped.
+    /// Reads a key into the tape, and its value if it is a module's. Returns `false` if the key was skipped.
     fn read_key(&mut self, kind: u8, has_metadata: bool) -> Result<bool, LoadError> {
         let tape = &mut self.tape;
         tape.read_key()?;
@@ -239,7 +287,6 @@ impl<R: Read> RdbReader<R> {
         if !self.format.defines(kind) {
             return Err(tape.unknown_type(kind));
         }
-        tape.value(kind)?;
         Ok(true)
     }
 

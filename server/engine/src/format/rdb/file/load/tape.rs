@@ -19,10 +19,10 @@ const READ_AT_ONCE: usize = 1 << 20;
 const KEPT_MAX: usize = 1 << 20;
 
 /// A file that is being read, and the bytes of the value at hand.
-pub(super) struct Tape<R> {
+pub(in crate::format::rdb) struct Tape<R> {
     input: R,
     pub(super) checksum: Digest<'static, u64, Table<16>>,
-    pub(super) at: u64,
+    pub(in crate::format::rdb) at: u64,
     /// The bytes since the last [`Self::forget`].
     pub(super) held: Vec<u8>,
     pub(super) key: Vec<u8>,
@@ -30,7 +30,7 @@ pub(super) struct Tape<R> {
 
 impl<R: Read> Tape<R> {
     /// Nothing is read yet.
-    pub(super) fn new(input: R) -> Self {
+    pub(in crate::format::rdb) fn new(input: R) -> Self {
         Self { input, checksum: CRC64.digest(), at: 0, held: Vec::new(), key: Vec::new() }
     }
 
@@ -59,18 +59,28 @@ impl<R: Read> Tape<R> {
     /// Holds so many more bytes; where they begin.
     pub(super) fn hold(&mut self, len: u64) -> Result<usize, LoadError> {
         let begin = self.held.len();
+        let mut held = std::mem::take(&mut self.held);
         let mut left = len;
         while left > 0 {
-            let (from, step) = (self.held.len(), left.min(READ_AT_ONCE as u64) as usize);
-            self.held.resize(from + step, 0);
-            self.input.read_exact(&mut self.held[from..]).map_err(|error| {
-                let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
-                if is_end { LoadError::CutOff(self.at) } else { LoadError::Unreadable(error) }
-            })?;
-            self.checksum.update(&self.held[from..]);
-            (self.at, left) = (self.at + step as u64, left - step as u64);
+            let step = left.min(READ_AT_ONCE as u64);
+            self.append_to(&mut held, step as usize)?;
+            left -= step;
         }
+        self.held = held;
         Ok(begin)
+    }
+
+    /// Reads so many bytes into another buffer.
+    pub(super) fn append_to(&mut self, out: &mut Vec<u8>, len: usize) -> Result<(), LoadError> {
+        let from = out.len();
+        out.resize(from + len, 0);
+        self.input.read_exact(&mut out[from..]).map_err(|error| {
+            let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
+            if is_end { LoadError::CutOff(self.at) } else { LoadError::Unreadable(error) }
+        })?;
+        self.checksum.update(&out[from..]);
+        self.at += len as u64;
+        Ok(())
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], LoadError> {

@@ -1,5 +1,6 @@
 //! Files as we and as Redis write them, and files that nobody wrote.
 
+use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 
 use nuthatch_proto::ids::Timestamp;
@@ -13,8 +14,9 @@ use crate::RdbWriter;
 use crate::Rng;
 use crate::SnapshotSink;
 use crate::Stats;
-use crate::format::rdb::CRC64;
+use crate::format::rdb::{CRC64, Value, save};
 use crate::testing::Bench;
+use crate::value::Limits;
 use crate::{Context, Loaded, Wanted};
 
 /// A file in memory.
@@ -188,6 +190,7 @@ fn files_that_are_none_say_why() {
         why(b"REDIS0011\x07\x01x\x00")
             .starts_with("it contains the data of a module (the key 'x', type AAAAAAAAA)")
     );
+    assert!(why(b"REDIS0011\x08\x01x\x00").starts_with("it contains a value of an unknown type"));
     // A length that only promises.
     assert!(why(b"REDIS0011\x00\x01x\x81\x7f\xff\xff\xff\xff\xff\xff\xff").starts_with("it is cut off"));
 }
@@ -255,6 +258,62 @@ fn keys_whose_time_has_come_are_loaded_for_somebody_else_to_delete() {
     again.check("GET a", "1");
     again.sees_expired = false;
     again.check("GET a", "nil");
+}
+
+#[test]
+fn a_large_value_loads_whole_and_is_verified_without_being_kept() {
+    for grow in [
+        "RPUSH k element-of-a-list-#",
+        "SADD k member#",
+        "ZADD k # member#",
+        "HSET k field# v",
+        "HSETEX k EX 99 FIELDS 1 field# v",
+        "XADD k * f #,XGROUP CREATE k g 0,XREADGROUP GROUP g c STREAMS k >",
+        "APPEND k ............................................#",
+        "APPEND k abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+-#",
+    ] {
+        let mut bench = Bench::new();
+        for number in 0..1000 {
+            for line in grow.split(',') {
+                bench.run(&line.replace('#', &number.to_string()));
+            }
+        }
+        let file = saved(&mut bench, |_| {});
+        let digest = |bench: &Bench| bench.engine.digest_slot(Slot::of_key(b"k"), || ());
+        assert_eq!(digest(&loaded(&file).0), digest(&bench), "{grow}");
+        let [whole, verified] = [Purpose::Load, Purpose::Verify].map(|purpose| {
+            let mut reader = RdbReader::new(&file[..]).unwrap();
+            let key = reader.next_decoded(&Limits::default(), purpose, &|_| true).unwrap().unwrap();
+            match key.value.unwrap() {
+                Value::String(bytes) => bytes.len(),
+                Value::Object(object) => object.memory_bytes(),
+                Value::Module(module) => module.memory_bytes(),
+            }
+        });
+        assert!(verified < whole / 4, "{grow}: {verified} of {whole} bytes");
+        let cut = bench.engine.verify_rdb(&file[..file.len() / 2], Wanted::default());
+        assert!(matches!(cut, Err(LoadError::CutOff(_))), "{grow}");
+    }
+}
+
+#[test]
+fn a_load_pauses_by_the_bytes_that_it_makes() {
+    thread_local!(static PAUSES: Cell<usize> = const { Cell::new(0) });
+    let mut piece = b"\x01\x01k\x0a".to_vec();
+    for _ in 0..10 {
+        save::string(&mut piece, &[0; 200_000]);
+    }
+    let file = [b"REDIS0004", &piece[..], b"\xff"].concat();
+    assert!(file.len() < 30_000);
+    let mut bench = Bench::new();
+    let (engine, mut cx) = bench.parts();
+    engine.set_loading_pause(|| PAUSES.set(PAUSES.get() + 1));
+    engine.load(&mut cx, &file[..]).unwrap();
+    assert!(PAUSES.take() >= 10);
+    engine.load_piece(&cx, 1, &piece, true).unwrap();
+    assert!(PAUSES.take() >= 10);
+    engine.load_piece_from(&cx, 2, &piece[..], piece.len() as u64, true).unwrap().unwrap();
+    assert!(PAUSES.take() >= 10);
 }
 
 proptest! {
