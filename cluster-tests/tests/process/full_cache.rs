@@ -3,6 +3,8 @@
 //! A new node fills with reference data, lives through shifting mixes and large requests, and fills with that data again.
 //! `NUTHATCH_FULL_CACHE_MIB` sets the limit, `NUTHATCH_FULL_CACHE_SEED` the seed, and `NUTHATCH_FULL_CACHE_BINARY` the server.
 
+#![expect(clippy::print_stdout, reason = "a failed test shows its seed and its faults")]
+
 mod client;
 mod large;
 mod tally;
@@ -97,6 +99,7 @@ fn check(nodes: &[Server], ports: &[(usize, Port)]) {
     if afterwards < when_new * 95 / 100 {
         tally.add(format!("the node holds {afterwards} keys, and held {when_new} when it was new"), None);
     }
+    eventually("the backlog shrinks", || nodes[0].number("mem_backlog") < limit() as u64 / 32);
     for node in nodes {
         if node.peak_resident() > limit() as u64 {
             tally.add(format!("port {} outgrew its limit", node.port), Some(node.peak_resident() as usize));
@@ -114,8 +117,11 @@ struct Cache<'a> {
 }
 
 impl Cache<'_> {
+    /// With those that the backlog displaces, because its size follows the speed of the machine.
     fn keys(&self) -> usize {
-        self.nodes[0].run("DBSIZE").parse().expect("a number")
+        let node = &self.nodes[0];
+        let keys: u64 = node.run("DBSIZE").parse().expect("a number");
+        (keys + keys * node.number("mem_backlog") / node.number("mem_data")) as usize
     }
 
     fn set_policy(&self, policy: &str) {

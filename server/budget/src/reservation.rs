@@ -37,7 +37,7 @@ pub enum Load {
     Light,
     /// Replies must reserve their memory before they grow.
     Full,
-    /// So must every request that might have a large reply, and cannot be repeated.
+    /// No request may begin that might have a large reply, and cannot be repeated.
     Overfull,
 }
 
@@ -178,7 +178,8 @@ impl<P: Process> Budget<P> {
         }
         let load = |lane: usize| {
             let queue = &table.queues[lane];
-            if queue.leader.is_none() || self.fits(table, lane, RESERVED_FROM as u64) {
+            let may_lead = queue.leader.is_none() && queue.size <= self.share(Share::Clients) as u64;
+            if may_lead || self.fits(table, lane, RESERVED_FROM as u64) {
                 Load::Light
             } else if queue.size - table.size_of(queue.leader) <= 2 * self.share(Share::Clients) as u64 {
                 Load::Full

@@ -65,6 +65,12 @@ impl SlotCell {
         self.data.try_lock().filter(|slot| slot.mark.is_free())
     }
 
+    /// None if it stays locked for long. Its holder may be waiting for the memory that the caller is to free.
+    #[inline]
+    pub(crate) fn lock_to_free_memory(&self) -> Option<MutexGuard<'_, SlotData>> {
+        self.data.try_lock_for(Duration::from_millis(50))
+    }
+
     /// None if it stays locked for that time. It may be reserved.
     pub(crate) fn try_lock_for(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
         if time.is_zero() { self.data.try_lock() } else { self.data.try_lock_for(time) }

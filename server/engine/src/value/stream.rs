@@ -25,6 +25,8 @@ pub use group::{Activity, Cursor, Delivery};
 pub(crate) use group::{Group, Pending, UNOWNED};
 pub use id::StreamId;
 
+use nuthatch_slab::movable;
+
 use super::Limits;
 use crate::base::defrag_pass::Pass;
 use crate::base::time_shift::TimeShift;
@@ -114,7 +116,7 @@ impl Stream {
             }
             C::GroupCreate { group, .. } if self.groups.contains_key(group) => false,
             C::GroupCreate { group, cursor } => {
-                self.groups.insert(group.into(), Group::new(cursor)).is_none()
+                movable(|| self.groups.insert(group.into(), Group::new(cursor))).is_none()
             }
             C::GroupDestroy { group } => {
                 self.producers.take_if(|_| group == producers::GROUP);

@@ -75,7 +75,7 @@ pub(super) fn make_room(
         }
         if memory::is_eviction_due(&side.settings)
             && !can_compress(engine, None, args)
-            && !side.trim_node(env.thread, env.now, share(args))
+            && side.trim_node(env.thread, env.now, share(args)) == Evicted::Nothing
             && BUDGET.is_full(side.settings.maxmemory)
             && !side.is_within_reservation(engine, db)
         {
@@ -248,9 +248,8 @@ impl EngineSide {
         Ok(())
     }
 
-    /// Evicts keys until there is room, but not more than `share`; false if there is none and nothing to evict either. The
-    /// thread has a turn.
-    pub(super) fn trim_node(&mut self, thread: &Thread, now: Timestamp, share: usize) -> bool {
+    /// Evicts up to `share` keys of a node that is above its limit. Returns the last outcome. The thread holds its execution guard.
+    pub(super) fn trim_node(&mut self, thread: &Thread, now: Timestamp, share: usize) -> Evicted {
         let engine = &thread.node.engine;
         for _ in 0..share {
             if !memory::is_eviction_due(&self.settings) {
@@ -262,12 +261,10 @@ impl EngineSide {
             }
             match self.evict_any(thread, now) {
                 Evicted::Key => {}
-                // Slots are about to change hands: nobody is refused memory for that.
-                Evicted::Later => break,
-                Evicted::Nothing => return false,
+                none @ (Evicted::Later | Evicted::Nothing) => return none,
             }
         }
-        true
+        Evicted::Key
     }
 
     pub(super) fn evict_any(&mut self, thread: &Thread, now: Timestamp) -> Evicted {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nuthatch_engine::Evicted;
 use nuthatch_engine::internal::Demand;
 use nuthatch_proto::ids::Timestamp;
 use tokio::time::sleep_until;
@@ -177,17 +178,18 @@ pub(super) fn evict_some(thread: &Thread) -> bool {
     if !may_evict_now() {
         return false;
     }
+    let mut has_no_keys = false;
     let removed = between_commands(thread, |side| {
         let removed = |side: &EngineSide| side.stats.evicted_keys + side.stats.expired_keys;
         let before = removed(side);
         over_limit.clone().for_each(|(db, _)| _ = side.trim_database(thread, clock::now(), db, EVICT_BUDGET));
         if is_over() {
-            side.trim_node(thread, clock::now(), EVICT_BUDGET);
+            has_no_keys = side.trim_node(thread, clock::now(), EVICT_BUDGET) != Evicted::Key;
         }
         removed(side) > before
     });
     BUDGET.set_nothing_to_evict(
-        is_over() && removed == Some(false) && thread.node.engine.lazyfree().pending == 0,
+        is_over() && has_no_keys && removed == Some(false) && thread.node.engine.lazyfree().pending == 0,
     );
     is_due() && removed == Some(true)
 }

@@ -121,10 +121,10 @@ pub(super) fn add(
             return Err(Refusal::ProxyNeedsUpgrade);
         }
     }
-    // The round and the channel each keep a copy, and the round's buffer doubles.
+    // The round and the channel each keep a copy.
     let node = &env.thread.node;
     let repeated = if slot.is_none() { split::repeated_bytes(session, command) } else { 0 };
-    let copies = 3 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes() + repeated);
+    let copies = 2 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes() + repeated);
     if !super::admit::memory::obtain(env, session, copies)? {
         return Ok(Some(Flow::Defer(Deferral::Memory)));
     }

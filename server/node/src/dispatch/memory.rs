@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_budget::Load;
 use nuthatch_engine::Evicted;
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -51,7 +52,10 @@ pub(crate) async fn wait(thread: &Thread, session: &Session) {
     if !matches!(demand, Demand::Asked(_)) {
         evict_excess(thread).await;
         let stepped = BUDGET.process.stepped.notified();
-        memory::wake();
+        // A wait for slow clients would keep the controller spinning.
+        if !BUDGET.has_load(Load::Overfull) {
+            memory::wake();
+        }
         // A step that trains a dictionary takes long, and deletions may free the memory meanwhile.
         let _ = timeout(STEP_TIMEOUT, stepped).await;
     }

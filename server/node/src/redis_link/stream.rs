@@ -107,12 +107,16 @@ pub(super) fn follow(thread: &Thread, wire: &mut Wire<'_>, place: &mut Place) ->
         open: Open::default(),
         unsynced: None,
         synced: 0,
+        acknowledged: 0,
     };
     let over = reading.run();
     reading.session.end(&thread.node.engine);
     thread.node.clients.remove(client.id);
     over
 }
+
+/// The primary keeps unacknowledged bytes in place of data, so no more than these wait for the next heartbeat.
+const ACK_EVERY: u64 = 1 << 20;
 
 /// The part of a transaction that has arrived.
 #[derive(Default)]
@@ -160,6 +164,7 @@ struct Reading<'t, 'w, 'r> {
     /// An offset of the stream that is on its way to the disk, and the last one that has arrived there.
     unsynced: Option<(Ticket, u64)>,
     synced: u64,
+    acknowledged: u64,
 }
 
 impl Reading<'_, '_, '_> {
@@ -198,7 +203,8 @@ impl Reading<'_, '_, '_> {
     }
 
     fn acknowledge(&mut self, pulse: &mut Pulse) -> Result<(), Broken> {
-        let offset = self.place.position.offset.to_string();
+        self.acknowledged = self.place.position.offset;
+        let offset = self.acknowledged.to_string();
         let synced = self.synced_offset().map(|synced| synced.to_string());
         let demand = BUDGET.demand_for_primary().to_string();
         let mut words = vec!["REPLCONF", "ACK", &offset];
@@ -261,7 +267,7 @@ impl Reading<'_, '_, '_> {
         if left > thread.node.config.settings().query_buffer_limit {
             return Err(Over::TooLong);
         }
-        if applied.asked {
+        if applied.asked || self.place.position.offset.abs_diff(self.acknowledged) >= ACK_EVERY {
             self.acknowledge(pulse)?;
         }
         Ok(())

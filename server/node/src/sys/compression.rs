@@ -60,7 +60,7 @@ pub(crate) struct Control {
 }
 
 /// What a step of the work found.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Outcome {
     pub(super) has_worked: bool,
     /// The lowest exceeded limit for which compression may still free memory.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nuthatch_budget::LARGE;
 use nuthatch_config::DefragSettings;
 use nuthatch_engine::internal::Compaction;
 use nuthatch_engine::{DefragCounts, Engine};
@@ -209,7 +210,9 @@ impl Scheduler {
 
 impl Cycle {
     fn begin(purges: u64, now: Instant) -> Self {
-        let compaction = Compaction::new(SLABS.begin_drain(), |address| !slabs::contains(address));
+        // A block that leaves mimalloc takes its memory twice for a while.
+        let is_stray = |address| !slabs::contains(address) && memory::BUDGET.available() > LARGE as u64;
+        let compaction = Compaction::new(SLABS.begin_drain(), is_stray);
         allocator::ask_threads_to_collect();
         let fragmentation = Fragmentation::now();
         Self {

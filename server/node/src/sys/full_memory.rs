@@ -26,7 +26,7 @@ use super::memory::{self, BUDGET};
 use super::{clock, huge_pages, os};
 
 /// The size of a huge page, where small ones have [`SMALL`].
-const HUGE: usize = 2 * 1024 * 1024;
+pub(super) const HUGE: usize = 2 * 1024 * 1024;
 
 const SMALL: usize = 4096;
 

@@ -266,7 +266,12 @@ fn obtain_large(bytes: usize, is_writing: bool) -> bool {
         }
         request(|request| request.has_waited_in_vain = true);
     }
-    is_writing && promise(bytes, || BUDGET.overdraft())
+    promise(bytes, || BUDGET.available()) || (is_writing && can_overdraw(bytes))
+}
+
+/// The last resort of work whose failure would lose data.
+pub(crate) fn can_overdraw(bytes: usize) -> bool {
+    promise(bytes, || BUDGET.overdraft())
 }
 
 /// Like [`obtain`], for a thread that may hold any lock or renew a lease. It evicts nothing itself.
@@ -302,7 +307,8 @@ fn block(
     let mut last_progress = began;
     let mut least_data = u64::MAX;
     while began.elapsed() < timeout && last_progress.elapsed() < EVICTION_TIMEOUT {
-        let more = bytes.saturating_sub(allocator::own_reserved()) as u64;
+        // Each wait may take a compaction, so a request that keeps growing asks for longer steps.
+        let more = bytes.saturating_sub(allocator::own_reserved()).max(held / 4) as u64;
         match reservation.poll(held as u64, more, clock::since_epoch(), Waker::noop()) {
             Admission::Run if promise(bytes, || BUDGET.available()) => {
                 reservation.spend(more);

@@ -126,6 +126,7 @@ impl Control {
 pub(super) struct Reclaimer {
     control: Arc<Control>,
     compressor: Compressor,
+    compressed: compression::Outcome,
     defrag: Scheduler,
     /// The directory of the container's cgroup, and when its usage was last read.
     cgroup: Option<PathBuf>,
@@ -142,6 +143,7 @@ impl Reclaimer {
             defrag: Scheduler::new(control.defrag.clone()),
             control,
             compressor: Compressor::default(),
+            compressed: compression::Outcome::default(),
             cgroup: CgroupUsage::directory(),
             cgroup_read: clock::monotonic(),
             allocated: 0,
@@ -157,12 +159,16 @@ impl Reclaimer {
         self.follow_container(is_due || (is_period_over && BUDGET.process_limit().is_some()));
         let options = self.control.options.lock().clone();
         let limits = BUDGET.limits();
-        let compressed = self.control.compression.step(
-            engine,
-            &mut self.compressor,
-            options.settings.maxmemory,
-            &options.rules,
-        );
+        // A request that waits for compaction may hold the slot at which compression stands.
+        if !(BUDGET.has_unmet_demand() && BUDGET.process_state() == ProcessState::Compacting) {
+            self.compressed = self.control.compression.step(
+                engine,
+                &mut self.compressor,
+                options.settings.maxmemory,
+                &options.rules,
+            );
+        }
+        let compressed = self.compressed;
         // Compression takes half of a core, unless waiting writers wake the thread.
         let compression_pause = match engine.compresses() {
             true if compressed.has_worked => began.elapsed().min(compression::POLL_EVERY),

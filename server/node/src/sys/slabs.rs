@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use nuthatch_slab::{BLOCK_MAX, Cache, Content, PAGE, REGION, Slabs, Source, immovable};
 
+use super::full_memory::HUGE;
 use super::os;
 
 pub(crate) static SLABS: Slabs<Regions> = Slabs::new(Regions);
@@ -86,6 +87,16 @@ unsafe impl Source for Regions {
         let first = ptr::with_exposed_provenance_mut::<u8>(first);
         // SAFETY: the pages lie within the range, which holds nothing of value. The advice fails for locked memory.
         unsafe {
+            // The kernel keeps all of a huge page that is freed in part. It splits one of which a part is advised to be cold.
+            if let Some(cold) = os::MADV_COLD
+                && len > 0
+            {
+                let last = first.add(len - page);
+                libc::madvise(first.cast(), page, cold);
+                if first.addr() / HUGE != last.addr() / HUGE {
+                    libc::madvise(last.cast(), page, cold);
+                }
+            }
             if libc::madvise(first.cast(), len, libc::MADV_DONTNEED) != 0 {
                 first.write_bytes(0, len);
             }

@@ -103,17 +103,18 @@ impl Sample {
         sample.charge.add(2 * SAMPLE_MAX);
         sample.values.reserve_exact(SAMPLE_MAX);
         let mut weights = Weights::default();
-        engine
-            .hash()
-            .occupied
-            .from(0)
-            .for_each(|slot| weights.push(Place { db, slot }, slots[slot.index()].lock().len()));
+        engine.hash().occupied.from(0).for_each(|slot| {
+            weights.push(
+                Place { db, slot },
+                slots[slot.index()].lock_to_free_memory().map_or(0, |slot| slot.len()),
+            )
+        });
         // A value that is both trained and tested on would flatter the dictionary.
         let mut seen = BTreeSet::new();
         for _ in 0..DRAWS_MAX.min(4 * weights.keys()) {
             let has_space = sample.values.len() + VALUE_MAX <= SAMPLE_MAX && sample.size < READ_MAX;
             let Some(place) = weights.draw(rng).filter(|_| has_space) else { break };
-            let slot = slots[place.slot.index()].lock();
+            let Some(slot) = slots[place.slot.index()].lock_to_free_memory() else { break };
             let Some(entry) = slot.random(rng.next_u64(), |_| true) else { continue };
             if let Some(Encoding { dictionary, .. }) = entry.encoding()
                 && dictionary.is_trained()

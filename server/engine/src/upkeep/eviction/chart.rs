@@ -11,7 +11,7 @@ use super::{Among, Candidate, Eviction, policy};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
-use crate::store::slot::{Gate, Place, SlotCell};
+use crate::store::slot::{Gate, Place};
 use crate::store::tuning::Uses;
 use crate::store::weights::Weights;
 
@@ -57,7 +57,7 @@ impl Chart {
     pub(super) fn lock<'e>(&self, engine: &'e Engine, place: Place) -> Option<Guard<'e>> {
         match &self.in_use {
             Some(in_use) => in_use.try_lock(engine, place),
-            None => engine.existing_slot(place).map(SlotCell::lock),
+            None => engine.existing_slot(place)?.lock_to_free_memory(),
         }
     }
 
@@ -97,7 +97,10 @@ impl Chart {
                 if engine.existing_slot(place).is_none() {
                     break;
                 }
-                let Some(data) = self.lock(engine, place) else { continue };
+                let Some(data) = self.lock(engine, place) else {
+                    self.shut = true;
+                    continue;
+                };
                 let own = match among {
                     Among::All => data.len(),
                     Among::Expiring => data.expiring(),

@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use nuthatch_slab::movable;
+
 use super::layout::{Header, REMOVED, ROOT, WORD, member_bytes, with_slack};
 use super::view::{element_size, member_size};
 use super::{
@@ -34,7 +36,7 @@ impl Document {
             && root.is_root()
             && root.document.garbage == 0
         {
-            return root.document.clone();
+            return movable(|| root.document.clone());
         }
         Self::with_capacity(value.memory_bytes(), hash_seed).with_root(value)
     }

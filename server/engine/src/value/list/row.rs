@@ -125,7 +125,9 @@ impl Row {
     /// A chunk for that end with one element.
     pub(super) fn chunk_of(end: End, item: Item<'_>) -> Chunk {
         let cost = Chunk::cost(item);
-        let mut chunk = Chunk::new(end, cost.max(CHUNK));
+        // Elements tend to be alike, and long ones would leave much of a chunk unused.
+        let capacity = if cost > CHUNK / 8 { cost.max(CHUNK / cost * cost) } else { CHUNK };
+        let mut chunk = Chunk::new(end, capacity);
         chunk.push(end, item, cost, CHUNK);
         chunk
     }

@@ -7,6 +7,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, OnceLock};
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_slab::movable;
 
 use super::change::Part;
 use super::{StreamChange, StreamId};
@@ -201,7 +202,10 @@ impl Group {
         if is_new {
             self.names += name.len();
             let name = Arc::from(name);
-            self.consumers.insert(Arc::clone(&name), Consumer { name, activity, pending: BTreeSet::new() });
+            movable(|| {
+                self.consumers
+                    .insert(Arc::clone(&name), Consumer { name, activity, pending: BTreeSet::new() })
+            });
         }
         is_new
     }
@@ -222,8 +226,9 @@ impl Group {
     /// Has an entry be pending with that consumer, whoever had it; whether there is one.
     pub(super) fn deliver(&mut self, name: &[u8], id: StreamId, delivery: Delivery) -> bool {
         let Some(consumer) = self.consumers.get_mut(name) else { return false };
-        let is_new = consumer.pending.insert(id);
-        let before = self.pending.insert(id, Pending { consumer: Arc::clone(&consumer.name), delivery });
+        let is_new = movable(|| consumer.pending.insert(id));
+        let before =
+            movable(|| self.pending.insert(id, Pending { consumer: Arc::clone(&consumer.name), delivery }));
         if let Some(index) = self.by_time.get_mut() {
             before.iter().for_each(|before| _ = index.remove(&(before.delivery.time, id)));
             index.insert((delivery.time, id));

@@ -113,10 +113,8 @@ pub(in crate::dispatch) fn must_wait(
         (Handler::Script(_), None) => Flags::DENYOOM,
         _ => spec.flags,
     };
-    if BUDGET.has_load(Load::Overfull)
-        && may_force_reply(spec)
-        && session.memory_wait.must_wait_for(&session.client, RESERVES_FROM)
-    {
+    // A client with a reservation may be what the others wait for.
+    if BUDGET.has_load(Load::Overfull) && may_force_reply(spec) && !session.client.has_reservation() {
         return true;
     }
     if flags.contains(Flags::DENYOOM) {

@@ -156,6 +156,7 @@ const METRICS: &[(&str, &str)] = &[
     ("nuthatch_memory_backlog_bytes", "mem_backlog"),
     ("nuthatch_memory_buffers_bytes", "mem_buffers"),
     ("nuthatch_memory_reclaimable_bytes", "mem_reclaimable"),
+    ("nuthatch_memory_external_bytes", "mem_external"),
     ("nuthatch_memory_overhead_bytes", "mem_process_overhead"),
     ("nuthatch_rollback_file_present", "rollback_file_present"),
     ("nuthatch_import_halted", "import_halted"),

@@ -91,7 +91,7 @@ impl SnapshotSink for Sink {
     fn admit(&self, bytes: usize) -> bool {
         // Any thread may get here, and not all of them end their reservations.
         let _scope = headroom::scope();
-        if headroom::wait_for(bytes) {
+        if headroom::wait_for(bytes) || headroom::can_overdraw(bytes) {
             return true;
         }
         self.failure.get_or_init(|| format!("a large value needs {bytes} bytes of free memory to be saved"));
