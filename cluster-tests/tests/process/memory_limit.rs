@@ -90,7 +90,64 @@ fn a_full_cache_evicts_for_large_transactions_results_and_snapshots() {
 }
 
 #[test]
-fn a_long_request_on_the_proxy_port_waits_for_eviction() {
+fn evictions_within_a_request_leave_its_keys_alone_and_reach_the_replica_and_the_log() {
+    let options = "--memory-limit 96mb --maxmemory-policy allkeys-random --io-threads 1 --enable-debug-command yes \
+                   --appendonly yes --auto-aof-rewrite-percentage 0 --repl-diskless-sync-delay 0";
+    let [mut primary, replica] = [(); 2].map(|()| Server::standalone(SERVER, &Vec::from_iter(options.split(' '))));
+    replica.follow(&primary);
+    let grow = "EVAL \"redis.call('SCAN', 0) local t = {} for i = 1, 2000 do t[i] = i .. redis.call('GET', 'own0') end\" 0";
+    let read = format!("MGET{}", " own0".repeat(2000));
+    // Under slot locks, a reservation, the global lock, and as a script that reserves every slot.
+    for (round, (keys, middle)) in [(10, ["PING", &read]), (200, ["PING", &read]), (200, ["DBSIZE", &read]), (200, ["PING", grow])].into_iter().enumerate() {
+        let mut part = 0;
+        let mut evicted = primary.number("evicted_keys");
+        while primary.number("evicted_keys") < evicted + 100 {
+            part += 1;
+            assert_eq!(write(&primary, &format!("{round}:{part}:"), 2, 10_000), [""; 0]);
+            primary.run("WAIT 1 0");
+        }
+        let mut client = primary.connect();
+        client.run("MULTI");
+        for key in 0..keys {
+            client.run(&format!("SET own{key} {}", "v".repeat(8000)));
+        }
+        for line in middle {
+            client.run(line);
+        }
+        client.run(&format!("EXISTS{}", String::from_iter((0..keys).map(|key| format!(" own{key}")))));
+        evicted = primary.number("evicted_keys");
+        let reply = client.run("EXEC");
+        let replies = reply.as_elements().expect("an array");
+        assert_eq!(replies.iter().find_map(|reply| reply.as_error()), None, "round {round}");
+        assert_eq!(replies.last().and_then(|reply| reply.as_integer()), Some(keys), "round {round}");
+        assert!(primary.number("evicted_keys") > evicted, "round {round}");
+    }
+    assert_within_limit(&primary);
+    eventually("the replica has the same data", || replica.run("DEBUG DIGEST") == primary.run("DEBUG DIGEST"));
+    assert_eq!(primary.number("sync_full"), 1);
+    primary.ok("CONFIG SET memory-limit 0");
+    primary.run_all(&["SET last 1", "WAITAOF 1 0 0"]);
+    let digest = primary.run("DEBUG DIGEST");
+    primary.add_options(&["--memory-limit", "0"]);
+    primary.restart();
+    primary.await_reply("DEBUG DIGEST", &digest);
+}
+
+#[test]
+fn concurrent_transactions_with_large_replies_take_turns() {
+    let server = Server::standalone(SERVER, &CACHE);
+    assert_eq!(write(&server, "key", 70, 10_000), [""; 0]);
+    let value = "v".repeat(8000);
+    let requests = [vec!["MULTI"], vec!["SET", "own", &value], [&["MGET"][..], &["own"; 800]].concat(), vec!["EXEC"]];
+    thread::scope(|scope| {
+        for _ in 0..24 {
+            scope.spawn(|| server.connect().run_pipeline(&requests));
+        }
+    });
+    assert_within_limit(&server);
+}
+
+#[test] fn a_long_request_on_the_proxy_port_waits_for_eviction() {
     let options = ["--memory-limit", "128mb", "--cluster-layout", "single", "--io-threads", "1"];
     let server = Server::start_with_listeners(SERVER, &[&options, &CACHE[2..]].concat());
     server.await_text("CLUSTER INFO", "cluster_state:ok");

@@ -131,7 +131,15 @@ fn a_cluster_keeps_its_ids_slots_and_settings() {
 }
 
 #[test]
-fn a_killed_cluster_keeps_its_keys_users_and_functions() {
+fn metadata_of_format_7_opens() {
+    let _lock = lock_ports();
+    let fixture = Path::new(RELEASES).join("../tests/process/versions/format-7");
+    let nodes = start_cluster(&fixture, [PORTS[0]], &[]);
+    assert_eq!(routed(&nodes, "SET a 1"), "OK");
+    assert_eq!(nodes[0].cluster_info("cluster_version"), "7");
+}
+
+#[test] fn a_killed_cluster_keeps_its_keys_users_and_functions() {
     let _lock = lock_ports();
     for (fixture, _) in fixtures("logged-cluster") {
         let nodes = start_cluster(&fixture, PORTS, LOGGED);

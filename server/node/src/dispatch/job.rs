@@ -21,9 +21,8 @@ use crate::cluster::metadata::shared::View;
 use crate::effects::tap::Gathered;
 use crate::state::queue::Queued;
 use crate::state::session::Session;
-use crate::sys::clock;
-use crate::sys::memory::Exempt;
-use crate::sys::memory::Reservation;
+use crate::sys::{clock, headroom};
+use crate::sys::memory::{Exempt, Reservation};
 
 /// The suspended scripts of one thread.
 #[derive(Default)]
@@ -102,7 +101,8 @@ impl Work {
 
     /// For a transaction: `commands` begin with the script that is suspended.
     pub(super) fn transaction(commands: &[Queued], writes: bool, reply: Vec<u8>, is_cut: bool) -> Self {
-        let (script, rest) = commands.split_first().expect("a script is suspended");
+        headroom::obtain(commands.iter().map(|queued| queued.args.as_args().bytes()).sum());
+let (script, rest) = commands.split_first().expect("a script is suspended");
         Self {
             rest: rest.to_vec(),
             writes,

@@ -85,7 +85,9 @@ impl Batch<'_> {
             })
         };
         if flow == SUSPENDED {
-            return self.suspend(runner, Work::script(spec, args, self.tally.started));
+            // The job and the waiting connection each keep the arguments.
+headroom::obtain(2 * args.bytes());
+return self.suspend(runner, Work::script(spec, args, self.tally.started));
         }
         receipt::end(thread, self.session, reply, begin);
         drop(together);

@@ -296,7 +296,8 @@ impl<'a> Batch<'a> {
         receipt::begin(thread, self.session);
         let (flow, left) = self.run_all(&queue.commands, queue.writes(), Scope::Scripts(&mut runner), reply);
         if flow == SUSPENDED {
-            let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
+            headroom::obtain(reply.len_since(begin));
+let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
             reply.refuse(begin);
             reply.rewind(begin);
             return self.suspend(runner, work);
