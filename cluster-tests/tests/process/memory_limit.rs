@@ -93,12 +93,17 @@ fn a_full_cache_evicts_for_large_transactions_results_and_snapshots() {
 fn evictions_within_a_request_leave_its_keys_alone_and_reach_the_replica_and_the_log() {
     let options = "--memory-limit 96mb --maxmemory-policy allkeys-random --io-threads 1 --enable-debug-command yes \
                    --appendonly yes --auto-aof-rewrite-percentage 0 --repl-diskless-sync-delay 0";
-    let [mut primary, replica] = [(); 2].map(|()| Server::standalone(SERVER, &Vec::from_iter(options.split(' '))));
+    let [mut primary, replica] =
+        [(); 2].map(|()| Server::standalone(SERVER, &Vec::from_iter(options.split(' '))));
     replica.follow(&primary);
     let grow = "EVAL \"redis.call('SCAN', 0) local t = {} for i = 1, 2000 do t[i] = i .. redis.call('GET', 'own0') end\" 0";
     let read = format!("MGET{}", " own0".repeat(2000));
     // Under slot locks, a reservation, the global lock, and as a script that reserves every slot.
-    for (round, (keys, middle)) in [(10, ["PING", &read]), (200, ["PING", &read]), (200, ["DBSIZE", &read]), (200, ["PING", grow])].into_iter().enumerate() {
+    for (round, (keys, middle)) in
+        [(10, ["PING", &read]), (200, ["PING", &read]), (200, ["DBSIZE", &read]), (200, ["PING", grow])]
+            .into_iter()
+            .enumerate()
+    {
         let mut part = 0;
         let mut evicted = primary.number("evicted_keys");
         while primary.number("evicted_keys") < evicted + 100 {
@@ -123,7 +128,9 @@ fn evictions_within_a_request_leave_its_keys_alone_and_reach_the_replica_and_the
         assert!(primary.number("evicted_keys") > evicted, "round {round}");
     }
     assert_within_limit(&primary);
-    eventually("the replica has the same data", || replica.run("DEBUG DIGEST") == primary.run("DEBUG DIGEST"));
+    eventually("the replica has the same data", || {
+        replica.run("DEBUG DIGEST") == primary.run("DEBUG DIGEST")
+    });
     assert_eq!(primary.number("sync_full"), 1);
     primary.ok("CONFIG SET memory-limit 0");
     primary.run_all(&["SET last 1", "WAITAOF 1 0 0"]);
@@ -134,11 +141,34 @@ fn evictions_within_a_request_leave_its_keys_alone_and_reach_the_replica_and_the
 }
 
 #[test]
+fn a_script_that_writes_in_every_slot_finishes() {
+    let server =
+        Server::standalone(SERVER, &["--memory-limit", "128mb", "--maxmemory-policy", "allkeys-lfu"]);
+    assert_eq!(write(&server, "key", 100, 10_000), [""; 0]);
+    let script =
+        "for i = 1, 150000 do redis.call('SET', i, ARGV[1]) end return redis.call('EXISTS', 1, 2, 3)";
+    assert_eq!(server.run(&format!("EVAL \"{script}\" 0 {}", "v".repeat(120))), "3");
+    assert!(server.peak_resident() <= 128 << 20, "{}", server.run("INFO memory"));
+}
+
+#[test]
+fn a_full_cache_notices_that_a_blocked_client_with_a_pipeline_has_gone() {
+    let server = Server::standalone(SERVER, &CACHE);
+    assert_eq!(write(&server, "key", 70, 10_000), [""; 0]);
+    let mut client = server.connect();
+    client.write_all(format!("BLPOP jobs 0\r\n{}", "PING\r\n".repeat(50_000)).as_bytes()).unwrap();
+    eventually("it is blocked", || server.number("blocked_clients") == 1);
+    drop(client);
+    eventually("it is gone", || server.number("blocked_clients") == 0);
+}
+
+#[test]
 fn concurrent_transactions_with_large_replies_take_turns() {
     let server = Server::standalone(SERVER, &CACHE);
     assert_eq!(write(&server, "key", 70, 10_000), [""; 0]);
     let value = "v".repeat(8000);
-    let requests = [vec!["MULTI"], vec!["SET", "own", &value], [&["MGET"][..], &["own"; 800]].concat(), vec!["EXEC"]];
+    let requests =
+        [vec!["MULTI"], vec!["SET", "own", &value], [&["MGET"][..], &["own"; 800]].concat(), vec!["EXEC"]];
     thread::scope(|scope| {
         for _ in 0..24 {
             scope.spawn(|| server.connect().run_pipeline(&requests));
@@ -147,7 +177,8 @@ fn concurrent_transactions_with_large_replies_take_turns() {
     assert_within_limit(&server);
 }
 
-#[test] fn a_long_request_on_the_proxy_port_waits_for_eviction() {
+#[test]
+fn a_long_request_on_the_proxy_port_waits_for_eviction() {
     let options = ["--memory-limit", "128mb", "--cluster-layout", "single", "--io-threads", "1"];
     let server = Server::start_with_listeners(SERVER, &[&options, &CACHE[2..]].concat());
     server.await_text("CLUSTER INFO", "cluster_state:ok");

@@ -406,7 +406,9 @@ impl<P: Process> Budget<P> {
         }
         self.measure_if_due();
         let footprint = self.footprint();
-        if footprint + self.process.promised() > self.plan.ceiling.get() || (needs_memory && footprint > self.plan.gate.get()) {
+        if footprint + self.process.promised() > self.plan.ceiling.get()
+            || (needs_memory && footprint > self.plan.gate.get())
+        {
             return self.process_state().admit(needs_memory);
         }
         // A node that cannot evict would never get its reserve back, so its writers wait until the data's limit is corrected.

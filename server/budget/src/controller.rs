@@ -178,6 +178,8 @@ pub(crate) struct Controller {
     closed_since: Option<Duration>,
     /// Whether requests should wait through a stall, which eviction may yet resolve.
     may_recover: bool,
+    /// A pause of writes keeps a cache from evicting.
+    pub(crate) is_paused: bool,
 }
 
 impl Controller {
@@ -190,6 +192,7 @@ impl Controller {
         stall: Stall { resident: 0, allocated: 0, demand: 0 },
         closed_since: None,
         may_recover: false,
+        is_paused: false,
     };
 
     /// Whether a request for so many bytes should stop waiting.
@@ -220,6 +223,7 @@ impl Controller {
         self.data = self.data.next(usage.data, report);
         self.stuck = self.stuck.min(report.sparse);
         self.may_recover = usage.can_evict;
+        self.is_paused = report.is_paused && limits.evicts;
         self.closed_since = (footprint > marks.gate).then(|| self.closed_since.unwrap_or(report.now));
 
         let may_wait = usage.can_evict || (limits.evicts && !report.is_loading && usage.reserved > 0);

@@ -19,6 +19,13 @@ use crate::limits::{LARGE, RESERVED_FROM, STALL_TIMEOUT, Share};
 /// A leader that keeps others waiting for this long is replaced. A stalled client has been disconnected by then.
 const LEADER_TIMEOUT: Duration = STALL_TIMEOUT.saturating_add(Duration::from_secs(2));
 
+/// Reservations up to this size have a share of their own, so that slow readers of large replies do not hold them up.
+const SMALL: u64 = 2 * LARGE as u64;
+
+fn if_small(size: u64) -> u64 {
+    if size <= SMALL { size } else { 0 }
+}
+
 /// A request can depend on one in a later lane, so each lane has its own queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
@@ -53,6 +60,7 @@ struct Queue {
     /// What each waiting reservation asks for.
     waiting: BTreeMap<u64, Entry>,
     size: u64,
+    small: u64,
     leader: Option<u64>,
     /// Since when this leader has kept others waiting.
     blocked_since: Option<Duration>,
@@ -79,8 +87,9 @@ pub(crate) struct Reservations {
 
 impl Reservations {
     pub(crate) const fn new() -> Self {
-        let queues =
-            [const { Queue { waiting: BTreeMap::new(), size: 0, leader: None, blocked_since: None } }; _];
+        let queues = [const {
+            Queue { waiting: BTreeMap::new(), size: 0, small: 0, leader: None, blocked_since: None }
+        }; _];
         let table = Table {
             last_id: 0,
             entries: BTreeMap::new(),
@@ -102,6 +111,7 @@ impl Reservations {
         let queue = &mut table.queues[lane];
         queue.waiting.remove(&id);
         queue.size = queue.size - entry.size + new.size;
+        queue.small = queue.small - if_small(entry.size) + if_small(new.size);
         self.size.set(self.size.get() - entry.size + new.size);
         self.wanted.set(self.wanted.get() - entry.wanted + new.wanted);
         *entry = new;
@@ -161,10 +171,13 @@ impl<P: Process> Budget<P> {
         let mut next = 0;
         while let Some((&id, &Entry { size, wanted })) = table.queues[lane].waiting.range(next..).next() {
             next = id + 1;
-            if !self.fits(table, lane, size.saturating_sub(table.size_of(Some(id)))) {
+            let more = size.saturating_sub(table.size_of(Some(id)));
+            let fits_as_small =
+                size <= SMALL && table.queues[lane].small + more <= self.share(Share::SmallRequests) as u64;
+            if !fits_as_small && !self.fits(table, lane, more) {
                 if table.queues[lane].leader.is_none() {
                     table.set_leader(lane, Some(id));
-                } else if size > self.share(Share::SmallRequests) as u64 {
+                } else if size > SMALL {
                     // It will lead in its turn, whatever smaller ones take meanwhile.
                     continue;
                 } else {
@@ -181,7 +194,9 @@ impl<P: Process> Budget<P> {
             let may_lead = queue.leader.is_none() && queue.size <= self.share(Share::Clients) as u64;
             if may_lead || self.fits(table, lane, RESERVED_FROM as u64) {
                 Load::Light
-            } else if queue.size - table.size_of(queue.leader) <= 2 * self.share(Share::Clients) as u64 {
+            } else if queue.size <= self.share(Share::Estimate) as u64
+                || queue.size - table.size_of(queue.leader) <= 2 * self.share(Share::Clients) as u64
+            {
                 Load::Full
             } else {
                 Load::Overfull
@@ -199,7 +214,7 @@ impl<P: Process> Budget<P> {
             // The leader may be a slow client, or may wait for a request in this queue on another node's behalf.
             let is_overdue = queue.blocked_since.is_some_and(|since| now > since + LEADER_TIMEOUT);
             if is_overdue
-                && (lane >= Lane::Script as usize || queue.size <= self.share(Share::Estimate) as u64)
+                && (lane >= Lane::Script as usize || queue.size <= self.share(Share::Request) as u64)
             {
                 table.set_leader(lane, None);
             }
@@ -237,6 +252,8 @@ impl<P: Process> Reservation<'_, P> {
         if table.queues[lane].leader == Some(id) || asked.size <= table.size_of(Some(id)) {
             budget.reservations.set(table, lane, id, asked);
         } else {
+            let size = held.min(table.size_of(Some(id)));
+            budget.reservations.set(table, lane, id, Entry { size, wanted: 0 });
             table.queues[lane].waiting.insert(id, asked);
         }
         budget.admit_waiting(table, lane);
@@ -258,7 +275,10 @@ impl<P: Process> Reservation<'_, P> {
             let controller = budget.controller();
             let has_primary = controller.data == DataState::Loading && budget.limits().evicts;
             let expects_help = self.lane != Lane::Running && (table.entries.len() > 1 || has_primary);
-            if controller.refuses(more, waited, expects_help) {
+            if controller.is_paused && more >= LARGE as u64 {
+                // Eviction goes on after the pause, and a blocked thread has a timeout of its own.
+                self.unmet_since = Some(now);
+            } else if controller.refuses(more, waited, expects_help) {
                 budget.reservations.set(table, lane, id, Entry { size: held, wanted: 0 });
                 return Admission::Refuse;
             }
@@ -266,6 +286,11 @@ impl<P: Process> Reservation<'_, P> {
         }
         table.wakers.insert(id, waker.clone());
         Admission::Wait
+    }
+
+    /// Whether it waits for other requests, and not yet for memory.
+    pub fn is_queued(&self) -> bool {
+        self.budget.reservations.table.lock().queues[self.lane as usize].waiting.contains_key(&self.id)
     }
 
     /// The request allocates so many of the bytes that it has asked for.

@@ -283,6 +283,8 @@ fn large_requests_take_turns_and_small_ones_pass_them() {
     assert_eq!(run(&mut requests, 100), [Run, Wait, Run]);
     // A slow leader does not keep the next one waiting for good.
     assert_eq!(run(&mut requests, 600), [Run; 3]);
+    requests.push(Request::new(&model, MIB));
+    assert_eq!(run(&mut requests, 1), [Run; 4]);
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub use crate::transfer::apply::apply_record;
 pub use crate::upkeep::accounting::destination_database;
 pub use crate::upkeep::compaction::Compaction;
 pub use crate::upkeep::compression::{CompressionStats, Compressor, Demand, Pressure};
-pub use crate::upkeep::eviction::{Eviction, First, SlotsInUse, evict};
+pub use crate::upkeep::eviction::{Eviction, First, KeysInUse, evict};
 
 #[doc(hidden)]
 impl<'a> Context<'a> {

@@ -93,8 +93,8 @@ pub(crate) struct Exchange {
     pub(crate) is_killed: Cell<bool>,
     /// The most bytes that the arguments of one command may have.
     pub(crate) args_max: Cell<usize>,
-/// Asked before the arguments are copied.
-can_allocate: Cell<fn(usize) -> bool>,
+    /// Asked before the arguments are copied.
+    can_allocate: Cell<fn(usize) -> bool>,
     random: Random,
     yielder: Cell<*const Yielder<(), Request>>,
 }
@@ -107,7 +107,8 @@ impl Default for Exchange {
             protocol: Cell::new(Protocol::Resp2),
             is_permitted: Cell::new(None),
             is_killed: Cell::new(false),
-            args_max: Cell::new(0), can_allocate: Cell::new(|_| true),
+            args_max: Cell::new(0),
+            can_allocate: Cell::new(|_| true),
             random: Random::default(),
             yielder: Cell::new(ptr::null()),
         }
@@ -220,7 +221,7 @@ impl Machine {
     pub(crate) fn meter_growth(&mut self, can_allocate: fn(usize) -> bool) {
         let growth = self.growth.get_or_insert_with(|| {
             self.exchange.can_allocate.set(can_allocate);
-self.lua.set_app_data(crate::output::Meter(can_allocate));
+            self.lua.set_app_data(crate::output::Meter(can_allocate));
             Rc::new(Growth { lua: self.lua.clone(), can_allocate, limit: Cell::new(None) })
         });
         if let Some(limit) = growth.limit.take() {
@@ -497,7 +498,7 @@ unsafe fn read_command(state: *mut lua_State, exchange: &Exchange) -> Result<(),
     let mut args = exchange.args.borrow_mut();
     args.clear(usize::MAX);
     let mut left = exchange.args_max.get();
-let mut admitted_down_to = left.saturating_sub(ARGS_STEP);
+    let mut admitted_down_to = left.saturating_sub(ARGS_STEP);
     // SAFETY: the indexes are those of the arguments, and nothing here can raise: only strings are read as strings.
     unsafe {
         let count = ffi::lua_gettop(state);
@@ -511,10 +512,14 @@ let mut admitted_down_to = left.saturating_sub(ARGS_STEP);
                     left =
                         left.checked_sub(bytes.len()).ok_or("ERR the arguments of a command are too long")?;
                     if left < admitted_down_to {
- if !exchange.can_allocate.get()(bytes.len() + ARGS_STEP) { return Err("OOM the arguments of a command do not fit in memory"); }
- admitted_down_to = left.saturating_sub(ARGS_STEP);
-}
-args.push(bytes); } ffi::LUA_TNUMBER => push_number(&mut args, ffi::lua_tonumber(state, index)),
+                        if !exchange.can_allocate.get()(bytes.len() + ARGS_STEP) {
+                            return Err("OOM the arguments of a command do not fit in memory");
+                        }
+                        admitted_down_to = left.saturating_sub(ARGS_STEP);
+                    }
+                    args.push(bytes);
+                }
+                ffi::LUA_TNUMBER => push_number(&mut args, ffi::lua_tonumber(state, index)),
                 _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),
             }
         }

@@ -139,7 +139,8 @@ fn metadata_of_format_7_opens() {
     assert_eq!(nodes[0].cluster_info("cluster_version"), "7");
 }
 
-#[test] fn a_killed_cluster_keeps_its_keys_users_and_functions() {
+#[test]
+fn a_killed_cluster_keeps_its_keys_users_and_functions() {
     let _lock = lock_ports();
     for (fixture, _) in fixtures("logged-cluster") {
         let nodes = start_cluster(&fixture, PORTS, LOGGED);

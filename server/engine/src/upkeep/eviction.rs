@@ -19,7 +19,7 @@ mod policy;
 mod sample;
 
 pub use chart::Chart;
-pub use in_use::SlotsInUse;
+pub use in_use::KeysInUse;
 use sample::Candidate;
 
 use crate::base::notice::Classes;
@@ -190,34 +190,32 @@ mod tests {
     }
 
     #[test]
-    fn eviction_within_a_request_spares_slots_that_are_used_locked_or_reserved() {
-        use nuthatch_proto::internal::command_table::DataCommand;
+    fn eviction_within_a_request_spares_keys_that_are_used_locked_or_reserved() {
         use nuthatch_proto::resp::args::OwnedArgs;
 
         let mut bench = Bench::new();
-        bench.check("MSET used 1 also 1 locked 1 reserved 1 own 1 free 1", "+OK");
+        bench.check("MSET used 1 {used}beside 1 locked 1 reserved 1 own 1 free 1", "+OK");
         let (engine, mut cx) = bench.parts();
         let mut reservations = ["own", "reserved"].map(|key| {
             let mut reservation = engine.reservation();
             engine.reserve_keys(&mut reservation, 0, OwnedArgs::from_iter([key]).as_args()).unwrap().unwrap();
             reservation
         });
-        let mut in_use = SlotsInUse::default();
+        let mut in_use = KeysInUse::default();
         in_use.set_holder(reservations[0].held());
-        let read = OwnedArgs::from_iter(["MGET", "used", "also"]);
-        in_use.add(engine, 0, DataCommand::MGet, read.as_args(), Slot::of_key(b"used"));
+        in_use.add(engine, b"used");
         let mut chart = Chart::default();
-        chart.spare(in_use.sorted().into());
+        chart.spare(Some(in_use.into()));
 
         let locked = engine.slot(Place { db: 0, slot: Slot::of_key(b"locked") }).lock();
-        let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };
+        let eviction = Eviction { among: Among::All, first: First::Any, samples: 100 };
         while super::evict(engine, &mut cx, eviction, &mut chart) == Evicted::Key {}
         drop(locked);
         for reservation in &mut reservations {
             engine.end_reservation(&mut cx, reservation);
         }
         drop(cx);
-        bench.check("MGET used also locked reserved own free", "[1 1 1 1 nil nil]");
+        bench.check("MGET used {used}beside locked reserved own free", "[1 nil 1 1 nil nil]");
     }
 
     #[test]

@@ -108,15 +108,16 @@ impl Chain {
     fn take(&mut self, out: &mut Vec<u8>, take: Take) -> bool {
         let begin = out.len();
         while take == Take::All || out.len() - begin < PIECE_LEN {
-            let mut chunk = self.closed.pop_front().unwrap_or_else(|| mem::take(&mut self.open)); if chunk.is_empty() {
+            let mut chunk = self.closed.pop_front().unwrap_or_else(|| mem::take(&mut self.open));
+            if chunk.is_empty() {
                 break;
             }
             self.len -= chunk.len();
             if chunk.len() > out.capacity() {
-// A large message is not held twice.
-chunk.reserve_exact(out.len());
-chunk.splice(..0, out.iter().copied());
-*out = chunk;
+                // A large message is not held twice.
+                chunk.reserve_exact(out.len());
+                chunk.splice(..0, out.iter().copied());
+                *out = chunk;
             } else {
                 out.extend_from_slice(&chunk);
             }

@@ -139,12 +139,6 @@ fn from_client(
         session.last_command = counters::place(spec);
         return Ok(Some(Flow::Defer(Deferral::Paused)));
     }
-    let is_atomic =
-        matches!(spec.handler, Handler::Script(_) | Handler::Transaction(TransactionCommand::Exec));
-    if is_paused && is_atomic && pause::concerned(spec, args, session, &node.scripts) != Concern::Writes {
-        // The data must stay as it is.
-        env.thread.in_use.borrow_mut().add_all();
-    }
     if session.reads.any() { freshness::check(env, session, command) } else { Ok(None) }
 }
 

@@ -288,8 +288,10 @@ impl EngineSide {
         let Some((tap, in_use)) = self.charts.beside.clone() else {
             return evict(&thread.node.engine, &mut self.context(thread, now), eviction, chart);
         };
-        chart.spare(in_use);
-        evict(&thread.node.engine, &mut self.context_with(thread, &tap, now), eviction, chart)
+        chart.spare(Some(in_use));
+        let evicted = evict(&thread.node.engine, &mut self.context_with(thread, &tap, now), eviction, chart);
+        chart.spare(None);
+        evicted
     }
 
     fn evict_from_borrower(&mut self, thread: &Thread, now: Timestamp) -> Evicted {

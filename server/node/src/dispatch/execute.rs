@@ -182,7 +182,7 @@ pub(super) fn nested(
     let keep_expired = keeps_expired(&batch.env, spec);
     let grows_data = spec.flags.contains(Flags::DENYOOM) && !batch.engine.sees_expired;
     if let Some(held) = held {
-        note_slots(batch.env.thread, held, db, Command { spec, args, slot });
+        note_keys(batch.env.thread, held, spec, args);
     }
     if spec.flags.contains(Flags::WRITE) {
         headroom::set_writing(true);
@@ -257,19 +257,26 @@ pub(super) fn nested(
     Flow::Done
 }
 
-/// Keeps eviction from the slots of a command that its script or transaction does not keep locked.
+/// Keeps eviction from the keys of a command, whose slots its script or transaction does not keep locked.
 #[inline]
-fn note_slots(thread: &Thread, held: &HeldBack, db: usize, Command { spec, args, slot }: Command<'_>) {
+fn note_keys(thread: &Thread, held: &HeldBack, spec: &CommandSpec, args: Args<'_>) {
     let in_use = &mut *thread.in_use.borrow_mut();
     in_use.set_holder(held);
-    if BUDGET.process_limit().is_none()
-        || spec.handler == Handler::Keyspace(KeyspaceCommand::SwapDb)
-        || spec.flags.contains(Flags::ADMIN)
-    {
-        in_use.add_all();
-    } else if let Handler::Data(command) = spec.handler {
-        in_use.add(&thread.node.engine, db, command, args, slot);
+    if BUDGET.process_limit().is_none() || uses_unnamed_keys(spec, args) {
+        return in_use.add_all();
     }
+    for key in keys(spec, args).into_iter().flatten() {
+        in_use.add(&thread.node.engine, args.at(key));
+    }
+}
+
+/// Whether a command's writes depend on keys that it does not name.
+fn uses_unnamed_keys(spec: &CommandSpec, args: Args<'_>) -> bool {
+    if spec.handler == Handler::Data(DataCommand::Sort) {
+        return args.iter().any(|word| word.contains(&b'*'))
+            && args.iter().any(|word| word.eq_ignore_ascii_case(b"STORE"));
+    }
+    spec.handler == Handler::Keyspace(KeyspaceCommand::SwapDb) || spec.flags.contains(Flags::ADMIN)
 }
 
 fn on_node(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
-use nuthatch_engine::internal::SlotsInUse;
+use nuthatch_engine::internal::KeysInUse;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
@@ -21,8 +21,8 @@ use crate::cluster::metadata::shared::View;
 use crate::effects::tap::Gathered;
 use crate::state::queue::Queued;
 use crate::state::session::Session;
-use crate::sys::{clock, headroom};
 use crate::sys::memory::{Exempt, Reservation};
+use crate::sys::{clock, headroom};
 
 /// The suspended scripts of one thread.
 #[derive(Default)]
@@ -58,13 +58,14 @@ pub(super) struct Conditions {
     pub(super) in_handover: bool,
     pub(super) stake: Option<Stake>,
     pub(super) deed: Option<Deed>,
-    pub(super) in_use: SlotsInUse,
+
     pub(super) is_writing: bool,
 }
 
 pub(super) struct Job {
     /// Large scripts take turns, because together they might not fit.
     pub(super) memory: Option<Reservation>,
+    pub(super) in_use: KeysInUse,
     pub(super) runner: Box<Runner>,
     pub(super) work: Work,
     pub(super) session: Session,
@@ -102,7 +103,7 @@ impl Work {
     /// For a transaction: `commands` begin with the script that is suspended.
     pub(super) fn transaction(commands: &[Queued], writes: bool, reply: Vec<u8>, is_cut: bool) -> Self {
         headroom::obtain(commands.iter().map(|queued| queued.args.as_args().bytes()).sum());
-let (script, rest) = commands.split_first().expect("a script is suspended");
+        let (script, rest) = commands.split_first().expect("a script is suspended");
         Self {
             rest: rest.to_vec(),
             writes,

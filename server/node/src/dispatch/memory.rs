@@ -30,8 +30,10 @@ const BLOCKED_ROUND: usize = 1024;
 pub(crate) async fn serve_demand(thread: Rc<Thread>) {
     let own = Rc::downgrade(&thread);
     let mut beside = None;
-    headroom::set_evictor(Box::new(move || {
-        own.upgrade().is_some_and(|thread| beside.get_or_insert_with(|| Beside::new(&thread)).evict(&thread))
+    headroom::set_evictor(Box::new(move |is_writing| {
+        own.upgrade().is_some_and(|thread| {
+            beside.get_or_insert_with(|| Beside::new(&thread)).evict(&thread, is_writing)
+        })
     }));
     loop {
         BUDGET.process.eviction_due.notified().await;
@@ -86,13 +88,15 @@ impl Beside {
     }
 
     /// Returns false if the data is above its limit, and no key is within reach.
-    fn evict(&mut self, thread: &Thread) -> bool {
+    fn evict(&mut self, thread: &Thread, is_writing: bool) -> bool {
         let node = &*thread.node;
-        if !owns_data(node) || !node.effects.disk.is_loaded() {
+        // A pause waits for the writes that have begun, and allows no other change.
+        let is_paused = !is_writing && node.pause.is_on(clock::now());
+        if is_paused || !owns_data(node) || !node.effects.disk.is_loaded() {
             return false;
         }
         self.side.refresh(node);
-        self.side.charts.beside = Some((Rc::clone(&self.tap), Arc::new(thread.in_use.borrow().sorted())));
+        self.side.charts.beside = Some((Rc::clone(&self.tap), Arc::new(thread.in_use.take())));
         let now = clock::now();
         let mut evicted = Evicted::Key;
         for _ in 0..BLOCKED_ROUND {
@@ -103,6 +107,8 @@ impl Beside {
                 evicted = self.side.evict_any(thread, now);
             }
         }
+        let in_use = self.side.charts.beside.take().and_then(|(_, in_use)| Arc::into_inner(in_use));
+        thread.in_use.replace(in_use.expect("the charts have let go of it"));
         self.tap.bring_in();
         self.counters.publish(&self.side.stats);
         evicted == Evicted::Key

@@ -80,12 +80,14 @@ impl Job {
 
     /// Runs one time slice. Returns the job if it is not done.
     fn run_slice(self, thread: &Thread) -> Option<Self> {
-        let Self { mut runner, mut work, mut session, conditions, gathered, done, exempt, memory } = self;
+        let Self { mut runner, mut work, mut session, conditions, gathered, done, exempt, memory, in_use } =
+            self;
         let mut scratch = thread.scratch.borrow_mut();
         let mut batch = Batch::new(thread, &mut session, &mut scratch.engine);
         // The global lock backs off while a script is suspended.
         batch.env.guard.get_or_insert_with(|| thread.seat.turn());
         batch.restore(conditions);
+        thread.in_use.replace(in_use);
         let together = thread.tap.gather();
         thread.tap.take_up(gathered);
         let flow = batch.go_on(&mut runner, &mut work);
@@ -95,8 +97,9 @@ impl Job {
         if flow == SUSPENDED {
             receipt::release_messages(thread, batch.session);
             let gathered = thread.tap.set_aside();
+            let in_use = thread.in_use.take();
             drop(batch);
-            return Some(Self { runner, work, session, conditions, gathered, done, exempt, memory });
+            return Some(Self { runner, work, session, conditions, gathered, done, exempt, memory, in_use });
         }
         receipt::end_with(thread, batch.session, (!work.is_cut).then_some(&work.reply));
         drop(together);

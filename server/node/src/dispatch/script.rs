@@ -86,8 +86,8 @@ impl Batch<'_> {
         };
         if flow == SUSPENDED {
             // The job and the waiting connection each keep the arguments.
-headroom::obtain(2 * args.bytes());
-return self.suspend(runner, Work::script(spec, args, self.tally.started));
+            headroom::obtain(2 * args.bytes());
+            return self.suspend(runner, Work::script(spec, args, self.tally.started));
         }
         receipt::end(thread, self.session, reply, begin);
         drop(together);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::forwarding::entry::Routes;
 use nuthatch_config::{Config, MemoryRules, Settings};
-use nuthatch_engine::internal::SlotsInUse;
+use nuthatch_engine::internal::KeysInUse;
 use nuthatch_engine::{Chart, Context, Rng, Seat, SharedRequest, Stats};
 use nuthatch_proto::ids::{LogIndex, Timestamp};
 use nuthatch_proto::resp::Attachments;
@@ -51,7 +51,7 @@ pub(crate) struct Thread {
     pub(crate) scheduler: Scheduler,
     pub(crate) routes: RefCell<Option<Rc<Routes>>>,
     /// Of the running script or transaction.
-    pub(crate) in_use: RefCell<SlotsInUse>,
+    pub(crate) in_use: RefCell<KeysInUse>,
     /// For transactions with many slots.
     pub(crate) reservation: Cell<Option<nuthatch_engine::Reservation>>,
 }
@@ -116,8 +116,8 @@ pub(super) struct Charts {
     pub(super) all: Chart,
     pub(super) databases: BTreeMap<usize, Chart>,
     pub(super) retry_at: BTreeMap<usize, u64>,
-    /// For eviction in the middle of a request: where its effects go, and the slots that it spares.
-    pub(super) beside: Option<(Rc<Tap>, Arc<SlotsInUse>)>,
+    /// For eviction in the middle of a request: where its effects go, and the keys that it spares.
+    pub(super) beside: Option<(Rc<Tap>, Arc<KeysInUse>)>,
 }
 
 /// What a thread lends the engine with every batch.

@@ -297,7 +297,7 @@ impl<'a> Batch<'a> {
         let (flow, left) = self.run_all(&queue.commands, queue.writes(), Scope::Scripts(&mut runner), reply);
         if flow == SUSPENDED {
             headroom::obtain(reply.len_since(begin));
-let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
+            let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
             reply.refuse(begin);
             reply.rewind(begin);
             return self.suspend(runner, work);

@@ -328,7 +328,8 @@ impl<'a> Connection<'a> {
         let Self { thread, session, .. } = self;
         let Scratch { replies, engine, .. } = &mut *thread.scratch.borrow_mut();
         let turn = Batch::new(thread, session, engine).attaching().run_again(args, replies);
-        if !matches!(&turn, Turn::Wait(deferred) if deferred.command == Deferral::Memory) {
+        if !matches!(&turn, Turn::Wait(deferred) if matches!(deferred.command, Deferral::Memory | Deferral::SearchStep))
+        {
             session.memory_wait = MemoryWait::default();
         }
         turn
@@ -387,7 +388,9 @@ impl<'a> Connection<'a> {
         let on_eof = if deferred.command == Deferral::Memory {
             OnEof::Unnoticed
         } else {
-            socket.settle();
+            if deferred.command != Deferral::SearchStep {
+                socket.settle();
+            }
             if deferred.only_waits() { OnEof::Close } else { OnEof::Continue }
         };
         // What a script publishes comes behind its reply, also to its own client, who is told of nothing else meanwhile.

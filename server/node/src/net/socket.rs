@@ -322,10 +322,11 @@ impl<'a> Socket<'a> {
             if on_eof == OnEof::Close && self.client.forwarded.is_some() && self.is_cancelled() {
                 return Poll::Ready(Err(Closed));
             }
-            // Only a wait for the client could deadlock, so no other one evicts keys to read ahead.
+            // Keys are evicted to read ahead only if the wait could deadlock, or must notice that the client has gone.
+            let must_read = on_eof == OnEof::Close || !self.is_flushed();
             let size = self.input.len() + self.input.growth();
             if on_eof == OnEof::Unnoticed
-                || (self.is_flushed()
+                || (!must_read
                     && size >= RESERVES_FROM
                     && size as u64 > BUDGET.spare().saturating_sub(BUDGET.buffers()))
             {
@@ -334,7 +335,7 @@ impl<'a> Socket<'a> {
             if self.input.len() >= READ_AHEAD_AT_ONCE {
                 ready!(delay.get_or_insert_with(|| Box::pin(sleep(READ_AHEAD_DELAY))).as_mut().poll(cx));
             }
-            if !self.is_flushed() {
+            if must_read {
                 ready!(self.poll_reserve(cx, 0))?;
             }
             if ready!(self.poll_fill(cx))? > 0 {
@@ -404,6 +405,10 @@ impl<'a> Socket<'a> {
             return Poll::Ready(Err(self.disconnect(Limit::ProcessMemory)));
         }
         self.client.spend(growth);
+        if self.client.has_reservation() && self.client.is_proxied() {
+            // A forwarded reply may have been waiting with the same reservation.
+            cx.waker().wake_by_ref();
+        }
         Poll::Ready(Ok(()))
     }
 

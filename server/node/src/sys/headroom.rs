@@ -4,7 +4,7 @@
 //! A thread is promised a large amount before it allocates, and its allocations use the promise up. If the memory is not free:
 //!
 //! - work that has changed nothing [fails](can_allocate), and its client waits for a reservation and runs it again;
-//! - work that cannot be repeated [blocks its thread](obtain), which evicts keys in other slots meanwhile.
+//! - work that cannot be repeated [blocks its thread](obtain), which evicts other keys meanwhile.
 
 use std::cell::{Cell, RefCell};
 use std::task::Waker;
@@ -25,11 +25,18 @@ const PAUSE: Duration = Duration::from_micros(500);
 /// One that applies another node's data goes on after so many pauses.
 const APPLY_PAUSES_MAX: usize = 1000;
 
+/// How long a thread blocks at most.
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long it queues behind another, which may be waiting for one of its locks.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// How long it waits for other threads to evict what it cannot.
 const EVICTION_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Evicts beside the thread's running request for a while. Returns false if no key that must go is within its reach.
-pub(crate) type Evictor = Box<dyn FnMut() -> bool>;
+/// Evicts beside the thread's running request for a while, given whether that has written.
+/// Returns false if no key that must go is within its reach.
+pub(crate) type Evictor = Box<dyn FnMut(bool) -> bool>;
 
 /// What a request keeps once it has asked for much.
 struct Request {
@@ -49,8 +56,8 @@ thread_local! {
     /// What the request would have needed in all when it was last refused.
     static LACKED: Cell<usize> = const { Cell::new(0) };
     /// The batch is one request, whose client has waited for its reservation.
-static IS_ADMITTED: Cell<bool> = const { Cell::new(false) };
-/// The running script or transaction has begun to write.
+    static IS_ADMITTED: Cell<bool> = const { Cell::new(false) };
+    /// The running script or transaction has begun to write.
     static IS_WRITING: Cell<bool> = const { Cell::new(false) };
     static EVICTOR: Cell<Option<Evictor>> = const { Cell::new(None) };
 }
@@ -120,6 +127,9 @@ impl Drop for SuspendedEvictor {
 #[inline]
 pub(crate) fn set_writing(is_writing: bool) {
     IS_WRITING.set(is_writing);
+    if !is_writing && HAS_REQUEST.get() {
+        request(|request| request.reservation = None);
+    }
 }
 
 pub(crate) fn is_writing() -> bool {
@@ -260,8 +270,12 @@ fn obtain_large(bytes: usize, is_writing: bool) -> bool {
     if !request(|request| request.has_waited_in_vain) {
         let mut reservation = request(|request| request.reservation.take())
             .unwrap_or_else(|| BUDGET.reservation(Lane::Running));
-        if block(&mut reservation, growth, bytes, suspend_evictor().0.as_mut(), Duration::MAX) {
-            request(|request| request.reservation = Some(reservation));
+        let mut evictor = suspend_evictor();
+        let evict =
+            || evictor.0.as_mut().is_some_and(|evict| allocator::without_exemption(|| evict(is_writing)));
+        if block(&mut reservation, growth, bytes, evict, BLOCK_TIMEOUT) {
+            // A script or transaction keeps its place, so that it finishes before others grow.
+            request(|request| request.reservation = IS_WRITING.get().then_some(reservation));
             return true;
         }
         request(|request| request.has_waited_in_vain = true);
@@ -286,21 +300,27 @@ pub(crate) fn can_apply(bytes: usize) -> bool {
 
 /// The same for as long as other threads make progress.
 pub(crate) fn wait_for(bytes: usize) -> bool {
-    bytes < LARGE || wait(bytes, Duration::MAX)
+    bytes < LARGE || wait(bytes, BLOCK_TIMEOUT)
 }
 
 fn wait(bytes: usize, timeout: Duration) -> bool {
-    promise(bytes, || BUDGET.available())
-        || (BUDGET.process_limit().is_some()
-            && bytes <= BUDGET.share(Share::Estimate)
-            && block(&mut BUDGET.reservation(Lane::Running), 0, bytes, None, timeout))
+    if promise(bytes, || BUDGET.available()) {
+        return true;
+    }
+    if BUDGET.process_limit().is_none() || bytes > BUDGET.share(Share::Estimate) {
+        return false;
+    }
+    let mut reservation = BUDGET.reservation(Lane::Running);
+    // It does not queue, because the leader may be this very thread.
+    reservation.hold(bytes as u64);
+    block(&mut reservation, 0, bytes, || false, timeout)
 }
 
 fn block(
     reservation: &mut Reservation,
     held: usize,
     bytes: usize,
-    mut evictor: Option<&mut Evictor>,
+    mut evict: impl FnMut() -> bool,
     timeout: Duration,
 ) -> bool {
     let began = clock::monotonic();
@@ -318,11 +338,13 @@ fn block(
             Admission::Refuse => return false,
             Admission::Run | Admission::Wait => {}
         }
-        let can_evict = match &mut evictor {
-            Some(evict) => allocator::without_exemption(evict),
-            None => false,
-        };
-        if can_evict || BUDGET.data() < least_data || BUDGET.process_state() != ProcessState::Evicting {
+        let is_queued = reservation.is_queued();
+        if is_queued && began.elapsed() > QUEUE_TIMEOUT {
+            reservation.hold(held as u64 + more);
+        }
+        let state = BUDGET.process_state();
+        let is_reclaiming = state != ProcessState::Evicting && !state.is_stalled();
+        if evict() || is_queued || is_reclaiming || BUDGET.data() < least_data {
             least_data = least_data.min(BUDGET.data().saturating_sub(RESERVED_FROM as u64));
             last_progress = clock::monotonic();
         }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::SlotsInUse;
+use super::KeysInUse;
 use super::{Among, Candidate, Eviction, policy};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
@@ -37,7 +37,7 @@ pub struct Chart {
     pub(super) candidates: Vec<Candidate>,
     pub(super) sampled_for: Option<Eviction>,
     pub(super) policy: policy::State,
-    pub(super) in_use: Option<Arc<SlotsInUse>>,
+    pub(super) in_use: Option<Arc<KeysInUse>>,
 }
 
 impl Chart {
@@ -46,10 +46,15 @@ impl Chart {
         Self { db: Some(db), ..Self::default() }
     }
 
-    /// For evicting in the middle of a request, whose [sorted](SlotsInUse::sorted) slots these are.
+    /// For evicting in the middle of a request, which has used these keys.
     #[doc(hidden)]
-    pub fn spare(&mut self, in_use: Arc<SlotsInUse>) {
-        self.in_use = Some(in_use);
+    pub fn spare(&mut self, in_use: Option<Arc<KeysInUse>>) {
+        self.in_use = in_use;
+    }
+
+    #[inline]
+    pub(super) fn spares(&self, hash: u64) -> bool {
+        self.in_use.as_ref().is_some_and(|in_use| in_use.contains(hash))
     }
 
     /// Locks a slot, unless it is to be spared.

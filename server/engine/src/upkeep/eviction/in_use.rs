@@ -1,52 +1,44 @@
-//! The slots that eviction must leave alone while it runs in the middle of a request.
+//! The keys that eviction must leave alone while it runs in the middle of a request.
 //!
 //! Such an eviction is logged before the request's own writes. That order is true only for keys that the request has not used.
 
 use std::time::Duration;
 
-use nuthatch_proto::internal::command_table::DataCommand;
-use nuthatch_proto::resp::Args;
-use nuthatch_proto::slot::Slot;
+use foldhash::fast::FixedState;
+use hashbrown::HashSet;
 
-use crate::command;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::mark::Holder;
 use crate::store::slot::Place;
 use crate::store::touched::HeldBack;
 
-/// Up to this length the list may have duplicates, and keeps its memory.
-const SHORT: usize = 1024;
+/// A set of up to so many keys keeps its memory.
+const KEPT: usize = 1024;
 
-/// The slots that a script or transaction has used, and does not keep locked.
-#[derive(Debug, Default, Clone)]
-pub struct SlotsInUse {
-    /// A script may reserve all slots. Those that it has not used stay open to eviction.
+/// The keys that a script or transaction has used, in slots that it does not keep locked.
+#[derive(Debug, Default)]
+pub struct KeysInUse {
+    /// The other keys of its reserved slots stay open to eviction.
     holder: Holder,
-    places: Vec<Place>,
+    /// Their hashes, in any database. A collision only spares another key.
+    hashes: HashSet<u32, FixedState>,
     has_all: bool,
 }
 
-impl SlotsInUse {
+impl KeysInUse {
     /// Names the request's reservation.
     #[inline]
     pub fn set_holder(&mut self, held: &HeldBack) {
         self.holder = held.holder;
     }
 
-    /// Adds the slots of a command; `slot` is that of its first key.
-    pub fn add(&mut self, engine: &Engine, db: usize, command: DataCommand, args: Args<'_>, slot: Slot) {
-        let first = Place { db, slot };
-        let several = command::places(command, args, first, engine);
-        let places = several.as_deref().unwrap_or(std::slice::from_ref(&first));
-        if self.places.len() + places.len() > self.places.capacity().max(SHORT) {
-            *self = self.sorted();
-            self.places.reserve(self.places.len());
-        }
-        self.places.extend_from_slice(places);
+    /// Adds a key.
+    pub fn add(&mut self, engine: &Engine, key: &[u8]) {
+        self.hashes.insert(engine.hash().of(key) as u32);
     }
 
-    /// Adds every slot.
+    /// Adds every key.
     #[inline]
     pub fn add_all(&mut self) {
         self.has_all = true;
@@ -57,22 +49,19 @@ impl SlotsInUse {
     pub fn clear(&mut self) {
         self.holder = Holder::NONE;
         self.has_all = false;
-        self.places.clear();
-        self.places.shrink_to(SHORT);
+        if !self.hashes.is_empty() {
+            self.hashes.clear();
+            self.hashes.shrink_to(KEPT);
+        }
     }
 
-    /// A copy for [`Chart::spare`](super::Chart::spare).
-    #[must_use]
-    pub fn sorted(&self) -> Self {
-        let mut copy = self.clone();
-        copy.places.sort_unstable();
-        copy.places.dedup();
-        copy
+    pub(super) fn contains(&self, hash: u64) -> bool {
+        self.hashes.contains(&(hash as u32))
     }
 
-    /// Locks a slot that is not in use. It never waits, because the thread may hold any other lock.
+    /// Locks a slot in which keys may be evicted. It never waits, because the thread may hold any other lock.
     pub(super) fn try_lock<'e>(&self, engine: &'e Engine, place: Place) -> Option<Guard<'e>> {
-        if self.has_all || self.places.binary_search(&place).is_ok() {
+        if self.has_all {
             return None;
         }
         let slot = engine.existing_slot(place)?.try_lock_for(Duration::ZERO)?;

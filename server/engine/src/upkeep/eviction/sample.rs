@@ -132,7 +132,7 @@ impl Engine {
                 key = Some(Key::from_slice(entry.key()));
             }
         });
-        key.filter(|_| slot.gate == Gate::Open)
+        key.filter(|_| slot.gate == Gate::Open && !chart.spares(candidate.hash))
     }
 
     /// Replaces the chart's candidates.
@@ -162,6 +162,9 @@ impl Engine {
                         Some(_) | None => ranker.rank(self, place.db, entry, usage, cx.now),
                     };
                     let hash = self.hash().of(entry.key());
+                    if chart.spares(hash) {
+                        return;
+                    }
                     chart.candidates.push(Candidate {
                         place,
                         hash,

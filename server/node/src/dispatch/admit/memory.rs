@@ -1,9 +1,7 @@
 //! The memory that a request needs before it runs, and whether it must wait for that.
 
 use nuthatch_budget::{Admission, Load, Share};
-use nuthatch_proto::internal::command_table::{
-    CommandSpec, Flags, Group, Handler, NodeCommand, TransactionCommand,
-};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
 use nuthatch_proto::resp::Args;
 
 use crate::clients::pubsub::Kind;
@@ -114,7 +112,7 @@ pub(in crate::dispatch) fn must_wait(
         _ => spec.flags,
     };
     // A client with a reservation may be what the others wait for.
-    if BUDGET.has_load(Load::Overfull) && may_force_reply(spec) && !session.client.has_reservation() {
+    if BUDGET.has_load(Load::Overfull) && may_force_reply(spec, args) && !session.client.has_reservation() {
         return true;
     }
     if flags.contains(Flags::DENYOOM) {
@@ -134,10 +132,11 @@ pub(in crate::dispatch) fn must_wait(
 }
 
 /// Whether a command may have a large reply, and cannot be repeated once it knows.
-fn may_force_reply(spec: &CommandSpec) -> bool {
+#[cold]
+fn may_force_reply(spec: &CommandSpec, args: Args<'_>) -> bool {
     match spec.handler {
         Handler::Data(_) => {
-            !spec.flags.intersects(Flags::READONLY.union(Flags::DENYOOM)) && spec.group != Group::Generic
+            args.len() > 2 && ["pop", "readgroup", "claim"].iter().any(|part| spec.name.contains(part))
         }
         Handler::Script(_) | Handler::Transaction(TransactionCommand::Exec) => true,
         Handler::Transaction(_) | Handler::Keyspace(_) | Handler::Node(_) | Handler::Container => false,

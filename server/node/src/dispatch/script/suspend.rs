@@ -33,6 +33,7 @@ impl Batch<'_> {
         let suspended = &self.env.thread.suspended;
         suspended.jobs.borrow_mut().push_back(Job {
             memory: None,
+            in_use: self.env.thread.in_use.take(),
             runner,
             work,
             session,
@@ -50,16 +51,15 @@ impl Batch<'_> {
         let frozen_time = self.engine.frozen_time;
         let (view, ledger) = (self.env.view.clone(), &self.engine.ledger);
         let (stake, deed) = (ledger.basis(), ledger.within());
-        let in_use = self.env.thread.in_use.borrow().clone();
+
         let is_writing = headroom::is_writing();
-        Conditions { now, frozen_time, view, status, in_handover, stake, deed, in_use, is_writing }
+        Conditions { now, frozen_time, view, status, in_handover, stake, deed, is_writing }
     }
 
     pub(in crate::dispatch) fn restore(&mut self, conditions: Conditions) {
         headroom::set_writing(conditions.is_writing);
         let (stake, deed);
         Conditions {
-            in_use: *self.env.thread.in_use.borrow_mut(),
             is_writing: _,
             now: self.env.now,
             frozen_time: self.engine.frozen_time,
