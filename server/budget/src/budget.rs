@@ -341,9 +341,15 @@ impl<P: Process> Budget<P> {
 
     /// Whether a queue whose writer cannot wait holds so much that it is dropped, even if it is a replica's.
     pub fn is_excessive(&self, bytes: usize) -> bool {
-        bytes > self.share(Share::SmallRequests)
-            && self.buffers().saturating_sub(self.reservations.size.get())
-                > self.spare().max(self.share(Share::Request) as u64)
+        let queues = (self.get(Account::Buffers) + self.get(Account::Resyncs))
+            .saturating_sub(self.reservations.size.get());
+        let exceeds = |bytes: u64, share| bytes > self.share(share) as u64 && self.buffers() >= self.spare();
+        bytes >= self.share(Share::SmallRequests)
+            && (exceeds(bytes as u64, Share::Request) || exceeds(queues, Share::Buffers) || self.is_overrun())
+    }
+
+    fn is_overrun(&self) -> bool {
+        self.available() == 0 && self.process_state() == ProcessState::Exhausted
     }
 
     /// Reads the kernel's figure, if it matters.

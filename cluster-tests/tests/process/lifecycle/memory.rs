@@ -77,13 +77,20 @@ pub(super) fn draw_policy(deployment: &Deployment, rng: &mut Rng) -> [(&'static 
     }
 }
 
-/// A transaction, because a key that a fault leaves without its expiry time could not be evicted.
+/// Atomic, because a key that a fault leaves without its expiry time could not be evicted.
 fn cache_write(tag: &str, rng: &mut Rng) -> Vec<String> {
     let number = rng.next_u64();
     let key = format!("{tag}cached:{number}");
-    let mix = Mix { types: DataType::ALL.into(), median: 10_000, sigma: 1.0, max: 64_000 };
+    // Strings fill a cache with far less CPU.
+    let types = if number.is_multiple_of(4) { DataType::ALL.into() } else { vec![DataType::String] };
+    let item =
+        Generator::new(number).item(&Mix { types, median: 10_000, sigma: 1.0, max: 64_000 }, key.clone());
+    let writes = Vec::from_iter(item.writes().iter().map(|words| words.join(" ")));
+    if item.data_type == DataType::String {
+        return vec![format!("{} EX 100000000", writes[0])];
+    }
     let mut lines = vec!["MULTI".to_owned(), format!("DEL {key}")];
-    lines.extend(Generator::new(number).item(&mix, key.clone()).writes().iter().map(|words| words.join(" ")));
+    lines.extend(writes);
     lines.extend([format!("EXPIRE {key} 100000000"), "EXEC".to_owned()]);
     lines
 }

@@ -124,7 +124,7 @@ impl Client {
         let has_pushes = account.get(Buffer::Pushes) > 0;
         drop(account);
         // Publishers cannot wait for it.
-        if has_pushes && BUDGET.is_excessive(usize::MAX) {
+        if has_pushes && BUDGET.is_excessive(BUDGET.share(Share::SmallRequests)) {
             return true;
         }
         let waits_for_memory =

@@ -26,7 +26,7 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 
 use super::env::Env;
-use super::refusal::Full;
+use super::refusal::{Full, Refusal};
 use super::thread::{EngineSide, Thread};
 use crate::state::Node;
 use crate::state::session::Session;
@@ -86,6 +86,25 @@ pub(super) fn make_room(
         return Err(Full::Reserved);
     }
     Ok(())
+}
+
+/// Takes so many bytes before a request begins. `Ok(false)` if it must wait for them.
+///
+/// A large request has waited while it was read, and deferring it would copy it.
+#[inline]
+pub(super) fn obtain(env: &Env<'_>, session: &Session, bytes: usize) -> Result<bool, Refusal> {
+    if bytes < headroom::LARGE {
+        return Ok(true);
+    }
+    session.client.spend(usize::MAX);
+    let may_evict = env.guard.is_some() && !env.thread.node.pause.is_on(env.now);
+    if headroom::can_allocate(bytes) || (may_evict && headroom::obtain(bytes)) {
+        Ok(true)
+    } else if session.memory_wait.must_wait_for(&session.client, bytes) {
+        Ok(false)
+    } else {
+        Err(Refusal::ProcessMemory)
+    }
 }
 
 /// Whether a write may exceed the limit of a database or the node, because compression is about to free memory.

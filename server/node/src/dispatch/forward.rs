@@ -125,7 +125,7 @@ pub(super) fn add(
     let node = &env.thread.node;
     let repeated = if slot.is_none() { split::repeated_bytes(session, command) } else { 0 };
     let copies = 2 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes() + repeated);
-    if !super::admit::memory::obtain(env, session, copies)? {
+    if !super::eviction::obtain(env, session, copies)? {
         return Ok(Some(Flow::Defer(Deferral::Memory)));
     }
     let queue = session.queue.take();

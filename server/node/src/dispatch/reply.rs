@@ -85,7 +85,7 @@ pub(super) fn complete(
     begin: Mark,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    let lacked = headroom::take_lacked();
+    let lacked = if BUDGET.process_limit().is_some() { headroom::take_lacked() } else { 0 };
     if lacked > 0
         && flow == Flow::Done
         && let Some(bytes) = next_demand(session, command.spec, lacked, reply, begin)

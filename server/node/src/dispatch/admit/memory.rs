@@ -78,24 +78,7 @@ pub(super) fn reserve(env: &Env<'_>, session: &Session, command: Command<'_>) ->
     {
         return Ok(false);
     }
-    obtain(env, session, needed)
-}
-
-/// The same for so many bytes. A large request has waited while it was read, and deferring it would copy it.
-#[inline]
-pub(in crate::dispatch) fn obtain(env: &Env<'_>, session: &Session, bytes: usize) -> Result<bool, Refusal> {
-    if bytes < headroom::LARGE {
-        return Ok(true);
-    }
-    session.client.spend(usize::MAX);
-    let may_evict = env.guard.is_some() && !env.thread.node.pause.is_on(env.now);
-    if headroom::can_allocate(bytes) || (may_evict && headroom::obtain(bytes)) {
-        Ok(true)
-    } else if session.memory_wait.must_wait_for(&session.client, bytes) {
-        Ok(false)
-    } else {
-        Err(Refusal::ProcessMemory)
-    }
+    eviction::obtain(env, session, needed)
 }
 
 /// Whether a client's command must wait for the memory controller. Logins, deletions and commands about the node never do.
