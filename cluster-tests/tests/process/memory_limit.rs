@@ -147,7 +147,7 @@ fn a_script_that_writes_in_every_slot_finishes() {
     assert_eq!(write(&server, "key", 100, 10_000), [""; 0]);
     let script =
         "for i = 1, 150000 do redis.call('SET', i, ARGV[1]) end return redis.call('EXISTS', 1, 2, 3)";
-    assert_eq!(server.connect().query(&format!("EVAL \"{script}\" 0 {}", "v".repeat(120))), "3");
+    assert_eq!(server.connect().query(&format!("EVAL \"{script}\" 0 {}", "v".repeat(120))), ":3");
     assert!(server.peak_resident() <= 128 << 20, "{}", server.run("INFO memory"));
 }
 
