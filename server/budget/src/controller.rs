@@ -95,9 +95,11 @@ pub enum Admission {
 
 impl DataState {
     /// For a write that finds a limit exceeded while compression may still free memory. Otherwise it evicts.
-    pub fn admit(self, data: u64) -> Admission {
+    pub fn admit(self, data: u64, has_waited: bool) -> Admission {
         match self {
             Self::Loading => Admission::Run,
+            // The excess is so small that the controller does not see it while the write waits.
+            Self::Serving if has_waited => Admission::Run,
             Self::Settling { ceiling } | Self::Compressing { ceiling } if data <= ceiling => Admission::Run,
             Self::Settling { .. } | Self::Compressing { .. } | Self::Serving => Admission::Wait,
         }

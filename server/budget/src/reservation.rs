@@ -163,7 +163,6 @@ impl<P: Process> Budget<P> {
         let queue = &table.queues[lane];
         let all = queue.size + more;
         all - table.size_of(queue.leader) <= self.share(Share::SmallRequests) as u64
-            || (queue.leader.is_some() && all <= self.share(Share::Clients) as u64)
             || all <= self.spare() / 2
     }
 

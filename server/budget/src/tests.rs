@@ -339,9 +339,10 @@ fn maxmemory_alone_keeps_holes_small_unless_that_is_turned_off() {
 #[test]
 fn writers_go_on_as_fast_as_compression_frees_memory() {
     let report = &Report { compressing_for: Some(64 * MIB), is_compressing: true, ..Report::default() };
-    assert_eq!(DataState::Serving.admit(200 * MIB), Admission::Wait);
+    assert_eq!(DataState::Serving.admit(200 * MIB, false), Admission::Wait);
+    assert_eq!(DataState::Serving.admit(64 * MIB, true), Admission::Run);
     let state = DataState::Serving.next(200 * MIB, report).next(150 * MIB, report).next(151 * MIB, report);
-    assert_eq!([151, 152].map(|data| state.admit(data * MIB)), [Admission::Run, Admission::Wait]);
+    assert_eq!([151, 152].map(|data| state.admit(data * MIB, true)), [Admission::Run, Admission::Wait]);
     assert_eq!(state.next(64 * MIB, &Report { compressing_for: None, ..*report }), DataState::Serving);
 
     let loaded = DataState::Loading.next(64 * MIB, report).next(65 * MIB, report);

@@ -29,6 +29,7 @@ use super::env::Env;
 use super::refusal::{Full, Refusal};
 use super::thread::{EngineSide, Thread};
 use crate::state::Node;
+use crate::state::memory_wait::MemoryWait;
 use crate::state::session::Session;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::{compression, headroom};
@@ -119,7 +120,13 @@ fn can_compress(engine: &Engine, db: Option<usize>, args: Args<'_>) -> bool {
 
 /// Whether a write to a database must wait for the memory controller before it [makes room](make_room).
 #[inline]
-pub(super) fn must_wait(engine: &Engine, side: &EngineSide, db: usize, args: Args<'_>) -> bool {
+pub(super) fn must_wait(
+    engine: &Engine,
+    side: &EngineSide,
+    db: usize,
+    args: Args<'_>,
+    wait: &MemoryWait,
+) -> bool {
     if BUDGET.admit(true) == Admission::Wait {
         return true;
     }
@@ -129,7 +136,7 @@ pub(super) fn must_wait(engine: &Engine, side: &EngineSide, db: usize, args: Arg
     let is_node_short = memory::is_over_limit(&side.settings) || side.takes_reserved(engine, db);
     let is_compressing = is_node_short && can_compress(engine, None, args)
         || side.is_above_limit(engine, db) && can_compress(engine, Some(db), args);
-    is_compressing && BUDGET.data_state().admit(BUDGET.data()) == Admission::Wait
+    is_compressing && BUDGET.data_state().admit(BUDGET.data(), wait.has_begun()) == Admission::Wait
 }
 
 /// What a replica has is its primary's to decide; and nothing else may change beside a script or within a transaction.

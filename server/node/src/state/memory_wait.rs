@@ -29,6 +29,10 @@ pub(crate) enum Demand {
 }
 
 impl MemoryWait {
+    pub(crate) fn has_begun(&self) -> bool {
+        self.since.get().is_some()
+    }
+
     pub(crate) fn has_timed_out(&self) -> bool {
         self.since.get().is_some_and(|since| since.elapsed() >= TIMEOUT)
     }

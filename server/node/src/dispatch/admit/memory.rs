@@ -107,7 +107,7 @@ pub(in crate::dispatch) fn must_wait(
         let node = &env.thread.node;
         let db =
             if side.has_database_rules() { eviction::target(node, session.db, spec, args) } else { None };
-        return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args);
+        return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args, &session.memory_wait);
     }
     flags.contains(Flags::READONLY)
         && BUDGET.admit(false) == Admission::Wait
