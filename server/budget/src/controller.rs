@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::limits::{Limits, MIB, REFUSAL_TIMEOUT, Share};
+use crate::limits::{Limits, MARGIN_MIN, MIB, REFUSAL_TIMEOUT, Share};
 
 /// Eviction holds the data this close to its limit.
 const EVICTION_SLACK: u64 = MIB / 4;
@@ -176,6 +176,9 @@ pub(crate) struct Controller {
     /// The resident memory when keys were last evicted for overhead. That is repeated only once this has changed.
     evicted_at: Option<u64>,
     stall: Stall,
+    /// When memory was last freed or plentiful, and how long ago that was.
+    progressed_at: Duration,
+    stalled_for: Duration,
     /// Since when the process has been above the gate.
     closed_since: Option<Duration>,
     /// Whether requests should wait through a stall, which eviction may yet resolve.
@@ -192,6 +195,8 @@ impl Controller {
         stuck: 0,
         evicted_at: None,
         stall: Stall { resident: 0, allocated: 0, demand: 0 },
+        progressed_at: Duration::ZERO,
+        stalled_for: Duration::ZERO,
         closed_since: None,
         may_recover: false,
         is_paused: false,
@@ -201,7 +206,8 @@ impl Controller {
     pub(crate) fn refuses(&self, bytes: u64, waited: Duration, expects_help: bool) -> bool {
         let is_stalled = self.process.is_stalled() && self.stall.demand >= bytes;
         let is_hopeless = !self.may_recover && (!expects_help || self.process == ProcessState::Exhausted);
-        (is_stalled && (is_hopeless || waited > REFUSAL_TIMEOUT)) || waited > 6 * REFUSAL_TIMEOUT
+        (is_stalled && (is_hopeless || waited.min(self.stalled_for) > REFUSAL_TIMEOUT))
+            || waited > 6 * REFUSAL_TIMEOUT
     }
 
     fn movable(&self, limits: Limits, report: &Report) -> u64 {
@@ -222,6 +228,11 @@ impl Controller {
         let is_above_target = footprint > marks.target;
         let must_evict = usage.can_evict && usage.data > usage.data_limit.saturating_add(EVICTION_SLACK);
         let noise = limits.noise();
+        // Up to half of a large buffer or log record may be spare capacity.
+        let others = usage.allocated.saturating_sub(usage.data) + report.idle;
+        let error = noise
+            + usage.reserved
+            + if others > Share::SmallRequests.of(limits.process) { others / 2 } else { 0 };
         self.data = self.data.next(usage.data, report);
         self.stuck = self.stuck.min(report.sparse);
         self.may_recover = usage.can_evict;
@@ -242,11 +253,7 @@ impl Controller {
             _ if !is_above_target => {
                 self.evicted_at = None;
                 if event == Event::Released {
-                    self.follow_overhead(
-                        overhead,
-                        usage.data_limit.saturating_sub(usage.data),
-                        noise + usage.reserved,
-                    );
+                    self.follow_overhead(overhead, usage.data_limit.saturating_sub(usage.data), error);
                 }
                 if movable > limits.allowed_holes() { Compacting } else { Steady }
             }
@@ -259,7 +266,13 @@ impl Controller {
             }
             // Only now is the measurement free of pages that are about to be returned.
             (Releasing, Event::Released) => {
-                self.follow_overhead(overhead, 0, noise + usage.reserved);
+                // The kernel's figure will miss the buffers of a large request at first, so the estimate must not lag then.
+                let is_awaited = usage.demand > limits.allowed_holes() && self.evicted_at.is_none();
+                self.follow_overhead(
+                    overhead,
+                    if is_awaited { 2 * limits.allowed_holes() } else { 0 },
+                    error,
+                );
                 // Without compaction, only further eviction empties a sparse slab.
                 let is_eviction_useful = (!limits.may_compact && report.sparse > noise)
                     || self.evicted_at.is_none_or(|then| then.abs_diff(usage.resident) > noise);
@@ -291,6 +304,10 @@ impl Controller {
             }
             (Steady | Releasing | Evicting, _) => Releasing,
         };
+        if matches!(self.process, Steady | Compacting | Evicting) {
+            self.progressed_at = report.now;
+        }
+        self.stalled_for = report.now.saturating_sub(self.progressed_at);
         if event == Event::Released && self.process != Compacting {
             // Blocks that threads or snapshots held may have been freed since.
             self.stuck -= self.stuck / 8;

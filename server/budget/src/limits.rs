@@ -21,6 +21,8 @@ pub const LARGE: usize = 1 << 20;
 /// A request with smaller buffers needs no reservation.
 pub const RESERVED_FROM: usize = 64 * 1024;
 
+pub(crate) const MARGIN_MIN: u64 = 4 * MIB;
+
 /// What a thread may allocate unnoticed.
 const THREAD_MARGIN: u64 = MIB / 4;
 
@@ -37,7 +39,7 @@ pub enum Share {
     Request,
     /// The most that is evicted for it. Estimates and spare capacity make that more than it needs.
     Estimate,
-    /// The same for a read: a tenth, and the last step of its reply's growth.
+    /// The same for the reply of a read.
     Read,
     /// The buffers of all clients in a full node.
     Clients,
@@ -74,7 +76,8 @@ impl Share {
                 Self::Estimate | Self::Buffers | Self::Backlog => 2,
                 Self::Request => 3,
                 Self::Own => 4,
-                Self::Read | Self::Clients => 8,
+                Self::Clients => 8,
+                Self::Read => 10,
                 Self::SmallRequests | Self::BesideSlots => 32,
                 Self::Overshoot | Self::Kernel => 64,
                 Self::Step => 96,
@@ -85,8 +88,6 @@ impl Share {
     }
 }
 
-const _: () =
-    assert!(Share::Read.of(MIB) >= MIB / 10 / 4 * 5, "a reply of a tenth fits with its spare capacity");
 const _: () = assert!(
     Share::Estimate.of(MIB) + 2 * Share::Clients.of(MIB) < MIB,
     "the largest request fits beside the others"
@@ -155,7 +156,7 @@ impl Limits {
     pub(crate) fn ceiling(self, limit: u64) -> u64 {
         let limit = self.within_container(limit);
         let threads = (2 * MIB + self.threads * THREAD_MARGIN).min(Share::Clients.of(limit));
-        limit.saturating_sub(Share::Margin.of(limit).max(threads).max(4 * MIB))
+        limit.saturating_sub(Share::Margin.of(limit).max(threads).max(MARGIN_MIN))
     }
 
     /// `demand` is the memory that requests have reserved, and not allocated yet.

@@ -42,7 +42,9 @@ pub enum Lane {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Load {
     Light,
-    /// Replies must reserve their memory before they grow.
+    /// A lane has a leader, so a reply beyond the share of small requests must wait its turn.
+    Led,
+    /// All replies must reserve their memory before they grow.
     Full,
     /// No request may begin that might have a large reply, and cannot be repeated.
     Overfull,
@@ -190,9 +192,11 @@ impl<P: Process> Budget<P> {
         }
         let load = |lane: usize| {
             let queue = &table.queues[lane];
-            let may_lead = queue.leader.is_none() && queue.size <= self.share(Share::Clients) as u64;
-            if may_lead || self.fits(table, lane, RESERVED_FROM as u64) {
+            let has_capacity = self.fits(table, lane, RESERVED_FROM as u64);
+            if queue.leader.is_none() && (has_capacity || queue.size <= self.share(Share::Clients) as u64) {
                 Load::Light
+            } else if has_capacity {
+                Load::Led
             } else if queue.size <= self.share(Share::Estimate) as u64
                 || queue.size - table.size_of(queue.leader) <= 2 * self.share(Share::Clients) as u64
             {

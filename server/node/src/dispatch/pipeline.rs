@@ -252,8 +252,9 @@ impl Batch<'_> {
         }
         let attaches = self.may_attach() && matches!(command.spec.handler, Handler::Data(_));
         let begin = replies.len();
-        let mut reply = reply::bounded(replies, command.spec, self.session.protocol(), self.env.replies_max)
-            .attaching(attaches);
+        let most = self.env.replies_max.min(reply::longest(command.spec, self.session.memory_wait.demand()));
+        let mut reply =
+            reply::bounded(replies, command.spec, self.session.protocol(), most).attaching(attaches);
         let flow = self
             .run_command(command, Origin::Client, &mut reply)
             .unwrap_or_else(|refusal| self.refuse(refusal, Some(command.spec), replies));

@@ -61,6 +61,20 @@ fn can_repeat(spec: &CommandSpec) -> bool {
         && spec.group != Group::Search
 }
 
+/// The longest reply of a read that has waited for so many bytes. A cache evicts no more than the share of reads for it.
+pub(super) fn longest(spec: &CommandSpec, demand: Demand) -> usize {
+    match demand {
+        Demand::Granted(bytes)
+            if can_repeat(spec)
+                && bytes == BUDGET.share(Share::Read)
+                && BUDGET.spare() < 2 * bytes as u64 =>
+        {
+            bytes
+        }
+        Demand::None | Demand::Asked(_) | Demand::Granted(_) | Demand::Refused => usize::MAX,
+    }
+}
+
 /// Turns an error after which clients repeat the request into a plain one.
 pub(super) fn forbid_retry(reply: &mut ReplyWriter<'_>, begin: Mark) {
     if let [b'-', error @ ..] = reply.since(begin)
@@ -113,7 +127,7 @@ fn next_demand(
     let read_max = BUDGET.share(Share::Read);
     let written = reply.since(begin);
     let may_repeat = if reply.is_cut() {
-        can_repeat(spec) && written.len() + written.len() / 4 <= read_max
+        can_repeat(spec) && written.len() <= read_max
     } else {
         let is_query = spec.group == Group::Search && spec.flags.contains(Flags::READONLY);
         written.starts_with(b"-OOM") && (is_query || matches!(spec.handler, Handler::Data(_)))
@@ -121,6 +135,12 @@ fn next_demand(
     // The whole need is still unknown, so the demand grows with each attempt.
     let least = match session.memory_wait.demand() {
         Demand::None | Demand::Asked(_) => lacked,
+        // What exceeds the share is spare capacity, which `longest` leaves out.
+        Demand::Granted(before)
+            if reply.is_cut() && before < read_max && lacked <= read_max + read_max / 4 =>
+        {
+            lacked.max(before + before / 4).min(read_max)
+        }
         Demand::Granted(before) => lacked.max(before + before / 4),
         Demand::Refused => return None,
     };

@@ -55,8 +55,8 @@ thread_local! {
     static HAS_REQUEST: Cell<bool> = const { Cell::new(false) };
     /// What the request would have needed in all when it was last refused.
     static LACKED: Cell<usize> = const { Cell::new(0) };
-    /// The batch is one request, whose client has waited for its reservation.
-    static IS_ADMITTED: Cell<bool> = const { Cell::new(false) };
+    /// If the batch is one request that has waited for a reservation, its size.
+    static ADMITTED: Cell<usize> = const { Cell::new(0) };
     /// The running script or transaction has begun to write.
     static IS_WRITING: Cell<bool> = const { Cell::new(false) };
     static EVICTOR: Cell<Option<Evictor>> = const { Cell::new(None) };
@@ -85,7 +85,7 @@ pub(crate) fn end_request() {
 #[inline]
 pub(crate) fn release() {
     end_request();
-    IS_ADMITTED.set(false);
+    ADMITTED.set(0);
     drop(Scope(0));
 }
 
@@ -136,9 +136,9 @@ pub(crate) fn is_writing() -> bool {
     IS_WRITING.get()
 }
 
-/// The request runs again, after its client has waited for so many bytes.
+/// The request runs again, after its client has waited for so many bytes. With 0 it has waited in vain, and takes what is free.
 pub(crate) fn resume_after_wait(bytes: usize) {
-    IS_ADMITTED.set(true);
+    ADMITTED.set(if bytes == 0 { usize::MAX } else { bytes });
     promise(bytes, || BUDGET.available());
 }
 
@@ -225,10 +225,13 @@ pub(crate) fn admit_reply(bytes: usize) -> bool {
 
 #[cold]
 fn admit_or_note(bytes: usize) -> bool {
-    let must_queue = !IS_ADMITTED.get() && BUDGET.has_load(Load::Full);
+    let needed = bytes.saturating_add_signed(allocator::own_growth().max(0));
+    let outgrows_share = (ADMITTED.get()..needed).contains(&BUDGET.share(Share::SmallRequests));
+    let must_queue = (ADMITTED.get() == 0 && BUDGET.has_load(Load::Full))
+        || (outgrows_share && BUDGET.has_load(Load::Led));
     let fits = !must_queue && request(|_| can_allocate(bytes));
     if !fits && BUDGET.process_limit().is_some() {
-        LACKED.set(bytes.saturating_add_signed(allocator::own_growth().max(0)));
+        LACKED.set(needed);
     }
     fits
 }
