@@ -153,7 +153,7 @@ impl<P: Process> Budget<P> {
         self.plan.target.set(marks.target);
         self.plan.allowance.set(marks.planned.saturating_sub(controller.overhead + limits.allowed_holes()));
         // A node that does not evict would only refuse writes for a demand.
-        self.plan.slack.set(if limits.evicts { marks.gate - marks.target } else { UNLIMITED });
+        self.plan.slack.set(if limits.evicts { marks.ceiling - marks.target } else { UNLIMITED });
         self.plan.reserve.set(limits.reserve());
         self.plan.limit.set(limits.process);
     }

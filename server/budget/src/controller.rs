@@ -268,11 +268,8 @@ impl Controller {
             (Releasing, Event::Released) => {
                 // The kernel's figure will miss the buffers of a large request at first, so the estimate must not lag then.
                 let is_awaited = usage.demand > limits.allowed_holes() && self.evicted_at.is_none();
-                self.follow_overhead(
-                    overhead,
-                    if is_awaited { 2 * limits.allowed_holes() } else { 0 },
-                    error,
-                );
+                let lag = overhead.saturating_sub(self.overhead + MARGIN_MIN).min(2 * limits.allowed_holes());
+                self.follow_overhead(overhead, if is_awaited { lag } else { 0 }, error);
                 // Without compaction, only further eviction empties a sparse slab.
                 let is_eviction_useful = (!limits.may_compact && report.sparse > noise)
                     || self.evicted_at.is_none_or(|then| then.abs_diff(usage.resident) > noise);

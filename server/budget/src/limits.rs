@@ -164,7 +164,7 @@ impl Limits {
         let step = Share::Step.of(self.process).max(2 * MIB);
         let ceiling = self.ceiling(self.process);
         let gate = ceiling.saturating_sub(step);
-        let target = gate.saturating_sub(step.max(demand).max(self.reserve()));
+        let target = gate.saturating_sub(step.max(self.reserve())).min(ceiling.saturating_sub(demand));
         Marks { ceiling, gate, target, planned: target.saturating_sub(step) }
     }
 }

@@ -295,7 +295,7 @@ fn a_primary_evicts_for_the_clients_of_its_replica() {
     assert_eq!(request.grow(UNLIMITED), Admission::Wait);
     primary.note_replica_demand(replica.demand_for_primary(), primary.now());
     primary.note_replica_demand(MIB, primary.now());
-    assert_eq!((full - primary.data_limit(0)) / MIB, 22);
+    assert_eq!((full - primary.data_limit(0)) / MIB, 19);
     primary.settle();
     assert_eq!(primary.data_limit(0), full);
 }

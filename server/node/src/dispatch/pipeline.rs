@@ -200,8 +200,8 @@ impl Batch<'_> {
         }
         match self.session.memory_wait.demand() {
             Demand::Granted(bytes) => {
-                headroom::resume_after_wait(bytes);
                 self.session.client.spend(bytes);
+                headroom::resume_after_wait(bytes);
             }
             Demand::Refused => headroom::resume_after_wait(0),
             Demand::None | Demand::Asked(_) => {}

@@ -1,6 +1,6 @@
 //! Replies that cannot be sent as they are: those that are too large, and invitations to retry what has already written.
 
-use nuthatch_budget::Share;
+use nuthatch_budget::{Load, Share};
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Group, Handler, TransactionCommand};
 use nuthatch_proto::resp::{Attachments, Mark, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -63,16 +63,12 @@ fn can_repeat(spec: &CommandSpec) -> bool {
 
 /// The longest reply of a read that has waited for so many bytes. A cache evicts no more than the share of reads for it.
 pub(super) fn longest(spec: &CommandSpec, demand: Demand) -> usize {
-    match demand {
-        Demand::Granted(bytes)
-            if can_repeat(spec)
-                && bytes == BUDGET.share(Share::Read)
-                && BUDGET.spare() < 2 * bytes as u64 =>
-        {
-            bytes
-        }
-        Demand::None | Demand::Asked(_) | Demand::Granted(_) | Demand::Refused => usize::MAX,
-    }
+    let Demand::Granted(bytes) = demand else { return usize::MAX };
+    let read_max = BUDGET.share(Share::Read);
+    let is_bounded = can_repeat(spec)
+        && (BUDGET.share(Share::SmallRequests)..=read_max).contains(&bytes)
+        && BUDGET.spare() < BUDGET.share(Share::Request) as u64;
+    if is_bounded { read_max } else { usize::MAX }
 }
 
 /// Turns an error after which clients repeat the request into a plain one.
@@ -134,10 +130,16 @@ fn next_demand(
     };
     // The whole need is still unknown, so the demand grows with each attempt.
     let least = match session.memory_wait.demand() {
+        // Replies of unknown size would each evict for an attempt beside the leader, so they wait for its place.
+        Demand::None if reply.is_cut() && lacked > headroom::LARGE && BUDGET.has_load(Load::Led) => {
+            lacked.max(BUDGET.share(Share::SmallRequests))
+        }
         Demand::None | Demand::Asked(_) => lacked,
         // What exceeds the share is spare capacity, which `longest` leaves out.
         Demand::Granted(before)
-            if reply.is_cut() && before < read_max && lacked <= read_max + read_max / 4 =>
+            if reply.is_cut()
+                && (before < read_max || !session.memory_wait.has_timed_out())
+                && lacked <= read_max + read_max / 4 =>
         {
             lacked.max(before + before / 4).min(read_max)
         }
