@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::limits::{Limits, MARGIN_MIN, MIB, REFUSAL_TIMEOUT, Share};
+use crate::limits::{Limits, MIB, REFUSAL_TIMEOUT, Share};
 
 /// Eviction holds the data this close to its limit.
 const EVICTION_SLACK: u64 = MIB / 4;
@@ -228,11 +228,7 @@ impl Controller {
         let is_above_target = footprint > marks.target;
         let must_evict = usage.can_evict && usage.data > usage.data_limit.saturating_add(EVICTION_SLACK);
         let noise = limits.noise();
-        // Up to half of a large buffer or log record may be spare capacity.
-        let others = usage.allocated.saturating_sub(usage.data) + report.idle;
-        let error = noise
-            + usage.reserved
-            + if others > Share::SmallRequests.of(limits.process) { others / 2 } else { 0 };
+        let error = noise + usage.reserved;
         self.data = self.data.next(usage.data, report);
         self.stuck = self.stuck.min(report.sparse);
         self.may_recover = usage.can_evict;
@@ -266,10 +262,7 @@ impl Controller {
             }
             // Only now is the measurement free of pages that are about to be returned.
             (Releasing, Event::Released) => {
-                // The kernel's figure will miss the buffers of a large request at first, so the estimate must not lag then.
-                let is_awaited = usage.demand > limits.allowed_holes() && self.evicted_at.is_none();
-                let lag = overhead.saturating_sub(self.overhead + MARGIN_MIN).min(2 * limits.allowed_holes());
-                self.follow_overhead(overhead, if is_awaited { lag } else { 0 }, error);
+                self.follow_overhead(overhead, 0, error);
                 // Without compaction, only further eviction empties a sparse slab.
                 let is_eviction_useful = (!limits.may_compact && report.sparse > noise)
                     || self.evicted_at.is_none_or(|then| then.abs_diff(usage.resident) > noise);

@@ -21,7 +21,7 @@ pub const LARGE: usize = 1 << 20;
 /// A request with smaller buffers needs no reservation.
 pub const RESERVED_FROM: usize = 64 * 1024;
 
-pub(crate) const MARGIN_MIN: u64 = 4 * MIB;
+const MARGIN_MIN: u64 = 4 * MIB;
 
 /// What a thread may allocate unnoticed.
 const THREAD_MARGIN: u64 = MIB / 4;

@@ -258,17 +258,22 @@ pub(crate) fn obtain_for_step(bytes: usize) -> bool {
     obtain(if is_short { 2 * LARGE + bytes } else { bytes }) && !is_system_exhausted()
 }
 
+/// What a running request leaves free if it can. The kernel's figure misses buffers that are allocated and not yet written.
+fn running_margin() -> u64 {
+    BUDGET.process_limit().map_or(0, |limit| 2 * Share::Step.of(limit))
+}
+
 #[cold]
 fn obtain_large(bytes: usize, is_writing: bool) -> bool {
     let growth = growth();
-    if promise(bytes, || BUDGET.available()) {
+    if promise(bytes, || BUDGET.available().saturating_sub(running_margin())) {
         return true;
     }
     // Estimates are up to twice the need.
     let is_too_large =
         bytes / 2 > BUDGET.share(Share::Request) || growth + bytes / 2 > BUDGET.share(Share::Estimate);
     if is_too_large || BUDGET.process_limit().is_none() {
-        return false;
+        return promise(bytes, || BUDGET.available());
     }
     if !request(|request| request.has_waited_in_vain) {
         let mut reservation = request(|request| request.reservation.take())
@@ -315,7 +320,7 @@ fn wait(bytes: usize, timeout: Duration) -> bool {
     }
     let mut reservation = BUDGET.reservation(Lane::Running);
     // It does not queue, because the leader may be this very thread.
-    reservation.hold(bytes as u64);
+    reservation.hold(bytes as u64 + running_margin());
     block(&mut reservation, 0, bytes, || false, timeout)
 }
 
@@ -331,7 +336,7 @@ fn block(
     let mut least_data = u64::MAX;
     while began.elapsed() < timeout && last_progress.elapsed() < EVICTION_TIMEOUT {
         // Each wait may take a compaction, so a request that keeps growing asks for longer steps.
-        let more = bytes.saturating_sub(allocator::own_reserved()).max(held / 4) as u64;
+        let more = bytes.saturating_sub(allocator::own_reserved()).max(held / 4) as u64 + running_margin();
         match reservation.poll(held as u64, more, clock::since_epoch(), Waker::noop()) {
             Admission::Run if promise(bytes, || BUDGET.available()) => {
                 reservation.spend(more);
