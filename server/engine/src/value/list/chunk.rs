@@ -10,7 +10,7 @@
 
 mod middle;
 
-use nuthatch_slab::movable;
+use nuthatch_slab::{movable, usable_size};
 
 use super::super::item::Item;
 use super::super::lendable::{Lendable, Loan};
@@ -170,8 +170,9 @@ impl Chunk {
 
     /// A buffer for so many bytes and some more, up to a limit.
     fn buffer(needed: usize, limit: usize) -> Box<[u8]> {
-        // By an eighth: there may be millions of short lists.
-        let wanted = (needed + needed / 8).next_multiple_of(16).min(limit.max(needed));
+        // By about an eighth: there may be millions of short lists. The larger size classes add half of that themselves.
+        let spare = if needed < 2048 { needed / 8 } else { needed / 16 };
+        let wanted = usable_size((needed + spare).next_multiple_of(16)).min(limit.max(needed));
         movable(|| vec![0; wanted]).into_boxed_slice()
     }
 }
