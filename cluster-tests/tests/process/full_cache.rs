@@ -6,6 +6,7 @@
 #![expect(clippy::print_stdout, reason = "a failed test shows its seed and its faults")]
 
 mod client;
+mod commands;
 mod large;
 mod tally;
 
@@ -31,15 +32,18 @@ fn limit() -> usize {
     setting("MIB", 256) << 20
 }
 
+fn binary() -> String {
+    env::var("NUTHATCH_FULL_CACHE_BINARY").unwrap_or_else(|_| SERVER.to_owned())
+}
+
 fn start(kind: Kind) -> Server {
-    let binary = env::var("NUTHATCH_FULL_CACHE_BINARY").unwrap_or_else(|_| SERVER.to_owned());
     let options = format!(
         "--memory-limit {} --maxmemory-policy allkeys-lru --memcached-port {} --memcached-max-item-size 512mb \
          --repl-diskless-sync-delay 0 --busy-reply-threshold 60000",
         limit(),
         free_port()
     );
-    let mut server = Server::stopped(kind, &binary, &Vec::from_iter(options.split(' ')));
+    let mut server = Server::stopped(kind, &binary(), &Vec::from_iter(options.split(' ')));
     server.add_options(&["--save", ""]);
     if kind == Kind::Node {
         server.add_listeners();
@@ -82,13 +86,13 @@ fn check(nodes: &[Server], ports: &[(usize, Port)]) {
         let (node, port) = *ports.get(id).unwrap_or(&ports[0]);
         clients.push(Client::new(id, &nodes[node], port, generator.fork(), &tally));
     }
-    let mut cache = Cache { nodes, clients };
+    let mut cache = Cache { nodes, clients, code_at_start: nodes[0].number("rss_overhead_bytes") };
     let full_resyncs = nodes[0].number("sync_full");
 
     let mut turnover = 0;
     while nodes[0].number("evicted_keys") == 0 {
         assert!(turnover * ROUND_BYTES < 2 * limit(), "the cache never evicts");
-        cache.write_reference();
+        cache.write_reference(turnover);
         turnover += 1;
     }
     let when_new = cache.keys();
@@ -114,6 +118,7 @@ fn check(nodes: &[Server], ports: &[(usize, Port)]) {
 struct Cache<'a> {
     nodes: &'a [Server],
     clients: Vec<Client<'a>>,
+    code_at_start: u64,
 }
 
 impl Cache<'_> {
@@ -121,7 +126,12 @@ impl Cache<'_> {
     fn keys(&self) -> usize {
         let node = &self.nodes[0];
         let keys: u64 = node.run("DBSIZE").parse().expect("a number");
-        (keys + keys * node.number("mem_backlog") / node.number("mem_data")) as usize
+        let mut displaced = node.number("mem_backlog");
+        // A test build maps several times as much code as a release does for the commands of the history.
+        if binary() == SERVER {
+            displaced += node.number("rss_overhead_bytes").saturating_sub(self.code_at_start);
+        }
+        (keys + keys * displaced / node.number("mem_data")) as usize
     }
 
     fn set_policy(&self, policy: &str) {
@@ -139,15 +149,21 @@ impl Cache<'_> {
         await_replicas(self.nodes);
     }
 
-    /// The sizes are similar, so that the number of keys measures the data.
-    fn write_reference(&mut self) {
+    /// A part has the same items each time, of similar sizes, so that the number of keys measures the data.
+    fn write_reference(&mut self, part: usize) {
         let mix = Mix { types: DataType::ALL.into(), median: 12_000, sigma: 0.6, max: 100_000 };
-        self.round(|client, bytes| client.write(&mix, "reference", bytes));
+        self.round(|client, bytes| {
+            client.generator = Generator::new((setting("SEED", 1) << 32 | part << 8 | client.id) as u64);
+            client.write(&mix, "reference", bytes);
+        });
     }
 
     /// Turns the cache over about twice. The first clients, one for each port, also send the large requests.
     fn live_through_history(&mut self, generator: &mut Generator, ports: usize) {
         let nodes = self.nodes;
+        for client in &mut self.clients {
+            client.generator = generator.fork();
+        }
         let mixes = generator.shifting_mixes(limit() / 128);
         let requests = large::plan(generator, &self.clients[..ports], limit());
         for (step, request) in requests.iter().enumerate() {
@@ -170,8 +186,8 @@ impl Cache<'_> {
     /// Replaces the history's keys with reference data, of which so many rounds fill the cache. Returns the number of keys.
     fn refill(&mut self, turnover: usize, goal: usize) -> usize {
         self.set_policy("lru");
-        for _ in 0..turnover {
-            self.write_reference();
+        for part in 0..turnover {
+            self.write_reference(part);
         }
         // Eviction samples, so some old keys survive any turnover.
         let mut connection = self.nodes[0].connect();
@@ -181,12 +197,12 @@ impl Cache<'_> {
                 keys.iter().filter_map(Frame::as_text).map(|key| vec!["DEL", key]),
             ));
         }
-        for _ in 0..turnover / 2 {
+        for part in 0..turnover / 2 {
             let keys = self.keys();
             if keys >= goal {
                 return keys;
             }
-            self.write_reference();
+            self.write_reference(part);
         }
         self.keys()
     }

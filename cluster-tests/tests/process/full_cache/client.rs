@@ -34,7 +34,7 @@ pub(super) struct Client<'a> {
     pub(super) port: Port,
     node: &'a Server,
     connection: Connection,
-    generator: Generator,
+    pub(super) generator: Generator,
     items_drawn: usize,
     tally: &'a Tally<'a>,
 }

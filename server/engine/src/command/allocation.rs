@@ -30,6 +30,14 @@ pub(super) fn admit_growth(cx: &Context<'_>, string: &StringMut<'_>, len: usize)
     if len < LARGE || len <= string.capacity() { Ok(()) } else { admit(cx, len) }
 }
 
+/// Has memory freed for a command that has begun to write, and so cannot be refused.
+#[inline]
+pub(super) fn reserve(cx: &Context<'_>, bytes: usize) {
+    if bytes >= LARGE {
+        cx.sink().reserve(bytes);
+    }
+}
+
 /// Admits a result that is built from many parts, a step ahead of its growth.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
@@ -64,6 +72,9 @@ mod tests {
         bench.check(&format!("RPUSH list{}", " part".repeat(50)), ":50");
         bench.run_words(&["SADD", "set", &"m".repeat(2_000_000)]);
         bench.run_words(&["GEOADD", "places", "1", "1", &"m".repeat(2_000_000)]);
+        for half in ["half0", "half1"] {
+            bench.run_words(&["SADD", half, &half.repeat(200_000)]);
+        }
         bench.effects();
         bench.can_allocate = |bytes| bytes <= 3 << 20;
         for command in [
@@ -83,6 +94,10 @@ mod tests {
             "SORT set ALPHA",
             "SUNIONSTORE new set",
             "SUNION set",
+            "SUNION half0 half1",
+            "ZUNIONSTORE new 2 half0 half1",
+            "ZINTERSTORE new 1 places",
+            "ZDIFFSTORE new 1 places",
             "ZRANGESTORE new places 0 -1",
             "GEOSEARCHSTORE new places FROMLONLAT 1 1 BYRADIUS 1 km",
         ] {

@@ -357,6 +357,9 @@ pub trait EffectSink: Sync {
         self.listens()
     }
 
+    /// A command that has begun to write is about to allocate so many bytes.
+    fn reserve(&self, _bytes: usize) {}
+
     /// Effects from now on belong together, until [`Self::part`]: a copy is to have all of them or none. Both are called under
     /// the locks of the slots that they are of, and may be called while the same is so already.
     fn join(&self) {}

@@ -75,7 +75,7 @@ impl<'a> Item<'a> {
     }
 
     /// How many bytes it takes when packed.
-    pub(super) fn packed_len(self) -> usize {
+    pub(crate) fn packed_len(self) -> usize {
         match self {
             Self::Bytes(bytes) if bytes.len() < SMALL_STRING => 1 + bytes.len(),
             Self::Bytes(bytes) if u8::try_from(bytes.len()).is_ok() => 2 + bytes.len(),

@@ -233,8 +233,12 @@ impl SortedSet {
         if let Form::Compact(compact) = &mut self.0 {
             return compact.remove_range(ranks, removed);
         }
-        let members: Vec<Vec<u8>> = self.range(ranks).map(|(member, _)| member.to_vec()).collect();
-        for member in members {
+        // One at a time, because a deletion must not need much memory.
+        let mut member = Vec::new();
+        for _ in ranks.clone() {
+            let Some((first, _)) = self.range(ranks.clone()).next() else { break };
+            member.clear();
+            member.extend_from_slice(first.bytes(&mut IntegerText::new()));
             self.remove(&member);
             removed(&member);
         }

@@ -177,6 +177,12 @@ impl Tap {
             if gathered.records.len() + effect.weight() > GATHERED_MAX {
                 self.gather_large(&mut gathered, db, slot, effect);
             } else {
+                let len = gathered.records.len();
+                if len >= headroom::LARGE
+                    && let Some(size) = gathered.records.growth_for(effect)
+                {
+                    headroom::obtain_to_finish(size - len);
+                }
                 gathered.records.push(db, slot, effect);
             }
         } else if self.effects.is_recorded() {
@@ -248,6 +254,10 @@ impl EffectSink for Tap {
 
     fn reads_values(&self) -> bool {
         self.effects.is_heard()
+    }
+
+    fn reserve(&self, bytes: usize) {
+        headroom::obtain_to_finish(bytes);
     }
 
     #[inline]

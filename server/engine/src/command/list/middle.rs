@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use crate::base::End;
 use crate::base::notice::Classes;
+use crate::command::allocation::reserve;
 use crate::command::args::{integer, is, negatable};
 use crate::command::{CommandError, Handled, elements};
 use crate::engine::locked::LockedSlots;
@@ -83,6 +84,9 @@ pub(in crate::command) fn linsert(
     Ok(())
 }
 
+/// LREM lists the positions of its matches. Beyond so many, it reserves the memory for that.
+const UNRESERVED_MATCHES: usize = 1 << 16;
+
 pub(in crate::command) fn lrem(
     cx: &mut Context<'_>,
     slots: &mut LockedSlots<'_>,
@@ -97,13 +101,23 @@ pub(in crate::command) fn lrem(
         Ok(count) => count,
     };
     let removed = slots.modify(cx, key, |list: &mut List, emitter| {
-        let removed = list.remove_matching(element, from, count, emitter.limits());
-        if !removed.is_empty() {
-            let packed: SmallVec<[u8; 16]> = Indexes::pack(&removed);
-            emitter.emit(Effect::ListRemove { key, from, indexes: Indexes(&packed), element });
+        let remove = |list: &mut List, count| {
+            let removed = list.remove_matching(element, from, count, emitter.limits());
+            if !removed.is_empty() {
+                let packed: SmallVec<[u8; 16]> = Indexes::pack(&removed);
+                emitter.emit(Effect::ListRemove { key, from, indexes: Indexes(&packed), element });
+            }
+            removed.len()
+        };
+        let mut removed = remove(list, count.min(UNRESERVED_MATCHES));
+        if removed == UNRESERVED_MATCHES {
+            reserve(emitter.context(), list.len().min(count - removed) * 2 * size_of::<usize>());
+            removed += remove(list, count - removed);
+        }
+        if removed > 0 {
             emitter.notify(Classes::LIST, "lrem");
         }
-        removed.len()
+        removed
     })?;
     reply.count(removed.unwrap_or(0));
     Ok(())

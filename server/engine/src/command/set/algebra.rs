@@ -11,7 +11,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use smallvec::SmallVec;
 
 use crate::base::notice::Classes;
-use crate::command::allocation::admit;
+use crate::command::allocation::{Meter, PER_ELEMENT, admit};
 use crate::command::args::{at_least_one, counted_keys, is, parse_integer};
 use crate::command::{CommandError, Handled, elements};
 use crate::engine::locked::{LockedSlots, typed};
@@ -58,9 +58,16 @@ impl Operation {
                 true
             }),
             Self::Union => {
-                sets.into_iter().flatten().flat_map(Set::iter).for_each(|m| add(&mut result, m, limits));
+                let mut meter = Meter::default();
+                for member in sets.into_iter().flatten().flat_map(Set::iter) {
+                    let before = result.len();
+                    add(&mut result, member, limits);
+                    if result.len() > before {
+                        meter.add(cx, member.packed_len() + PER_ELEMENT / 2)?;
+                    }
+                }
             }
-            Self::Difference => different(sets, limits, |member| add(&mut result, member, limits)),
+            Self::Difference => different(cx, sets, limits, |member| add(&mut result, member, limits))?,
         }
         Ok(result)
     }
@@ -83,12 +90,17 @@ fn common(sets: Sources<'_>, mut visit: impl FnMut(Item<'_>) -> bool) {
 }
 
 /// Shows the members of the first set that no other has.
-fn different(sets: Sources<'_>, limits: &Limits, mut visit: impl FnMut(Item<'_>)) {
+fn different(
+    cx: &Context<'_>,
+    sets: Sources<'_>,
+    limits: &Limits,
+    mut visit: impl FnMut(Item<'_>),
+) -> Handled {
     let mut sets = sets.into_iter();
-    let Some(first) = sets.next().flatten() else { return };
+    let Some(first) = sets.next().flatten() else { return Ok(()) };
     let mut others: SmallVec<[&Set; 8]> = sets.flatten().collect();
     if others.iter().any(|other| std::ptr::eq(*other, first)) {
-        return;
+        return Ok(());
     }
     // Asking finds a common member early, copying touches every member for certain: half as much work, as Redis has it.
     let asking = first.len().saturating_mul(others.len() + 1) / 2;
@@ -96,17 +108,19 @@ fn different(sets: Sources<'_>, limits: &Limits, mut visit: impl FnMut(Item<'_>)
     if asking <= copying {
         others.sort_by_key(|set| std::cmp::Reverse(set.len()));
         first.iter().filter(|&member| !others.iter().any(|set| set.has(member))).for_each(visit);
-        return;
+        return Ok(());
     }
+    admit(cx, first.memory_bytes())?;
     let mut left = Set::new();
     first.iter().for_each(|member| add(&mut left, member, limits));
     for member in others.into_iter().flat_map(Set::iter) {
         left.remove(member.bytes(&mut IntegerText::new()));
         if left.is_empty() {
-            return;
+            return Ok(());
         }
     }
     left.iter().for_each(&mut visit);
+    Ok(())
 }
 
 /// SINTER, SUNION and SDIFF.
@@ -131,7 +145,7 @@ pub(in crate::command) fn combine(
         count += 1;
     };
     if operation == Operation::Difference {
-        different(sets, &limits, write);
+        different(cx, sets, &limits, write)?;
     } else {
         common(sets, |member| {
             write(member);
@@ -179,7 +193,7 @@ pub(in crate::command) fn cardinality(
             count += 1;
             count < limit
         }),
-        Operation::Difference => different(sets, &limits, |_| count += 1),
+        Operation::Difference => different(cx, sets, &limits, |_| count += 1)?,
         Operation::Union if sets.iter().flatten().any(|set| set.len() >= limit) => count = limit,
         Operation::Union => count = operation.result(cx, sets, &limits)?.len(),
     }

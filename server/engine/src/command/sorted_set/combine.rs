@@ -155,13 +155,16 @@ pub(in super::super) fn combine(
             return Ok(());
         }
         Use::Reply => {
-            let members = result(operation, &sources, options.aggregate, &limits);
+            let members = result(cx, operation, &sources, options.aggregate, &limits)?;
             write_members(reply, members.len(), members.into_iter(), options.with_scores);
             return Ok(());
         }
         Use::Store => {}
     }
-    let stored = collect(&result(operation, &sources, options.aggregate, &limits), &limits);
+    let members = result(cx, operation, &sources, options.aggregate, &limits)?;
+    admit(cx, members.iter().map(|(member, _)| member.packed_len() + PER_ELEMENT).sum())?;
+    let stored = collect(&members, &limits);
+    drop(members);
     drop(sources);
     reply.count(stored.len());
     slots.store(cx, args.at(1), stored, Classes::SORTED_SET, command);
@@ -170,16 +173,17 @@ pub(in super::super) fn combine(
 
 /// The members of the result in their order.
 fn result<'a>(
+    cx: &Context<'_>,
     operation: Operation,
     sources: &[Weighted<'a>],
     aggregate: Aggregate,
     limits: &Limits,
-) -> Vec<(Item<'a>, f64)> {
-    source::ordered(match operation {
-        Operation::Union => source::union(sources, aggregate, limits),
+) -> Result<Vec<(Item<'a>, f64)>, CommandError> {
+    Ok(source::ordered(match operation {
+        Operation::Union => source::union(cx, sources, aggregate, limits)?,
         Operation::Intersection => source::intersection(sources, aggregate).collect(),
         Operation::Difference => source::difference(sources).collect(),
-    })
+    }))
 }
 
 #[cfg(test)]

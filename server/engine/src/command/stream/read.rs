@@ -11,6 +11,7 @@ use super::group::Member;
 use super::{amount, edit, id, no_key_or_group, or_all, reply_entry, reply_entry_with, reply_id};
 use crate::command::CommandError::{self, Other};
 use crate::command::Request;
+use crate::command::allocation::{PER_ELEMENT, reserve};
 use crate::command::args::{at_least_one, is, parse_integer};
 use crate::command::blocking::deadline_in;
 use crate::engine::locked::{Emitter, LockedSlots};
@@ -269,6 +270,7 @@ impl Manner<'_> {
             }
             given.extend((before.is_some() || !self.no_ack).then_some((id, Delivery::next_count(count))));
         });
+        reserve(emitter.context(), given.len() * 2 * PER_ELEMENT);
         for (id, count) in given {
             member.take(stream, emitter, id, Delivery { time: now, count });
         }

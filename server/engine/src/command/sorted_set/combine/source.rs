@@ -14,6 +14,8 @@ use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 
 use super::super::super::{CommandError, args};
+use crate::command::allocation::{Meter, PER_ELEMENT};
+use crate::store::context::Context;
 use crate::store::entry::ValueRef;
 use crate::value::{IntegerText, Item, Limits, Object, Set, SortedSet};
 
@@ -108,10 +110,12 @@ impl<'a> Source<'a> {
 
 /// The members that any of the sources has.
 pub(super) fn union<'a>(
+    cx: &Context<'_>,
     sources: &[Weighted<'a>],
     aggregate: Aggregate,
     limits: &Limits,
-) -> Vec<(Item<'a>, f64)> {
+) -> Result<Vec<(Item<'a>, f64)>, CommandError> {
+    let mut meter = Meter::default();
     let largest = sources.iter().map(|weighted| weighted.source.len()).max().unwrap_or(0);
     let hasher = FixedState::with_seed(limits.hash_seed);
     let mut scores: HashMap<Item<'a>, f64, _> = HashMap::with_capacity_and_hasher(largest, hasher);
@@ -120,13 +124,14 @@ pub(super) fn union<'a>(
             let score = number(aggregate.weigh(score, weighted.weight));
             match scores.entry(canonical(member)) {
                 Entry::Vacant(entry) => {
+                    meter.add(cx, PER_ELEMENT)?;
                     entry.insert(score);
                 }
                 Entry::Occupied(mut entry) => *entry.get_mut() = aggregate.of(*entry.get(), score),
             }
         }
     }
-    scores.into_iter().collect()
+    Ok(scores.into_iter().collect())
 }
 
 /// The same member is the same item, whichever form it was kept in.
