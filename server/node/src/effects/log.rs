@@ -37,7 +37,7 @@ use tokio::sync::Notify;
 
 use self::lane::{Lane, Records, SlotStatus};
 use self::ring::{CHUNK, LONG, Ring};
-use crate::sys::memory::BUDGET;
+use crate::sys::memory::{self, BUDGET};
 
 /// See the module.
 #[derive(Debug)]
@@ -131,6 +131,18 @@ impl EffectLog {
         let mut ring = self.ring.lock();
         ring.release_before(offset.0);
         self.note(&ring);
+    }
+
+    /// Has a replica's default backlog give way to so many bytes from its primary. The replica can free nothing else.
+    pub(crate) fn shrink_for(&self, bytes: usize) {
+        if bytes as u64 > BUDGET.available() && BUDGET.is_above_limit(0, bytes as u64) {
+            let excess = BUDGET.above_target(bytes as u64).min(BUDGET.shrinkable_backlog());
+            let mut ring = self.ring.lock();
+            ring.shrink_by(excess as usize);
+            self.note(&ring);
+            drop(ring);
+            memory::wake();
+        }
     }
 
     /// How many bytes are kept at most.

@@ -233,10 +233,14 @@ impl Target {
     fn work_off(&self, queue: &Queue) {
         let (seat, staging_seat) = (self.engine.seat(), self.engine.hidden_seat());
         while let Some(work) = queue.next() {
+            // Collections take more than their records.
+            let needed = 2 * work.len();
+            if matches!(work, Work::Follow(_)) {
+                self.effects.log.shrink_for(needed);
+            }
             headroom::pause_applying();
             let _promised = headroom::scope();
-            // Collections take more than their records.
-            headroom::can_apply(2 * work.len());
+            headroom::can_apply(needed);
             match work {
                 Work::Resync(step) => {
                     let _turn = seat.turn();

@@ -225,7 +225,10 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
                 }
                 empty_stale_slots(core).await?;
             }
-            Frame::Length(length) => parts.expect(length)?,
+            Frame::Length(length) => {
+                core.borrow().effects.log.shrink_for(length.min(u32::MAX.into()) as usize);
+                parts.expect(length)?;
+            }
             Frame::Part(part) => parts.add(&part)?,
             Frame::Append(mut append) => {
                 // A ping may come between the parts of something else.

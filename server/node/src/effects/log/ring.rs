@@ -61,8 +61,8 @@ pub(crate) struct Ring {
     copies_size: usize,
     /// Chunks that end by this offset are not needed, and new records take their memory.
     unneeded: u64,
-    /// That offset as it was when memory was last freed, and how often it has been set since.
-    stale: u64,
+    /// The fewest bytes of those that new records left between two releases, and over how many releases.
+    surplus: u64,
     releases: u32,
 }
 
@@ -81,7 +81,7 @@ impl Default for Ring {
             copies: BytesMut::new(),
             copies_size: 0,
             unneeded: 0,
-            stale: 0,
+            surplus: u64::MAX,
             releases: 0,
         }
     }
@@ -150,16 +150,32 @@ impl Ring {
         while self.held - self.longest.1 > self.capacity && self.drop_oldest() {}
     }
 
-    /// Gives up the chunks that end by that offset. Those that new records have not taken after some further calls are freed, so
-    /// a steady stream of writes allocates nothing.
+    /// Releases the chunks that end by that offset. As many stay as new records have lately taken, so a steady stream of writes
+    /// allocates nothing.
     pub(crate) fn release_before(&mut self, offset: u64) {
+        self.surplus = self.surplus.min(self.unneeded.saturating_sub(self.start()));
         self.unneeded = offset;
         self.releases += 1;
         if self.releases >= RELEASES_PER_FREE {
-            while self.oldest_ends_by(self.stale.min(offset)) && self.drop_oldest() {}
-            self.stale = offset;
+            self.free_before(offset.min(self.start() + self.surplus));
+            self.surplus = u64::MAX;
             self.releases = 0;
         }
+        // New records cannot take the memory of a long one.
+        let longest_end = self.longest.0 + self.longest.1 as u64;
+        if longest_end <= offset {
+            self.free_before(longest_end);
+        }
+    }
+
+    fn free_before(&mut self, offset: u64) {
+        while self.oldest_ends_by(offset) && self.drop_oldest() {}
+    }
+
+    /// Frees so many bytes of the oldest records, whether they are needed or not.
+    pub(super) fn shrink_by(&mut self, bytes: usize) {
+        let goal = self.sealed.saturating_sub(bytes);
+        while self.sealed > goal && self.drop_oldest() {}
     }
 
     fn oldest_ends_by(&self, offset: u64) -> bool {
@@ -263,5 +279,21 @@ mod tests {
             ring.release_before(ring.end - CHUNK as u64);
         }
         assert_eq!(ring.start(), ring.end - CHUNK as u64);
+    }
+
+    #[test]
+    fn the_memory_of_a_burst_returns_while_writes_go_on() {
+        let mut ring = Ring { capacity: 64 * CHUNK, ..Ring::default() };
+        for round in 0..2 * RELEASES_PER_FREE {
+            for _ in 0..if round == 0 { 30 } else { 4 } {
+                ring.add(&[0; CHUNK]);
+            }
+            ring.release_before(ring.end - CHUNK as u64);
+        }
+        assert!(ring.memory() <= 6 * CHUNK, "{}", ring.memory());
+        ring.add_long(vec![0; 4 * LONG].into(), 4 * LONG);
+        ring.add(&[0; CHUNK]);
+        ring.release_before(ring.end - CHUNK as u64);
+        assert!(ring.memory() <= 2 * CHUNK, "{}", ring.memory());
     }
 }
