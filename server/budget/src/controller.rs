@@ -18,6 +18,8 @@ pub struct Report {
     /// Free pages that are resident, and slabs that compaction would empty.
     pub idle: u64,
     pub sparse: u64,
+    /// The resident pages of the program.
+    pub code: u64,
     /// The node is loading, or is a replica.
     pub is_loading: bool,
     /// Writes are paused, and with them eviction.
@@ -171,6 +173,7 @@ pub(crate) struct Controller {
     pub(crate) process: ProcessState,
     /// The resident memory that is neither allocated nor reclaimable: code, stacks, rounding, and holes that stay.
     pub(crate) overhead: u64,
+    last_measured: u64,
     /// The sparse slabs that the last compaction could not empty.
     stuck: u64,
     /// The resident memory when keys were last evicted for overhead. That is repeated only once this has changed.
@@ -192,6 +195,7 @@ impl Controller {
         data: DataState::Loading,
         process: ProcessState::Steady,
         overhead: 0,
+        last_measured: 0,
         stuck: 0,
         evicted_at: None,
         stall: Stall { resident: 0, allocated: 0, demand: 0 },
@@ -202,9 +206,10 @@ impl Controller {
         is_paused: false,
     };
 
-    /// Whether a request for so many bytes should stop waiting.
-    pub(crate) fn refuses(&self, bytes: u64, waited: Duration, expects_help: bool) -> bool {
-        let is_stalled = self.process.is_stalled() && self.stall.demand >= bytes;
+    /// Whether a request for so many bytes should stop waiting. Memory that was freed since the stall gets a moment to return.
+    pub(crate) fn refuses(&self, bytes: u64, allocated: u64, waited: Duration, expects_help: bool) -> bool {
+        let is_outdated = allocated + MIB < self.stall.allocated && waited < REFUSAL_TIMEOUT / 50;
+        let is_stalled = self.process.is_stalled() && self.stall.demand >= bytes && !is_outdated;
         let is_hopeless = !self.may_recover && (!expects_help || self.process == ProcessState::Exhausted);
         (is_stalled && (is_hopeless || waited.min(self.stalled_for) > REFUSAL_TIMEOUT))
             || waited > 6 * REFUSAL_TIMEOUT
@@ -223,7 +228,9 @@ impl Controller {
         use ProcessState::{Compacting, Evicting, Exhausted, Releasing, Steady, Tight};
         let marks = limits.marks(usage.demand);
         let movable = self.movable(limits, report);
-        let overhead = usage.resident.saturating_sub(usage.allocated + report.idle + movable);
+        // Blocks that are not written yet hide as much overhead.
+        let overhead =
+            usage.resident.saturating_sub(usage.allocated + report.idle + movable).max(report.code);
         let footprint = usage.resident.max(self.expected(limits, usage, report));
         let is_above_target = footprint > marks.target;
         let must_evict = usage.can_evict && usage.data > usage.data_limit.saturating_add(EVICTION_SLACK);
@@ -311,7 +318,9 @@ impl Controller {
         if measured > self.overhead {
             self.overhead += (measured - self.overhead).min(free);
         } else if measured + error < self.overhead {
-            self.overhead = measured;
+            // Only a second measurement shows that the first did not fall between an allocation and its use.
+            self.overhead = self.overhead.min(measured.max(self.last_measured));
         }
+        self.last_measured = measured;
     }
 }

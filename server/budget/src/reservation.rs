@@ -281,7 +281,7 @@ impl<P: Process> Reservation<'_, P> {
             if controller.is_paused && more >= LARGE as u64 {
                 // Eviction goes on after the pause, and a blocked thread has a timeout of its own.
                 self.unmet_since = Some(now);
-            } else if controller.refuses(more, waited, expects_help) {
+            } else if controller.refuses(more, budget.process.allocated(), waited, expects_help) {
                 budget.reservations.set(table, lane, id, Entry { size: held, wanted: 0 });
                 return Admission::Refuse;
             }

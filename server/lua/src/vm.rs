@@ -385,7 +385,9 @@ impl Vm {
     /// Collects what a script has left, if that is much; whether it was. To be called after each, because Lua 5.1 does not look
     /// for garbage when there is no more memory to be had, so that the next one would fail.
     pub fn tidy(&mut self) -> bool {
-        let is_due = self.memory() > self.floor + LEFT_MAX.min(self.limit / 8);
+        // Garbage displaces keys, but a collection takes as long as the live heap is large.
+        let garbage_max = self.floor.clamp(self.limit / 64, self.limit / 8).min(LEFT_MAX);
+        let is_due = self.memory() > self.floor + garbage_max;
         if is_due {
             self.exchange.shrink();
             self.collect();

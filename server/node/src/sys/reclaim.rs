@@ -202,6 +202,7 @@ impl Reclaimer {
             now: clock::since_epoch(),
             idle: slabs.idle,
             sparse: slabs.sparse,
+            code: BUDGET.process_limit().map_or(0, |_| memory::resident_files()),
             is_loading: self.control.is_loading.load(Relaxed),
             is_paused: self.control.is_paused.load(Relaxed),
             compressing_for: compressed.pending_limit,
