@@ -37,6 +37,7 @@ use crate::store::shared::KeyHash;
 use crate::store::slot::{Gate, Hashed, Place, SlotCell, SlotData};
 use crate::store::table::Table;
 use crate::store::tuning::Tuning;
+use crate::store::weights::LatestCounts;
 
 /// How an engine is made.
 #[derive(Debug, Clone, Copy)]
@@ -87,6 +88,8 @@ pub struct Engine {
     usable_databases: AtomicUsize,
     /// Read while keys expire or are evicted, written while databases are exchanged; taken before any slot's lock.
     pub(crate) swapping: RwLock<()>,
+    /// Locked after that, and before any slot.
+    pub(crate) eviction_counts: LatestCounts,
     hash: KeyHash,
     snapshot: Mutex<Option<Arc<Snapshot>>>,
     /// Whether somebody must hear which command runs, or must see a slot before it is changed.
@@ -114,6 +117,7 @@ impl Engine {
             followed: AtomicBool::new(false),
             streams: AtomicBool::new(false),
             turns: Turns::default(),
+            eviction_counts: LatestCounts::default(),
             reservations: Reservations::default(),
             observer: OnceLock::new(),
             loading_pause: OnceLock::new(),

@@ -2,7 +2,12 @@
 //!
 //! The weights are key counts read slot by slot. They go stale; the owner decides when to rebuild them.
 
+use std::collections::BTreeMap;
+use std::sync::Weak;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
 use nuthatch_proto::slot::Slot;
+use parking_lot::Mutex;
 
 use super::slot::Place;
 use crate::base::prefetch;
@@ -64,6 +69,29 @@ pub(crate) struct CachedWeights {
     pub(crate) built_at_ms: u64,
     pub(crate) draws_left: u64,
 }
+
+/// How many draws a thread takes from shared counts at once.
+const DRAWS_AT_ONCE: i64 = 64;
+
+/// The weights by which all threads evict.
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) slots: Weights,
+    /// Whether there are more keys in slots that are shut.
+    pub(crate) shut: bool,
+    /// The draws that no thread has taken yet.
+    pub(crate) draws: AtomicI64,
+}
+
+impl Counts {
+    pub(crate) fn take_draws(&self) -> i64 {
+        self.draws.fetch_sub(DRAWS_AT_ONCE, Relaxed).clamp(0, DRAWS_AT_ONCE)
+    }
+}
+
+/// The newest counts of each database or of all: of the expiring keys, and of all keys.
+#[derive(Debug, Default)]
+pub(crate) struct LatestCounts(pub(crate) Mutex<BTreeMap<Option<usize>, [Weak<Counts>; 2]>>);
 
 #[cfg(test)]
 mod tests {

@@ -2,9 +2,11 @@
 //!
 //! The numbers of keys are read slot by slot and go stale as keys come and go. So a chart serves for a while, some tenth
 //! of the keys it knows of, and is then drawn anew. That costs a few nanoseconds for each key that it serves for, and
-//! at most a lock for each slot that has any. A chart belongs to one thread.
+//! at most a lock for each slot that has any. A chart belongs to one thread. Threads share their slot weights, which take up to
+//! 256 KiB per database.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use super::KeysInUse;
 use super::{Among, Candidate, Eviction, policy};
@@ -13,7 +15,7 @@ use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::slot::{Gate, Place};
 use crate::store::tuning::Uses;
-use crate::store::weights::Weights;
+use crate::store::weights::Counts;
 
 /// A chart serves for this part of the keys it knows of.
 const SERVES: u64 = 8;
@@ -25,12 +27,10 @@ const SERVES_MIN: u64 = 16;
 pub struct Chart {
     /// The only database that it covers.
     pub(crate) db: Option<usize>,
-    slots: Weights,
+    counts: Option<Arc<Counts>>,
     among: Option<Among>,
-    /// Whether there are more in slots that are shut.
-    shut: bool,
-    /// For how many draws it still serves.
-    left: u64,
+    /// The draws that this thread has taken and not made.
+    left: i64,
     /// For how many more evictions each key is drawn independently.
     pub(super) independent: u32,
     /// What the last sample chose, the stalest last, and for which policy.
@@ -69,31 +69,61 @@ impl Chart {
     /// Has it drawn anew with the next use.
     pub(super) fn discard(&mut self) {
         self.left = 0;
+        if let Some(counts) = &self.counts {
+            counts.draws.store(0, Relaxed);
+        }
     }
 
     /// How many keys there were that may go.
     pub(super) fn keys(&self) -> u64 {
-        self.slots.keys()
+        self.counts.as_ref().map_or(0, |counts| counts.slots.keys())
     }
 
     /// The slot of some key that may go; none if there is no key.
     pub(super) fn draw(&mut self, engine: &Engine, among: Among, rng: &mut Rng) -> Option<Place> {
-        // Where there was no key there may be one now, and whoever asks would be refused memory.
-        if self.left == 0 || self.among != Some(among) || self.keys() == 0 {
+        if self.left <= 0 || self.among != Some(among) {
             self.renew(engine, among);
         }
-        self.left = self.left.saturating_sub(1);
-        self.slots.draw(rng)
+        self.left -= 1;
+        self.counts.as_ref()?.slots.draw(rng)
     }
 
     /// Whether keys that may go are in slots that are not served now, and may be again in a moment.
     pub(super) fn is_waiting(&self) -> bool {
-        self.shut
+        self.counts.as_ref().is_some_and(|counts| counts.shut)
     }
 
     fn renew(&mut self, engine: &Engine, among: Among) {
-        self.slots.clear();
-        (self.among, self.shut) = (Some(among), false);
+        let is_usable = self.among.replace(among) == Some(among) && self.keys() > 0;
+        self.left = self.counts.as_deref().filter(|_| is_usable).map_or(0, Counts::take_draws);
+        if self.left > 0 {
+            return;
+        }
+        // A running request skips its own slots, and must not wait for a lock.
+        if self.in_use.is_some() {
+            return self.count(engine, among);
+        }
+        let mut all = match engine.eviction_counts.0.try_lock() {
+            Some(all) => all,
+            // The old counts serve while another thread makes new ones.
+            None if is_usable => return,
+            None => engine.eviction_counts.0.lock(),
+        };
+        let latest = &mut all.entry(self.db).or_default()[usize::from(among == Among::All)];
+        if let Some(counts) = latest.upgrade() {
+            self.left = counts.take_draws();
+            self.counts = Some(counts);
+        }
+        if self.left == 0 {
+            self.count(engine, among);
+            *latest = self.counts.as_ref().map(Arc::downgrade).unwrap_or_default();
+        }
+    }
+
+    fn count(&mut self, engine: &Engine, among: Among) {
+        let mut counts = self.counts.take().and_then(Arc::into_inner).unwrap_or_default();
+        counts.slots.clear();
+        counts.shut = false;
         // Whoever is refused for want of keys that expire comes here each time: that must cost little.
         let has_any =
             |db: &usize| among == Among::All || engine.wheels(*db).is_some_and(|wheels| !wheels.is_empty());
@@ -103,7 +133,7 @@ impl Chart {
                     break;
                 }
                 let Some(data) = self.lock(engine, place) else {
-                    self.shut = true;
+                    counts.shut = true;
                     continue;
                 };
                 let own = match among {
@@ -112,13 +142,17 @@ impl Chart {
                 };
                 match data.gate {
                     _ if own == 0 => {}
-                    Gate::Shut => self.shut = true,
-                    Gate::Open => self.slots.push(place, own),
+                    Gate::Shut => counts.shut = true,
+                    Gate::Open => counts.slots.push(place, own),
                 }
             }
         }
-        let keys = self.keys();
-        self.left = (keys / SERVES).max(SERVES_MIN);
+        let keys = counts.slots.keys();
+        // Without keys, every draw counts again: a write would be refused although a key has come since.
+        counts.draws =
+            AtomicI64::new(if keys == 0 { 0 } else { (keys / SERVES).max(SERVES_MIN).cast_signed() });
+        self.left = counts.take_draws();
+        self.counts = Some(Arc::new(counts));
         let db = self.db.unwrap_or(0);
         if keys > 0 && self.in_use.is_none() {
             match engine.hash().uses(db) {
@@ -126,6 +160,30 @@ impl Chart {
                 Uses::Density => engine.hash().queues(db).model().resize(keys),
                 Uses::Time | Uses::Count(_) => {}
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_share_their_counts() {
+        let mut bench = crate::testing::Bench::new();
+        for key in 0..4000 {
+            bench.check(&format!("SET {key} v"), "+OK");
+        }
+        let mut charts = [(); 4].map(|()| Chart::default());
+        let rng = &mut Rng::new(1);
+        for _ in 0..1000 {
+            for chart in &mut charts {
+                assert!(chart.draw(&bench.engine, Among::All, rng).is_some());
+            }
+            let copies = std::collections::BTreeSet::from_iter(
+                charts.iter().map(|chart| chart.counts.as_ref().map(Arc::as_ptr)),
+            );
+            assert!(copies.len() <= 2, "only the newest counts and those before are in use");
         }
     }
 }
