@@ -63,7 +63,10 @@ fn a_script_cannot_write_until_the_process_aborts() {
 
 #[test]
 fn lua_garbage_evicts_nothing() {
-    let server = limited();
+    // A heap with a low limit would be collected at once.
+    let server =
+        Server::standalone(SERVER, &["--maxmemory-policy", "allkeys-lru", "--lua-memory-limit", "1gb"]);
+    assert_eq!(server.run("SETRANGE big 3999999 x"), "4000000");
     let mut client = server.connect();
     server.ok(&format!("CONFIG SET maxmemory {}", server.number("used_memory") + 3_000_000));
     client.talk(&[
