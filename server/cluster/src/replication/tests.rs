@@ -617,6 +617,7 @@ fn a_primary_that_is_about_to_end_waits_for_the_last_one_that_has_its_data() {
     group.step(1, Input::Leave);
     group.pass(3_000);
     assert!(group.proposed.is_empty(), "alone it would take the data with it");
+    assert!(!group.seen.contains(&(1, Output::Resume)), "without a lease, the paused commands would fail");
     group.cut.clear();
     group.pass(500);
     let (_, _, change) = group.proposed.last().cloned().expect("a promotion");

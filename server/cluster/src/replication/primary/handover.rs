@@ -182,17 +182,23 @@ impl Primary {
         let end = own.log.end();
         let holds_all = |peer: &Peer| peer.acked == Some(end) && own.shard.is_in_sync(peer.grant);
         let give_up_ms = own.timings().give_up_ms;
+        // A stopping primary would begin the same handover on its next tick. Aborting would only run the paused
+        // commands without a lease, and so fail them.
+        let would_repeat = |to| own.leaves && own.hears_group(now) && self.successor(own, None) == Some(to);
         match self.handover {
             // Its life ends whether this was given up before or not.
             None if own.leaves && self.successor(own, None).is_some() => {
                 self.begin_handover(own, now, None, out);
             }
             None | Some(Handover::Proposed { .. }) => {}
-            Some(
-                Handover::Pausing { since: begun, .. }
-                | Handover::Draining { since: begun, .. }
-                | Handover::Resigned { at: begun, .. },
-            ) if now.since(begun) >= give_up_ms => self.cancel_handover(now, out),
+            Some(Handover::Pausing { since, .. }) if now.since(since) >= give_up_ms => {
+                self.cancel_handover(now, out);
+            }
+            Some(Handover::Draining { to, since } | Handover::Resigned { to, at: since })
+                if now.since(since) >= give_up_ms && !would_repeat(to) =>
+            {
+                self.cancel_handover(now, out);
+            }
             // It has been taken out of the in-sync set meanwhile, and would be waited for in vain.
             Some(
                 Handover::Pausing { to, .. } | Handover::Draining { to, .. } | Handover::Resigned { to, .. },
