@@ -1,6 +1,6 @@
-"""Checks that maintenance notifications hide restarts and failovers from redis-py and node-redis, which retry nothing.
+"""Checks that maintenance notifications hide restarts and failovers from redis-py, which retries nothing.
 
-First both count behind HAProxy while the members restart in turn. With --slow-failover, redis-py then counts with a
+First it counts behind HAProxy while the members restart in turn. With --slow-failover, it then counts with a
 timeout of 0.2 s through a planned failover that takes longer.
 """
 
@@ -27,9 +27,8 @@ from applications import (
 )
 from harness import PROXY_OFFSET, Connection, Node, call, start_single, wait
 
-PATHS = {"PYTHONPATH": f"{TOOLS}/python", "NODE_PATH": f"{TOOLS}/node_modules"}
+PATHS = {"PYTHONPATH": f"{TOOLS}/python"}
 REDIS_PY = [sys.executable, SOURCES / "counter_app.py"]
-NODE_REDIS = ["node", SOURCES / "counter_app.js"]
 
 
 def start_counters(stack, command, *arguments):
@@ -56,8 +55,8 @@ def await_progress(cluster, processes):
 def run_restarts(cluster, root, count):
     with ExitStack() as stack:
         port = start_haproxy(cluster, root, stack)
-        processes = [start_counters(stack, command, port) for command in (REDIS_PY, NODE_REDIS)]
-        wait("the clients count", lambda: len(call(port, "KEYS", "*")) == 9)
+        processes = [start_counters(stack, REDIS_PY, port)]
+        wait("the clients count", lambda: len(call(port, "KEYS", "*")) == 6)
         for _ in range(count):
             restart_in_turn(cluster)
             assert all(process.poll() is None for process in processes), "a client has failed"
@@ -94,7 +93,6 @@ def main():
     parser.add_argument("--slow-failover", action="store_true", help="also that; it needs a quiet machine")
     arguments = parser.parse_args()
     install("rq")
-    install("ioredis")
     root = tempfile.mkdtemp(prefix="nuthatch-maintenance-")
     print(f"A failure leaves its logs in {root}", flush=True)
     # With the longer timeout, a busy machine causes no unplanned failover.

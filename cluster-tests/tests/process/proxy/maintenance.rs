@@ -1,16 +1,38 @@
-//! Maintenance notifications on the proxy and data ports. `clients/maintenance.py` tries them with real clients.
+//! Maintenance notifications on the proxy and data ports. `clients/maintenance_comparison.py` tries them with real clients.
 
 use nuthatch_harness::{Connection, Server};
 
 use super::{next, run, run_all, start, trio, two_shards};
 use crate::SERVER;
 
-fn subscribe(mut client: Connection, endpoint: &str) -> Connection {
+/// Subscribes as an application does, which gets every kind.
+fn subscribe(mut client: Connection) -> Connection {
     run_all(&mut client, "HELLO 3");
-    client.send_line(&format!("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type {endpoint}"));
-    // The cluster's formation may still count as a failover, whose start can precede the reply.
-    while next(&mut client) != "OK" {}
+    confirm(&mut client, "CLIENT MAINT_NOTIFICATIONS ON");
     client
+}
+
+/// Subscribes before it names its library, as redis-py does.
+fn subscribe_as(mut client: Connection, library: &str, endpoint: &str) -> Connection {
+    run_all(&mut client, "HELLO 3");
+    confirm(&mut client, &format!("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type {endpoint}"));
+    if !library.is_empty() {
+        confirm(&mut client, &format!("CLIENT SETINFO LIB-NAME {library}"));
+    }
+    client
+}
+
+fn confirm(client: &mut Connection, command: &str) {
+    client.send_line(command);
+    // The cluster's formation may still count as a failover, whose start can precede the reply.
+    while next(client) != "OK" {}
+}
+
+#[track_caller]
+fn assert_closed_without_moving(mut client: Connection) {
+    while let Ok(push) = client.frame() {
+        assert_ne!(super::flatten(&push)[0], "MOVING");
+    }
 }
 
 /// Skips to the next push with that name, and returns what follows its sequence number.
@@ -40,10 +62,13 @@ fn wrong_requests_name_their_cause() {
 #[test]
 fn a_failover_is_announced_while_a_request_waits_and_only_to_subscribers() {
     let nodes = trio(&[]);
-    let mut quiet = subscribe(nodes[2].connect_proxy(), "none");
-    quiet.send_line("CLIENT MAINT_NOTIFICATIONS OFF");
-    while next(&mut quiet) != "OK" {}
-    let mut clients = [nodes[2].connect_proxy(), nodes[0].connect()].map(|client| subscribe(client, "none"));
+    let mut quiet = subscribe(nodes[2].connect_proxy());
+    confirm(&mut quiet, "CLIENT MAINT_NOTIFICATIONS OFF");
+    let helped = ["redis-py", "ioredis(bullmq_v6)"]
+        .map(|library| subscribe_as(nodes[2].connect_proxy(), library, "internal-ip"));
+    let others = ["node-redis", "untested", ""]
+        .map(|library| subscribe_as(nodes[2].connect_proxy(), library, "internal-ip"));
+    let mut clients = [nodes[2].connect_proxy(), nodes[0].connect()].map(subscribe);
     clients[0].send_line("BLPOP jobs 0");
     nodes.fail_over(1);
     for client in &mut clients {
@@ -53,12 +78,18 @@ fn a_failover_is_announced_while_a_request_waits_and_only_to_subscribers() {
     assert_eq!(await_push(&mut clients[0], "FAILED_OVER"), "[]");
     assert_eq!(run(&mut quiet, "RPUSH jobs job"), "1");
     while next(&mut clients[0]) != "jobs job" {}
+    for mut client in helped {
+        await_push(&mut client, "FAILED_OVER");
+    }
+    for mut client in others {
+        assert_eq!(run(&mut client, "PING"), "PONG");
+    }
 }
 
 #[test]
 fn a_crash_is_announced_before_the_delayed_reply() {
     let mut nodes = trio(&["--cluster-failover-timeout", "2000"]);
-    let mut client = subscribe(nodes[2].connect_proxy(), "none");
+    let mut client = subscribe(nodes[2].connect_proxy());
     // Ends any period that the cluster's formation has begun.
     nodes.fail_over(1);
     await_push(&mut client, "FAILED_OVER");
@@ -75,8 +106,11 @@ fn a_crash_is_announced_before_the_delayed_reply() {
 #[test]
 fn a_migration_names_its_slots_and_their_new_owner_on_the_data_port() {
     let [source, target] = two_shards(&[]);
-    let mut direct = subscribe(source.connect(), "none");
-    let mut proxied = subscribe(target.connect_proxy(), "none");
+    let mut direct = subscribe(source.connect());
+    let mut proxied = subscribe(target.connect_proxy());
+    let libraries = ["redis-py", "node-redis", "ioredis", ""].map(|library| {
+        [source.connect(), target.connect_proxy()].map(|client| subscribe_as(client, library, "internal-ip"))
+    });
     source.start_migration(10..=20, &target);
     assert_eq!(await_push(&mut direct, "SMIGRATING"), "10-20");
     // On a slow machine, the first periods end before the slots have moved.
@@ -86,45 +120,44 @@ fn a_migration_names_its_slots_and_their_new_owner_on_the_data_port() {
     assert_eq!(await_push(&mut proxied, "MIGRATING"), "4 []");
     assert_eq!(await_push(&mut proxied, "MIGRATED"), "[]");
 
-    // A list of moves would make a cluster client drop this subscriber's connection.
-    direct.send_line("SUBSCRIBE news");
-    while next(&mut direct) != "subscribe news 1" {}
-    source.start_migration(30..=30, &target);
-    await_push(&mut direct, "SMIGRATING");
-    assert_eq!(await_push(&mut direct, "SMIGRATED"), "");
+    for mut client in libraries.into_iter().flatten() {
+        client.send_line("PING");
+        for push in std::iter::repeat_with(|| next(&mut client)).take_while(|reply| reply != "PONG") {
+            assert!(!push.contains("MIGRAT"), "{push}");
+        }
+    }
 }
 
 #[test]
-fn a_draining_node_names_its_balancer_to_those_who_want_it() {
+fn a_draining_node_names_its_balancer_only_to_clients_that_move_safely() {
     let mut node = start(&["--proxy-balancer", "cache.example:6380"]);
-    let mut clients = ["external-fqdn", "none"].map(|endpoint| subscribe(node.connect_proxy(), endpoint));
+    let moved = [
+        (subscribe(node.connect_proxy()), "2 cache.example:6380"),
+        (subscribe_as(node.connect_proxy(), "redis-py(rq_v3)", "external-fqdn"), "2 cache.example:6380"),
+        (subscribe_as(node.connect_proxy(), "redis-py", "none"), "2 nil"),
+    ];
+    let closed = ["node-redis", "ioredis", "untested", ""]
+        .map(|library| subscribe_as(node.connect_proxy(), library, "internal-ip"));
     node.signal("TERM");
-    for (client, expected) in clients.iter_mut().zip(["2 cache.example:6380", "2 nil"]) {
-        assert_eq!(await_push(client, "MOVING"), expected);
+    for (mut client, expected) in moved {
+        assert_eq!(await_push(&mut client, "MOVING"), expected);
+        // The connection is closed even if its client does not move.
+        assert_closed_without_moving(client);
     }
-    // The connections are closed even if their clients do not move.
+    for client in closed {
+        assert_closed_without_moving(client);
+    }
     node.wait();
 }
 
 #[test]
-fn node_redis_is_not_moved_without_an_address_or_with_state() {
-    let [node, _other] = two_shards(&[]);
-    let connect = |library: &str, endpoint: &str, setup: &str| {
-        let mut client = node.connect_proxy();
-        run_all(&mut client, &format!("HELLO 3; CLIENT SETINFO LIB-NAME {library}; {setup}"));
-        subscribe(client, endpoint)
-    };
-    let moved =
-        [connect("redis-py", "internal-ip", "CLIENT TRACKING ON"), connect("node-redis", "none", "PING")];
-    let closed =
-        [connect("node-redis", "internal-ip", "PING"), connect("node-redis", "none", "CLIENT TRACKING ON")];
+fn no_client_is_moved_without_a_balancer() {
+    let mut node = start(&[]);
+    let clients =
+        [subscribe(node.connect_proxy()), subscribe_as(node.connect_proxy(), "redis-py", "internal-ip")];
     node.signal("TERM");
-    for mut client in moved {
-        assert_eq!(await_push(&mut client, "MOVING"), "2 nil");
+    for client in clients {
+        assert_closed_without_moving(client);
     }
-    for mut client in closed {
-        while let Ok(push) = client.frame() {
-            assert_ne!(super::flatten(&push)[0], "MOVING");
-        }
-    }
+    node.wait();
 }

@@ -77,6 +77,8 @@ pub(super) fn set_info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
             labels.lib_version = value;
         }
     });
+    // Notifications depend on the library, which redis-py names after it has subscribed.
+    call.node.clients.maintenance.catch_up(&call.session.client);
     reply.ok();
 }
 

@@ -32,6 +32,22 @@ pub(crate) enum Endpoint {
     Unwanted,
 }
 
+impl Topic {
+    /// Libraries subscribe by default, so each gets only what helps it in `cluster-tests/clients/maintenance_comparison.py`.
+    fn is_sent_to(self, lib_name: &str, endpoint: Endpoint) -> bool {
+        // A framework appends its own name in parentheses.
+        let library = lib_name.split_once('(').map_or(lib_name, |(library, _)| library);
+        match library {
+            "redis-py" => matches!(self, Self::Failover | Self::Moving),
+            "ioredis" => self == Self::Failover,
+            // A library that hides its name still sends an endpoint type. Without one, the application itself has subscribed.
+            "" => endpoint == Endpoint::Any,
+            // Includes node-redis 6.4, which every topic can harm: see docs/reference/MAINTENANCE.md.
+            _ => false,
+        }
+    }
+}
+
 /// The clients of one port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Audience {
@@ -92,10 +108,17 @@ pub(crate) struct Maintenance(Mutex<Vec<(Audience, Topic, Notice)>>);
 
 impl Maintenance {
     pub(crate) fn subscribe(&self, client: &Client, endpoint: Endpoint) {
-        let started = self.0.lock();
         let new = || Box::new(Subscription { endpoint, topics: Default::default() });
         client.notices.lock().get_or_insert_with(new).endpoint = endpoint;
-        for (audience, topic, notice) in &*started {
+        self.catch_up(client);
+    }
+
+    /// Tells a subscribed client of the events that are running.
+    pub(crate) fn catch_up(&self, client: &Client) {
+        if client.moving_endpoint().is_none() {
+            return;
+        }
+        for (audience, topic, notice) in &*self.0.lock() {
             if *audience == client.audience() {
                 client.start_notice(*topic, notice);
             }
@@ -127,7 +150,11 @@ impl Client {
     }
 
     pub(crate) fn start_notice(&self, topic: Topic, notice: &Notice) {
-        self.change_delivery(topic, |delivery| delivery.start(notice));
+        if let Some(endpoint) = self.moving_endpoint()
+            && topic.is_sent_to(&self.labels().lib_name, endpoint)
+        {
+            self.change_delivery(topic, |delivery| delivery.start(notice));
+        }
     }
 
     fn change_delivery(&self, topic: Topic, change: impl FnOnce(&mut Delivery)) {

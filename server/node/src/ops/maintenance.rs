@@ -14,8 +14,8 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use tokio::time::sleep;
 
+use crate::clients::ListenerKind;
 use crate::clients::maintenance::{Audience, Endpoint, Notice, Site, Topic};
-use crate::clients::{Client, ListenerKind};
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
 use crate::state::shutdown::MOVING_TIMEOUT;
@@ -63,29 +63,17 @@ pub(crate) fn announce_moving(node: &Node, id: u64) {
             continue;
         }
         let balancer = balancers[usize::from(client.addr.is_tls())].as_bytes();
-        let address = Some(balancer).filter(|_| !balancer.is_empty() && endpoint != Endpoint::Unwanted);
-        if breaks_node_redis(&client, endpoint, address.is_some()) {
+        // Without a balancer the client has nowhere to move, and waiting for it would only prolong the restart.
+        if balancer.is_empty() {
             continue;
         }
+        let address = (endpoint != Endpoint::Unwanted).then_some(balancer);
         let moving = notice("MOVING", id, 2, |out| {
             out.integer(MOVING_TIMEOUT.as_secs().cast_signed());
             out.bulk_or_null(address);
         });
         client.start_notice(Topic::Moving, &moving);
     }
-}
-
-/// Whether the client may be node-redis 6.4, and would be better off if its connection were simply closed.
-fn breaks_node_redis(client: &Client, endpoint: Endpoint, has_address: bool) -> bool {
-    let library = client.labels().lib_name;
-    if !library.is_empty() && !library.starts_with("node-redis") {
-        return false;
-    }
-    // It throws an uncaught error if it has asked for an address and gets none.
-    let lacks_address = endpoint == Endpoint::Wanted && !has_address;
-    // It restores these after a lost connection, but not after MOVING.
-    let has_state = client.is_restricted() || client.tracker().is_some() || client.db() != 0;
-    lacks_address || has_state
 }
 
 /// What has been announced of one kind of event.
@@ -231,18 +219,6 @@ impl<'a> Announcer<'a> {
             if let Some(owner) = topology.owner(slot).filter(|owner| owner.members().all(|node| node != me)) {
                 by_owner.entry(owner.id).or_default().push(slot);
             }
-        }
-        // On a move, redis-py reconnects its subscribers at the source, and node-redis fails its blocked commands there.
-        // Without the list, both follow MOVED.
-        let is_disrupted = |client: &Client| client.is_subscribed() || client.is_blocked();
-        if self
-            .node
-            .clients
-            .all()
-            .iter()
-            .any(|client| client.moving_endpoint().is_some() && is_disrupted(client))
-        {
-            by_owner.clear();
         }
         let endpoint_type = self.node.config.settings().cluster.endpoint_type;
         for audience in audiences(ListenerKind::Data) {
