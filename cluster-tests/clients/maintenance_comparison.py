@@ -269,12 +269,7 @@ def main():
         subprocess.run(["npm", "install", *options, *NODE_PACKAGES], check=True)
     names = arguments.only if arguments.share is None else [list(SCENARIOS)[arguments.share % len(SCENARIOS)]]
     for name in names:
-        try:
-            run(name, arguments.binary, arguments.port)
-        except CountError as error:
-            # The libraries' random backoff can exceed a margin, but harm repeats. An exit or a hang gets no second run.
-            print(f"  {error}; confirming", flush=True)
-            run(name, arguments.binary, arguments.port)
+        run(name, arguments.binary, arguments.port)
 
 
 main()
