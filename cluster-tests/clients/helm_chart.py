@@ -19,7 +19,10 @@ if single:
     check_lookups(helm)
 
 release = Release(binary, helm, tls, zones="abcabc", machines="uvwxyz")
-release.upgrade(*["--values", CHART / "values-single.yaml", "--set", f"sentinelPort={SENTINEL_PORT}"] if single else [])
+if single:
+    release.upgrade("--values", CHART / "values-single.yaml", "--set", f"sentinelPort={SENTINEL_PORT}")
+else:
+    release.upgrade(*["--values", CHART / "values-cache.yaml"] if tls else [])
 objects, pod, container = release.objects, release.pod, release.container
 assert objects["Service", release.spec["serviceName"]]["spec"]["publishNotReadyAddresses"]
 assert objects["Secret", NAME]["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"

@@ -41,6 +41,7 @@ mod moving_in;
 mod persistence;
 mod placement;
 mod planned_failover;
+mod preset;
 mod proxy;
 mod replica_reads;
 mod restarts;

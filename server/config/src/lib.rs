@@ -15,6 +15,7 @@ mod listeners;
 mod memory;
 mod options;
 mod persistence;
+mod preset;
 pub mod reference;
 mod rewrite;
 mod secrets;
@@ -250,10 +251,11 @@ impl Config {
     /// Every such option, with the value that the file or a flag gives it.
     pub fn common_options(&self) -> Vec<(&'static str, Option<String>)> {
         let (values, rewritten) = (self.values.lock(), self.rewritten.lock());
+        let is_given = |id| values.is_given(id) || values.preset_value(id).is_some();
         let given = |id: OptionId| match rewritten.iter().find(|(other, _)| *other == id) {
             // A rewrite adds no line for a default.
-            Some((_, value)) => (values.is_given(id) || value != id.spec().default).then(|| value.clone()),
-            None => values.is_given(id).then(|| values.get(id).to_owned()),
+            Some((_, value)) => (is_given(id) || value != id.spec().default).then(|| value.clone()),
+            None => is_given(id).then(|| values.get(id).to_owned()),
         };
         options::all()
             .filter(|id| id.spec().change == Change::Together)
@@ -319,7 +321,9 @@ impl Config {
         *self.rewritten.lock() = agreed;
         let mut configured = self.configured.lock();
         // A rewrite adds no line for a default.
-        for id in options::all().filter(|&id| !configured.is_given(id) && own.get(id) == id.spec().default) {
+        for id in
+            options::all().filter(|&id| !configured.is_given(id) && own.get(id) == own.default_value(id))
+        {
             values.reset(id);
         }
         *configured = values;

@@ -39,7 +39,7 @@ impl Default for Values {
 impl Values {
     /// An option's value.
     pub(crate) fn get(&self, id: OptionId) -> &str {
-        self.0[id.index()].as_deref().unwrap_or(id.spec().default)
+        self.0[id.index()].as_deref().unwrap_or_else(|| self.default_value(id))
     }
 
     /// Whether the option was set, even if to its default.

@@ -65,7 +65,7 @@ pub(crate) struct Migration {
 const OPTIONS: &str = "witness bind protected-mode appendonly save enable-debug-command replica-priority \
                        cluster-replica-no-failover cluster-min-insync cluster-writes-when-cut-off \
                        appendfsync cluster-durability cluster-restart-empty database-maxmemory \
-                       database-reserved-memory database-maxmemory-policy";
+                       database-reserved-memory database-maxmemory-policy preset cluster-migration-evicts";
 
 impl Migration {
     pub(crate) fn is_running(&self) -> bool {

@@ -114,6 +114,7 @@ impl Deployment {
             vec![("io-threads", "2"), ("repl-diskless-sync-delay", "0"), ("unixsocket", "socket")];
         options.extend([("enable-debug-command", "yes"), ("stream-idmp-duration", "86400")]);
         options.extend(self.persistence());
+        let has_preset = self.has(Sharded) && self.has(Full) && !self.is_upgrading();
         let conditional = [
             // A busy machine must cause no failover or timeout that the step does not expect.
             (self.is_cluster(), ("cluster-failover-timeout", "3000")),
@@ -121,7 +122,11 @@ impl Deployment {
             (self.has(Compressed), ("value-compression", "yes")),
             (self.has(Insync), ("cluster-durability", "insync")),
             (self.has(Sharded), ("cluster-databases", "4")),
-            (self.has(Sharded) && self.has(Full), ("cluster-migration-evicts", "yes")),
+            (self.has(Sharded) && self.has(Full) && !has_preset, ("cluster-migration-evicts", "yes")),
+            (has_preset, ("preset", "cache")),
+            // The steps choose their own policies, and decide when data may be lost.
+            (has_preset, ("maxmemory-policy", "noeviction")),
+            (has_preset, ("cluster-restart-empty", "no")),
             (self.has(Single), ("cluster-layout", "single")),
             (self.has(Tls), (if self.is_cluster() { "tls-cluster" } else { "tls-replication" }, "yes")),
         ];

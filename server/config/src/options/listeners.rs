@@ -16,7 +16,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     works("proxy-only", Kind::Bool, "no", "Run a proxy port beside an application, without data, vote or files. Needs `join`. Implies `cluster-enabled yes`, and `io-threads 1` unless that is set.").only_restart(),
     works("proxy-timeout", Kind::Integer(1, 3_600_000), "5000", "Milliseconds that the proxy port holds a request while no node can serve it."),
     works("proxy-drain-delay", Kind::Integer(0, 3_600_000), "0", "Milliseconds that a stopping node keeps its proxy port open after its readiness probe has begun to fail. Set it to the time that the load balancer needs to notice."),
-    works("proxy-balancer", Kind::Endpoint, "", "The address of the load balancer in front of the proxy ports. A stopping node names it in `MOVING`, which node-redis needs to reconnect early."),
+    works("proxy-balancer", Kind::Endpoint, "", "The address of the load balancer in front of the proxy ports. With it, a stopping node sends `MOVING`, so that redis-py reconnects early."),
     works("tls-proxy-balancer", Kind::Endpoint, "", "The same for clients of `tls-proxy-port`."),
     works("proxy-resend", Kind::Bool, "yes", "Send an `insync` write once more if it was lost with a failed primary. Turn it off if a command crashes the server."),
     works("proxy-uncertain", Kind::Word(&["error", "close"]), "error", "What a proxy client gets if a write's outcome is unknown. `error`: the reply `UNCERTAIN`. `close`: its connection is closed."),
@@ -24,7 +24,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     works("proxy-split-transactions", Kind::Bool, "no", "On the proxy port, run a cross-slot transaction without WATCH slot by slot. It is then not atomic."),
     works("memcached-port", PORT, "0", "Port for Memcached clients. A cluster node forwards their requests. 0: none.").only_restart(),
     works("tls-memcached-port", PORT, "0", "Memcached port for TLS. Needs `tls-port`. 0: none.").only_restart(),
-    works("memcached-user", Kind::Label, "", "The user of Memcached clients that do not log in. They get its permissions without its password. Empty: the default user, if it needs no password.").only_restart(),
+    works("memcached-user", Kind::Label, "", "The user of Memcached clients that do not log in. They get its permissions without its password. Not set: that of the cluster's members. Empty: the default user, if it needs no password.").only_restart(),
     works("memcached-max-item-size", Kind::MemoryWithin(1024, 1 << 29), "1048576", "The largest value that a Memcached client may store."),
     works("memcached-read-timeout", Kind::Integer(0, 3_600_000), "1000", "Milliseconds for which a shard may lack a primary before Memcached reads of its keys are misses. Writes wait for `proxy-timeout`."),
 ];

@@ -104,8 +104,9 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
          commands that need memory. `auto`: the cgroup's limit, less 1/32 for the kernel. 0: no limit.",
     ),
     works("maxmemory-clients", Kind::MemoryOrPercent, "0", "The memory for the buffers of all clients, in bytes or as a percentage of `maxmemory`. Above it, the node disconnects the largest clients. 0: no limit."),
-    works(
-        "maxmemory-policy",
+    works("preset", Kind::Word(&["none", "cache"]), "none", "`cache` suits disposable data. It changes the defaults to `maxmemory-policy allkeys-adaptive`, \
+         `cluster-restart-empty yes` and `cluster-migration-evicts yes`.").only_restart(),
+works("maxmemory-policy",
         super::databases::POLICY,
         "noeviction",
         "How to choose keys to evict. `volatile-` policies evict only keys with a TTL. \

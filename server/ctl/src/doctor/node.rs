@@ -19,6 +19,10 @@ fn bytes(node: &Node, field: &str) -> u64 {
     node.info.number(field).unwrap_or(0)
 }
 
+fn is_only_in_memory(node: &Node) -> bool {
+    node.config.is("appendonly", "no") && node.config.is("save", "") && !node.is_witness()
+}
+
 fn admits_remote_clients(node: &Node) -> bool {
     let is_loopback =
         |word: &str| word.trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -191,7 +195,7 @@ pub(super) const NODE: &[Check<Node>] = &[
         "memcached-no-eviction",
         Note,
         "A node has a Memcached port, whose clients expect a full cache to evict, but it would refuse their writes.",
-        "Set a memory limit, and `maxmemory-policy allkeys-adaptive`.",
+        "Set a memory limit, and `preset cache`.",
         |node| node.has_port("memcached") && node.info.is("eviction_enabled", "0") && !node.is_witness(),
     ),
     check(
@@ -205,8 +209,22 @@ pub(super) const NODE: &[Check<Node>] = &[
         "no-persistence",
         Note,
         "Data is only in memory, so it is lost when all its copies stop together.",
-        "Set `appendonly yes`. For a pure cache in a cluster, set `cluster-restart-empty yes` instead.",
-        |node| node.config.is("appendonly", "no") && node.config.is("save", "") && !node.is_witness(),
+        "Set `appendonly yes`. For a pure cache, set `preset cache` instead.",
+        |node| is_only_in_memory(node) && !node.config.is("preset", "cache"),
+    ),
+    check(
+        "no-cache-preset",
+        Note,
+        "A cluster evicts and has no persistence, but it needs an operator when all copies of a shard restart, or cannot shrink while it is full.",
+        "If its data is disposable, set `preset cache` on every node.",
+        |node| {
+            node.info.get("cluster_layout").is_some()
+                && node.info.is("eviction_enabled", "1")
+                && is_only_in_memory(node)
+                && node.config.is("preset", "none")
+                && (node.config.is("cluster-restart-empty", "no")
+                    || node.config.is("cluster-migration-evicts", "no"))
+        },
     ),
     check(
         "not-checked",
