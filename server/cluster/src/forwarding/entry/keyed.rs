@@ -9,7 +9,7 @@ use super::channel::{Outcome, Stream};
 use super::channels::Watch;
 use super::exchange::{Next, Progress};
 use super::recovery::{Attempt, Recovery, Stamped};
-use super::{Buffer, Channels, Counter, Event, Halt, Host, Job, Pipe, Routes, Step, is_uncertain};
+use super::{Buffer, Channels, Counter, End, Event, Halt, Host, Job, Pipe, Routes, Step, is_uncertain};
 use crate::forwarding::annotation::MessageId;
 use crate::forwarding::control::{Control, encode_attempt};
 use crate::forwarding::receipts::{Floor, ShardEpoch, Stamp};
@@ -213,7 +213,15 @@ impl<H: Host> Keyed<H> {
                 channels.open[index].replay(part.position - (part.skipped + 1 - self.arrived) as u32);
                 self.recovery = None;
             }
-            let outcome = progress.receive(channels, index)?;
+            let outcome = match progress.receive(channels, index) {
+                Err(Halt::ForInput)
+                    if channels.host.has_outages() && self.have_reads_timed_out(channels, index) =>
+                {
+                    channels.open[index].close(&mut channels.host, End::Broken);
+                    continue;
+                }
+                outcome => outcome?,
+            };
             if outcome == Outcome::Lost
                 && let Stamped::Sent(mut attempt) = channels.open[index].stamped
                 && part.position <= attempt.stamp.requests
@@ -237,6 +245,18 @@ impl<H: Host> Keyed<H> {
                 self.refusal.get_or_insert(reply);
             }
         }
+    }
+
+    /// Whether a channel awaits only reads, whose own timeout has passed before that of its link.
+    #[cold]
+    fn have_reads_timed_out(&self, channels: &mut Channels<H>, index: usize) -> bool {
+        let policy = channels.host.policy();
+        let primary = channels.open[index].role.epoch();
+        let mut awaited = self.parts.all.iter().zip(&self.parts.attempts).skip(self.current);
+        policy.read_timeout_ms < policy.timeout_ms
+            && primary.is_some()
+            && channels.is_lost(primary, false)
+            && !awaited.any(|(part, attempt)| part.channel == Some(index) && attempt.writes)
     }
 
     #[inline]

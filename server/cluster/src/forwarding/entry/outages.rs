@@ -3,7 +3,7 @@
 //! A request waits for a primary only until the shard has lacked one for `proxy-timeout`. Otherwise one lost shard would stall
 //! every page of an application. From then on a request fails at its first refusal, and without being sent if the primary cannot be reached.
 //!
-//! Only a failed channel and `CLUSTERDOWN` are evidence of an outage. A healthy shard also redirects requests and has them tried again.
+//! Only a failed channel, a silent link and `CLUSTERDOWN` are evidence of an outage. A healthy shard also redirects requests and has them tried again.
 
 use nuthatch_proto::ids::NodeId;
 
@@ -70,6 +70,14 @@ impl Outages {
         outages
             .filter_map(|outage| Some(routes.topology.shard(outage.primary?.shard)?.primary.node))
             .collect()
+    }
+
+    /// A link to the node has been silent since that time.
+    pub fn note_silence(&mut self, routes: &Routes, node: NodeId, since: Time) {
+        let primary = routes.epoch_of(node);
+        if primary.is_some() {
+            self.note_failure(primary, Symptom::Unreachable, since);
+        }
     }
 
     /// A probe has reached the node, so requests are sent to it again.

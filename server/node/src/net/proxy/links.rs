@@ -228,6 +228,12 @@ impl Links {
             if is_lost || TICK * silent > timeout.max(SILENCE_MIN).max(lease) {
                 return tracing::warn!(node = %peer, "Closing a forwarding link: the node does not answer");
             }
+            if is_outbound && silent >= TICKS_WHEN_LOST {
+                // Without a replica no failover is worth waiting for, so the reads end a tick before their timeout.
+                let has_replica =
+                    self.cluster.topology().shard_of(peer).is_some_and(|shard| !shard.replicas.is_empty());
+                outages::note_silence(self, peer, TICK * (silent + u32::from(!has_replica)));
+            }
             unused = if is_outbound && mux.is_unused() { unused + 1 } else { 0 };
         }
     }

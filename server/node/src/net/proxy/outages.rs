@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nuthatch_cluster::replication::timing::Time;
+use nuthatch_proto::ids::NodeId;
 use tokio::time::sleep;
 
 use super::Links;
@@ -16,6 +17,23 @@ const PROBE: u16 = u16::MAX;
 
 /// Requests for a primary that is back fail for about so long.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Turns the Memcached reads of a hung primary into misses, well before its link ends.
+pub(super) fn note_silence(links: &Links, peer: NodeId, silence: Duration) {
+    let node = &links.thread.node;
+    let memcached = node.config.settings().service.memcached;
+    if !memcached.is_enabled() || silence < memcached.read_timeout {
+        return;
+    }
+    let since = Time(clock::lease().saturating_sub(memcached.read_timeout.as_millis() as u64));
+    let routes = links.thread.routes();
+    node.forwarding.outages(|outages| outages.note_silence(&routes, peer, since));
+    for client in node.clients.all() {
+        if client.listener.is_memcached() {
+            client.wake();
+        }
+    }
+}
 
 pub(super) async fn watch(links: Rc<Links>) {
     let forwarding = &links.thread.node.forwarding;
