@@ -15,6 +15,10 @@ struct NoStats;
 impl Host for NoStats {
     fn count(&self, _: Counter) {}
 
+    fn is_login(&self, _: &[u8], user: &[u8], _: &[u8]) -> bool {
+        user == b"cache"
+    }
+
     fn stats(&self, _: StatsGroup) -> Vec<(&'static str, String)> {
         Vec::new()
     }
@@ -40,7 +44,7 @@ fn replies(requests: &[u8], piece: usize, needs_login: bool) -> Vec<u8> {
         let mut was_paused = true;
         while was_paused {
             let mut resp = Vec::new();
-            unread.drain(..codec.read_requests(&unread, MAX_ITEM_SIZE, &mut resp));
+            unread.drain(..codec.read_requests(&unread, MAX_ITEM_SIZE, &NoStats, &mut resp));
             was_paused = codec.progress() == Progress::Paused;
             codec.write_replies(b"", &NoStats, &mut out);
             for bytes in run(&engine, resp).chunks(piece) {

@@ -1,5 +1,8 @@
 //! The Memcached port where it meets the rest of the server. Outside suites and the differential test check its protocols.
 
+mod logins;
+mod outages;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -297,6 +300,20 @@ fn doctor_notes_a_port_without_eviction() {
     let server = start(Kind::Standalone, "");
     let (_, report) = nuthatch(&format!("doctor {}", server.address()));
     assert!(report.contains("memcached-no-eviction"), "{report}");
+}
+
+#[test]
+fn a_wrapped_negative_time_expires_and_a_dump_ends() {
+    let server = start(Kind::Standalone, "");
+    let client = &mut connect(&server);
+    client.talk(&[
+        ("set a 0 4294967295 1\r\nx", "STORED"),
+        ("mg a", "EN"),
+        ("set a 0 4102444800 1\r\nx", "STORED"),
+        ("mg a", "HD"),
+        ("lru_crawler metadump all", "ERROR"),
+    ]);
+    assert_eq!(client.read(&mut [0]).unwrap(), 0);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use nuthatch_proto::internal::item::{Kind, Options, Status};
 
 use crate::VERSION;
 use crate::queue::{Answer, Error, Style};
-use crate::request::{ItemRequest, KEY_MAX, LOGIN_MAX, Requests};
+use crate::request::{ItemRequest, KEY_MAX, LOGIN_MAX, Login, Requests};
 use crate::words::Words;
 
 pub(crate) const REQUEST_MAGIC: u8 = 0x80;
@@ -103,7 +103,7 @@ pub(crate) fn parse(input: &[u8], requests: &mut Requests<'_>) -> Option<usize> 
     let needs_login = !matches!(command, Command::Mechanisms | Command::Login | Command::Version);
     let value_len = match body_len.checked_sub(extras_len + key_len) {
         None => Err(&Error::UnknownCommand),
-        Some(_) if needs_login && !requests.session.is_logged_in => Err(&Error::Unauthenticated),
+        Some(_) if needs_login && requests.session.login == Login::Required => Err(&Error::Unauthenticated),
         Some(len)
             if body_len <= BODY_MAX && key_len <= KEY_MAX && command.allows(extras_len, key_len, len) =>
         {
@@ -122,6 +122,9 @@ pub(crate) fn parse(input: &[u8], requests: &mut Requests<'_>) -> Option<usize> 
     let head_len = HEADER_LEN + extras_len + key_len;
     let (extras, key) = input.get(HEADER_LEN..head_len)?.split_at(extras_len);
     let value = input[head_len..].get(..value_len);
+    if command == Command::Login {
+        requests.session.login = Login::Required;
+    }
     match command {
         Command::Get { touches: false, with_key } => {
             requests.get(key, style, if with_key { key } else { b"" })

@@ -4,7 +4,7 @@ use memchr::memchr;
 
 use crate::queue::Queue;
 use crate::reply::Replies;
-use crate::request::{Position, Requests, Session};
+use crate::request::{Login, Position, Requests, Session};
 use crate::stats::Host;
 use crate::{binary, text};
 
@@ -32,7 +32,7 @@ impl Codec {
         let session = Session {
             position: Position::Start,
             queue: Queue::default(),
-            is_logged_in: true,
+            login: Login::Optional,
             is_abandoned: false,
             random: seed,
         };
@@ -41,7 +41,7 @@ impl Codec {
 
     /// Refuses all requests until a login succeeds.
     pub fn require_login(&mut self) {
-        self.session.is_logged_in = false;
+        self.session.login = Login::Required;
     }
 
     /// Skips reads from now on, because the client takes no replies.
@@ -72,6 +72,11 @@ impl Codec {
         self.session.queue.has_silent_write()
     }
 
+    /// Whether an outage has failed a `noreply` write that should have removed items. Only a reset can tell the client.
+    pub fn has_lost_invalidation(&self) -> bool {
+        self.replies.has_lost_invalidation
+    }
+
     /// The bytes that it holds.
     #[inline]
     pub fn allocated(&self) -> usize {
@@ -80,8 +85,14 @@ impl Codec {
 
     /// Appends the RESP for the requests at the start of `input`, as long as it is [`Progress::Ready`]. Returns how many bytes it has
     /// taken. The next call must begin with the others.
-    pub fn read_requests(&mut self, input: &[u8], max_item_size: usize, resp: &mut Vec<u8>) -> usize {
-        let requests = &mut Requests { session: &mut self.session, max_item_size, resp };
+    pub fn read_requests(
+        &mut self,
+        input: &[u8],
+        max_item_size: usize,
+        host: &dyn Host,
+        resp: &mut Vec<u8>,
+    ) -> usize {
+        let requests = &mut Requests { session: &mut self.session, host, max_item_size, resp };
         let mut taken = 0;
         while !requests.session.queue.is_full() {
             let rest = &input[taken..];

@@ -5,7 +5,7 @@
 use nuthatch_proto::internal::item::{Header, Kind, Report, Status};
 
 use crate::queue::{Action, Answer, Entry, Error, Local, Style};
-use crate::request::Session;
+use crate::request::{Login, Session};
 use crate::stats::{Counter, Host};
 use crate::words::number;
 use crate::{binary, meta, text};
@@ -55,6 +55,7 @@ pub(crate) struct Replies {
     skipped: usize,
     /// An error has ended the reply to a `get` line, so its other keys get none.
     has_line_failed: bool,
+    pub(crate) has_lost_invalidation: bool,
 }
 
 impl Replies {
@@ -155,7 +156,9 @@ impl Replies {
             self.copied = if let Style::Binary { .. } = entry.style { data_len } else { rest };
         }
         self.skipped = rest - self.copied;
-        session.is_logged_in |= entry.action == Action::Login && answer == Answer::Status(Status::Done);
+        if entry.action == Action::Login && answer == Answer::Status(Status::Done) {
+            session.login = Login::Settled;
+        }
         session.queue.pop();
     }
 
@@ -188,7 +191,12 @@ impl Replies {
             (Style::End, Answer::Error(error)) => text::write_error(error, out),
             (Style::End, _) => out.extend_from_slice(b"END\r\n"),
             (Style::Line(success), _) => text::write_line(entry.action, success, answer, out),
-            (Style::Silent, Answer::Error(_)) => host.count(Counter::SilencedErrors),
+            (Style::Silent, Answer::Error(error)) => {
+                host.count(Counter::SilencedErrors);
+                // A reset after each failed store would turn the misses of an outage into errors.
+                self.has_lost_invalidation |= matches!(error, Error::Server(_))
+                    && matches!(entry.action, Action::Flush | Action::Item { kind: Kind::Delete, .. });
+            }
             (Style::Silent | Style::Value { .. }, _) => {}
             (Style::Meta { is_quiet }, _) => {
                 let kind = if let Action::Item { kind, .. } = entry.action { kind } else { Kind::Set };

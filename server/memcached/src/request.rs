@@ -6,7 +6,7 @@ use nuthatch_proto::resp::encode_request;
 use nuthatch_proto::splitmix;
 
 use crate::queue::{Action, Error, Local, Queue, Style};
-use crate::stats::StatsGroup;
+use crate::stats::{Host, StatsGroup};
 use crate::words::{Words, put_number};
 
 /// The longest key.
@@ -41,12 +41,22 @@ pub(crate) enum Position {
     Closed,
 }
 
+/// Whether a text `set` is a login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Login {
+    /// The connection has a user, and its first request may name another.
+    Optional,
+    /// Every other request is refused. So a client whose login has failed never acts as another user.
+    Required,
+    Settled,
+}
+
 /// What the parsers keep between reads.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) position: Position,
     pub(crate) queue: Queue,
-    pub(crate) is_logged_in: bool,
+    pub(crate) login: Login,
     /// Nobody reads the replies, so only writes are translated.
     pub(crate) is_abandoned: bool,
     pub(crate) random: u64,
@@ -73,6 +83,7 @@ impl<'a> ItemRequest<'a> {
 /// What a parser writes to.
 pub(crate) struct Requests<'a> {
     pub(crate) session: &'a mut Session,
+    pub(crate) host: &'a dyn Host,
     pub(crate) max_item_size: usize,
     pub(crate) resp: &'a mut Vec<u8>,
 }

@@ -6,6 +6,8 @@ pub trait Host {
     fn count(&self, counter: Counter);
     /// The names and values for `stats`.
     fn stats(&self, group: StatsGroup) -> Vec<(&'static str, String)>;
+    /// Whether the first `set` of a client that needs no login is one all the same.
+    fn is_login(&self, key: &[u8], user: &[u8], password: &[u8]) -> bool;
 }
 
 /// An argument of `stats` that has a reply.

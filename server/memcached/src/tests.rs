@@ -17,6 +17,10 @@ impl Host for Counts {
         self.0.borrow_mut().push(counter);
     }
 
+    fn is_login(&self, _: &[u8], user: &[u8], _: &[u8]) -> bool {
+        user == b"cache"
+    }
+
     fn stats(&self, _: StatsGroup) -> Vec<(&'static str, String)> {
         vec![("pid", "1".to_owned())]
     }
@@ -32,7 +36,10 @@ fn exchange(requests: &str, replies: &[u8], piece: usize) -> (String, Vec<Counte
     let mut codec = Codec::new(1);
     let host = Counts::default();
     let mut out = Vec::new();
-    assert_eq!(codec.read_requests(requests.as_bytes(), MAX_ITEM_SIZE, &mut Vec::new()), requests.len());
+    assert_eq!(
+        codec.read_requests(requests.as_bytes(), MAX_ITEM_SIZE, &Counts::default(), &mut Vec::new()),
+        requests.len()
+    );
     codec.write_replies(b"", &host, &mut out);
     for bytes in replies.chunks(piece) {
         codec.write_replies(bytes, &host, &mut out);
@@ -91,7 +98,7 @@ fn a_long_get_line_is_translated_in_bounded_pieces() {
     let mut out = Vec::new();
     while !input.is_empty() {
         let mut resp = Vec::new();
-        input = &input[codec.read_requests(input, MAX_ITEM_SIZE, &mut resp)..];
+        input = &input[codec.read_requests(input, MAX_ITEM_SIZE, &Counts::default(), &mut resp)..];
         assert!(codec.allocated() < 100_000);
         let keys = resp.iter().filter(|&&byte| byte == b'*').count();
         codec.write_replies("$-1\r\n".repeat(keys).as_bytes(), &Counts::default(), &mut out);
@@ -104,7 +111,7 @@ fn http_and_endless_lines_close_the_connection() {
     for request in ["POST / HTTP/1.1\r\n\r\nflush_all\r\n".to_owned(), "x".repeat(10_000)] {
         let mut codec = Codec::new(1);
         let mut resp = Vec::new();
-        codec.read_requests(request.as_bytes(), MAX_ITEM_SIZE, &mut resp);
+        codec.read_requests(request.as_bytes(), MAX_ITEM_SIZE, &Counts::default(), &mut resp);
         codec.write_replies(b"", &Counts::default(), &mut Vec::new());
         assert_eq!((codec.progress(), resp), (Progress::Closed, vec![]));
     }
@@ -120,7 +127,7 @@ fn only_silent_writes_outlast_their_client() {
         ("mg k v q\r\n", false),
     ] {
         let mut codec = Codec::new(1);
-        codec.read_requests(request.as_bytes(), MAX_ITEM_SIZE, &mut Vec::new());
+        codec.read_requests(request.as_bytes(), MAX_ITEM_SIZE, &Counts::default(), &mut Vec::new());
         assert_eq!(codec.has_silent_write(), is_kept, "{request}");
     }
 }
@@ -132,7 +139,7 @@ fn translate(input: &[u8], piece: usize) -> Vec<u8> {
     let mut unread = Vec::new();
     for bytes in input.chunks(piece) {
         unread.extend_from_slice(bytes);
-        unread.drain(..codec.read_requests(&unread, MAX_ITEM_SIZE, &mut resp));
+        unread.drain(..codec.read_requests(&unread, MAX_ITEM_SIZE, &Counts::default(), &mut resp));
     }
     resp
 }

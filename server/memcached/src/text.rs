@@ -5,7 +5,7 @@ use nuthatch_proto::internal::item::{Kind, Options, Report, Status};
 
 use crate::meta;
 use crate::queue::{Action, Answer, BAD_FORMAT, Error, Style};
-use crate::request::{ItemRequest, KEY_MAX, LOGIN_MAX, Position, Requests};
+use crate::request::{ItemRequest, KEY_MAX, LOGIN_MAX, Login, Position, Requests};
 use crate::words::{self, Words, number, put_line, put_number};
 
 /// The longest line, except for those of `get` and `gat`.
@@ -26,7 +26,11 @@ pub(crate) fn parse(input: &[u8], requests: &mut Requests<'_>) -> Option<usize> 
     let rest = &input[end + 1..];
     let mut words = Words(line);
     let command = words.next().unwrap_or_default();
-    if !requests.session.is_logged_in {
+    if requests.session.login == Login::Optional && command != b"version" {
+        let is_login = command == b"set" && is_login(words.clone(), rest, requests)?;
+        requests.session.login = if is_login { Login::Required } else { Login::Settled };
+    }
+    if requests.session.login == Login::Required {
         return Some(end + 1 + log_in(command, words, rest, requests)?);
     }
     let kind = match command {
@@ -54,9 +58,10 @@ fn long_line(start: &[u8], requests: &mut Requests<'_>) -> usize {
     let mut words = Words(start);
     let command = words.next().unwrap_or_default();
     let is_retrieval =
-        matches!(command, b"get" | b"gets" | b"gat" | b"gats") && requests.session.is_logged_in;
+        matches!(command, b"get" | b"gets" | b"gat" | b"gats") && requests.session.login != Login::Required;
     match retrieval_expiry(command, &mut words) {
         Ok(expiry) if is_retrieval && !words.0.is_empty() => {
+            requests.session.login = Login::Settled;
             requests.session.position = Position::Keys { with_token: command.ends_with(b"s"), expiry };
         }
         // As in memcached, there is no reply.
@@ -181,6 +186,18 @@ pub(crate) fn store_data(
     Some(len + 2)
 }
 
+/// Whether the words and the data of a `set` are those of a login. `None` if the data is incomplete.
+#[cold]
+fn is_login(mut words: Words<'_>, rest: &[u8], requests: &Requests<'_>) -> Option<bool> {
+    let key = words.next().unwrap_or_default();
+    let Some(len @ 0..=LOGIN_MAX) = words.nth(2).and_then(words::data_len) else { return Some(false) };
+    let data = rest.get(..len)?;
+    Some(
+        memchr(b' ', data)
+            .is_some_and(|space| requests.host.is_login(key, &data[..space], &data[space + 1..])),
+    )
+}
+
 /// Before the login, the only request is a `set` whose data is the user name, a space and the password.
 #[cold]
 fn log_in(command: &[u8], words: Words<'_>, rest: &[u8], requests: &mut Requests<'_>) -> Option<usize> {
@@ -251,6 +268,11 @@ fn other(command: &[u8], mut words: Words<'_>, requests: &mut Requests<'_>) {
                 Some(_) => requests.done(style),
                 None => requests.fail(&BAD_FORMAT, style),
             }
+        }
+        // Tools read a dump until its last line or the end of the connection.
+        b"lru_crawler" if matches!(words.clone().next(), Some(b"metadump" | b"mgdump")) => {
+            requests.fail(&Error::UnknownCommand, PLAIN);
+            requests.close();
         }
         _ if is_http(words.clone()) => requests.close(),
         _ => requests.fail(&Error::UnknownCommand, style(words, &"")),

@@ -34,11 +34,15 @@ pub(crate) fn number<T: TryFrom<u64>>(word: &[u8]) -> Option<T> {
     T::try_from(number).ok()
 }
 
+/// Some clients print a negative time as an unsigned number. This one would be a date in 2101.
+const WRAPPED_FROM: u32 = (-1_i32 << 27).cast_unsigned();
+
 /// An expiry time. Unlike memcached's, it may be a date after 2038.
 pub(crate) fn expiry(word: &[u8]) -> Option<i64> {
     match word.strip_prefix(b"-") {
         Some(digits) => number::<u32>(digits).map(|seconds| -i64::from(seconds)),
-        None => number::<u32>(word).map(i64::from),
+        None => number::<u32>(word)
+            .map(|time| if time >= WRAPPED_FROM { time.cast_signed().into() } else { time.into() }),
     }
 }
 

@@ -379,6 +379,11 @@ async fn serve(
         tasks.spawn(import::obey(Arc::clone(node)).boxed());
         tasks.spawn(crate::ops::standby::run(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::cluster_options::watch(Arc::clone(node), handle.clone()).boxed());
+        if node.config.settings().service.memcached.is_enabled() {
+            tasks.spawn(
+                crate::ops::cluster_options::watch_memcached_user(Arc::clone(node), handle.clone()).boxed(),
+            );
+        }
         tasks.spawn(crate::ops::proxy_only::close_early_logins(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::reconnect::run(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::indexes::follow(Arc::clone(node), handle.clone()).boxed());
@@ -431,7 +436,7 @@ fn announce(config: &Config) {
     if settings.service.memcached.is_enabled() && !settings.service.proxy.only && !settings.service.evicts {
         tracing::warn!(
             "Memcached clients expect a full cache to evict, but this node would refuse their writes; set \
-             maxmemory-policy allkeys-adaptive, with a memory limit"
+             preset cache or maxmemory-policy, with a memory limit"
         );
     }
     if let Some(problem) = config.memory_rules().reservation_warning() {

@@ -59,6 +59,8 @@ impl Credential {
     }
 }
 
+pub(crate) const MEMCACHED_USER: &str = "memcached-user";
+
 /// All users of a node.
 pub(crate) struct Users {
     table: Mutex<Table>,
@@ -87,6 +89,10 @@ pub(crate) struct Table {
     /// Connections, commands per second, and CPU weights.
     local_limits: [PerUser; 3],
     agreed_limits: [Option<PerUser>; 3],
+    /// [`MEMCACHED_USER`] in this node's configuration, and in a member's.
+    local_memcached_user: Option<String>,
+    agreed_memcached_user: Option<String>,
+    has_memcached_port: bool,
 }
 
 #[cfg(test)]
@@ -111,6 +117,8 @@ impl Users {
             in_files: local.keys().cloned().collect(),
             local,
             own_database_count: settings.databases,
+            has_memcached_port: settings.service.memcached.is_enabled(),
+            local_memcached_user: config.configured_value(MEMCACHED_USER),
             options: settings.acl.options,
             requirepass: settings.requirepass.clone(),
             ..Table::default()
@@ -167,6 +175,12 @@ impl Users {
             table.apply_limits();
         }
         table.agreed_databases = topology.setting("user-database").and_then(|text| text.parse().ok());
+        if table.has_memcached_port {
+            table.agreed_memcached_user = topology
+                .nodes()
+                .find_map(|node| topology.configured(node.id, MEMCACHED_USER))
+                .map(str::to_owned);
+        }
         table.database_count = (topology.assigned() > 0).then(|| topology.databases());
         if !Arc::ptr_eq(&table.agreed, topology.users()) {
             table.adopt(topology.users());
@@ -200,6 +214,17 @@ impl Users {
     /// Whether the cluster's metadata defines the user.
     pub(crate) fn is_agreed(&self, name: &str) -> bool {
         self.table.lock().is_agreed(name)
+    }
+
+    /// The user of Memcached clients that do not log in, unless that is the default user.
+    pub(crate) fn memcached_user(&self) -> Option<String> {
+        let table = self.table.lock();
+        table
+            .local_memcached_user
+            .as_ref()
+            .or(table.agreed_memcached_user.as_ref())
+            .filter(|name| !name.is_empty())
+            .cloned()
     }
 
     /// Whether a connection needs no password.

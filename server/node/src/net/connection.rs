@@ -16,6 +16,7 @@ mod follow;
 mod hold;
 mod proxy;
 mod standby;
+mod unjoined;
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -66,8 +67,14 @@ struct Connection<'a> {
 pub(super) async fn run(stream: Accepted, thread: &Thread, links: Option<&Rc<Links>>) {
     let Ok(stream) = Stream::open(stream, &thread.node.tls).await else { return };
     let names = stream.certificate_users(thread.node.config.settings().tls.user_field);
-    let has_joined = proxy_only::await_first_join(&thread.node, &stream).await;
+    let mut has_joined = proxy_only::await_first_join(&thread.node, &stream).await;
     let Ok(mut connection) = Connection::new(stream, thread, links) else { return };
+    if !has_joined && connection.session.client.listener.is_memcached() {
+        if Box::pin(connection.serve_misses()).await.is_err() {
+            return end(&mut connection).await;
+        }
+        has_joined = true;
+    }
     let _ = match connection.log_in_at_start(names) {
         Ok(()) if !has_joined => {
             let sent = connection.socket.send(&mut proxy_only::NOT_JOINED.to_vec());
@@ -131,8 +138,7 @@ impl<'a> Connection<'a> {
         if self.log_in_by_certificate(names)? || !self.session.client.listener.is_memcached() {
             return Ok(());
         }
-        let user = node.config.value("memcached-user");
-        if !user.is_empty() {
+        if let Some(user) = node.users.memcached_user() {
             // If the user is missing or disabled, the client must not get the default user's permissions.
             self.session.log_out();
             match self.session.log_in(&node.users, user.as_bytes(), Credential::Configured) {

@@ -108,15 +108,30 @@ pub(crate) async fn accept(
 ) {
     let mut refusals = JoinSet::new();
     let mut said: Option<Instant> = None;
-    let clients = match listener.is_memcached(&config.settings()) {
-        true => Clients::Memcached { has_user: !config.value("memcached-user").is_empty() },
-        false => Clients::Resp,
-    };
+    let mut denial_logged: Option<Instant> = None;
+    let is_memcached = listener.is_memcached(&config.settings());
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
+                let clients = if is_memcached {
+                    Clients::Memcached { has_user: users.memcached_user().is_some() }
+                } else {
+                    Clients::Resp
+                };
                 if let Some((stream, error)) = admit(stream, peer, clients, config, users, telemetry, threads)
                 {
+                    if [DENIED, MEMCACHED_DENIED].contains(&error)
+                        && denial_logged.is_none_or(|at| at.elapsed() >= SAY_AGAIN)
+                    {
+                        // Many clients hide the reply, and show only misses or a closed connection.
+                        let remedy = if is_memcached {
+                            "set a password and no memcached-user"
+                        } else {
+                            "set a password"
+                        };
+                        tracing::warn!(%peer, "Protected mode has refused a connection; {remedy}, or set protected-mode no");
+                        denial_logged = Some(clock::monotonic());
+                    }
                     refuse(stream, error, tls, &mut refusals);
                 }
             }

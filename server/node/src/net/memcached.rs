@@ -1,8 +1,9 @@
 //! Runs the [Memcached codec](nuthatch_memcached) between a client's stream and its connection, as TLS runs a cipher.
 //!
-//! Three rules differ from a plain stream:
+//! Four rules differ from a plain stream:
 //!
 //! - The end of the input and errors of the output are hidden while a silent write is unanswered, so that it runs to its end.
+//! - A client that has sent a silent write is disconnected by a reset. After an orderly close, its next write would seem to succeed.
 //! - While the codec is paused, the client is not read. That pushes back on a bulk loader.
 //! - While the client takes no replies, it is read but not translated, because it may be sending the rest of a long `get` line.
 //!
@@ -14,6 +15,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use nuthatch_acl::PasswordHash;
 use nuthatch_budget::RESERVED_FROM;
 use nuthatch_memcached::{Codec, Counter, Host, Progress, StatsGroup};
 use nuthatch_proto::internal::item::Header;
@@ -29,6 +31,9 @@ use crate::transport::stream::Stream;
 /// One write translates at most so many bytes, which bounds the copy of a large reply.
 const WRITE_MAX: usize = REPLIES_MAX;
 
+/// The protocol ignores the key of a login, and clients usually send this one.
+const LOGIN_KEY: &[u8] = b"auth";
+
 impl Host for Thread {
     fn count(&self, counter: Counter) {
         self.counters.memcached[counter as usize].add(1);
@@ -36,6 +41,19 @@ impl Host for Thread {
 
     fn stats(&self, group: StatsGroup) -> Vec<(&'static str, String)> {
         stats(&self.node, group)
+    }
+
+    fn is_login(&self, key: &[u8], user: &[u8], password: &[u8]) -> bool {
+        let users = &self.node.users;
+        match users.get(user).filter(|user| !user.is_nopass()) {
+            // A sentence may begin with the name of a user.
+            Some(user) => {
+                key == LOGIN_KEY
+                    || !password.contains(&b' ')
+                    || user.passwords().contains(&PasswordHash::of(password))
+            }
+            None => key == LOGIN_KEY && users.all().values().any(|user| !user.is_nopass()),
+        }
     }
 }
 
@@ -71,6 +89,18 @@ pub(super) struct Translator<'a> {
     /// Replies that the stream has not taken.
     unsent: Queue,
     charged: usize,
+    has_written_silently: bool,
+}
+
+impl Drop for Translator<'_> {
+    fn drop(&mut self) {
+        // A client that has ended the connection itself may still be reading.
+        if self.has_written_silently
+            && (self.input == Direction::Ended || self.codec.progress() == Progress::Closed)
+        {
+            self.stream.set_reset_on_close(false);
+        }
+    }
 }
 
 /// A queue of bytes that owns no memory while it is empty. Unlike `BytesMut`, it knows the size of its allocation.
@@ -117,6 +147,7 @@ impl<'a> Translator<'a> {
             unread: Queue::default(),
             unsent: Queue::default(),
             charged: 0,
+            has_written_silently: false,
         }
     }
 
@@ -145,13 +176,18 @@ impl<'a> Translator<'a> {
             _ if self.has_unsent() => !is_blocked,
             Progress::Paused => return Poll::Pending,
             Progress::Closed => true,
-            Progress::Ready => self.backlog != Backlog::Incomplete || self.has_ended(),
+            Progress::Ready => self.backlog != Backlog::Incomplete || self.has_ended() || self.must_reset(),
         };
         match self.input {
             _ if is_ready => Poll::Ready(Ok(())),
             Direction::Open => self.stream.poll_read_ready(cx),
             Direction::Ended => Poll::Pending,
         }
+    }
+
+    /// Whether the connection ends once all that has arrived has run.
+    fn must_reset(&self) -> bool {
+        self.codec.has_lost_invalidation() && self.is_idle()
     }
 
     /// Whether the connection may see the end of the input.
@@ -205,7 +241,11 @@ impl<'a> Translator<'a> {
                 self.client.disconnect(Limit::ProcessMemory);
                 break;
             }
-            let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+            let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+            if read.is_pending() && self.must_reset() {
+                break;
+            }
+            let read = ready!(read);
             if read.is_err() || buffer.filled().len() == start {
                 buffer.set_filled(start);
                 self.input = Direction::Ended;
@@ -250,13 +290,17 @@ impl<'a> Translator<'a> {
         resp.clear();
         let fresh = &buffer.filled()[start..];
         if fresh.is_empty() {
-            let taken = self.codec.read_requests(&self.untranslated, max_item_size, resp);
+            let taken = self.codec.read_requests(&self.untranslated, max_item_size, self.thread, resp);
             self.untranslated.consume(taken);
         } else {
-            let taken = self.codec.read_requests(fresh, max_item_size, resp);
+            let taken = self.codec.read_requests(fresh, max_item_size, self.thread, resp);
             if taken < fresh.len() {
                 self.untranslated.push(&fresh[taken..]);
             }
+        }
+        if !self.has_written_silently && self.codec.has_silent_write() {
+            self.has_written_silently = true;
+            self.stream.set_reset_on_close(true);
         }
         let is_paused = self.codec.progress() == Progress::Paused;
         self.backlog = if is_paused { Backlog::Paused } else { Backlog::Incomplete };

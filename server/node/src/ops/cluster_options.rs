@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_acl::DEFAULT_USER;
 use nuthatch_cluster::internal::{TopologyChange, property};
 use nuthatch_cluster::placement::REPLICAS;
 use nuthatch_cluster::rebalance::AUTOMATIC;
@@ -15,6 +16,7 @@ use nuthatch_config::Config;
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{sleep, timeout_at};
 
+use crate::clients::users::MEMCACHED_USER;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
 use crate::state::Node;
@@ -152,6 +154,24 @@ pub(crate) async fn watch(node: Arc<Node>, cluster: MetadataHandle) {
     }
 }
 
+/// Disconnects the Memcached clients whenever the cluster changes their user, so that none goes on as the former one.
+pub(crate) async fn watch_memcached_user(node: Arc<Node>, cluster: MetadataHandle) {
+    let mut views = cluster.subscribe();
+    let mut user = node.users.memcached_user();
+    while views.changed().await.is_ok() {
+        let current = node.users.memcached_user();
+        if current == user {
+            continue;
+        }
+        let former = std::mem::replace(&mut user, current).unwrap_or_else(|| DEFAULT_USER.to_owned());
+        for client in node.clients.all() {
+            if client.listener.is_memcached() && client.user().is_some_and(|user| *user.name == *former) {
+                client.kill();
+            }
+        }
+    }
+}
+
 fn unpublished(node: &Node, view: &View, at_startup: &[(&str, Option<String>)]) -> Vec<TopologyChange> {
     let mut changes = Vec::new();
     if view.topology.version() < ClusterVersion::V4 {
@@ -164,6 +184,13 @@ fn unpublished(node: &Node, view: &View, at_startup: &[(&str, Option<String>)]) 
             let rewritten = value.filter(|value| Some(value) != original.as_ref());
             changes.extend(rewritten.map(|value| TopologyChange::rewritten(option, &value)));
         }
+    }
+    let user = node.config.configured_value(MEMCACHED_USER).filter(|name| !name.is_empty());
+    let change = |user| TopologyChange::configured(view.me, MEMCACHED_USER, user);
+    if view.topology.version() >= ClusterVersion::V7
+        && change(user.as_deref()) != change(view.topology.configured(view.me, MEMCACHED_USER))
+    {
+        changes.push(change(user.as_deref()));
     }
     changes
 }

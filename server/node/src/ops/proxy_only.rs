@@ -1,27 +1,35 @@
 //! Clients that reach a proxy-only node before it has joined, when it knows neither the cluster's users nor its layout.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::timeout;
 
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
+use crate::sys::clock;
 use crate::transport::stream::Stream;
 
 pub(crate) const NOT_JOINED: &[u8] =
     b"-LOADING This proxy-only node has not joined its cluster yet; see its log\r\n";
 
-/// Holds a new connection to the proxy port until the node has joined. `false` if that takes longer than `proxy-timeout`.
+/// Holds a new connection to the proxy port until the node has joined. `false` if that takes longer than the port's timeout.
 pub(crate) async fn await_first_join(node: &Node, stream: &Stream) -> bool {
     let Some(cluster) =
         node.cluster.as_ref().filter(|cluster| cluster.is_proxy_only() && cluster.will_join())
     else {
         return true;
     };
-    if stream.addresses().is_ok_and(|(_, local)| !node.clients.listener_at(&local).forwards()) {
-        return true;
-    }
-    let limit = node.config.settings().service.proxy.timeout;
+    let service = node.config.settings().service;
+    let limit = match stream.addresses().map(|(_, local)| node.clients.listener_at(&local)) {
+        Ok(listener) if !listener.forwards() => return true,
+        // The outage has lasted since the node started.
+        Ok(listener) if listener.is_memcached() => {
+            let uptime = Duration::from_millis(clock::now().0.saturating_sub(node.started.0));
+            service.memcached.read_timeout.min(service.proxy.timeout).saturating_sub(uptime)
+        }
+        Ok(_) | Err(_) => service.proxy.timeout,
+    };
     let mut views = cluster.subscribe();
     let _ = Box::pin(timeout(limit, views.wait_for(|_| !cluster.will_join()))).await;
     !cluster.will_join()

@@ -10,10 +10,12 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use nuthatch_cluster::forwarding::frame::WINDOW;
 use nuthatch_config::UserField;
 use nuthatch_tls::{Certificate, Encrypted};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -78,6 +80,16 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
+    /// Has the kernel reset the connection when it is closed, also by the end of the process. That drops unsent bytes.
+    pub(crate) fn set_reset_on_close(&self, resets: bool) {
+        let socket = match self {
+            Self::Tcp(stream) => stream,
+            Self::Tls(stream) => stream.socket(),
+            Self::Unix(_) | Self::Forwarded(_) => return,
+        };
+        let _ = SockRef::from(socket).set_linger(resets.then_some(Duration::ZERO));
+    }
+
     /// Registers the socket, and runs the handshake if it is for TLS.
     pub(crate) async fn open(accepted: Accepted, tls: &Tls) -> io::Result<Self> {
         match accepted {

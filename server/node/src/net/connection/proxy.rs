@@ -10,6 +10,7 @@ use crate::admin::Deferral;
 use crate::dispatch::Turn;
 use crate::dispatch::deferred::Deferred;
 use crate::net::proxy::{Forwarder, Links};
+use crate::state::session::Replies;
 use crate::state::shutdown::{
     DRAIN_BUSY_AFTER, DRAIN_FORCED_AFTER, DRAIN_IDLE, MOVING_BUSY_AFTER, MOVING_TIMEOUT,
 };
@@ -19,7 +20,10 @@ impl Connection<'_> {
     pub(super) async fn serve_proxy(&mut self, links: &Rc<Links>) -> Result<(), Closed> {
         self.session.proxy = Some(Box::default());
         let ended = self.forward_rounds(links).await;
-        if self.thread.node.draining_since.get().is_some() {
+        // A client that expects no replies would not notice that its requests are discarded.
+        let expects_replies =
+            !self.session.client.listener.is_memcached() && self.session.replies != Replies::Off;
+        if self.thread.node.draining_since.get().is_some() && expects_replies {
             self.socket.linger().await;
         }
         ended

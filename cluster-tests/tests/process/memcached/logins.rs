@@ -1,0 +1,56 @@
+//! A client never becomes another user unnoticed.
+
+use std::io::{Read, Write};
+
+use nuthatch_harness::{Kind, eventually};
+
+use super::{cluster, connect, set, sidecar, socket, start};
+
+const USER: [&str; 2] = ["ACL SETUSER cache on >secret ~* +@all db=1", "RPUSH jobs a"];
+
+#[test]
+fn a_login_counts_on_a_port_that_needs_none() {
+    let server = start(Kind::Standalone, "");
+    assert_eq!(set(&mut connect(&server), "auth", "Bearer token"), "STORED");
+    assert_eq!(server.run("DEL auth"), "1");
+    server.run_all(&USER);
+    server.try_command(&["CONFIG", "SET", "user-database", "cache 1"]).unwrap();
+    for key in ["auth", "any"] {
+        let client = &mut connect(&server);
+        assert_eq!(set(client, key, "cache secret"), "STORED");
+        client.talk(&[("flush_all", "OK")]);
+    }
+    for (key, login) in [("any", "cache wrong"), ("auth", "cahce secret")] {
+        let client = &mut connect(&server);
+        assert_eq!(set(client, key, login), "CLIENT_ERROR authentication failure");
+        client.talk(&[("flush_all", "CLIENT_ERROR unauthenticated")]);
+    }
+    let sasl = [&[0x80, 0x21, 0, 5][..], &[0; 7], &[13], &[0; 12], b"PLAIN\0cache\0x"].concat();
+    let flush = [&[0x80, 0x08][..], &[0; 22]].concat();
+    let mut binary = socket(&server, "memcached-port");
+    binary.write_all(&[sasl, flush].concat()).unwrap();
+    binary.read_to_end(&mut Vec::new()).unwrap();
+    assert_eq!([server.run("DBSIZE"), server.run("LLEN jobs")], ["1", "1"]);
+
+    let client = &mut connect(&server);
+    assert_eq!(set(client, "first", "cache all the pages"), "STORED");
+    assert_eq!(set(client, "later", "cache hit"), "STORED");
+    assert_eq!(server.run("EXISTS first later"), "2");
+}
+
+#[test]
+fn a_node_without_memcached_user_takes_that_of_the_members() {
+    let nodes = cluster(1, 0, "--memcached-user app");
+    nodes[0].ok("ACL SETUSER app on >secret ~app:* +@all");
+    nodes[0].ok("ACL SETUSER own on >secret ~own:* +@all");
+    for (options, allowed, denied) in [("", "app:k", "own:k"), ("--memcached-user own", "own:k", "app:k")] {
+        let entry = sidecar(&nodes[0], options);
+        eventually("the client has its user", || {
+            let mut socket = socket(&entry, "memcached-port");
+            let mut replies = String::new();
+            let _ = socket.write_all(format!("mg {allowed}\r\nmg {denied}\r\nquit\r\n").as_bytes());
+            let _ = socket.read_to_string(&mut replies);
+            replies.starts_with("EN\r\nCLIENT_ERROR No permissions")
+        });
+    }
+}
