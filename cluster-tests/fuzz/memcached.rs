@@ -2,7 +2,7 @@
 
 use nuthatch_engine::internal::execute;
 use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
-use nuthatch_memcached::{Codec, Counter, Host, Progress, StatsGroup};
+use nuthatch_memcached::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{Handler, lookup};
 use nuthatch_proto::resp::{Args, Decoded, Decoder, Limits, Protocol, ReplyWriter};
@@ -15,8 +15,8 @@ struct NoStats;
 impl Host for NoStats {
     fn count(&self, _: Counter) {}
 
-    fn is_login(&self, _: &[u8], user: &[u8], _: &[u8]) -> bool {
-        user == b"cache"
+    fn recognize(&self, user: &[u8], _: &[u8]) -> Recognized {
+        if user == b"cache" { Recognized::Password } else { Recognized::OtherUsers }
     }
 
     fn stats(&self, _: StatsGroup) -> Vec<(&'static str, String)> {

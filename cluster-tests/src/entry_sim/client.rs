@@ -127,7 +127,7 @@ impl Host for Entry {
     }
 
     fn policy(&self) -> Policy {
-        Policy { timeout_ms: TIMEOUT_MS, read_timeout_ms: TIMEOUT_MS, resends: true }
+        Policy { timeout_ms: TIMEOUT_MS, read_timeout_ms: TIMEOUT_MS, abandons_reads: false, resends: true }
     }
 
     fn random_id(&mut self) -> u64 {

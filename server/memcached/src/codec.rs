@@ -32,7 +32,7 @@ impl Codec {
         let session = Session {
             position: Position::Start,
             queue: Queue::default(),
-            login: Login::Optional,
+            login: Login::Optional { is_first_request: true },
             is_abandoned: false,
             random: seed,
         };

@@ -33,7 +33,7 @@ pub use self::codec::{Codec, Progress};
 #[doc(hidden)]
 pub use self::request::KEY_MAX;
 #[doc(hidden)]
-pub use self::stats::{Counter, Host, StatsGroup};
+pub use self::stats::{Counter, Host, Recognized, StatsGroup};
 
 #[doc(hidden)]
 pub const VERSION: &str = version!();

@@ -5,13 +5,13 @@
 use nuthatch_proto::internal::item::{Header, Kind, Report, Status};
 
 use crate::queue::{Action, Answer, Entry, Error, Local, Style};
-use crate::request::{Login, Session};
+use crate::request::{Login, Position, Session};
 use crate::stats::{Counter, Host};
 use crate::words::number;
 use crate::{binary, meta, text};
 
 /// The codes of errors which mean that no node can serve the key now.
-const UNAVAILABLE: [&[u8]; 4] = [b"CLUSTERDOWN ", b"UNCERTAIN ", b"MASTERDOWN ", b"LOADING "];
+const UNAVAILABLE: [&[u8]; 5] = [b"CLUSTERDOWN ", b"UNCERTAIN ", b"MASTERDOWN ", b"LOADING ", b"BUSY "];
 
 /// A reply up to its data.
 #[derive(Clone, Copy)]
@@ -158,6 +158,8 @@ impl Replies {
         self.skipped = rest - self.copied;
         if entry.action == Action::Login && answer == Answer::Status(Status::Done) {
             session.login = Login::Settled;
+        } else if entry.action == Action::Login && session.login == Login::Presumed {
+            session.position = Position::Closed;
         }
         session.queue.pop();
     }

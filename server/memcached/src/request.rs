@@ -44,8 +44,12 @@ pub(crate) enum Position {
 /// Whether a text `set` is a login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Login {
-    /// The connection has a user, and its first request may name another.
-    Optional,
+    /// The connection has a user, and its first `set` may name another.
+    Optional {
+        is_first_request: bool,
+    },
+    /// That `set` was taken for a login. If it fails, the connection closes, so that a client which meant none recovers.
+    Presumed,
     /// Every other request is refused. So a client whose login has failed never acts as another user.
     Required,
     Settled,

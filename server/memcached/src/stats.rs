@@ -6,8 +6,23 @@ pub trait Host {
     fn count(&self, counter: Counter);
     /// The names and values for `stats`.
     fn stats(&self, group: StatsGroup) -> Vec<(&'static str, String)>;
-    /// Whether the first `set` of a client that needs no login is one all the same.
-    fn is_login(&self, key: &[u8], user: &[u8], password: &[u8]) -> bool;
+    /// What the server knows of a user name and a password.
+    fn recognize(&self, user: &[u8], password: &[u8]) -> Recognized;
+}
+
+/// How much a value resembles a login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Recognized {
+    /// The server has no user to log in as.
+    Nothing,
+    /// It has other users, or does not know all of them.
+    OtherUsers,
+    /// The user exists, and needs no password.
+    User,
+    /// The user has another password.
+    WrongPassword,
+    /// The user has that password.
+    Password,
 }
 
 /// An argument of `stats` that has a reply.

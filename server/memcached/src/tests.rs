@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use nuthatch_proto::internal::item::Header;
 use proptest::prelude::*;
 
-use crate::{Codec, Counter, Host, Progress, StatsGroup};
+use crate::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
 
 const MAX_ITEM_SIZE: usize = 10;
 
@@ -17,8 +17,8 @@ impl Host for Counts {
         self.0.borrow_mut().push(counter);
     }
 
-    fn is_login(&self, _: &[u8], user: &[u8], _: &[u8]) -> bool {
-        user == b"cache"
+    fn recognize(&self, user: &[u8], _: &[u8]) -> Recognized {
+        if user == b"cache" { Recognized::Password } else { Recognized::OtherUsers }
     }
 
     fn stats(&self, _: StatsGroup) -> Vec<(&'static str, String)> {

@@ -6,10 +6,14 @@ use nuthatch_proto::internal::item::{Kind, Options, Report, Status};
 use crate::meta;
 use crate::queue::{Action, Answer, BAD_FORMAT, Error, Style};
 use crate::request::{ItemRequest, KEY_MAX, LOGIN_MAX, Login, Position, Requests};
+use crate::stats::Recognized;
 use crate::words::{self, Words, number, put_line, put_number};
 
 /// The longest line, except for those of `get` and `gat`.
 pub(crate) const LINE_MAX: usize = 2048;
+
+/// The protocol ignores the key of a login, and clients usually send this one.
+const LOGIN_KEY: &[u8] = b"auth";
 
 const BAD_EXPIRY: Error<'static> = Error::Invalid(b"invalid exptime argument");
 
@@ -26,11 +30,14 @@ pub(crate) fn parse(input: &[u8], requests: &mut Requests<'_>) -> Option<usize> 
     let rest = &input[end + 1..];
     let mut words = Words(line);
     let command = words.next().unwrap_or_default();
-    if requests.session.login == Login::Optional && command != b"version" {
-        let is_login = command == b"set" && is_login(words.clone(), rest, requests)?;
-        requests.session.login = if is_login { Login::Required } else { Login::Settled };
+    if let Login::Optional { is_first_request } = requests.session.login {
+        requests.session.login = match command {
+            b"set" if is_login(words.clone(), rest, is_first_request, requests)? => Login::Presumed,
+            b"set" => Login::Settled,
+            _ => Login::Optional { is_first_request: is_first_request && command == b"version" },
+        };
     }
-    if requests.session.login == Login::Required {
+    if matches!(requests.session.login, Login::Required | Login::Presumed) {
         return Some(end + 1 + log_in(command, words, rest, requests)?);
     }
     let kind = match command {
@@ -61,7 +68,6 @@ fn long_line(start: &[u8], requests: &mut Requests<'_>) -> usize {
         matches!(command, b"get" | b"gets" | b"gat" | b"gats") && requests.session.login != Login::Required;
     match retrieval_expiry(command, &mut words) {
         Ok(expiry) if is_retrieval && !words.0.is_empty() => {
-            requests.session.login = Login::Settled;
             requests.session.position = Position::Keys { with_token: command.ends_with(b"s"), expiry };
         }
         // As in memcached, there is no reply.
@@ -188,14 +194,26 @@ pub(crate) fn store_data(
 
 /// Whether the words and the data of a `set` are those of a login. `None` if the data is incomplete.
 #[cold]
-fn is_login(mut words: Words<'_>, rest: &[u8], requests: &Requests<'_>) -> Option<bool> {
-    let key = words.next().unwrap_or_default();
-    let Some(len @ 0..=LOGIN_MAX) = words.nth(2).and_then(words::data_len) else { return Some(false) };
-    let data = rest.get(..len)?;
-    Some(
-        memchr(b' ', data)
-            .is_some_and(|space| requests.host.is_login(key, &data[..space], &data[space + 1..])),
-    )
+fn is_login(
+    mut words: Words<'_>,
+    rest: &[u8],
+    is_first_request: bool,
+    requests: &Requests<'_>,
+) -> Option<bool> {
+    let [key, flags, expiry, len, noreply] = [(); 5].map(|()| words.next().unwrap_or_default());
+    let Some(len @ 0..=LOGIN_MAX) = words::data_len(len) else { return Some(false) };
+    let data = rest.get(..len + 2)?.strip_suffix(b"\r\n").unwrap_or_default();
+    let Some(space) = memchr(b' ', data) else { return Some(false) };
+    let password = &data[space + 1..];
+    // An item may begin with the name of a user, so a wrong login must also have the usual form.
+    let has_usual_form = is_first_request && flags == b"0" && expiry == b"0" && noreply.is_empty();
+    Some(match requests.host.recognize(&data[..space], password) {
+        Recognized::Nothing => false,
+        Recognized::OtherUsers => key == LOGIN_KEY && has_usual_form,
+        Recognized::User => key == LOGIN_KEY,
+        Recognized::WrongPassword => key == LOGIN_KEY || (has_usual_form && !password.contains(&b' ')),
+        Recognized::Password => true,
+    })
 }
 
 /// Before the login, the only request is a `set` whose data is the user name, a space and the password.

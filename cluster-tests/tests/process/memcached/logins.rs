@@ -17,13 +17,14 @@ fn a_login_counts_on_a_port_that_needs_none() {
     server.try_command(&["CONFIG", "SET", "user-database", "cache 1"]).unwrap();
     for key in ["auth", "any"] {
         let client = &mut connect(&server);
+        client.talk(&[("get k", "END")]);
         assert_eq!(set(client, key, "cache secret"), "STORED");
         client.talk(&[("flush_all", "OK")]);
     }
     for (key, login) in [("any", "cache wrong"), ("auth", "cahce secret")] {
         let client = &mut connect(&server);
         assert_eq!(set(client, key, login), "CLIENT_ERROR authentication failure");
-        client.talk(&[("flush_all", "CLIENT_ERROR unauthenticated")]);
+        assert_eq!(client.try_say("flush_all"), None);
     }
     let sasl = [&[0x80, 0x21, 0, 5][..], &[0; 7], &[13], &[0; 12], b"PLAIN\0cache\0x"].concat();
     let flush = [&[0x80, 0x08][..], &[0; 22]].concat();
@@ -35,7 +36,8 @@ fn a_login_counts_on_a_port_that_needs_none() {
     let client = &mut connect(&server);
     assert_eq!(set(client, "first", "cache all the pages"), "STORED");
     assert_eq!(set(client, "later", "cache hit"), "STORED");
-    assert_eq!(server.run("EXISTS first later"), "2");
+    connect(&server).talk(&[("set timed 0 99 9\r\ncache hit", "STORED")]);
+    assert_eq!(server.run("EXISTS first later timed"), "3");
 }
 
 #[test]
@@ -53,4 +55,11 @@ fn a_node_without_memcached_user_takes_that_of_the_members() {
             replies.starts_with("EN\r\nCLIENT_ERROR No permissions")
         });
     }
+}
+
+#[test]
+fn a_sidecar_refuses_the_login_of_a_user_that_it_does_not_know() {
+    let nodes = cluster(1, 0, "");
+    let entry = sidecar(&nodes[0], "");
+    assert_eq!(set(&mut connect(&entry), "auth", "app secret"), "CLIENT_ERROR authentication failure");
 }

@@ -131,6 +131,8 @@ pub struct Policy {
     pub timeout_ms: u64,
     /// The same for a read of keys, counted from the start of the outage.
     pub read_timeout_ms: u64,
+    /// Whether that also ends a read which was sent, while its link still waits.
+    pub abandons_reads: bool,
     /// Whether a lost write is sent again if the log proves that it has not run.
     pub resends: bool,
 }

@@ -106,7 +106,8 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     works("maxmemory-clients", Kind::MemoryOrPercent, "0", "The memory for the buffers of all clients, in bytes or as a percentage of `maxmemory`. Above it, the node disconnects the largest clients. 0: no limit."),
     works("preset", Kind::Word(&["none", "cache"]), "none", "`cache` suits disposable data. It changes the defaults to `maxmemory-policy allkeys-adaptive`, \
          `cluster-restart-empty yes` and `cluster-migration-evicts yes`.").only_restart(),
-works("maxmemory-policy",
+    works(
+        "maxmemory-policy",
         super::databases::POLICY,
         "noeviction",
         "How to choose keys to evict. `volatile-` policies evict only keys with a TTL. \

@@ -207,6 +207,10 @@ impl Users {
         self.table.lock().in_files.extend(users.keys().cloned());
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.table.lock().in_force.len()
+    }
+
     pub(crate) fn states(&self) -> Vec<Arc<UserState>> {
         self.table.lock().in_force.values().cloned().collect()
     }

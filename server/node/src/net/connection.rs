@@ -35,7 +35,7 @@ use super::proxy::Links;
 use super::socket::{Closed, OnEof, Socket};
 use crate::admin::{Deferral, Flow};
 use crate::clients::users::Credential;
-use crate::clients::users::LoginError;
+use crate::clients::users::{LoginError, MEMCACHED_USER};
 use crate::clients::{Client, Limit};
 use crate::dispatch::deferred::{self, Deferred};
 use crate::dispatch::gather::LastRound;
@@ -141,9 +141,14 @@ impl<'a> Connection<'a> {
         if let Some(user) = node.users.memcached_user() {
             // If the user is missing or disabled, the client must not get the default user's permissions.
             self.session.log_out();
-            match self.session.log_in(&node.users, user.as_bytes(), Credential::Configured) {
-                Ok(()) | Err(LoginError::WrongPassword) => {}
-                Err(error) => return Err(error),
+            // The listener may have admitted a remote client before the node learned of this user.
+            let is_inherited = node.config.configured_value(MEMCACHED_USER).is_none();
+            let is_local = self.session.client.addr.ip().to_canonical().is_loopback();
+            if !is_inherited || is_local || !node.config.settings().protected_mode {
+                match self.session.log_in(&node.users, user.as_bytes(), Credential::Configured) {
+                    Ok(()) | Err(LoginError::WrongPassword) => {}
+                    Err(error) => return Err(error),
+                }
             }
         }
         if !self.session.authenticated() {

@@ -17,7 +17,7 @@ use std::task::{Context, Poll, ready};
 
 use nuthatch_acl::PasswordHash;
 use nuthatch_budget::RESERVED_FROM;
-use nuthatch_memcached::{Codec, Counter, Host, Progress, StatsGroup};
+use nuthatch_memcached::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
 use nuthatch_proto::internal::item::Header;
 use tokio::io::{AsyncRead, ReadBuf};
 
@@ -31,9 +31,6 @@ use crate::transport::stream::Stream;
 /// One write translates at most so many bytes, which bounds the copy of a large reply.
 const WRITE_MAX: usize = REPLIES_MAX;
 
-/// The protocol ignores the key of a login, and clients usually send this one.
-const LOGIN_KEY: &[u8] = b"auth";
-
 impl Host for Thread {
     fn count(&self, counter: Counter) {
         self.counters.memcached[counter as usize].add(1);
@@ -43,16 +40,17 @@ impl Host for Thread {
         stats(&self.node, group)
     }
 
-    fn is_login(&self, key: &[u8], user: &[u8], password: &[u8]) -> bool {
+    fn recognize(&self, user: &[u8], password: &[u8]) -> Recognized {
         let users = &self.node.users;
-        match users.get(user).filter(|user| !user.is_nopass()) {
-            // A sentence may begin with the name of a user.
-            Some(user) => {
-                key == LOGIN_KEY
-                    || !password.contains(&b' ')
-                    || user.passwords().contains(&PasswordHash::of(password))
-            }
-            None => key == LOGIN_KEY && users.all().values().any(|user| !user.is_nopass()),
+        // A proxy-only node does not know the users in the members' files.
+        let has_others =
+            || self.node.config.settings().service.proxy.only || users.count() > 1 || !users.is_open();
+        match users.get(user) {
+            Some(user) if user.is_nopass() => Recognized::User,
+            Some(user) if user.passwords().contains(&PasswordHash::of(password)) => Recognized::Password,
+            Some(_) => Recognized::WrongPassword,
+            None if has_others() => Recognized::OtherUsers,
+            None => Recognized::Nothing,
         }
     }
 }

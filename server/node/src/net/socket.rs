@@ -378,6 +378,10 @@ impl<'a> Socket<'a> {
         self.eof == Some(true)
     }
 
+    pub(super) fn reset_on_close(&mut self) {
+        self.stream.untranslated().set_reset_on_close(true);
+    }
+
     /// Ends the output, and discards the input until that ends or pauses. Closing with unread input would reset the connection,
     /// and the client could lose its last replies.
     pub(super) async fn linger(&mut self) {

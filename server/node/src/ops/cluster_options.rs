@@ -163,6 +163,15 @@ pub(crate) async fn watch_memcached_user(node: Arc<Node>, cluster: MetadataHandl
         if current == user {
             continue;
         }
+        match current.as_deref().unwrap_or(DEFAULT_USER) {
+            user if node.users.get(user.as_bytes()).is_some() => {
+                tracing::info!(user, "Using the cluster's memcached-user")
+            }
+            user => tracing::warn!(
+                user,
+                "This node lacks the cluster's memcached-user, so Memcached clients must log in; repeat the members' users here"
+            ),
+        }
         let former = std::mem::replace(&mut user, current).unwrap_or_else(|| DEFAULT_USER.to_owned());
         for client in node.clients.all() {
             if client.listener.is_memcached() && client.user().is_some_and(|user| *user.name == *former) {

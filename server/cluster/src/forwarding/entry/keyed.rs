@@ -250,10 +250,9 @@ impl<H: Host> Keyed<H> {
     /// Whether a channel awaits only reads, whose own timeout has passed before that of its link.
     #[cold]
     fn have_reads_timed_out(&self, channels: &mut Channels<H>, index: usize) -> bool {
-        let policy = channels.host.policy();
         let primary = channels.open[index].role.epoch();
         let mut awaited = self.parts.all.iter().zip(&self.parts.attempts).skip(self.current);
-        policy.read_timeout_ms < policy.timeout_ms
+        channels.host.policy().abandons_reads
             && primary.is_some()
             && channels.is_lost(primary, false)
             && !awaited.any(|(part, attempt)| part.channel == Some(index) && attempt.writes)

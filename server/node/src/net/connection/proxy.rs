@@ -20,11 +20,13 @@ impl Connection<'_> {
     pub(super) async fn serve_proxy(&mut self, links: &Rc<Links>) -> Result<(), Closed> {
         self.session.proxy = Some(Box::default());
         let ended = self.forward_rounds(links).await;
-        // A client that expects no replies would not notice that its requests are discarded.
-        let expects_replies =
-            !self.session.client.listener.is_memcached() && self.session.replies != Replies::Off;
-        if self.thread.node.draining_since.get().is_some() && expects_replies {
-            self.socket.linger().await;
+        if self.thread.node.draining_since.get().is_some() {
+            // A client that expects no replies would not notice that its requests are discarded.
+            if self.session.client.listener.is_memcached() || self.session.replies == Replies::Off {
+                self.socket.reset_on_close();
+            } else {
+                self.socket.linger().await;
+            }
         }
         ended
     }

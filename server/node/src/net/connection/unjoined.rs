@@ -18,7 +18,8 @@ impl Connection<'_> {
         let node = &self.thread.node;
         let client = Arc::clone(&self.session.client);
         client.set_waker(&poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
-        let mut has_logged_in = false;
+        self.session.log_out();
+        let mut may_have_logged_in = None;
         loop {
             // Only a node that is stopping interrupts the read.
             if !self.socket.input.is_ready() && !self.socket.read_more().await? {
@@ -36,9 +37,11 @@ impl Connection<'_> {
                 Decoder::default().decode(input, start, &Limits::default(), &mut spans).map_err(|_| Closed)?
             {
                 // The users are unknown yet. A refusal would be an error for every read, and a success opens no data.
-                let is_login = Args::new(input, &spans).at(0) == b"AUTH";
+                let command = Args::new(input, &spans).at(0);
+                let is_login = command == b"AUTH";
                 replies.extend_from_slice(if is_login { b"+OK\r\n" } else { NOT_JOINED });
-                has_logged_in |= is_login;
+                // A first `set` may be the login of such a user.
+                *may_have_logged_in.get_or_insert(command == b"MC.WRITE") |= is_login;
                 spans.clear();
                 start = end;
             }
@@ -48,11 +51,10 @@ impl Connection<'_> {
             self.socket.flush().await?;
             self.socket.settle();
         }
-        if has_logged_in {
+        if may_have_logged_in == Some(true) {
             return Err(Closed);
         }
         // The cluster's default user may need a password.
-        self.session.log_out();
         self.session = Session::new(client, &node.users);
         Ok(())
     }

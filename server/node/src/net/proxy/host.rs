@@ -146,7 +146,12 @@ impl Host for Entry {
             true => timeout_ms.min(service.memcached.read_timeout.as_millis() as u64),
             false => timeout_ms,
         };
-        Policy { timeout_ms, read_timeout_ms, resends: service.proxy.resends }
+        Policy {
+            timeout_ms,
+            read_timeout_ms,
+            abandons_reads: self.client.listener.is_memcached(),
+            resends: service.proxy.resends,
+        }
     }
 
     fn random_id(&mut self) -> u64 {

@@ -22,10 +22,11 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) fn note_silence(links: &Links, peer: NodeId, silence: Duration) {
     let node = &links.thread.node;
     let memcached = node.config.settings().service.memcached;
-    if !memcached.is_enabled() || silence < memcached.read_timeout {
+    let timeout = memcached.read_timeout.min(links.timeout());
+    if !memcached.is_enabled() || silence < timeout {
         return;
     }
-    let since = Time(clock::lease().saturating_sub(memcached.read_timeout.as_millis() as u64));
+    let since = Time(clock::lease().saturating_sub(timeout.as_millis() as u64));
     let routes = links.thread.routes();
     node.forwarding.outages(|outages| outages.note_silence(&routes, peer, since));
     for client in node.clients.all() {
