@@ -14,7 +14,7 @@ fn a_login_counts_on_a_port_that_needs_none() {
     assert_eq!(set(&mut connect(&server), "auth", "Bearer token"), "STORED");
     assert_eq!(server.run("DEL auth"), "1");
     server.run_all(&USER);
-    server.try_command(&["CONFIG", "SET", "user-database", "cache 1"]).unwrap();
+    server.connect().run_words(&["CONFIG", "SET", "user-database", "cache 1"]);
     for key in ["auth", "any"] {
         let client = &mut connect(&server);
         client.talk(&[("get k", "END")]);
