@@ -10,6 +10,7 @@ pub(crate) mod prefetch;
 pub(crate) mod rng;
 pub(crate) mod size_class;
 pub(crate) mod time_shift;
+pub(crate) mod work;
 
 /// One end of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use super::bucket::WIDTH;
 use super::segment::Segment;
 use super::{Entry, Form, Table};
 use crate::base::defrag_pass::Pass;
-use crate::base::prefetch;
+use crate::base::{prefetch, work};
 
 /// A place in that order. After the table has changed it names some other part, or none.
 #[derive(Debug, Default, Clone, Copy)]
@@ -46,6 +46,7 @@ impl Table {
             Form::Many(directory) => &mut directory.segments,
         };
         let Some(segment) = segments.get_mut(index) else { return false };
+        work::visit(segment.len());
         visit(Part::Buckets(segment));
         for bucket in 0..segment.buckets() {
             for position in 0..WIDTH {
@@ -69,6 +70,7 @@ impl Table {
                 prefetch::line(ahead.address());
             }
             if segment.at(bucket, position).is_some() {
+                work::visit(1);
                 return segments[at.segment].at_mut(bucket, position).map(Part::Key);
             } else if bucket < segment.buckets() {
                 at.advance();

@@ -10,7 +10,7 @@ use nuthatch_slab::movable;
 use super::super::entry::Entry;
 use super::bucket::{Bucket, WIDTH};
 use crate::base::defrag_pass::Pass;
-use crate::base::prefetch;
+use crate::base::{prefetch, work};
 
 /// How many buckets a segment has at most.
 pub(crate) const LIMIT: usize = 512;
@@ -233,7 +233,7 @@ impl Segment {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.buckets.iter().flat_map(Bucket::iter)
+        self.buckets.iter().flat_map(Bucket::iter).inspect(|_| work::visit(1))
     }
 
     /// Takes all entries out.
@@ -243,10 +243,12 @@ impl Segment {
         buckets
             .into_iter()
             .flat_map(|mut bucket| (0..WIDTH).filter_map(move |p| bucket.take(p)).map(|(_, entry)| entry))
+            .inspect(|_| work::visit(1))
     }
 
     /// Shows every entry whose home is the bucket of that mark; the first mark of the next bucket, if there is one.
     pub(crate) fn scan<'a>(&'a self, mark: u16, mut visit: impl FnMut(&'a Entry)) -> Option<u16> {
+        work::visit(WIDTH);
         let home = self.home(mark);
         let mut index = home;
         while let Some(bucket) = self.buckets.get(index) {
