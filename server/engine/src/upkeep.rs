@@ -5,5 +5,5 @@ pub(crate) mod compaction;
 pub(crate) mod compression;
 pub(crate) mod defrag;
 pub(crate) mod eviction;
-mod expiry;
+pub(crate) mod expiry;
 mod statistics;

@@ -174,7 +174,8 @@ impl Queues {
     pub(crate) fn suit(&self, keys: u64) {
         let bits = keys.max(1).next_power_of_two().ilog2().max(LEAST_BITS);
         let index = ((bits - LEAST_BITS) as usize).min(TABLES - 1);
-        self.tables[index].get_or_init(|| (0..1_usize << bits).map(|_| AtomicU16::new(0)).collect());
+        // Zeroed memory that is converted in place takes its page faults one by one, when it is used.
+        self.tables[index].get_or_init(|| vec![0; 1 << bits].into_iter().map(AtomicU16::new).collect());
         self.table.store(index, Relaxed);
     }
 

@@ -346,9 +346,9 @@ impl Directory {
         self.segments[old as usize] = half();
         self.segments.push(half());
         // Of the run of index entries that the segment had, the second half is the new one's.
-        let run = self.index.iter().filter(|&&segment| segment == old).count();
-        let half = self.index.iter_mut().filter(|segment| **segment == old).skip(run / 2);
-        half.for_each(|segment| *segment = new);
+        let run = 1 << (self.depth - depth);
+        let start = Table::leading(hash, self.depth.into()) as usize / run * run;
+        self.index[start + run / 2..start + run].fill(new);
         for entry in entries {
             let hash = hasher.of(entry.key());
             self.insert(hash, entry);

@@ -7,7 +7,7 @@
 //!
 //! Hints are never taken back, so keys that are deleted or given new deadlines leave stale ones. They are harmless, and
 //! their number is bounded: once a second a wheel is compared with its slots, and if most of its hints are stale it is
-//! filled anew from the keys that are there.
+//! rebuilt from the keys that are there, in slices.
 //!
 //! A hash of which fields have deadlines says itself when somebody is to come ([`Hash::call`]), and whoever has come asks
 //! it again: it has one hint that counts, however many of its fields expire.
@@ -17,16 +17,34 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
+use crate::base::work;
 use crate::engine::Engine;
 use crate::store::context::Context;
+use crate::store::mark::OnBusy;
 use crate::store::slot::{Gate, Hashed, Place};
+use crate::store::wheels::Budget;
 use crate::store::wheels::wheel::{Hint, PLACE_BITS};
 
 /// How soon a hint for a slot that is not served now comes again, in milliseconds.
 const RETRY_AFTER: u64 = 1000;
 
-/// The same for a slot that a script has reserved.
+/// The same for a slot that a script has reserved, or a slow command holds.
 const RETRY_RESERVED_AFTER: u64 = 40;
+
+/// How many hints a step cascades, or how many fields it removes.
+const MOVES_PER_STEP: usize = 2048;
+
+/// About how many keys lie where a hint points.
+const KEYS_PER_HINT: usize = 32;
+
+/// What a step of expiry has done.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Expired {
+    /// How many hints it has followed.
+    pub hints: usize,
+    /// Whether hints may still be due.
+    pub is_behind: bool,
+}
 
 impl Engine {
     /// Removes keys whose deadline has passed, in all databases. The work is bounded: at most about `budget` hints
@@ -34,21 +52,34 @@ impl Engine {
     /// milliseconds, of a copy too, which removes nothing; [`Stats::expired_keys`](crate::Stats) counts the keys that were
     /// removed.
     pub fn expire_due(&self, cx: &mut Context<'_>, budget: usize) -> usize {
-        if self.hash().is_passive() {
-            self.forget_hints(cx);
-            return 0;
-        }
-        let _no_swap = self.swapping.read();
+        self.forget_hints(cx);
         let mut handled = 0;
+        loop {
+            let step = self.expire_step(cx, budget - handled);
+            handled += step.hints;
+            if handled == budget || !step.is_behind {
+                return handled;
+            }
+        }
+    }
+
+    /// Follows up to `hints` due hints, in a time that does not depend on the number of keys.
+    #[doc(hidden)]
+    pub fn expire_step(&self, cx: &mut Context<'_>, hints: usize) -> Expired {
+        if self.hash().is_passive() {
+            return Expired::default();
+        }
+        let _step = work::Step::with_budget("expiry", hints.saturating_mul(KEYS_PER_HINT));
+        let _no_swap = self.swapping.read();
+        let mut budget = Budget { hints, moves: MOVES_PER_STEP };
         for db in 0..self.databases.len() {
-            let Some(database) = self.databases.existing(db) else { continue };
-            let left = budget - handled;
-            handled +=
-                database.wheels.follow_due(cx, self.hash(), &database.slots, left, |cx, slot, hint| {
+            if let Some(wheels) = self.wheels(db) {
+                wheels.follow_due(cx, &mut budget, |cx, slot, hint| {
                     self.follow_hint(cx, Place { db, slot }, hint)
                 });
+            }
         }
-        handled
+        Expired { hints: hints - budget.hints, is_behind: budget.is_spent() }
     }
 
     /// Whether [`Self::expire_due`] may find work by that time, if nothing is written meanwhile.
@@ -60,15 +91,22 @@ impl Engine {
     /// Forgets what it knows of deadlines that are none any more, where most are: in place of [`Self::expire_due`], for a
     /// server that removes nothing by itself.
     pub fn forget_hints(&self, cx: &mut Context<'_>) {
+        while self.rebuild_step(cx.now) {}
+    }
+
+    /// Does a slice of that, and returns whether more may be left.
+    #[doc(hidden)]
+    pub fn rebuild_step(&self, now: Timestamp) -> bool {
+        self.retry_cleanups();
+        let _step = work::Step::begin("a wheel's rebuild");
         let _no_swap = self.swapping.read();
-        for database in (0..self.databases.len()).filter_map(|db| self.databases.existing(db)) {
-            database.wheels.compare_all(cx, self.hash(), &database.slots);
-        }
+        let mut databases = (0..self.databases.len()).filter_map(|db| self.databases.existing(db));
+        databases.any(|database| database.wheels.rebuild(now, self.hash(), &database.slots))
     }
 
     /// Removes what has expired where a hint points, or returns after how many milliseconds to try again.
     fn follow_hint(&self, cx: &mut Context<'_>, place: Place, hint: Hint) -> Option<u64> {
-        let Ok(mut data) = self.lock_slot_unless_reserved(cx.holder, place) else {
+        let Ok(mut data) = self.lock_slot(cx.holder, OnBusy::Defer, place) else {
             return Some(RETRY_RESERVED_AFTER);
         };
         if data.gate == Gate::Shut {
@@ -89,7 +127,7 @@ impl Engine {
     pub fn expire_key(&self, cx: &mut Context<'_>, db: usize, key: &[u8]) -> Option<Timestamp> {
         let place = Place { db, slot: Slot::of_key(key) };
         self.existing_slot(place)?;
-        let Ok(mut slot) = self.lock_slot_unless_reserved(cx.holder, place) else {
+        let Ok(mut slot) = self.lock_slot(cx.holder, OnBusy::Defer, place) else {
             return Some(Timestamp(cx.now.0.saturating_add(RETRY_RESERVED_AFTER)));
         };
         self.preserve_expired(place, &slot, cx.now, key);
@@ -214,6 +252,59 @@ mod tests {
         bench.now += 60_000;
         bench.expire(10);
         bench.check("EXISTS {g}7", ":0");
+    }
+
+    /// One hash tag makes a slot and a wheel as crowded as those of a very large node.
+    #[test]
+    fn crowded_wheels_cascade_and_are_rebuilt_in_bounded_steps() {
+        let keys = 2 * work::STEP_MAX;
+        let mut bench = Bench::new();
+        for round in 0..3 {
+            for key in 0..keys {
+                bench.check(&format!("SET {{g}}{key} 1 EX {}", 90_000 + round), "+OK");
+            }
+        }
+        bench.now += COMPARE_EVERY;
+        bench.expire(1);
+        assert_eq!(hints(&bench), keys);
+        bench.now += 100_000_000;
+        while bench.expire(64) > 0 {}
+        bench.check("DBSIZE", ":0");
+    }
+
+    #[test]
+    fn many_fields_expire_in_bounded_steps() {
+        let mut bench = Bench::new();
+        for field in 0..2 * work::STEP_MAX {
+            bench.check(&format!("HSETEX h PX 100 FIELDS 1 {field} v"), ":1");
+        }
+        bench.now += 116;
+        while bench.expire(64) > 0 {}
+        bench.check("DBSIZE", ":0");
+    }
+
+    #[test]
+    fn keys_expire_on_time_while_their_wheel_is_rebuilt() {
+        let mut bench = Bench::new();
+        let mut rng = crate::Rng::new(1);
+        let mut times = std::collections::BTreeMap::new();
+        let mut steps = 0;
+        for _ in 0..400 {
+            for _ in 0..100 {
+                let key = rng.below(3000);
+                let millis = 1 + rng.below(30_000) as u64;
+                bench.check(&format!("SET {{g}}{key} 1 PX {millis}"), "+OK");
+                times.insert(key, bench.now + millis);
+            }
+            bench.now += 64;
+            let now = Timestamp(bench.now);
+            steps += usize::from(bench.engine.rebuild_step(now));
+            let mut cx = Context::without_sink(now, &mut bench.stats, &mut rng);
+            while bench.engine.expire_step(&mut cx, 64).is_behind {}
+            let allowed = times.values().filter(|&&time| time + 16 > now.0).count();
+            assert!(bench.engine.count_keys_in_slot(0, Slot::of_key(b"{g}")) <= allowed);
+        }
+        assert!(steps > 30, "{steps} steps of rebuilds");
     }
 
     #[test]

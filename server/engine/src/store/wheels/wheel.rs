@@ -4,21 +4,28 @@
 //! owns nothing and promises nothing. Whoever sets a deadline pushes a hint for it; nobody takes hints back. When its
 //! tick has come, whoever polls looks into the slot at that place, and if there is no expired key the hint was stale.
 //!
-//! The wheel has six levels of 64 positions; a position of a level spans all of the level below. A hint lies on the
-//! level of the highest bits in which its tick differs from the wheel's, and comes down as the wheel reaches its
-//! position: at most five moves of eight bytes in its life. Ticks count from the wheel's first use, and six levels last
+//! The wheel has six levels; a position of a level spans 64 of the level below. A hint begins on the level of the highest
+//! bits in which its tick differs from the wheel's. Ticks count from the wheel's first use, and six levels last
 //! for 34 years; a deadline beyond gets no hint and is found when its key is next used.
+//!
+//! A position can hold nearly all hints. So it cascades to the level below in slices, and begins early enough to finish before
+//! its first hint is due. Each level has positions for two rounds to that end.
 //!
 //! Hints lie in chunks of thirty, so that a wheel of few hints is small and one of many wastes little.
 
 use nuthatch_proto::ids::Timestamp;
+
+use crate::base::work;
 
 /// Milliseconds per tick: how late at most a hint comes due, besides the time between polls.
 const TICK: u64 = 16;
 const LEVELS: usize = 6;
 /// Bits of a tick per level.
 const BITS: u32 = 6;
-const POSITIONS: usize = 1 << BITS;
+const POSITIONS: usize = 2 << BITS;
+
+/// A position begins to cascade so many positions of the level below before its first tick.
+const LEAD: u64 = 4;
 /// Ticks at this distance or beyond get no hint.
 const HORIZON: u64 = 1 << (BITS * LEVELS as u32);
 
@@ -82,7 +89,7 @@ impl Drop for Chunk {
 
 /// One level: its positions, and which of them have hints.
 struct Level {
-    occupied: u64,
+    occupied: u128,
     positions: [Option<Box<Chunk>>; POSITIONS],
 }
 
@@ -94,7 +101,6 @@ impl Default for Level {
 
 impl Level {
     fn push(&mut self, position: usize, hint: Packed) {
-        self.occupied |= 1 << position;
         let head = &mut self.positions[position];
         match head {
             Some(chunk) if chunk.len < CHUNK => {
@@ -102,6 +108,7 @@ impl Level {
                 chunk.len += 1;
             }
             _ => {
+                self.occupied |= 1 << position;
                 let mut hints = [Packed::default(); CHUNK];
                 hints[0] = hint;
                 *head = Some(Box::new(Chunk { next: head.take(), len: 1, hints }));
@@ -112,6 +119,7 @@ impl Level {
     fn pop(&mut self, position: usize) -> Option<Packed> {
         let head = &mut self.positions[position];
         let chunk = head.as_mut()?;
+        work::visit(1);
         // A chunk in the list has at least one hint.
         chunk.len -= 1;
         let hint = chunk.hints[chunk.len];
@@ -172,54 +180,86 @@ impl Wheel {
         self.levels[level].push(position(due, level), hint);
     }
 
-    /// Takes one hint that is due, if there is one.
+    /// Takes one hint that is due, unless it has yet to [cascade](Self::cascade).
     pub(crate) fn poll(&mut self, now: Timestamp) -> Option<Hint> {
-        let target = now.0.saturating_sub(self.start.0) / TICK;
-        while self.tick <= target {
-            if let Some(hint) = self.levels[0].pop(position(self.tick, 0)) {
-                self.len -= 1;
-                return Some(hint.hint());
+        if self.tick > self.tick_at(now) {
+            return None;
+        }
+        if self.first_occupied(0) != Some(self.tick) {
+            self.advance(now);
+        }
+        let hint = self.levels[0].pop(position(self.tick, 0))?;
+        self.len -= 1;
+        Some(hint.hint())
+    }
+
+    /// Moves up to `budget` hints one level down, the most urgent first. Returns how many.
+    pub(crate) fn cascade(&mut self, now: Timestamp, budget: usize) -> usize {
+        let mut moved = 0;
+        while moved < budget {
+            self.advance(now);
+            let next = (1..LEVELS).find_map(|level| {
+                let first = self.first_occupied(level)?;
+                (first <= self.tick + lead(level)).then_some((level, first))
+            });
+            let Some((level, first)) = next else { break };
+            while moved < budget
+                && let Some(hint) = self.levels[level].pop(position(first, level))
+            {
+                self.levels[level - 1].push(position(hint.due_after(first), level - 1), hint);
+                moved += 1;
             }
-            self.advance(target + 1);
         }
-        None
+        moved
     }
 
-    /// Goes on to the next tick that may have hints, but not beyond `limit`.
-    fn advance(&mut self, limit: u64) {
-        if self.len == 0 {
-            self.tick = limit;
-            return;
+    /// Drops up to `budget` hints, and returns how many.
+    pub(crate) fn discard(&mut self, budget: usize) -> usize {
+        let mut dropped = 0;
+        for level in &mut self.levels {
+            while dropped < budget && level.occupied != 0 {
+                level.pop(level.occupied.trailing_zeros() as usize);
+                dropped += 1;
+            }
         }
-        self.tick = self.next_occupied().map_or(limit, |next| next.min(limit));
-        self.come_down();
+        self.len -= dropped;
+        dropped
     }
 
-    /// The first tick of the next position with hints: later in the current round, on the lowest level that has any.
-    fn next_occupied(&self) -> Option<u64> {
-        self.levels.iter().enumerate().find_map(|(level, at)| {
-            let later = at.occupied & (!1 << position(self.tick, level));
-            let round = self.tick >> (BITS * (level as u32 + 1)) << (BITS * (level as u32 + 1));
-            (later != 0).then(|| round + (u64::from(later.trailing_zeros()) << (BITS * level as u32)))
-        })
-    }
-
-    /// `false` if no poll up to that time can return a hint.
+    /// `false` if no hint comes due or cascades up to that time.
     pub(crate) fn may_be_due_by(&self, time: Timestamp) -> bool {
-        let target = time.0.saturating_sub(self.start.0) / TICK;
-        self.levels[0].occupied >> position(self.tick, 0) & 1 == 1
-            || self.next_occupied().is_some_and(|next| next <= target)
+        let tick = self.tick_at(time);
+        (0..LEVELS).any(|level| self.first_occupied(level).is_some_and(|first| first <= tick + lead(level)))
     }
 
-    /// Brings the hints of the positions just reached down to the levels they now belong on.
-    fn come_down(&mut self) {
-        for level in (1..LEVELS).rev() {
-            let here = position(self.tick, level);
-            while let Some(hint) = self.levels[level].pop(here) {
-                let due = hint.due_after(self.tick);
-                self.put(hint, due);
-            }
+    fn tick_at(&self, time: Timestamp) -> u64 {
+        time.0.saturating_sub(self.start.0) / TICK
+    }
+
+    /// Goes on to `now`, but passes no position with hints.
+    fn advance(&mut self, now: Timestamp) {
+        if self.tick < self.tick_at(now) {
+            self.tick =
+                (0..LEVELS).filter_map(|level| self.first_occupied(level)).fold(self.tick_at(now), u64::min);
         }
+    }
+
+    /// The first tick of a level's earliest position with hints.
+    fn first_occupied(&self, level: usize) -> Option<u64> {
+        let ahead = self.levels[level].occupied.rotate_right(position(self.tick, level) as u32);
+        let shift = BITS * level as u32;
+        (ahead != 0).then(|| ((self.tick >> shift) + u64::from(ahead.trailing_zeros())) << shift)
+    }
+}
+
+/// How many ticks ahead of its time a position of that level begins to cascade.
+fn lead(level: usize) -> u64 {
+    LEAD << (BITS * level as u32) >> BITS
+}
+
+impl Drop for Wheel {
+    fn drop(&mut self) {
+        work::visit(self.len);
     }
 }
 
@@ -228,6 +268,29 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    /// Cascades in the smallest slices.
+    fn poll(wheel: &mut Wheel, now: Timestamp) -> Option<Hint> {
+        loop {
+            let hint = wheel.poll(now);
+            if hint.is_some() || wheel.cascade(now, 1) == 0 {
+                return hint;
+            }
+        }
+    }
+
+    #[test]
+    fn a_crowded_position_cascades_before_its_first_hint_is_due() {
+        let first = TICK << (3 * BITS);
+        let mut wheel = Wheel::new(Timestamp(0));
+        for place in 0..100_000 {
+            wheel.push(Hint { slot: 0, place }, Timestamp(first + u64::from(place) * 40));
+        }
+        for now in (0..first).step_by(64) {
+            assert!(wheel.cascade(Timestamp(now), 100) <= 100);
+        }
+        assert_eq!(wheel.poll(Timestamp(first)), Some(Hint { slot: 0, place: 0 }));
+    }
 
     #[test]
     fn hints_keep_what_they_are_given() {
@@ -245,7 +308,7 @@ mod tests {
             for now in (0..due + 1_000).step_by(500).map(Timestamp) {
                 let is_announced = wheel.may_be_due_by(now);
                 announced += usize::from(is_announced);
-                assert!(wheel.poll(now).is_none() || is_announced);
+                assert!(poll(&mut wheel, now).is_none() || is_announced);
             }
             assert!((1..=LEVELS).contains(&announced), "{announced} times for {due}");
         }
@@ -288,7 +351,7 @@ mod tests {
                     }
                 } else {
                     now += amount << (magnitude / 2);
-                    while let Some(hint) = wheel.poll(Timestamp(now)) {
+                    while let Some(hint) = poll(&mut wheel, Timestamp(now)) {
                         let found = waiting.iter().position(|&(_, number)| number == hint.place);
                         let (deadline, _) = waiting.swap_remove(found.expect("a hint comes once"));
                         prop_assert!(deadline <= now);

@@ -58,9 +58,11 @@ fn a_slot_takes_the_place_of_what_was_there() {
     to.check_all(&[("EXISTS {t}old elsewhere", ":0"), ("GET other", "1"), ("PTTL {t}s", ":5000")]);
     assert!(to.effects().is_empty());
     // What came with a deadline goes in its time.
-    to.now += 8000;
-    to.expire(100);
-    assert_eq!(to.effects(), ["delete {t}s", "hdel {t}h a"]);
+    for (later, effect) in [(6000, "delete {t}s"), (2000, "hdel {t}h a")] {
+        to.now += later;
+        to.expire(100);
+        assert_eq!(to.effects(), [effect]);
+    }
     let (engine, mut cx) = to.parts();
     engine.clear_slot(&mut cx, slot());
     to.check_all(&[("DBSIZE", ":1"), ("EXISTS {t}h {t}l", ":0")]);

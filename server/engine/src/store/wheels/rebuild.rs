@@ -1,0 +1,117 @@
+//! Replaces a wheel of mostly stale hints with one that is filled from the keys, a slice at a time.
+
+use nuthatch_proto::ids::Timestamp;
+use parking_lot::Mutex;
+
+use super::wheel::Wheel;
+use super::{Hints, hint};
+use crate::store::entry::{Entry, ValueRef};
+use crate::store::shared::KeyHash;
+use crate::store::slot::SlotCell;
+use crate::value::Hash;
+
+/// How often a wheel is compared with its slots, in milliseconds.
+pub(crate) const COMPARE_EVERY: u64 = 1000;
+
+/// A wheel of fewer hints than this is not worth comparing.
+pub(crate) const COMPARE_FROM: usize = 2048;
+
+/// About how many keys a step reads, and how many hints it frees.
+const KEYS_PER_STEP: usize = 512;
+const HINTS_PER_STEP: usize = 4096;
+
+pub(super) enum Rebuild {
+    Idle {
+        compared: Timestamp,
+    },
+    /// The keys before this slot of the group and this cursor have hints on the new wheel.
+    Filling {
+        slot: usize,
+        cursor: u64,
+    },
+    Freeing(Box<Wheel>),
+}
+
+impl Default for Rebuild {
+    fn default() -> Self {
+        Self::Idle { compared: Timestamp::default() }
+    }
+}
+
+impl Rebuild {
+    /// Returns whether it has made progress.
+    pub(super) fn step(
+        &mut self,
+        now: Timestamp,
+        hasher: &KeyHash,
+        hints: &Mutex<Hints>,
+        slots: &[SlotCell],
+    ) -> bool {
+        match self {
+            Self::Idle { compared } => {
+                if !is_due(now, compared, hints, slots) {
+                    return false;
+                }
+                // An expiry time that is set from here on gets its hint on the new wheel. An earlier one is found in its slot.
+                let mut hints = hints.lock();
+                hints.old = Some(hints.wheel.take().unwrap_or_else(|| Box::new(Wheel::new(now))));
+                hints.is_incomplete = false;
+                *self = Self::Filling { slot: 0, cursor: 0 };
+            }
+            Self::Filling { slot, cursor } if *slot < slots.len() => {
+                let mut keys = 0;
+                while keys < KEYS_PER_STEP
+                    && let Some(cell) = slots.get(*slot)
+                {
+                    let Some(data) = cell.lock_unless_busy() else { return keys > 0 };
+                    if data.timed() == 0 {
+                        *cursor = 0;
+                    } else {
+                        let entries = data.next_entries(hasher, cursor);
+                        keys += entries.len().max(KEYS_PER_STEP / 32);
+                        let mut hints = hints.lock();
+                        for entry in entries {
+                            for time in expiry_times(entry) {
+                                hints.push(now, hint(*slot as u8, hasher.of(entry.key())), time);
+                            }
+                        }
+                    }
+                    *slot += usize::from(*cursor == 0);
+                }
+            }
+            Self::Filling { .. } => {
+                *self = hints.lock().old.take().map_or(Self::Idle { compared: now }, Self::Freeing)
+            }
+            Self::Freeing(wheel) => {
+                if wheel.discard(HINTS_PER_STEP) < HINTS_PER_STEP {
+                    *self = Self::Idle { compared: now };
+                }
+            }
+        }
+        true
+    }
+}
+
+fn is_due(now: Timestamp, compared: &mut Timestamp, hints: &Mutex<Hints>, slots: &[SlotCell]) -> bool {
+    let hints = hints.lock();
+    if hints.is_incomplete || hints.wheel.as_ref().is_some_and(|wheel| wheel.is_on_other_clock(now)) {
+        return true;
+    }
+    let len = hints.len();
+    drop(hints);
+    if len < COMPARE_FROM || now.0.abs_diff(compared.0) < COMPARE_EVERY {
+        return false;
+    }
+    *compared = now;
+    let timed: Option<usize> = slots.iter().map(|cell| Some(cell.lock_unless_busy()?.timed())).sum();
+    timed.is_some_and(|timed| len > 2 * timed + COMPARE_FROM / 2)
+}
+
+/// Of the key, and of its earliest field.
+fn expiry_times(entry: &Entry) -> impl Iterator<Item = Timestamp> {
+    let field = match entry.has_field_deadlines().then(|| entry.value()) {
+        Some(ValueRef::Object(object)) => object.expiring().and_then(Hash::called),
+        Some(ValueRef::String(_) | ValueRef::Module(_)) | None => None,
+    };
+    entry.deadline().into_iter().chain(field)
+}
