@@ -226,6 +226,27 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
+    /// A writer with the same protocol and limits, for a reply that is built in another buffer.
+    #[doc(hidden)]
+    pub fn with_buffer<'b>(&self, out: &'b mut Vec<u8>) -> ReplyWriter<'b> {
+        ReplyWriter {
+            most: self.remaining(),
+            admission: self.admission,
+            ..ReplyWriter::new(out, self.protocol)
+        }
+    }
+
+    /// Appends the output of such a writer, cut or whole. An empty buffer is exchanged for it instead.
+    #[doc(hidden)]
+    pub fn append(&mut self, other: &mut ReplyWriter<'_>) {
+        if self.out.is_empty() && self.out.capacity() < other.out.len() {
+            std::mem::swap(self.out, other.out);
+        } else {
+            self.raw(other.out);
+        }
+        self.failed |= other.failed;
+    }
+
     /// Appends a copy of earlier output, between two values of [`Self::written`].
     pub fn repeat(&mut self, range: Range<usize>) {
         if self.reserve(range.len()) {

@@ -20,6 +20,7 @@ use crate::engine::locked::LockedSlots;
 use crate::engine::{Engine, Refused};
 use crate::store::context::Context;
 use crate::store::effect::Running;
+use crate::store::mark::{Cause, Conflict};
 use crate::store::slot::{Gate, Place};
 use crate::store::touched::TouchedKey;
 
@@ -37,7 +38,9 @@ pub fn execute(
     let first = Place { db, slot };
     let mut slots = match command::places(command, args, first, engine) {
         None => {
-            let guard = engine.databases.slot(db, slot).lock();
+            let Some(guard) = engine.databases.slot(db, slot).lock_or(cx.on_busy) else {
+                return Err(cx.refuse(Conflict(Cause::Slot(first))));
+            };
             if guard.gate == Gate::Shut {
                 return Err(Refused { slot });
             }
@@ -48,7 +51,7 @@ pub fn execute(
             LockedSlots::one(engine, db, slot, guard)
         }
         Some(places) => {
-            let slots = engine.lock_available(cx, &places, || engine.lock(db, &places))?;
+            let slots = engine.lock_available(cx, &places, |on_busy| engine.lock(db, &places, on_busy))?;
             if slots.is_attended() || engine.is_followed() {
                 drop(slots);
                 return engine.execute_attended(cx, db, command, args, &places, reply);
@@ -75,7 +78,8 @@ impl Engine {
         places: &[Place],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), Refused> {
-        let mut slots = self.lock_available(cx, places, || self.lock_with_destinations(db, places))?;
+        let mut slots =
+            self.lock_available(cx, places, |on_busy| self.lock_with_destinations(db, places, on_busy))?;
         if places.len() > 1 {
             slots.note_reads(cx);
         }
@@ -112,7 +116,6 @@ pub fn execute_keyspace(
     let start = reply.mark();
     let heard = propagation::changes(command) && engine.is_followed();
     if heard {
-        engine.preserve_all();
         cx.sink().begin(db, Running::Keyspace(command, args));
     }
     cx.note_read(None);

@@ -12,9 +12,10 @@ use crate::store::slot::{Hashed, Place};
 
 pub use crate::base::charge::codec_bytes;
 pub use crate::base::json_dialect::JsonDialect;
+pub use crate::command::keyspace::KeysProgress;
 pub use crate::engine::documents::Documents;
 pub use crate::engine::indexes::check_paths;
-pub use crate::engine::snapshot::PartSink;
+pub use crate::engine::snapshot::{PartSink, SnapshotBacklog};
 pub use crate::execute::propagation::Unit;
 pub use crate::execute::reservation::reserve_for;
 pub use crate::execute::transaction::{add_places, execute_in};
@@ -23,12 +24,14 @@ pub use crate::execute::{execute, execute_keyspace, wants_moment};
 pub use crate::format::rdb::file::INDEXES_FIELD;
 pub use crate::format::record;
 pub use crate::store::effect::{Effect, EffectSink, Running};
+pub use crate::store::mark::OnBusy;
 pub use crate::store::tuning::Uses;
 pub use crate::transfer::apply::apply_record;
 pub use crate::upkeep::accounting::destination_database;
 pub use crate::upkeep::compaction::Compaction;
 pub use crate::upkeep::compression::{CompressionStats, Compressor, Demand, Pressure};
 pub use crate::upkeep::eviction::{Eviction, First, KeysInUse, evict};
+pub use crate::upkeep::expiry::Expired;
 
 #[doc(hidden)]
 impl<'a> Context<'a> {
@@ -49,6 +52,12 @@ impl<'a> Context<'a> {
     #[inline]
     pub fn on_reply(&mut self, observer: &'a dyn Fn(&ReplyWriter<'_>)) {
         self.on_reply = Some(observer);
+    }
+
+    /// Sets what a command does if a slow one has its slot.
+    #[inline]
+    pub fn set_on_busy(&mut self, on_busy: OnBusy) {
+        self.on_busy = on_busy;
     }
 
     /// Sets whether the engine calls [`EffectSink::note_read`].

@@ -343,7 +343,7 @@ pub(crate) async fn wait(
         | Deferral::Interpreter
         | Deferral::Script
         | Deferral::Migrate
-        | Deferral::SearchStep
+        | Deferral::Step
         | Deferral::RemoteSearch
         | Deferral::ClusterExec => {}
         Deferral::Flush => {

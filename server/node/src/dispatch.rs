@@ -46,6 +46,7 @@ mod migrate;
 mod batch;
 mod block;
 mod execute;
+mod keys;
 mod request;
 mod script;
 mod search;

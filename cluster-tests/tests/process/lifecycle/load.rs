@@ -230,6 +230,9 @@ impl Group {
                 let error = first_error(&replies).map(|error| (client.entry, cause(error)));
                 self.history.lock().errors.extend(error);
             }
+            if client.is_connected() && client.rng.below(16) == 0 {
+                self.keep_slot_busy(&mut client);
+            }
             if begun > burst_end {
                 // A slow build gets less load.
                 thread::park_timeout(
@@ -237,6 +240,19 @@ impl Group {
                 );
             }
         }
+    }
+
+    /// Holds the queue's slot for some milliseconds, so that its worker and the background work are deferred.
+    fn keep_slot_busy(&self, client: &mut Client) {
+        let key = format!("{}slow", self.prefix);
+        let lines = [
+            format!("LLEN {}", self.key(Sink::Queue)),
+            format!("SETRANGE {key} 1200 x"),
+            format!("LCS {key} {key} LEN"),
+            format!("DEL {key}"),
+        ];
+        let replies = client.send(&Form::Transaction.requests(&lines));
+        self.history.lock().errors.extend(first_error(&replies).map(|error| (client.entry, cause(error))));
     }
 
     fn write_item(&self, client: &mut Client) {

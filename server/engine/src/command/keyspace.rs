@@ -14,10 +14,12 @@ use super::args::is;
 use super::scan::{self, Page, ScanOptions, Scanned};
 use super::{CommandError, Handled};
 use crate::base::rng::Rng;
+use crate::base::work;
 use crate::engine::Engine;
 use crate::store::context::Context;
 use crate::store::entry::{Entry, ValueRef};
-use crate::store::slot::Place;
+use crate::store::mark::{Conflict, OnBusy};
+use crate::store::slot::{Gate, Place};
 use crate::store::table::CURSOR_BITS;
 use crate::value::Item;
 
@@ -90,19 +92,56 @@ pub(crate) fn keys(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let pattern = args.at(1);
     let mark = reply.deferred_array();
-    let mut found = 0;
-    for (_, slot) in engine.slots(db) {
-        for entry in slot.iter().filter(|entry| alive(entry, cx)) {
-            if glob::matches(pattern, entry.key(), Case::Sensitive) {
-                reply.bulk(entry.key());
-                found += 1;
+    let mut progress = KeysProgress::default();
+    while progress.step(engine, cx, db, args.at(1), reply) == Ok(true) {}
+    reply.finish_array(mark, progress.found);
+    Ok(())
+}
+
+/// A KEYS command between two steps. It finds each key once that exists from the first step to the last.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct KeysProgress {
+    slot: usize,
+    cursor: u64,
+    /// How many keys it has written.
+    pub found: usize,
+}
+
+impl KeysProgress {
+    /// Writes the matches among the next few keys, and returns whether more are left. Only [`OnBusy::Defer`] causes conflicts.
+    pub fn step(
+        &mut self,
+        engine: &Engine,
+        cx: &Context<'_>,
+        db: usize,
+        pattern: &[u8],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<bool, Conflict> {
+        let _step = work::Step::begin("KEYS");
+        let next = engine.existing_slots(db).and_then(|_| engine.hash().occupied.from(self.slot).next());
+        let Some(slot) = next.filter(|_| !reply.is_cut()) else { return Ok(false) };
+        let data = match cx.on_busy {
+            OnBusy::Defer if engine.is_open(slot) => {
+                Some(engine.lock_slot(cx.holder, cx.on_busy, Place { db, slot })?)
+            }
+            OnBusy::Defer | OnBusy::Wait => engine.open_slot(db, slot),
+        };
+        let data = data.filter(|data| data.gate == Gate::Open);
+        if data.is_none() || slot.index() != self.slot {
+            self.cursor = 0;
+        }
+        if let Some(data) = data {
+            for entry in data.next_entries(engine.hash(), &mut self.cursor) {
+                if alive(entry, cx) && glob::matches(pattern, entry.key(), Case::Sensitive) {
+                    reply.bulk(entry.key());
+                    self.found += 1;
+                }
             }
         }
+        self.slot = slot.index() + usize::from(self.cursor == 0);
+        Ok(true)
     }
-    reply.finish_array(mark, found);
-    Ok(())
 }
 
 fn alive(entry: &Entry, cx: &Context<'_>) -> bool {

@@ -1,5 +1,6 @@
 //! Locks slots in ascending order, respecting gates and the reservations of scripts (`execute::reservation`).
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use nuthatch_proto::slot::Slot;
@@ -8,17 +9,35 @@ use smallvec::SmallVec;
 
 use crate::engine::locked::{Guard, LockedSlots};
 use crate::engine::{Engine, Refused};
+use crate::store::attention::Attention;
 use crate::store::context::Context;
-use crate::store::mark::{Backoff, Cause, Conflict, Holder, Mark};
+use crate::store::mark::{Backoff, Cause, Conflict, Holder, Mark, OnBusy};
 use crate::store::slot::Place;
 
+/// How this thread locks the slots that it only reports on.
+#[derive(Clone, Copy)]
+enum Reporting {
+    Blocking,
+    /// Within [`Engine::report_unless_busy`].
+    Complete,
+    /// There, after it has left out this slot.
+    Incomplete(Place),
+}
+
+thread_local!(static REPORTING: Cell<Reporting> = const { Cell::new(Reporting::Blocking) });
+
+/// Removes a client from a slot's watchers or waiters.
+type Cleanup = Box<dyn FnOnce(&mut Attention) + Send>;
+
 /// What all reservations share.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Reservations {
     pub(crate) script_lock: ScriptLock,
     pub(crate) holders: AtomicU32,
     /// How often a command on a whole database has looked into a reserved slot.
     dirty_reads: AtomicU64,
+    /// Those that found their slot busy.
+    cleanups: Mutex<Vec<(Place, Cleanup)>>,
 }
 
 /// On a cache line of its own: every command reads its neighbours.
@@ -28,7 +47,12 @@ pub(crate) struct ScriptLock(pub(crate) Mutex<Mark>);
 
 impl Engine {
     /// Locks places that are in ascending order, each once.
-    pub(crate) fn lock(&self, db: usize, places: &[Place]) -> LockedSlots<'_> {
+    pub(crate) fn lock(
+        &self,
+        db: usize,
+        places: &[Place],
+        on_busy: OnBusy,
+    ) -> Result<LockedSlots<'_>, Conflict> {
         debug_assert!(places.is_sorted_by(|a, b| a < b), "slot locks are taken in ascending order");
         if let [first, .., last] = places
             && first.db != last.db
@@ -36,22 +60,30 @@ impl Engine {
             // None comes into being between two locks.
             places.iter().for_each(|place| self.databases.ensure(place.db));
         }
-        let guards = places.iter().map(|&place| (place, self.slot(place).lock()));
-        LockedSlots::many(self, db, guards.collect())
+        let mut guards = SmallVec::with_capacity(places.len());
+        for &place in places {
+            guards.push((place, self.slot(place).lock_or(on_busy).ok_or(Conflict(Cause::Slot(place)))?));
+        }
+        Ok(LockedSlots::many(self, db, guards))
     }
 
     /// Locks places, and with them those that clients who wait there want to move elements to.
-    pub(crate) fn lock_with_destinations(&self, db: usize, places: &[Place]) -> LockedSlots<'_> {
+    pub(crate) fn lock_with_destinations(
+        &self,
+        db: usize,
+        places: &[Place],
+        on_busy: OnBusy,
+    ) -> Result<LockedSlots<'_>, Conflict> {
         let mut places = SmallVec::<[Place; 8]>::from_slice(places);
         loop {
-            let slots = self.lock(db, &places);
+            let slots = self.lock(db, &places, on_busy)?;
             let known = places.len();
             places.extend(slots.destinations());
             places.sort_unstable();
             places.dedup();
             // Places are only ever added, so this ends.
             if places.len() == known {
-                return slots;
+                return Ok(slots);
             }
         }
     }
@@ -68,22 +100,72 @@ impl Engine {
     }
 
     /// Locks a slot to look at its keys, even if a script keeps it reserved.
-    pub(crate) fn lock_to_look(&self, place: Place) -> Guard<'_> {
-        let slot = self.slot(place).lock();
+    pub(crate) fn lock_to_look(&self, place: Place) -> Option<Guard<'_>> {
+        let slot = self.lock_to_report(place)?;
         if !slot.mark.is_free() {
             self.reservations.dirty_reads.fetch_add(1, Ordering::Relaxed);
+        }
+        Some(slot)
+    }
+
+    /// Runs a report on many slots, such as DBSIZE or INFO, without blocking on a busy one. It must be safe to repeat.
+    #[doc(hidden)]
+    pub fn report_unless_busy<R>(&self, report: impl FnOnce() -> R) -> Result<R, Conflict> {
+        let outer = REPORTING.replace(Reporting::Complete);
+        let result = report();
+        match REPORTING.replace(outer) {
+            Reporting::Blocking | Reporting::Complete => Ok(result),
+            Reporting::Incomplete(place) => Err(Conflict(Cause::Slot(place))),
+        }
+    }
+
+    /// None if the database was never used, or if [`Self::report_unless_busy`] is going to fail.
+    pub(crate) fn lock_to_report(&self, place: Place) -> Option<Guard<'_>> {
+        let cell = self.existing_slot(place)?;
+        let slot = match REPORTING.get() {
+            Reporting::Blocking => Some(cell.lock()),
+            Reporting::Complete => cell.lock_unless_busy(),
+            Reporting::Incomplete(_) => return cell.try_lock(),
+        };
+        if slot.is_none() {
+            REPORTING.set(Reporting::Incomplete(place));
         }
         slot
     }
 
-    /// Locks the places of a command, unless a gate is shut or a script has reserved one. The context tells which it was.
+    /// All slots of the databases that were ever used.
+    pub(crate) fn existing_places(&self) -> impl Iterator<Item = Place> {
+        let databases = (0..self.databases()).filter(|&db| self.existing_slots(db).is_some());
+        databases.flat_map(|db| Slot::all().map(move |slot| Place { db, slot }))
+    }
+
+    /// Removes a client from a slot's watchers or waiters, later if the slot is busy. Until then it only takes memory.
+    pub(crate) fn clean_up(&self, place: Place, cleanup: impl FnOnce(&mut Attention) + Send + 'static) {
+        match self.slot(place).lock_unless_busy() {
+            Some(mut slot) => slot.attend_less(cleanup),
+            None => self.reservations.cleanups.lock().push((place, Box::new(cleanup))),
+        }
+    }
+
+    pub(crate) fn retry_cleanups(&self) {
+        let Some(mut cleanups) = self.reservations.cleanups.try_lock() else { return };
+        while let Some(mut slot) = cleanups.last().and_then(|(place, _)| self.slot(*place).lock_unless_busy())
+            && let Some((_, cleanup)) = cleanups.pop()
+        {
+            slot.attend_less(cleanup);
+        }
+    }
+
+    /// Locks the places of a command, unless a gate is shut, or one is reserved or busy. The context tells which it was.
     pub(crate) fn lock_available<'e>(
         &'e self,
         cx: &mut Context<'_>,
         places: &[Place],
-        lock: impl Fn() -> LockedSlots<'e>,
+        lock: impl Fn(OnBusy) -> Result<LockedSlots<'e>, Conflict>,
     ) -> Result<LockedSlots<'e>, Refused> {
-        let slots = self.lock_unless_reserved(cx.holder, lock).map_err(|conflict| cx.refuse(conflict))?;
+        let slots = self
+            .lock_unless_reserved(cx.holder, || lock(cx.on_busy))
+            .map_err(|conflict| cx.refuse(conflict))?;
         match places.iter().find(|&&place| slots.is_shut(place)) {
             Some(shut) => Err(Refused { slot: shut.slot }),
             None => Ok(slots),
@@ -93,11 +175,11 @@ impl Engine {
     pub(crate) fn lock_unless_reserved<'e>(
         &'e self,
         own: Holder,
-        lock: impl Fn() -> LockedSlots<'e>,
+        lock: impl Fn() -> Result<LockedSlots<'e>, Conflict>,
     ) -> Result<LockedSlots<'e>, Conflict> {
         let mut backoff = self.backoff();
         loop {
-            let slots = lock();
+            let slots = lock()?;
             let Some((place, _)) = slots.each().find(|(_, slot)| slot.mark.excludes(own)) else {
                 return Ok(slots);
             };
@@ -107,7 +189,18 @@ impl Engine {
     }
 
     pub(crate) fn lock_slot_unless_reserved(&self, own: Holder, place: Place) -> Result<Guard<'_>, Conflict> {
-        self.slot(place).lock_unless_reserved(own, self.backoff()).ok_or(Conflict(Cause::Slot(place)))
+        self.lock_slot(own, OnBusy::Wait, place)
+    }
+
+    pub(crate) fn lock_slot(
+        &self,
+        own: Holder,
+        on_busy: OnBusy,
+        place: Place,
+    ) -> Result<Guard<'_>, Conflict> {
+        self.slot(place)
+            .lock_unless_reserved(own, on_busy, self.backoff())
+            .ok_or(Conflict(Cause::Slot(place)))
     }
 
     /// Repeats an attempt until no script is in its way. Not for threads that serve clients: the script may be their own.
@@ -155,9 +248,51 @@ mod tests {
     use crate::testing::Bench;
 
     #[test]
+    fn nothing_that_may_be_deferred_blocks_on_a_busy_slot() {
+        use crate::internal::{Eviction, First, evict};
+        use crate::{Among, Chart, Evicted};
+
+        let mut bench = Bench::new();
+        bench.check_all(&[
+            ("SET busy 1 PX 10", "+OK"),
+            ("SET expiring 1 PX 10", "+OK"),
+            ("SET other 1", "+OK"),
+        ]);
+        let engine = &bench.engine;
+        let place = Place { db: 0, slot: Slot::of_key(b"busy") };
+        let conflict = Conflict(Cause::Slot(place));
+        let mut rng = crate::Rng::new(1);
+        let mut cx = Context::without_sink(
+            nuthatch_proto::ids::Timestamp(bench.now + 100),
+            &mut bench.stats,
+            &mut rng,
+        );
+        let mut watching = engine.watching();
+        engine.watch(&mut cx, &mut watching, 0, place.slot, b"{busy}watched").unwrap();
+
+        let slow_command = engine.slot(place).lock();
+        assert!(engine.is_in_conflict(conflict) && engine.serves(place.slot));
+        assert_eq!(engine.report_unless_busy(|| engine.database_stats(0, cx.now)), Err(conflict));
+        engine.unwatch(watching);
+        engine.expire_due(&mut cx, 100);
+        let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };
+        let mut chart = Chart::default();
+        assert_eq!(
+            [(); 2].map(|()| evict(engine, &mut cx, eviction, &mut chart)),
+            [Evicted::Key, Evicted::Later]
+        );
+        assert_eq!((cx.stats.expired_keys, cx.stats.evicted_keys), (1, 1));
+        drop(slow_command);
+
+        cx.now.0 += 100;
+        engine.expire_due(&mut cx, 100);
+        assert_eq!((cx.stats.expired_keys, engine.watched_keys()), (2, 0));
+    }
+
+    #[test]
     #[should_panic(expected = "ascending order")]
     fn slot_locks_out_of_order_are_caught() {
         let places = [1, 0].map(|db| Place { db, slot: Slot::of_key(b"a") });
-        Bench::new().engine.lock(0, &places);
+        let _ = Bench::new().engine.lock(0, &places, OnBusy::Wait);
     }
 }

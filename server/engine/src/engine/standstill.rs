@@ -14,6 +14,9 @@
 //! back first, or the standstill is had at once or not at all ([`Turns::alone`]).
 //!
 //! A suspended script counts as a guard that is held. It needs its thread's guard to end, so nothing waits for it while holding one.
+//!
+//! An attempt at the global lock releases its guards when a slow batch keeps it waiting, and the next one begins after that batch.
+//! Each failure lengthens the timeout, so a stream of slow batches cannot starve the lock.
 
 #[cfg(debug_assertions)]
 mod held;
@@ -24,16 +27,20 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use crate::store::mark::OnBusy;
+
 /// How long a wait that may depend on a script goes without a look at whether it is suspended.
 const POLL: Duration = Duration::from_millis(1);
 
-/// After so many of them, a thread that serves clients stops waiting for another's guard.
-const POLLS_MAX: usize = 100;
+/// After so many of them, the first attempt at the global lock stops waiting for a guard. Each failure multiplies that by the same.
+const POLLS: usize = 4;
 
 /// All threads' seats.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     seats: Mutex<Seats>,
+    /// Locked after `seats`, and only for a moment.
+    failures: Mutex<Failures>,
     /// How many scripts are suspended. Raised only under a guard.
     suspended: AtomicUsize,
     /// The global lock is wanted and waits for them.
@@ -41,7 +48,29 @@ pub(crate) struct Turns {
     resumed: (Mutex<()>, Condvar),
 }
 
-type Seats = Vec<(Reach, Arc<Mutex<()>>)>;
+type Seats = Vec<(Reach, Arc<GuardLock>)>;
+
+/// The lock behind a thread's execution guard.
+#[derive(Debug, Default)]
+struct GuardLock {
+    lock: Mutex<()>,
+    /// An attempt at the global lock has timed out during the thread's latest batch.
+    is_slow: AtomicBool,
+}
+
+impl GuardLock {
+    fn has_slow_batch(&self) -> bool {
+        self.is_slow.load(Ordering::Relaxed) && self.lock.is_locked()
+    }
+}
+
+/// The attempts at the global lock since it was last taken.
+#[derive(Debug, Default, Clone)]
+struct Failures {
+    count: u32,
+    /// The guard at which the last one timed out.
+    slow: Option<Arc<GuardLock>>,
+}
 
 /// What the turns of a seat may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +83,7 @@ pub(crate) enum Reach {
 
 /// A thread's right to take turns.
 #[derive(Debug)]
-pub struct Seat(Arc<Mutex<()>>);
+pub struct Seat(Arc<GuardLock>);
 
 /// While it lasts, the thread may run commands.
 #[derive(Debug)]
@@ -66,7 +95,8 @@ pub struct Turn<'a> {
 
 impl<'a> Turn<'a> {
     #[inline]
-    fn new(own: MutexGuard<'a, ()>) -> Self {
+    fn new(seat: &Seat, own: MutexGuard<'a, ()>) -> Self {
+        seat.0.is_slow.store(false, Ordering::Relaxed);
         Self {
             #[cfg(debug_assertions)]
             _held: held::Entry::new(MutexGuard::mutex(&own)),
@@ -81,7 +111,7 @@ impl Turns {
         let mut seats = self.seats.lock();
         // A seat that nobody holds any more is of a thread that has ended.
         seats.retain(|(_, seat)| Arc::strong_count(seat) > 1);
-        let seat = Arc::<Mutex<()>>::default();
+        let seat = Arc::<GuardLock>::default();
         seats.push((reach, Arc::clone(&seat)));
         Seat(seat)
     }
@@ -92,10 +122,10 @@ impl Turns {
             let seats = self.seats.lock();
             #[cfg(debug_assertions)]
             assert!(
-                !seats.iter().any(|(_, seat)| held::contains(seat)),
+                !seats.iter().any(|(_, seat)| held::contains(&seat.lock)),
                 "a thread never waits for the global lock under its execution guard"
             );
-            let all = self.lock_all(seats.iter().map(|(_, seat)| &**seat), usize::MAX);
+            let all = self.lock_all(seats.iter().map(|(_, seat)| seat), OnBusy::Wait);
             if all.is_some() {
                 return work();
             }
@@ -108,23 +138,56 @@ impl Turns {
     /// The same, unless that takes long or a script is suspended.
     pub(crate) fn try_stand_still<R>(&self, work: impl FnOnce() -> R) -> Option<R> {
         let seats = self.seats.try_lock_for(POLL)?;
-        let _all = self.lock_all(seats.iter().map(|(_, seat)| &**seat), POLLS_MAX)?;
+        let _all = self.lock_all(seats.iter().map(|(_, seat)| seat), OnBusy::Defer)?;
         Some(work())
     }
 
-    /// None if a script is suspended, or if a guard is still held after so many polls.
+    /// None if a script is suspended, or if a slow batch is in the way.
     fn lock_all<'s>(
         &self,
-        seats: impl Iterator<Item = &'s Mutex<()>>,
-        polls: usize,
+        seats: impl Iterator<Item = &'s Arc<GuardLock>>,
+        on_busy: OnBusy,
     ) -> Option<Vec<MutexGuard<'s, ()>>> {
-        let lock = |seat: &'s Mutex<()>| {
-            (0..polls).take_while(|_| !self.has_suspended()).find_map(|_| seat.try_lock_for(POLL))
-        };
-        let all: Option<Vec<_>> = seats.map(lock).collect();
+        let all = self.try_lock_all(seats.collect(), on_busy);
         let is_suspended = self.has_suspended();
         self.set_draining(is_suspended);
         all.filter(|_| !is_suspended)
+    }
+
+    fn try_lock_all<'s>(
+        &self,
+        mut seats: Vec<&'s Arc<GuardLock>>,
+        on_busy: OnBusy,
+    ) -> Option<Vec<MutexGuard<'s, ()>>> {
+        let Failures { count, slow } = self.failures.lock().clone();
+        let was_slow = |seat: &Arc<GuardLock>| slow.as_ref().is_some_and(|slow| Arc::ptr_eq(seat, slow));
+        // The wait for the first guard stops no other thread.
+        seats.sort_by_key(|seat| !was_slow(seat));
+        let mut guards = Vec::with_capacity(seats.len());
+        for seat in seats {
+            let polls = match on_busy {
+                OnBusy::Wait if was_slow(seat) => usize::MAX,
+                OnBusy::Defer if was_slow(seat) && seat.has_slow_batch() => return None,
+                OnBusy::Wait | OnBusy::Defer => POLLS.saturating_pow(count + 1),
+            };
+            match (0..polls).take_while(|_| !self.has_suspended()).find_map(|_| seat.lock.try_lock_for(POLL))
+            {
+                Some(guard) => guards.push(guard),
+                None if self.has_suspended() => return None,
+                None => {
+                    seat.is_slow.store(true, Ordering::Relaxed);
+                    *self.failures.lock() = Failures { count: count + 1, slow: Some(Arc::clone(seat)) };
+                    return None;
+                }
+            }
+        }
+        *self.failures.lock() = Failures::default();
+        Some(guards)
+    }
+
+    /// Whether the batch is still running at which an attempt at the global lock has timed out.
+    pub(crate) fn has_slow_batch(&self) -> bool {
+        self.failures.lock().slow.as_deref().is_some_and(GuardLock::has_slow_batch)
     }
 
     pub(crate) fn suspend(&self) {
@@ -171,7 +234,7 @@ impl Turns {
     fn alone_among<R>(&self, matters: fn(Reach) -> bool, own: &Seat, work: impl FnOnce() -> R) -> Option<R> {
         let seats = self.seats.try_lock()?;
         let others = seats.iter().filter(|(reach, seat)| matters(*reach) && !Arc::ptr_eq(seat, &own.0));
-        let _others = self.lock_all(others.map(|(_, seat)| &**seat), POLLS_MAX)?;
+        let _others = self.lock_all(others.map(|(_, seat)| seat), OnBusy::Defer)?;
         Some(work())
     }
 
@@ -180,7 +243,7 @@ impl Turns {
     pub(crate) fn have_ended(&self, within: Duration) -> bool {
         // Whoever has all others stand still keeps the list, and has not ended.
         let Some(seats) = self.seats.try_lock_for(within) else { return false };
-        seats.iter().all(|(_, seat)| seat.try_lock_for(within).is_some()) && !self.has_suspended()
+        seats.iter().all(|(_, seat)| seat.lock.try_lock_for(within).is_some()) && !self.has_suspended()
     }
 }
 
@@ -189,19 +252,19 @@ impl Seat {
     #[inline]
     pub fn turn(&self) -> Turn<'_> {
         #[cfg(debug_assertions)]
-        assert!(!held::contains(&self.0), "a thread never waits for an execution guard that it holds");
-        Turn::new(self.0.lock())
+        assert!(!held::contains(&self.0.lock), "a thread never waits for an execution guard that it holds");
+        Turn::new(self, self.0.lock.lock())
     }
 
     /// Takes a turn, unless somebody has all others stand still.
     #[inline]
     pub fn try_turn(&self) -> Option<Turn<'_>> {
-        self.0.try_lock().map(Turn::new)
+        self.0.lock.try_lock().map(|own| Turn::new(self, own))
     }
 
     /// Takes a turn if it is to be had within that time.
     pub fn turn_within(&self, time: Duration) -> Option<Turn<'_>> {
-        self.0.try_lock_for(time).map(Turn::new)
+        self.0.lock.try_lock_for(time).map(|own| Turn::new(self, own))
     }
 }
 
@@ -251,6 +314,24 @@ mod tests {
                 });
             }
         });
+    }
+
+    #[test]
+    fn the_global_lock_stops_no_other_thread_while_it_waits_for_a_slow_batch() {
+        let turns = Turns::default();
+        let [other, slow] = [Reach::All; 2].map(|reach| turns.seat(reach));
+        let batch = slow.turn();
+        std::thread::scope(|threads| {
+            let waiting = threads.spawn(|| turns.stand_still(|| ()));
+            while !turns.has_slow_batch() {
+                std::thread::yield_now();
+            }
+            assert!(other.turn_within(Duration::from_secs(60)).is_some());
+            assert_eq!(turns.try_stand_still(|| ()), None);
+            assert!(!waiting.is_finished());
+            drop(batch);
+        });
+        assert!(!turns.has_slow_batch());
     }
 
     #[test]

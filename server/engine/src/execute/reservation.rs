@@ -20,7 +20,7 @@ use crate::command;
 use crate::engine::{Engine, Refused};
 use crate::execute::transaction::Transaction;
 use crate::store::context::Context;
-use crate::store::mark::{Cause, Conflict, Holder, Mark};
+use crate::store::mark::{Cause, Conflict, Holder, Mark, OnBusy};
 use crate::store::slot::{Gate, Place};
 use crate::store::touched::HeldBack;
 
@@ -138,15 +138,16 @@ impl Engine {
         db: usize,
         places: &[Place],
     ) -> Result<Result<(), Refused>, Conflict> {
+        let on_busy = if reservation.may_wait() { OnBusy::Defer } else { OnBusy::Wait };
         if let [place] = *places {
-            let mut slot = self.slot(place).lock();
+            let mut slot = self.slot(place).lock_or(on_busy).ok_or(Conflict(Cause::Slot(place)))?;
             if slot.gate == Gate::Open && slot.mark.is_free() && !slot.is_attended() {
                 reservation.add(place, &mut slot.mark);
                 return Ok(Ok(()));
             }
         }
-        let mut slots =
-            self.lock_unless_reserved(reservation.holder, || self.lock_with_destinations(db, places))?;
+        let mut slots = self
+            .lock_unless_reserved(reservation.holder, || self.lock_with_destinations(db, places, on_busy))?;
         slots.each_mut().for_each(|(place, slot)| reservation.add(place, &mut slot.mark));
         let shut = places.iter().find(|&&place| slots.is_shut(place));
         Ok(shut.map_or(Ok(()), |shut| Err(Refused { slot: shut.slot })))
@@ -203,12 +204,12 @@ impl Engine {
         was_wanted
     }
 
-    /// Whether the conflict lasts. If so, [`Self::end_reservation`] reports its end.
+    /// Whether the conflict lasts. [`Self::end_reservation`] reports the end of one with a script, but not with a slow command.
     pub fn is_in_conflict(&self, Conflict(cause): Conflict) -> bool {
         match cause {
-            Cause::Slot(place) => self.slot(place).lock().mark.want(),
+            Cause::Slot(place) => self.slot(place).lock_unless_busy().is_none_or(|mut slot| slot.mark.want()),
             Cause::ScriptLock => self.reservations.script_lock.0.lock().want(),
-            Cause::Suspended => self.has_suspended_scripts(),
+            Cause::Suspended => self.has_suspended_scripts() || self.turns.has_slow_batch(),
         }
     }
 
@@ -221,11 +222,6 @@ impl Engine {
     /// Lets scripts begin again, in case that thread has lost interest.
     pub fn stop_draining(&self) {
         self.turns.set_draining(false);
-    }
-
-    fn existing_places(&self) -> impl Iterator<Item = Place> {
-        let databases = (0..self.databases()).filter(|&db| self.existing_slots(db).is_some());
-        databases.flat_map(|db| Slot::all().map(move |slot| Place { db, slot }))
     }
 }
 

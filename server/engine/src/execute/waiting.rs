@@ -88,8 +88,7 @@ impl Engine {
     /// For how many keys anybody waits, and for how many of them a consumer of a group. It looks into every slot.
     pub fn awaited_keys(&self) -> (usize, usize) {
         let (mut all, mut in_groups) = (0, 0);
-        for cell in (0..self.databases()).filter_map(|db| self.existing_slots(db)).flatten() {
-            let slot = cell.lock();
+        for slot in self.existing_places().filter_map(|place| self.lock_to_report(place)) {
             let Some(attention) = slot.attention() else { continue };
             all += attention.awaited().count();
             in_groups += attention
@@ -104,7 +103,7 @@ impl Engine {
     pub fn has_claimable(&self, wait: &Wait, now: Timestamp) -> bool {
         let Demand::Stream(reader) = &wait.waiter.demand else { return false };
         wait.keys.iter().any(|(place, key)| {
-            let slot = self.slot(*place).lock();
+            let Some(slot) = self.slot(*place).lock_unless_busy() else { return false };
             let entry = slot.get(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() });
             matches!(typed(entry.map(|entry| entry.value())), Ok(Some(stream)) if reader.has_answer(stream, key, now))
         })
@@ -157,8 +156,9 @@ impl Engine {
     /// Takes a client whose wait has ended out of the queues it is still in. If it has not, it ends.
     pub fn leave(&self, wait: Wait) {
         wait.waiter.claim();
-        for (place, key) in &wait.keys {
-            self.slot(*place).lock().attend_less(|attention| attention.leave(key, &wait.waiter));
+        for (place, key) in wait.keys {
+            let waiter = Arc::clone(&wait.waiter);
+            self.clean_up(place, move |attention| attention.leave(&key, &waiter));
         }
     }
 
@@ -216,7 +216,8 @@ pub fn execute_or_wait(
 ) -> Result<Option<Wait>, Refused> {
     let first = Place { db, slot };
     let places = command::places(command, args, first, engine).unwrap_or_else(|| smallvec![first]);
-    let mut slots = engine.lock_available(cx, &places, || engine.lock_with_destinations(db, &places))?;
+    let mut slots =
+        engine.lock_available(cx, &places, |on_busy| engine.lock_with_destinations(db, &places, on_busy))?;
     slots.note_reads(cx);
     let start = reply.mark();
     cx.touched.set_noting(slots.is_attended());

@@ -103,7 +103,7 @@ impl Engine {
         if watching.watcher.has_seen_change() || !watching.keys.insert((place, key.into())) {
             return Ok(());
         }
-        let locked = self.lock_slot_unless_reserved(cx.holder, place).map_err(|conflict| cx.refuse(conflict));
+        let locked = self.lock_slot(cx.holder, cx.on_busy, place).map_err(|conflict| cx.refuse(conflict));
         let open = locked.and_then(|data| (data.gate == Gate::Open).then_some(data).ok_or(Refused { slot }));
         let mut data = open.inspect_err(|_| _ = watching.keys.remove(&(place, key.into())))?;
         self.preserve_expired(place, &data, cx.now, key);
@@ -115,14 +115,15 @@ impl Engine {
 
     /// How many different keys are watched and have not changed yet. It looks into every slot.
     pub fn watched_keys(&self) -> usize {
-        let cells = (0..self.databases()).filter_map(|db| self.existing_slots(db)).flatten();
-        cells.map(|cell| cell.lock().attention().map_or(0, |attention| attention.watched().count())).sum()
+        let slots = self.existing_places().filter_map(|place| self.lock_to_report(place));
+        slots.map(|slot| slot.attention().map_or(0, |attention| attention.watched().count())).sum()
     }
 
     /// Ends the watch over all keys.
     pub fn unwatch(&self, watching: Watching) {
-        for (place, key) in watching.keys() {
-            self.slot(place).lock().attend_less(|attention| attention.unwatch(key, &watching.watcher));
+        for (place, key) in watching.keys {
+            let watcher = Arc::clone(&watching.watcher);
+            self.clean_up(place, move |attention| attention.unwatch(&key, &watcher));
         }
     }
 }

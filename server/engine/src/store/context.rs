@@ -13,7 +13,7 @@ use crate::base::notice::{Classes, FIELD_CHANNELS, NoNotices, NoticeSink};
 use crate::base::rng::Rng;
 use crate::base::time_shift::TimeShift;
 use crate::store::effect::{EffectSink, NoEffects};
-use crate::store::mark::{Conflict, Holder};
+use crate::store::mark::{Conflict, Holder, OnBusy};
 use crate::store::text::SharedRequest;
 use crate::store::touched::{HeldBack, Touched};
 
@@ -61,6 +61,7 @@ pub struct Context<'a> {
     /// Whose reserved slots the commands may use.
     pub(crate) holder: Holder,
     pub(crate) conflict: Option<Conflict>,
+    pub(crate) on_busy: OnBusy,
 }
 
 impl<'a> Context<'a> {
@@ -88,6 +89,7 @@ impl<'a> Context<'a> {
             held_back: None,
             holder: Holder::NONE,
             conflict: None,
+            on_busy: OnBusy::Wait,
         }
     }
 

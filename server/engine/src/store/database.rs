@@ -13,7 +13,7 @@ use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::mark::{Backoff, Holder};
+use super::mark::{Backoff, Holder, OnBusy};
 use super::meter::Hooks;
 use super::occupied::Occupied;
 use super::slot::{Gate, SlotCell};
@@ -133,6 +133,17 @@ impl Databases {
         self.shut[slot.index()].load(Ordering::Acquire)
     }
 
+    /// A slot's gate. Waits for a slow command only while some gate is being set.
+    pub(crate) fn gate(&self, slot: Slot) -> Gate {
+        let cell = self.slot(0, slot);
+        match cell.lock_unless_busy() {
+            Some(data) => data.gate,
+            None if self.is_shut(slot) => Gate::Shut,
+            None if self.gates.is_locked() => cell.lock().gate,
+            None => Gate::Open,
+        }
+    }
+
     /// A number that changes before [`Self::is_shut`] does.
     pub(crate) fn gate_changes(&self) -> u64 {
         self.gate_changes.load(Ordering::Acquire)
@@ -169,7 +180,9 @@ impl Databases {
             match gate {
                 Gate::Open => cell.lock().gate = gate,
                 Gate::Shut if cell.lock().gate == Gate::Shut => {}
-                Gate::Shut => cell.lock_unless_reserved(Holder::NONE, Backoff::BRIEF)?.gate = gate,
+                Gate::Shut => {
+                    cell.lock_unless_reserved(Holder::NONE, OnBusy::Wait, Backoff::BRIEF)?.gate = gate
+                }
             }
         }
         shut.store(gate == Gate::Shut, Ordering::Release);

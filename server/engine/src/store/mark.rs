@@ -79,6 +79,15 @@ impl Backoff {
     }
 }
 
+/// What a command does if another one keeps its slot locked for long.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnBusy {
+    /// It blocks its thread.
+    Wait,
+    /// It reports a [`Conflict`], as for a slot that a script has reserved.
+    Defer,
+}
+
 /// Why a command cannot run yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Conflict(pub(crate) Cause);
@@ -91,6 +100,6 @@ pub(crate) enum Cause {
 }
 
 impl Conflict {
-    /// It has to wait until no script is suspended.
+    /// It has to wait until no script is suspended, and no slow command is in the way of the global lock.
     pub const SUSPENDED: Self = Self(Cause::Suspended);
 }

@@ -7,6 +7,7 @@
 //! Between two commands of a script the slot is unlocked but reserved ([`crate::execute::reservation`]). Whatever changes or copies keys
 //! must respect that; [`SlotCell::lock`] alone does not.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,18 +22,33 @@ use smallvec::SmallVec;
 use super::account::cost;
 use super::attention::Attention;
 use super::entry::{Entry, ValueRef};
-use super::mark::{Backoff, Holder, Mark};
+use super::mark::{Backoff, Holder, Mark, OnBusy};
 use super::meter::{Hooks, Meter};
 use super::stamp::{Stamp, Used};
 use super::standing::Standing;
 use super::table::{self, Table};
 use crate::base::notice::Classes;
+use crate::base::{prefetch, work};
 use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::shared::KeyHash;
 use crate::store::tuning::Uses;
 use crate::store::waiter::Waiter;
 use crate::value::{Kind, Object};
+
+/// A slot that stays locked for this time is busy.
+const BUSY_AFTER: Duration = Duration::from_millis(1);
+
+/// After a thread has found a slot busy, so many of its next attempts only spin. Otherwise each request for that slot would block it.
+const SPINS_AFTER_BUSY: u8 = 64;
+
+thread_local!(static SPINS_LEFT: Cell<u8> = const { Cell::new(0) });
+
+/// Background expiry removes at most so many fields of a hash under one lock.
+const FIELDS_AT_ONCE: usize = 256;
+
+/// How many buckets [`SlotData::next_entries`] reads.
+const BUCKETS_AT_ONCE: usize = 16;
 
 /// Whether a slot is served here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -71,6 +87,32 @@ impl SlotCell {
         self.data.try_lock_for(Duration::from_millis(50))
     }
 
+    /// None if a slow command has it. It may be reserved.
+    #[inline]
+    pub(crate) fn lock_unless_busy(&self) -> Option<MutexGuard<'_, SlotData>> {
+        self.lock_or(OnBusy::Defer)
+    }
+
+    #[inline]
+    pub(crate) fn lock_or(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
+        self.data.try_lock().or_else(|| self.lock_contended(on_busy))
+    }
+
+    #[cold]
+    fn lock_contended(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
+        if on_busy == OnBusy::Wait {
+            return Some(self.data.lock());
+        }
+        let spins_left = SPINS_LEFT.get().checked_sub(1);
+        let mut backoff = Backoff::BRIEF;
+        let slot = match spins_left {
+            Some(_) => std::iter::from_fn(|| backoff.spin()).find_map(|()| self.data.try_lock()),
+            None => self.data.try_lock_for(BUSY_AFTER),
+        };
+        SPINS_LEFT.set(if slot.is_some() { 0 } else { spins_left.unwrap_or(SPINS_AFTER_BUSY) });
+        slot
+    }
+
     /// None if it stays locked for that time. It may be reserved.
     pub(crate) fn try_lock_for(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
         if time.is_zero() { self.data.try_lock() } else { self.data.try_lock_for(time) }
@@ -92,10 +134,11 @@ impl SlotCell {
     pub(crate) fn lock_unless_reserved(
         &self,
         own: Holder,
+        on_busy: OnBusy,
         mut backoff: Backoff,
     ) -> Option<MutexGuard<'_, SlotData>> {
         loop {
-            match self.data.lock() {
+            match self.lock_or(on_busy)? {
                 slot if !slot.mark.excludes(own) => return Some(slot),
                 reserved => drop(reserved),
             }
@@ -419,7 +462,7 @@ impl SlotData {
             }
             return cx.sees_expired;
         }
-        !entry.has_field_deadlines() || self.expire_fields(cx, key, place, at)
+        !entry.has_field_deadlines() || self.expire_fields(cx, key, place, at, usize::MAX)
     }
 
     #[cold]
@@ -434,7 +477,7 @@ impl SlotData {
         at.tell_expired(cx, key.bytes);
     }
 
-    /// Removes the fields of a hash whose deadlines have passed, or hides them where they are to stay; whether the hash
+    /// Removes up to `most` fields of a hash whose deadlines have passed, or hides them where they are to stay; whether the hash
     /// is left.
     #[cold]
     fn expire_fields(
@@ -443,6 +486,7 @@ impl SlotData {
         key: Hashed<'_>,
         place: table::Place,
         at: Place,
+        most: usize,
     ) -> bool {
         let meter = self.meter(key.hasher, at);
         let Some(entry) = self.table.get_mut(place) else { return true };
@@ -457,7 +501,9 @@ impl SlotData {
             if only_hides {
                 hash.hide_expired(cx.now);
             } else {
-                while let Some(field) = hash.pop_expired(cx.now) {
+                for _ in 0..most {
+                    let Some(field) = hash.pop_expired(cx.now) else { break };
+                    work::visit(1);
                     cx.stats.expired_fields += 1;
                     at.emit(cx, Effect::HashExpire { key: key.bytes, field: &field });
                     cx.note_field(&field);
@@ -540,7 +586,20 @@ impl SlotData {
         let mut calls = SmallVec::new();
         for key in near {
             let key = Hashed { bytes: &key, hash: hasher.of(&key), hasher };
-            let hash = self.unused(cx, key, at).and_then(Entry::object_mut).and_then(Object::expiring_mut);
+            let Some(place) = self.table.locate(key.hash, key.bytes) else { continue };
+            let has_expired =
+                self.table.get(place).and_then(Entry::deadline).is_some_and(|time| time <= cx.now);
+            let is_left = if has_expired {
+                self.outlives(cx, key, place, at)
+            } else {
+                self.expire_fields(cx, key, place, at, FIELDS_AT_ONCE)
+            };
+            let hash = self
+                .table
+                .get_mut(place)
+                .filter(|_| is_left)
+                .and_then(Entry::object_mut)
+                .and_then(Object::expiring_mut);
             calls.extend(hash.and_then(|hash| hash.call(cx.now)).map(|call| (key.hash, call)));
         }
         calls
@@ -708,9 +767,9 @@ impl SlotData {
         }
     }
 
-    /// See [`Table::visit_segment`].
-    pub(crate) fn visit_segment(&mut self, index: usize, visit: impl FnMut(table::Part<'_>)) -> bool {
-        self.table.visit_segment(index, visit)
+    /// See [`Table::relocate`].
+    pub(crate) fn relocate(&mut self, hash: u64, key: &[u8], address: usize) -> bool {
+        self.table.relocate(hash, key, address)
     }
 
     /// See [`Table::part`].
@@ -726,13 +785,32 @@ impl SlotData {
     pub(crate) fn prefetch_entries(&self) {
         const KEYS: usize = 256;
         const BYTES: usize = 128 * 1024;
-        self.iter().take(KEYS).for_each(|entry| crate::base::prefetch::line(entry.address()));
+        self.iter().take(KEYS).for_each(|entry| prefetch::line(entry.address()));
         let _ = self.iter().take(KEYS).try_fold(BYTES, |left, entry| left.checked_sub(entry.prefetch_body()));
     }
 
     /// Shows the entries of the cursor's bucket; the next cursor, 0 after the last bucket.
     pub(crate) fn scan<'a>(&'a self, cursor: u64, visit: impl FnMut(&'a Entry)) -> u64 {
         self.table.scan(cursor, visit)
+    }
+
+    /// The entries of the next few buckets, prefetched. The cursor is 0 again after the last. Unlike [`Self::scan`], it repeats no key.
+    pub(crate) fn next_entries(&self, hasher: &KeyHash, cursor: &mut u64) -> SmallVec<[&Entry; 256]> {
+        let first = *cursor;
+        let mut entries = SmallVec::new();
+        for bucket in 0..BUCKETS_AT_ONCE {
+            *cursor = self.scan(*cursor, |entry| {
+                // After a resize, the cursor may point into the middle of a bucket.
+                if bucket > 0 || first == 0 || Table::point(hasher.of(entry.key())) >= first {
+                    prefetch::line(entry.address());
+                    entries.push(entry);
+                }
+            });
+            if *cursor == 0 {
+                break;
+            }
+        }
+        entries
     }
 
     /// An entry that is `wanted`, chosen by the dice, if there is one.

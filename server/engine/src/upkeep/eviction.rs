@@ -28,6 +28,7 @@ use crate::engine::locked::LockedSlots;
 use crate::execute::settle;
 use crate::store::account::Event;
 use crate::store::context::Context;
+use crate::store::mark::OnBusy;
 use crate::store::slot::Place;
 
 /// How many keys that were used go on before one goes that was used too.
@@ -113,7 +114,8 @@ impl Engine {
         let may_wait = chart.in_use.is_none();
         let mut slots = if may_wait && (guard.is_attended() || !guard.mark.is_free() || self.is_followed()) {
             drop(guard);
-            let Ok(slots) = self.lock_available(cx, &[], || self.lock_with_destinations(place.db, &[place]))
+            let Ok(slots) = self
+                .lock_available(cx, &[], |_| self.lock_with_destinations(place.db, &[place], OnBusy::Defer))
             else {
                 return;
             };
@@ -124,7 +126,7 @@ impl Engine {
         if slots.is_shut(place) {
             return;
         }
-        slots.slot(place).into_iter().for_each(|slot| self.preserve_key(place, slot, key));
+        slots.slot(place).into_iter().for_each(|slot| self.preserve_evicted(place, slot, key));
         cx.touched.set_noting(slots.is_attended());
         if slots.delete(cx, key) {
             cx.stats.evicted_keys += 1;

@@ -44,7 +44,7 @@ pub(crate) enum Deferral {
     SentinelFailover,
     /// CLIENT PAUSE, a planned failover or the handover of its slot.
     Paused,
-    /// A script's reservation, the script lock, or the end of all suspended scripts.
+    /// A slow command, a script's reservation, the script lock, or the end of all suspended scripts.
     Conflict(Conflict),
     /// Another command waits for the global lock and goes first.
     Draining,
@@ -66,8 +66,8 @@ pub(crate) enum Deferral {
     Element,
     /// Its own script, which is suspended.
     Script,
-    /// Other clients' turn, between two steps of an `FT.*` command. The session has its progress.
-    SearchStep,
+    /// Other clients' turn, between two steps of KEYS or an `FT.*` command. The session has its progress.
+    Step,
     /// Other nodes, for an `FT.*` command.
     RemoteSearch,
     /// A change of the cluster's users.
@@ -97,7 +97,7 @@ impl Deferral {
                 | Self::Forwarding
                 | Self::Position
                 | Self::Memory
-                | Self::SearchStep
+                | Self::Step
         )
     }
 
@@ -132,7 +132,7 @@ impl Deferral {
             | Self::Forwarding
             | Self::Position
             | Self::Memory
-            | Self::SearchStep
+            | Self::Step
             | Self::Script
             | Self::Receipts
             | Self::ClusterExec => false,

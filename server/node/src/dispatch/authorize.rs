@@ -64,6 +64,7 @@ fn allows(
     session.check(command.spec, command.args).is_ok()
         && (origin.is_nested()
             || session.search.is_some()
+            || session.keys.is_some()
             || login.try_charge(env.now)
             || is_exempt_from_rate(command.spec))
 }

@@ -52,6 +52,7 @@ pub(super) fn run(
         let begin = reply.mark();
         let end_receipt = |reply: &ReplyWriter<'_>| receipt::end(batch.env.thread, session, reply, begin);
         let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
+        cx.set_on_busy(batch.env.on_busy);
         if receipt::begin(batch.env.thread, session) {
             cx.on_reply(&end_receipt);
         }

@@ -84,7 +84,7 @@ impl Deferred {
                 None => _ = scripts.await,
             }
             Flow::Done
-        } else if self.command == Deferral::SearchStep {
+        } else if self.command == Deferral::Step {
             yield_now().await;
             Flow::Done
         } else if self.command == Deferral::Position {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::ids::Timestamp;
 
 use super::status::Status;
@@ -25,6 +26,7 @@ pub(super) struct Env<'a> {
     pub(super) status: Status,
     /// Whether slots were being handed over when the running script or transaction began. No gate shuts while it runs.
     pub(super) in_handover: bool,
+    pub(super) on_busy: OnBusy,
     /// How many bytes one reply may have.
     pub(super) replies_max: usize,
 }
@@ -43,6 +45,7 @@ impl<'a> Env<'a> {
             is_open: false,
             status: Status::default(),
             in_handover: false,
+            on_busy: OnBusy::Defer,
             replies_max: usize::MAX,
         }
     }

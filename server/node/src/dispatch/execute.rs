@@ -38,6 +38,15 @@ const BEFORE_READS: [NodeCommand; 5] = [
     NodeCommand::PSubscribe,
 ];
 
+/// The commands that look into slots and change nothing.
+const REPORTS: [NodeCommand; 5] = [
+    NodeCommand::Info,
+    NodeCommand::MemoryStats,
+    NodeCommand::ClusterCountKeysInSlot,
+    NodeCommand::ClusterGetKeysInSlot,
+    NodeCommand::ClusterSlotStats,
+];
+
 /// Has a replica ask for small batches. Commands on keys need not call it: `server/upkeep` sees their lookups.
 fn note_replica_reader(env: &Env<'_>) {
     if let Some(view) = env.view.as_ref().filter(|_| env.is_replica) {
@@ -83,6 +92,7 @@ pub(super) fn data(
             cx.on_reply(&end_receipt);
         }
         cx.keep_expired = keep_expired;
+        cx.set_on_busy(batch.env.on_busy);
         let ran = execute(
             &batch.env.thread.node.engine,
             &mut cx,
@@ -120,7 +130,14 @@ pub(super) fn keyspace(
         if route::lacks_its_shard(&batch.env, batch.engine) {
             return Err(Redirect::ClusterDown.into());
         }
-        let flow = on_databases(&batch.env, batch.session, batch.engine, which, spec, args, reply);
+        let engine = &batch.env.thread.node.engine;
+        let is_atomic = || which == KeyspaceCommand::SwapDb || wants_moment(engine, batch.session.db, which);
+        let is_atomic = batch.session.keys.is_none()
+            && engine.report_unless_busy(is_atomic).map_err(Unserved::Conflict)?;
+        if which == KeyspaceCommand::Keys && !is_atomic {
+            return Ok(super::keys::step(batch, args.at(1), reply));
+        }
+        let flow = on_databases(&batch.env, batch.session, batch.engine, which, command, is_atomic, reply);
         Ok(if flow == Flow::Done {
             after_keyspace(
                 &batch.env.thread.node,
@@ -159,7 +176,14 @@ pub(super) fn node(
         if which == NodeCommand::ClientPosition {
             batch.log_writes();
         }
-        let flow = on_node(&batch.env, batch.session, which, args, reply);
+        let flow = if REPORTS.contains(&which) && batch.session.proxy.is_none() {
+            let begin = reply.mark();
+            let report = || on_node(&batch.env, batch.session, which, args, reply);
+            let flow = batch.env.thread.node.engine.report_unless_busy(report);
+            flow.inspect_err(|_| reply.rewind(begin)).map_err(Unserved::Conflict)?
+        } else {
+            on_node(&batch.env, batch.session, which, args, reply)
+        };
         if which == NodeCommand::ConfigSet {
             batch.engine.refresh(&batch.env.thread.node);
         }
@@ -306,8 +330,8 @@ fn on_databases(
     session: &Session,
     side: &mut EngineSide,
     command: KeyspaceCommand,
-    spec: &CommandSpec,
-    args: Args<'_>,
+    Command { spec, args, .. }: Command<'_>,
+    is_atomic: bool,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
     let (thread, db, now) = (env.thread, session.db, env.now);
@@ -317,9 +341,12 @@ fn on_databases(
         cx.keep_expired = keep_expired;
         run_on_databases(thread, &mut cx, db, command, args, reply);
     };
-    if command != KeyspaceCommand::SwapDb && !wants_moment(engine, db, command) {
+    if !is_atomic {
         let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
-        run(side, reply);
+        if let Err(conflict) = engine.report_unless_busy(|| run(side, reply)) {
+            reply.rewind(begin);
+            return Flow::Defer(Deferral::Conflict(conflict));
+        }
         // Slots may have been shut while it went through them.
         if !spec.flags.contains(Flags::WRITE) && thread.node.pause.has_it_miss_slots(now) {
             reply.rewind(begin);

@@ -7,6 +7,7 @@ use std::mem;
 use std::ops::ControlFlow;
 
 use nuthatch_cluster::forwarding::control;
+use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::internal::command_table::{Flags, Handler};
 use nuthatch_proto::internal::item::Header;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -21,13 +22,13 @@ use super::forward::{self, owner};
 use super::refusal::Refusal;
 use super::thread::{REPLIES_MAX, Thread};
 use super::window::{Filled, Request, Window};
-use super::{admit, authorize, block, execute, reply, request, resolve, scheduler, track};
+use super::{admit, authorize, block, execute, reply, request, resolve, scheduler, track, wait};
 use crate::admin::{Deferral, Flow};
 use crate::clients::Progress;
 use crate::state::memory_wait::Demand;
 use crate::state::session::Replies;
-use crate::sys::headroom;
 use crate::sys::memory::Exempt;
+use crate::sys::{clock, headroom};
 
 /// How a batch ended.
 pub(crate) enum Turn {
@@ -157,7 +158,8 @@ impl Batch<'_> {
                     {
                         request::run_fast(self, command, data, replies)
                     }
-                    _ => self.run_one(request, args, replies),
+                    _ if is_short => self.run_one(request, args, replies),
+                    _ => self.run_long(request, args, replies),
                 };
             self.session.stamped.note_reply(replies, begin);
             if self.session.replies != Replies::On && !matches!(flow, Flow::Defer(_)) {
@@ -169,8 +171,12 @@ impl Batch<'_> {
             span.counted |= u32::from(self.tally.counted) << (run - span.first);
             // One that goes on is accounted for below, by the reading of the clock before it.
             if alone && !matches!(flow, Flow::Defer(_)) {
+                let began = self.tally.started;
                 self.account().span(span, window, buffer);
                 span = Span { first: run + 1, counted: 0 };
+                if wait::yield_to_deferred(&self.env.thread.node, began) {
+                    self.tally.started = clock::since_epoch();
+                }
             }
             // What was pushed while a command ran stands behind its reply, the client's own messages among it.
             if self.session.client.is_pushed() && flow != SUSPENDED && !forward::has_round(self.session) {
@@ -209,7 +215,8 @@ impl Batch<'_> {
         let request = Request::alone(args.as_args());
         let (begin, args) = (replies.len(), args.as_args());
         self.tally.counted = false;
-        let flow = self.run_one(&request, args, replies);
+        let began = self.tally.started;
+        let flow = self.run_long(&request, args, replies);
         if self.tally.counted {
             account::ended_apart(
                 self.env.thread,
@@ -217,6 +224,7 @@ impl Batch<'_> {
                 args,
                 account::since(self.tally.started),
             );
+            wait::yield_to_deferred(&self.env.thread.node, began);
         }
         match flow {
             Flow::Defer(command) => Turn::Wait(self.defer(command, args)),
@@ -230,6 +238,17 @@ impl Batch<'_> {
                 if flow == Flow::Close { Turn::Close } else { Turn::Flush }
             }
         }
+    }
+
+    /// A deferred request is copied, so a large one blocks on a busy slot instead.
+    #[cold]
+    fn run_long(&mut self, request: &Request, args: Args<'_>, replies: &mut Vec<u8>) -> Flow {
+        if args.bytes() >= headroom::LARGE {
+            self.env.on_busy = OnBusy::Wait;
+        }
+        let flow = self.run_one(request, args, replies);
+        self.env.on_busy = OnBusy::Defer;
+        flow
     }
 
     /// Takes a client's request through all phases.

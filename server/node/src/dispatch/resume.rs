@@ -23,7 +23,7 @@ use super::reply::{bounded, forbid_retry};
 use super::request::Nested;
 use super::runner::Runner;
 use super::thread::Thread;
-use super::wait::POLL;
+use super::wait::FIRST_POLL;
 use crate::admin::Flow;
 use crate::clients::monitors::Sender;
 use crate::state::queue::NO_SLOT;
@@ -149,7 +149,7 @@ pub(crate) async fn run(thread: Rc<Thread>) {
             tokio::select! {
                 () = released => {}
                 () = thread.suspended.added.notified() => {}
-                () = sleep(POLL) => {}
+                () = sleep(FIRST_POLL) => {}
             }
         }
     }

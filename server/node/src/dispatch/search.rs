@@ -121,11 +121,11 @@ fn advance(
             }
             Halt::Outdated => {
                 search.job = Job::Start;
-                Deferral::SearchStep
+                Deferral::Step
             }
             Halt::Failed(error) => return Err(error.into()),
-            Halt::Yield => Deferral::SearchStep,
-            Halt::Reserved => conflict.map_or(Deferral::SearchStep, Deferral::Conflict),
+            Halt::Yield => Deferral::Step,
+            Halt::Reserved => conflict.map_or(Deferral::Step, Deferral::Conflict),
             Halt::Full => {
                 let db = batch.session.db;
                 if matches!(mode, Mode::AtOnce(..))
@@ -133,13 +133,13 @@ fn advance(
                 {
                     return Err(Error::Incomplete.into());
                 }
-                Deferral::SearchStep
+                Deferral::Step
             }
         };
         if search.time_left().is_zero() {
             return Err(Error::Timeout.into());
         }
-        if matches!(mode, Mode::InSteps) || deferral != Deferral::SearchStep {
+        if matches!(mode, Mode::InSteps) || deferral != Deferral::Step {
             return Err(Stop::Wait(deferral));
         }
     }
@@ -261,8 +261,9 @@ fn step(
     let (thread, session, now) = (batch.env.thread, &*batch.session, batch.env.now);
     let (node, db) = (&*thread.node, session.db);
     let mut cx = batch.engine.context(thread, now);
-    if let Mode::AtOnce(_, held) = mode {
-        cx.hold_back(held);
+    match mode {
+        Mode::AtOnce(_, held) => cx.hold_back(held),
+        Mode::InSteps => cx.set_on_busy(batch.env.on_busy),
     }
     let has_capacity = |db, growth| indexes::has_capacity(node, db, growth);
     let documents = Documents::of_command(&node.engine, &cx, db, &has_capacity);

@@ -222,6 +222,7 @@ impl<'a> Batch<'a> {
         let places = queue.places(engine, self.session.db);
         let mut cx = self.engine.context(self.env.thread, self.env.now);
         cx.keep_expired = keep_expired;
+        cx.set_on_busy(self.env.on_busy);
         let begun = engine
             .begin(&mut cx, &places, watching)
             .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))?;
@@ -374,6 +375,7 @@ fn watch_keys(
     let (db, keep_expired) = (session.db, is_read_only_replica(env, &side.settings));
     let mut cx = side.context(env.thread, env.now);
     cx.keep_expired = keep_expired;
+    cx.set_on_busy(env.on_busy);
     let done = args
         .skip(1)
         .iter()

@@ -1,17 +1,29 @@
-//! Waits for the scripts of other clients.
+//! Waits for the scripts and slow commands of other clients.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_config::Settings;
+use nuthatch_engine::Conflict;
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use super::thread::Thread;
 use crate::admin::Deferral;
+use crate::state::Node;
 use crate::sys::clock;
+use crate::telemetry::stalls::{Cause, Timer};
 
 /// How often a wait checks what nothing announces, such as a script becoming busy.
-pub(super) const POLL: Duration = Duration::from_millis(20);
+const POLL: Duration = Duration::from_millis(20);
+
+/// The same at the start of a wait, when a slot may be free again at once.
+pub(super) const FIRST_POLL: Duration = Duration::from_millis(1);
+
+/// After a command of this length, deferred requests go first for an eighth of its time, up to [`YIELD_MAX`].
+const SLOW: Duration = Duration::from_millis(1);
+const YIELD_MAX: Duration = Duration::from_millis(2);
 
 /// How long new scripts leave the way free for the global lock after the last suspended script has ended.
 const DRAIN_GRACE: Duration = Duration::from_millis(2);
@@ -25,6 +37,7 @@ pub(super) fn wait_for_turn<'a>(
     thread: &'a Thread,
     settings: &Settings,
 ) -> Option<nuthatch_engine::Turn<'a>> {
+    let _timer = Timer::start(Cause::GlobalLock);
     loop {
         if let Some(turn) = thread.seat.turn_within(LOOK_EVERY) {
             return Some(turn);
@@ -35,9 +48,30 @@ pub(super) fn wait_for_turn<'a>(
     }
 }
 
-/// Waits until the scripts of other clients are out of the way; `false` if one has become busy first.
+/// Pauses after a slow command for which requests may be deferred. A series of such commands would starve them otherwise, because
+/// they do not queue at the slot's lock. Returns whether it has paused.
+#[inline]
+pub(super) fn yield_to_deferred(node: &Node, began: Duration) -> bool {
+    if Arc::strong_count(&node.conflicts) == 1 {
+        return false;
+    }
+    let took = clock::since_epoch().saturating_sub(began);
+    if took >= SLOW {
+        node.released.notify_waiters();
+        std::thread::sleep(YIELD_MAX.min(took / 8));
+    }
+    took >= SLOW
+}
+
+/// Waits until other clients' scripts and slow commands are out of the way; `false` if a script has become busy first.
 pub(super) async fn wait_for_scripts(thread: &Thread, reason: Deferral) -> bool {
     let node = &thread.node;
+    let _counted = Arc::clone(&node.conflicts);
+    let began = clock::monotonic();
+    if reason == Deferral::Conflict(Conflict::SUSPENDED) {
+        // Another thread may be waiting for the global lock, and every attempt fails at once until it is done.
+        yield_now().await;
+    }
     loop {
         let mut released = pin!(node.released.notified());
         released.as_mut().enable();
@@ -57,6 +91,6 @@ pub(super) async fn wait_for_scripts(thread: &Thread, reason: Deferral) -> bool 
         if !lasts || node.scripts.running.is_busy(clock::now(), node.config.settings().busy_reply_threshold) {
             return !lasts;
         }
-        let _ = timeout(POLL, released).await;
+        let _ = timeout((began.elapsed() / 4).clamp(FIRST_POLL, POLL), released).await;
     }
 }

@@ -339,7 +339,7 @@ impl<'a> Connection<'a> {
         let Self { thread, session, .. } = self;
         let Scratch { replies, engine, .. } = &mut *thread.scratch.borrow_mut();
         let turn = Batch::new(thread, session, engine).attaching().run_again(args, replies);
-        if !matches!(&turn, Turn::Wait(deferred) if matches!(deferred.command, Deferral::Memory | Deferral::SearchStep))
+        if !matches!(&turn, Turn::Wait(deferred) if matches!(deferred.command, Deferral::Memory | Deferral::Step))
         {
             session.memory_wait = MemoryWait::default();
         }
@@ -399,7 +399,7 @@ impl<'a> Connection<'a> {
         let on_eof = if deferred.command == Deferral::Memory {
             OnEof::Unnoticed
         } else {
-            if deferred.command != Deferral::SearchStep {
+            if deferred.command != Deferral::Step {
                 socket.settle();
             }
             if deferred.only_waits() { OnEof::Close } else { OnEof::Continue }
@@ -459,6 +459,7 @@ impl<'a> Connection<'a> {
         let turn = self.turn_of_request(args);
         if !matches!(turn, Turn::Wait(_)) {
             self.session.search = None;
+            self.session.keys = None;
         }
         if !self.may_send() {
             self.hold().await?;

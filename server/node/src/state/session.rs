@@ -114,6 +114,7 @@ pub(crate) struct Session {
     pub(crate) memory_wait: MemoryWait,
     /// Its `FT.*` request, while that waits for its next step.
     pub(crate) search: Option<Box<super::search::Search>>,
+    pub(crate) keys: Option<Box<super::keys::Keys>>,
     /// For a forwarded client's next PUBLISH.
     pub(crate) next_stamp: Option<Box<Stamp>>,
     pub(crate) stamped: Stamped,
@@ -193,6 +194,7 @@ impl Session {
             resumption: None,
             memory_wait: MemoryWait::default(),
             search: None,
+            keys: None,
             next_stamp: None,
             stamped: Stamped::default(),
             proxy: None,

@@ -8,6 +8,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
+use nuthatch_proto::slot::SLOT_COUNT;
+
 use super::KeysInUse;
 use super::{Among, Candidate, Eviction, policy};
 use crate::base::rng::Rng;
@@ -57,12 +59,12 @@ impl Chart {
         self.in_use.as_ref().is_some_and(|in_use| in_use.contains(hash))
     }
 
-    /// Locks a slot, unless it is to be spared.
+    /// Locks a slot, unless it is busy or to be spared.
     #[inline]
     pub(super) fn lock<'e>(&self, engine: &'e Engine, place: Place) -> Option<Guard<'e>> {
         match &self.in_use {
             Some(in_use) => in_use.try_lock(engine, place),
-            None => engine.existing_slot(place)?.lock_to_free_memory(),
+            None => engine.existing_slot(place)?.lock_unless_busy(),
         }
     }
 
@@ -124,6 +126,7 @@ impl Chart {
         let mut counts = self.counts.take().and_then(Arc::into_inner).unwrap_or_default();
         counts.slots.clear();
         counts.shut = false;
+        let mut skipped = 0;
         // Whoever is refused for want of keys that expire comes here each time: that must cost little.
         let has_any =
             |db: &usize| among == Among::All || engine.wheels(*db).is_some_and(|wheels| !wheels.is_empty());
@@ -132,7 +135,11 @@ impl Chart {
                 if engine.existing_slot(place).is_none() {
                     break;
                 }
-                let Some(data) = self.lock(engine, place) else {
+                // One command may hold thousands of slots.
+                let may_wait = skipped == 0 || self.in_use.is_some();
+                let data = if may_wait { self.lock(engine, place) } else { engine.slot(place).try_lock() };
+                let Some(data) = data else {
+                    skipped += 1;
                     counts.shut = true;
                     continue;
                 };
@@ -148,9 +155,11 @@ impl Chart {
             }
         }
         let keys = counts.slots.keys();
+        // The keys of a busy slot soon get their chance again.
+        let most = if skipped > 0 { SLOT_COUNT.into() } else { u64::MAX };
         // Without keys, every draw counts again: a write would be refused although a key has come since.
         counts.draws =
-            AtomicI64::new(if keys == 0 { 0 } else { (keys / SERVES).max(SERVES_MIN).cast_signed() });
+            AtomicI64::new(if keys == 0 { 0 } else { (keys / SERVES).clamp(SERVES_MIN, most).cast_signed() });
         self.left = counts.take_draws();
         self.counts = Some(Arc::new(counts));
         let db = self.db.unwrap_or(0);

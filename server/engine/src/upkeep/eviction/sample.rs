@@ -6,6 +6,8 @@
 //! Each draw takes a whole bucket. That is fair only for keys without hash tags, whose slot says nothing about them. Keys that
 //! share a tag tend to be used alike, so while tagged keys turn up, each key is drawn independently.
 
+use std::cell::Cell;
+
 use nuthatch_proto::ids::Timestamp;
 use smallvec::SmallVec;
 
@@ -39,6 +41,9 @@ const MISSES_MAX: usize = 8;
 const INDEPENDENT_SAMPLES: u32 = 256;
 /// Neighbours are sampled in whole buckets, about this many more than asked for. Independent samples are as large.
 const BUCKET_SURPLUS: usize = 3;
+
+/// Where few keys have an expiry time, a sample for a volatile policy passes over the others. After so many it serves one eviction only.
+const PASSED_MAX: usize = 4096;
 
 /// An entry whose time has come is as stale as can be.
 pub(super) const EXPIRED: u64 = u64::MAX;
@@ -76,13 +81,23 @@ struct Draw {
 }
 
 impl Draw {
-    fn visit<'a>(&self, slot: &'a SlotData, among: Among, visit: impl FnMut(&'a Entry)) {
-        let may_go = |entry: &Entry| among == Among::All || entry.deadline().is_some();
+    /// Returns how many keys it has passed over.
+    fn visit<'a>(&self, slot: &'a SlotData, among: Among, visit: impl FnMut(&'a Entry)) -> usize {
+        let passed = Cell::new(0);
+        let may_go = |entry: &Entry| {
+            let may_go = among == Among::All || entry.deadline().is_some();
+            if !may_go {
+                passed.set(passed.get() + 1);
+            }
+            may_go
+        };
         match slot.gate {
             Gate::Shut => {}
+            Gate::Open if among == Among::Expiring && slot.expiring() == 0 => {}
             Gate::Open if self.is_independent => slot.random(self.dice, may_go).into_iter().for_each(visit),
             Gate::Open => slot.sample(self.dice, 1, may_go, visit),
         }
+        passed.get()
     }
 }
 
@@ -137,22 +152,27 @@ impl Engine {
 
     /// Replaces the chart's candidates.
     fn sample(&self, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) {
-        let (batch, samples) = eviction.batch(chart.keys());
+        let (mut batch, samples) = eviction.batch(chart.keys());
         let samples = samples.saturating_add(if chart.independent > 0 { BUCKET_SURPLUS } else { 0 });
         let mut ranker = Ranker::new(self, eviction.first, chart, cx.rng);
         let mut seen = 0;
         let mut misses = 0;
+        let mut passed = 0;
         chart.candidates.clear();
-        while seen < samples {
+        'sampling: while seen < samples {
             let draws = self.draw(chart, eviction.among, samples - seen, cx.rng);
             if draws.is_empty() {
                 break;
             }
             for draw @ &Draw { place, .. } in &draws {
+                if passed > PASSED_MAX && seen >= eviction.samples {
+                    batch = 1;
+                    break 'sampling;
+                }
                 misses += 1;
                 let uses = self.hash().uses(place.db);
                 let Some(slot) = chart.lock(self, place) else { continue };
-                draw.visit(&slot, eviction.among, |entry| {
+                passed += draw.visit(&slot, eviction.among, |entry| {
                     misses = 0;
                     seen += 1;
                     let usage = self.hash().usage(place.db, entry, uses, cx.now);
@@ -208,8 +228,9 @@ impl Engine {
         if !is_independent {
             unlocked().for_each(|(draw, slot)| slot.prefetch_bucket(draw.dice));
         }
-        unlocked()
-            .for_each(|(draw, slot)| draw.visit(&slot, Among::All, |entry| prefetch::line(entry.address())));
+        for (draw, slot) in unlocked() {
+            draw.visit(&slot, Among::All, |entry| prefetch::line(entry.address()));
+        }
         draws
     }
 }
