@@ -117,6 +117,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Expired keys are removed late and keep their memory.
+      - alert: NuthatchStalls
+        expr: increase(nuthatch_stalled_seconds_total[5m]) > 3
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Threads stall for over 3 s in 5 minutes. Run nuthatch doctor.
       - alert: NuthatchCertificateExpiring
         expr: nuthatch_tls_certificate_expires_in_seconds < 7 * 86400
         for: 15m

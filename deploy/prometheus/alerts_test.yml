@@ -159,6 +159,17 @@ tests:
               summary: The node has over 90% of maxclients.
   - interval: 1m
     input_series:
+      - {series: 'nuthatch_stalled_seconds_total{job="nuthatch-good", instance="a"}', values: 0+0.1x30}
+      - {series: 'nuthatch_stalled_seconds_total{job="nuthatch-bad", instance="a"}', values: 0+2x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: NuthatchStalls
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: Threads stall for over 3 s in 5 minutes. Run nuthatch doctor.
+  - interval: 1m
+    input_series:
       - {series: 'nuthatch_expiry_lag_seconds{job="nuthatch-good", instance="a"}', values: 0.05+0x30}
       - {series: 'nuthatch_expiry_lag_seconds{job="nuthatch-bad", instance="a"}', values: 60+0x30}
     alert_rule_test:

@@ -15,6 +15,7 @@ pub(crate) mod log;
 pub(crate) mod redact;
 pub(crate) mod slot_usage;
 pub(crate) mod slowlog;
+pub(crate) mod stalls;
 pub(crate) mod totals;
 
 use std::collections::{BTreeMap, HashMap};
@@ -238,6 +239,7 @@ impl Telemetry {
             .collect();
         self.errors.lock().clear();
         Total::clear_all();
+        stalls::reset();
         self.connections_received.store(0, Ordering::Relaxed);
         self.connections_rejected.store(0, Ordering::Relaxed);
     }

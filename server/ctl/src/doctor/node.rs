@@ -37,6 +37,20 @@ fn certificate_lifetime(node: &Node) -> Option<u64> {
     loaded.filter_map(|role| node.info.number(&format!("tls_{role}_cert_expires_in_seconds"))).min()
 }
 
+/// Whether stalls of these causes add up to a second. A cause counts if its latest stall was within the last hour.
+fn has_stalled(node: &Node, causes: &[&str]) -> bool {
+    let now = node.info.number::<u64>("server_time_usec").unwrap_or(0) / 1_000_000;
+    let mut milliseconds = 0_u64;
+    for (name, line) in node.info.with_prefix("stalls_") {
+        let part = |name| line.split(',').find_map(|part| part.strip_prefix(name)?.parse().ok()).unwrap_or(0);
+        if causes.iter().any(|cause| name.ends_with(cause)) && now.saturating_sub(part("latest_time=")) < 3600
+        {
+            milliseconds = milliseconds.saturating_add(part("ms_sum="));
+        }
+    }
+    milliseconds >= 1000
+}
+
 pub(super) const NODE: &[Check<Node>] = &[
     check(
         "join-failing",
@@ -190,6 +204,27 @@ pub(super) const NODE: &[Check<Node>] = &[
         "Remote clients may run DEBUG, which can crash the node.",
         "Set `enable-debug-command` to `no` or `local`.",
         |node| node.config.is("enable-debug-command", "yes"),
+    ),
+    check(
+        "stalls-commands",
+        Note,
+        "Slow commands have stalled other clients within the last hour.",
+        "Find them with `SLOWLOG GET`. Split large values, and keep transactions and scripts short.",
+        |node| has_stalled(node, &["command", "global_lock"]),
+    ),
+    check(
+        "stalls-load",
+        Note,
+        "Load or background work has stalled a thread within the last hour; the node's log names the cause.",
+        "Add cores or a shard, shorten pipelines, and spread indexed keys over more hash tags.",
+        |node| has_stalled(node, &["busy", "expiry", "eviction", "indexes", "memory"]),
+    ),
+    check(
+        "stalls-off-cpu",
+        Note,
+        "A thread was kept from running within the last hour. Long pauses cause failovers.",
+        "Check for CPU throttling, swapping and an overloaded host. If pauses are expected, raise `cluster-failover-timeout`.",
+        |node| has_stalled(node, &["off_cpu"]),
     ),
     check(
         "memcached-no-eviction",

@@ -32,6 +32,7 @@ use crate::telemetry::hot_keys::Metric;
 use crate::telemetry::redact::is_secret;
 use crate::telemetry::slot_usage::Cost;
 use crate::telemetry::slowlog::{SlowCommand, abridged};
+use crate::telemetry::stalls;
 use crate::telemetry::totals::Total;
 
 /// Requests of a window that ran since the clock was read.
@@ -87,6 +88,8 @@ impl Account<'_> {
             while these != 0 && (is_noteworthy || is_tracked) {
                 let args = || window.args(buffer, &alike[these.trailing_zeros() as usize]);
                 if is_noteworthy {
+                    // Only here: the time of a command that ends apart includes its waits.
+                    stalls::note_command(spec, share);
                     note(
                         self.env.thread,
                         settings,

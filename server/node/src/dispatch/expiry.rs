@@ -20,6 +20,7 @@ use crate::sys::activity::IDLE_PERIOD;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::{allocator, clock, headroom, timer};
 use crate::telemetry::events::{Event, Sample};
+use crate::telemetry::stalls::{Cause, Detector, ThreadKind, Timer};
 use crate::telemetry::totals::Total;
 
 /// How often each IO thread looks for keys whose time has come.
@@ -27,6 +28,10 @@ const EXPIRE_EVERY: Duration = timer::GRID;
 
 /// The same on a replica of a cluster, where no key expires or is evicted.
 const REPLICA_EVERY: Duration = timer::GRID.saturating_mul(4);
+
+/// Work that is behind gets this part of the time that the connections have just taken, so that it keeps up with a flood of writes.
+const SHARE: u32 = 3;
+const SLICE_MAX: Duration = Duration::from_millis(8);
 
 /// How many keys it removes before it lets the connections run again.
 const EXPIRE_BUDGET: usize = 256;
@@ -39,13 +44,19 @@ const COUNT_BUDGET: usize = 4096;
 
 /// Removes keys whose deadline has passed, or that must make room, and has what is gone freed. Runs on every IO thread.
 pub(crate) async fn expire(thread: Rc<Thread>) {
+    let mut stalls = Detector::new(ThreadKind::Io);
+    // The length of the next slice, while work is left.
+    let mut slice = None;
     loop {
-        if may_sleep(&thread.node) {
+        if slice.is_none() && may_sleep(&thread.node) {
+            let due = timer::next(IDLE_PERIOD);
             thread.node.activity.sleep().await;
-        } else {
+            stalls.check(due.elapsed());
+        } else if slice.is_none() {
             let has_little_to_do = thread.node.engine.is_passive() && !thread.node.effects.tracking.is_on();
             let due = timer::next(if has_little_to_do { REPLICA_EVERY } else { EXPIRE_EVERY });
             sleep_until(due).await;
+            stalls.check(due.elapsed());
             if let Some(cluster) = &thread.node.cluster {
                 cluster.replication().note_latency(due.elapsed());
             }
@@ -53,15 +64,19 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
         thread.node.effects.tracking.tick(may_miss_writes(&thread.node));
         // Other threads learn here of a script that is stuck in a call of Lua's own.
         thread.node.scripts.running.is_busy(clock::now(), thread.node.config.settings().busy_reply_threshold);
-        while expire_some(&thread) >= EXPIRE_BUDGET {
-            tokio::task::yield_now().await;
+        let next_round = timer::next(EXPIRE_EVERY).into_std();
+
+        loop {
+            let is_behind = work(&thread, slice.take().unwrap_or_default());
+            if !is_behind {
+                break;
+            }
+            slice = Some(SLICE_MAX.min(serve_connections(&mut stalls).await / SHARE));
+            if clock::monotonic() >= next_round {
+                break;
+            }
         }
-        while thread.node.engine.count_memory(COUNT_BUDGET)
-            || evict_some(&thread)
-            || refresh_indexes(&thread.node)
-        {
-            tokio::task::yield_now().await;
-        }
+        let _timer = Timer::start(Cause::Memory);
         allocator::collect();
         if thread.node.engine.lazyfree().pending > 0 {
             thread.node.freeing.wake();
@@ -69,11 +84,38 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
     }
 }
 
+/// Yields between two steps. The timer does not fire while steps follow each other, so this looks for stalls instead.
+async fn serve_connections(stalls: &mut Detector) -> Duration {
+    let began = clock::monotonic();
+    tokio::task::yield_now().await;
+    stalls.check(began.elapsed());
+    began.elapsed()
+}
+
+/// Does one step of each task, and more until the slice is over. Returns whether work is left.
+fn work(thread: &Thread, slice: Duration) -> bool {
+    let node = &*thread.node;
+    let began = clock::monotonic();
+    loop {
+        let mut is_behind = expire_some(thread);
+        is_behind |= count_memory(node) || evict_some(thread) || refresh_indexes(node);
+        if !is_behind || began.elapsed() >= slice {
+            return is_behind;
+        }
+    }
+}
+
+fn count_memory(node: &Node) -> bool {
+    let _timer = Timer::start(Cause::Memory);
+    node.engine.count_memory(COUNT_BUDGET)
+}
+
 /// Builds and refreshes search indexes for a millisecond; whether more is left.
 fn refresh_indexes(node: &Node) -> bool {
     if !node.engine.has_index_work() || !node.effects.disk.is_loaded() {
         return false;
     }
+    let _timer = Timer::start(Cause::Indexes);
     let began = clock::monotonic();
     node.engine.refresh_indexes(&|db, growth| indexes::has_capacity(node, db, growth), &mut || {
         began.elapsed() < SLICE
@@ -122,29 +164,32 @@ fn between_commands<R>(thread: &Thread, work: impl FnOnce(&mut EngineSide) -> R)
     Some(done)
 }
 
-fn expire_some(thread: &Thread) -> usize {
+/// Returns whether more keys may be due, or a wheel is being rebuilt.
+fn expire_some(thread: &Thread) -> bool {
     let node = &thread.node;
     // A replica hears from its primary what has expired, except for what its own clients wrote.
     let follows = node.role.is_replica();
     let rests = !follows && !node.active_expire.load(Ordering::Relaxed);
-    if rests {
-        return 0;
+    if rests || node.snapshots.is_congested() {
+        return false;
     }
+    let _timer = Timer::start(Cause::Expiry);
     let began = clock::monotonic();
-    let removed = between_commands(thread, |side| {
+    let mut is_rebuilding = false;
+    let is_behind = between_commands(thread, |side| {
         let before = side.stats;
         let mut cx = side.context(thread, clock::now());
-        let handled = if follows {
-            node.engine.forget_hints(&mut cx);
+        is_rebuilding = node.engine.rebuild_step(cx.now);
+        let is_behind = if follows {
             let budget = if node.active_expire.load(Ordering::Relaxed) { EXPIRE_BUDGET } else { 0 };
-            node.effects.feed.local_expiry.expire_due(&node.engine, &mut cx, budget)
+            node.effects.feed.local_expiry.expire_due(&node.engine, &mut cx, budget) >= EXPIRE_BUDGET
         } else {
-            node.engine.expire_due(&mut cx, EXPIRE_BUDGET)
+            node.engine.expire_step(&mut cx, EXPIRE_BUDGET).is_behind
         };
         Total::ActivelyExpiredKeys.add(cx.stats.expired_keys - before.expired_keys);
         Total::ActivelyExpiredFields.add(cx.stats.expired_fields - before.expired_fields);
-        Total::ExpiryBudgetsReached.add((handled >= EXPIRE_BUDGET).into());
-        handled
+        Total::ExpiryBudgetsReached.add(is_behind.into());
+        is_behind
     });
     Total::ExpiryMicroseconds.add(u64::try_from(began.elapsed().as_micros()).unwrap_or(0));
     let milliseconds = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -153,10 +198,10 @@ fn expire_some(thread: &Thread) -> usize {
         let second = clock::wall().as_secs();
         node.telemetry.events.add(Event::ExpireCycle, Sample { second, milliseconds });
     }
-    if removed.is_some_and(|removed| removed < EXPIRE_BUDGET) {
+    if is_behind == Some(false) {
         node.telemetry.note_expiry_caught_up(clock::now());
     }
-    removed.unwrap_or(0)
+    is_rebuilding || is_behind == Some(true)
 }
 
 /// Evicts keys if memory is short although nobody writes; whether more may have to go.
@@ -178,6 +223,7 @@ pub(super) fn evict_some(thread: &Thread) -> bool {
     if !may_evict_now() {
         return false;
     }
+    let _timer = Timer::start(Cause::Eviction);
     let mut has_no_keys = false;
     let removed = between_commands(thread, |side| {
         let removed = |side: &EngineSide| side.stats.evicted_keys + side.stats.expired_keys;

@@ -25,6 +25,8 @@ pub(crate) enum Total {
     SlowCommands,
     SlowMicroseconds,
     SlowestMicroseconds,
+    /// The longest step of background work on an IO thread.
+    LongestStepMicroseconds,
     /// Commands from a primary that failed here.
     UnexpectedErrors,
     /// Client certificates that name no enabled user.

@@ -14,6 +14,7 @@ use crate::cluster::control::MetadataHandle;
 use crate::telemetry::acl_log::Reason;
 use crate::telemetry::audit::AuditLog;
 use crate::telemetry::counters::Sums;
+use crate::telemetry::stalls;
 use crate::telemetry::totals::Total;
 
 pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
@@ -91,6 +92,17 @@ pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
         ("tracking_total_prefixes", &tracking.prefixes),
     ]);
     requests(page, source, &sums);
+    page.field("background_step_usec_max", Total::LongestStepMicroseconds.get());
+    for stalls in stalls::all() {
+        let value = format!(
+            "count={},ms_sum={},ms_max={},latest_time={}",
+            stalls.count,
+            stalls.sum.as_millis(),
+            stalls.longest.as_millis(),
+            stalls.latest
+        );
+        page.field(&format!("stalls_{}_{}", stalls.thread.name(), stalls.cause.name()), value);
+    }
 }
 
 /// The part of the stats about reading, running and refusing requests.

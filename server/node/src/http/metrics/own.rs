@@ -13,6 +13,8 @@ use crate::cluster::metadata::shared::View;
 use crate::ops::inspect::{self, Inspector};
 use crate::ops::readiness::Readiness;
 use crate::sys::clock;
+use crate::telemetry::stalls::{self, Stalls};
+use crate::telemetry::totals::Total;
 
 pub(super) fn write(out: &mut Exposition, inspector: &Inspector) {
     let node = &*inspector.node;
@@ -38,6 +40,7 @@ pub(super) fn write(out: &mut Exposition, inspector: &Inspector) {
         "The memory that compression saves.",
         compressed.saved_bytes(),
     );
+    stalls(out);
     databases(out, &inspect::databases(node));
     let Some(cluster) = &node.cluster else { return };
     let view = cluster.view();
@@ -48,6 +51,24 @@ pub(super) fn write(out: &mut Exposition, inspector: &Inspector) {
     membership(out, cluster, &view);
     shard(out, cluster, &view);
     migrations(out, cluster, &view);
+}
+
+fn stalls(out: &mut Exposition) {
+    let mut metric = |name, help, value: fn(&Stalls) -> f64| {
+        let mut family = out.family(Kind::Counter, name, help);
+        for stalls in stalls::all() {
+            family
+                .sample(&[("thread", stalls.thread.name()), ("cause", stalls.cause.name())], value(&stalls));
+        }
+    };
+    metric("nuthatch_stalls_total", "Stalls of a thread for 100 ms or more.", |stalls| stalls.count as f64);
+    metric("nuthatch_stalled_seconds_total", "The duration of stalls.", |stalls| stalls.sum.as_secs_f64());
+    let help = "The longest step of background work on an IO thread.";
+    out.gauge(
+        "nuthatch_background_step_max_seconds",
+        help,
+        Total::LongestStepMicroseconds.get() as f64 / 1e6,
+    );
 }
 
 fn databases(out: &mut Exposition, reports: &[DatabaseReport]) {
