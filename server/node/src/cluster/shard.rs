@@ -39,6 +39,8 @@ const AGREED_WITHIN: Duration = Duration::from_secs(2);
 /// What the thread is told by others.
 #[derive(Debug)]
 pub(crate) enum Event {
+    /// The commands and records that delayed a change of role have ended.
+    EnginePrepared,
     /// A replica has begun a conversation.
     Greeted {
         /// The group and the shard that it means.

@@ -191,8 +191,13 @@ impl Applier {
 
     /// Waits until nothing waits.
     pub(super) fn settle(&self) {
-        let mut waiting = self.queue.waiting.lock();
-        self.queue.emptied.wait_while(&mut waiting, |waiting| waiting.busy);
+        self.settled()();
+    }
+
+    /// The same wait, for another thread.
+    pub(super) fn settled(&self) -> impl FnOnce() + Send + use<> {
+        let queue = Arc::clone(&self.queue);
+        move || queue.emptied.wait_while(&mut queue.waiting.lock(), |waiting| waiting.busy)
     }
 }
 

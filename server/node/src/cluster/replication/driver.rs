@@ -7,7 +7,8 @@
 //!
 //! The machine is made anew when this node becomes another life, or comes into another shard. What the engine is (the data,
 //! or a copy that only records change) follows its role: the change is made while nobody runs a command, and only then may
-//! the gates of the shard's slots be opened (`Replication::is_ready`).
+//! the gates of the shard's slots be opened (`Replication::is_ready`). A slow command can delay that change, so another thread
+//! makes it. This one goes on renewing leases meanwhile, and the machine gets the next view late, which it must tolerate anyway.
 //!
 //! Invariants: outputs are performed in their order, before the next input; a replica's records are applied before they are
 //! acknowledged, or are in line for it ([`applier`](super::applier)); a copy that a record does not fit ends the process, because nothing of it can be trusted and only a new
@@ -37,6 +38,7 @@ use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::applier::Applier;
@@ -57,6 +59,7 @@ use crate::effects::log::retention::Retention;
 use crate::sys::failpoints::Failpoints;
 use crate::sys::memory::BUDGET;
 use crate::sys::{allocator, clock, timer};
+use crate::telemetry::stalls::{Detector, ThreadKind};
 
 /// If a tick is so late, this thread did not run, or had something long to apply.
 const MISSED: Duration = Duration::from_millis(90);
@@ -115,6 +118,9 @@ pub(super) struct Core {
     pub(super) woken: Rc<Notify>,
     /// When the machines are to be told of the time next; none if a tick has just been passed over.
     tick_due: Option<Time>,
+    stalls: Detector,
+    /// Another thread prepares the engine for a role. The machine gets no view until [`Event::EnginePrepared`].
+    pub(super) awaits_engine: bool,
     out: Vec<Output>,
 }
 
@@ -188,6 +194,8 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         ticks: Ticks::default(),
         woken: Rc::default(),
         tick_due: None,
+        stalls: Detector::new(ThreadKind::Replication),
+        awaits_engine: false,
         out: Vec::new(),
         shared,
     };
@@ -345,6 +353,10 @@ fn hear(core: &Shares, event: Event) {
         Event::Arriving { greeting, frames, out } => {
             migration::incoming::greeted(core, &greeting, frames, out)
         }
+        Event::EnginePrepared => {
+            core.borrow_mut().awaits_engine = false;
+            see(core);
+        }
         Event::Inspect(answer) => _ = answer.send(core.borrow().held_log()),
         Event::Leave(answer) => {
             let _ = answer.send(switch::begin_to_leave(core));
@@ -365,7 +377,9 @@ fn tick(core: &Shares) -> Instant {
     grown(core);
     // What came while this thread did something else is heard first, or those who said it would be taken to be silent.
     let (began, due) = (now(), core.borrow_mut().tick_due.take());
-    if due.is_some_and(|due| Duration::from_millis(began.since(due)) >= MISSED) {
+    let late = Duration::from_millis(due.map_or(0, |due| began.since(due)));
+    core.borrow_mut().stalls.check(late);
+    if late >= MISSED {
         core.borrow_mut().ticks.note_stall(began);
         return Instant::now() + TICK;
     }
@@ -406,7 +420,11 @@ fn see(core: &Shares) {
     if matches!(core.borrow().startup, Startup::Loading) {
         return;
     }
-    let Some((place, shard)) = place_in(&view) else {
+    let next = place_in(&view);
+    if !core.borrow_mut().prepare_for(next.as_ref()) {
+        return;
+    }
+    let Some((place, shard)) = next else {
         core.borrow_mut().withdraw();
         return;
     };
@@ -434,10 +452,8 @@ fn see(core: &Shares) {
         recovery::note_disk(core);
         grown(core);
     } else if core.borrow().told.as_ref() != Some(&shard) {
-        if shard.primary != place.me && !core.borrow().engine.is_passive() {
+        if shard.primary != place.me {
             // What was written until now is in the machine's log before it hears that it follows, and nothing comes after it.
-            let engine = Arc::clone(&core.borrow().engine);
-            engine.stand_still(|| engine.set_passive(true));
             grown(core);
         }
         if core.borrow().member.as_ref().is_some_and(|(_, member)| member.hands_over_in(&shard)) {
@@ -613,6 +629,39 @@ impl Core {
         self.shared.replication.reign.publish(rule, self.policy, serves_on, now());
     }
 
+    /// Whether the machine can take that place without a wait. If not, another thread does the waiting.
+    fn prepare_for(&mut self, next: Option<&(Place, Shard)>) -> bool {
+        if self.awaits_engine {
+            return false;
+        }
+        let role =
+            |place: &Place, shard: &Shard| (*place, (shard.primary == place.me).then_some(shard.epoch));
+        let current = self.member.as_ref().map(|(place, member)| role(place, member.shard()));
+        if current != next.map(|(place, shard)| role(place, shard)) && self.applier.is_behind() {
+            // The former primary must not keep the queue filled.
+            self.link = None;
+            let settled = self.applier.settled();
+            self.prepare_engine(|_| settled());
+        } else if next.is_some_and(|(place, shard)| shard.primary != place.me) && !self.engine.is_passive() {
+            self.prepare_engine(|engine| engine.stand_still(|| engine.set_passive(true)));
+        }
+        !self.awaits_engine
+    }
+
+    fn prepare_engine(&mut self, work: impl FnOnce(&Engine) + Send + 'static) {
+        debug_assert!(!self.awaits_engine, "the engine changes its role in the order of the views");
+        self.awaits_engine = true;
+        let engine = Arc::clone(&self.engine);
+        let replication = Arc::clone(&self.shared.replication);
+        let done = spawn_blocking(move || work(&engine));
+        tokio::spawn(async move {
+            // An error means that the node is stopping.
+            if done.await.is_ok() {
+                replication.tell(Event::EnginePrepared).await;
+            }
+        });
+    }
+
     /// This node is no member of any shard, or of another one.
     fn withdraw(&mut self) {
         self.applier.settle();
@@ -642,13 +691,13 @@ impl Core {
                 // Who has always been alone keeps none before the first replica comes.
                 self.effects.keep_log(self.copied);
                 if self.engine.is_passive() {
-                    self.engine.stand_still(|| self.engine.set_passive(false));
+                    self.prepare_engine(|engine| engine.stand_still(|| engine.set_passive(false)));
                 }
             }
             Role::Replica => {
                 self.conversations.clear();
                 self.copied = true;
-                self.engine.stand_still(|| self.engine.set_passive(true));
+                debug_assert!(self.engine.is_passive(), "writes end before a node follows another");
                 // A copy has a log for its own kind, and no stream.
                 self.effects.feed.dismiss();
                 self.effects.keep_log(false);

@@ -31,9 +31,10 @@ use nuthatch_proto::internal::rpc::replica_frame::Frame as Said;
 use nuthatch_proto::internal::rpc::{PrimaryFrame, ReplicaFrame, ReplicationAppend, ReplicationHello};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use tokio::task::{AbortHandle, spawn_blocking};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use self::parts::Parts;
+use super::applier::PATIENCE;
 use super::driver::{Core, Shares, give_up, settle, step};
 use super::lease::leased_frame;
 use super::timed_frame::loaded_position;
@@ -201,6 +202,14 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
         let frame = frame.ok_or(Ended::Misfit("empty frame"))?;
         Total::ReplicationBytesIn.add(frame.encoded_len() as u64);
         let is_short = matches!(&frame, Frame::Append(append) if append.records.len() <= SHORT);
+        if let Frame::Sync(sync) = &frame
+            && wire::sync(sync.clone())?.kind != SyncKind::Partial
+        {
+            // A copy begins after the queued records, which may wait for a slow read. The handshake stays pending meanwhile.
+            while core.borrow().applier.is_behind() {
+                sleep(PATIENCE).await;
+            }
+        }
         let ours = match &mut core.borrow_mut().link {
             Some(link) if link.session == session => {
                 link.heard = clock::lease();

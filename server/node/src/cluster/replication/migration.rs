@@ -182,7 +182,7 @@ impl Core {
     fn serves(&self) -> Option<(ShardId, Epoch)> {
         let (place, member) = self.member.as_ref()?;
         let standing = member.standing().filter(|standing| standing.serving)?;
-        (!self.engine.is_passive()).then_some((place.shard, standing.epoch))
+        (!self.engine.is_passive() && !self.awaits_engine).then_some((place.shard, standing.epoch))
     }
 
     /// How much of the log is kept: more while slots leave.
