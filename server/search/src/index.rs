@@ -30,6 +30,9 @@ const NOTHING_EXPIRED: u64 = 0;
 /// A document of more bytes is indexed only while the process has memory to spare.
 const LARGE_DOCUMENT: usize = 256 * 1024;
 
+/// How many rows are queued or freed at a time. With one hash tag, a part has all rows of its index.
+const ROWS_PER_STEP: usize = 1024;
+
 /// The rows of one schema in one database.
 pub struct Index {
     schema: Arc<Schema>,
@@ -63,6 +66,8 @@ pub(crate) struct State {
 struct Backlog {
     keys: Keys,
     slots: Slots,
+    /// The rows below this number are still to be checked for keys that went with a marked slot.
+    unchecked_rows: usize,
     /// The slot that is being read, and the cursor.
     scan: Option<(Slot, u64)>,
     /// [`Shared::marked`] when they were taken.
@@ -148,6 +153,7 @@ impl Index {
             let number = dirty.trailing_zeros() as usize;
             dirty &= dirty - 1;
             if let Some(mut state) = self.parts[number].state.try_write() {
+                self.check_live()?;
                 match self.refresh_part(number, &mut state, extent, store, proceed) {
                     Ok(()) | Err(Halt::Reserved | Halt::Full) => {}
                     Err(halt @ (Halt::Yield | Halt::Outdated | Halt::Failed(_))) => return Err(halt),
@@ -208,10 +214,14 @@ impl Index {
         proceed: &mut dyn FnMut() -> Result<(), Halt>,
     ) -> Result<(), Halt> {
         let shared = &self.parts[number];
-        if state.backlog.keys.is_empty() {
+        if state.backlog.keys.is_empty() && state.backlog.unchecked_rows == 0 {
             take_marks(shared, state);
         }
         let mut outcome = self.read_keys(state, store, proceed);
+        while outcome.is_ok() && state.backlog.unchecked_rows > 0 {
+            queue_rows(state);
+            outcome = proceed().and_then(|()| self.read_keys(state, store, proceed));
+        }
         if outcome.is_ok() && extent == Extent::All {
             outcome = self.read_slots(number, state, store, proceed);
         }
@@ -294,10 +304,13 @@ impl Index {
         self.is_dropped.store(true, Release);
     }
 
-    /// Frees one part of a closed index. Returns `false` if none is left.
+    /// Frees some of a closed index. Returns `false` if nothing is left.
     pub fn free_part(&self) -> bool {
         for shared in &self.parts {
             let Some(mut state) = shared.state.try_write() else { return true };
+            if state.part.free_some(ROWS_PER_STEP) {
+                return true;
+            }
             if !state.part.rows.is_empty() {
                 state.part = Part::new(&self.schema, state.part.hasher.clone());
                 self.book(&mut state);
@@ -316,11 +329,18 @@ fn take_marks(shared: &Shared, State { part, backlog, .. }: &mut State) {
     backlog.through = shared.marked.load(Relaxed);
     drop(marks);
     if slots != Slots::default() {
-        // A scan does not find the keys that are gone. The rows stay meanwhile, because a query may be between two steps.
-        for row in part.rows.iter().filter(|row| slots.contains(row.slot)) {
-            backlog.keys.push(&row.key, Change::Expiry);
-        }
+        backlog.unchecked_rows = part.rows.len();
         backlog.slots.extend(slots);
+    }
+}
+
+/// A scan does not find the keys that are gone. Their rows stay until then, because a query may be between two steps.
+/// This goes downwards, since a removal moves the last row down.
+fn queue_rows(State { part, backlog, .. }: &mut State) {
+    let end = backlog.unchecked_rows.min(part.rows.len());
+    backlog.unchecked_rows = end.saturating_sub(ROWS_PER_STEP);
+    for row in part.rows[backlog.unchecked_rows..end].iter().filter(|row| backlog.slots.contains(row.slot)) {
+        backlog.keys.push(&row.key, Change::Expiry);
     }
 }
 

@@ -195,6 +195,16 @@ impl Part {
         self.row_bytes -= removed.bytes();
     }
 
+    /// Frees so many rows, terms or blocks, if it has more. Afterwards the part may only be dropped.
+    pub(crate) fn free_some(&mut self, count: usize) -> bool {
+        drop_last(&mut self.rows, count)
+            || self.columns.iter_mut().any(|column| match column {
+                Column::Terms(dictionary) => dictionary.free_some(count),
+                Column::Vectors(vectors) => vectors.free_some(count),
+                Column::Numbers(_) => false,
+            })
+    }
+
     /// About the memory that it points to.
     pub(crate) fn bytes(&self) -> usize {
         let columns = self.columns.iter().map(|column| match column {
@@ -309,6 +319,15 @@ fn swap_remove<T>(list: &mut Vec<T>, index: usize) -> T {
         list.shrink_to(list.len() + list.len() / 16);
     }
     item
+}
+
+/// Drops so many items if the list has more, and returns whether it did.
+fn drop_last<T>(list: &mut Vec<T>, count: usize) -> bool {
+    let has_more = list.len() > count;
+    if has_more {
+        list.truncate(list.len() - count);
+    }
+    has_more
 }
 
 fn capacity<T>(list: &Vec<T>) -> usize {

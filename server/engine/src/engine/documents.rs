@@ -9,9 +9,10 @@ use nuthatch_search::{Document, Growth, Halt, Item, KeyType, NEVER, Schema, Stor
 use super::Engine;
 use super::locked::Guard;
 use crate::base::json_dialect::JsonDialect;
+use crate::base::work;
 use crate::store::context::Context;
 use crate::store::entry::{Entry, ValueRef};
-use crate::store::mark::{Conflict, Holder};
+use crate::store::mark::{Conflict, Holder, OnBusy};
 use crate::store::slot::{Hashed, Place};
 use crate::value::json::{self, Budget, Path, Value};
 use crate::value::module::{ModuleType, Variant};
@@ -24,6 +25,7 @@ pub struct Documents<'a> {
     now: Timestamp,
     /// The script whose reservations do not keep it out.
     holder: Holder,
+    on_busy: OnBusy,
     conflict: Cell<Option<Conflict>>,
     has_capacity: &'a dyn Fn(usize, Growth) -> bool,
 }
@@ -49,7 +51,15 @@ impl<'a> Documents<'a> {
         now: Timestamp,
         has_capacity: &'a dyn Fn(usize, Growth) -> bool,
     ) -> Self {
-        Self { engine, db, now, holder: Holder::NONE, conflict: Cell::new(None), has_capacity }
+        Self {
+            engine,
+            db,
+            now,
+            holder: Holder::NONE,
+            on_busy: OnBusy::Defer,
+            conflict: Cell::new(None),
+            has_capacity,
+        }
     }
 
     /// For a command. `has_capacity` says whether a database's indexes may take more memory.
@@ -60,7 +70,7 @@ impl<'a> Documents<'a> {
         has_capacity: &'a dyn Fn(usize, Growth) -> bool,
     ) -> Self {
         cx.note_read(None);
-        Self { holder: cx.holder, ..Self::new(engine, db, cx.now, has_capacity) }
+        Self { holder: cx.holder, on_busy: cx.on_busy, ..Self::new(engine, db, cx.now, has_capacity) }
     }
 
     /// The cause of the last [`Halt::Reserved`].
@@ -71,7 +81,9 @@ impl<'a> Documents<'a> {
     /// Counts a key as used, for eviction.
     pub fn note_use(&self, cx: &mut Context<'_>, key: &[u8]) {
         let place = Place { db: self.db, slot: Slot::of_key(key) };
-        self.engine.slot(place).lock().note_use(cx, self.hashed(key), place);
+        if let Some(mut slot) = self.engine.slot(place).lock_or(self.on_busy) {
+            slot.note_use(cx, self.hashed(key), place);
+        }
     }
 
     fn hashed<'k>(&'k self, key: &'k [u8]) -> Hashed<'k> {
@@ -79,7 +91,7 @@ impl<'a> Documents<'a> {
     }
 
     fn lock(&self, slot: Slot) -> Result<Guard<'a>, Halt> {
-        self.engine.lock_slot_unless_reserved(self.holder, Place { db: self.db, slot }).map_err(|conflict| {
+        self.engine.lock_slot(self.holder, self.on_busy, Place { db: self.db, slot }).map_err(|conflict| {
             self.conflict.set(Some(conflict));
             Halt::Reserved
         })
@@ -120,6 +132,7 @@ impl Store for Documents<'_> {
         now: u64,
         visit: Visit<'_>,
     ) -> Result<u64, Halt> {
+        let _step = work::Step::begin("building an index");
         Ok(self.lock(slot)?.scan(cursor, |entry| {
             if schema.covers(entry.key()) {
                 view(entry, schema.key_type(), Timestamp(now), &mut |document| visit(entry.key(), document));

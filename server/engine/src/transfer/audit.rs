@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use nuthatch_proto::slot::Slot;
 
 use crate::base::time_shift::TimeShift;
+use crate::base::work;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::entry::{Entry, ValueRef};
@@ -133,6 +134,7 @@ impl Engine {
         if !audit.is_begun() {
             slots.iter().for_each(|(_, slot)| slot.prefetch_entries());
         }
+        let _step = work::Step::begin("a digest check");
         if !audit.is_begun() && !audit.is_small(&slots) {
             let keys = slots.iter().map(|(place, slot)| Task {
                 db: place.db,
@@ -206,6 +208,8 @@ impl Engine {
             }
             None => slots.iter().find(|(place, _)| place.db == db).is_some_and(|(_, slot)| {
                 choice.scan(&mut task, |choice, cursor| {
+                    // After deletions, most buckets may be empty.
+                    choice.spend(LOOKUP);
                     slot.scan(cursor, |entry| {
                         let (key, bytes) = (entry.key(), entry.plain_bytes());
                         if bytes > audit.effort && key.len() <= NAME_MAX {
@@ -415,6 +419,24 @@ mod tests {
                 original.engine.audit_on(&mut audit, || ()).is_none()
             });
             assert!(ends, "{make}");
+        }
+    }
+
+    #[test]
+    fn a_slot_of_many_keys_is_copied_and_compared_in_bounded_steps() {
+        let mut bench = Bench::new();
+        let slot = Slot::of_key(b"a");
+        for (command, first) in [("SET {a}$ v", 0), ("DEL {a}$", work::STEP_MAX / 2)] {
+            run(&mut bench, command, first..2 * work::STEP_MAX);
+            let mut walk = bench.engine.walk([slot]);
+            while !walk.is_whole() {
+                bench.engine.walk_on(&mut walk, &mut Vec::new(), || (), |_, (), _| Ok::<_, ()>(())).unwrap();
+            }
+            let mut audit = Audit::new([slot]);
+            while let Some((sum, ())) = bench.engine.audit_on(&mut audit, || ()) {
+                let _step = work::Step::begin("the target's digest check");
+                assert_eq!(bench.engine.digest_excerpt(slot, sum.excerpt.as_ref()), sum.found);
+            }
         }
     }
 

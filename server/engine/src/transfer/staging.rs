@@ -9,11 +9,11 @@
 
 use nuthatch_proto::slot::Slot;
 
+use crate::base::work;
 use crate::engine::locked::Guard;
-use crate::engine::{Engine, flush_locked};
+use crate::engine::{Engine, Removed, flush_locked};
 use crate::store::context::Context;
 use crate::store::slot::{Gate, Place};
-use crate::store::table::Table;
 
 impl Engine {
     /// Removes the keys of a slot whose gate is shut, in all databases; how many there were. None are removed if it is open. In
@@ -21,13 +21,13 @@ impl Engine {
     /// freed by [`Self::reclaim`].
     pub fn purge_slot(&self, cx: &mut Context<'_>, slot: Slot) -> usize {
         let (slots, ()) = self.lock_everywhere(slot, || ());
+        let _step = work::Step::begin("purging a slot");
         let mut removed = Vec::new();
         for (place, guard) in slots.into_iter().filter(|(_, guard)| guard.gate == Gate::Shut) {
-            self.preserve_slot(place, &guard);
-            removed.extend(flush_locked(cx, self.hash(), place, guard).map(|removed| removed.table));
+            removed.extend(flush_locked(cx, self, place, guard));
         }
-        let keys = removed.iter().map(Table::len).sum();
-        self.hash().reclaim.tables(removed);
+        let keys = removed.iter().map(Removed::keys).sum();
+        self.hash().reclaim.tables(removed.into_iter().map(|removed| removed.table).collect());
         keys
     }
 
@@ -35,10 +35,10 @@ impl Engine {
     /// they changed; they are freed later.
     pub fn clear_slot(&self, cx: &mut Context<'_>, slot: Slot) {
         let (slots, ()) = self.lock_everywhere(slot, || ());
+        let _step = work::Step::begin("clearing a slot");
         let clear = |(place, mut guard): (Place, Guard<'_>)| {
-            self.preserve_slot(place, &guard);
             guard.touch_live(self.hash(), cx.now);
-            guard.clear(self.hash(), place)
+            self.preserve_table(place, guard.clear(self.hash(), place))
         };
         self.hash().reclaim.tables(slots.into_iter().map(clear).collect());
         self.tell_observer(|observer| observer.slot_changed(slot));

@@ -6,7 +6,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use roaring::RoaringBitmap;
 
-use super::{GAP, allocated, capacity, insert, push};
+use super::{GAP, allocated, capacity, drop_last, insert, push};
 use crate::text;
 
 /// Values of [`Term::stem`] that are no term's number.
@@ -247,6 +247,10 @@ impl Dictionary {
         self.terms = kept;
         self.free = Vec::new();
         numbers
+    }
+
+    pub(super) fn free_some(&mut self, count: usize) -> bool {
+        drop_last(&mut self.terms, count)
     }
 
     pub(super) fn bytes(&self) -> usize {

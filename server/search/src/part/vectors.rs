@@ -1,6 +1,6 @@
 //! The 8-bit copies of one vector field in one part, in blocks that a scan reads in order.
 
-use super::{capacity, push, swap_remove};
+use super::{capacity, drop_last, push, swap_remove};
 use crate::vector::{Bounds, Rounding, Target, VectorField};
 
 /// A block has at most so many bytes, or one row. Each part leaves half a block unused.
@@ -73,6 +73,10 @@ impl Vectors {
         if self.offset(last) == 0 {
             self.block_bytes -= swap_remove(&mut self.blocks, last >> self.block_bits).len();
         }
+    }
+
+    pub(super) fn free_some(&mut self, count: usize) -> bool {
+        drop_last(&mut self.blocks, count)
     }
 
     pub(super) fn bytes(&self) -> usize {

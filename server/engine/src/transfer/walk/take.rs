@@ -5,7 +5,7 @@
 use super::large::{Large, Sent};
 use super::long::{Borrowed, Long, Trailer};
 use super::{Point, Walk, tell};
-use crate::base::End;
+use crate::base::{End, work};
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::format::{rdb, record};
@@ -44,6 +44,7 @@ impl Engine {
         if walk.slots.get(walk.done) != Some(&slot) {
             return Ok(0);
         }
+        let _step = work::Step::begin("copying a slot");
         let before = out.len();
         match walk.current.large.pop() {
             None => self.next_keys(walk, &slots, out),
