@@ -6,6 +6,7 @@ mod capacity;
 mod counts;
 mod full_cache;
 mod items;
+mod large;
 mod latency;
 mod look_aside;
 mod memcached;
@@ -52,6 +53,8 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite { name: "size", columns: &[SERVERS], run: requests::size },
     Suite { name: "counts", columns: &[SERVERS], run: counts::run },
     Suite { name: "latency", columns: &[SERVERS], run: latency::run },
+    Suite { name: "large-node", columns: &[SERVERS], run: large::node },
+    Suite { name: "turnover", columns: &["A tenth of the keys", "All keys"], run: large::turnover },
     Suite { name: "capacity", columns: &["memcached", SERVERS, "With compression"], run: capacity::run },
     Suite { name: "memcached", columns: &["memcached", "RESP port", "Memcached port"], run: memcached::run },
     Suite { name: "collections", columns: &[SERVERS], run: memory::collections },
@@ -94,9 +97,12 @@ pub struct Options {
     /// Keys or elements in the scenarios about memory, migration and restart
     #[arg(long, default_value_t = 1_000_000)]
     memkeys: usize,
-    /// The memory limit in the rows `mixed-*` [default: 256] and `items-*` [default: 1024]
+    /// The memory limit in the rows `mixed-*` [default: 256], `items-*` [default: 1024] and `large-*` [default: 4096]
     #[arg(long)]
     cache_mib: Option<usize>,
+    /// Keys in the rows `turnover-*`
+    #[arg(long, default_value_t = 40_000_000)]
+    turnover_keys: usize,
     /// Rounds per scenario
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,

@@ -100,11 +100,15 @@ fn fraction(rng: &mut Rng) -> f64 {
     ((rng.next_u64() >> 11) as f64 + 0.5) / (1_u64 << 53) as f64
 }
 
+/// A number of the standard normal distribution.
+pub(super) fn normal(rng: &mut Rng) -> f64 {
+    (-2.0 * fraction(rng).ln()).sqrt() * (TAU * fraction(rng)).cos()
+}
+
 /// A key's value has a log-normal size with a median of 300 bytes. One key in 32 lives for 10 s.
 fn item(number: usize, noise: &[u8]) -> Item<'_> {
     let rng = &mut Rng::new(number as u64);
-    let normal = (-2.0 * fraction(rng).ln()).sqrt() * (TAU * fraction(rng)).cos();
-    let len = ((8.0 + 292.0 * (1.2 * normal).exp()) as usize).min(VALUE_MAX);
+    let len = ((8.0 + 292.0 * (1.2 * normal(rng)).exp()) as usize).min(VALUE_MAX);
     let ttl = if rng.below(32) == 0 { 10 } else { [900, 3600, 86_400][number % 3] };
     Item { key: format!("shop:product:{number:09}:v2"), value: &noise[rng.below(NOISE)..][..len], ttl }
 }
