@@ -191,11 +191,13 @@ impl Pages {
         unsafe { source.release(start, len) };
         self.committed.fetch_sub(len, Relaxed);
 
-        let State { released, regions, .. } = &mut *lock(&self.state);
+        let mut state = lock(&self.state);
+        let State { released, regions, .. } = &mut *state;
         let (merged, merged_len) = released.merge(start, len, regions);
         if regions.get(&merged) == Some(&merged_len) {
             regions.remove(&merged);
             released.take(merged, merged_len);
+            drop(state);
             // SAFETY: the whole region is free, and the pool has forgotten it.
             unsafe { source.free(merged, merged_len) };
         }

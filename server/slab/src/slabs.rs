@@ -6,6 +6,7 @@
 //! - A block is in exactly one place: with its owner, in a cache, on its slab's free list, or in the slab's untouched end.
 //! - A free block's first word links it to the next one of its list.
 
+use std::ops::Range;
 use std::ptr::{self, NonNull};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -15,7 +16,7 @@ use crate::lock;
 use crate::pages::{Content, Pages, Source};
 
 /// The most that one call of the source releases. Other threads' page faults may wait for it.
-const RELEASE_STEP: usize = 4 << 20;
+const RELEASE_STEP: usize = 2 << 20;
 
 /// Slabs with free blocks are listed by quarters of fullness. Filling the fullest first lets the others empty.
 const QUARTERS: usize = 4;
@@ -37,6 +38,25 @@ pub struct Stats {
     pub idle: u64,
 }
 
+/// How far a drain has come.
+#[derive(Debug, Default)]
+pub struct Drain {
+    class: usize,
+    /// How many more slabs of that class it may pick. Holes that form meanwhile must not keep it from the other classes.
+    quota: Option<usize>,
+}
+
+/// A slab that is to be emptied. Other threads may empty it first, after which its memory is reused or unmapped.
+#[derive(Debug, Default, Clone)]
+pub struct Draining {
+    /// The addresses of the blocks that were ever given out.
+    pub blocks: Range<usize>,
+    /// The size of each.
+    pub block_size: usize,
+    /// How many of them are in use.
+    pub live: usize,
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Slab(NonNull<u8>);
 
@@ -48,8 +68,18 @@ struct Header {
     /// The offset of the first block that was never given out.
     untouched: usize,
     live: usize,
-    /// Its list and its index there. A full slab is in none.
-    listed: Option<(usize, usize)>,
+    /// A full slab is in no list.
+    list: Option<usize>,
+    previous: Option<Slab>,
+    next: Option<Slab>,
+}
+
+/// Linked through the headers, because a vector would be copied under the class's lock whenever it grows.
+#[derive(Debug)]
+struct List {
+    first: Option<Slab>,
+    last: Option<Slab>,
+    len: usize,
 }
 
 const _: () = assert!(size_of::<Header>() <= HEADER);
@@ -80,7 +110,7 @@ impl FreeList {
 #[derive(Debug)]
 struct Class {
     /// By quarter of fullness, then [`DRAINING`].
-    lists: [Vec<Slab>; QUARTERS + 1],
+    lists: [List; QUARTERS + 1],
     slabs: usize,
     /// The blocks in use.
     live: usize,
@@ -103,7 +133,14 @@ impl Class {
     }
 
     fn add(&mut self, slab: Slab, class: usize) {
-        let header = Header { free: FreeList(None), untouched: HEADER, live: 0, listed: None };
+        let header = Header {
+            free: FreeList(None),
+            untouched: HEADER,
+            live: 0,
+            list: None,
+            previous: None,
+            next: None,
+        };
         // SAFETY: the slab comes from the pool, so nothing else uses it.
         unsafe { slab.0.cast().write(header) };
         self.capacity = capacity(class);
@@ -112,20 +149,36 @@ impl Class {
         self.list_by_fullness(slab);
     }
 
+    #[inline]
     fn move_to(&mut self, slab: Slab, list: Option<usize>) {
-        let listed = self.header(slab).listed;
-        if listed.map(|(list, _)| list) == list {
-            return;
+        if self.header(slab).list != list {
+            self.relink(slab, list);
         }
-        if let Some((old, index)) = listed {
-            self.lists[old].swap_remove(index);
-            if let Some(&moved) = self.lists[old].get(index) {
-                self.header(moved).listed = listed;
+    }
+
+    fn relink(&mut self, slab: Slab, list: Option<usize>) {
+        let Header { list: old, previous, next, .. } = *self.header(slab);
+        if let Some(old) = old {
+            match previous {
+                Some(previous) => self.header(previous).next = next,
+                None => self.lists[old].first = next,
             }
+            match next {
+                Some(next) => self.header(next).previous = previous,
+                None => self.lists[old].last = previous,
+            }
+            self.lists[old].len -= 1;
         }
-        self.header(slab).listed = list.map(|list| (list, self.lists[list].len()));
+        self.header(slab).list = list;
         if let Some(list) = list {
-            self.lists[list].push(slab);
+            let last = self.lists[list].last.replace(slab);
+            match last {
+                Some(last) => self.header(last).next = Some(slab),
+                None => self.lists[list].first = Some(slab),
+            }
+            self.header(slab).previous = last;
+            self.header(slab).next = None;
+            self.lists[list].len += 1;
         }
     }
 
@@ -135,7 +188,7 @@ impl Class {
     }
 
     fn take(&mut self, size: usize) -> Option<NonNull<u8>> {
-        let slab = *self.lists[..QUARTERS].iter().rev().find_map(|list| list.last())?;
+        let slab = self.lists[..QUARTERS].iter().rev().find_map(|list| list.last)?;
         let header = self.header(slab);
         let block = header.free.pop().unwrap_or_else(|| {
             header.untouched += size;
@@ -162,7 +215,7 @@ impl Class {
         unsafe { header.free.push(block) };
         header.live -= 1;
         let is_empty = header.live == 0;
-        if !matches!(header.listed, Some((DRAINING, _))) {
+        if header.list != Some(DRAINING) {
             self.free += 1;
             self.free -= if is_empty { self.capacity } else { 0 };
             self.list_by_fullness(slab);
@@ -175,20 +228,26 @@ impl Class {
         is_empty.then_some(slab)
     }
 
-    /// Starts to drain one of the emptiest slabs, if the others have the free blocks for its live ones. Returns how many those are.
-    fn drain_one(&mut self, promised: usize) -> Option<(Slab, usize)> {
-        let slab = *self.lists[..QUARTERS].iter().find_map(|list| list.first())?;
-        if self.free < promised + self.capacity {
+    /// How many slabs the live blocks could do without.
+    fn sparse(&self) -> usize {
+        self.slabs - self.live.div_ceil(self.capacity)
+    }
+
+    /// Starts to drain one of the emptiest slabs, if those that remain can hold all live blocks.
+    fn drain_one(&mut self, block_size: usize) -> Option<Draining> {
+        if self.sparse() <= self.lists[DRAINING].len {
             return None;
         }
-        let live = self.header(slab).live;
+        let slab = self.lists[..QUARTERS].iter().find_map(|list| list.first)?;
+        let Header { live, untouched, .. } = *self.header(slab);
         self.free -= self.capacity - live;
         self.move_to(slab, Some(DRAINING));
-        Some((slab, live))
+        let start = slab.0.addr().get();
+        Some(Draining { blocks: start + HEADER..start + untouched, block_size, live })
     }
 
     fn stop_draining_one(&mut self) -> bool {
-        let Some(&slab) = self.lists[DRAINING].last() else { return false };
+        let Some(slab) = self.lists[DRAINING].last else { return false };
         self.free += self.capacity - self.header(slab).live;
         self.list_by_fullness(slab);
         true
@@ -237,7 +296,7 @@ impl<S: Source> Slabs<S> {
     pub const fn new(source: S) -> Self {
         let classes = [const {
             Locked(Mutex::new(Class {
-                lists: [const { Vec::new() }; QUARTERS + 1],
+                lists: [const { List { first: None, last: None, len: 0 } }; QUARTERS + 1],
                 slabs: 0,
                 live: 0,
                 free: 0,
@@ -424,28 +483,30 @@ impl<S: Source> Slabs<S> {
         for class in &self.classes {
             let class = lock(&class.0);
             stats.in_use += (class.slabs * SLAB) as u64;
-            stats.sparse += ((class.slabs - class.live.div_ceil(class.capacity)) * SLAB) as u64;
+            stats.sparse += (class.sparse() * SLAB) as u64;
         }
         stats
     }
 
-    /// Picks the slabs whose blocks fit in the holes of the others, and returns their addresses. They give out no block until
-    /// [`Self::end_drain`]. The caller empties them by allocating each of their blocks again, without a cache.
-    pub fn begin_drain(&self) -> Vec<usize> {
-        let mut addresses = Vec::new();
-        for class in &self.classes {
-            let mut promised = 0;
-            while let Some((slab, live)) = { lock(&class.0).drain_one(promised) } {
-                promised += live;
-                addresses.push(slab.0.addr().get());
+    /// Picks the next slab whose blocks fit in the holes of the others. It gives out no block until [`Self::end_drain`]. The caller
+    /// empties it by allocating each of its blocks again, without a cache.
+    pub fn drain_next(&self, drain: &mut Drain) -> Option<Draining> {
+        loop {
+            let mut class = lock(&self.classes.get(drain.class)?.0);
+            let quota = drain.quota.get_or_insert_with(|| class.sparse());
+            if *quota > 0
+                && let Some(slab) = class.drain_one(SIZES[drain.class])
+            {
+                *quota -= 1;
+                return Some(slab);
             }
+            *drain = Drain { class: drain.class + 1, quota: None };
         }
-        addresses
     }
 
     /// The bytes of the slabs that the drain has not emptied yet.
     pub fn draining(&self) -> u64 {
-        self.classes.iter().map(|class| (lock(&class.0).lists[DRAINING].len() * SLAB) as u64).sum()
+        self.classes.iter().map(|class| (lock(&class.0).lists[DRAINING].len * SLAB) as u64).sum()
     }
 
     /// Returns those slabs to use. Returns their bytes.
@@ -462,6 +523,13 @@ impl<S: Source> Slabs<S> {
     /// Returns idle memory to the system, except for `keep` bytes.
     pub fn release_idle(&self, keep: u64) {
         self.release((self.idle() as u64).saturating_sub(keep) as usize);
+    }
+
+    /// Returns the first few of so many idle bytes to the system. Returns how many are left for further calls.
+    pub fn release_some(&self, bytes: u64) -> u64 {
+        let bytes = self.idle().min(bytes as usize);
+        self.release(bytes.min(RELEASE_STEP));
+        bytes.saturating_sub(RELEASE_STEP) as u64
     }
 
     fn release(&self, mut bytes: usize) {

@@ -13,6 +13,7 @@ use hashbrown::HashMap;
 use nuthatch_slab::{BLOCK_MAX, SLAB, movable};
 
 use crate::base::size_class::size_class;
+use crate::base::work;
 
 /// Copying so many bytes takes about as long as looking at a block.
 const BYTES_PER_EFFORT: usize = 256;
@@ -51,15 +52,19 @@ pub(crate) struct Pass {
 }
 
 impl Pass {
-    /// Empties the slabs at those addresses.
-    pub(crate) fn draining(slabs: Vec<usize>, is_stray: fn(usize) -> bool) -> Self {
-        let pages = slabs.into_iter().map(|slab| (slab, Page::default())).collect();
-        Self { pages, is_moving: true, effort: usize::MAX, is_stray: Some(is_stray), ..Self::default() }
+    /// Empties the slabs that are [added](Self::add_slab).
+    pub(crate) fn draining(is_stray: fn(usize) -> bool) -> Self {
+        Self { is_moving: true, effort: usize::MAX, is_stray: Some(is_stray), ..Self::default() }
+    }
+
+    /// By any address within it.
+    pub(crate) fn add_slab(&mut self, address: usize) {
+        self.pages.insert(address & !(SLAB - 1), Page::default());
     }
 
     #[cfg(test)]
     pub(crate) fn moving_everything() -> Self {
-        Self::draining(Vec::new(), |_| true)
+        Self::draining(|_| true)
     }
 
     pub(crate) fn is_moving(&self) -> bool {
@@ -77,6 +82,16 @@ impl Pass {
         self.effort = effort;
     }
 
+    /// Whether the next block that is offered will be looked at.
+    pub(crate) fn wants_block(&self) -> bool {
+        self.skip == 0 && self.effort > 0
+    }
+
+    /// Counts parts that a value has looked at without offering them.
+    pub(crate) fn charge(&mut self, parts: usize) {
+        self.effort = self.effort.saturating_sub(parts);
+    }
+
     /// Has `visit` offer the blocks of one key, from a position on. Returns where to resume if it was not finished.
     pub(crate) fn resume(&mut self, position: usize, visit: impl FnOnce(&mut Self)) -> Option<usize> {
         (self.skip, self.position, self.is_cut) = (position, position, false);
@@ -87,6 +102,7 @@ impl Pass {
     /// Offers a block of `size` bytes, by any address within it. `relocate` copies it and returns the new address.
     #[inline]
     pub(crate) fn block(&mut self, address: *const u8, size: usize, relocate: impl FnOnce() -> *const u8) {
+        work::visit(1);
         if self.skip > 0 {
             self.skip -= 1;
             return;
@@ -117,13 +133,9 @@ impl Pass {
         }
     }
 
-    #[inline]
-    pub(crate) fn is_sparse(&self, address: *const u8) -> bool {
-        self.pages.contains_key(&page(address))
-    }
-
     pub(crate) fn must_move(&self, address: *const u8) -> bool {
-        self.is_sparse(address) || self.is_stray.is_some_and(|is_stray| is_stray(address.addr()))
+        self.pages.contains_key(&page(address))
+            || self.is_stray.is_some_and(|is_stray| is_stray(address.addr()))
     }
 
     /// Stands for a block that is absent or cannot move.

@@ -27,7 +27,7 @@ use std::{mem, slice};
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Loan;
-use nuthatch_slab::{block_size, movable};
+use nuthatch_slab::{block_size, movable, usable_size};
 
 use super::stamp::Stamp;
 use super::text::{SharedRequest, Text};
@@ -672,6 +672,20 @@ impl Entry {
             origin @ (Origin::Edited | Origin::Computed | Origin::Copied) => origin,
         });
         copy
+    }
+
+    /// The key that a copy of a slab's block has, if it looks like an entry. The bytes may be anything.
+    pub(crate) fn key_in(block: &[u8]) -> Option<&[u8]> {
+        let header = block.first_chunk::<{ size_of::<Header>() }>()?;
+        let length = |at: usize| usize::from(u16::from_ne_bytes([header[at], header[at + 1]]) & LENGTH);
+        let shape = Shape {
+            form: header[mem::offset_of!(Header, form)],
+            key_len: length(mem::offset_of!(Header, key_len)),
+            value_len: length(mem::offset_of!(Header, value_len)),
+        };
+        block
+            .get(shape.key_at()..shape.value_at())
+            .filter(|_| usable_size(shape.layout().size()) == block.len())
     }
 
     /// Moves the entry to a new allocation, and returns that.

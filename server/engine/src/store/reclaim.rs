@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use super::entry::Entry;
 use super::table::Table;
+use crate::base::work;
 
 /// What is dropped at once: as many allocations.
 const AT_ONCE: usize = 64;
@@ -27,6 +28,8 @@ const PAID: usize = 128;
 enum Garbage {
     /// A key with a large value.
     Large(Entry),
+    /// A slot's table that is still whole. Its iterator takes a kilobyte.
+    Table(Table),
     /// The keys of slots.
     Keys(Box<dyn Iterator<Item = Entry> + Send>),
 }
@@ -67,6 +70,14 @@ impl Reclaim {
         }
     }
 
+    /// Frees nothing now, because a replica gets a flush as thousands of tables, and holds all their slots' locks.
+    pub(crate) fn table_later(&self, table: Table) {
+        if table.len() > 0 {
+            self.pending.fetch_add(table.len(), Relaxed);
+            self.queue.lock().push_back(Garbage::Table(table));
+        }
+    }
+
     #[cold]
     fn add(&self, garbage: Garbage, keys: usize) {
         self.pending.fetch_add(keys, Relaxed);
@@ -81,10 +92,11 @@ impl Reclaim {
 
     /// Frees about that many allocations; how many it freed. Fewer are left if it answers fewer.
     pub(crate) fn free(&self, budget: usize) -> usize {
+        let _step = work::Step::with_budget("freeing", budget);
         let mut spent = 0;
         while spent < budget {
             // The queue is not locked meanwhile: it is also wanted where a slot is.
-            let Some(garbage) = self.queue.lock().pop_front() else { break };
+            let Some(garbage) = self.pop() else { break };
             let (freed, rest) = self.free_some(garbage, budget - spent);
             spent += freed;
             if let Some(rest) = rest {
@@ -94,18 +106,30 @@ impl Reclaim {
         spent
     }
 
+    fn pop(&self) -> Option<Garbage> {
+        let mut queue = self.queue.lock();
+        if queue.is_empty() {
+            queue.shrink_to(AT_ONCE);
+        }
+        queue.pop_front()
+    }
+
     /// How many allocations were freed, and what is left.
     fn free_some(&self, garbage: Garbage, budget: usize) -> (usize, Option<Garbage>) {
         match garbage {
             Garbage::Large(mut entry) => {
                 let freed = entry.shed(budget);
+                work::visit(freed);
                 if freed == budget {
                     return (freed, Some(Garbage::Large(entry)));
                 }
                 let rest = entry.free_effort();
+                // A long string is one allocation.
+                work::visit(if entry.object_mut().is_some() { rest } else { 1 });
                 self.count(entry);
                 (freed + rest, None)
             }
+            Garbage::Table(table) => self.free_some(Garbage::Keys(Box::new(table.into_entries())), budget),
             Garbage::Keys(mut keys) => {
                 let mut freed = 0;
                 while freed < budget {
@@ -240,6 +264,21 @@ mod tests {
         assert_eq!((bench.engine.lazyfree().pending, bench.engine.lazyfree().freed), (5000, 0));
         while bench.engine.reclaim(100) > 0 {}
         assert_eq!(bench.engine.lazyfree().pending, 0);
+    }
+
+    #[test]
+    fn a_flush_slot_by_slot_frees_nothing_itself() {
+        let mut bench = Bench::new();
+        for number in 0..20_000 {
+            bench.run(&format!("SET {number} x"));
+        }
+        let hash = bench.engine.hash();
+        for (slot, mut data) in bench.engine.slots(0) {
+            hash.reclaim.table_later(data.clear(hash, crate::store::slot::Place { db: 0, slot }));
+        }
+        assert_eq!(bench.engine.lazyfree().pending, 20_000);
+        while bench.engine.reclaim(100) > 0 {}
+        assert_eq!((bench.engine.lazyfree().pending, bench.engine.lazyfree().freed), (0, 20_000));
     }
 
     #[test]

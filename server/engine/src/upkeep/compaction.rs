@@ -1,98 +1,152 @@
 //! Compaction: moving blocks out of the slabs that the allocator wants to empty.
 //!
-//! The first walk reads only the tables, which have the entries' addresses, and is enough for strings. The [second](super::defrag)
-//! looks into every value, and takes several times as long. Only addresses change, so a step needs no execution guard and has no effects.
+//! An entry's block holds its key, so a slab leads to the owners of its entries, at a cost that does not depend on the number of keys.
+//! Other threads write, free and reuse the blocks meanwhile. So the keys are read from a copy, and are only hints: an entry moves if
+//! its table, under the slot's lock, has it at that address.
+//!
+//! Other blocks have no way back to their owners. One [walk](super::defrag) finds those of the tables, and a far longer one those of
+//! the values. Only addresses change, so a step needs no execution guard and has no effects.
 
 use std::time::Duration;
 
-use super::defrag::{Defrag, DefragCounts, DefragStep};
+use nuthatch_proto::slot::Slot;
+use nuthatch_slab::{BLOCK_MAX, Draining};
+use smallvec::SmallVec;
+
+use super::defrag::{Defrag, DefragCounts, DefragStep, Scope};
 use crate::base::defrag_pass::Pass;
+use crate::base::{prefetch, work};
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
+use crate::store::entry::Entry;
 use crate::store::slot::{Place, SlotCell};
-use crate::store::table::Part;
 
-/// Copying so many bytes takes about as long as looking at an entry's address.
-const BYTES_PER_EFFORT: usize = 32;
+/// How many blocks of a slab one step looks at.
+const BATCH: usize = 32;
 
-/// A slot that is left out keeps blocks in many slabs, so the walk waits for its lock. But the holder may be waiting for this walk.
+/// A block does not say which database it belongs to. With more of them in use, the walk is cheaper than the lookups.
+const DATABASES_MAX: usize = 64;
+
+/// A slot that is left out keeps blocks in many slabs, so its lock is worth a wait. But the holder may be waiting for this work.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(4);
 
-/// The walks over all keys.
-#[derive(Debug)]
-pub struct Compaction {
-    values: Defrag,
-    db: usize,
-    /// The lowest slot that the first walk has not finished, and the next segment of its table.
-    slot: usize,
-    segment: usize,
-    moved_keys: u64,
-    timeouts: u32,
+/// One command may hold thousands of locks. The timeout falls with each, and is zero after so many.
+const HELD_MAX: usize = 32;
+
+/// The addresses of the slots whose locks have timed out. None is waited for again until it was seen unlocked.
+#[derive(Debug, Default)]
+struct Held(Vec<usize>);
+
+impl Held {
+    fn lock<'a>(&mut self, cell: &'a SlotCell) -> Option<Guard<'a>> {
+        let address = std::ptr::from_ref(cell).addr();
+        if let Some(slot) = cell.try_lock_for(Duration::ZERO) {
+            self.0.retain(|&held| held != address);
+            return Some(slot);
+        }
+        if self.0.len() == HELD_MAX || self.0.contains(&address) {
+            return None;
+        }
+        let slot = cell.try_lock_for(LOCK_TIMEOUT / (1 + self.0.len() as u32));
+        if slot.is_none() {
+            self.0.push(address);
+        }
+        slot
+    }
 }
 
-/// The timeout falls, because one command may hold thousands of locks.
-fn lock<'a>(cell: &'a SlotCell, timeouts: &mut u32) -> Option<Guard<'a>> {
-    let slot = cell.try_lock_for(LOCK_TIMEOUT / (1 + *timeouts));
-    *timeouts += u32::from(slot.is_none());
-    slot
+/// One cycle.
+#[derive(Debug)]
+pub struct Compaction {
+    walk: Defrag,
+    /// Those to look keys up in, beginning with that of the last entry.
+    databases: Vec<usize>,
+    moved_keys: u64,
+    held: Held,
 }
 
 impl Compaction {
-    /// For the slabs at those addresses. Blocks whose address `is_stray` lie in no slab, and move too.
-    pub fn new(slabs: Vec<usize>, is_stray: fn(usize) -> bool) -> Self {
-        let mut values = Defrag::default();
-        values.pass = Pass::draining(slabs, is_stray);
-        Self { values, db: 0, slot: 0, segment: 0, moved_keys: 0, timeouts: 0 }
+    /// Blocks whose address `is_stray` lie in no slab, and move if a walk meets them.
+    pub fn new(engine: &Engine, is_stray: fn(usize) -> bool) -> Self {
+        let mut walk = Defrag::default();
+        walk.pass = Pass::draining(is_stray);
+        let databases = (0..engine.databases()).filter(|&db| engine.existing_slots(db).is_some()).collect();
+        Self { walk, databases, moved_keys: 0, held: Held::default() }
     }
 
-    /// Moves tables and entries, for about as long as it takes to look at `effort` keys. Returns whether more is left.
-    pub fn move_keys(&mut self, engine: &Engine, effort: usize) -> bool {
-        let mut spent = 0;
-        while spent < effort.max(1) {
-            if self.db == engine.databases() {
-                return false;
-            }
-            let slot = engine.hash().occupied.from(self.slot).next();
-            let found =
-                slot.and_then(|slot| Some((slot, engine.existing_slot(Place { db: self.db, slot })?)));
-            let Some((slot, cell)) = found else {
-                self.db += 1;
-                self.slot = 0;
-                self.segment = 0;
-                continue;
-            };
-            if slot.index() != self.slot {
-                self.segment = 0;
-            }
-            let visit = |part: Part<'_>| {
-                spent += 1;
-                match part {
-                    Part::Buckets(segment) => segment.defrag(&mut self.values.pass),
-                    Part::Key(entry) if self.values.pass.is_sparse(entry.address()) => {
-                        spent += entry.prefetch_body() / BYTES_PER_EFFORT;
-                        entry.relocate();
-                        self.moved_keys += 1;
-                    }
-                    Part::Key(_) => {}
-                }
-            };
-            let has_more = lock(cell, &mut self.timeouts)
-                .is_some_and(|mut data| data.visit_segment(self.segment, visit));
-            spent += 1;
-            self.slot = slot.index() + usize::from(!has_more);
-            self.segment = if has_more { self.segment + 1 } else { 0 };
+    /// Takes the first few blocks off `slab`, and moves the entries among them. Returns whether more is left. What stays in the slab is
+    /// left to the walks. `copy` reads the bytes at an address, and returns whether it could.
+    pub fn move_entries(
+        &mut self,
+        engine: &Engine,
+        slab: &mut Draining,
+        copy: impl FnOnce(usize, &mut [u8]) -> bool,
+    ) -> bool {
+        let _step = work::Step::begin("compaction");
+        let start = slab.blocks.start;
+        let size = slab.block_size;
+        // On the heap it would count as data, and keys would be evicted for it.
+        let mut buffer = [0; BLOCK_MAX];
+        let bytes = &mut buffer[..slab.blocks.len().min(BATCH.min(BLOCK_MAX / size) * size)];
+        if !(1..=DATABASES_MAX).contains(&self.databases.len()) || !copy(start, bytes) {
+            self.walk.pass.add_slab(start);
+            return false;
         }
-        true
+        let mut hints = SmallVec::<[_; BATCH]>::new();
+        for (index, block) in bytes.chunks_exact(size).enumerate() {
+            if let Some(key) = Entry::key_in(block) {
+                let slot = Slot::of_key(key);
+                prefetch::value(engine.slot(Place { db: self.databases[0], slot }));
+                hints.push((slot, key, start + index * size));
+            }
+        }
+        for (slot, key, address) in hints {
+            if self.move_entry(engine, slot, key, address) {
+                self.moved_keys += 1;
+                slab.live = slab.live.saturating_sub(1);
+            }
+        }
+        slab.blocks.start += bytes.len();
+        if slab.live > 0 && slab.blocks.is_empty() {
+            self.walk.pass.add_slab(start);
+        }
+        slab.live > 0 && !slab.blocks.is_empty()
     }
 
-    /// Afterwards, does the same for up to `effort` blocks of the values in one slot.
+    fn move_entry(&mut self, engine: &Engine, slot: Slot, key: &[u8], address: usize) -> bool {
+        let hash = engine.hash().of(key);
+        for (index, &db) in self.databases.iter().enumerate() {
+            if let Some(mut data) = self.held.lock(engine.slot(Place { db, slot }))
+                && data.relocate(hash, key, address)
+            {
+                self.databases[..=index].rotate_right(1);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Afterwards, looks at up to `effort` blocks of one slot's table. Returns whether more is left.
+    pub fn move_tables(&mut self, engine: &Engine, effort: usize) -> bool {
+        self.walk(engine, effort, Scope::Tables)
+    }
+
+    /// Last, does the same for all blocks.
     pub fn move_values(&mut self, engine: &Engine, effort: usize) -> bool {
-        self.values.step_with(engine, effort, |cell| lock(cell, &mut self.timeouts), 1) != DefragStep::Done
+        self.walk(engine, effort, Scope::Everything)
+    }
+
+    fn walk(&mut self, engine: &Engine, effort: usize, scope: Scope) -> bool {
+        if self.walk.scope != scope {
+            self.walk.restart(scope);
+            self.held = Held::default();
+        }
+        self.walk.step_with(engine, effort, |cell| self.held.lock(cell), 1) != DefragStep::Done
     }
 
     /// What was done since the last call.
     pub fn take_counts(&mut self) -> DefragCounts {
-        let mut counts = self.values.take_counts();
+        let mut counts = self.walk.take_counts();
         counts.hits += self.moved_keys;
         counts.key_hits += std::mem::take(&mut self.moved_keys);
         counts
@@ -100,39 +154,5 @@ impl Compaction {
 }
 
 #[cfg(test)]
-mod tests {
-    use nuthatch_slab::SLAB;
-
-    use super::*;
-    use crate::testing::Bench;
-
-    fn slabs_in_use(engine: &Engine) -> Vec<usize> {
-        let slots = (0..engine.databases()).filter_map(|db| engine.existing_slots(db)).flatten();
-        let slabs_of = |slot: &crate::store::slot::SlotCell| {
-            Vec::from_iter(slot.lock().iter().map(|entry| entry.address().addr() & !(SLAB - 1)))
-        };
-        slots.flat_map(slabs_of).collect()
-    }
-
-    #[test]
-    fn exactly_the_entries_of_the_given_slabs_move() {
-        let mut bench = Bench::new();
-        for n in 0..6000 {
-            bench.db = n % 2;
-            bench.run(&format!("SET {{crowded}}{n} {n} EX 100"));
-            bench.run(&format!("HSETEX {n} EX 100 FIELDS 1 field {n}"));
-        }
-        for effort in [1, 1000] {
-            let all = slabs_in_use(&bench.engine);
-            let chosen: Vec<_> = all.iter().copied().filter(|slab| (slab / SLAB).is_multiple_of(2)).collect();
-            let mut compaction = Compaction::new(chosen.clone(), |_| false);
-            while compaction.move_keys(&bench.engine, effort) {}
-            assert_eq!(compaction.take_counts().key_hits, chosen.len() as u64);
-        }
-        bench.check_all(&[
-            ("GET {crowded}7", "7"),
-            ("TTL {crowded}7", ":100"),
-            ("HTTL 7 FIELDS 1 field", "[:100]"),
-        ]);
-    }
-}
+#[cfg(target_os = "linux")]
+mod tests;

@@ -4,6 +4,7 @@
 //! Only addresses change, so a step needs no execution guard and has no effects. The caller decides when steps run.
 
 use crate::base::defrag_pass::Pass;
+use crate::base::work;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::slot::{Place, SlotCell};
@@ -51,10 +52,20 @@ impl DefragCounts {
     }
 }
 
+/// Which blocks a walk visits.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    #[default]
+    Everything,
+    /// Only the buckets, which are one block for up to thousands of keys.
+    Tables,
+}
+
 /// One cycle of defragmentation.
 #[derive(Debug, Default)]
 pub struct Defrag {
     pub(super) pass: Pass,
+    pub(super) scope: Scope,
     db: usize,
     /// The lowest slot that is not finished.
     slot: usize,
@@ -107,6 +118,7 @@ impl Defrag {
             return DefragStep::Locked;
         };
         self.attempts = 0;
+        let _step = work::Step::with_budget("defragmentation", effort);
         self.pass.grant(effort.max(1));
         while let Some(mut part) = data.part(&mut self.within) {
             let moved = self.pass.moved;
@@ -121,10 +133,19 @@ impl Defrag {
             } else {
                 self.key_misses += u64::from(part.is_key() && self.pass.is_moving());
             }
-            self.within.advance();
+            match self.scope {
+                Scope::Everything => self.within.advance(),
+                Scope::Tables => self.within.skip_segment(),
+            }
         }
         self.go_to(slot.index() + 1);
         DefragStep::More
+    }
+
+    pub(super) fn restart(&mut self, scope: Scope) {
+        self.scope = scope;
+        self.db = 0;
+        self.go_to(0);
     }
 
     fn go_to(&mut self, slot: usize) {
@@ -220,6 +241,28 @@ mod tests {
             }
         }
         reads.iter().for_each(|read| assert_eq!(bench.run(read), model.run(read), "{read}"));
+    }
+
+    /// The steps assert their own bounds.
+    #[test]
+    fn a_crowded_slot_moves_and_is_freed_in_short_steps() {
+        let mut bench = Bench::new();
+        let element = "x".repeat(8200);
+        for n in 0..work::STEP_MAX + 2000 {
+            bench.run(&format!("SET {{strings}}{n} {n}"));
+            bench.run_words(&["RPUSH", "list", &element]);
+            bench.run(&format!("XADD {{streams}}{} * field value", n % 20));
+        }
+        for n in 0..20 {
+            bench.check(&format!("XGROUP CREATE {{streams}}{n} group 0"), "+OK");
+            bench.run(&format!("XREADGROUP GROUP group consumer STREAMS {{streams}}{n} >"));
+        }
+        for mut defrag in [Defrag::default(), moving_everything()] {
+            while defrag.step(&bench.engine, 1000) != DefragStep::Done {}
+        }
+        bench.check("FLUSHALL", "+OK");
+        while bench.engine.reclaim(512) > 0 {}
+        assert_eq!(bench.engine.lazyfree().pending, 0);
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! The memory controller, `activedefrag` and `MEMORY PURGE` start a cycle. [`reclaim`](super::reclaim) drives it, in slices with
 //! pauses between them.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,21 +12,31 @@ use nuthatch_budget::LARGE;
 use nuthatch_config::DefragSettings;
 use nuthatch_engine::internal::Compaction;
 use nuthatch_engine::{DefragCounts, Engine};
+use nuthatch_slab::{Drain, Draining, SLAB};
 use parking_lot::Mutex;
 
 use super::slabs::{self, SLABS};
 use super::{allocator, clock, memory};
 
-/// The values are walked if the keys leave more than this part of the slabs in use.
-const LEFT_PART: u64 = 4;
+/// A cycle goes on to the next walk if more than this part of its slabs is left. Threads' caches alone may keep many.
+const LEFT_PART: u64 = 2;
+
+/// If it empties less than this part, the rest counts as stuck.
+const EMPTIED_PART: u64 = 4;
+
+/// A routine slice, and the blocks that it looks at under one lock. A request whose thread needs the same core waits for that long.
+const ROUTINE_SLICE: Duration = Duration::from_micros(50);
+const ROUTINE_EFFORT: usize = 128;
 
 /// What the controller asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pace {
     /// Nothing, so the options decide.
     Configured,
-    /// A cycle that takes half of a core.
+    /// A cycle in slices that requests hardly notice.
     Routine,
+    /// A cycle that takes half of a core, because holes form faster than that removes them.
+    Lagging,
     /// A cycle without pauses, because the process is near `memory-limit`.
     Urgent,
 }
@@ -117,7 +129,8 @@ impl Fragmentation {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Walk {
-    Keys,
+    Slabs,
+    Tables,
     Values,
     Done,
 }
@@ -126,6 +139,10 @@ enum Walk {
 struct Cycle {
     compaction: Compaction,
     walk: Walk,
+    drain: Drain,
+    slab: Option<Draining>,
+    /// The kernel copies blocks from here. Reading them directly would race with their owners, and with the unmapping of an empty slab.
+    memory: Option<File>,
     /// The bytes of the slabs that it is to empty.
     drained: u64,
     /// The purges that it answers, counted from the start of the process.
@@ -156,7 +173,7 @@ impl Scheduler {
     }
 
     /// Does what is due.
-    pub(super) fn run(&mut self, engine: &Engine, settings: DefragSettings, pace: Pace) -> Step {
+    pub(super) fn run(&mut self, engine: &Engine, mut settings: DefragSettings, pace: Pace) -> Step {
         let now = clock::monotonic();
         let State { asked, purged, .. } = *self.control.0.lock();
         let is_purging = asked > purged;
@@ -164,18 +181,26 @@ impl Scheduler {
         if self.cycle.is_none() && !is_forced && !(settings.enabled && self.is_worthwhile(&settings)) {
             return Step::Idle;
         }
-        let cycle = self.cycle.get_or_insert_with(|| Cycle::begin(asked, now));
+        let cycle = self.cycle.get_or_insert_with(|| Cycle::begin(engine, asked, now));
         if now < cycle.due && pace != Pace::Urgent {
             return Step::Paused(cycle.due - now);
         }
         let cpu = match pace {
             Pace::Urgent => 100,
-            Pace::Routine => 50,
+            Pace::Routine | Pace::Lagging => 50,
             Pace::Configured if is_purging => settings.cpu[1],
             Pace::Configured => cycle.fragmentation.cpu(&settings),
         };
+        let releases = pace == Pace::Configured || is_purging;
+        if pace == Pace::Routine && !is_purging {
+            settings.slice = ROUTINE_SLICE;
+            settings.effort = settings.effort.min(ROUTINE_EFFORT);
+        }
         let cpu_before = clock::thread_cpu();
         cycle.work(engine, &settings, is_purging);
+        if releases {
+            SLABS.release_some(u64::MAX);
+        }
         let pause = clock::thread_cpu().saturating_sub(cpu_before) * (100 - cpu) / cpu;
         cycle.due = clock::monotonic() + pause;
 
@@ -183,12 +208,12 @@ impl Scheduler {
         if is_over {
             // The threads' caches and locked slots keep a few slabs, which the next cycle empties.
             let left = SLABS.end_drain();
-            self.stuck = if cycle.walk == Walk::Done && left > cycle.drained - cycle.drained / LEFT_PART {
+            self.stuck = if cycle.walk == Walk::Done && left > cycle.drained - cycle.drained / EMPTIED_PART {
                 left
             } else {
                 0
             };
-            if pace == Pace::Configured || is_purging {
+            if releases {
                 SLABS.release_idle(0);
                 allocator::give_back();
             }
@@ -209,16 +234,19 @@ impl Scheduler {
 }
 
 impl Cycle {
-    fn begin(purges: u64, now: Instant) -> Self {
+    fn begin(engine: &Engine, purges: u64, now: Instant) -> Self {
         // A block that leaves mimalloc takes its memory twice for a while.
         let is_stray = |address| !slabs::contains(address) && memory::BUDGET.available() > LARGE as u64;
-        let compaction = Compaction::new(SLABS.begin_drain(), is_stray);
+        let compaction = Compaction::new(engine, is_stray);
         allocator::ask_threads_to_collect();
         let fragmentation = Fragmentation::now();
         Self {
             compaction,
-            walk: Walk::Keys,
-            drained: SLABS.draining(),
+            walk: Walk::Slabs,
+            drain: Drain::default(),
+            slab: None,
+            memory: File::open("/proc/self/mem").ok(),
+            drained: 0,
             purges,
             fragmentation,
             began: now,
@@ -230,13 +258,33 @@ impl Cycle {
     fn work(&mut self, engine: &Engine, settings: &DefragSettings, is_thorough: bool) {
         let began = clock::monotonic();
         while self.walk != Walk::Done && began.elapsed() < settings.slice {
-            self.walk = match self.walk {
-                Walk::Keys if self.compaction.move_keys(engine, settings.effort) => Walk::Keys,
-                Walk::Keys if is_thorough || SLABS.draining() > self.drained / LEFT_PART => Walk::Values,
+            let walk = self.walk;
+            self.walk = match walk {
+                Walk::Slabs if self.move_entries(engine) => Walk::Slabs,
+                Walk::Tables if self.compaction.move_tables(engine, settings.effort) => Walk::Tables,
                 Walk::Values if self.compaction.move_values(engine, settings.effort) => Walk::Values,
-                Walk::Keys | Walk::Values | Walk::Done => Walk::Done,
+                _ if !is_thorough && SLABS.draining() <= self.drained / LEFT_PART => Walk::Done,
+                Walk::Slabs => Walk::Tables,
+                Walk::Tables => Walk::Values,
+                Walk::Values | Walk::Done => Walk::Done,
             };
         }
+    }
+
+    /// Returns false once no sparse slab is left.
+    fn move_entries(&mut self, engine: &Engine) -> bool {
+        if self.slab.is_none() {
+            self.slab = SLABS.drain_next(&mut self.drain);
+            self.drained += if self.slab.is_some() { SLAB as u64 } else { 0 };
+        }
+        let Some(slab) = &mut self.slab else { return false };
+        let copy = |address, bytes: &mut [u8]| {
+            self.memory.as_ref().is_some_and(|memory| memory.read_exact_at(bytes, address as u64).is_ok())
+        };
+        if !self.compaction.move_entries(engine, slab, copy) {
+            self.slab = None;
+        }
+        true
     }
 }
 

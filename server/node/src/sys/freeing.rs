@@ -6,7 +6,7 @@
 //! needs the same queue for a moment, and then has the allocator give the memory back to the kernel here, and not on the
 //! thread that happens to ask for memory next.
 //!
-//! It also does the memory controller's [work](super::reclaim).
+//! Between two slices it does the memory controller's [work](super::reclaim), for which writers may be waiting.
 //!
 //! The thread lives as long as its handle, and ends after the piece at hand.
 
@@ -26,6 +26,9 @@ use super::{allocator, clock, slabs};
 
 /// How many allocations it frees at once.
 const PIECE: usize = 512;
+
+/// How long it frees before the controller takes a step.
+const SLICE: Duration = Duration::from_millis(1);
 
 /// From how many allocations on the kernel gets the memory at once; below, the allocator may keep it for the next.
 const GIVE_BACK_FROM: usize = 256;
@@ -62,21 +65,24 @@ impl Freeing {
         let handle = Builder::new().name("nuthatch-free".to_owned()).spawn(move || {
             *BUDGET.process.reclaimer.lock() = Some(thread::current());
             slabs::disable_cache();
-            let (mut full, mut looked) = (FullMemory::new(), clock::monotonic());
+            let mut full = FullMemory::new();
+            let mut garbage = Garbage::default();
+            let mut looked = clock::monotonic();
             while !seen.load(Ordering::Acquire) {
-                let freed = free(&engine, &seen, &is_restless);
-                if freed >= GIVE_BACK_FROM {
-                    slabs::SLABS.release_idle(0);
-                    allocator::give_back();
-                }
+                let slots_move = is_restless.load(Ordering::Relaxed);
+                let is_freeing = garbage.free(&engine, slots_move);
+                let is_releasing = garbage.release();
                 // It is woken far more often where much is deleted.
                 let is_period_over = looked.elapsed() >= PERIOD;
-                let pause = reclaimer.step(&engine, is_period_over);
+                let mut pause = reclaimer.step(&engine, is_period_over, is_freeing);
                 if is_period_over {
-                    if !is_restless.load(Ordering::Relaxed) {
-                        full.work();
-                    }
                     looked = clock::monotonic();
+                }
+                if is_freeing || is_releasing {
+                    continue;
+                }
+                if !slots_move {
+                    pause = pause.min(full.work(is_period_over));
                 }
                 thread::park_timeout(pause);
             }
@@ -101,23 +107,48 @@ impl Freeing {
     }
 }
 
-/// Frees until nothing waits or the end has come; how many allocations that were.
-fn free(engine: &Engine, ended: &AtomicBool, slots_move: &AtomicBool) -> usize {
-    let mut freed = 0;
-    while !ended.load(Ordering::Acquire) {
-        match engine.reclaim(PIECE) {
-            0 => break,
-            piece => freed += piece,
-        }
-        // What they leave behind is in no hurry, and the kernel lets who wants this core wait for milliseconds.
-        if slots_move.load(Ordering::Relaxed) {
-            match freed < RESTING_MAX {
-                true => thread::sleep(REST),
-                false => thread::yield_now(),
+/// The progress of freeing.
+#[derive(Default)]
+struct Garbage {
+    /// The allocations that were freed since the queue was last empty.
+    freed: usize,
+    /// The most bytes that are yet to return to the kernel.
+    unreleased: u64,
+}
+
+impl Garbage {
+    /// Frees for one slice. Returns whether more is left.
+    fn free(&mut self, engine: &Engine, slots_move: bool) -> bool {
+        let began = clock::monotonic();
+        loop {
+            let piece = engine.reclaim(PIECE);
+            self.freed += piece;
+            // What they leave behind is in no hurry, and the kernel lets who wants this core wait for milliseconds.
+            if slots_move && piece > 0 {
+                match self.freed < RESTING_MAX {
+                    true => thread::sleep(REST),
+                    false => thread::yield_now(),
+                }
+            }
+            if piece < PIECE {
+                break;
+            }
+            if began.elapsed() >= SLICE {
+                return true;
             }
         }
+        if std::mem::take(&mut self.freed) >= GIVE_BACK_FROM {
+            self.unreleased = u64::MAX;
+            allocator::give_back();
+        }
+        false
     }
-    freed
+
+    /// Returns some of the freed pages to the kernel. Returns whether more are left.
+    fn release(&mut self) -> bool {
+        self.unreleased = slabs::SLABS.release_some(self.unreleased);
+        self.unreleased > 0
+    }
 }
 
 impl Drop for Freeing {

@@ -8,8 +8,11 @@
 //! When a part of a huge page is freed, the kernel keeps all of it until memory is short, although the process's figures no longer
 //! show it. So a huge page that is no longer full is split.
 //!
-//! Invariants: resident memory does not grow by it; it takes a hundredth of one thread's time; where the administrator has
-//! switched huge pages off, for all processes or with an inherited `PR_SET_THP_DISABLE`, nothing is done.
+//! During a copy the kernel holds the process's mmap lock, and threads that touch the page wait. So copies are made one at a time, into
+//! a page that was [prepared](FullMemory::prepare_page) without that lock.
+//!
+//! Invariants: resident memory grows by one huge page at most, for a moment; it takes 1 to 10 % of one thread's time; where the
+//! administrator has switched huge pages off, for all processes or with an inherited `PR_SET_THP_DISABLE`, nothing is done.
 //!
 //! Neighbours: the thread that frees ([`freeing`](super::freeing)) does it between two pieces of its work.
 
@@ -18,12 +21,14 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
+use nuthatch_budget::ProcessState;
 use rustix::param::page_size;
 
 use super::before_main::huge_pages_were_on;
 use super::mappings::{self, Mapping};
 use super::memory::{self, BUDGET};
-use super::{clock, huge_pages, os};
+use super::reclaim::PERIOD;
+use super::{clock, huge_pages, os, slabs};
 
 /// The size of a huge page, where small ones have [`SMALL`].
 pub(super) const HUGE: usize = 2 * 1024 * 1024;
@@ -33,13 +38,14 @@ const SMALL: usize = 4096;
 /// What is known of a small page: so many bytes, of which the highest bit says that it is in memory (`proc_pid_pagemap(5)`).
 const NOTE: usize = 8;
 
-/// How much is copied by one call: others that touch it wait meanwhile.
-const AT_ONCE: usize = HUGE;
+/// How long it works at a time. One copy takes longer.
+const SLICE: Duration = Duration::from_micros(250);
 
-/// How long it works at a time.
-const SLICE: Duration = Duration::from_millis(10);
+/// It takes a percent of a core for so many resident bytes, so that a pass over a large node lasts no longer than one over this much.
+const BYTES_PER_PERCENT: u64 = 8 << 30;
+const PERCENT_MAX: u64 = 10;
 
-/// Memory that was given back and taken again has small pages: after this long all of it is looked at anew.
+/// Memory that was given back and taken again has small pages: after this long for each percent, all of it is looked at anew.
 const ANEW: Duration = Duration::from_secs(600);
 
 /// See the module.
@@ -54,6 +60,10 @@ pub(super) struct FullMemory {
     next: usize,
     /// How much memory was resident when the last pass began.
     resident: u64,
+    /// When the next slice may begin.
+    due: Instant,
+    /// When the controller was last seen compacting. The pages that it frees would split new huge pages again.
+    compacted: Option<Instant>,
 }
 
 impl FullMemory {
@@ -64,75 +74,127 @@ impl FullMemory {
             && !enabled.contains("[never]")
             && huge_pages_were_on();
         let pages = is_possible.then(|| File::open("/proc/self/pagemap").ok()).flatten();
-        Self { pages, seen: HashSet::new(), since: clock::monotonic(), next: 0, resident: 0 }
+        let now = clock::monotonic();
+        Self { pages, seen: HashSet::new(), since: now, next: 0, resident: 0, due: now, compacted: None }
     }
 
-    /// Goes on where it stopped, for as long as it may work at a time.
-    pub(super) fn work(&mut self) {
-        let began = clock::monotonic();
+    /// Works for a slice if one is due. A pass begins only when a [`PERIOD`] is over. Returns when to call again.
+    pub(super) fn work(&mut self, is_period_over: bool) -> Duration {
+        let now = clock::monotonic();
+        if BUDGET.process_state() == ProcessState::Compacting {
+            self.compacted = Some(now);
+        }
+        if self.pages.is_some() && now >= self.due && (self.next > 0 || is_period_over) {
+            let cpu_before = clock::thread_cpu();
+            self.slice();
+            let pause = clock::thread_cpu().saturating_sub(cpu_before) * 100 / self.percent();
+            self.due = now + pause.min(PERIOD);
+        }
+        if self.next == 0 { PERIOD } else { self.due.saturating_duration_since(clock::monotonic()) }
+    }
+
+    fn percent(&self) -> u32 {
+        self.resident.div_ceil(BYTES_PER_PERCENT).clamp(1, PERCENT_MAX) as u32
+    }
+
+    fn slice(&mut self) {
         // The backlog is read in order, so it gains nothing from huge pages, and each costs milliseconds.
-        let is_mostly_backlog = BUDGET.backlog() > BUDGET.data();
-        if self.pages.is_none() || (is_mostly_backlog && self.seen.is_empty()) {
+        let may_collapse = BUDGET.backlog() <= BUDGET.data() && BUDGET.above_target(HUGE as u64) == 0;
+        if self.next == 0 && !self.begin_pass(may_collapse) {
             return;
         }
-        if began.duration_since(self.since) > ANEW {
-            self.seen.clear();
-            (self.since, self.resident) = (began, 0);
-        }
-        if self.next == 0 {
-            // A pass reads the page tables, which an idle node would spend much of its CPU time on.
-            let resident = memory::resident();
-            if resident.abs_diff(self.resident) < HUGE as u64 / 2 && resident > 0 {
-                return;
-            }
-            self.resident = resident;
-        }
         let own = Vec::from_iter(mappings::all().into_iter().filter(is_own));
-        // A collapse turns huge pages on for a moment. A fault elsewhere would then take 2 MiB at once.
-        if huge_pages::are_off() {
-            for mapping in &own {
-                let _ = advise(mapping.start, mapping.end - mapping.start, os::MADV_NOHUGEPAGE);
-            }
-        }
-        for Mapping { start, end, .. } in own {
-            let mut at = start.next_multiple_of(HUGE).max(self.next);
-            while at + HUGE <= end {
+        let began = clock::monotonic();
+        for mapping in &own {
+            let mut at = mapping.start.next_multiple_of(HUGE).max(self.next);
+            while at + HUGE <= mapping.end {
+                if self.seen.contains(&at) {
+                    self.split_unless_full(at);
+                } else if may_collapse && self.compacted.is_none() && self.is_full(at) {
+                    self.copy(at, &own);
+                }
+                at += HUGE;
                 if began.elapsed() > SLICE {
                     self.next = at;
                     return;
                 }
-                at = if is_mostly_backlog && !self.seen.contains(&at) {
-                    at + HUGE
-                } else {
-                    self.copy_from(at, end)
-                };
             }
         }
         self.next = 0;
     }
 
-    /// Copies what is full from there on, and says where to go on.
-    fn copy_from(&mut self, start: usize, end: usize) -> usize {
-        if self.seen.contains(&start) && !self.is_full(start) {
+    /// Returns whether a pass is worthwhile. It reads the page tables, which an idle node would spend much of its CPU time on.
+    fn begin_pass(&mut self, may_collapse: bool) -> bool {
+        if self.since.elapsed() > ANEW * self.percent() {
+            self.seen.clear();
+            self.since = clock::monotonic();
+            self.resident = 0;
+        }
+        if self.compacted.take_if(|time| time.elapsed() > PERIOD).is_some() {
+            self.resident = 0;
+        }
+        if self.seen.is_empty() && (!may_collapse || self.compacted.is_some()) {
+            return false;
+        }
+        let resident = memory::resident();
+        if resident.abs_diff(self.resident) < HUGE as u64 / 2 && resident > 0 {
+            return false;
+        }
+        self.resident = resident;
+        true
+    }
+
+    fn split_unless_full(&mut self, start: usize) {
+        if !self.is_full(start) {
             self.seen.remove(&start);
             // The kernel splits a huge page of which only a part is advised to be cold.
             for half in [start, start + HUGE / 2] {
                 let _ = advise(half, HUGE / 2, os::MADV_COLD);
             }
         }
-        let mut at = start;
-        while at + HUGE <= end && at < start + AT_ONCE && !self.seen.contains(&at) && self.is_full(at) {
-            at += HUGE;
+    }
+
+    /// A kernel that cannot do it now, or at all, is asked again when all is looked at anew.
+    fn copy(&mut self, start: usize, own: &[Mapping]) {
+        self.seen.insert(start);
+        let are_off = huge_pages::are_off();
+        if are_off {
+            // Huge pages are on for a moment, and a fault elsewhere would take 2 MiB at once. The slabs' regions have this advice.
+            for mapping in own.iter().filter(|mapping| !slabs::contains(mapping.start)) {
+                let _ = advise(mapping.start, mapping.end - mapping.start, os::MADV_NOHUGEPAGE);
+            }
+            let _ = advise(start, HUGE, os::MADV_HUGEPAGE);
         }
-        if at == start {
-            return start + HUGE;
+        let collapsed = huge_pages::while_on(|| {
+            self.prepare_page()?;
+            advise(start, HUGE, os::MADV_COLLAPSE)
+        });
+        if are_off {
+            let _ = advise(start, HUGE, os::MADV_NOHUGEPAGE);
         }
-        // A kernel that cannot do it now, or at all, is asked again when all is looked at anew.
-        if let Err(error) = collapse(start, at - start) {
+        if let Err(error) = collapsed {
             tracing::debug!(address = format_args!("{start:#x}"), %error, "Cannot collapse memory into huge pages");
         }
-        self.seen.extend((start..at).step_by(HUGE));
-        at
+    }
+
+    /// Touches a huge page and frees it, so that the kernel hands it out next. In a virtual machine the first touch can take tens
+    /// of milliseconds. Fails if the kernel has none: unlike a collapse, a fault compacts only as far as the administrator allows.
+    fn prepare_page(&self) -> std::io::Result<()> {
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+        // SAFETY: the mapping is new, has an aligned huge page within it, and is not used after it is removed.
+        unsafe {
+            let mapped = libc::mmap(std::ptr::null_mut(), 2 * HUGE, access, flags, -1, 0);
+            if mapped == libc::MAP_FAILED {
+                return Err(std::io::Error::last_os_error());
+            }
+            let page = mapped.map_addr(|address| address.next_multiple_of(HUGE));
+            let _ = advise(page.addr(), HUGE, os::MADV_HUGEPAGE);
+            page.cast::<u8>().write_volatile(1);
+            let is_huge = self.is_full(page.addr());
+            libc::munmap(mapped, 2 * HUGE);
+            if is_huge { Ok(()) } else { Err(std::io::ErrorKind::OutOfMemory.into()) }
+        }
     }
 
     /// Whether each small page there is in memory.
@@ -151,15 +213,6 @@ impl FullMemory {
 fn is_own(mapping: &Mapping) -> bool {
     let is_nameless = mapping.name.is_empty() || mapping.name.starts_with("[anon");
     mapping.access == "rw-p" && !mapping.is_file && is_nameless
-}
-
-fn collapse(start: usize, length: usize) -> std::io::Result<()> {
-    if !huge_pages::are_off() {
-        return advise(start, length, os::MADV_COLLAPSE);
-    }
-    advise(start, length, os::MADV_HUGEPAGE)?;
-    let collapsed = huge_pages::while_on(|| advise(start, length, os::MADV_COLLAPSE));
-    advise(start, length, os::MADV_NOHUGEPAGE).and(collapsed)
 }
 
 /// `advice` is one of those in [`os`], where the system has it.
@@ -197,7 +250,7 @@ mod tests {
         let start = bytes.as_ptr().addr().next_multiple_of(HUGE);
         if memory.pages.is_some() {
             assert!(memory.is_full(start));
-            assert!(memory.copy_from(start, start + 2 * HUGE) > start);
+            memory.copy(start, &[]);
             assert!(memory.seen.contains(&start));
         }
         assert!(bytes.iter().enumerate().all(|(place, byte)| *byte == (place / 7) as u8));

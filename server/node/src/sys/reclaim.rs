@@ -1,6 +1,6 @@
 //! Drives the controller of the [`BUDGET`]: measures the process and its container, and does the work of each state.
 //!
-//! It runs on the [freeing thread](super::freeing), in slices of about a millisecond.
+//! It runs on the [freeing thread](super::freeing), in slices of up to about a millisecond.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -131,10 +131,17 @@ pub(super) struct Reclaimer {
     /// The directory of the container's cgroup, and when its usage was last read.
     cgroup: Option<PathBuf>,
     cgroup_read: Instant,
-    /// The allocated bytes at the last step. While they stay the same, no holes form.
+    /// The allocated bytes at the last step.
     allocated: u64,
     /// For how many periods the node has been idle, with the same allocated bytes.
     idle_periods: u64,
+    /// The bytes of sparse slabs at the last step, and before the running compaction.
+    sparse: u64,
+    sparse_before: u64,
+    /// When they last grew. In a full cache they do although the allocated bytes stay the same.
+    holes_formed: Option<Instant>,
+    /// The free bytes that the running release has yet to return.
+    unreleased: Option<u64>,
 }
 
 impl Reclaimer {
@@ -148,11 +155,18 @@ impl Reclaimer {
             cgroup_read: clock::monotonic(),
             allocated: 0,
             idle_periods: 0,
+            sparse: 0,
+            sparse_before: 0,
+            holes_formed: None,
+            unreleased: None,
         }
     }
 
     /// Takes one step. `is_period_over` is set once per [`PERIOD`]. Returns when to call again.
-    pub(super) fn step(&mut self, engine: &Engine, is_period_over: bool) -> Duration {
+    ///
+    /// While it `is_freeing`, the garbage would pass for data that must be compressed, for slabs that cannot be emptied, or for a reason
+    /// to refuse writes. So the controller only measures and returns pages.
+    pub(super) fn step(&mut self, engine: &Engine, is_period_over: bool, is_freeing: bool) -> Duration {
         let began = clock::monotonic();
         let is_due = is_period_over && self.end_period();
         // A limit that is in force may be lowered, and must be followed at once.
@@ -160,7 +174,9 @@ impl Reclaimer {
         let options = self.control.options.lock().clone();
         let limits = BUDGET.limits();
         // A request that waits for compaction may hold the slot at which compression stands.
-        if !(BUDGET.has_unmet_demand() && BUDGET.process_state() == ProcessState::Compacting) {
+        let awaits_compaction =
+            BUDGET.has_unmet_demand() && BUDGET.process_state() == ProcessState::Compacting;
+        if !awaits_compaction && !is_freeing {
             self.compressed = self.control.compression.step(
                 engine,
                 &mut self.compressor,
@@ -179,25 +195,37 @@ impl Reclaimer {
         let state = BUDGET.process_state();
         let pace = match (state == ProcessState::Compacting, BUDGET.above_target(0)) {
             (true, 1..) => Pace::Urgent,
+            (true, 0) if self.sparse > self.sparse_before.max(2 * limits.allowed_holes()) => Pace::Lagging,
             (true, 0) => Pace::Routine,
             (false, _) => Pace::Configured,
         };
-        let (mut event, work_pause) = match self.defrag.run(engine, options.settings.defrag, pace) {
+        let step = if is_freeing {
+            defrag::Step::Idle
+        } else {
+            self.defrag.run(engine, options.settings.defrag, pace)
+        };
+        let (mut event, work_pause) = match step {
             defrag::Step::Idle => (Event::Progress, PERIOD),
             defrag::Step::Paused(pause) => (Event::Progress, pause),
             defrag::Step::Finished { stuck } => (Event::Compacted { stuck }, Duration::ZERO),
         };
         if pace == Pace::Urgent {
-            SLABS.release_idle(idle_to_keep(limits));
+            SLABS.release_some(excess_idle(limits));
         }
-        if event == Event::Progress && (state == ProcessState::Releasing || is_due) {
-            SLABS.release_idle(idle_to_keep(limits));
+        let is_releasing = state == ProcessState::Releasing || is_due || self.unreleased.is_some();
+        if event == Event::Progress && is_releasing && self.release(limits) && !is_freeing {
             allocator::give_back();
             allocator::ask_threads_to_collect();
             event = Event::Released;
         }
 
         let slabs = SLABS.stats();
+        if std::mem::replace(&mut self.sparse, slabs.sparse) < slabs.sparse {
+            self.holes_formed = Some(began);
+        }
+        if state != ProcessState::Compacting {
+            self.sparse_before = slabs.sparse;
+        }
         let report = Report {
             now: clock::since_epoch(),
             idle: slabs.idle,
@@ -220,17 +248,27 @@ impl Reclaimer {
         }
         let fills_container =
             limits.process != UNLIMITED && self.allocated + limits.external > limits.container / 2;
-        let pause = if next == ProcessState::Releasing || (next == ProcessState::Compacting && next != state)
-        {
+        let forms_holes = is_changing || self.holes_formed.is_some_and(|time| began < time + PERIOD);
+        let has_work = next == ProcessState::Releasing
+            || (next == ProcessState::Compacting && next != state)
+            || self.unreleased.is_some();
+        let pause = if has_work {
             Duration::ZERO
         } else if is_awaited {
             EVICTION_POLL
-        } else if fills_container || (is_changing && limits.lowest() != UNLIMITED) {
+        } else if fills_container || (forms_holes && limits.lowest() != UNLIMITED) {
             BUSY_POLL
         } else {
             PERIOD
         };
         pause.min(work_pause).min(compression_pause)
+    }
+
+    /// Returns some free pages to the system, and whether those were the last. Pages that are freed meanwhile do not prolong it.
+    fn release(&mut self, limits: Limits) -> bool {
+        let left = SLABS.release_some(excess_idle(limits).min(self.unreleased.unwrap_or(u64::MAX)));
+        self.unreleased = (left > 0).then_some(left);
+        left == 0
     }
 
     /// Reads what else the container holds, and if `with_limit` also its limit.
@@ -266,12 +304,14 @@ impl Reclaimer {
     }
 }
 
-/// A full cache keeps some free pages, as far as its target allows, because it will soon need them.
-fn idle_to_keep(limits: Limits) -> u64 {
+/// The free bytes to return. A full cache keeps some, as far as its target allows, because it will soon need them.
+fn excess_idle(limits: Limits) -> u64 {
     if BUDGET.data() < limits.lowest() / 2 {
-        return 0;
+        return u64::MAX;
     }
     BUDGET.measure();
     let idle = SLABS.stats().idle;
-    idle.saturating_sub(BUDGET.above_target(limits.allowed_holes() / 4)).min(limits.allowed_holes() / 4 * 5)
+    idle - idle
+        .saturating_sub(BUDGET.above_target(limits.allowed_holes() / 4))
+        .min(limits.allowed_holes() / 4 * 5)
 }

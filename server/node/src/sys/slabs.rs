@@ -142,7 +142,7 @@ impl Drop for OwnCache {
 thread_local!(static CACHE: RefCell<OwnCache> = const { RefCell::new(OwnCache(Some(Cache::new()))) });
 
 /// Returns this thread's cached blocks to their slabs.
-pub(super) fn flush_cache() {
+pub(crate) fn flush_cache() {
     CACHE.with_borrow_mut(OwnCache::flush);
 }
 

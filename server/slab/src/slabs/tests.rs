@@ -92,6 +92,11 @@ fn flush(slabs: &Slabs<Heap>, cache: &mut Cache) {
     unsafe { slabs.flush(cache) };
 }
 
+fn drain_all(slabs: &Slabs<Heap>) -> Vec<usize> {
+    let mut drain = Drain::default();
+    std::iter::from_fn(|| slabs.drain_next(&mut drain)).map(|slab| slab.blocks.start - HEADER).collect()
+}
+
 fn move_blocks(slabs: &Slabs<Heap>, draining: &[usize], blocks: &mut [Block]) {
     for block in blocks {
         if draining.contains(&(block.address.addr().get() / SLAB * SLAB)) {
@@ -138,7 +143,7 @@ fn threads_share_blocks_beside_drains_and_releases() {
     thread::scope(|scope| {
         let workers = [1, 2].map(|seed| scope.spawn(move || work(seed)));
         while !workers.iter().all(|worker| worker.is_finished()) {
-            let draining = slabs.begin_drain();
+            let draining = drain_all(&slabs);
             move_blocks(&slabs, &draining, &mut blocks.lock());
             slabs.end_drain();
             slabs.release_idle(2 * SLAB as u64);
@@ -160,13 +165,44 @@ fn a_drain_leaves_less_than_a_slab_of_holes_and_needs_no_memory() {
     }
     slabs.release_idle(0);
     let before = slabs.stats();
-    let draining = slabs.begin_drain();
+    let draining = drain_all(&slabs);
     assert_eq!((draining.len() * SLAB) as u64, before.sparse);
     move_blocks(&slabs, &draining, &mut kept);
     assert_eq!(slabs.end_drain(), 0);
     let in_use = (kept.len().div_ceil(capacity(class_of(size))) * SLAB) as u64;
     assert_eq!(slabs.stats(), Stats { in_use, sparse: 0, idle: before.in_use - in_use });
     free_all(&slabs, kept);
+}
+
+#[test]
+fn a_drain_describes_each_slab_and_ends_although_new_holes_form() {
+    let slabs = slabs(20 * SLAB);
+    let mut blocks: Vec<_> = std::iter::from_fn(|| Block::new(&slabs, BLOCK_MAX, 1, None)).collect();
+    let make_holes = |blocks: &mut Vec<Block>, round: usize| {
+        for slab in 0..4 {
+            blocks.remove(12 * round + 3 * slab).free(&slabs, None);
+        }
+    };
+    make_holes(&mut blocks, 0);
+    let mut drain = Drain::default();
+    let slab = slabs.drain_next(&mut drain).unwrap();
+    let addresses = Vec::from_iter(slab.blocks.clone().step_by(slab.block_size));
+    let found = blocks.iter().filter(|block| addresses.contains(&block.address.addr().get())).count();
+    assert_eq!((addresses.len(), slab.live, found), (4, 3, 3));
+    move_blocks(&slabs, &[slab.blocks.start - HEADER], &mut blocks);
+    make_holes(&mut blocks, 1);
+    assert_eq!((slabs.stats().idle, slabs.stats().sparse), (SLAB as u64, SLAB as u64));
+    assert!(slabs.drain_next(&mut drain).is_none());
+    free_all(&slabs, blocks);
+}
+
+#[test]
+fn idle_memory_returns_in_steps() {
+    let slabs = slabs(usize::MAX);
+    Block::new(&slabs, 3 * RELEASE_STEP, 1, None).unwrap().free(&slabs, None);
+    for left in [2 * RELEASE_STEP as u64, RELEASE_STEP as u64, 0] {
+        assert_eq!((slabs.release_some(u64::MAX), slabs.committed()), (left, left));
+    }
 }
 
 #[test]
@@ -177,7 +213,7 @@ fn slabs_that_a_drain_could_not_empty_are_used_again() {
     for index in [7, 6, 1, 0] {
         blocks.remove(index).free(&slabs, None);
     }
-    assert_eq!(slabs.begin_drain().len(), 1);
+    assert_eq!(drain_all(&slabs).len(), 1);
     assert_eq!(slabs.end_drain(), SLAB as u64);
     blocks.extend(std::iter::from_fn(|| Block::new(&slabs, BLOCK_MAX, 2, None)));
     assert_eq!(blocks.len(), 8);

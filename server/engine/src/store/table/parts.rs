@@ -18,6 +18,10 @@ impl Position {
     pub(crate) fn advance(&mut self) {
         self.word += 1;
     }
+
+    pub(crate) fn skip_segment(&mut self) {
+        *self = Self { segment: self.segment + 1, word: 0 };
+    }
 }
 
 pub(crate) enum Part<'a> {
@@ -39,23 +43,13 @@ impl Part<'_> {
 }
 
 impl Table {
-    /// Visits the buckets and entries of one segment without touching the entries. Returns whether another segment follows.
-    pub(crate) fn visit_segment(&mut self, index: usize, mut visit: impl FnMut(Part<'_>)) -> bool {
-        let segments = match &mut self.0 {
-            Form::One(segment) => std::slice::from_mut(segment),
-            Form::Many(directory) => &mut directory.segments,
-        };
-        let Some(segment) = segments.get_mut(index) else { return false };
-        work::visit(segment.len());
-        visit(Part::Buckets(segment));
-        for bucket in 0..segment.buckets() {
-            for position in 0..WIDTH {
-                if let Some(entry) = segment.at_mut(bucket, position) {
-                    visit(Part::Key(entry));
-                }
-            }
-        }
-        index + 1 < segments.len()
+    /// Moves a key's entry to a new allocation, if it lies at that address. Returns whether it did.
+    pub(crate) fn relocate(&mut self, hash: u64, key: &[u8], address: usize) -> bool {
+        work::visit(1);
+        let entry = self.locate(hash, key).and_then(|place| self.get_mut(place));
+        let Some(entry) = entry.filter(|entry| entry.address().addr() == address) else { return false };
+        entry.relocate();
+        true
     }
 
     /// The first part from a position on, to which the position is moved.
@@ -70,12 +64,11 @@ impl Table {
                 prefetch::line(ahead.address());
             }
             if segment.at(bucket, position).is_some() {
-                work::visit(1);
                 return segments[at.segment].at_mut(bucket, position).map(Part::Key);
             } else if bucket < segment.buckets() {
                 at.advance();
             } else {
-                *at = Position { segment: at.segment + 1, word: 0 };
+                at.skip_segment();
             }
         }
         segments.get_mut(at.segment).map(Part::Buckets)

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 
+use crate::base::work;
 use crate::engine::Engine;
 use crate::store::codec::Encoder;
 use crate::store::compression::{LENGTHS, Signals};
@@ -53,6 +54,8 @@ impl Sweep {
 
     /// Returns whether more is left. With `dense`, compresses every string again with that.
     pub(super) fn step(&mut self, engine: &Engine, db: usize, hot_max: u64, dense: Option<&Encoder>) -> bool {
+        // A look at a bucket counts as up to eight entries, even if it is empty.
+        let _step = work::Step::with_budget("compression", STEP / LOOK * 8);
         let hash = engine.hash();
         let database = hash.compression.database(db);
         let current = Arc::clone(&database.encoder.read());

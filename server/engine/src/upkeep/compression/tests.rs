@@ -93,6 +93,18 @@ fn the_dictionary_follows_the_workload_and_goes_with_a_flush() {
     assert_eq!((stats.values, stats.dictionaries), (2, 0));
 }
 
+/// The steps assert their own bounds.
+#[test]
+fn a_crowded_slot_is_sampled_and_swept_in_short_steps() {
+    let mut cache = Cache::new();
+    for n in 0..60_000 {
+        let value = if n % 20 == 0 { record(1, n) } else { n.to_string() };
+        cache.bench.check(&format!("SET {{crowded}}{n} {value}"), "+OK");
+    }
+    let stats = cache.settle(AMPLE);
+    assert_eq!((stats.values, stats.dictionaries), (3000, 1));
+}
+
 #[test]
 fn a_flush_slot_by_slot_drops_the_dictionary_too() {
     let mut cache = Cache::new();

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use crate::base::charge::CodecCharge;
 use crate::base::rng::Rng;
+use crate::base::work;
 use crate::engine::Engine;
 use crate::store::codec::{Dictionary, Encoder, FAST, Totals};
 use crate::store::compression::LENGTHS;
@@ -103,18 +105,22 @@ impl Sample {
         sample.charge.add(2 * SAMPLE_MAX);
         sample.values.reserve_exact(SAMPLE_MAX);
         let mut weights = Weights::default();
-        engine.hash().occupied.from(0).for_each(|slot| {
-            weights.push(
-                Place { db, slot },
-                slots[slot.index()].lock_to_free_memory().map_or(0, |slot| slot.len()),
-            )
-        });
+        // One command may hold thousands of locks, and the memory controller runs on this thread.
+        let mut has_timed_out = false;
+        for slot in engine.hash().occupied.from(0) {
+            let cell = &slots[slot.index()];
+            let data =
+                if has_timed_out { cell.try_lock_for(Duration::ZERO) } else { cell.lock_to_free_memory() };
+            has_timed_out |= data.is_none();
+            weights.push(Place { db, slot }, data.map_or(0, |data| data.len()));
+        }
         // A value that is both trained and tested on would flatter the dictionary.
         let mut seen = BTreeSet::new();
         for _ in 0..DRAWS_MAX.min(4 * weights.keys()) {
             let has_space = sample.values.len() + VALUE_MAX <= SAMPLE_MAX && sample.size < READ_MAX;
             let Some(place) = weights.draw(rng).filter(|_| has_space) else { break };
             let Some(slot) = slots[place.slot.index()].lock_to_free_memory() else { break };
+            let _step = work::Step::begin("sampling for a dictionary");
             let Some(entry) = slot.random(rng.next_u64(), |_| true) else { continue };
             if let Some(Encoding { dictionary, .. }) = entry.encoding()
                 && dictionary.is_trained()

@@ -13,6 +13,7 @@ use super::change::Part;
 use super::{StreamChange, StreamId};
 use crate::base::defrag_pass::Pass;
 use crate::base::time_shift::TimeShift;
+use crate::base::work;
 
 /// About how many bytes a consumer or a pending entry takes in trees that are half full.
 const PART_BYTES: usize = 128;
@@ -116,6 +117,9 @@ const MOVED_PARTS_MAX: usize = 4096;
 
 /// Offers a stream's groups as one block. A B-tree cannot move a node, so all of them are copied if any must move.
 pub(super) fn defrag(groups: &mut BTreeMap<Box<[u8]>, Group>, pass: &mut Pass) {
+    if !pass.wants_block() {
+        return pass.no_block();
+    }
     let parts = groups.iter().flat_map(|(name, group)| group.addresses().chain([name.as_ptr()]));
     let mut misplaced = None;
     let mut count = 0;
@@ -126,11 +130,17 @@ pub(super) fn defrag(groups: &mut BTreeMap<Box<[u8]>, Group>, pass: &mut Pass) {
         }
     }
 
-    let Some(address) = misplaced.filter(|_| count < MOVED_PARTS_MAX) else { return pass.no_block() };
-    pass.block(address, (count * size_of::<Pending>()).min(nuthatch_slab::BLOCK_MAX), || {
-        *groups = groups.clone();
-        std::ptr::null()
-    });
+    work::visit(count);
+    match misplaced.filter(|_| count < MOVED_PARTS_MAX) {
+        Some(address) => {
+            pass.block(address, (count * size_of::<Pending>()).min(nuthatch_slab::BLOCK_MAX), || {
+                *groups = groups.clone();
+                std::ptr::null()
+            })
+        }
+        None => pass.no_block(),
+    }
+    pass.charge(count);
 }
 
 impl Group {
