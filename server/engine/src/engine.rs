@@ -22,6 +22,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use parking_lot::{Mutex, RwLock};
 
+use crate::base::work;
 use crate::engine::indexes::Catalog;
 use crate::engine::locked::Guard;
 use crate::engine::locking::Reservations;
@@ -310,25 +311,24 @@ impl Engine {
 
     /// How many keys a slot has, as CLUSTER COUNTKEYSINSLOT counts them: those past their deadline too.
     pub fn count_keys_in_slot(&self, db: usize, slot: Slot) -> usize {
-        self.databases.existing(db).map_or(0, |database| database.slots[slot.index()].lock().len())
+        self.lock_to_report(Place { db, slot }).map_or(0, |data| data.len())
     }
 
     /// Up to `count` keys of a slot.
     pub fn keys_in_slot(&self, db: usize, slot: Slot, count: usize) -> Vec<Vec<u8>> {
-        self.databases.existing(db).map_or_else(Vec::new, |database| {
-            database.slots[slot.index()].lock().iter().take(count).map(|entry| entry.key().to_vec()).collect()
-        })
+        let Some(data) = self.lock_to_report(Place { db, slot }) else { return Vec::new() };
+        data.iter().take(count).map(|entry| entry.key().to_vec()).collect()
     }
 
     /// Whether commands run on a slot now.
     pub fn serves(&self, slot: Slot) -> bool {
-        self.databases.slot(0, slot).lock().gate == Gate::Open
+        self.databases.gate(slot) == Gate::Open
     }
 
     /// A slot's data, locked, unless its gate is shut or its database was never used. One that is shut is not waited for.
     pub(crate) fn open_slot(&self, db: usize, slot: Slot) -> Option<Guard<'_>> {
         self.databases.existing(db).filter(|_| !self.databases.is_shut(slot))?;
-        let guard = self.lock_to_look(Place { db, slot });
+        let guard = self.lock_to_look(Place { db, slot })?;
         (guard.gate == Gate::Open).then_some(guard)
     }
 
@@ -339,10 +339,11 @@ impl Engine {
 
     /// Removes all keys of databases but those in slots whose gate is shut; they are freed later.
     pub(crate) fn flush(&self, cx: &mut Context<'_>, databases: Range<usize>) {
+        let _step = work::Step::begin("a flush");
         // A flush runs alone, so its effects can be kept together without holding every lock.
         cx.sink().join();
         for db in databases.filter(|&db| self.databases.existing(db).is_some()) {
-            let remove = |(slot, guard)| flush_locked(cx, &self.hash, Place { db, slot }, guard);
+            let remove = |(slot, guard)| flush_locked(cx, self, Place { db, slot }, guard);
             let tables = self.slots(db).filter_map(remove).map(|removed| removed.table).collect();
             self.hash.reclaim.tables(tables);
             self.hash.compression.reset(db);
@@ -354,18 +355,16 @@ impl Engine {
 
     /// Removes all keys of all databases, and the indexes that are stored with them; they are freed later. To be called while no thread has a turn.
     pub fn clear(&self, cx: &mut Context<'_>) {
-        self.preserve_all();
         self.change_stored_definitions(|all| all.clear(0..self.databases()));
         self.flush(cx, 0..self.databases());
     }
 
     /// Removes all keys of one slot in a database, its gate open or shut. They are gone when this returns; freeing them
-    /// is left to the caller.
+    /// is left to the caller, unless a running snapshot still needs them.
     pub fn flush_slot(&self, cx: &mut Context<'_>, db: usize, slot: Slot) -> Option<Removed> {
         let database = self.databases.existing(db)?;
         let (place, guard) = (Place { db, slot }, database.slots[slot.index()].lock());
-        self.preserve_slot(place, &guard);
-        flush_locked(cx, &self.hash, place, guard)
+        flush_locked(cx, self, place, guard)
     }
 
     /// Removes keys of a slot that somebody has seen to be past their deadline.
@@ -391,9 +390,9 @@ impl Engine {
     }
 
     /// The same for all keys of a slot that are new there.
-    pub(crate) fn push_hints(&self, cx: &Context<'_>, at: Place, slot: &SlotData) {
-        if let Some(database) = self.databases.existing(at.db) {
-            database.wheels.push_slot(cx.now, &self.hash, at.slot, slot);
+    pub(crate) fn push_hints(&self, at: Place, slot: &SlotData) {
+        if let Some(database) = self.databases.existing(at.db).filter(|_| slot.timed() > 0) {
+            database.wheels.request_rebuild(at.slot);
         }
     }
 
@@ -472,14 +471,14 @@ impl std::fmt::Debug for Removed {
 /// Takes the keys out; they are freed without the lock.
 pub(crate) fn flush_locked(
     cx: &mut Context<'_>,
-    hash: &KeyHash,
+    engine: &Engine,
     place: Place,
     mut slot: Guard<'_>,
 ) -> Option<Removed> {
     let keys = slot.len();
     (keys > 0).then(|| {
-        slot.touch_live(hash, cx.now);
-        let table = slot.clear(hash, place);
+        slot.touch_live(engine.hash(), cx.now);
+        let table = engine.preserve_table(place, slot.clear(engine.hash(), place));
         place.emit(cx, Effect::FlushSlot);
         Removed { keys, table }
     })

@@ -3,13 +3,13 @@
 //! The moment is a standstill in which nothing is copied, only put down that every slot is still to be. Afterwards the
 //! slots are copied one by one, a slice at a time under their locks (`progress`). A command that is about to change a key that is
 //! not copied yet copies it first, or of a large value the part that it may change (`changes`). So no key is copied twice, none after
-//! it has changed, and readers wait for one slice at most. A large value that is deleted or expires is handed to the snapshot instead.
+//! it has changed, and readers wait for one slice at most.
 //!
 //! Expiry preserves a key like any other change, so the effects after the moment apply to the copy exactly.
 //! Databases that come into being after the moment have nothing to copy.
 //!
-//! Commands that change whole databases have all that is left copied at once, and must run alone: FLUSHALL in the midst
-//! of a snapshot takes as long as the rest of it.
+//! Nothing is copied for a flush, or for the removal of a large value: the snapshot takes over those keys, and saves them before
+//! any others. When two slots exchange their keys, the snapshot's progress moves with them.
 //!
 //! Neighbours: `rdb::file` has the format, the node the file; the effect stream ([`crate::execute::propagation`]) begins at the same
 //! moment where a replica is to follow.
@@ -19,7 +19,7 @@ mod parts;
 mod progress;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use nuthatch_proto::ids::Timestamp;
@@ -30,26 +30,32 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::parts::Joiner;
 pub use self::parts::PartSink;
-use self::progress::{Piece, Progress, Source};
+use self::progress::{Detached, Piece, Progress, Source};
 use crate::base::charge::Charge;
 use crate::base::time_shift::TimeShift;
+use crate::base::work;
 use crate::engine::Engine;
 use crate::engine::locked::LockedSlots;
 use crate::format::rdb::Version;
 use crate::format::rdb::file::{Outline, Size};
 use crate::format::rdb::sliced::Change;
 use crate::format::record;
+use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::entry::Entry;
 use crate::store::shared::{Adopter, KeyHash, SLICE};
 use crate::store::slot::{Place, SlotData};
+use crate::store::table::Table;
 use crate::value::ScanOrder;
 
-/// So many bytes may wait for the sink. Beyond that writers hand them on, so a slow disk slows them down.
+/// So many bytes may wait for a sink that has no thread of its own.
 const BACKLOG_MAX: usize = 16 * 1024 * 1024;
 
 /// What a sink may buffer without causing evictions.
 const SINK_BUFFER: usize = 2 * 1024 * 1024;
+
+/// A smaller value is saved when it is evicted, so that its memory is free at once.
+const EVICTED_AT_ONCE: usize = 4 * SLICE;
 
 /// Receives the copies.
 pub trait SnapshotSink: Send + Sync {
@@ -78,11 +84,21 @@ pub trait SnapshotSink: Send + Sync {
         false
     }
 
-    /// How many bytes may wait for it, if that is less than usual. Asked once.
+    /// How many bytes may wait for it, if that is less than usual.
     #[doc(hidden)]
     fn backlog_max(&self) -> usize {
         usize::MAX
     }
+
+    /// Whether more may be queued behind so many bytes. If not, the calling thread hands them to the sink, under a slot's lock.
+    #[doc(hidden)]
+    fn may_queue(&self, queued: usize) -> bool {
+        queued <= self.backlog_max().min(BACKLOG_MAX)
+    }
+
+    /// Tells a sink that calls [`Engine::drain_snapshot`] that more waits for that.
+    #[doc(hidden)]
+    fn note_backlog(&self, _backlog: SnapshotBacklog) {}
 
     /// What takes large keys in parts. Without it, each is joined in memory and taken whole.
     #[doc(hidden)]
@@ -91,20 +107,38 @@ pub trait SnapshotSink: Send + Sync {
     }
 }
 
+/// What a snapshot holds in memory for its sink.
+#[derive(Debug, Clone, Copy)]
+pub struct SnapshotBacklog {
+    /// The encoded keys.
+    pub bytes: usize,
+    /// Whether it has flushed keys or removed large values, which it frees as it saves them.
+    pub has_detached: bool,
+}
+
 /// A snapshot that is being taken.
 pub(crate) struct Snapshot {
     sink: Arc<dyn SnapshotSink>,
     joiner: Joiner,
     /// For the next large key.
     next_id: AtomicU64,
-    /// Of each database that there was, how far each slot is. Whoever looks holds the slot's lock.
-    slots: Vec<Option<Box<[Mutex<State>]>>>,
+    /// How far each slot is, for the databases that have had keys to save. Whoever looks holds the slot's lock.
+    slots: Vec<OnceLock<Box<[Mutex<State>]>>>,
+    /// How often keys have moved to another database.
+    swaps: AtomicU64,
+    /// With their places at the snapshot's moment.
+    detached: Mutex<VecDeque<(Place, Detached)>>,
+    /// The one that is being saved. It has its own lock, so that no command waits for a slice.
+    saving: Mutex<Option<(Place, Detached)>>,
+    /// How many there are in both.
+    detached_count: AtomicUsize,
     order: ScanOrder,
     shift: TimeShift,
     history_time: OnceLock<Timestamp>,
-    /// What waits for the sink, and how many bytes that is.
-    backlog: Mutex<(VecDeque<(Place, Piece)>, usize)>,
-    backlog_max: usize,
+    /// What waits for the sink.
+    backlog: Mutex<VecDeque<(Place, Piece)>>,
+    /// The size of that, and of what is being handed on.
+    backlog_bytes: AtomicUsize,
     /// Held while the backlog is handed on, so that whoever finds it empty knows that the sink has all of it.
     handing_on: Mutex<()>,
     /// For `slots`, and for the buffer of the sink.
@@ -112,11 +146,26 @@ pub(crate) struct Snapshot {
 }
 
 enum State {
-    Pending(Option<Box<Progress>>),
+    /// `db` is where the keys were at the snapshot's moment.
+    Pending {
+        db: u32,
+        progress: Option<Box<Progress>>,
+    },
     Copied,
 }
 
 impl Snapshot {
+    fn state(&self, place: Place) -> Option<MutexGuard<'_, State>> {
+        Some(self.slots.get(place.db)?.get()?[place.slot.index()].lock())
+    }
+
+    fn backlog(&self) -> SnapshotBacklog {
+        SnapshotBacklog {
+            bytes: self.backlog_bytes.load(Ordering::Relaxed),
+            has_detached: self.detached_count.load(Ordering::Relaxed) > 0,
+        }
+    }
+
     /// Works on a slot, which is locked, unless it is copied; whether more of it is left.
     fn work_on(
         &self,
@@ -125,37 +174,10 @@ impl Snapshot {
         slot: &SlotData,
         work: impl FnOnce(&mut Progress, &Source<'_>),
     ) -> bool {
-        let Some(slots) = self.slots.get(place.db).and_then(Option::as_deref) else { return false };
-        let mut state = slots[place.slot.index()].lock();
-        let State::Pending(progress) = &mut *state else { return false };
-        let out = |piece: Piece| {
-            if self.backlog.lock().1 > self.backlog_max {
-                self.hand_on();
-            }
-            let (pieces, bytes) = &mut *self.backlog.lock();
-            *bytes += piece.len();
-            pieces.push_back((place, piece));
-        };
+        let Some(mut state) = self.state(place) else { return false };
+        let State::Pending { db, progress } = &mut *state else { return false };
         let progress = progress.get_or_insert_default();
-        let version = if self.sink.is_for_valkey() { Version::Valkey } else { Version::Oldest };
-        let history_time = self.history_time.get().copied();
-        work(
-            progress,
-            &Source {
-                db: place.db,
-                slot,
-                hash,
-                order: &self.order,
-                shift: self.shift,
-                slice: SLICE,
-                version,
-                history_time,
-                takes_parts: self.sink.parts().is_some(),
-                next_id: &self.next_id,
-                admit: &|bytes| self.sink.admit(bytes),
-                out: &out,
-            },
-        );
+        self.with_source(hash, Place { db: *db as usize, ..place }, slot, |source| work(progress, source));
         let is_left = !progress.is_complete();
         if !is_left {
             *state = State::Copied;
@@ -163,12 +185,76 @@ impl Snapshot {
         is_left
     }
 
+    /// Lets `work` save keys as those of `place`.
+    fn with_source<R>(
+        &self,
+        hash: &KeyHash,
+        place: Place,
+        slot: &SlotData,
+        work: impl FnOnce(&Source<'_>) -> R,
+    ) -> R {
+        let out = |piece: Piece| {
+            if !self.sink.may_queue(self.backlog().bytes) {
+                self.hand_on();
+            }
+            self.backlog_bytes.fetch_add(piece.memory_bytes(), Ordering::Relaxed);
+            self.backlog.lock().push_back((place, piece));
+            self.sink.note_backlog(self.backlog());
+        };
+        let version = if self.sink.is_for_valkey() { Version::Valkey } else { Version::Oldest };
+        let history_time = self.history_time.get().copied();
+        work(&Source {
+            db: place.db,
+            slot,
+            hash,
+            order: &self.order,
+            shift: self.shift,
+            slice: SLICE,
+            version,
+            history_time,
+            takes_parts: self.sink.parts().is_some(),
+            next_id: &self.next_id,
+            admit: &|bytes| self.sink.admit(bytes),
+            out: &out,
+        })
+    }
+
+    fn add_detached(&self, place: Place, keys: Detached) {
+        self.detached_count.fetch_add(1, Ordering::Relaxed);
+        self.detached.lock().push_back((place, keys));
+        self.sink.note_backlog(self.backlog());
+    }
+
+    /// Lets `work` have the next detached keys, and drops them if it returns `false`. Returns whether there were any.
+    fn with_detached(&self, work: impl FnOnce(Place, &mut Detached) -> bool) -> bool {
+        let mut saving = self.saving.lock();
+        if saving.is_none() {
+            *saving = self.detached.lock().pop_front();
+        }
+        let Some((place, keys)) = &mut *saving else { return false };
+        if !work(*place, keys) {
+            *saving = None;
+            self.detached_count.fetch_sub(1, Ordering::Relaxed);
+        }
+        true
+    }
+
+    /// See [`Engine::drain_snapshot`].
+    fn drain(&self, hash: &KeyHash) -> bool {
+        let has_saved = self.with_detached(|place, keys| {
+            self.with_source(hash, place, &SlotData::default(), |source| keys.advance(source))
+        });
+        self.hand_on();
+        has_saved
+    }
+
     /// Hands the sink what waits now.
     fn hand_on(&self) {
         let _one = self.handing_on.lock();
-        let (pieces, _) = std::mem::take(&mut *self.backlog.lock());
+        let pieces = std::mem::take(&mut *self.backlog.lock());
         let parts = self.sink.parts().unwrap_or(&self.joiner);
         for (Place { db, slot }, piece) in pieces {
+            let bytes = piece.memory_bytes();
             match piece {
                 Piece::Keys(keys, _charge) => self.sink.take_from_slot(db, slot, &keys),
                 Piece::Part { id, rank, bytes, _charge } => parts.take_part(id, rank, bytes),
@@ -179,11 +265,8 @@ impl Snapshot {
                     parts.end_key(id, db, slot);
                 }
             }
+            self.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
-    }
-
-    fn preserve_slot(&self, hash: &KeyHash, place: Place, slot: &SlotData) {
-        while self.work_on(hash, place, slot, Progress::advance) {}
     }
 
     /// Copies what a change of a key may touch. `None` is a read at `now`, which removes what has expired.
@@ -222,19 +305,21 @@ impl Snapshot {
         let prepare = |key, change| {
             _ = self.work_on(hash, place, slot, |progress, source| progress.prepare(source, key, change))
         };
-        if !changes::of_record(record, prepare) {
-            self.preserve_slot(hash, place, slot);
-        }
+        changes::of_record(record, prepare);
     }
 }
 
 impl Adopter for Snapshot {
     fn adopt(&self, place: Place, entry: Entry) -> Option<Entry> {
-        let slots = self.slots.get(place.db).and_then(Option::as_deref);
-        match slots.map(|slots| slots[place.slot.index()].lock()).as_deref_mut() {
-            Some(State::Pending(Some(progress))) => progress.adopt(entry),
-            Some(State::Pending(None) | State::Copied) | None => Some(entry),
+        let mut state = self.state(place);
+        let Some(State::Pending { db, progress: Some(progress) }) = state.as_deref_mut() else {
+            return Some(entry);
+        };
+        match progress.detach_entry(entry) {
+            Ok(value) => self.add_detached(Place { db: *db as usize, ..place }, value),
+            Err(entry) => return Some(entry),
         }
+        None
     }
 }
 
@@ -253,7 +338,7 @@ impl Engine {
         let mut left = Vec::new();
         for db in 0..self.databases() {
             let Some(slots) = self.existing_slots(db) else {
-                left.push(None);
+                left.push(OnceLock::new());
                 continue;
             };
             let mut size = Size { db, keys: 0, expires: 0 };
@@ -265,33 +350,40 @@ impl Engine {
                 size.keys += slot.len();
                 size.expires += slot.expiring();
                 outline.expiring_hashes |= slot.has_field_deadlines();
-                Mutex::new(if slot.len() > 0 { State::Pending(None) } else { State::Copied })
+                Mutex::new(if slot.len() > 0 {
+                    State::Pending { db: db as u32, progress: None }
+                } else {
+                    State::Copied
+                })
             });
-            left.push(Some(used.collect()));
+            left.push(OnceLock::from(Box::from_iter(used)));
             if size.keys > 0 {
                 outline.databases.push(size);
             }
         }
         outline.streams = self.hash().had_streams.load(Ordering::Relaxed);
         let _charge = Charge::new(
-            SINK_BUFFER + left.iter().flatten().count() * size_of::<[Mutex<State>; SLOT_COUNT as usize]>(),
+            SINK_BUFFER
+                + left.iter().filter_map(OnceLock::get).count()
+                    * size_of::<[Mutex<State>; SLOT_COUNT as usize]>(),
         );
         let sink = sink(&outline);
         let shift = sink.time_shift();
-        let backlog_max = sink.backlog_max().min(BACKLOG_MAX);
-        let (order, (history_time, backlog, handing_on)) =
-            (ScanOrder::new(self.hash().tuned.limits().hash_seed), Default::default());
         let snapshot = Arc::new(Snapshot {
             joiner: Joiner::new(Arc::clone(&sink)),
             next_id: AtomicU64::new(0),
             sink,
             slots: left,
-            order,
+            swaps: AtomicU64::new(0),
+            detached: Mutex::default(),
+            saving: Mutex::default(),
+            detached_count: AtomicUsize::new(0),
+            order: ScanOrder::new(self.hash().tuned.limits().hash_seed),
             shift,
-            history_time,
-            backlog,
-            backlog_max,
-            handing_on,
+            history_time: OnceLock::new(),
+            backlog: Mutex::default(),
+            backlog_bytes: AtomicUsize::new(0),
+            handing_on: Mutex::default(),
             _charge,
         });
         *self.hash().adopter.lock() = Some(Arc::<Snapshot>::clone(&snapshot));
@@ -315,17 +407,41 @@ impl Engine {
     /// The same, and calls `pace` after each slice, with no lock held. Its error ends the copying.
     pub fn copy_slot_paced<E>(&self, slot: Slot, mut pace: impl FnMut() -> Result<(), E>) -> Result<(), E> {
         let Some(snapshot) = self.snapshot.lock().clone() else { return Ok(()) };
-        for db in 0..snapshot.slots.len() {
-            while self.copy_slice(&snapshot, Place { db, slot }) {
-                pace()?;
+        loop {
+            let swaps = snapshot.swaps.load(Ordering::Relaxed);
+            for db in 0..snapshot.slots.len() {
+                while self.copy_slice(&snapshot, Place { db, slot }) {
+                    pace()?;
+                }
+            }
+            // A swap may have moved unsaved keys to a database that was passed.
+            if snapshot.swaps.load(Ordering::Relaxed) == swaps {
+                break;
             }
         }
+        while snapshot.drain(self.hash()) {
+            pace()?;
+        }
         pace()
+    }
+
+    /// Saves a slice of the keys that only the snapshot still has, and hands its backlog to the sink. It locks no slot, and must
+    /// not overlap [`Self::end_snapshot`]. Returns whether more may be left.
+    #[doc(hidden)]
+    pub fn drain_snapshot(&self) -> bool {
+        self.running_snapshot().is_some_and(|snapshot| snapshot.drain(self.hash()))
+    }
+
+    /// `None` unless a snapshot is being taken.
+    #[doc(hidden)]
+    pub fn snapshot_backlog(&self) -> Option<SnapshotBacklog> {
+        self.running_snapshot().map(|snapshot| snapshot.backlog())
     }
 
     /// Returns whether more of the slot is left.
     fn copy_slice(&self, snapshot: &Snapshot, place: Place) -> bool {
         let Some(cell) = self.existing_slot(place) else { return false };
+        let _step = work::Step::begin("a snapshot");
         let slot = cell.lock();
         let is_left = snapshot.work_on(self.hash(), place, &slot, Progress::advance);
         // Or this thread would have the lock again before a waiting one has woken.
@@ -336,6 +452,10 @@ impl Engine {
 
     /// Ends the snapshot, whole or not. When this returns nothing is handed to its sink any more.
     pub fn end_snapshot(&self) {
+        // The backlog shows these keys until they are freed, so that no others are evicted for them.
+        if let Some(snapshot) = self.running_snapshot() {
+            while snapshot.with_detached(|_, _| false) {}
+        }
         let ended = self.snapshot.lock().take();
         *self.hash().adopter.lock() = None;
         self.note_followers();
@@ -346,6 +466,7 @@ impl Engine {
                     drop(self.existing_slot(Place { db, slot }).map(|cell| cell.lock()));
                 }
             }
+            while snapshot.with_detached(|_, _| false) {}
         }
     }
 
@@ -365,7 +486,7 @@ impl Engine {
         args: Args<'_>,
     ) {
         let Some(snapshot) = self.running_snapshot() else { return };
-        let names_its_keys = changes::of_command(command, args, cx.wall_time(), |key, change| {
+        changes::of_command(command, args, cx.wall_time(), |key, change| {
             let slot = Slot::of_key(key);
             // MOVE and COPY name a key in two databases.
             for place in (0..snapshot.slots.len()).map(|db| Place { db, slot }) {
@@ -374,9 +495,6 @@ impl Engine {
                 }
             }
         });
-        if !names_its_keys {
-            slots.each().for_each(|(place, slot)| snapshot.preserve_slot(self.hash(), place, slot));
-        }
     }
 
     /// The same for a key that is about to be looked at, and is removed if it has expired.
@@ -387,7 +505,7 @@ impl Engine {
         }
     }
 
-    /// The same for a key that is about to be evicted or changed by a served waiter. It is saved whole, now.
+    /// The same for a key that is about to be changed by a served waiter. It is saved whole, now.
     #[inline]
     pub(crate) fn preserve_key(&self, place: Place, slot: &SlotData, key: &[u8]) {
         if let Some(snapshot) = self.running_snapshot() {
@@ -397,11 +515,48 @@ impl Engine {
         }
     }
 
-    /// The same for a whole slot.
+    /// The same for a key that is about to be evicted.
     #[inline]
-    pub(crate) fn preserve_slot(&self, place: Place, slot: &SlotData) {
+    pub(crate) fn preserve_evicted(&self, place: Place, slot: &SlotData, key: &[u8]) {
         if let Some(snapshot) = self.running_snapshot() {
-            snapshot.preserve_slot(self.hash(), place, slot);
+            snapshot.work_on(self.hash(), place, slot, |progress, source| {
+                let is_huge = source.entry(key).is_some_and(|entry| {
+                    entry.memory_bytes() > EVICTED_AT_ONCE && !entry.has_field_deadlines()
+                });
+                progress.prepare(source, key, if is_huge { Change::Removal } else { Change::Any });
+            });
+        }
+    }
+
+    /// Gives the snapshot the table that was taken out of a slot, which is still locked. Returns what the caller is to free.
+    pub(crate) fn preserve_table(&self, place: Place, table: Table) -> Table {
+        let Some(snapshot) = self.running_snapshot() else { return table };
+        let state = snapshot.state(place).map(|mut state| std::mem::replace(&mut *state, State::Copied));
+        let Some(State::Pending { db, progress }) = state else { return table };
+        snapshot.add_detached(Place { db: db as usize, ..place }, Detached::table(table, progress));
+        Table::default()
+    }
+
+    /// Exchanges the keys of one slot in two databases.
+    pub(crate) fn swap_slots(
+        &self,
+        (here, left): (Place, &mut SlotData),
+        (there, right): (Place, &mut SlotData),
+    ) {
+        left.swap((self.hash(), here), right, (self.hash(), there));
+        let Some(snapshot) = self.running_snapshot() else { return };
+        let [mut one, mut other] = [here, there].map(|place| {
+            let copied = || Slot::all().map(|_| Mutex::new(State::Copied)).collect();
+            snapshot.slots[place.db].get_or_init(copied)[place.slot.index()].lock()
+        });
+        std::mem::swap(&mut *one, &mut *other);
+        drop((one, other));
+        snapshot.swaps.fetch_add(1, Ordering::Relaxed);
+        // Blocked clients are about to take from keys that no command has named.
+        for (place, slot) in [(here, &*left), (there, &*right)] {
+            for key in slot.attention().into_iter().flat_map(Attention::awaited) {
+                self.preserve_key(place, slot, key);
+            }
         }
     }
 

@@ -98,7 +98,7 @@ impl Engine {
                 // A watched key changes if it is there before or after.
                 left.touch_live(self.hash(), cx.now);
                 right.touch_live(self.hash(), cx.now);
-                left.swap((self.hash(), *place), right, (self.hash(), *there));
+                self.swap_slots((*place, left), (*there, right));
                 left.touch_live(self.hash(), cx.now);
                 right.touch_live(self.hash(), cx.now);
                 place.emit(cx, Effect::SwapSlot { with: other });
@@ -133,6 +133,8 @@ impl Engine {
         let attention = [left.attention(), right.attention()].into_iter().flatten();
         let keys: Vec<Box<[u8]>> = attention.flat_map(Attention::watched).map(Box::from).collect();
         for key in keys {
+            self.preserve_expired(here, left, cx.now, &key);
+            self.preserve_expired(there, right, cx.now, &key);
             let key = Hashed { bytes: &key, hash: self.hash().of(&key), hasher: self.hash() };
             left.live(cx, key, here);
             right.live(cx, key, there);

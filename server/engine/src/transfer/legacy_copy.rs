@@ -136,12 +136,11 @@ impl Engine {
             if new.len() > 0 {
                 self.hash().occupied.note(place.slot);
             }
-            self.preserve_slot(place, &slot);
             slot.touch_live(self.hash(), cx.now);
             slot.swap((self.hash(), place), &mut new, (self.hash(), place));
             slot.touch_live(self.hash(), cx.now);
-            self.push_hints(cx, place, &slot);
-            old.push(new.clear(self.hash(), place));
+            self.push_hints(place, &slot);
+            old.push(self.preserve_table(place, new.clear(self.hash(), place)));
         }
         self.hash().reclaim.tables(old);
         self.tell_observer(|observer| observer.slot_changed(slot));

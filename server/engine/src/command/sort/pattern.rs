@@ -65,6 +65,9 @@ impl<'a> Pattern<'a> {
         }
         let (before, behind) = self.around?;
         let key = [before, element, behind].concat();
+        if slots.is_followed() {
+            slots.preserve_expired(cx.now, slots.db(), &key);
+        }
         match (slots.read_entry(cx, &key).map(Entry::value)?, self.field) {
             (ValueRef::String(text), None) => Some(text.bytes().to_vec()),
             (ValueRef::Object(Object::Hash(hash)), Some(field)) => hash.get(field).map(Item::to_vec),

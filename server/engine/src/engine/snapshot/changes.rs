@@ -14,15 +14,22 @@ use crate::store::effect::Effect;
 use crate::value::stream::StreamChange;
 
 /// Calls `visit` with each key that a command may change; with `None` for one that it only reads, which removes it if it has
-/// expired. Returns `false` if the arguments do not name all keys.
+/// expired.
 pub(super) fn of_command<'a>(
     command: C,
     args: Args<'a>,
     now: Timestamp,
     mut visit: impl FnMut(&'a [u8], Option<Change<'a>>),
-) -> bool {
+) {
     if matches!(command, C::Sort | C::SortRo) {
-        return false;
+        // The keys of its patterns are preserved as they are looked up.
+        visit(args.at(1), None);
+        for (word, next) in args.iter().zip(args.iter().skip(1)).skip(2) {
+            if word.eq_ignore_ascii_case(b"store") {
+                visit(next, Some(Change::Any));
+            }
+        }
+        return;
     }
     let spec = command.spec();
     let only_reads = spec.flags.contains(Flags::READONLY) && !spec.flags.contains(Flags::MAY_REPLICATE);
@@ -31,7 +38,7 @@ pub(super) fn of_command<'a>(
         for (index, key) in args.iter().enumerate().skip(1) {
             visit(key, (!only_reads).then(|| changes(index)));
         }
-        return true;
+        return;
     };
     let elements = |step| args.iter().skip(2).step_by(step).map(Change::Element);
     if only_reads {
@@ -46,7 +53,6 @@ pub(super) fn of_command<'a>(
     } else {
         visit(key, Some(of_one_key(command, args, now)));
     }
-    true
 }
 
 fn of_one_key(command: C, args: Args<'_>, now: Timestamp) -> Change<'static> {
@@ -114,19 +120,17 @@ fn of_several_keys(command: C, args: Args<'_>) -> impl Fn(usize) -> Change<'stat
 }
 
 /// The same for a record.
-pub(super) fn of_record<'a>(
-    record: &record::Change<'a>,
-    mut visit: impl FnMut(&'a [u8], Change<'a>),
-) -> bool {
+pub(super) fn of_record<'a>(record: &record::Change<'a>, mut visit: impl FnMut(&'a [u8], Change<'a>)) {
     let effect = match *record {
         record::Change::Effect(effect) => effect,
         record::Change::Object { key, .. } => {
             visit(key, Change::Any);
-            return true;
+            return;
         }
     };
     match effect {
-        Effect::SwapSlot { .. } | Effect::FlushSlot => return false,
+        // The snapshot follows the table.
+        Effect::SwapSlot { .. } | Effect::FlushSlot => {}
         Effect::Rename { key, to } => [key, to].into_iter().for_each(|key| visit(key, Change::Any)),
         Effect::Reserve { key, .. } | Effect::Deadline { key, .. } => visit(key, Change::Addition),
         Effect::HashSet { key, field: name, .. }
@@ -154,5 +158,4 @@ pub(super) fn of_record<'a>(
         | Effect::ListRemove { key, .. }
         | Effect::SortedSetPop { key, .. } => visit(key, Change::Any),
     }
-    true
 }

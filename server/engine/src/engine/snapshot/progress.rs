@@ -2,6 +2,8 @@
 //!
 //! Keys are saved in scan order, a slice at a time. A key that is about to change is saved out of turn, and remembered so that
 //! the scan passes over it. Large values take several slices of their own (`rdb/sliced`).
+//!
+//! Keys that have left their slot unsaved are [`Detached`], and are freed as they are saved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -10,6 +12,7 @@ use nuthatch_proto::ids::Timestamp;
 
 use crate::base::charge::Charge;
 use crate::base::time_shift::TimeShift;
+use crate::base::work;
 use crate::format::rdb::parts::Output;
 use crate::format::rdb::sliced::{Change, Sliced};
 use crate::format::rdb::{Version, file};
@@ -20,7 +23,10 @@ use crate::store::table::Table;
 use crate::value::ScanOrder;
 
 /// How many buckets a slice looks at, of which most may be empty.
-const BUCKETS: usize = 1024;
+const BUCKETS: usize = 512;
+
+/// How many detached keys a slice looks at, of which most may be saved already.
+const DETACHED_KEYS: usize = 1024;
 
 /// After so many remembered names a writer saves a short slice too, so that the names stay a small part of the data.
 const NAMES_PER_SLICE: usize = 16;
@@ -56,9 +62,9 @@ impl Piece {
         Self::Keys(keys, charge)
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         match self {
-            Self::Keys(bytes, _) | Self::Part { bytes, .. } => bytes.len(),
+            Self::Keys(bytes, _) | Self::Part { bytes, .. } => bytes.capacity() + size_of::<Self>(),
             Self::End { rest, .. } => rest.as_deref().map_or(0, Sliced::len),
         }
     }
@@ -120,8 +126,6 @@ pub(super) struct Progress {
     early: BTreeSet<Box<[u8]>>,
     /// With the ID of their parts.
     large: BTreeMap<Box<[u8]>, (u64, Sliced)>,
-    /// The values among `large` that were removed from the slot. A key of the same name there is a later one.
-    adopted: BTreeMap<Box<[u8]>, (Entry, Charge)>,
     /// For `early`.
     charge: Charge,
     remembered: usize,
@@ -135,17 +139,20 @@ impl Progress {
     /// Saves the next slice.
     pub(super) fn advance(&mut self, source: &Source<'_>) {
         match self.large.keys().next().cloned() {
-            Some(key) => self.with_large(source, &key, |value, entry, output| {
+            Some(key) => self.with_large(source, &key, None, |value, entry, output| {
                 value.advance(entry, source.order, source.slice, output);
             }),
             None => self.scan(source, source.slice),
         }
     }
 
+    fn is_unsaved(&self, source: &Source<'_>, key: &[u8]) -> bool {
+        !self.is_scanned && Table::point(source.hash.of(key)) >= self.cursor && !self.early.contains(key)
+    }
+
     /// Saves what a change of `key` may touch.
     pub(super) fn prepare(&mut self, source: &Source<'_>, key: &[u8], change: Change<'_>) {
-        let is_passed = self.is_scanned || Table::point(source.hash.of(key)) < self.cursor;
-        if !is_passed && !self.early.contains(key) {
+        if self.is_unsaved(source, key) {
             self.charge.add(key.len() + if self.early.is_empty() { SLOT_OVERHEAD } else { NAME_OVERHEAD });
             self.early.insert(key.into());
             let mut keys = Vec::new();
@@ -158,11 +165,11 @@ impl Progress {
             }
         }
         let will_be_adopted = change == Change::Removal && source.entry(key).is_some_and(is_adoptable);
-        if will_be_adopted || self.adopted.contains_key(key) {
+        if will_be_adopted {
             return;
         }
         let mut remembered = self.remembered;
-        self.with_large(source, key, |value, entry, output| {
+        self.with_large(source, key, None, |value, entry, output| {
             if value.prepare(entry, change, source.order, source.slice, output) {
                 remembered += 1;
                 if remembered.is_multiple_of(NAMES_PER_SLICE) {
@@ -173,13 +180,21 @@ impl Progress {
         self.remembered = remembered;
     }
 
-    /// Keeps a removed entry until the rest of it is saved. Returns it if there is no such rest.
-    pub(super) fn adopt(&mut self, entry: Entry) -> Option<Entry> {
-        if !self.large.contains_key(entry.key()) || self.adopted.contains_key(entry.key()) {
+    /// Takes a removed entry of which a part is unsaved. Any other is the error.
+    pub(super) fn detach_entry(&mut self, entry: Entry) -> Result<Detached, Entry> {
+        let Some(value) = self.large.remove_entry(entry.key()) else { return Err(entry) };
+        let charge = Charge::new(entry.memory_bytes());
+        let progress = Some(Box::new(Self { large: [value].into(), charge, ..Self::default() }));
+        Ok(Detached { progress, current: Some(entry), rest: Box::new(std::iter::empty()) })
+    }
+
+    /// Frees a detached entry, or returns it if a part is unsaved.
+    fn free_if_saved(&self, source: &Source<'_>, entry: Entry) -> Option<Entry> {
+        if self.large.contains_key(entry.key()) {
             return Some(entry);
         }
-        let charge = Charge::new(entry.memory_bytes());
-        self.adopted.insert(entry.key().into(), (entry, charge)).map(|(entry, _)| entry)
+        source.hash.reclaim.entry(entry);
+        None
     }
 
     /// Counts a name; whether a slice is due.
@@ -209,6 +224,7 @@ impl Progress {
     }
 
     fn save(&mut self, source: &Source<'_>, entry: &Entry, keys: &mut Vec<u8>) {
+        work::visit(1);
         let used = source.hash.history(source.db, entry, source.history_time);
         if entry.plain_bytes() <= source.slice {
             return file::entry(keys, entry, used, source.version, source.shift);
@@ -234,10 +250,11 @@ impl Progress {
         &mut self,
         source: &Source<'_>,
         key: &[u8],
+        detached: Option<&Entry>,
         work: impl FnOnce(&mut Sliced, &Entry, Output<'_>),
     ) {
         let Some((id, value)) = self.large.get_mut(key) else { return };
-        let entry = self.adopted.get(key).map(|(entry, _)| entry).or_else(|| source.entry(key));
+        let entry = detached.or_else(|| source.entry(key));
         debug_assert!(entry.is_some(), "the removal of a key was not announced");
         if let Some(entry) = entry {
             let _slice = Charge::new(2 * source.slice_bytes(entry));
@@ -247,10 +264,52 @@ impl Progress {
             && let Some((id, value)) = self.large.remove(key).filter(|(_, value)| value.is_complete())
         {
             (source.out)(Piece::End { id, rest: Some(Box::new(value)) });
-            self.adopted
-                .remove(key)
-                .into_iter()
-                .for_each(|(entry, _charge)| source.hash.reclaim.entry(entry));
         }
+    }
+}
+
+/// Keys that only the snapshot still has.
+pub(super) struct Detached {
+    progress: Option<Box<Progress>>,
+    /// The large value that is being saved.
+    current: Option<Entry>,
+    rest: Box<dyn Iterator<Item = Entry> + Send>,
+}
+
+impl Detached {
+    /// All keys of a slot. They are not charged, because only a walk could tell their size.
+    pub(super) fn table(table: Table, progress: Option<Box<Progress>>) -> Self {
+        // Thousands of tables may wait, and the iterator of one takes a kilobyte.
+        let rest = std::iter::once(table).flat_map(|table| Box::new(table.into_entries()));
+        Self { progress, current: None, rest: Box::new(rest) }
+    }
+
+    /// Saves and frees the next slice. Returns whether more may be left.
+    pub(super) fn advance(&mut self, source: &Source<'_>) -> bool {
+        let progress = self.progress.get_or_insert_default();
+        let mut keys = Vec::new();
+        let mut is_left = true;
+        for _ in 0..DETACHED_KEYS {
+            if self.current.is_some() || keys.len() >= source.slice {
+                break;
+            }
+            let Some(entry) = self.rest.next() else {
+                is_left = false;
+                break;
+            };
+            if progress.is_unsaved(source, entry.key()) {
+                progress.save(source, &entry, &mut keys);
+            }
+            self.current = progress.free_if_saved(source, entry);
+        }
+        if !keys.is_empty() {
+            (source.out)(Piece::keys(keys));
+        } else if let Some(entry) = self.current.take() {
+            progress.with_large(source, entry.key(), Some(&entry), |value, entry, output| {
+                value.advance(entry, source.order, source.slice, output);
+            });
+            self.current = progress.free_if_saved(source, entry);
+        }
+        is_left
     }
 }

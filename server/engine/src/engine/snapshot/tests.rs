@@ -12,12 +12,14 @@ use crate::Engine;
 use crate::Rng;
 use crate::SlotDigest;
 use crate::Tuning;
-use crate::execute::waiting::execute_or_wait;
+use crate::base::work;
+use crate::execute::waiting::{Wait, execute_or_wait};
 use crate::store::slot::Place;
 use crate::store::waiter::{Mailbox, Outcome};
 use crate::testing::row;
 use crate::transfer::apply::tests::commands::{self, Command, DATABASES, Swarm, TAGS};
 use crate::transfer::apply::tests::{Node, Nothing, Pair};
+use crate::upkeep::eviction::{Among, Eviction, First, evict};
 use crate::value::Limits;
 
 #[derive(Default)]
@@ -101,6 +103,9 @@ fn check(seed: u64, rounds: usize, mut change: impl FnMut(&mut Pair, &mut Rng, b
         follow(&pair, &mut replica, &mut applied);
         let (db, tag) = (rng.below(2) * rng.below(DATABASES), TAGS[rng.below(2) * rng.below(TAGS.len())]);
         [&pair.primary, &replica].iter().for_each(|node| _ = slice(&node.engine, db, tag));
+        if rng.below(4) == 0 {
+            pair.primary.engine.drain_snapshot();
+        }
     }
     for (pieces, node) in pieces.iter().zip([&pair.primary, &replica]) {
         assert_eq!(pieces.finish(&node.engine), expected, "seed {seed}: {:#?}", pair.history);
@@ -118,13 +123,7 @@ fn any_commands_leave_the_snapshot_alone() {
             1 => pair.db = rng.below(2) * rng.below(DATABASES),
             2 if is_during => pair.run_together(rng),
             3 | 4 => pair.run(commands::read(rng, pair.swarm, pair.now)),
-            _ => {
-                let command = commands::write(rng, pair.swarm, pair.now);
-                // These go through all slots, and end the snapshot.
-                if !command.words[0].starts_with(b"FLUSH") && command.words[0] != b"SWAPDB" {
-                    pair.run(command);
-                }
-            }
+            _ => pair.run(commands::write(rng, pair.swarm, pair.now)),
         });
     }
 }
@@ -179,6 +178,17 @@ impl Mailbox for Unread {
     }
 }
 
+fn block(pair: &mut Pair, blocked: &str) -> Wait {
+    let words: OwnedArgs = blocked.split(' ').collect();
+    let (command, slot) = row(words.as_args());
+    let wait = pair.primary.with(&Nothing, pair.now, |engine, cx| {
+        let mut out = Vec::new();
+        let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
+        execute_or_wait(engine, cx, 0, (command, words.as_args(), slot), Arc::new(Unread), &mut reply)
+    });
+    wait.expect("gates are open").expect("it waits")
+}
+
 #[test]
 fn so_do_the_moves_of_blocked_clients() {
     for blocked in [
@@ -192,14 +202,7 @@ fn so_do_the_moves_of_blocked_clients() {
                 run(&mut pair, &format!("RPUSH {key} {number}"));
             }
         }
-        let words: OwnedArgs = blocked.split(' ').collect();
-        let (command, slot) = row(words.as_args());
-        let wait = pair.primary.with(&Nothing, pair.now, |engine, cx| {
-            let mut out = Vec::new();
-            let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-            execute_or_wait(engine, cx, 0, (command, words.as_args(), slot), Arc::new(Unread), &mut reply)
-        });
-        let wait = wait.expect("gates are open").expect("it waits");
+        let wait = block(&mut pair, blocked);
         let expected = Pieces::begin(&pair.primary.engine).finish(&pair.primary.engine);
         let pieces = Pieces::begin(&pair.primary.engine);
         run(&mut pair, "RPUSH {a}empty new");
@@ -221,6 +224,133 @@ fn so_do_removals_of_large_values_and_new_keys_in_their_place() {
             run(pair, &lines[rng.below(lines.len())].replace('#', &rng.below(60).to_string()));
         });
     }
+}
+
+fn evict_one(pair: &mut Pair) {
+    let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };
+    pair.primary
+        .with(&pair.log, pair.now, |engine, cx| evict(engine, cx, eviction, &mut crate::Chart::default()));
+}
+
+#[test]
+fn so_do_flushes_swaps_and_evictions() {
+    for seed in 0..12 {
+        check(seed, 200, |pair, rng, is_during| {
+            pair.db = rng.below(2) * rng.below(2);
+            let lines: &[&str] = match rng.below(60) {
+                _ if !is_during => &GROW,
+                0 => &["FLUSHDB", "FLUSHDB", "FLUSHALL"],
+                1 | 2 => &["SWAPDB 0 1", "SWAPDB 0 2"],
+                3 => return evict_one(pair),
+                4 => &REMOVE,
+                5..30 => &GROW,
+                _ => &CHANGE,
+            };
+            run(pair, &lines[rng.below(lines.len())].replace('#', &rng.below(60).to_string()));
+        });
+    }
+}
+
+/// Runs `before`, and then `during` in a snapshot, which must not notice.
+fn check_once(before: &[&str], during: impl FnOnce(&mut Pair)) {
+    let (mut pair, _) = nodes(Swarm::new(1));
+    for line in before {
+        run(&mut pair, line);
+    }
+    let expected = Pieces::begin(&pair.primary.engine).finish(&pair.primary.engine);
+    let pieces = Pieces::begin(&pair.primary.engine);
+    during(&mut pair);
+    assert_eq!(pieces.finish(&pair.primary.engine), expected);
+}
+
+#[test]
+fn so_does_a_swap_that_serves_a_blocked_client() {
+    check_once(&["RPUSH {a}l 1 2", "SWAPDB 0 1"], |pair| {
+        let wait = block(pair, "BLPOP {a}l 0");
+        run(pair, "SWAPDB 0 1");
+        assert!(!wait.waiter().is_waiting());
+    });
+}
+
+#[test]
+fn so_does_a_sort_that_finds_expired_keys() {
+    check_once(&["RPUSH {a}l 1 2", "SET {a}w1 1 PX 5", "SET {b}v2 1 PX 5", "SET {a}out 1"], |pair| {
+        pair.now += 10;
+        run(pair, "SORT {a}l BY {a}w* GET {b}v* STORE {a}out");
+    });
+}
+
+#[test]
+fn keys_that_are_swapped_behind_the_copier_are_saved() {
+    let mut bench = crate::testing::Bench::new();
+    bench.db = 1;
+    for number in 0..100 {
+        bench.run(&format!("SET {{a}}{number} v"));
+    }
+    let engine = &bench.engine;
+    Pieces::begin(engine);
+    let slot = Slot::of_key(b"a");
+    let mut places = Some([0, 1].map(|db| Place { db, slot }));
+    let swap_once = || {
+        if let Some([here, there]) = places.take() {
+            engine.swap_slots((here, &mut engine.slot(here).lock()), (there, &mut engine.slot(there).lock()));
+        }
+        Ok::<(), ()>(())
+    };
+    assert_eq!(engine.copy_slot_paced(slot, swap_once), Ok(()));
+    assert!(!slice(engine, 0, "a"));
+}
+
+/// Stores more keys than one step may visit.
+fn crowd(pair: &mut Pair, prefix: &str) -> usize {
+    let batches = work::STEP_MAX / 1000 + 4;
+    for batch in 0..batches {
+        run(
+            pair,
+            &format!("MSET{}", String::from_iter((0..1000).map(|key| format!(" {prefix}{batch}:{key} v")))),
+        );
+    }
+    batches * 1000
+}
+
+#[test]
+fn no_command_copies_a_crowded_slot() {
+    let (mut pair, mut replica) = nodes(Swarm::new(0));
+    let mut applied = 0;
+    crowd(&mut pair, "{a}");
+    run(&mut pair, "RPUSH {a}l 1 2");
+    follow(&pair, &mut replica, &mut applied);
+    let expected = pair.primary.digests();
+    let pieces = [&pair.primary, &replica].map(|node| Pieces::begin(&node.engine));
+    for line in ["SORT {a}l GET {a}0:* STORE {a}out", "SWAPDB 0 1", "FLUSHALL"] {
+        let _step = work::Step::begin(line);
+        run(&mut pair, line);
+        follow(&pair, &mut replica, &mut applied);
+    }
+    for (pieces, node) in pieces.iter().zip([&pair.primary, &replica]) {
+        let step = work::Step::begin("a slice of flushed keys");
+        assert!(node.engine.drain_snapshot());
+        drop(step);
+        assert_eq!(pieces.finish(&node.engine), expected);
+    }
+}
+
+#[test]
+fn a_replica_frees_no_key_while_it_applies_a_flush() {
+    let (mut pair, mut replica) = nodes(Swarm::new(0));
+    let keys = crowd(&mut pair, "");
+    run(&mut pair, "FLUSHALL");
+    follow(&pair, &mut replica, &mut 0);
+    assert_eq!(replica.engine.lazyfree().pending, keys);
+}
+
+#[test]
+fn an_evicted_large_value_is_saved_later() {
+    check_once(&[&format!("RPUSH {{a}}l{}", " element".repeat(1000))], |pair| {
+        evict_one(pair);
+        let backlog = pair.primary.engine.snapshot_backlog().expect("it has begun");
+        assert!(backlog.has_detached && backlog.bytes < 1000, "{backlog:?}");
+    });
 }
 
 #[test]

@@ -280,7 +280,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         }
         let hash = self.engine.hash();
         self.slot.touch_live(hash, self.cx.now);
-        hash.reclaim.tables(vec![self.slot.clear(hash, self.place)]);
+        hash.reclaim.table_later(self.engine.preserve_table(self.place, self.slot.clear(hash, self.place)));
         Ok(())
     }
 
@@ -363,15 +363,13 @@ pub(super) fn swap_locked(
     if left.len() + right.len() == 0 {
         return Err(Divergence::NoKeys);
     }
-    engine.preserve_slot(here, left);
-    engine.preserve_slot(there, right);
     // A watched key changes if it is there before or after.
     left.touch_live(engine.hash(), cx.now);
     right.touch_live(engine.hash(), cx.now);
-    left.swap((engine.hash(), here), right, (engine.hash(), there));
+    engine.swap_slots((here, left), (there, right));
     for (place, slot) in [(here, left), (there, right)] {
         slot.touch_live(engine.hash(), cx.now);
-        engine.push_hints(cx, place, slot);
+        engine.push_hints(place, slot);
         engine.hash().compression.reset(place.db);
     }
     engine.tell_observer(|observer| observer.slot_changed(here.slot));
